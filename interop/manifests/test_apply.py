@@ -6,8 +6,10 @@ import json
 import os
 import random
 import subprocess
+import threading
 import time
 from contextlib import closing
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
@@ -149,9 +151,11 @@ def test_one_invalid_document_changes_nothing(site, invalid, message):
 def test_owners_are_kept_apart(site):
     documents = [topic("shared"), *users(shared=User(acls=reads("shared")))]
     site.apply(as_stream(documents), "--owner", "first")
-    for flags in (["--owner", "second"], [], ["--add-only"]):
+    for flags in (["--owner", "second"], []):
         output = site.apply(as_stream(users(shared=User(acls=reads("more")))), *flags, code=1)
         assert "belongs to the owner first" in output
+    added = site.apply(as_stream(users(shared=User(acls=reads("more")))), "--add-only")
+    assert "left alone because it belongs to the owner first" in added
     site.apply("", "--owner", "second", "--allow-empty", "--delete-topics")
     expected = State({"shared": Topic(1, 1)}, {"shared": User(acls=reads("shared"))})
     assert site.state().having("shared") == expected
@@ -182,15 +186,73 @@ def test_missing_input_and_failed_listings_remove_nothing(site, folder):
     site.apply(as_stream([topic("kept"), *users(kept=User(acls=reads("kept")))]), "--owner", "kept")
     words = ["apply", "--owner", "kept", "--delete-topics", "-f"]
 
-    assert "has no KafkaTopic" in site.run(*words, folder, code=1).stderr
+    assert "has no YAML or JSON file" in site.run(*words, folder, code=1).stderr
+    assert "has no KafkaTopic" in site.run(*words, "-", text="# nothing", code=1).stderr
     assert "cannot read" in site.run(*words, folder / "missing", code=1).stderr
     (folder / "topics.yaml").write_text(as_stream([topic("kept")]))
+    (folder / "users").mkdir()
+    assert "users has no YAML" in site.run(*words, folder, "-f", folder / "users", code=1).stderr
+    site.run(*words, folder, "-f", folder / "topics.yaml", "--dry-run", code=3)
     assert "cannot list ACLs" in site.run(*words, folder, code=1, login=("limited", "secret")).stderr
     (folder / "users.yaml").symlink_to("missing.yaml")
     assert "users.yaml" in site.run(*words, folder, code=1).stderr
     (folder / "missing.yaml").touch()
     assert "is empty" in site.run(*words, folder, code=1).stderr
     assert site.state().having("kept") == State({"kept": Topic(1, 1)}, {"kept": User(acls=reads("kept"))})
+
+
+def test_mistyped_label_removes_nothing(site):
+    documents = [topic("labelled"), *users(labelled=User(acls=reads("a")))]
+    flags = ["--owner", "labelled", "--cluster", "main"]
+    for document in documents:
+        document["metadata"]["labels"] = {"strimzi.io/cluster": "main"}
+    site.apply(as_stream(documents), *flags)
+
+    documents[1]["metadata"]["labels"] = {"strimzi.io/cluster": "mian"}
+    output = site.apply(as_stream(documents), *flags, code=1)
+    assert "skipped user labelled" in output and "correct the label" in output
+    assert site.acls()["labelled"] == reads("a")
+    assert "! removes the user" in site.apply(as_stream(documents[:1]), *flags)
+
+
+def test_adoption_removes_acls_only_if_forced(site):
+    site.apply(as_stream(users(adopted=User(acls=reads("a")))))
+    text = as_stream(users(adopted=User(acls=reads("b"))))
+    assert "--force-adoption" in site.apply(text, "--owner", "adopter", code=1)
+    assert site.acls()["adopted"] == reads("a")
+    assert "! takes it from a user" in site.apply(text, "--owner", "adopter", "--force-adoption")
+
+    config = site.tool("ConfigCommand", "--describe", "--topic", "_vltava_owners")
+    assert ("vltava.deletion.protection.enable=true" in config) != site.is_kafka
+
+
+def test_export_reports_what_the_caller_may_not_describe(site):
+    acls = {Acl("TOPIC", "partial", "PREFIXED", "*", "DESCRIBE", "ALLOW"),
+            Acl("TOPIC", "partial-open", "LITERAL", "*", "DESCRIBE_CONFIGS", "ALLOW")}
+    site.apply(as_stream([topic("partial-open"), topic("partial-closed"),
+                          *users(partial=User(True, acls, password="secret"))]))
+    await_metadata(site.nodes)
+    done = site.run("export", login=("partial", "secret"))
+    assert "partial-open" in done.stdout and "partial-closed" not in done.stdout
+    assert "topic partial-closed is left out" in done.stderr and "users are left out" in done.stderr
+
+
+def test_export_fails_if_the_secret_keys_are_unknown(site, folder):
+    bodies = {"/connectors": ["a"], "/connectors/a/config": {"connector.class": "C", "pin": "hunter2"},
+              "/connectors/a/status": {}}
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.send_response(200 if self.path in bodies else 500)
+            self.end_headers()
+            self.wfile.write(json.dumps(bodies.get(self.path, {})).encode())
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        url = f"http://127.0.0.1:{server.server_port}"
+        done = Site(folder, site.nodes, site.tools).run("export", "--connect-url", url, code=None)
+        server.shutdown()
+    assert done.returncode == 1 and "which keys of C are secrets" in done.stderr and "hunter2" not in done.stdout
 
 
 def test_topic_is_deleted_only_on_request_and_by_its_id(site):

@@ -16,8 +16,20 @@ pub(crate) const RETENTION_MS: &str = "retention.ms";
 pub(crate) const RETENTION_BYTES: &str = "retention.bytes";
 pub(crate) const CLEANUP_POLICY: &str = "cleanup.policy";
 pub(crate) const MIN_ISR: &str = "min.insync.replicas";
+pub(crate) const TABLE_RETENTION_MS: &str = "vltava.table.retention.ms";
+pub(crate) const TOMBSTONE_RETENTION_MS: &str = "delete.retention.ms";
+pub(crate) const COMPACTION_LAG_MS: &str = "min.compaction.lag.ms";
+pub(crate) const PROTECTION: &str = "vltava.deletion.protection.enable";
 /// The topic keys whose inherited values a plan needs.
-pub(crate) const WATCHED_KEYS: [&str; 4] = [RETENTION_MS, RETENTION_BYTES, CLEANUP_POLICY, MIN_ISR];
+pub(crate) const WATCHED_KEYS: [&str; 7] = [
+    RETENTION_MS,
+    RETENTION_BYTES,
+    CLEANUP_POLICY,
+    MIN_ISR,
+    TABLE_RETENTION_MS,
+    TOMBSTONE_RETENTION_MS,
+    COMPACTION_LAG_MS,
+];
 
 /// What [`Cluster::snapshot`](crate::Cluster::snapshot) has read. An object that is neither in its map nor among the
 /// failures does not exist.

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use manifests::{Cluster, Observer, OnFailure, Plan, Removal, Request, plan};
+use manifests::{Cluster, Document, Observer, OnFailure, Plan, Removal, Request, plan};
 use terminal::connect::{Connect, block_on};
 use terminal::exit::Failure;
 use terminal::output::size;
@@ -47,9 +47,12 @@ pub struct Apply {
     /// Also delete the owner's topics that have no document any more.
     #[arg(long, requires = "owner")]
     delete_topics: bool,
-    /// Accept empty files and input without documents, which removes all that the owner has.
+    /// Accept empty files and directories, and input without documents, which removes all that the owner has.
     #[arg(long, requires = "owner")]
     allow_empty: bool,
+    /// Adopt a user that has no owner even if that removes some of its ACLs, its quotas or its password.
+    #[arg(long, requires = "owner")]
+    force_adoption: bool,
     /// Only create objects, set keys and add ACLs. Existing topics keep their partitions and replicas.
     #[arg(long, conflicts_with = "owner")]
     add_only: bool,
@@ -96,10 +99,18 @@ impl Apply {
     }
 
     fn request(&self) -> Result<Request, Failure> {
-        let loaded = files::load(&self.file, &self.labels, self.owner.is_some() && !self.allow_empty)?;
+        let loaded = files::load(&self.file, &self.labels, self.owner.is_some(), self.allow_empty)?;
         for (origin, resource) in &loaded.skipped {
             terminal::note(&visible(&format!("{origin}: skipped {resource}")));
         }
+        for Document { origin, id, cluster, .. } in &loaded.deselected {
+            let label = cluster.as_deref().unwrap_or_default();
+            terminal::note(&visible(&format!("{origin}: skipped {id}, which is for the cluster {label}")));
+        }
+        for warning in &loaded.warnings {
+            terminal::warn(&visible(&warning.to_string()));
+        }
+
         if loaded.documents.is_empty() && !self.allow_empty {
             let remedy = if self.owner.is_some() { "; --allow-empty removes all that the owner has" } else { "" };
             let cause = "the input has no KafkaTopic, KafkaUser or KafkaConnector";
@@ -111,6 +122,8 @@ impl Apply {
             removal: Removal::Unnamed,
             delete_topics: self.delete_topics,
             add_only: self.add_only,
+            force_adoption: self.force_adoption,
+            deselected: loaded.deselected.into_iter().map(|it| (it.id, it.origin)).collect(),
         })
     }
 

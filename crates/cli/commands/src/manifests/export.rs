@@ -54,6 +54,9 @@ impl Export {
         for omitted in export.omitted {
             terminal::warn(&visible(&format!("the format cannot express {omitted}")));
         }
+        for denied in export.denied {
+            terminal::warn(&visible(&denied));
+        }
         Ok(ExitCode::SUCCESS)
     }
 }

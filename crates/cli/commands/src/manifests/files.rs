@@ -1,7 +1,7 @@
 //! Finds and reads the files of `vltava apply`. Missing a file would remove its objects, so any failure ends the run.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
@@ -16,19 +16,24 @@ const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 /// Limit on the errors that are printed.
 const MAX_PROBLEMS: usize = 50;
 
-/// Reads the documents that the labels select. With `rejects_empty_files`, a file without any text is an error.
-pub(super) fn load(paths: &[PathBuf], labels: &Labels, rejects_empty_files: bool) -> Result<Loaded, Failure> {
+/// Reads the documents that the labels select. Unless `allows_empty`, a path without a file is an error, and so is an
+/// owner's file without any text.
+pub(super) fn load(paths: &[PathBuf], labels: &Labels, has_owner: bool, allows_empty: bool) -> Result<Loaded, Failure> {
     let mut files = Vec::new();
-    let mut seen = BTreeSet::new();
+    let mut seen = BTreeMap::new();
     for path in paths {
-        collect(path, &mut files, &mut seen)?;
+        if !collect(path, &mut files, &mut seen)? && !allows_empty {
+            let cause = format!("{} has no YAML or JSON file, so nothing was changed", path.display());
+            let remedy = if has_owner { "; to remove its objects, add --allow-empty" } else { "" };
+            return Err(Failure::new(visible(&format!("{cause}{remedy}"))));
+        }
     }
 
     let mut input = Input::default();
     for (index, file) in files.iter().enumerate() {
         let (name, bytes) = read(file)?;
         // A failed `helm template > FILE` leaves an empty file.
-        if rejects_empty_files && bytes.trim_ascii().is_empty() {
+        if has_owner && !allows_empty && bytes.trim_ascii().is_empty() {
             let remedy = "to remove its objects, delete it or add --allow-empty";
             return Err(Failure::new(visible(&format!("{name} is empty, so nothing was changed; {remedy}"))));
         }
@@ -45,7 +50,9 @@ pub(super) fn load(paths: &[PathBuf], labels: &Labels, rejects_empty_files: bool
     };
     let loaded = input.finish(&is_selected, &pairs::ask).map_err(|problems| {
         let mut messages: Vec<String> = problems.iter().take(MAX_PROBLEMS).map(|it| visible(&it.to_string())).collect();
-        messages.extend((problems.len() > MAX_PROBLEMS).then(|| format!("and {} more", problems.len() - MAX_PROBLEMS)));
+        messages.extend(
+            (problems.len() > MAX_PROBLEMS).then(|| format!("and at least {} more", problems.len() - MAX_PROBLEMS)),
+        );
         Failure::all(messages)
     })?;
 
@@ -65,17 +72,19 @@ fn check_labels(found: &BTreeSet<String>, wanted: Option<&String>, flag: &str) -
     Err(Failure::usage(format!("the documents' labels strimzi.io/cluster name {names}; choose one with {flag}")))
 }
 
-/// Adds a file, or the YAML and JSON files in a directory and below it. `seen` has the targets of all paths so far, so
-/// that links add nothing twice and form no loop.
-fn collect(path: &Path, files: &mut Vec<PathBuf>, seen: &mut BTreeSet<PathBuf>) -> Result<(), Failure> {
-    let is_stdin = path.as_os_str() == "-";
+/// Adds a file, or the YAML and JSON files in a directory and below it, and returns whether there is any. `seen` has
+/// that result for the targets of all paths so far, so that links add nothing twice and form no loop.
+fn collect(path: &Path, files: &mut Vec<PathBuf>, seen: &mut BTreeMap<PathBuf, bool>) -> Result<bool, Failure> {
     // A pipe has no target. A missing file fails when it is read.
-    if !seen.insert(path.canonicalize().unwrap_or_else(|_| path.to_owned())) {
-        return Ok(());
+    let target = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    if let Some(has_file) = seen.get(&target) {
+        return Ok(*has_file);
     }
-    if is_stdin || !path.is_dir() {
+    let mut has_file = path.as_os_str() == "-" || !path.is_dir();
+    seen.insert(target.clone(), has_file);
+    if has_file {
         files.push(path.to_owned());
-        return Ok(());
+        return Ok(true);
     }
 
     // `Disk::list` would skip the entries that it cannot inspect.
@@ -90,10 +99,11 @@ fn collect(path: &Path, files: &mut Vec<PathBuf>, seen: &mut BTreeSet<PathBuf>) 
         let is_dir = entry.metadata().map_err(|error| unreadable(entry, error))?.is_dir();
         let extension = entry.extension().unwrap_or_default();
         if is_dir || EXTENSIONS.iter().any(|it| extension.eq_ignore_ascii_case(it)) {
-            collect(entry, files, seen)?;
+            has_file |= collect(entry, files, seen)?;
         }
     }
-    Ok(())
+    seen.insert(target, has_file);
+    Ok(has_file)
 }
 
 /// The file's name in messages, and its content.

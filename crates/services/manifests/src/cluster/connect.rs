@@ -69,8 +69,8 @@ impl ConnectClient {
         Ok(names.iter().filter_map(Value::as_str).map(str::to_owned).collect())
     }
 
-    /// Reads these connectors, and the password keys of their classes and of `classes`.
-    pub(super) async fn read(&self, names: &[String], mut classes: Vec<String>, snapshot: &mut Snapshot) {
+    /// Reads these connectors, and the password keys of their classes. `desired` has the documents' names and classes.
+    pub(super) async fn read(&self, names: &[String], desired: Vec<(String, String)>, snapshot: &mut Snapshot) {
         snapshot.connect_url = Some(self.base().to_owned());
         if names.is_empty() {
             return;
@@ -90,11 +90,34 @@ impl ConnectClient {
         }
 
         if listed.is_ok() {
-            classes.extend(snapshot.connectors.values().filter_map(|it| it.config.get("connector.class").cloned()));
-            classes.sort();
-            classes.dedup();
-            snapshot.masker = Masker::new(self.password_keys(&classes).await);
+            self.read_masker(desired, snapshot).await;
         }
+    }
+
+    /// A connector whose password keys are unknown fails, because a plan or an export would show its secrets.
+    async fn read_masker(&self, desired: Vec<(String, String)>, snapshot: &mut Snapshot) {
+        let mut names_by_class: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for (name, class) in desired {
+            names_by_class.entry(class).or_default().push(name);
+        }
+        for (name, status) in &snapshot.connectors {
+            let Some(class) = status.config.get("connector.class") else { continue };
+            names_by_class.entry(class.clone()).or_default().push(name.clone());
+        }
+
+        let mut passwords = Vec::new();
+        for (class, names) in names_by_class {
+            match self.password_keys(&class).await {
+                Ok(keys) => passwords.extend(keys),
+                Err(problem) => {
+                    let problem = problem.during(&format!("cannot read which keys of {class} are secrets"));
+                    for name in names {
+                        snapshot.failures.insert(ObjectId::new(Kind::Connector, &name), problem.clone());
+                    }
+                }
+            }
+        }
+        snapshot.masker = Masker::new(passwords);
     }
 
     async fn read_connector(&self, name: &str) -> Result<Option<ConnectorStatus>, Problem> {
@@ -114,15 +137,13 @@ impl ConnectClient {
     }
 
     /// For a class that the worker does not describe, secrets are recognized by their keys' names alone.
-    async fn password_keys(&self, classes: &[String]) -> Vec<String> {
-        let mut passwords = Vec::new();
-        for class in classes {
-            let described = self.call(Method::GET, &["connector-plugins", class, "config"], "", None).await;
-            let Ok(Some(Value::Array(keys))) = described else { continue };
-            let selected = keys.iter().filter(|key| key["type"] == "PASSWORD");
-            passwords.extend(selected.filter_map(|key| key["name"].as_str()).map(str::to_owned));
-        }
-        passwords
+    async fn password_keys(&self, class: &str) -> Result<Vec<String>, Problem> {
+        let Some(described) = self.call(Method::GET, &["connector-plugins", class, "config"], "", None).await? else {
+            return Ok(Vec::new());
+        };
+        let keys = described.as_array().ok_or_else(|| Problem::new("the response is no list of keys"))?;
+        let selected = keys.iter().filter(|key| key["type"] == "PASSWORD");
+        Ok(selected.filter_map(|key| key["name"].as_str()).map(str::to_owned).collect())
     }
 
     pub(super) async fn validate(&self, plan: &mut Plan) {

@@ -46,14 +46,15 @@ const PHASES: [Phase; 19] = [
     // A topic exists before a client may use it, and so could create it with the defaults.
     Phase::CreateTopics,
     Phase::RecordTopicIds,
-    // In this order, no state in between grants what neither the old nor the new state grants.
+    // In this order, the ACLs in between grant nothing that neither the old nor the new ones grant.
     Phase::RevokePasswords,
     Phase::AddDenials,
+    Phase::Quotas,
+    // A replaced password may have leaked, so it ends before its user gains anything.
+    Phase::SetPasswords,
     Phase::AddAllowances,
     Phase::RemoveAllowances,
     Phase::RemoveDenials,
-    Phase::Quotas,
-    Phase::SetPasswords,
     // `min.insync.replicas` never exceeds the replication factor in between.
     Phase::AddReplicas,
     Phase::Configs,
@@ -117,6 +118,13 @@ mod tests {
     /// The bits of a state. One request is matched by two allowances and two denials.
     const ALLOWANCES: u8 = 0b0011;
     const DENIALS: u8 = 0b1100;
+
+    #[test]
+    fn old_password_ends_before_its_user_gains_access() {
+        let mut later = PHASES.into_iter().skip_while(|phase| !matches!(phase, Phase::SetPasswords));
+        assert!(later.any(|phase| matches!(phase, Phase::AddAllowances)));
+        assert!(later.any(|phase| matches!(phase, Phase::RemoveDenials)));
+    }
 
     #[test]
     fn access_between_phases_is_that_of_the_old_or_the_new_state() {

@@ -17,15 +17,28 @@ pub struct Export {
     pub documents: Vec<Document>,
     /// What the format cannot express.
     pub omitted: Vec<String>,
+    /// What is missing because the caller lacks a permission, each as a sentence.
+    pub denied: Vec<String>,
 }
 
 impl Cluster {
-    /// Exports all that the caller may see. It fails if a listing does, because a partial export would look complete.
+    /// Exports all that the caller may see. Any failure other than a missing permission ends it.
     pub fn export(&self) -> Boxed<'_, Result<Export, Problem>> {
         Box::pin(async move {
             let mut snapshot = Snapshot::default();
-            self.read_all_topics(&mut snapshot).await?;
-            let other_quotas = self.read_users(None, &mut snapshot).await?;
+            let mut export = Export::default();
+            self.read_all_topics(&mut snapshot, &mut export.denied).await?;
+            let other_quotas = match self.read_users(None, &mut snapshot).await {
+                Err(problem) if problem.is_denial() => {
+                    // Applying a part of a user would remove the rest.
+                    snapshot.users.clear();
+                    export
+                        .denied
+                        .push("users are left out; they need Describe and DescribeConfigs on the cluster".to_owned());
+                    Vec::new()
+                }
+                listed => listed?,
+            };
             if let Some(connect) = &self.connect {
                 connect.read(&connect.list().await?, Vec::new(), &mut snapshot).await;
             }
@@ -33,7 +46,6 @@ impl Cluster {
                 return Err(problem.during(&id.to_string()));
             }
 
-            let mut export = Export::default();
             snapshot.topics.iter().for_each(|(name, state)| export.add_topic(name, state));
             snapshot.users.iter().for_each(|(principal, state)| export.add_user(principal, state));
             for (name, status) in &snapshot.connectors {
@@ -46,15 +58,26 @@ impl Cluster {
         })
     }
 
-    async fn read_all_topics(&self, snapshot: &mut Snapshot) -> Result<(), Problem> {
+    async fn read_all_topics(&self, snapshot: &mut Snapshot, denied: &mut Vec<String>) -> Result<(), Problem> {
         let listed =
             self.admin.list_topics().await.map_err(|error| self.problem(&error).during("cannot list topics"))?;
         let is_own = |name: &str| name == OWNERS_TOPIC || name == "__remote_log_metadata" || types::is_internal(name);
         let exported = listed.into_iter().filter(|it| !it.is_internal && !is_own(&it.name));
         self.read_topics(&exported.map(|it| it.name).collect::<Vec<_>>(), snapshot).await;
+        for (id, _) in snapshot.failures.iter().filter(|(_, problem)| problem.is_denial()) {
+            denied.push(format!("{id} is left out; it needs DescribeConfigs"));
+        }
+        snapshot.failures.retain(|_, problem| !problem.is_denial());
 
         let unlisted = |error| self.problem(&error).during("cannot list reassignments");
-        let reassignments = self.admin.list_partition_reassignments(None).await.map_err(unlisted)?;
+        let reassignments = match self.admin.list_partition_reassignments(None).await.map_err(unlisted) {
+            Err(problem) if problem.is_denial() => {
+                let effect = "`replicas` is too high for a topic that is being reassigned";
+                denied.push(format!("{effect}; listing reassignments needs Describe on the cluster"));
+                return Ok(());
+            }
+            listed => listed?,
+        };
         let moving: Vec<String> = reassignments.keys().map(|it| it.topic.to_string()).collect();
         self.read_reassignments(&moving, snapshot).await.map_err(unlisted)
     }

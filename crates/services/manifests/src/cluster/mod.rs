@@ -103,7 +103,9 @@ impl Cluster {
             self.read_named_users(&names(Kind::User), &mut snapshot).await;
             if let Some(connect) = &self.connect {
                 let classes = managed().filter_map(|document| match &document.spec {
-                    Spec::Connector(connector) => connector.config.get("connector.class").cloned(),
+                    Spec::Connector(connector) => {
+                        Some((document.id.name.clone(), connector.config.get("connector.class")?.clone()))
+                    }
                     _ => None,
                 });
                 connect.read(&names(Kind::Connector), classes.collect(), &mut snapshot).await;

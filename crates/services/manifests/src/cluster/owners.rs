@@ -25,7 +25,7 @@ use vltava_client::{
 
 use super::Cluster;
 use crate::plan::owned_by;
-use crate::snapshot::{CLEANUP_POLICY, Claim};
+use crate::snapshot::{CLEANUP_POLICY, Claim, PROTECTION};
 use crate::{Kind, OWNERS_TOPIC, ObjectId, Ownership, Plan, Problem};
 
 const MOVING: &str = "replicas";
@@ -186,7 +186,17 @@ impl Cluster {
     async fn create_owners_topic(&mut self) -> Result<(), AdminError> {
         let replicas = self.admin.nodes().await?.len().min(MAX_REPLICAS) as i16;
         let topic = NewTopic::new(OWNERS_TOPIC, 1, replicas).config(CLEANUP_POLICY, "compact");
-        match self.admin.create_topics(vec![topic], Execution::Apply).await.into_values().next() {
+
+        // Without the topic, any owner could adopt any object. Apache Kafka rejects the key that protects it.
+        let protected = topic.clone().config(PROTECTION, "true");
+        let mut outcome = self.admin.create_topics(vec![protected], Execution::Apply).await.into_values().next();
+        if let Some(Err(error)) = &outcome
+            && matches!(error.code(), Some(ErrorCode::InvalidConfig | ErrorCode::PolicyViolation))
+        {
+            outcome = self.admin.create_topics(vec![topic], Execution::Apply).await.into_values().next();
+        }
+
+        match outcome {
             Some(Ok(created)) => self.owners.topic_id = Some(created.id),
             Some(Err(error)) if error.code() != Some(ErrorCode::TopicAlreadyExists) => return Err(error),
             // The next refresh finds the id.

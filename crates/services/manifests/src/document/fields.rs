@@ -40,9 +40,7 @@ impl<'a> Field<'a> {
 
     fn expected(&self, what: &str) -> Problem {
         match &*self.node.content {
-            Content::Tagged(tag) => {
-                self.problem(&format!("has the tag !{tag}, which is not supported; give the value"))
-            }
+            Content::Tagged => self.problem("starts with `!`, which is a YAML tag; put the value in quotes"),
             _ => self.problem(&format!("must be {what}")),
         }
     }

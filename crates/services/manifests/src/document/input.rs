@@ -1,6 +1,6 @@
 //! Reads the documents of several files, and gives each SCRAM user its password from the Secrets among them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -12,6 +12,8 @@ use super::tree::{self, Content, Node};
 use super::{Authentication, Document, Kind, Mode, SecretKey, Spec, resource};
 use crate::{Origin, Problem};
 
+/// Limit on the errors that are collected.
+const MAX_PROBLEMS: usize = 1000;
 /// Strimzi's kinds that are skipped. Any further kind in its API group is a typing error.
 const OTHER_STRIMZI_KINDS: [&str; 7] = [
     "Kafka",
@@ -39,6 +41,10 @@ pub struct Loaded {
     pub documents: Vec<Document>,
     /// The kind and the name of each resource of another kind, apart from Secrets.
     pub skipped: Vec<(Origin, String)>,
+    /// The documents that were not selected.
+    pub deselected: Vec<Document>,
+    /// What is valid but probably a mistake.
+    pub warnings: Vec<Problem>,
 }
 
 impl Input {
@@ -47,13 +53,19 @@ impl Input {
         assert!(!file.is_empty(), "a file has a name");
         match decode(bytes).and_then(|text| tree::parse(&text)) {
             Ok(nodes) => nodes.iter().for_each(|node| self.add(file, node)),
-            Err(problem) => self.problems.push(in_file(problem, file)),
+            Err(problem) => self.report(in_file(problem, file)),
+        }
+    }
+
+    fn report(&mut self, problem: Problem) {
+        if self.problems.len() < MAX_PROBLEMS {
+            self.problems.push(problem);
         }
     }
 
     fn add(&mut self, file: &str, node: &Node) {
         if let Err(problem) = self.try_add(file, node) {
-            self.problems.push(in_file(problem, file));
+            self.report(in_file(problem, file));
         }
     }
 
@@ -98,13 +110,38 @@ impl Input {
         lookup: &Lookup<'_>,
     ) -> Result<Loaded, Vec<Problem>> {
         let mut loaded = std::mem::take(&mut self.loaded);
-        loaded.documents.retain(is_selected);
+        (loaded.documents, loaded.deselected) = loaded.documents.into_iter().partition(is_selected);
         for document in loaded.documents.iter_mut().filter(|it| it.mode == Mode::Managed) {
             if let Err(problem) = self.add_password(document, lookup) {
-                self.problems.push(problem);
+                self.report(problem);
             }
         }
+        loaded.warnings = self.unused_secrets(&loaded);
         if self.problems.is_empty() { Ok(loaded) } else { Err(self.problems) }
+    }
+
+    /// With a misnamed Secret or key, a user would keep its old password.
+    fn unused_secrets(&self, loaded: &Loaded) -> Vec<Problem> {
+        let selected = loaded.documents.iter().map(|it| (it, it.mode == Mode::Managed));
+        let mut used = BTreeSet::new();
+        for (document, is_applied) in selected.chain(loaded.deselected.iter().map(|it| (it, false))) {
+            let Spec::User(user) = &document.spec else { continue };
+            // Strimzi's Secret for a TLS user has its certificate.
+            let is_tls = user.authentication.is_some_and(|it| it != Authentication::Scram);
+            if user.password.is_some() || is_tls || !is_applied {
+                used.insert(user.password_from.as_ref().map_or(&document.name, |it| &it.name));
+            }
+        }
+
+        let mut warnings = Vec::new();
+        for (name, secrets) in self.secrets.iter().filter(|(name, _)| !used.contains(name)) {
+            let message =
+                format!("no user takes its password from the Secret {name}; check its name, namespace and key");
+            for (secret, file) in secrets {
+                warnings.push(in_file(Problem::at_line(secret.line, message.clone()), file));
+            }
+        }
+        warnings
     }
 
     fn add_password(&self, document: &mut Document, lookup: &Lookup<'_>) -> Result<(), Problem> {
@@ -131,6 +168,10 @@ impl Input {
             return Err(problem(format!(
                 "the input has no Secret {name} with the key `{key}`; add one, in which the value may be ${{env:NAME}}"
             )));
+        }
+        if password.as_ref().is_some_and(|it| it.ends_with(['\n', '\r'])) {
+            let remedy = "encode it with `printf %s`, not `echo`, or write `|-` for `|`";
+            document.notes.push(format!("its password ends in a line break, which clients must send too; {remedy}"));
         }
         user.password = password.map(Secret::from);
         Ok(())

@@ -94,7 +94,7 @@ fn errors_name_the_line_and_the_cause() {
         ("604800000", "", "f:8: spec.config.retention.ms has no value"),
         ("604800000", "9.223372036854776e+18", "f:8: spec.config.retention.ms seems to be rounded"),
         ("604800000", "{{ .Values.ms }}", "f:8: a key must be text; if this is a Helm template"),
-        ("604800000", "!Ref ms", "f:8: spec.config.retention.ms has the tag !Ref"),
+        ("604800000", "!Ref ms", "f:8: spec.config.retention.ms starts with `!`"),
         ("cleanup.policy", "retention.ms", "f:9: `retention.ms` appears twice"),
         ("---\n", "", "f:10: `apiVersion` appears twice; put `---` between documents"),
         ("---\n", "\0", "f:10: the file has a NUL character"),
@@ -143,6 +143,7 @@ fn passwords_come_from_secrets() {
         ("data: {password: hunter2!}", "f:8: data.password must be UTF-8 text in Base64"),
         ("stringData: {password: '${env:UNSET}'}", "f:8: stringData.password cannot be resolved"),
         ("stringData: {password: '${hunter2}'}", "write a variable as ${env:NAME}"),
+        ("stringData:\n  password: !hunter2\n", "put the value in quotes"),
         ("stringData: {password: ''}", "is empty"),
         ("stringData: {password: hunter2}\nsops: {}", "the Secret is encrypted"),
     ] {
@@ -160,6 +161,26 @@ fn deep_nesting_and_large_aliases_are_rejected() {
     let levels: String = (1..40).map(|n| format!("a{n}: &a{n} [*a{0}, *a{0}]\n", n - 1)).collect();
     assert!(error(&format!("a0: &a0 x\n{levels}")).contains("aliases expand"));
     assert!(error("a: &a [*a]").contains("inside its own anchor"));
+    let chain: String = (1..100).map(|n| format!("a{n}: &a{n} [*a{}, x]\n", n - 1)).collect();
+    assert!(error(&format!("a0: &a0 x\n{chain}")).contains("nested more than 64 levels"));
+    assert_eq!(error(&"- x\n".repeat(5000)).lines().count(), 1000);
+}
+
+#[test]
+fn unused_secrets_and_trailing_line_breaks_are_reported() {
+    let user = one("KafkaUser", "{authentication: {type: scram-sha-512}}");
+    for (name, data, warnings, notes) in [
+        ("a", "password: eA==", 0, 0),
+        ("b", "password: eA==", 1, 0),
+        ("a", "pass: eA==", 1, 0),
+        ("a", "password: eAo=", 0, 1),
+    ] {
+        let mut input = Input::default();
+        input
+            .add_file("f", format!("{user}---\nkind: Secret\nmetadata: {{name: {name}}}\ndata: {{{data}}}").as_bytes());
+        let loaded = input.finish(&|_| true, &|_| Err(String::new())).unwrap();
+        assert_eq!((loaded.warnings.len(), loaded.documents[0].notes.len()), (warnings, notes), "{name} {data}");
+    }
 }
 
 const TEXTS: [&str; 24] = [

@@ -31,8 +31,8 @@ pub(super) enum Content {
     Quoted(String),
     List(Vec<Node>),
     Map(Vec<(String, Node)>),
-    /// A value with a tag that another tool would have resolved, such as `!vault`.
-    Tagged(String),
+    /// A value with a tag that another tool would have resolved, such as `!vault`. The tag may be a password.
+    Tagged,
 }
 
 impl Node {
@@ -82,7 +82,7 @@ impl Node {
 /// Parses all documents of a file.
 pub(super) fn parse(text: &str) -> Result<Vec<Node>, Problem> {
     let parser = Parser::new_from_str(text);
-    let mut reader = Reader { parser, anchors: BTreeMap::new(), bytes: 0, aliased_bytes: 0 };
+    let mut reader = Reader { parser, anchors: BTreeMap::new(), bytes: 0, aliased_bytes: 0, deepest: 0 };
     let mut documents = Vec::new();
     loop {
         match reader.next().map_err(|problem| with_advice(problem, text))? {
@@ -113,11 +113,13 @@ fn with_advice(mut problem: Problem, text: &str) -> Problem {
 
 struct Reader<'a> {
     parser: Parser<Chars<'a>>,
-    /// Each anchor's value and its size.
-    anchors: BTreeMap<usize, (Node, usize)>,
+    /// Each anchor's value, its size, and the number of levels below it.
+    anchors: BTreeMap<usize, (Node, usize, usize)>,
     /// The size of all values so far, with aliases expanded.
     bytes: usize,
     aliased_bytes: usize,
+    /// The greatest depth within the current value, with aliases expanded.
+    deepest: usize,
 }
 
 impl Reader<'_> {
@@ -130,14 +132,15 @@ impl Reader<'_> {
 
     /// Reads the value that starts with `event`.
     fn node(&mut self, event: Event, line: usize, depth: usize) -> Result<Node, Problem> {
-        if depth > MAX_DEPTH {
-            return Err(Problem::at_line(line, format!("values are nested more than {MAX_DEPTH} levels deep")));
-        }
-
+        self.descend(depth, line)?;
         let bytes_before = self.bytes;
         self.bytes += NODE_BYTES;
+        if let Event::Alias(anchor) = event {
+            return self.alias(anchor, line, depth);
+        }
+
+        let deepest_before = std::mem::replace(&mut self.deepest, depth);
         let (content, anchor, tag) = match event {
-            Event::Alias(anchor) => return self.alias(anchor, line),
             Event::Scalar(text, style, anchor, tag) => {
                 self.bytes += text.len();
                 (scalar(text, style, tag.as_ref()), anchor, tag)
@@ -149,25 +152,35 @@ impl Reader<'_> {
 
         let is_standard = |tag: &Tag| ["str", "int", "float", "bool", "null", "map", "seq"].contains(&&*tag.suffix);
         let node = match tag {
-            Some(tag) if !is_standard(&tag) => Node::new(line, Content::Tagged(tag.suffix)),
+            Some(tag) if !is_standard(&tag) => Node::new(line, Content::Tagged),
             _ => Node::new(line, content),
         };
         if anchor > 0 {
-            self.anchors.insert(anchor, (node.clone(), self.bytes - bytes_before));
+            self.anchors.insert(anchor, (node.clone(), self.bytes - bytes_before, self.deepest - depth));
         }
+        self.deepest = self.deepest.max(deepest_before);
         Ok(node)
     }
 
-    fn alias(&mut self, anchor: usize, line: usize) -> Result<Node, Problem> {
-        let Some((node, bytes)) = self.anchors.get(&anchor) else {
+    fn descend(&mut self, depth: usize, line: usize) -> Result<(), Problem> {
+        if depth > MAX_DEPTH {
+            return Err(Problem::at_line(line, format!("values are nested more than {MAX_DEPTH} levels deep")));
+        }
+        self.deepest = self.deepest.max(depth);
+        Ok(())
+    }
+
+    fn alias(&mut self, anchor: usize, line: usize, depth: usize) -> Result<Node, Problem> {
+        let Some((node, bytes, levels)) = self.anchors.get(&anchor).cloned() else {
             return Err(Problem::at_line(line, "an alias stands inside its own anchor".to_owned()));
         };
+        self.descend(depth + levels, line)?;
         self.bytes += bytes;
         self.aliased_bytes += bytes;
         if self.aliased_bytes > MAX_ALIASED_BYTES {
             return Err(Problem::at_line(line, "the aliases expand to more than 64 MiB; split the file".to_owned()));
         }
-        Ok(Node { line, content: node.content.clone() })
+        Ok(Node { line, content: node.content })
     }
 
     fn list(&mut self, depth: usize) -> Result<Content, Problem> {

@@ -31,6 +31,10 @@ pub struct Request {
     pub delete_topics: bool,
     /// Only create objects, set keys and add ACLs. An existing topic keeps its partitions and replicas.
     pub add_only: bool,
+    /// Whether the owner may adopt a user although that removes ACLs, quotas or a credential.
+    pub force_adoption: bool,
+    /// The documents that were skipped because of their labels. Their objects are not removed.
+    pub deselected: BTreeMap<ObjectId, Origin>,
 }
 
 /// Which of the owner's objects are removed. An object that a document names never is.
@@ -146,7 +150,7 @@ pub struct Line {
     pub sign: char,
     /// What is added, removed or changed.
     pub text: String,
-    /// How the change moves keys or deletes records.
+    /// How the change moves keys, deletes records or revokes a user's access.
     pub risk: Option<&'static str>,
 }
 
@@ -171,6 +175,11 @@ impl Step {
     /// Whether it sets a password or a connector's secret. These cannot be read back, so every run sets them.
     pub fn sets_secrets(&self) -> bool {
         self.change.user.password.is_some() || self.change.connector.has_hidden_values
+    }
+
+    /// Whether it adopts a user and sets a password over an existing one, which may be another.
+    pub fn replaces_password(&self) -> bool {
+        self.change.user.replaces_password
     }
 
     /// The differences.
@@ -259,6 +268,10 @@ fn named(documents: &[&Document], request: &Request, snapshot: &Snapshot) -> Ste
         exempt(&mut step, document.mode, own_claim);
         return step;
     }
+    if let Some(claim) = claim.filter(|_| request.add_only && own_claim.is_none()) {
+        step.notes.push(format!("left alone because it belongs to the owner {}", claim.owner));
+        return step;
+    }
     if let Some(problem) = snapshot.failures.get(id) {
         step.fail(problem.clone());
         return step;
@@ -277,6 +290,14 @@ fn named(documents: &[&Document], request: &Request, snapshot: &Snapshot) -> Ste
         _ => take_ownership(&mut step, request, own_claim, identity),
     }
     step
+}
+
+/// The note on a value that is probably not meant. Unlike on the command line, a value in a document has no unit.
+fn doubt(key: &str, value: &str) -> Option<String> {
+    let doubt = health::doubts::setting(key, value)?;
+    let Some((finding, _)) = doubt.split_once("; add a unit") else { return Some(doubt) };
+    let example = if key.ends_with(".ms") { "604800000 for 7 days" } else { "10485760 for 10 MiB" };
+    Some(format!("{finding}; write a plain number, such as {example}"))
 }
 
 pub(crate) fn owned_by(owner: &str) -> Problem {
@@ -320,6 +341,11 @@ fn removed(id: &ObjectId, request: &Request, snapshot: &Snapshot) -> Step {
         Kind::User => user::remove(&mut step, id, snapshot),
         Kind::Connector => connector::remove(&mut step, id, claim, snapshot),
     };
+    if let Some(origin) = request.deselected.get(id).filter(|_| step.action == Action::Remove) {
+        step.origin = origin.clone();
+        let cause = "it would be removed, because this document's label strimzi.io/cluster names another cluster";
+        step.reject(format!("{cause}; correct the label, or delete the document from the input"));
+    }
     if is_released {
         step.ownership = Ownership::Release;
         if step.action == Action::Keep {

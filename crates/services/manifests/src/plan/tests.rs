@@ -37,7 +37,7 @@ fn as_shop(documents: Vec<Document>) -> Request {
         owner: Some("shop".to_owned()),
         removal: Removal::Unnamed,
         delete_topics: true,
-        add_only: false,
+        ..Request::default()
     }
 }
 
@@ -70,6 +70,12 @@ fn only_changes_that_delete_records_are_marked() {
         ("retention.ms=10", json!({ "retention.ms": -1 }), false),
         ("retention.bytes=10", json!({ "retention.bytes": 11 }), false),
         ("retention.ms=10", json!({}), true),
+        ("vltava.table.retention.ms=-1", json!({}), true),
+        ("delete.retention.ms=10", json!({}), true),
+        ("delete.retention.ms=10", json!({ "delete.retention.ms": 9 }), true),
+        ("delete.retention.ms=10", json!({ "delete.retention.ms": 11 }), false),
+        ("min.compaction.lag.ms=10", json!({}), true),
+        ("min.compaction.lag.ms=10", json!({ "min.compaction.lag.ms": 9 }), true),
         ("cleanup.policy=compact", json!({ "cleanup.policy": "compact,delete" }), true),
         ("cleanup.policy=compact,delete", json!({ "cleanup.policy": "compact" }), false),
     ] {
@@ -152,4 +158,43 @@ fn connector_is_deleted_only_through_its_own_worker() {
         let step = only_step(&as_shop(Vec::new()), &snapshot);
         assert_eq!([step.change.connector.is_deleted, step.ownership == Ownership::Release], [is_deleted; 2]);
     }
+}
+
+#[test]
+fn deletion_protection_stays_unless_the_document_names_it() {
+    let key = "vltava.deletion.protection.enable";
+    let snapshot = with_topic(&format!("{key}=true"));
+    let differs = |spec| only_step(&as_shop(vec![document(Kind::Topic, spec)]), &snapshot).differs();
+    assert!(!differs(json!({})));
+    assert!(differs(json!({ "config": { key: false } })));
+}
+
+#[test]
+fn adoption_that_takes_something_from_a_user_must_be_forced() {
+    let mut snapshot = Snapshot::default();
+    let state = UserState { mechanisms: vec![ScramMechanism::Sha512], ..UserState::default() };
+    snapshot.users.insert("User:a".to_owned(), state);
+
+    let mut request = as_shop(vec![document(Kind::User, json!({ "quotas": { "producerByteRate": 5000 } }))]);
+    assert!(only_step(&request, &snapshot).problem.unwrap().message.contains("would remove `password"));
+    request.force_adoption = true;
+    let step = only_step(&request, &snapshot);
+    assert!(step.problem.is_none() && step.lines()[0].risk.is_some());
+
+    let mut user = document(Kind::User, json!({ "authentication": { "type": "scram-sha-512" } }));
+    assert_eq!(lines(&only_step(&as_shop(vec![user.clone()]), &snapshot)), ["+ owner: shop"]);
+    if let Spec::User(spec) = &mut user.spec {
+        spec.password = Some("new".into());
+    }
+    let step = only_step(&as_shop(vec![user]), &snapshot);
+    assert!(step.problem.is_none() && step.replaces_password() && step.lines()[0].risk.is_some());
+}
+
+#[test]
+fn doubtful_values_get_advice_that_a_document_can_follow() {
+    let notes = |kind, spec| only_step(&as_shop(vec![document(kind, spec)]), &Snapshot::default()).notes.join("\n");
+    let topic = notes(Kind::Topic, json!({ "replicas": 1, "config": { "retention.ms": 7, "min.insync.replicas": 2 } }));
+    assert!(topic.contains("604800000 for 7 days") && !topic.contains("7d"), "{topic}");
+    assert!(topic.contains("exceeds the replication factor"), "{topic}");
+    assert!(notes(Kind::User, json!({ "quotas": { "producerByteRate": 10 } })).contains("10485760 for 10 MiB"));
 }

@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 
 use health::snapshot::THROTTLE_LISTS;
 use types::Uuid;
-use vltava_client::{ConfigChange, ConfigValueKind, NewTopic};
+use vltava_client::{ConfigChange, ConfigValueKind, CreatedTopic, NewTopic};
 
-use super::{Action, Plan, Request, Step};
-use crate::snapshot::{CLEANUP_POLICY, Claim, MIN_ISR, RETENTION_BYTES, RETENTION_MS, Setting, TopicState};
+use super::{Action, Plan, Request, Step, doubt};
+use crate::snapshot::{
+    CLEANUP_POLICY, COMPACTION_LAG_MS, Claim, MIN_ISR, PROTECTION, RETENTION_BYTES, RETENTION_MS, Setting,
+    TABLE_RETENTION_MS, TOMBSTONE_RETENTION_MS, TopicState,
+};
 use crate::{ObjectId, Snapshot, Topic};
 
-const PROTECTION: &str = "vltava.deletion.protection.enable";
 const DISKLESS: &str = "diskless.enable";
 const REMOTE: &str = "remote.storage.enable";
 
@@ -52,7 +54,16 @@ pub(super) fn compare(
     if !request.add_only {
         remove_keys(step, desired, state, snapshot);
     }
+    if step.differs() {
+        doubt_min_isr(step, desired, desired.replicas.filter(|_| !request.add_only).or(Some(state.replicas.0)));
+    }
     Some(state.id.to_string())
+}
+
+fn doubt_min_isr(step: &mut Step, desired: &Topic, replication_factor: Option<i16>) {
+    let Some(value) = desired.config.get(MIN_ISR) else { return };
+    let topic = CreatedTopic { id: Uuid::default(), partitions: None, replication_factor, configs: None };
+    step.notes.extend(health::doubts::new_topic(&topic, &[(MIN_ISR.to_owned(), value.clone())]));
 }
 
 fn is_mirrored(step: &mut Step, state: &TopicState) -> bool {
@@ -67,8 +78,9 @@ fn create(step: &mut Step, id: &ObjectId, desired: &Topic) {
     step.notes.extend(desired.partitions.and_then(health::doubts::partitions));
     for (key, value) in &desired.config {
         step.add_value(key, None, Some(value), None);
-        step.notes.extend(health::doubts::setting(key, value));
+        step.notes.extend(doubt(key, value));
     }
+    doubt_min_isr(step, desired, desired.replicas);
 
     step.change.topic.create = Some(NewTopic {
         partitions: desired.partitions,
@@ -121,14 +133,15 @@ fn set_keys(step: &mut Step, desired: &Topic, state: &TopicState) {
         // An inherited value is shown only if the change is marked.
         let shown = old.filter(|old| old.is_override || risk.is_some()).map(|old| old.value.as_str());
         step.add_value(key, shown, Some(value), risk);
-        step.notes.extend(health::doubts::setting(key, value));
+        step.notes.extend(doubt(key, value));
         step.change.topic.config.push(ConfigChange::set(key.as_str(), value.as_str()));
     }
 }
 
 fn remove_keys(step: &mut Step, desired: &Topic, state: &TopicState, snapshot: &Snapshot) {
     for old in state.settings.iter().filter(|it| it.is_override && !desired.config.contains_key(&it.key)) {
-        if is_set_by_cluster(old, state) {
+        // An administrator may have protected the topic, and a document that does not know of it must not undo that.
+        if old.key == PROTECTION || is_set_by_cluster(old, state) {
             continue;
         }
         let default = snapshot.topic_defaults.get(&old.key).map(String::as_str);
@@ -181,10 +194,18 @@ fn risk(key: &str, old: &str, new: Option<&str>) -> Option<&'static str> {
     // A negative limit is no limit.
     let limit = |text: &str| text.trim().parse::<u64>().unwrap_or(u64::MAX);
     match (key, new) {
-        (RETENTION_MS | RETENTION_BYTES | "vltava.table.retention.ms", Some(new)) => {
+        (RETENTION_MS | RETENTION_BYTES | TABLE_RETENTION_MS, Some(new)) => {
             (limit(new) < limit(old)).then_some("deletes records beyond the new limit")
         }
-        (RETENTION_MS | RETENTION_BYTES, None) => Some("deletes records if the brokers' default is lower"),
+        (RETENTION_MS | RETENTION_BYTES | TABLE_RETENTION_MS, None) => {
+            Some("deletes records if the brokers' default is lower")
+        }
+        (TOMBSTONE_RETENTION_MS, Some(new)) => (limit(new) < limit(old)).then_some("deletes tombstones earlier"),
+        (TOMBSTONE_RETENTION_MS, None) => Some("deletes tombstones earlier if the brokers' default is lower"),
+        (COMPACTION_LAG_MS, Some(new)) => (limit(new) < limit(old)).then_some("compacts records earlier"),
+        (COMPACTION_LAG_MS, None) => {
+            (limit(old) > 0).then_some("compacts records earlier if the brokers' default is lower")
+        }
         (CLEANUP_POLICY, Some(new)) => {
             let added = |policy| items(new).contains(&policy) && !items(old).contains(&policy);
             match (added("compact"), added("delete")) {
@@ -222,7 +243,7 @@ pub(super) fn remove(step: &mut Step, id: &ObjectId, claim: &Claim, request: &Re
     step.change.topic.delete = Some(state.id);
     // DeleteTopics has no validate_only.
     if state.value(PROTECTION).is_some_and(|it| it.eq_ignore_ascii_case("true")) {
-        step.reject(format!("{PROTECTION} forbids its deletion; first apply its document without that key"));
+        step.reject(format!("{PROTECTION} forbids its deletion; first set that key to false"));
     }
     true
 }

@@ -3,7 +3,7 @@
 use security::Acl;
 use vltava_client::{ScramMechanism, Secret};
 
-use super::{Action, Request, Step};
+use super::{Action, Request, Step, doubt};
 use crate::document::{QUOTAS, acl};
 use crate::snapshot::UserState;
 use crate::{Authentication, Document, ObjectId, Snapshot, Spec, User};
@@ -15,6 +15,7 @@ pub(crate) struct UserChange {
     pub(crate) removed: Vec<Acl>,
     pub(crate) quotas: Vec<(String, Option<f64>)>,
     pub(crate) password: Option<(Secret, Vec<ScramMechanism>)>,
+    pub(crate) replaces_password: bool,
 }
 
 /// Returns the identity for the owner's record, which is empty.
@@ -39,7 +40,32 @@ pub(super) fn compare(
     if *state == absent && step.differs() {
         step.action = Action::Create;
     }
+    if request.owner.is_some() && !snapshot.claims.contains_key(id) {
+        guard_adoption(step, state, request);
+    }
     Some(String::new())
+}
+
+/// The document may have the name of somebody else's user by accident, such as `connect` or `admin`.
+fn guard_adoption(step: &mut Step, state: &UserState, request: &Request) {
+    let mut removed = Vec::new();
+    for line in step.diff.iter_mut().filter(|line| line.sign == '-') {
+        line.risk = Some("takes it from a user that had no owner");
+        removed.push(line.text.clone());
+    }
+    if let Some(first) = removed.first().filter(|_| !request.force_adoption) {
+        let others = if removed.len() > 1 { format!(" and {} more", removed.len() - 1) } else { String::new() };
+        step.reject(format!(
+            "it exists without an owner, and adopting it would remove `{first}`{others}; choose another name, add \
+             what `vltava export` shows to the document, or run `vltava apply` with --force-adoption"
+        ));
+    }
+
+    // Passwords cannot be compared, and a move from Strimzi sets the same one. So this needs no flag.
+    if step.change.user.password.is_some() && !state.mechanisms.is_empty() {
+        step.change.user.replaces_password = true;
+        step.add_line('~', "password".to_owned(), Some("replaces the existing password, if that is another one"));
+    }
 }
 
 fn merged(documents: &[&Document]) -> User {
@@ -78,7 +104,7 @@ fn compare_credentials(step: &mut Step, desired: &User, state: &UserState, add_o
 }
 
 fn revoke(step: &mut Step, mechanism: ScramMechanism) {
-    step.add_value("password", Some(mechanism.name()), None, None);
+    step.add_value("password", Some(mechanism.name()), None, Some("revokes the password"));
     step.change.user.revoked.push(mechanism);
 }
 
@@ -100,6 +126,7 @@ fn compare_quotas(step: &mut Step, desired: &User, state: &UserState, add_only: 
         if old != new && !(add_only && new.is_none()) {
             let [old_text, new_text] = [old, new].map(|value| value.map(|it| it.to_string()));
             step.add_value(field, old_text.as_deref(), new_text.as_deref(), None);
+            step.notes.extend(new_text.and_then(|text| doubt(key, &text)));
             step.change.user.quotas.push((key.to_owned(), new));
         }
     }
@@ -114,5 +141,8 @@ pub(super) fn remove(step: &mut Step, id: &ObjectId, snapshot: &Snapshot) -> boo
     }
     compare_acls(step, &User::default(), state, false);
     compare_quotas(step, &User::default(), state, false);
+    if let Some(line) = step.diff.first_mut() {
+        line.risk = Some("removes the user");
+    }
     true
 }
