@@ -95,10 +95,14 @@ class ApiServer:
     def collect_garbage(self) -> None:
         """Starts the controllers that delete objects. They discover later definitions only every 30 seconds."""
         controllers = "garbage-collector-controller,namespace-controller"
-        self.spawn(
+        self.controllers = self.spawn(
             f"kube-controller-manager --kubeconfig kubeconfig --leader-elect=false --secure-port 0"
             f" --controllers {controllers} --flex-volume-plugin-dir {self.work}/flex"
         )
+
+    def stop_collecting_garbage(self) -> None:
+        self.controllers.kill()
+        self.controllers.wait()
 
     def exchange(self, method: str, path: str, body: object = None) -> tuple[int, bytes]:
         context = ssl.create_default_context(cafile=self.ca_file)

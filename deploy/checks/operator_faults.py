@@ -198,13 +198,50 @@ def topic_is_deleted_only_with_its_watched_resource(it: Installation) -> None:
     expect_equal("the deleted topics", {*names, "without-resource"} - topic_names(), {"deleted"})
 
 
-def deleted_namespace_removes_nothing(it: Installation) -> None:
-    """This must be the last check."""
-    it.start_operator("--delete-topics", removal_delay="10s")
-    it.create("kafkatopics/survivor", {})
-    it.create("kafkausers/survivor", user_spec("scram-sha-512", "a", "Read"))
-    it.wait("kafkatopics/survivor")
-    it.wait("kafkausers/survivor")
-    kubectl("delete", "namespace", "shop")
-    wait_until("the operator stops", lambda: "lost the Lease" in it.log(), 60)
+def unmanaged_user_outlives_its_resource(it: Installation) -> None:
+    it.start_operator("--resync-interval=1s")
+    for name in ("released", "revoked", "remaining"):
+        it.create(f"kafkausers/{name}", user_spec("scram-sha-512", "a", "Read"))
+        it.wait(f"kafkausers/{name}")
+    # An invalid resource is not reconciled, so only its deletion can release the user.
+    it.change("kafkausers/released", spec={"unknown": 1}, metadata={"annotations": {"strimzi.io/managed": "false"}})
+    it.api.call("DELETE", "kafkausers/released")
+    it.api.call("DELETE", "kafkausers/revoked")
+    wait_until("the other user is removed", lambda: "revoked" not in user_names(), 60)
+    expect("released" in user_names(), "the unmanaged user was removed")
+    expect_in("changed user released; - owner", it.log())
+
+
+def create_survivors(it: Installation, name: str) -> None:
+    it.start_operator("--delete-topics")
+    for plural, spec in {"kafkatopics": {}, "kafkausers": user_spec("scram-sha-512", "a", "Read")}.items():
+        it.create(f"{plural}/{name}", spec)
+        it.wait(f"{plural}/{name}")
+
+
+def terminating_definition_removes_nothing(it: Installation) -> None:
+    create_survivors(it, "defined")
+    # Its finalizer keeps the definition terminating.
+    it.create("kafkatopics/blocker", {}, finalizers=["example.com/test"])
+    definition = kubectl("get", "crd", "kafkatopics.kafka.strimzi.io", "-o", "json")
+    kubectl("delete", "crd", "kafkatopics.kafka.strimzi.io", "--wait=false")
+    try:
+        wait_until("the topic is kept", lambda: "topic defined is kept: the definition" in it.log(), 60)
+    finally:
+        it.change("kafkatopics/blocker", metadata={"finalizers": None})
+        kubectl("delete", "crd", "kafkatopics.kafka.strimzi.io", "--ignore-not-found")
+        kubectl("create", "-f", "-", stdin=definition)
+        kubectl("wait", "--for=condition=Established", "crd", "--all")
+    expect("defined" in topic_names(), "the definition's deletion has reached Kafka")
+
+
+def terminating_namespace_removes_nothing(it: Installation) -> None:
+    """This must be the last check. The resources go first, while the operator still has its Role and its Lease."""
+    create_survivors(it, "survivor")
+    it.api.stop_collecting_garbage()
+    kubectl("delete", "namespace", "shop", "--wait=false")
+    kubectl("delete", "kafkatopics/survivor", "kafkausers/survivor")
+    wait_until("the topic is kept", lambda: "topic survivor is kept for now" in it.log(), 60)
+    wait_until("the user is kept", lambda: "user survivor is kept for now" in it.log(), 60)
+    expect_in("being terminated", it.log())
     expect("survivor" in topic_names() & user_names(), "the namespace's deletion has reached Kafka")

@@ -22,7 +22,7 @@ from installation import (
     user_spec,
 )
 from programs import CHART, error_of, run, vltava, wait_until
-from rendering import password_in, render
+from rendering import of_kind, password_in, render
 
 
 def job_only_adds(it: Installation) -> None:
@@ -49,7 +49,9 @@ def job_only_adds(it: Installation) -> None:
     manifests = render(it.work, *VALUES, "-f", "job.json")
     own = [manifest for manifest in manifests if manifest["metadata"]["name"] == "kafka-vltava-provision"]
     kubectl("create", "--dry-run=server", "-f", "-", stdin="\n".join(map(json.dumps, own)))
-    for _ in ("install", "upgrade"):
+    [container] = of_kind(own, "Job")[0]["spec"]["template"]["spec"]["containers"]
+    for rest in ("\n", "\r\nsecond line\nthird line\n"):
+        container["env"][-1] = {"name": "PASSWORD_0", "value": password_in("first") + rest}
         job = it.start_pod(manifests, "kafka-vltava-provision")
         wait_for("the job ends", job.poll, 30, until=lambda code: code == 0)
 
@@ -84,6 +86,8 @@ def definitions_are_installed_once_and_kept(it: Installation) -> None:
 def topics_follow_their_resources(it: Installation) -> None:
     path = "kafkatopics/orders"
     it.create("kafkatopics/unknown-field", {"partitons": 2})
+    nested = json.loads("[" * 200 + "]" * 200)
+    it.create("kafkatopics/deep-listed", {"config": {"a": nested}})
     it.create("kafkatopics/bad-value", {"config": {"retention.ms": "soon"}})
     it.create("kafkatopics/other-cluster", {}, labels={CLUSTER_LABEL: "other"})
     it.create(path, {"topicName": "Orders_1", "partitions": 2, "replicas": 2, "config": {"retention.ms": 6.048e08}})
@@ -94,14 +98,25 @@ def topics_follow_their_resources(it: Installation) -> None:
     expect_equal("the topic", (replicas("Orders_1"), overrides("Orders_1")), ([2, 2], {"retention.ms": "604800000"}))
     it.wait("kafkatopics/unknown-field", "Ready=False", "partitons")
     it.wait("kafkatopics/bad-value", "NotReady=True", "retention.ms")
+    it.create("kafkatopics/deep-watched", {"config": {"a": nested}})
+    for name in ("deep-listed", "deep-watched"):
+        it.wait(f"kafkatopics/{name}", "Ready=False", "nested too deeply")
     expect(not {"unknown-field", "bad-value", "other-cluster"} & topic_names(), "a topic was created")
 
     run(vltava(), "produce", "Orders_1", *ADMIN, stdin="first\n")
     it.change(path, spec={"partitions": 3, "replicas": 3, "config": {"retention.ms": None, "segment.ms": 3600000}})
     expect("replicasChange" not in it.wait(path), "the move has not ended")
     expect_equal("the topic", (replicas("Orders_1"), overrides("Orders_1")), ([3] * 3, {"segment.ms": "3600000"}))
+    # The other changes are planned after the move, because the resource can change while it runs.
+    expect_in("changed topic Orders_1; ~ replicas: 2 -> 3\n", it.log())
     admin("configs", "alter", "--topic=Orders_1", "--set=segment.ms=7200000")
     wait_until("the drift is corrected", lambda: overrides("Orders_1") == {"segment.ms": "3600000"}, 60)
+
+    it.create("kafkatopics/shrinking", {"replicas": 2})
+    it.wait("kafkatopics/shrinking")
+    it.change("kafkatopics/shrinking", spec={"replicas": 1, "config": {"min.insync.replicas": 1}})
+    it.wait("kafkatopics/shrinking")
+    expect_equal("replicas", replicas("shrinking"), [1])
 
     for wrong, message in (({"partitions": 1}, "partitions"), ({"topicName": "renamed"}, "cannot be renamed")):
         it.change(path, spec=wrong)
@@ -111,11 +126,12 @@ def topics_follow_their_resources(it: Installation) -> None:
 
     it.create("kafkatopics/again", {"topicName": "Orders_1", "partitions": 4})
     it.wait("kafkatopics/again", "Ready=False", "the KafkaTopic orders")
-    it.annotate(path, "pause-reconciliation", "true")
+    it.annotate(path, "pause-reconciliation", "yes")
     it.change(path, spec={"partitions": 9})
     it.wait(path, "ReconciliationPaused=True")
     expect_equal("partitions", len(replicas("Orders_1")), 3)
     it.annotate(path, "managed", "false")
+    it.annotate(path, "pause-reconciliation", None)
     it.wait(path, "Unmanaged=True")
     it.wait("kafkatopics/again")
     expect_equal("partitions", len(replicas("Orders_1")), 4)
@@ -173,8 +189,10 @@ def users_authenticate_with_their_secrets(it: Installation) -> None:
 
     it.create("kafkausers/vault", user_spec("scram-sha-512", "inbox", "Read"))
     it.wait("kafkausers/vault", "NotReady=True", "belongs to something else")
-    it.create("kafkausers/operator", user_spec("scram-sha-512", "inbox", "Read"))
-    it.wait("kafkausers/operator", "NotReady=True")
+    for name in ("admin", "connect", "operator"):
+        it.create(f"kafkausers/{name}", user_spec("scram-sha-512", "inbox", "Read"))
+        it.wait(f"kafkausers/{name}", "NotReady=True", "reserved")
+        expect(not it.secret(name), f"{name} has a Secret")
     it.create("kafkausers/outside", user_spec("tls-external", "inbox", "Read"))
     expect("secret" not in it.wait("kafkausers/outside") and acls("User:CN=outside"), "the external user is wrong")
 
@@ -182,6 +200,28 @@ def users_authenticate_with_their_secrets(it: Installation) -> None:
     wait_until("the last users are revoked", lambda: not acls("User:CN=ann") | acls("User:CN=outside"), 60)
     wait_until("the Secret is deleted with its user", lambda: not it.secret("ann"), 60)
     expect_equal("the other Secret", list(it.secret("vault")), ["ann"])
+
+
+def existing_password_is_never_replaced_by_a_generated_one(it: Installation) -> None:
+    path = "kafkausers/earlier"
+    run(vltava(), "users", "set", "earlier", "--password-env=PASSWORD", *ADMIN, env={"PASSWORD": "Old1"})
+    wait_until("the user exists", lambda: "earlier" in user_names(), 60)
+    it.start_operator("--secret-prefix=kafka-", "--resync-interval=1s")
+    it.create(path, user_spec("scram-sha-512", "a", "Read"))
+    it.wait(path, "NotReady=True", "already has a password")
+    expect(not it.secret("kafka-earlier"), "a password was generated")
+
+    it.put_secret("kafka-earlier", {"password": b"Old1"}, labels={"strimzi.io/kind": "KafkaUser"})
+    expect_equal("the Secret", it.wait(path)["secret"], "kafka-earlier")
+    run(vltava(), "topics", "list", *scram("earlier", "Old1"))
+
+    # Once the user is the operator's, deleting the Secret asks for a new password.
+    it.api.call("DELETE", "secrets/kafka-earlier")
+    wait_until("there is a new password", lambda: it.secret("kafka-earlier"), 60)
+    it.stop_operators()
+    it.start_operator()
+    it.wait(path, "NotReady=True", "--secret-prefix")
+    run(vltava(), "topics", "list", *it.client_of("kafka-earlier"))
 
 
 def connectors_report_their_state_and_restart(it: Installation) -> None:

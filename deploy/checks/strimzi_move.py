@@ -78,7 +78,7 @@ def leave_strimzis_objects(it: Installation) -> None:
 
 
 def applications_keep_their_secrets_in_a_move_from_strimzi(it: Installation) -> None:
-    stop_strimzi, sign, remove_finalizers, compare, renew_ca = blocks("sh")
+    check_names, stop_strimzi, sign, remove_finalizers, compare, renew_ca = blocks("sh")
     source = start_source(it)
     run(vltava(), "topics", "create", "ledger", "--partitions=2", "--config=segment.ms=3600000", *source)
     # A default of the old cluster reaches the new one as such an override, which the resource does not have.
@@ -87,6 +87,9 @@ def applications_keep_their_secrets_in_a_move_from_strimzi(it: Installation) -> 
     leave_strimzis_objects(it)
     before = {name: it.api.call("GET", f"secrets/{name}") for name in USERS}
 
+    it.create("kafkausers/connect", {})
+    expect_equal("reserved names", run("bash", "-c", check_names).split(), ["kafkauser.kafka.strimzi.io/connect"])
+    it.api.call("DELETE", "kafkausers/connect")
     run("bash", "-euo", "pipefail", "-c", stop_strimzi + sign)
     run(
         "openssl",

@@ -127,6 +127,8 @@ operator:
   deleteTopics: false
   # The Secret with the ca.key for TLS users. The one with the suffix -cert has ca.crt. Empty: CLUSTER-clients-ca.
   clientsCaSecretName: ""
+  # The text before a user's name in the name of its Secret, like Strimzi's secretPrefix.
+  secretPrefix: ""
   # The workers that run the KafkaConnectors: connect or apacheConnect. Empty: connectors are not reconciled.
   connect: ""
   # The connectors' label strimzi.io/cluster. Empty: the same as `cluster`.

@@ -36,8 +36,12 @@ spec:
           args:
             - |
               source /etc/vltava/client.sh
-              # A line break at the end of a Secret's value is not part of the password.
-              for name in "${!PASSWORD_@}"; do export "$name=${!name%$'\n'}"; done
+              # The password is the first line of a Secret's value, as for `vltava users set`.
+              for name in "${!PASSWORD_@}"; do
+                value=${!name%$'\n'}
+                value=${value%%$'\r\n'*}
+                export "$name=${value%%$'\n'*}"
+              done
               retry client apply --add-only -f /etc/vltava-provision/documents.json
           env:
             {{- include "vltava.connection" (list . 9094) | nindent 12 }}

@@ -18,6 +18,13 @@
 {{- $arguments := list (print "--namespace=" $namespace) (print "--cluster=" $cluster) (print "--lease=" $name) }}
 {{- if $own.deleteTopics }}{{ $arguments = append $arguments "--delete-topics" }}{{ end }}
 {{- with $own.clientsCaSecretName }}{{ $arguments = append $arguments (print "--clients-ca=" .) }}{{ end }}
+{{- with $own.secretPrefix }}{{ $arguments = append $arguments (print "--secret-prefix=" .) }}{{ end }}
+{{- if $v.auth.enabled }}
+  {{- /* The nodes authenticate as admin, and each service as the user with its name. */}}
+  {{- range concat (list "admin" "operator") (include "vltava.workers" . | fromJson | keys | sortAlpha) }}
+    {{- $arguments = append $arguments (print "--reserved-user=" .) }}
+  {{- end }}
+{{- end }}
 
 {{- $login := dict }}
 {{- $connectCa := "" }}

@@ -41,6 +41,12 @@ pub(crate) struct Operator {
     /// The Secret whose ca.key signs TLS users. Its ca.crt is in NAME-cert [default: CLUSTER-clients-ca].
     #[arg(long, value_name = "NAME", value_parser = name)]
     clients_ca: Option<String>,
+    /// Name each user's Secret with this text before the user's name, like Strimzi's secretPrefix.
+    #[arg(long, value_name = "TEXT", value_parser = prefix)]
+    secret_prefix: Option<String>,
+    /// Reject a KafkaUser with this name, such as that of a super user. May be repeated.
+    #[arg(long, value_name = "NAME", value_parser = name)]
+    reserved_user: Vec<String>,
     /// The Lease by which replicas elect the one that works [default: vltava-operator-CLUSTER].
     #[arg(long, value_name = "NAME", value_parser = name)]
     lease: Option<String>,
@@ -92,6 +98,8 @@ impl Operator {
             owner: format!("operator:{namespace}/{cluster}"),
             lease: self.lease.clone().unwrap_or_else(|| format!("vltava-operator-{cluster}")),
             clients_ca: self.clients_ca.clone().unwrap_or_else(|| format!("{cluster}-clients-ca")),
+            secret_prefix: self.secret_prefix.clone().unwrap_or_default(),
+            reserved_users: self.reserved_user.clone(),
             delete_topics: self.delete_topics,
             resync_interval: self.resync_interval,
             removal_delay: self.removal_delay,
@@ -124,6 +132,10 @@ impl Operator {
 
 fn name(text: &str) -> Result<String, &'static str> {
     operator::is_object_name(text).then(|| text.to_owned()).ok_or("expected lower-case letters, digits, `-` and `.`")
+}
+
+fn prefix(text: &str) -> Result<String, &'static str> {
+    name(&format!("{text}a")).map(|_| text.to_owned())
 }
 
 fn url(text: &str) -> Result<String, &'static str> {

@@ -48,12 +48,23 @@ pub struct Settings {
     pub lease: String,
     /// The Secret with the clients CA's `ca.key`. Its `ca.crt` is in the Secret with the suffix `-cert`.
     pub clients_ca: String,
+    /// The text before a user's name in the name of its Secret.
+    pub secret_prefix: String,
+    /// The names that no `KafkaUser` may have.
+    pub reserved_users: Vec<String>,
     /// Whether a topic is deleted with its resource.
     pub delete_topics: bool,
     /// How often an unchanged resource is compared with the cluster.
     pub resync_interval: Duration,
     /// How long a resource must stay absent before its object is removed.
     pub removal_delay: Duration,
+}
+
+impl Settings {
+    /// TLS users count too, because `ssl.principal.mapping.rules` can map `CN=admin` to `admin`.
+    fn is_reserved(&self, kind: Kind, name: &str) -> bool {
+        kind == Kind::User && self.reserved_users.iter().any(|it| it == name)
+    }
 }
 
 /// An operator that has made no request yet.

@@ -2,7 +2,7 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use manifests::{Kind, ObjectId};
+use manifests::{Document, Kind, Mode, ObjectId};
 use serde_json::{Map, Value, json};
 
 use crate::kubernetes::text;
@@ -50,16 +50,15 @@ pub(crate) struct Resource {
 impl Resource {
     pub(crate) fn new(kind: Kind, resource: &Value) -> Resource {
         let metadata = &resource["metadata"];
-        let annotations = &metadata["annotations"];
-        let is_unmanaged = text(&annotations["strimzi.io/managed"]).eq_ignore_ascii_case("false");
-        let is_paused = text(&annotations["strimzi.io/pause-reconciliation"]).eq_ignore_ascii_case("true");
+        let mode = mode_of(&metadata["annotations"]);
+        let is_unmanaged = mode == Some(Mode::Unmanaged);
         let is_with_strimzi =
             metadata["finalizers"].as_array().is_some_and(|all| all.contains(&json!(STRIMZI_FINALIZER)));
         let state = match () {
             () if is_with_strimzi => State::WithStrimzi,
             () if !metadata["deletionTimestamp"].is_null() => State::Deleting,
             () if is_unmanaged => State::Unmanaged,
-            () if is_paused => State::Paused,
+            () if mode == Some(Mode::Paused) => State::Paused,
             () => State::Managed,
         };
 
@@ -80,7 +79,7 @@ impl Resource {
             name: name.to_owned(),
             object: object.to_owned(),
             state,
-            is_managed: !(is_unmanaged || is_paused || is_with_strimzi),
+            is_managed: mode == Some(Mode::Managed) && !is_with_strimzi,
             rank: (is_unmanaged, bound.is_none(), created),
             inputs: hasher.finish(),
             json: kept.to_string().into(),
@@ -90,6 +89,28 @@ impl Resource {
     pub(crate) fn json(&self) -> Value {
         serde_json::from_str(&self.json).unwrap_or_default()
     }
+}
+
+/// The mode by the rule of `manifests`, even if the rest of the resource is invalid. `None` if an annotation is invalid.
+fn mode_of(annotations: &Value) -> Option<Mode> {
+    let mut annotations = annotations.as_object().cloned().unwrap_or_default();
+    annotations.retain(|key, _| key.starts_with("strimzi.io/"));
+    empty_document(&annotations).map(|document| document.mode)
+}
+
+/// A document that gives up the ownership of an object. The plan reads only its id and its mode.
+pub(crate) fn release_of(id: ObjectId) -> Document {
+    let mut document = empty_document(&Map::new()).expect("a user needs no fields");
+    document.id = id;
+    document.mode = Mode::Unmanaged;
+    document
+}
+
+fn empty_document(annotations: &Map<String, Value>) -> Option<Document> {
+    let metadata = json!({ "name": "empty", "annotations": annotations });
+    let resource =
+        json!({ "apiVersion": "kafka.strimzi.io/v1", "kind": "KafkaUser", "metadata": metadata, "spec": {} });
+    Document::from_json(&resource).ok()
 }
 
 /// Leaves out the status, the managed fields, and annotations such as kubectl's copy of the whole resource.
@@ -122,5 +143,25 @@ pub(crate) fn name_of(id: &ObjectId) -> &str {
     match id.kind {
         Kind::User => id.name.strip_prefix("User:CN=").or(id.name.strip_prefix("User:")).unwrap_or(&id.name),
         Kind::Topic | Kind::Connector => &id.name,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn annotations_mean_what_they_mean_to_the_plan() {
+        for (key, value, state, is_managed) in [
+            ("strimzi.io/pause-reconciliation", "yes", State::Paused, false),
+            ("strimzi.io/pause-reconciliation", "no", State::Managed, true),
+            ("strimzi.io/managed", "off", State::Unmanaged, false),
+            // Its task reports the invalid value, and its deletion removes nothing.
+            ("strimzi.io/managed", "flase", State::Managed, false),
+        ] {
+            let json = json!({ "metadata": { "name": "t", "annotations": { key: value } }, "spec": { "bad": 1 } });
+            let resource = Resource::new(Kind::Topic, &json);
+            assert_eq!((resource.state, resource.is_managed), (state, is_managed), "{key}: {value}");
+        }
     }
 }

@@ -1,10 +1,12 @@
 //! Reads and writes the Secrets of a batch of users.
 
-use manifests::{Authentication, User};
+use manifests::{Authentication, Cluster, Kind, ObjectId, User};
 use reqwest::Method;
 use serde_json::Value;
 use tracing::info;
+use types::ErrorCode;
 
+use crate::Settings;
 use crate::certificates::ClientsCa;
 use crate::kubernetes::{Api, is_object_name, text};
 use crate::secret::{UserSecret, password_in, value_of};
@@ -12,14 +14,15 @@ use crate::status::{Failure, Outcome};
 
 pub(crate) struct Secrets<'a> {
     api: &'a Api,
-    ca_name: &'a str,
+    settings: &'a Settings,
+    cluster: &'a mut Cluster,
     /// Read for the first TLS user of the batch.
     ca: Option<Result<ClientsCa, String>>,
 }
 
 impl<'a> Secrets<'a> {
-    pub(crate) fn new(api: &'a Api, ca_name: &'a str) -> Secrets<'a> {
-        Secrets { api, ca_name, ca: None }
+    pub(crate) fn new(api: &'a Api, settings: &'a Settings, cluster: &'a mut Cluster) -> Secrets<'a> {
+        Secrets { api, settings, cluster, ca: None }
     }
 
     /// Brings a user's Secret up to date, and gives `user` its password. The Secret is written before Kafka, so that no
@@ -35,11 +38,19 @@ impl<'a> Secrets<'a> {
             return Ok(());
         }
 
-        let name = text(&resource["metadata"]["name"]);
+        let username = text(&resource["metadata"]["name"]);
+        let name = &format!("{}{username}", self.settings.secret_prefix);
         let existing = self.find(name).await?;
-        let mut secret = UserSecret::new(name, existing.clone());
+        if existing.is_none() {
+            self.check_no_former_secret(resource, name).await?;
+        }
+
+        let mut secret = UserSecret::new(username, name, existing.clone());
         if matches!(user.authentication, Some(Authentication::Scram)) {
             let requested = self.requested_password(user).await?;
+            if requested.is_none() && value_of(&secret.secret, "password").is_none() {
+                self.check_may_generate_password(username, name).await?;
+            }
             user.password = Some(secret.ensure_password(requested)?.into());
         } else {
             let ca = self.clients_ca().await?;
@@ -48,15 +59,69 @@ impl<'a> Secrets<'a> {
         secret.ensure_metadata(user, resource);
 
         // Both requests fail if the Secret has changed since it was read.
-        if existing.is_none() {
+        if let Some(existing) = &existing {
+            self.update(name, existing, secret.secret).await?;
+        } else {
             self.api.write(Method::POST, &self.api.url("api/v1", "secrets"), &secret.secret).await?;
             info!("created the Secret {name}");
-        } else if existing.as_ref() != Some(&secret.secret) {
-            self.api.write(Method::PUT, &self.url(name), &secret.secret).await?;
+        }
+        outcome.set("secret", name.as_str());
+        Ok(())
+    }
+
+    async fn update(&self, name: &str, existing: &Value, mut secret: Value) -> Result<(), Failure> {
+        if secret == *existing {
+            return Ok(());
+        }
+        let mut result = self.api.write(Method::PUT, &self.url(name), &secret).await;
+
+        // Some clusters allow a change of the owners only with the permission to delete. The Secret then keeps its own.
+        let owners = &existing["metadata"]["ownerReferences"];
+        let is_forbidden = result.as_ref().is_err_and(|error| error.status == Some(403));
+        if is_forbidden && secret["metadata"]["ownerReferences"] != *owners {
+            secret["metadata"]["ownerReferences"] = owners.clone();
+            result = self.api.write(Method::PUT, &self.url(name), &secret).await;
+        }
+        if result?["metadata"]["resourceVersion"] != existing["metadata"]["resourceVersion"] {
             info!("updated the Secret {name}");
         }
-        outcome.set("secret", name);
         Ok(())
+    }
+
+    /// If the prefix is wrong, applications still use the Secret that the status names.
+    async fn check_no_former_secret(&self, resource: &Value, name: &str) -> Result<(), Failure> {
+        let former = text(&resource["status"]["secret"]);
+        if former == name || !is_object_name(former) || self.find(former).await?.is_none() {
+            return Ok(());
+        }
+        let message = format!(
+            "the user's Secret is {former}, but the operator expects {name}; set --secret-prefix (the chart's \
+             operator.secretPrefix) to match, or copy the Secret to {name}"
+        );
+        Err(Failure::new("InvalidSecret", message))
+    }
+
+    /// A new password would lock out the applications of a user that existed before its resource.
+    async fn check_may_generate_password(&mut self, username: &str, secret: &str) -> Result<(), Failure> {
+        let described = self.cluster.admin().describe_scram_credentials([username]).await;
+        let credentials = described.and_then(|each| each.into_values().next().transpose());
+        match credentials {
+            Ok(Some(mechanisms)) if !mechanisms.is_empty() => {}
+            Err(error) if error.code() != Some(ErrorCode::ResourceNotFound) => {
+                return Err(Failure::new("KafkaError", (self.cluster.explain)(&error)));
+            }
+            _ => return Ok(()),
+        }
+
+        let owned = self.cluster.owned_by(&self.settings.owner).await.map_err(|it| Failure::of_cluster(&it))?;
+        if owned.contains(&ObjectId { kind: Kind::User, name: format!("User:{username}") }) {
+            return Ok(());
+        }
+        let message = format!(
+            "the user already has a password, which is in no Secret {secret}; put it there under the key `password`, \
+             or refer to it with password.valueFrom, or run `vltava users delete {username}` to get a new one"
+        );
+        Err(Failure::new("InvalidSecret", message))
     }
 
     async fn requested_password(&self, user: &User) -> Result<Option<String>, Failure> {
@@ -79,7 +144,7 @@ impl<'a> Secrets<'a> {
     }
 
     async fn read_clients_ca(&self) -> Result<Result<ClientsCa, String>, Failure> {
-        let name = self.ca_name;
+        let name = &self.settings.clients_ca;
         let key = self.find(name).await?.and_then(|secret| value_of(&secret, "ca.key"));
         let certificate = self.find(&format!("{name}-cert")).await?.and_then(|secret| value_of(&secret, "ca.crt"));
         Ok(match certificate.zip(key) {

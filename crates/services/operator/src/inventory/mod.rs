@@ -5,8 +5,9 @@
 //! - An object is removed only while the last listing of its kind has succeeded, and no resource names it.
 //! - A topic is deleted only after a watched deletion of its managed resource.
 //! - A user or a connector is also removed if the resources of its kind lack it, unless there are none at all.
-//! - A removal waits until deletions have paused for the delay. If a namespace or a definition is being deleted, the
-//!   API server rejects the worker's last check by then.
+//! - A user or a connector whose last resource was not managed is released instead, so that no sweep finds it.
+//! - A removal waits until deletions have paused for the delay. The worker then checks that neither the namespace nor
+//!   the definition is being deleted.
 
 #[cfg(test)]
 mod tests;
@@ -60,6 +61,8 @@ pub(crate) enum Next {
     Retry,
     /// Now, in [`Lane::Moves`].
     Move,
+    /// Now, from the latest version of the resource, in the lane of its kind.
+    Again,
 }
 
 /// An object that has lost its resource.
@@ -69,6 +72,8 @@ pub(crate) struct Removal {
     pub(crate) object: String,
     /// The name that its resource had.
     pub(crate) resource: String,
+    /// The object stays, and only its ownership ends. That needs no delay.
+    pub(crate) is_release: bool,
     since: Instant,
 }
 
@@ -129,7 +134,7 @@ impl Inventory {
     }
 
     fn cancel_removals(&mut self, kind: Kind) {
-        for ((_, object), _) in self.removals.extract_if(.., |key, _| key.0 == kind) {
+        for ((_, object), _) in self.removals.extract_if(.., |key, it| key.0 == kind && !it.is_release) {
             warn!("{} {object} is kept: the watch ended just after its resource was deleted", kind.name());
         }
     }
@@ -139,7 +144,12 @@ impl Inventory {
         let is_gone = |key: &&Key| key.0 == kind && !names.contains(key.1.as_str());
         let gone: Vec<Key> = self.entries.keys().filter(is_gone).cloned().collect();
         for key in gone {
-            self.forget(&key, now);
+            let resource = self.entries[&key].resource.clone();
+            if kind != Kind::Topic && !resource.is_managed {
+                self.delete(resource, now);
+            } else {
+                self.forget(&key, now);
+            }
         }
 
         for resource in resources {
@@ -187,7 +197,13 @@ impl Inventory {
         // Only the resource that has managed a topic can delete it. Its status then names the topic.
         let may_delete = resource.is_managed && !resource.json()["status"]["topicName"].is_null();
         if !self.claims.contains_key(&object) && (resource.kind != Kind::Topic || may_delete) {
-            let removal = Removal { kind: resource.kind, object: resource.object, resource: resource.name, since: now };
+            let removal = Removal {
+                kind: resource.kind,
+                object: resource.object,
+                resource: resource.name,
+                is_release: !resource.is_managed,
+                since: now,
+            };
             self.removals.insert(object, removal);
         }
     }
@@ -217,7 +233,9 @@ impl Inventory {
         }
         // The longest wait first, so that retries cannot starve the others.
         due.sort_by_key(|entry| entry.due);
-        let tasks: Vec<Task> = due.into_iter().take(BATCH_SIZE).map(|entry| self.task_of(entry)).collect();
+        // A second move in a batch would start hours after its resource was read.
+        let size = if lane == Lane::Moves { 1 } else { BATCH_SIZE };
+        let tasks: Vec<Task> = due.into_iter().take(size).map(|entry| self.task_of(entry)).collect();
 
         for Task { resource, .. } in &tasks {
             let entry = self.entries.get_mut(&(resource.kind, resource.name.clone())).expect("it was just found");
@@ -251,6 +269,10 @@ impl Inventory {
                 entry.due = entry.due.min(now + delay);
             }
             Next::Move => entry.due = now,
+            Next::Again => {
+                entry.due = now;
+                entry.is_changed = true;
+            }
         }
     }
 
@@ -281,8 +303,10 @@ impl Inventory {
             return owned;
         }
         for name in owned {
-            self.removals
-                .insert((kind, name.clone()), Removal { kind, object: name.clone(), resource: name, since: now });
+            self.removals.insert(
+                (kind, name.clone()),
+                Removal { kind, object: name.clone(), resource: name, is_release: false, since: now },
+            );
         }
         Vec::new()
     }
@@ -292,13 +316,17 @@ impl Inventory {
         let due = self.removals_in(lane).filter(|(_, due)| *due <= now).take(BATCH_SIZE);
         let due: Vec<Removal> = due.map(|(removal, _)| removal.clone()).collect();
         for removal in &due {
-            self.removals.insert((removal.kind, removal.object.clone()), Removal { since: now, ..removal.clone() });
+            let since = if removal.is_release { now + self.removal_delay } else { now };
+            self.removals.insert((removal.kind, removal.object.clone()), Removal { since, ..removal.clone() });
         }
         due
     }
 
     fn removals_in(&self, lane: Lane) -> impl Iterator<Item = (&Removal, Instant)> {
         self.removals.values().filter(move |it| self.is_served(it.kind, lane)).map(|removal| {
+            if removal.is_release {
+                return (removal, removal.since);
+            }
             let quiet = self.last_deletion.map_or(removal.since, |last| last.max(removal.since)) + self.removal_delay;
             (removal, quiet.min(removal.since + self.removal_delay * MAX_DELAYS))
         })

@@ -199,3 +199,23 @@ fn removal_waits_for_a_pause_in_the_deletions_but_not_for_ever() {
     inventory.apply(Kind::Topic, Event::Interrupted, start);
     assert!(!inventory.is_pending(&removals[0]) && inventory.deadline(Lane::Kafka).is_none());
 }
+
+#[test]
+fn unmanaged_user_or_connector_is_released_when_its_resource_goes() {
+    for (kind, is_watched) in [(Kind::User, true), (Kind::User, false), (Kind::Connector, true)] {
+        let now = Instant::now();
+        let mut inventory = Inventory::new(RESYNC, DELAY);
+        let metadata = json!({ "name": "a", "annotations": { "strimzi.io/managed": "false" } });
+        let unmanaged = Resource::new(kind, &json!({ "metadata": metadata }));
+        let other = resource(kind, "b", "b", 1);
+        inventory.apply(kind, Event::Listed(vec![unmanaged.clone(), other.clone()]), now);
+        inventory.apply(kind, if is_watched { Event::Deleted(unmanaged) } else { Event::Listed(vec![other]) }, now);
+        inventory.sweep(kind, vec!["a".to_owned()], now);
+
+        // A release that fails is due again after the delay.
+        for (time, expected) in [(now, &[true][..]), (now, &[]), (now + DELAY, &[true])] {
+            let removals = inventory.take_removals(Lane::of(kind), time);
+            assert_eq!(removals.iter().map(|it| it.is_release).collect::<Vec<_>>(), expected);
+        }
+    }
+}

@@ -1,6 +1,7 @@
 //! Requests to the Kubernetes API server, within one namespace.
 
 pub(crate) mod lease;
+pub(crate) mod nesting;
 pub(crate) mod watch;
 
 use std::fmt;
@@ -9,7 +10,7 @@ use std::time::Duration;
 
 use reqwest::{Client, Method, RequestBuilder, Response};
 use runtime::Disk;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -123,6 +124,17 @@ impl Api {
         self.exchange(request.body(body.to_string())).await
     }
 
+    /// Fails while the namespace is being deleted. Reading the Namespace would need a ClusterRole, but a terminating
+    /// one also rejects each creation with 403, even in a dry run.
+    pub(crate) async fn check_namespace(&self) -> Result<(), Error> {
+        let secret = json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "generateName": "vltava-dry-run-" } });
+        match self.write(Method::POST, &self.url("api/v1", "secrets?dryRun=All"), &secret).await {
+            // These come from admission policies, which run after the check of the namespace.
+            Err(error) if matches!(error.status, Some(400 | 422)) => Ok(()),
+            result => result.map(drop),
+        }
+    }
+
     async fn exchange(&self, request: RequestBuilder) -> Result<Value, Error> {
         let mut response = self.send(request.timeout(REQUEST_TIMEOUT)).await?;
         parse(&http_client::read_body(&mut response, MAX_RESPONSE_BYTES).await?)
@@ -147,7 +159,7 @@ impl Api {
 
 fn parse(body: &[u8]) -> Result<Value, Error> {
     let not_json = |error| Error::local(format_args!("the Kubernetes API server's response is not JSON: {error}"));
-    serde_json::from_slice(body).map_err(not_json)
+    serde_json::from_slice(&nesting::truncate(body)).map_err(not_json)
 }
 
 fn read(file: &Path) -> Result<Vec<u8>, String> {

@@ -68,6 +68,16 @@ impl<'a> Collection<'a> {
         Ok(items.first().map(|item| item["metadata"]["labels"][CLUSTER_LABEL] == self.cluster))
     }
 
+    /// Whether the CustomResourceDefinition exists and is not being deleted. Discovery needs no permission, and omits
+    /// the verb `create` for a terminating definition.
+    pub(crate) async fn is_defined(&self) -> Result<bool, Error> {
+        let server = self.api.server.url.trim_end_matches('/');
+        let discovery = self.api.get(&format!("{server}/apis/kafka.strimzi.io/{}", self.version.get())).await?;
+        let resources = discovery["resources"].as_array().ok_or_else(not_a_list)?;
+        let verbs = resources.iter().find(|it| it["name"] == plural(self.kind)).and_then(|it| it["verbs"].as_array());
+        Ok(verbs.is_some_and(|verbs| verbs.iter().any(|verb| verb == "create")))
+    }
+
     /// Reports all events. It never returns.
     pub(crate) async fn follow(&self, report: &dyn Fn(Kind, Event)) {
         let plural = plural(self.kind);

@@ -40,15 +40,17 @@ fn invalid(message: impl ToString) -> Failure {
 
 /// The Secret of one user, while it is being brought up to date.
 pub(crate) struct UserSecret<'a> {
+    /// The user's name.
     name: &'a str,
     pub(crate) secret: Value,
     is_foreign: bool,
 }
 
 impl<'a> UserSecret<'a> {
-    pub(crate) fn new(name: &'a str, existing: Option<Value>) -> UserSecret<'a> {
+    pub(crate) fn new(name: &'a str, secret_name: &str, existing: Option<Value>) -> UserSecret<'a> {
         let is_foreign = existing.as_ref().is_some_and(|it| it["metadata"]["labels"][KIND_LABEL] != "KafkaUser");
-        let new = || json!({ "apiVersion": "v1", "kind": "Secret", "type": "Opaque", "metadata": { "name": name } });
+        let new =
+            || json!({ "apiVersion": "v1", "kind": "Secret", "type": "Opaque", "metadata": { "name": secret_name } });
         UserSecret { name, secret: existing.unwrap_or_else(new), is_foreign }
     }
 
@@ -125,7 +127,7 @@ impl<'a> UserSecret<'a> {
         invalid(format!(
             "the Secret {} belongs to something else and lacks {wanted}; rename the user, or let the operator write \
              the Secret by labelling it {KIND_LABEL}=KafkaUser",
-            self.name
+            text(&self.secret["metadata"]["name"])
         ))
     }
 

@@ -39,7 +39,7 @@ fn certificate_is_replaced_exactly_when_it_is_due() {
     for _ in 0..100 {
         day += i64::try_from(random.next_u64() % 25).unwrap();
         ca ^= usize::from(random.next_u64().is_multiple_of(10));
-        let mut secret = UserSecret::new("ann", stored.clone());
+        let mut secret = UserSecret::new("ann", "ann", stored.clone());
         assert_eq!(secret.ensure_certificate(&user, Ok(&cas[ca]), START + day * SECONDS_PER_DAY), Ok(None));
         secret.ensure_metadata(&user, &resource);
 
@@ -62,7 +62,7 @@ fn certificate_is_replaced_exactly_when_it_is_due() {
 #[test]
 fn certificate_outlives_its_ca_secret_with_a_warning_and_then_fails() {
     let (user, resource) = user(&json!({ "type": "tls" }));
-    let mut secret = UserSecret::new("ann", None);
+    let mut secret = UserSecret::new("ann", "ann", None);
     let ca = clients_ca(2023);
     assert_eq!(secret.ensure_certificate(&user, Ok(&ca), START), Ok(None));
     secret.ensure_metadata(&user, &resource);
@@ -81,7 +81,7 @@ fn certificate_outlives_its_ca_secret_with_a_warning_and_then_fails() {
 fn secret_of_something_else_is_used_but_never_written() {
     let existing = json!({ "metadata": { "name": "ann" }, "data": { "password": STANDARD.encode("theirs") } });
     let (user, resource) = user(&json!({ "type": "tls" }));
-    let mut secret = UserSecret::new("ann", Some(existing.clone()));
+    let mut secret = UserSecret::new("ann", "ann", Some(existing.clone()));
     assert_eq!(secret.ensure_password(None).unwrap(), "theirs");
     assert!(secret.ensure_password(Some("other".to_owned())).unwrap_err().message.contains("something else"));
     assert!(secret.ensure_certificate(&user, Ok(&clients_ca(2100)), START).is_err());

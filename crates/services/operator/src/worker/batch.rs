@@ -8,14 +8,17 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::{Log, Worker, log_changes};
-use crate::connectors;
 use crate::inventory::{Lane, Next, Task};
+use crate::kubernetes::nesting::is_truncated;
 use crate::resource::{STRIMZI_FINALIZER, State, objects_of};
 use crate::status::{Failure, Outcome, Verdict};
 use crate::users::Secrets;
+use crate::{Settings, connectors};
 
 /// Each concurrent status update needs a connection to the API server.
 const CONCURRENT_UPDATES: usize = 8;
+/// Kafka's default, which a mirror gives to every topic. A plan that lacks the brokers' default marks its removal.
+const DEFAULT_TOMBSTONE_RETENTION: &str = "delete.retention.ms: 86400000";
 
 /// A resource on its way through a batch.
 struct Item {
@@ -36,19 +39,19 @@ impl Item {
 
 impl Worker<'_> {
     pub(super) async fn reconcile(&mut self, tasks: Vec<Task>) {
-        let mut secrets = Secrets::new(self.term.api, &self.term.settings.clients_ca);
+        let mut secrets = Secrets::new(self.term.api, self.term.settings, self.cluster);
         let mut items = Vec::new();
         for task in tasks {
             let json = task.resource.json();
             let mut item = Item { task, json, document: None, outcome: Outcome::default(), next: Next::Resync };
-            if let Err(failure) = prepare(&mut item, &mut secrets).await {
+            if let Err(failure) = prepare(&mut item, self.term.settings, &mut secrets).await {
                 item.fail(failure);
             }
             items.push(item);
         }
 
         let result = self.execute(&mut items).await;
-        for item in items.iter_mut().filter(|item| item.next != Next::Move) {
+        for item in items.iter_mut().filter(|item| !matches!(item.next, Next::Move | Next::Again)) {
             if let Err(failure) = self.conclude(item, &result).await {
                 item.fail(failure);
             }
@@ -74,12 +77,27 @@ impl Worker<'_> {
         let mut plan = manifests::plan(&request, &self.cluster.snapshot(&request).await?);
         plan.steps.values_mut().for_each(reject_adoption_that_deletes);
         self.cluster.validate(&mut plan).await;
-        if self.lane != Lane::Moves {
-            items.iter_mut().for_each(|item| defer_move(item, &mut plan));
+        if self.lane == Lane::Moves {
+            let [item] = items else { unreachable!("the lane takes one task at a time") };
+            return self.move_replicas(item, &plan).await;
         }
+        items.iter_mut().for_each(|item| defer_move(item, &mut plan));
         self.cluster.execute(&mut plan, OnFailure::Continue, &Log).await;
         log_changes(&plan);
         Ok(Some(plan))
+    }
+
+    /// Executes only the move of a validated plan. Unless that fails, the resource returns to the lane of its kind.
+    async fn move_replicas(&mut self, item: &mut Item, plan: &Plan) -> Result<Option<Plan>, Problem> {
+        let is_moving = plan.steps.values().any(|step| step.problem.is_none() && step.moves_replicas());
+        if let Some(document) = item.document.clone().filter(|_| is_moving) {
+            let executed = self.execute_move(document).await?;
+            if executed.has_problems() {
+                return Ok(Some(executed));
+            }
+        }
+        item.next = Next::Again;
+        Ok(None)
     }
 
     /// Fills in the outcome of a resource that was in the plan.
@@ -121,7 +139,8 @@ impl Worker<'_> {
         let status = item.outcome.status(resource.kind, &item.json, crate::now());
         // The known status can lack the operator's last update, if that was a moment ago.
         let may_be_stale = item.task.is_changed || self.lane == Lane::Moves;
-        if resource.state == State::Deleting || (status == item.json["status"] && !may_be_stale) {
+        let has_outcome = resource.state != State::Deleting && item.next != Next::Again;
+        if !has_outcome || (status == item.json["status"] && !may_be_stale) {
             return;
         }
 
@@ -148,7 +167,7 @@ impl Worker<'_> {
 }
 
 /// Decides whether a resource goes into the plan, and writes a user's Secret.
-async fn prepare(item: &mut Item, secrets: &mut Secrets<'_>) -> Result<(), Failure> {
+async fn prepare(item: &mut Item, settings: &Settings, secrets: &mut Secrets<'_>) -> Result<(), Failure> {
     let Task { resource, rival, .. } = &item.task;
     match resource.state {
         State::Managed => {}
@@ -175,6 +194,11 @@ async fn prepare(item: &mut Item, secrets: &mut Secrets<'_>) -> Result<(), Failu
         }
     }
 
+    if settings.is_reserved(resource.kind, &resource.name) {
+        let message =
+            format!("the user {} is reserved for the cluster's own services; choose another name", resource.name);
+        return Err(Failure::new("ResourceConflict", message));
+    }
     let mut document = read(&item.json)?;
     check_identity(&item.task, &document)?;
     if let Spec::User(user) = &mut document.spec {
@@ -185,6 +209,9 @@ async fn prepare(item: &mut Item, secrets: &mut Secrets<'_>) -> Result<(), Failu
 }
 
 fn read(resource: &Value) -> Result<Document, Failure> {
+    if is_truncated(&resource["spec"]) {
+        return Err(Failure::new("InvalidResource", "`spec` is nested too deeply; write such a value as a string"));
+    }
     Document::from_json(resource).map_err(|problem| Failure::new("InvalidResource", problem.message))
 }
 
@@ -220,7 +247,8 @@ fn former_principal(item: &Item) -> Option<ObjectId> {
 /// into overrides. Nobody reads this plan, so removing one must not delete records.
 fn reject_adoption_that_deletes(step: &mut Step) {
     let is_adopted = matches!(step.ownership, Ownership::Claim(_)) && step.problem.is_none();
-    let removed = step.lines().iter().find_map(|line| Some((&line.text, line.risk.filter(|_| line.sign == '-')?)));
+    let mut lines = step.lines().iter().filter(|line| line.text != DEFAULT_TOMBSTONE_RETENTION);
+    let removed = lines.find_map(|line| Some((&line.text, line.risk.filter(|_| line.sign == '-')?)));
     if is_adopted && let Some((setting, risk)) = removed {
         let message = format!("the topic has {setting}, and removing that {risk}; add the key to spec.config");
         step.problem = Some(Problem { message, ..Problem::default() });

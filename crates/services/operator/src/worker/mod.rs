@@ -1,6 +1,7 @@
 //! The loop of one lane: it takes due work from the inventory, and sleeps when there is none.
 
 mod batch;
+mod moves;
 mod removals;
 
 use std::pin::pin;

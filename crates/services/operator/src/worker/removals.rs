@@ -1,12 +1,12 @@
 //! Removes the objects that have lost their resources. `inventory` has the rules.
 
-use manifests::{Kind, ObjectId, Request};
+use manifests::{Kind, Request};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::{Log, Worker, log_changes};
 use crate::inventory::Removal;
-use crate::resource::{name_of, objects_of, plural};
+use crate::resource::{name_of, objects_of, plural, release_of};
 
 impl Worker<'_> {
     /// Finds the users or connectors whose resources were deleted while no operator watched.
@@ -40,9 +40,19 @@ impl Worker<'_> {
             return;
         }
 
-        let objects: Vec<ObjectId> = removals.iter().flat_map(|it| objects_of(it.kind, &it.object)).collect();
+        let mut objects = Vec::new();
+        let mut documents = Vec::new();
+        for removal in &removals {
+            let ids = objects_of(removal.kind, &removal.object);
+            if removal.is_release || self.term.settings.is_reserved(removal.kind, &removal.object) {
+                documents.extend(ids.into_iter().map(release_of));
+            } else {
+                objects.extend(ids);
+            }
+        }
         let delete_topics = self.term.settings.delete_topics;
-        let request = Request { removal: manifests::Removal::Only(objects), delete_topics, ..self.request() };
+        let request =
+            Request { documents, removal: manifests::Removal::Only(objects), delete_topics, ..self.request() };
         let plan = match self.cluster.reconcile(&request, &Log).await {
             Ok(plan) => plan,
             Err(problem) => return warn!("cannot remove the objects of deleted resources: {}", problem.message),
@@ -60,7 +70,22 @@ impl Worker<'_> {
 
     /// Asks the API server once more, because the watch may be behind, and reports a lost label as a deletion.
     async fn is_confirmed(&self, removal: &Removal) -> Result<bool, crate::kubernetes::Error> {
-        let is_selected = self.term.collection(removal.kind).is_selected(&removal.resource).await?;
+        if removal.is_release {
+            return Ok(true);
+        }
+        let collection = self.term.collection(removal.kind);
+        let is_selected = collection.is_selected(&removal.resource).await?;
+
+        // A listing also succeeds, without items, while the namespace or the definition is terminating.
+        self.term.api.check_namespace().await?;
+        if !collection.is_defined().await? {
+            warn!(
+                "{} {} is kept: the definition of its resource is being deleted",
+                removal.kind.name(),
+                removal.object
+            );
+            return Ok(false);
+        }
         if removal.kind != Kind::Topic {
             return Ok(is_selected != Some(true));
         }

@@ -1,0 +1,54 @@
+//! Cuts deep nesting out of JSON text. The API server accepts far more levels than the 128 of `serde_json`, and one such
+//! resource must not make a whole listing unreadable.
+
+use serde_json::Value;
+
+const MAX_DEPTH: usize = 64;
+/// The JSON string that stands for an array or an object below that depth.
+const MARKER: &str = r#""\u0000nested too deeply""#;
+
+/// Replaces each array and object below [`MAX_DEPTH`] with a marker.
+pub(super) fn truncate(json: &[u8]) -> Vec<u8> {
+    let mut kept = Vec::with_capacity(json.len());
+    let mut depth = 0_usize;
+    let mut is_in_string = false;
+    let mut is_escaped = false;
+    for &byte in json {
+        let was_kept = depth <= MAX_DEPTH;
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' => is_escaped = true,
+            b'"' => is_in_string = !is_in_string,
+            b'[' | b'{' if !is_in_string => depth += 1,
+            b']' | b'}' if !is_in_string => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        match (was_kept, depth <= MAX_DEPTH) {
+            (true, true) => kept.push(byte),
+            (true, false) => kept.extend_from_slice(MARKER.as_bytes()),
+            (false, _) => {}
+        }
+    }
+    kept
+}
+
+/// Whether a part of the value was cut out.
+pub(crate) fn is_truncated(value: &Value) -> bool {
+    value.to_string().contains(MARKER)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_deep_item_of_a_list_is_truncated() {
+        let text = r#""]}\"[{\\""#;
+        for depth in 0..300 {
+            let json = format!("[{}{text}{},{text}]", r#"{"[":"#.repeat(depth), "}".repeat(depth));
+            let list = crate::kubernetes::parse(json.as_bytes()).unwrap();
+            assert_eq!(is_truncated(&list[0]), depth >= MAX_DEPTH, "{depth}");
+            assert_eq!(list[1].to_string(), text);
+        }
+    }
+}

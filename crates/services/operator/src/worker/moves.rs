@@ -1,0 +1,47 @@
+//! A change of a topic's replication factor, which has its own lane because it can take hours.
+//!
+//! By its end the resource may have been corrected or paused. So the lane executes only the move, and the other changes
+//! are planned afterwards, from the latest version of the resource.
+
+use manifests::{Document, OnFailure, Plan, Problem, Request, Spec};
+use vltava_client::{ConfigResource, ConfigSource, DescribeConfigs};
+
+use super::{Log, Worker, log_changes};
+
+const MIN_ISR: &str = "min.insync.replicas";
+
+impl Worker<'_> {
+    /// Executes a topic's change of `replicas`, and none of its other changes.
+    pub(super) async fn execute_move(&mut self, mut document: Document) -> Result<Plan, Problem> {
+        self.reduce_to_move(&mut document).await?;
+        let request = Request { documents: vec![document], ..self.request() };
+        let mut plan = manifests::plan(&request, &self.cluster.snapshot(&request).await?);
+        self.cluster.execute(&mut plan, OnFailure::Continue, &Log).await;
+        log_changes(&plan);
+        Ok(plan)
+    }
+
+    /// Gives the document the topic's current overrides and partitions.
+    async fn reduce_to_move(&self, document: &mut Document) -> Result<(), Problem> {
+        let Spec::Topic(topic) = &mut document.spec else { return Ok(()) };
+        let resources = vec![ConfigResource::topic(document.id.name.as_str())];
+        let described = self.cluster.admin().describe_configs(resources, DescribeConfigs::default()).await;
+        let entries = described.into_values().next().expect("each resource has a result");
+        let entries =
+            entries.map_err(|error| Problem { message: (self.cluster.explain)(&error), ..Problem::default() })?;
+
+        let min_isr =
+            entries.iter().find(|it| it.name == MIN_ISR).and_then(|it| it.value.as_ref()?.parse::<i16>().ok());
+        let overrides = entries.into_iter().filter(|it| it.source == ConfigSource::DynamicTopic && !it.is_read_only);
+        let current = overrides.filter_map(|it| Some((it.name, it.value?))).collect();
+        let mut desired = std::mem::replace(&mut topic.config, current);
+        topic.partitions = None;
+
+        // Fewer replicas can need a lower minimum, which is set before the move.
+        if min_isr > topic.replicas {
+            topic.config.remove(MIN_ISR);
+            topic.config.extend(desired.remove_entry(MIN_ISR));
+        }
+        Ok(())
+    }
+}
