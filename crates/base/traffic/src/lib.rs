@@ -15,6 +15,9 @@ pub use query::{Client, ClientQuery, ClientRate, GraphQuery, GroupLag, Query, Re
 /// The console's client id. What it fetches does not count as consumed in DescribeActivity.
 pub const CONSOLE_CLIENT_ID: &str = "vltava-console";
 
+/// The client id of the commands that fetch records only to find a group's lag.
+pub const LAG_CLIENT_ID: &str = "vltava-lag";
+
 /// The connector of a source task's producer. Apache Kafka's workers use the same client ids.
 pub fn source_connector(client_id: &str) -> Option<&str> {
     let (name, task) = client_id.strip_prefix("connector-producer-")?.rsplit_once('-')?;

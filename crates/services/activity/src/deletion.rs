@@ -30,7 +30,7 @@ pub struct Doomed {
     /// A client has used it within [`IN_USE_MS`], or a group with members reads it. Where the brokers do not know all
     /// of that time, a group's offsets count too.
     pub is_in_use: bool,
-    /// Whether a broker cannot report its clients.
+    /// Whether a broker cannot report its clients, or the brokers know only a part of that time.
     pub is_uncertain: bool,
     /// One line for each client and group. Clients have chosen the names.
     pub users: Vec<String>,
@@ -68,8 +68,14 @@ pub async fn preview(admin: &Admin, names: &[String]) -> Preview {
 
         let has_members = groups.values().any(|group| group.members > 0);
         let is_in_use = used == Use::Used || has_members || (used == Use::Unknown && !groups.is_empty());
-        let is_uncertain = used == Use::Unknown && !preview.notes.is_empty();
-        let users = [client_lines(topic, usage.now_ms), group_lines(&groups)].concat();
+        let is_uncertain = used == Use::Unknown && (topic.predates_history || !preview.notes.is_empty());
+        let mut users = [client_lines(topic, usage.now_ms), group_lines(&groups)].concat();
+        if is_uncertain && topic.predates_history {
+            users.push(format!(
+                "the brokers know its clients only for the last {}",
+                span(usage.now_ms - topic.known_since_ms)
+            ));
+        }
         preview.topics.insert(name, Doomed { is_protected, is_in_use, is_uncertain, users });
     }
     preview

@@ -35,6 +35,8 @@ pub struct TopicUsage {
     pub last: LastUse,
     /// An earlier use may be missing, or the topic did not exist before.
     pub known_since_ms: TimestampMs,
+    /// Whether the topic existed before that time.
+    pub predates_history: bool,
     /// The writers and readers of the last 30 days, the latest first. Empty unless they were requested.
     pub users: Vec<User>,
     /// Whether a limit has displaced some of them.
@@ -173,6 +175,7 @@ pub fn combine(reports: &mut Reports) -> Usage {
         usage.topics.entry(part.topic.clone()).or_insert_with(empty).add(part);
     }
     for topic in usage.topics.values_mut() {
+        topic.predates_history = topic.known_since_ms <= since_ms;
         topic.known_since_ms = topic.known_since_ms.max(since_ms);
         topic.users.shared_sort_by(|a, b| b.last.latest_ms().cmp(&a.last.latest_ms()));
     }

@@ -73,6 +73,9 @@ async fn a_topic_is_unused_only_while_nobody_polls_it_and_no_history_is_missing(
 
     cluster.stop(2).await;
     assert_eq!(usage(&cluster, "forgotten").await.use_since(minute_ago), Use::Unknown);
+    assert!(
+        activity::deletion::preview(&admin(&cluster), &["forgotten".to_owned()]).await.topics["forgotten"].is_uncertain
+    );
     let (disk, path) = (cluster.disk(2).clone(), cluster.data(2).join("vltava-usage"));
     let earlier = disk.read(&path).unwrap();
     cluster.start(&[2]).await;

@@ -44,6 +44,12 @@ async fn topics_sort_by_size_and_a_short_history_lists_none_as_unused() {
     user.run("produce orders many").succeeded();
     assert_eq!(user.run("topics list --sort size").succeeded().out, "orders\na-small\nb-empty\n");
 
+    user.run("topics create _vltava_owners connect-offsets").succeeded();
+    user.run("groups reset-offsets old --topic a-small --to-earliest --execute").succeeded();
+    user.run("groups describe old").succeeded();
+    assert!(!user.run("topics describe a-small --long").succeeded().out.contains("vltava-lag"));
+    assert!(user.run("topics describe a-small --long --json").succeeded().out.contains(r#""last_read_ms": null"#));
+
     let names = user.run("topics list --unused 30d").succeeded();
     assert!(names.out.is_empty() && names.err.contains("the use of 1 topic is unknown"), "{names:?}");
     let table = shown(&user, "topics list --unused 30d").join("\n");

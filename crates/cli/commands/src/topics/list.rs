@@ -109,7 +109,7 @@ impl List {
         let has_internal = !self.exclude_internal && self.unused.is_none();
         let mut topics = Vec::new();
         for topic in admin.list_topics().await?.into_iter().filter(|it| has_internal || !it.is_internal) {
-            if self.unused.is_some() && topic.name == storage::CATALOG_TOPIC {
+            if self.unused.is_some() && holds_state(&topic.name) {
                 continue;
             }
             let document = json!({ "name": topic.name, "id": topic.id.to_string(), "internal": topic.is_internal });
@@ -166,6 +166,11 @@ impl Order {
         };
         weight.unwrap_or(f64::MIN)
     }
+}
+
+/// Services and Streams applications read such a topic only when they start, and cannot start without it.
+fn holds_state(name: &str) -> bool {
+    name.starts_with('_') || metadata::state::StateTopic::named(name).is_some()
 }
 
 /// Removes the topics in use, and returns a note on those whose use is unknown. A script could delete what it gets, so

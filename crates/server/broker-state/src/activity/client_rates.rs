@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use traffic::Values;
@@ -36,6 +37,8 @@ pub struct Counts {
     pub produced_records: u64,
     /// Also true for a fetch that found no records.
     pub has_fetched: bool,
+    /// When the last request arrived, on the monotonic clock.
+    pub last_at: Duration,
 }
 
 impl Counts {
@@ -45,6 +48,7 @@ impl Counts {
         self.fetched_bytes += other.fetched_bytes;
         self.produced_records += other.produced_records;
         self.has_fetched |= other.has_fetched;
+        self.last_at = other.last_at;
     }
 }
 
@@ -139,8 +143,13 @@ impl ClientRates {
         is_first
     }
 
-    /// Turns the counts of an interval into rates, and passes each to `visit`.
-    pub(super) fn sample(&self, seconds: f32, now_ms: TimestampMs, visit: &mut dyn FnMut(&Identity, Uuid, Counts)) {
+    /// Turns the counts of an interval into rates, and passes each to `visit`. Returns whether a limit may have left some out.
+    pub(super) fn sample(
+        &self,
+        seconds: f32,
+        now_ms: TimestampMs,
+        visit: &mut dyn FnMut(&Identity, Uuid, Counts),
+    ) -> bool {
         let used = std::mem::take(&mut *self.used.lock());
         self.interval.fetch_add(1, Ordering::Relaxed);
         let mut sample = self.sample.lock();
@@ -155,8 +164,10 @@ impl ClientRates {
             was_active || (!is_crowded && now_ms - pair.used_at_ms < IDLE_MS)
         });
 
+        let mut is_at_limit = used.meters.len() >= MAX_METERS || used.counts >= MAX_COUNTS;
         for meter in used.meters {
             let topics = std::mem::take(&mut *meter.topics.lock());
+            is_at_limit |= topics.len() >= MAX_TOPICS_PER_METER;
             for (topic, counts) in topics {
                 visit(&meter.identity, topic, counts);
                 // Nor must readers that find no records.
@@ -167,6 +178,7 @@ impl ClientRates {
                 }
             }
         }
+        is_at_limit
     }
 
     /// Visits the counts since the last sample.

@@ -29,6 +29,7 @@ pub use user_bytes::UserBytes;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 pub use observe::escape::shortened;
 use parking_lot::{Mutex, MutexGuard};
@@ -60,6 +61,7 @@ pub struct RecentActivity {
     pub topic_users: TopicUsers,
     pub user_bytes: Mutex<UserBytes>,
     pub changes: Changes,
+    clock: Clock,
 }
 
 impl RecentActivity {
@@ -78,6 +80,7 @@ impl RecentActivity {
             topic_users: TopicUsers::open(node, directory, clock.now_ms()),
             user_bytes: Mutex::default(),
             changes: Changes::new(node, incarnation),
+            clock: clock.clone(),
         }
     }
 
@@ -100,21 +103,27 @@ impl RecentActivity {
         self.connector_history.lock().record(interval.start_ms, connectors);
     }
 
+    fn now(&self) -> Now {
+        Now { ms: self.clock.now_ms(), monotonic: self.clock.monotonic() }
+    }
+
     fn sample_clients(&self, interval: &rates::Interval, cluster: &Cluster) {
         let now_ms = interval.end_ms;
         let mut ledger = self.topic_users.current(cluster, now_ms);
         let mut user_bytes = self.user_bytes.lock();
         user_bytes.expire(now_ms);
 
-        self.client_rates.sample(interval.seconds, now_ms, &mut |client, topic, counts| {
-            note_user(&mut ledger, client, topic, counts, now_ms);
+        let is_at_limit = self.client_rates.sample(interval.seconds, now_ms, &mut |client, topic, counts| {
+            note_user(&mut ledger, client, topic, counts, self.now());
             user_bytes.add(&client.principal, [counts.produced_bytes, counts.fetched_bytes], now_ms);
         });
         // The topics' own counters also have the traffic that exceeds the limits on clients.
-        for (topic, [bytes_in, bytes_out, _]) in &interval.topics {
-            let written_ms = (*bytes_in > 0.0).then_some(now_ms);
-            let read_ms = (*bytes_out > 0.0).then_some(now_ms);
-            ledger.note_use(*topic, LastUse { written_ms, read_ms });
+        if is_at_limit {
+            for (topic, [bytes_in, bytes_out, _]) in &interval.topics {
+                let written_ms = (*bytes_in > 0.0).then_some(now_ms);
+                let read_ms = (*bytes_out > 0.0).then_some(now_ms);
+                ledger.note_use(*topic, LastUse { written_ms, read_ms });
+            }
         }
     }
 
@@ -122,7 +131,7 @@ impl RecentActivity {
     pub fn save_users(&self, partitions: &Partitions, cluster: &Cluster, now_ms: TimestampMs) {
         let mut ledger = self.topic_users.current(cluster, now_ms);
         let has_new = self.client_rates.for_each_new(&mut |client, topic, counts| {
-            note_user(&mut ledger, client, topic, counts, now_ms);
+            note_user(&mut ledger, client, topic, counts, self.now());
         });
         drop(ledger);
 
@@ -135,18 +144,27 @@ impl RecentActivity {
     pub fn current_users(&self, cluster: &Cluster, now_ms: TimestampMs) -> MutexGuard<'_, Ledger> {
         let mut ledger = self.topic_users.current(cluster, now_ms);
         self.client_rates.for_each_unsampled(&mut |client, topic, counts| {
-            note_user(&mut ledger, client, topic, counts, now_ms);
+            note_user(&mut ledger, client, topic, counts, self.now());
         });
         ledger
     }
 }
 
-fn note_user(ledger: &mut Ledger, client: &Identity, topic: Uuid, counts: Counts, now_ms: TimestampMs) {
-    // Someone who looks at a topic in the console does not depend on it.
-    let is_reader = counts.has_fetched && client.client_id.as_str() != traffic::CONSOLE_CLIENT_ID;
-    let last =
-        LastUse { written_ms: (counts.produced_bytes > 0).then_some(now_ms), read_ms: is_reader.then_some(now_ms) };
-    if last != LastUse::default() {
-        ledger.note_user(topic, [&client.principal, &client.client_id, &client.host], last);
+fn note_user(ledger: &mut Ledger, client: &Identity, topic: Uuid, counts: Counts, now: Now) {
+    // Someone who looks at a topic or at its lag does not depend on it.
+    let only_looks = [traffic::CONSOLE_CLIENT_ID, traffic::LAG_CLIENT_ID].contains(&client.client_id.as_str());
+    let at_ms = now.ms - now.monotonic.saturating_sub(counts.last_at).as_millis() as TimestampMs;
+
+    let written_ms = (counts.produced_bytes > 0).then_some(at_ms);
+    let read_ms = (counts.has_fetched && !only_looks).then_some(at_ms);
+    if written_ms.or(read_ms).is_some() {
+        ledger.note_user(topic, [&client.principal, &client.client_id, &client.host], LastUse { written_ms, read_ms });
     }
+}
+
+/// One moment on both clocks.
+#[derive(Clone, Copy)]
+struct Now {
+    ms: TimestampMs,
+    monotonic: Duration,
 }

@@ -73,8 +73,10 @@ impl TopicUsers {
     }
 
     /// Takes the incarnation id of the registration that this process has replaced.
-    pub fn check_predecessor(&self, incarnation: Option<Uuid>, now_ms: TimestampMs) {
-        self.ledger.lock().check_predecessor(incarnation, now_ms);
+    pub fn check_predecessor(&self, incarnation: Option<Uuid>, cluster: &Cluster, now_ms: TimestampMs) {
+        // The topics that exist already are then known to be older than a new ledger.
+        let mut ledger = if incarnation.is_some() { self.current(cluster, now_ms) } else { self.ledger.lock() };
+        ledger.check_predecessor(incarnation, now_ms);
     }
 
     /// The ledger, with the topics and the active brokers of the present image.

@@ -26,7 +26,7 @@ impl Context {
     }
 
     fn count(&self, topic: &Topic, counts: Counts) {
-        self.node.activity.client_rates.add(self.meter(), topic.id(), counts);
+        self.node.activity.client_rates.add(self.meter(), topic.id(), Counts { last_at: self.started, ..counts });
     }
 
     fn meter(&self) -> &Arc<Meter> {
