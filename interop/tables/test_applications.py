@@ -207,3 +207,34 @@ def test_copies_equal_their_source_after_real_migrations(kind, folder):
         wait_for("the last read", lambda: "tables_left" not in json.dumps(details()), seconds=300)
         wait_for(f"copies that stay equal with SEED={SEED}", lambda: not differences(database, lake), max_delay=2)
         wait_for("the end of all conditions", lambda: problems(lake, worker), until=lambda it: not it, max_delay=1)
+
+
+# The old type and value, the new type and its expression, and the text in the copy.
+TYPE_CHANGES = [
+    ("int", "1700000000", "timestamptz", "to_timestamp({})", "2023-11-14"),
+    ("int", "20260131", "date", "{}::text::date", "2026-01-31"),
+    ("int", "5", "int[]", "array[{}]", "[5]"),
+    ("timestamptz", "'2023-11-14 22:13:20Z'", "bigint", "extract(epoch from {})", "1700000000"),
+    ("time", "'10:00'", "timestamp", "date '2026-01-31' + {}", "2026-01-31"),
+    ("text", "'00ff80'", "bytea", "decode({}, 'hex')", "\\x00ff80"),
+]
+
+
+def test_sql_sink_follows_types_that_are_no_wider(folder):
+    database = OnPostgres(folder)
+    with (cluster("types", folder, {"auto.create.topics.enable": "true"}) as nodes, database.server,
+          Worker(folder, nodes.brokers[0], "workers", QUICK_RECOVERY) as worker):
+        worker.create("shop", database.prepare() | {"auto.repair": "true"})
+        worker.create("copy", SINK | database.sink)
+        source, copy = database.connect("app"), database.connect("copy")
+        columns = ", ".join(f"c{index} {old} DEFAULT {value}" for index, (old, value, *_) in enumerate(TYPE_CHANGES))
+        source.execute(f"CREATE TABLE t (id int PRIMARY KEY, {columns}); INSERT INTO t VALUES (1)")
+        wait_for("the first row", lambda: read_tables(database, "copy").get("t"))
+
+        for index, (_, _, new, using, _) in enumerate(TYPE_CHANGES):
+            column = f"c{index}"
+            source.execute(f"ALTER TABLE t ALTER {column} DROP DEFAULT, ALTER {column} TYPE {new} "
+                           f"USING {using.format(column)}")
+        query = f"SELECT {', '.join(f'c{index}::text' for index in range(len(TYPE_CHANGES)))} FROM t"
+        wait_for("the new values", lambda: copy.execute(query, prepare=False).fetchone(),
+                 until=lambda row: all(it.startswith(change[-1]) for it, change in zip(row, TYPE_CHANGES, strict=True)))

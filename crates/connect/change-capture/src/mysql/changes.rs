@@ -383,7 +383,9 @@ impl<'a> Changes<'a> {
         let (server, settings) = (self.capture.server.clone(), self.capture.settings.clone());
         let has_ids = server.variable("binlog_alter_two_phase") != "ON";
         let is_followed = has_ids && Parsed::new(sql, server.is_mariadb).only_renames_columns();
-        for name in ddl.names.iter().filter(|_| ddl.changes_rows) {
+        let first = ddl.names.first().filter(|_| ddl.action == "ALTER");
+        let changes_rows = ddl.changes_rows || first.is_some_and(|name| self.capture.columns.reuses_name(name, sql));
+        for name in ddl.names.iter().filter(|_| changes_rows) {
             let has_copies = match name.table.is_empty() {
                 true => settings.captures_database(name)? && settings.may_list_tables_of(&name.database),
                 false => settings.captures(name)?,

@@ -62,6 +62,18 @@ impl AlteredColumns {
         }
     }
 
+    /// Whether a statement adds a column with a name that an earlier one had, whose values a copy still has.
+    pub(super) fn reuses_name(&self, name: &Name, sql: &str) -> bool {
+        let Some(ids) = self.get(name) else { return false };
+        let is_filler =
+            |word: &&str| ["COLUMN", "IF", "NOT", "EXISTS", ""].iter().any(|it| word.eq_ignore_ascii_case(it));
+        let words = sql.split(|it: char| it.is_whitespace() || "`\",()".contains(it));
+        let words = Vec::from_iter(words.filter(|word| !is_filler(word)));
+
+        let mut added = words.windows(2).filter(|pair| pair[0].eq_ignore_ascii_case("ADD")).map(|pair| pair[1]);
+        added.any(|column| ids.by_name.keys().any(|known| known.eq_ignore_ascii_case(column) && ids.is_vacated(known)))
+    }
+
     fn edit(&mut self, name: &Name, time_us: i64) -> &mut ColumnIds {
         self.has_changed = true;
         self.tables.entry(name.to_string()).or_insert_with(|| ColumnIds::new(time_us))
@@ -126,6 +138,20 @@ impl AlteredColumns {
 mod tests {
     use super::*;
     use crate::mysql::ddl::Parsed;
+
+    #[test]
+    fn only_a_column_that_takes_a_dropped_name_reuses_it() {
+        let (mut columns, table) = (AlteredColumns::default(), Name::new("shop", "t"));
+        columns.alter(&table, vec![("token".to_owned(), None)], &[], 1);
+        for (clause, expected) in [
+            ("ADD COLUMN `Token` text", true),
+            ("ADD a int, ADD token int", true),
+            ("ADD INDEX (token)", false),
+            ("ADD b int", false),
+        ] {
+            assert_eq!(columns.reuses_name(&table, &format!("ALTER TABLE t {clause}")), expected, "{clause}");
+        }
+    }
 
     #[test]
     fn names_that_have_moved_in_a_replacement_get_new_ids() {

@@ -3,7 +3,7 @@
 //! A background job reads them regularly. The capture compares them with the last ones, and stores them in one offset with
 //! the reads that they have caused. So a task that was stopped or killed misses nothing.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +24,8 @@ use crate::incremental::{Cause, Effect};
 pub(super) const OFFSET_KEY: &str = "vltava_tables";
 /// The key for [`Observation::summary`]. It counts only in an offset without fingerprints.
 const SUMMARY_KEY: &str = "ddl_fingerprint";
+/// The key for the names of dropped and renamed columns, which the catalog forgets.
+const VACATED_KEY: &str = "vltava_vacated";
 const MAX_STORED_BYTES: usize = 256 << 10;
 
 const MIN_INTERVAL: Duration = Duration::from_secs(2);
@@ -111,6 +113,8 @@ pub(super) struct Drift {
     observations: watch::Sender<Option<Arc<Observation>>>,
     receiver: Option<watch::Receiver<Option<Arc<Observation>>>>,
     last: Fingerprints,
+    /// By table: see [`Fingerprint::reused_names`].
+    vacated: BTreeMap<String, Vec<String>>,
     /// The names of all tables in the last observation of this task.
     names: HashMap<u32, String>,
     /// An observation that began before this time may be older than the last one.
@@ -123,6 +127,7 @@ impl Drift {
             observations: watch::Sender::new(None),
             receiver: None,
             last: Fingerprints::default(),
+            vacated: BTreeMap::new(),
             names: HashMap::new(),
             observed: Instant::now(),
         }
@@ -139,6 +144,7 @@ impl Capture {
     pub(super) async fn start_watching(&mut self, stored: Option<SourceOffset>) -> Result<()> {
         let observation = Observation::read(&self.catalog, &self.settings).await?;
         if let Some(stored) = &stored {
+            self.drift.vacated = packed::decompress(stored, VACATED_KEY).unwrap_or_default();
             let lists = stored.get(coverage::OFFSET_KEY);
             let has_new_lists = lists.is_some_and(|lists| Some(lists) != self.details.get(coverage::OFFSET_KEY));
             match packed::decompress::<Fingerprints>(stored, OFFSET_KEY) {
@@ -223,6 +229,12 @@ impl Capture {
         self.details.remove(OFFSET_KEY);
         self.details
             .extend(packed::compress(fingerprints, MAX_STORED_BYTES).map(|text| (OFFSET_KEY.to_owned(), text.into())));
+
+        let vacated = &mut self.drift.vacated;
+        vacated.retain(|table, names| !names.is_empty() && fingerprints.tables.contains_key(table));
+        let text = packed::compress(&*vacated, MAX_STORED_BYTES).filter(|_| !vacated.is_empty());
+        self.details.remove(VACATED_KEY);
+        self.details.extend(text.map(|text| (VACATED_KEY.to_owned(), text.into())));
         self.mark_changed();
 
         self.drift.last = fingerprints.clone();
@@ -249,7 +261,9 @@ impl Capture {
                 Some(old) if old == new => continue,
                 Some(old) => {
                     let attached = self.check_partitions(before, old, new, now).await?;
-                    new.since(old, is_streamed).into_iter().chain(attached).collect()
+                    let mut reused = new.reused_names(old, self.drift.vacated.entry(table.clone()).or_default());
+                    reused.retain(|change| change.column.as_ref().is_some_and(|column| is_streamed(column, "")));
+                    new.since(old, is_streamed).into_iter().chain(attached).chain(reused).collect()
                 }
                 None if new.oid > before.max_oid => Vec::from_iter(new.since_creation()),
                 None => Vec::from_iter((!has_new_lists).then(|| Change::of_rows(RENAMED))),

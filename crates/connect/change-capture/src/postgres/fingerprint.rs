@@ -40,6 +40,9 @@ const FINGERPRINTS: &str = "
     FROM (SELECT root, array_agg(part) AS parts FROM unnest($1::oid[], $2::oid[]) p (root, part) GROUP BY root) t
     WHERE EXISTS (SELECT FROM pg_class WHERE oid = root)";
 
+/// As many as a table can have columns, including dropped ones.
+const MAX_VACATED_NAMES: usize = 1_600;
+
 /// Each can hold all values of the earlier ones.
 const INTEGERS: [&str; 3] = ["smallint", "integer", "bigint"];
 
@@ -104,6 +107,7 @@ pub(super) struct Change {
 
 pub(super) const NEW_KEY: &str =
     "the table's key has changed, so later events do not replace or delete the earlier rows";
+const PASSED_NAME: &str = "the name has passed to another column";
 const UNPUBLISHED: &str = "the publication has lacked the table or a part of it, so those changes were not captured";
 const WIDENED: &str = "the column has become a wider integer, which copies follow unless USING has changed its values; \
     then take a snapshot with --replace";
@@ -152,10 +156,27 @@ impl Fingerprint {
         changes
     }
 
+    /// Finds new columns with a name that an earlier one had, whose values a copy still has. `vacated` holds the names that
+    /// the table has lost, and this updates it.
+    pub(super) fn reused_names(&self, old: &Fingerprint, vacated: &mut Vec<String>) -> Vec<Change> {
+        let has_name = |table: &Fingerprint, name: &str| table.columns.values().any(|it| it.name == name);
+        let mut changes = Vec::new();
+        for (number, column) in &self.columns {
+            if !old.columns.contains_key(number) && vacated.contains(&column.name) {
+                changes.push(Change { column: Some(column.name.clone()), ..Change::of_rows(PASSED_NAME) });
+            }
+        }
+
+        vacated.retain(|name| !has_name(self, name));
+        vacated.extend(old.columns.values().filter(|it| !has_name(self, &it.name)).map(|it| it.name.clone()));
+        vacated.drain(..vacated.len().saturating_sub(MAX_VACATED_NAMES));
+        changes
+    }
+
     fn column_since(&self, number: i16, old: &Fingerprint, is_rewritten: bool) -> Option<(Effect, &'static str)> {
         let column = &self.columns[&number];
         if old.columns.iter().any(|(other, it)| *other != number && it.name == column.name) {
-            return Some((Effect::Differs, "the name has passed to another column"));
+            return Some((Effect::Differs, PASSED_NAME));
         }
         let Some(before) = old.columns.get(&number) else {
             let has_values = is_rewritten || self.filled.contains(&column.name);

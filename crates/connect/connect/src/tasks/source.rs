@@ -28,8 +28,8 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 const RECOVERY_MARGIN: Duration = Duration::from_secs(3);
 const MAX_RECOVERY_TIME: Duration = Duration::from_secs(120);
 /// The cause of a source whose records do not reach Kafka.
-pub(super) const UNACKNOWLEDGED: &str =
-    "Kafka has not acknowledged its records; check that their topics exist and have enough in-sync replicas";
+pub(super) const UNACKNOWLEDGED: &str = "Kafka has not acknowledged its records; check that their topics exist and have enough in-sync replicas. With \
+     topic.creation.default.partitions and topic.creation.default.replication.factor, the connector creates them";
 
 /// Something that the loop passes on to the task, or that ends it. The limit on bytes in flight bounds their number.
 pub(super) enum Notice {

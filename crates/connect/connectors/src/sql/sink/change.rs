@@ -163,6 +163,11 @@ fn key_fields<'a>(record: &'a SinkRecord, row: &'a Value, settings: &'a Settings
         (None, [name]) if place == "key" => {
             vec![Field { name, schema: key.schema.as_ref(), value: Cow::Borrowed(source) }]
         }
+        (None, _) if source.is_null() && is_captured(&record.record) && place == "key" => {
+            return Err(Error::data(
+                "the source table has no key; leave its topic out of this sink, and copy it with another that has pk.mode=none",
+            ));
+        }
         (None, _) => {
             let found = source.type_name();
             return Err(Error::data(format!(

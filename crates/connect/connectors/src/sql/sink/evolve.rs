@@ -12,7 +12,7 @@ use connector_support::hex::hex;
 use md5::{Digest, Md5};
 
 use super::change::{Change, Field};
-use super::config::{Action, KeyMode, Settings};
+use super::config::{Action, KeyMode, Settings, TimeUnit};
 use super::convert::column_kind;
 use crate::sql::database::{Column, Database, Kind, TableName, all_rows, find_column, postgres_literal};
 use crate::sql::dialect::Dialect;
@@ -70,17 +70,20 @@ pub(super) fn alteration<'a>(
 
     let widen = |field: &Field<'_>| {
         let column = &columns[find_column(columns, field.name)?];
-        Some(Alteration::Widen(column, wider(&column.kind, field, settings.dialect)?))
+        Some(Alteration::Widen(column, wider(&column.kind, field, settings)?))
     };
     (is_repaired(change) && settings.creates_tables).then(|| change.fields.iter().find_map(widen))?
 }
 
 /// A type for the values of both the column and the field, unless the column has one. Without a schema, a value says too
 /// little about its type.
-fn wider(column: &Kind, field: &Field<'_>, dialect: Dialect) -> Option<Kind> {
+fn wider(column: &Kind, field: &Field<'_>, settings: &Settings) -> Option<Kind> {
     use Kind::*;
     let wanted = column_kind(Some(field.schema?), &field.value)?;
-    let is_postgres = dialect == Dialect::Postgres;
+    let is_postgres = settings.dialect == Dialect::Postgres;
+    // With this key, a user has chosen a time column for integers.
+    let has_time_unit = !matches!(settings.time_unit, TimeUnit::Unknown);
+    let is_text = |bytes: &[u8]| str::from_utf8(bytes).is_ok_and(|text| !text.contains('\0'));
     let has_fewer_digits = |scale: i32, wanted: i32| scale < if is_postgres { wanted } else { wanted.min(MAX_SCALE) };
 
     match (column, &wanted) {
@@ -97,6 +100,20 @@ fn wider(column: &Kind, field: &Field<'_>, dialect: Dialect) -> Option<Kind> {
         (Boolean, _) | (Integer(_) | Float | Double, Text | Json | Uuid) | (Uuid, Integer(_)) => Some(Text),
         // A user may have chosen such a column for a string.
         (Decimal(_) | Date | Timestamp { .. } | Uuid, Text) => (!is_like(&field.value, column)).then_some(Text),
+        // Only text holds both a number and a time, or two kinds of time. MySQL has intervals as integers.
+        (Integer(_) | Float | Double | Decimal(_), Date | Time(_) | Timestamp { .. } | Array(_) | Bytes)
+        | (
+            Date | Timestamp { .. } | Time(_) | Interval,
+            Boolean | Float | Double | Decimal(_) | Array(_) | Uuid | Json,
+        )
+        | (Date | Timestamp { .. }, Time(_) | Interval)
+        | (Time(_) | Interval, Date | Timestamp { .. })
+        | (Array(_), Integer(_) | Float | Double | Decimal(_) | Boolean | Date | Time(_) | Timestamp { .. }) => {
+            Some(Text)
+        }
+        (Integer(_) | Float | Double | Decimal(_), Interval) => is_postgres.then_some(Text),
+        (Date | Timestamp { .. } | Time(_), Integer(_)) => (!has_time_unit).then_some(Text),
+        (Text, Bytes) => matches!(&*field.value, Value::Bytes(bytes) if !is_text(bytes)).then_some(wanted),
         _ => None,
     }
 }
@@ -129,6 +146,10 @@ impl Alteration<'_> {
                 let line =
                     line.ok_or_else(|| Error::failed(format!("cannot find the definition of the column {name}")))?;
                 format!("MODIFY {name}{}", line[name.len()..].trim_end_matches(',').replacen(" NOT NULL", " NULL", 1))
+            }
+            // A cast would read backslashes as escapes.
+            (Alteration::Widen(_, Kind::Bytes), Dialect::Postgres) => {
+                format!("ALTER COLUMN {name} TYPE BYTEA USING convert_to({name}::text, 'UTF8')")
             }
             (Alteration::Widen(_, kind), Dialect::Postgres) => {
                 let kind = dialect.type_name(kind, column.is_key);

@@ -155,3 +155,18 @@ async fn only_debeziums_class_name_gives_a_nullable_field_its_default() {
         assert_eq!(row.schema.fields()[1].schema.default.is_some(), has_default, "{class}");
     }
 }
+
+#[tokio::test]
+async fn column_with_the_name_of_a_long_dropped_one_causes_a_read() {
+    let Some(mut fixture) = capture(&[("auto.repair", "true")]).await else { return };
+    fixture.db.execute("ALTER TABLE calm DROP dropped; INSERT INTO calm VALUES (3)").await;
+    fixture.crash().await;
+    fixture.start().await.unwrap();
+    fixture.take(1).await;
+    assert!(fixture.drain().await.iter().all(|record| end_of(record).is_none()));
+
+    fixture.crash().await;
+    fixture.db.execute("ALTER TABLE calm ADD dropped int").await;
+    fixture.start().await.unwrap();
+    while fixture.take(1).await.iter().all(|record| end_of(record).is_none_or(|end| end.rows != 3)) {}
+}
