@@ -184,7 +184,7 @@ impl Test {
             Test::Matches(regex) => text.is_some_and(|text| regex.is_match(text)),
             Test::Compare(operator, literal) => operator.allows(match (text, literal) {
                 (None, Literal::Null) => Some(Ordering::Equal),
-                (Some(text), Literal::Text(literal)) => Some(text.cmp(literal.as_bytes())),
+                (Some(text), Literal::Text(literal)) => Some(compare_texts(text, literal.as_bytes())),
                 (Some(text), Literal::Number(literal)) => Number::parse(text).and_then(|it| it.compare(*literal)),
                 _ => None,
             }),
@@ -195,6 +195,17 @@ impl Test {
     fn passes_integer(&self, integer: i64) -> bool {
         let Test::Compare(operator, Literal::Number(literal)) = self else { return false };
         operator.allows(Number::Integer(integer.into()).compare(*literal))
+    }
+}
+
+/// Two times with an offset compare as instants, because their fractions and offsets upset the order of their texts.
+fn compare_texts(text: &[u8], literal: &[u8]) -> Ordering {
+    let instant = |bytes: &[u8]| -> Option<jiff::Timestamp> {
+        str::from_utf8(bytes.get(10).filter(|it| **it == b'T').map(|_| bytes)?).ok()?.parse().ok()
+    };
+    match instant(literal).and_then(|literal| Some((instant(text)?, literal))) {
+        Some((time, literal)) => time.cmp(&literal),
+        None => text.cmp(literal),
     }
 }
 

@@ -55,6 +55,16 @@ async fn fields_are_printed_as_json_as_csv_and_in_the_long_form() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_filter_compares_times_as_instants() {
+    let user = User::with_orders(&[]).await;
+    let times = ["2026-01-31T12:00:00Z", "2026-01-31T12:00:00.500Z", "2026-01-31T13:00:00+02:00"];
+    let lines = times.map(|time| format!("{{\"at\":\"{time}\"}}\n"));
+    user.write("times", lines.concat());
+    user.run("produce orders -p 0 times").succeeded();
+    assert_eq!(user.run(r#"consume orders --filter value.at>"2026-01-31T12:00:00Z""#).succeeded().out, lines[1]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn csv_and_indented_json_become_records_and_are_warned_of_as_lines() {
     let user = User::with_orders(&[]).await;
     let utf_16: Vec<u8> = "\u{feff}id\tcity\r\n007\tPlzeň\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
