@@ -9,19 +9,24 @@ use vltava_client::{
 };
 
 use super::{BATCH, Cluster};
-use crate::snapshot::{CLEANUP_POLICY, MIN_ISR, RETENTION_BYTES, RETENTION_MS, Setting, TopicState, WATCHED_KEYS};
+use crate::snapshot::{
+    CLEANUP_POLICY, COMPACTION_LAG_MS, MIN_ISR, RETENTION_BYTES, RETENTION_MS, Setting, TOMBSTONE_RETENTION_MS,
+    TopicState, WATCHED_KEYS,
+};
 use crate::{Kind, ObjectId, Request, Snapshot, Spec};
 
 /// A read-only entry that only the copies of mirrors have.
 const FORMER_IDS: &str = "vltava.former.topic.ids";
 /// Each watched key, a broker key that it inherits from, and the factor between them. The first with a value counts.
-const BROKER_KEYS: [(&str, &str, i64); 6] = [
+const BROKER_KEYS: [(&str, &str, i64); 8] = [
     (RETENTION_MS, "log.retention.ms", 1),
     (RETENTION_MS, "log.retention.minutes", 60_000),
     (RETENTION_MS, "log.retention.hours", 3_600_000),
     (RETENTION_BYTES, "log.retention.bytes", 1),
     (CLEANUP_POLICY, "log.cleanup.policy", 1),
     (MIN_ISR, MIN_ISR, 1),
+    (TOMBSTONE_RETENTION_MS, "log.cleaner.delete.retention.ms", 1),
+    (COMPACTION_LAG_MS, "log.cleaner.min.compaction.lag.ms", 1),
 ];
 
 impl Cluster {
