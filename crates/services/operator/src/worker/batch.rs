@@ -17,8 +17,6 @@ use crate::{Settings, connectors};
 
 /// Each concurrent status update needs a connection to the API server.
 const CONCURRENT_UPDATES: usize = 8;
-/// Kafka's default, which a mirror gives to every topic. A plan that lacks the brokers' default marks its removal.
-const DEFAULT_TOMBSTONE_RETENTION: &str = "delete.retention.ms: 86400000";
 
 /// A resource on its way through a batch.
 struct Item {
@@ -247,7 +245,7 @@ fn former_principal(item: &Item) -> Option<ObjectId> {
 /// into overrides. Nobody reads this plan, so removing one must not delete records.
 fn reject_adoption_that_deletes(step: &mut Step) {
     let is_adopted = matches!(step.ownership, Ownership::Claim(_)) && step.problem.is_none();
-    let mut lines = step.lines().iter().filter(|line| line.text != DEFAULT_TOMBSTONE_RETENTION);
+    let mut lines = step.lines().iter();
     let removed = lines.find_map(|line| Some((&line.text, line.risk.filter(|_| line.sign == '-')?)));
     if is_adopted && let Some((setting, risk)) = removed {
         let message = format!("the topic has {setting}, and removing that {risk}; add the key to spec.config");

@@ -271,6 +271,9 @@ fn rebuild_continues_after_a_kill_at_any_step() {
         restored.kill(1);
         restored.plan_start(1, 0);
     }
+    // A restarted leader of a diskless topic starts from its checkpointed high watermark.
+    let is_committed = |it: &World| it.replica(1).is_some_and(|it| it.is_leader() && it.high_watermark() == 2);
+    restored.wait_for("the records are not committed again", WAIT_MS, is_committed);
     assert_eq!(restored.values(), ["first", "second"]);
 }
 
