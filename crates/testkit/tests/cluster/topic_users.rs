@@ -40,7 +40,8 @@ async fn users_outlast_a_change_of_leader_a_restart_and_a_crash() {
     write(&cluster, 1, "orders", &["a"]).await;
     poll(&mut reader(&cluster, "spark", "orders"), 1).await;
     poll(&mut reader(&cluster, "vltava-console", "orders"), 1).await;
-    assert_eq!(users(&usage(&cluster, "orders").await), (1, vec!["spark"]));
+    let before = usage(&cluster, "orders").await;
+    assert_eq!(users(&before), (1, vec!["spark"]));
 
     cluster.stop(1).await;
     wait_for_successor(&cluster, "orders", 1).await;
@@ -51,7 +52,7 @@ async fn users_outlast_a_change_of_leader_a_restart_and_a_crash() {
 
     let orders = usage(&cluster, "orders").await;
     assert_eq!(users(&orders), (1, vec!["flink", "spark"]));
-    assert!(orders.last.written_ms >= Some(orders.known_since_ms), "{orders:?}");
+    assert_eq!(orders.known_since_ms, before.known_since_ms);
 }
 
 #[tokio::test(start_paused = true)]

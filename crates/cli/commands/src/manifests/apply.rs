@@ -23,7 +23,7 @@ const MAX_ATTEMPTS: u32 = 5;
 const RETRY_DELAY: Duration = Duration::from_millis(400);
 /// A run ends when the brokers report its changes. It checks this often, and doubles the delay each time.
 const MAX_CHECKS: u32 = 9;
-const FIRST_CHECK_DELAY: Duration = Duration::from_millis(20);
+const CHECK_BACKOFF: types::Backoff = types::Backoff::new(Duration::from_millis(20), Duration::from_secs(6));
 
 /// Make topics, users and connectors equal to files.
 #[derive(Debug, Args)]
@@ -206,7 +206,7 @@ async fn await_visible(cluster: &mut Cluster, mut request: Request, executed: &P
         if pending.is_none() {
             return;
         }
-        tokio::time::sleep(FIRST_CHECK_DELAY * (1 << check)).await;
+        tokio::time::sleep(CHECK_BACKOFF.exact_delay(check + 1)).await;
     }
     if let Some((id, _)) = pending {
         terminal::warn(&visible(&format!("{id} still differs from its document; check it with --dry-run")));

@@ -219,6 +219,17 @@ pub static KINDS: &[StateKind] = &[
         topic_deletion: "removed with the objects",
     },
     StateKind {
+        name: "the history of changes",
+        records: &[],
+        internal_topics: &["__vltava_history"],
+        state_topics: &[],
+        backup: "no",
+        restore: Kept("the new cluster starts its own"),
+        mirror: Kept("each cluster has its own"),
+        failback: "each cluster keeps its own",
+        topic_deletion: "kept",
+    },
+    StateKind {
         name: "nodes and the quorum",
         records: &[
             "RegisterBrokerRecord",
