@@ -223,7 +223,7 @@ TYPE_CHANGES = [
 def test_sql_sink_follows_types_that_are_no_wider(folder):
     database = OnPostgres(folder)
     with (cluster("types", folder, {"auto.create.topics.enable": "true"}) as nodes, database.server,
-          Worker(folder, nodes.brokers[0], "workers", QUICK_RECOVERY) as worker):
+          Worker(folder, nodes.brokers[0], "workers") as worker):
         worker.create("shop", database.prepare() | {"auto.repair": "true"})
         worker.create("copy", SINK | database.sink)
         source, copy = database.connect("app"), database.connect("copy")
