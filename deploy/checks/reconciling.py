@@ -218,10 +218,12 @@ def existing_password_is_never_replaced_by_a_generated_one(it: Installation) -> 
     # Once the user is the operator's, deleting the Secret asks for a new password.
     it.api.call("DELETE", "secrets/kafka-earlier")
     wait_until("there is a new password", lambda: it.secret("kafka-earlier"), 60)
+    # The operator writes the Secret before it sets the password.
+    wait_until("it works", lambda: run(vltava(), "topics", "list", "--json", *it.client_of("kafka-earlier")), 60)
     it.stop_operators()
     it.start_operator()
     it.wait(path, "NotReady=True", "--secret-prefix")
-    run(vltava(), "topics", "list", *it.client_of("kafka-earlier"))
+    wait_until("it still works", lambda: run(vltava(), "topics", "list", "--json", *it.client_of("kafka-earlier")), 60)
 
 
 def connectors_report_their_state_and_restart(it: Installation) -> None:
