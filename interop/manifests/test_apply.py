@@ -327,9 +327,9 @@ def test_connector_secrets_stay_out_of_plans_and_exports(site):
     assert "second-secret" in stored and "[hidden]" not in stored
 
 
+# Kafka has three brokers only with --long.
+@pytest.mark.parametrize("site", [Kind.VLTAVA, Kind.KAFKA] if IS_LONG else [Kind.VLTAVA], indirect=True)
 def test_throttled_change_of_replicas_is_resumed(site):
-    if len(site.nodes) == 1:
-        pytest.skip("one broker cannot have more replicas")
     site.apply(as_stream([topic("copied")]))
     for _ in range(4):
         site.run("produce", "copied", text=("x" * 9999 + "\n") * 80)
