@@ -34,6 +34,6 @@ pub use interruptible::{Interrupter, Interruptible};
 pub use names::{HostName, look_up};
 pub use port::Port;
 pub use random::{Random, random_bytes};
-pub use scheduler::serving_threads;
+pub use scheduler::{Runtimes, all_runtimes, next_runtime, serving_threads, worker_count};
 pub use slice::FileSlice;
 pub use thread::{lower_thread_priority, spawn_thread};

@@ -11,6 +11,7 @@ use machine::limits;
 use observe::Seldom;
 use runtime::{Budget, BufferedReads, Descriptors, Interruptible, Port, socket};
 use tokio::net::TcpStream;
+use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
@@ -147,9 +148,7 @@ impl Listener {
             match accepted {
                 Ok((stream, peer)) => self.admit(stream, peer, &service, &stops, &tasks).await,
                 Err(error) => {
-                    NOT_ACCEPTED.say(since_start(), |left_out| {
-                        warn!(listener = %self.name, %error, left_out, "cannot accept a connection");
-                    });
+                    self.not_accepted(&error);
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }
@@ -196,6 +195,10 @@ impl Listener {
         let (Ok(()), Ok(local)) = (prepared, stream.local_addr()) else {
             return debug!(listener = %self.name, %peer, "the connection closed before it was accepted");
         };
+        let (stream, target) = match assign_runtime(stream) {
+            Ok(assigned) => assigned,
+            Err(error) => return self.not_accepted(&error),
+        };
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         let info = ConnectionInfo { id, listener: self.name.clone(), peer, local, certificate: None };
         let mut limits = self.limits.clone();
@@ -204,7 +207,7 @@ impl Listener {
         let stream = Interruptible::new(stream);
         let holding = limits.holdings.enter(id, peer.ip(), stops.cut.clone(), stream.interrupter());
         holding.set(IDLE_BYTES + if tls.is_some() { TLS_BUFFER_BYTES } else { 0 });
-        tasks.spawn(async move {
+        let connection = async move {
             let accepted = Instant::now();
             let end = match encrypted(stream, tls, limits.admission.patience, &stops).await {
                 Ok(encrypted) => {
@@ -223,6 +226,13 @@ impl Listener {
             drop(holding);
             drop(place);
             report(id, peer, end);
+        };
+        tasks.spawn_on(connection, &target);
+    }
+
+    fn not_accepted(&self, error: &io::Error) {
+        NOT_ACCEPTED.say(since_start(), |left_out| {
+            warn!(listener = %self.name, %error, left_out, "cannot accept a connection");
         });
     }
 
@@ -230,6 +240,17 @@ impl Listener {
         TOO_MANY
             .say(since_start(), |left_out| warn!(listener = %self.name, %peer, left_out, "too many connections {of}"));
     }
+}
+
+/// Chooses the runtime that serves a connection, and moves the socket to that runtime's I/O driver.
+fn assign_runtime(stream: TcpStream) -> io::Result<(TcpStream, Handle)> {
+    let Some(target) = runtime::next_runtime() else { return Ok((stream, Handle::current())) };
+
+    let socket = stream.into_std()?;
+    let entered = target.enter();
+    let stream = TcpStream::from_std(socket)?;
+    drop(entered);
+    Ok((stream, target))
 }
 
 /// Waits so long, or until the node stops.

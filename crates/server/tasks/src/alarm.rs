@@ -1,5 +1,5 @@
-//! One timer for all timeouts of a task. Starting and cancelling one of tokio's timers locks the node's timer wheel, so
-//! the requests of a connection share a timer that is left running.
+//! One timer for all timeouts of a task. Starting and cancelling one of tokio's timers locks the runtime's timer wheel,
+//! so the requests of a connection share a timer that is left running.
 
 use std::fmt;
 use std::future::poll_fn;

@@ -1,5 +1,6 @@
 //! `Group`: background tasks that stop together.
 
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -15,6 +16,13 @@ impl Group {
     /// Runs a task until it ends or the group stops.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.spawn_boxed(Box::pin(task));
+    }
+
+    /// Like [`Group::spawn`], for tasks that open busy connections. They are spread over the node's runtimes.
+    pub fn spawn_spread(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let target = runtime::next_runtime();
+        let _entered = target.as_ref().map(Handle::enter);
+        self.spawn(task);
     }
 
     fn spawn_boxed(&self, task: super::BoxFuture<'static, ()>) {

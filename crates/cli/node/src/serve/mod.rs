@@ -187,8 +187,8 @@ impl Serve {
         let filter = self.log.as_deref().or(self.local.temporary.then_some("warn"));
         let loggers = Loggers::start(log_filter::choose(filter, self.has_file()))?;
         let poll = Duration::from_micros(settings.get_long("vltava.idle.poll.us").unsigned_abs());
-        let runtime = runtime::serving_threads("vltava", settings.most_threads(), poll)?;
-        let result = runtime.block_on(async {
+        let runtimes = runtime::Runtimes::start("vltava", settings.most_threads(), poll)?;
+        let result = runtimes.block_on(async {
             let options = ServerOptions { loggers, ..options };
             // Before the node says that it is up: whoever has heard that may stop it.
             let mut signals = StopSignals::listen()?;
@@ -236,7 +236,7 @@ impl Serve {
                 (stopped, closed) => stopped.and(closed.map_err(Failure::new)),
             }
         });
-        runtime.shutdown_timeout(Duration::from_secs(2));
+        runtimes.shutdown_timeout(Duration::from_secs(2));
         result.map(|()| ExitCode::SUCCESS).map_err(|failure| {
             // The failure names only the first file that the node could not use.
             let problems = ownership::problems(&settings);

@@ -43,7 +43,7 @@ pub fn register(node: &Arc<Node>) {
         directory.watch_syncs(move |time| syncs.record(time.as_micros() as u64));
     }
     let started_ms = node.clock.now_ms();
-    let (threads, pace, rates) = (Threads::of_this_runtime(), Pace::default(), Rates::default());
+    let (threads, pace, rates) = (Threads::of_this_node(), Pace::default(), Rates::default());
     let printer = Printer { started_ms, threads, pace, rates, syncs };
     let weak: Weak<Node> = Arc::downgrade(node);
     node.metrics.registry.collect_with(move |page| {

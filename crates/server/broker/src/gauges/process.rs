@@ -4,33 +4,43 @@ use std::time::Duration;
 
 use broker_state::node::Node;
 use observe::{Page, Recent};
-use tokio::runtime::{Handle, RuntimeMetrics};
+use tokio::runtime::RuntimeMetrics;
 use types::TimestampMs;
 
 /// The threads that serve connections and requests.
 pub(super) struct Threads {
+    workers: Vec<Worker>,
+}
+
+struct Worker {
     runtime: RuntimeMetrics,
-    busy: Vec<Recent>,
+    /// Within its runtime.
+    index: usize,
+    busy: Recent,
 }
 
 impl Threads {
-    /// Those of the runtime that this is called on.
-    pub(super) fn of_this_runtime() -> Threads {
-        let runtime = Handle::current().metrics();
-        let busy = (0..runtime.num_workers()).map(|_| Recent::default()).collect();
-        Threads { runtime, busy }
+    /// The workers of all runtimes of the caller's node.
+    pub(super) fn of_this_node() -> Threads {
+        let mut workers = Vec::new();
+        for handle in runtime::all_runtimes() {
+            for index in 0..handle.metrics().num_workers() {
+                workers.push(Worker { runtime: handle.metrics(), index, busy: Recent::default() });
+            }
+        }
+        Threads { workers }
     }
 
     /// Prints how much of their time they had nothing to do. The same threads read requests and work on them, those to coordinators included.
     pub(super) fn print(&self, now: Duration, page: &mut Page) {
         let mut all = 0.0;
-        for (worker, recent) in self.busy.iter().enumerate() {
-            let busy = self.runtime.worker_total_busy_duration(worker).as_secs_f64();
-            let idle = 1.0 - recent.ratio(now, busy, now.as_secs_f64()).clamp(0.0, 1.0);
-            let number = worker.to_string();
+        for (number, worker) in self.workers.iter().enumerate() {
+            let busy = worker.runtime.worker_total_busy_duration(worker.index).as_secs_f64();
+            let idle = 1.0 - worker.busy.ratio(now, busy, now.as_secs_f64()).clamp(0.0, 1.0);
+            let number = number.to_string();
             page.gauge("kafka_network_processor_idle_percent", &[("networkProcessor", number.as_str())], idle);
             page.gauge("kafka_network_requestchannel_responsequeuesize", &[("processor", number.as_str())], 0.0);
-            all += idle / self.busy.len() as f64;
+            all += idle / self.workers.len() as f64;
         }
         page.gauge("kafka_network_socketserver_networkprocessoravgidle_percent", &[], all);
         page.gauge("kafka_server_group_coordinator_metrics_thread_idle_ratio_avg", &[], all);

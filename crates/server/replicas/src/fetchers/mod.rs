@@ -200,7 +200,7 @@ impl Table {
 impl Fetchers {
     /// The fetchers will run in this group of tasks.
     pub fn new(parts: FetcherParts, settings: &Settings, tasks: Group) -> Fetchers {
-        let workers = tokio::runtime::Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers());
+        let workers = runtime::worker_count();
         let (count, max_bytes) = fetchers_per_leader(settings, workers);
         parts.options.max_bytes.store(max_bytes, Ordering::Relaxed);
         let table = Table { fetchers_per_leader: count, ..Table::default() };
@@ -233,7 +233,7 @@ impl Fetchers {
         *assignments += u64::from(!is_diskless);
         let mailbox = table.fetchers.entry((leader, index)).or_insert_with(|| {
             let mailbox = Arc::new(Mailbox { is_diskless, ..Mailbox::default() });
-            self.tasks.spawn(Fetcher::new(self.parts.clone(), leader, mailbox.clone()).run());
+            self.tasks.spawn_spread(Fetcher::new(self.parts.clone(), leader, mailbox.clone()).run());
             mailbox
         });
         mailbox.clone()

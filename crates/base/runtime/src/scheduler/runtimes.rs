@@ -1,0 +1,211 @@
+//! `Runtimes`: the worker threads of a node, divided among several tokio runtimes.
+//!
+//! One thread at a time polls a runtime's sockets, and one lock guards its timers. That limits the requests of a
+//! runtime, whatever the number of its workers. So a large node has several, and spreads its connections over them.
+//! The node starts on the first, and a task that is not spread stays on the runtime that spawns it.
+//!
+//! The functions of this module also work on a runtime that was built elsewhere, which is then the only one.
+
+use std::io;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::runtime::{Builder, Handle, Runtime};
+
+use super::{default_workers, serving_threads};
+use crate::host::raise_open_file_limit;
+
+/// Workers steal tasks only within their runtime, so a busy or blocked worker needs others beside it.
+const MIN_WORKERS: usize = 4;
+/// A runtime holds four file descriptors. Together, the runtimes take at most 1/64 of the open file limit.
+const OPEN_FILES_PER_RUNTIME: u64 = 256;
+/// tokio's default limit. The first runtime has the background work and keeps it, and the others divide it once more.
+const BLOCKING_THREADS: usize = 512;
+const MIN_BLOCKING_THREADS: usize = 64;
+/// 2³² divided by the golden ratio.
+const GOLDEN_STEP: u32 = 0x9E37_79B9;
+
+/// The nodes of this process that have several runtimes. A thread finds its node by the id of its current runtime.
+static NODES: Mutex<Vec<Weak<Handles>>> = Mutex::new(Vec::new());
+
+#[derive(Debug)]
+struct Handles {
+    all: Vec<Handle>,
+    /// The number of tasks that have been spread. It wraps around.
+    spread: AtomicU32,
+}
+
+/// Owns the runtimes of a node. Like a single runtime, it must not be dropped in async code.
+#[derive(Debug)]
+pub struct Runtimes {
+    first: Runtime,
+    others: Vec<Runtime>,
+    /// Keeps the entry in [`NODES`] alive.
+    _handles: Option<Arc<Handles>>,
+}
+
+impl Runtimes {
+    /// Starts the workers that [`serving_threads`] would start, with one runtime for every four of them.
+    ///
+    /// Busy polling keeps one runtime, because each runtime would need a core of its own to poll.
+    pub fn start(name: &str, max_workers: usize, poll: Duration) -> io::Result<Runtimes> {
+        let workers = match std::env::var_os("TOKIO_WORKER_THREADS") {
+            // With one runtime, tokio reads the variable too, and reports an invalid value.
+            Some(value) => value.to_str().and_then(|text| text.parse().ok()).unwrap_or(1),
+            None => default_workers(max_workers),
+        };
+        let count = runtime_count(workers, raise_open_file_limit());
+        let is_polling = cfg!(target_os = "linux") && !poll.is_zero();
+
+        if count == 1 || is_polling {
+            let first = serving_threads(name, max_workers, poll)?;
+            return Ok(Runtimes { first, others: Vec::new(), _handles: None });
+        }
+        Runtimes::divided(name, workers, count)
+    }
+
+    fn divided(name: &str, workers: usize, count: usize) -> io::Result<Runtimes> {
+        assert!((2..=workers).contains(&count), "{count} runtimes for {workers} workers");
+
+        let build = |index: usize| {
+            let mut builder = Builder::new_multi_thread();
+            builder.enable_all().thread_name(name);
+            builder.worker_threads(workers / count + usize::from(index < workers % count));
+            if index > 0 {
+                builder.thread_name(format!("{name}-{index}"));
+                builder.max_blocking_threads((BLOCKING_THREADS / count).max(MIN_BLOCKING_THREADS));
+            }
+            builder.build()
+        };
+        let first = build(0)?;
+        let others = (1..count).map(build).collect::<io::Result<Vec<_>>>()?;
+
+        let all = std::iter::once(&first).chain(&others).map(|runtime| runtime.handle().clone()).collect();
+        let handles = Arc::new(Handles { all, spread: AtomicU32::new(0) });
+        let mut nodes = NODES.lock();
+        nodes.retain(|node| node.strong_count() > 0);
+        nodes.push(Arc::downgrade(&handles));
+
+        Ok(Runtimes { first, others, _handles: Some(handles) })
+    }
+
+    /// Runs a future on this thread. Its tasks run on the first runtime.
+    pub fn block_on<F: Future>(&self, future: F) -> F::Output {
+        self.first.block_on(future)
+    }
+
+    /// Drops the tasks of all runtimes, and waits at most `timeout` in total for their threads.
+    pub fn shutdown_timeout(self, timeout: Duration) {
+        let deadline = Instant::now() + timeout;
+        // The first is last, because connections depend on its background tasks.
+        for runtime in self.others.into_iter().chain([self.first]) {
+            runtime.shutdown_timeout(deadline.saturating_duration_since(Instant::now()));
+        }
+    }
+}
+
+/// The runtime for a new connection of the caller's node. `None` if the node has only one.
+pub fn next_runtime() -> Option<Handle> {
+    let node = current_node()?;
+    let number = node.spread.fetch_add(1, Ordering::Relaxed);
+    Some(node.all[runtime_index(number, node.all.len())].clone())
+}
+
+/// All runtimes of the caller's node. Empty outside a runtime.
+pub fn all_runtimes() -> Vec<Handle> {
+    match current_node() {
+        Some(node) => node.all.clone(),
+        None => Handle::try_current().into_iter().collect(),
+    }
+}
+
+/// The number of worker threads in all runtimes of the caller's node, or 1 outside a runtime.
+pub fn worker_count() -> usize {
+    all_runtimes().iter().map(|runtime| runtime.metrics().num_workers()).sum::<usize>().max(1)
+}
+
+fn current_node() -> Option<Arc<Handles>> {
+    let current = Handle::try_current().ok()?.id();
+    let nodes = NODES.lock();
+    nodes.iter().filter_map(Weak::upgrade).find(|node| node.all.iter().any(|runtime| runtime.id() == current))
+}
+
+fn runtime_count(workers: usize, open_file_limit: u64) -> usize {
+    let affordable = usize::try_from(open_file_limit / OPEN_FILES_PER_RUNTIME).unwrap_or(usize::MAX);
+    (workers / MIN_WORKERS).min(affordable).max(1)
+}
+
+/// Fibonacci hashing, which also spreads every second or third connection evenly. Round robin would not: if each client
+/// opens a bootstrap connection and then a busy one, half of the runtimes would get all the busy ones.
+fn runtime_index(number: u32, count: usize) -> usize {
+    let fraction = u64::from(number.wrapping_mul(GOLDEN_STEP));
+    ((fraction * count as u64) >> 32) as usize
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[test]
+    fn runtimes_follow_the_workers_and_the_open_file_limit() {
+        let counts = [0, 1, 2, 7, 8, 11, 16, 64].map(|workers| runtime_count(workers, u64::MAX));
+        assert_eq!(counts, [1, 1, 1, 1, 2, 2, 4, 16]);
+        assert_eq!([0, 256, 1024, 4096].map(|limit| runtime_count(64, limit)), [1, 1, 4, 16]);
+    }
+
+    #[test]
+    fn busy_connections_are_spread_evenly_if_each_client_opens_several() {
+        for count in 2..=16 {
+            for per_client in 1..=6 {
+                let mut busy = vec![0; count];
+                for client in 0..100 * count as u32 {
+                    busy[runtime_index(client * per_client, count)] += 1;
+                }
+                assert!(busy.iter().all(|it| (95..=105).contains(it)), "{per_client} for each client: {busy:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn every_runtime_gets_tasks_and_knows_the_workers_of_its_node() {
+        let runtimes = Runtimes::divided("test", 7, 3).unwrap();
+        let _other_node = Runtimes::divided("other", 2, 2).unwrap();
+
+        let mut used = HashSet::new();
+        runtimes.block_on(async {
+            for _ in 0..12 {
+                let task = next_runtime().unwrap().spawn(async { (Handle::current().id(), worker_count()) });
+                let (id, workers) = task.await.unwrap();
+                assert_eq!(workers, 7);
+                used.insert(id);
+            }
+        });
+        assert_eq!(used.len(), 3);
+
+        let unrelated = Builder::new_multi_thread().worker_threads(2).build().unwrap();
+        assert!(unrelated.block_on(async { next_runtime() }).is_none());
+        assert_eq!(unrelated.block_on(async { worker_count() }), 2);
+        assert_eq!(worker_count(), 1);
+    }
+
+    #[test]
+    fn shutdown_drops_the_tasks_of_every_runtime() {
+        let runtimes = Runtimes::divided("test", 3, 3).unwrap();
+        let mut receivers = Vec::new();
+        for runtime in runtimes.block_on(async { all_runtimes() }) {
+            let (mut sender, receiver) = oneshot::channel::<()>();
+            runtime.spawn(async move { sender.closed().await });
+            receivers.push(receiver);
+        }
+
+        runtimes.shutdown_timeout(Duration::from_secs(600));
+        let results: Vec<_> = receivers.iter_mut().map(oneshot::Receiver::try_recv).collect();
+        assert_eq!(results, vec![Err(oneshot::error::TryRecvError::Closed); 3]);
+    }
+}
