@@ -1,5 +1,6 @@
 //! `Leg`: one load against one server, and `Measurement`: what came out of it.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use crate::failure::{Failure, Within};
@@ -119,6 +120,40 @@ pub struct Measurement {
     pub bare_appends_per_second: f64,
     /// The rate of a thread that makes only the system calls of the load, in the unit of its throughput per second.
     pub bare_rate: f64,
+    /// What the brokers spent on one batch, or in one idle second.
+    pub cost: Cost,
+    /// What bare nodes spent on one batch at the same time.
+    pub bare_cost: Cost,
+    /// The latency of a long run over time.
+    pub timeline: Timeline,
+    /// The share, 0 to 1, of a lagging consumer's bytes that the brokers read from disk.
+    pub cold_share: f64,
+    /// Records that retention deleted from all their replicas during the load.
+    pub deleted_records: u64,
+}
+
+/// What threads spent on some work.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Cost {
+    /// CPU time, from the scheduler's nanosecond counters.
+    pub cpu_seconds: f64,
+    /// Voluntary context switches.
+    pub wake_ups: f64,
+    /// System calls, if `perf` can count them.
+    pub system_calls: Option<f64>,
+    /// Misses of the last cache level, if `perf` can count them.
+    pub cache_misses: Option<f64>,
+}
+
+/// The course of a long run. The slices are leaked, because a run keeps its measurements until the process exits.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Timeline {
+    /// The length of an interval.
+    pub interval_seconds: f64,
+    /// The end-to-end p99 of the records that were due in each interval.
+    pub p99_us: &'static [f64],
+    /// When the lagging consumer caught up, in seconds since the start.
+    pub catch_ups: &'static [Range<f64>],
 }
 
 /// How long a group takes until every partition has exactly one member again.
