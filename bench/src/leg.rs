@@ -86,6 +86,10 @@ pub struct Measurement {
     pub latency_alone: Latency,
     /// From the intended moment until the sender, who never waits for the server, was let run: a part of every latency.
     pub lateness: Latency,
+    /// The p99 of heartbeats, Metadata requests and cached fetches while producers saturate the slow disk.
+    pub slow_disk_p99_us: [f64; 3],
+    /// The same with the same load on a fast disk.
+    pub fast_disk_p99_us: [f64; 3],
     /// From exec to the first answer.
     pub start_seconds: f64,
     /// CPU time that the broker's process uses in a second without any request.
