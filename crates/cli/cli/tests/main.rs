@@ -27,5 +27,6 @@ mod remedies;
 mod restart;
 mod restore;
 mod retrying;
+mod runtimes;
 mod terminal;
 mod transcripts;

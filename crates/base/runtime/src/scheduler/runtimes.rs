@@ -202,6 +202,8 @@ mod tests {
             let (mut sender, receiver) = oneshot::channel::<()>();
             runtime.spawn(async move { sender.closed().await });
             receivers.push(receiver);
+            // The worker has started when this returns.
+            runtimes.block_on(runtime.spawn(async {})).unwrap();
         }
 
         runtimes.shutdown_timeout(Duration::from_secs(600));
