@@ -69,6 +69,22 @@ static char *body(void) {
     return strdup(text);
 }
 
+// Prints the p99 of each of these equal parts of the schedule, as far as it was sent.
+static void print_intervals(long intervals, long sent) {
+    int *waits = calloc(2 * (count / intervals + 1), sizeof *waits);
+    for (long index = 0; index < intervals; index++) {
+        long from = count * index / intervals, to = count * (index + 1) / intervals;
+        long length = (to < sent ? to : sent) - from;
+        if (length <= 0) break;
+        for (int group = 0; group < 2; group++)
+            memcpy(waits + group * length, groups[group].waits + from, length * sizeof *waits);
+        qsort(waits, 2 * length, sizeof *waits, ascending);
+        printf("%d ", waits[2 * length * 99 / 100]);
+    }
+    puts("");
+    free(waits);
+}
+
 int main(int argc, char **argv) {
     require(argc > 2 && atoi(argv[2]) > 0, "usage: application TOPIC PRODUCERS [KEY=VALUE]...");
     setlinebuf(stdout);
@@ -85,7 +101,9 @@ int main(int argc, char **argv) {
         require(rd_kafka_subscribe(groups[index].consumer, subscription) == 0, "cannot subscribe");
         require(pthread_create(&thread, NULL, consume, &groups[index]) == 0, "cannot start a thread");
     }
-    for (long line[3]; scanf("%ld %ld %ld", &line[0], &line[1], &line[2]) == 3;) {
+    for (char text[128]; fgets(text, sizeof text, stdin);) {
+        long line[4] = {0};
+        require(sscanf(text, "%ld %ld %ld %ld", &line[0], &line[1], &line[2], &line[3]) >= 3, "a line has too few numbers");
         int *waits = calloc(2 * line[1], sizeof *waits);
         for (int index = 0; index < 2; index++) {
             groups[index].waits = waits + index * line[1];
@@ -101,6 +119,7 @@ int main(int argc, char **argv) {
             require(now() < deadline, "a group did not read every record");
         first += sent;
         puts("done");
+        if (line[3]) print_intervals(line[3], sent);
         memmove(waits + sent, groups[1].waits, sent * sizeof *waits);
         qsort(waits, 2 * sent, sizeof *waits, ascending);
         printf("%ld %d %d\n", sent, waits[sent], waits[2 * sent * 99 / 100]);

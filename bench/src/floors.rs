@@ -1,5 +1,6 @@
 //! What the machine itself takes for the system calls of a load, with plain appends to a file. Measured in the leg that it is compared with.
 
+pub mod bare_cluster;
 pub mod produce_server;
 
 use std::fs::{self, File};
@@ -125,6 +126,13 @@ fn connected() -> io::Result<(TcpStream, TcpStream)> {
     near.set_nodelay(true)?;
     far.set_nodelay(true)?;
     Ok((near, far))
+}
+
+/// A file for reading and writing that vanishes when it is closed.
+fn unnamed_file(directory: &Path) -> io::Result<File> {
+    let path = directory.join("bare-partition");
+    let file = File::create_new(&path)?;
+    fs::remove_file(path).map(|()| file)
 }
 
 fn append(file: &mut File, piece: &[u8]) -> io::Result<()> {

@@ -3,10 +3,15 @@
 //! The second figure includes what the kernel does on the broker's behalf in threads of its own, above all writing pages
 //! back; without it, a broker that leaves work to the kernel looks cheaper than it is.
 
+pub mod perf;
+pub mod threads;
+
 use std::thread;
 use std::time::{Duration, Instant};
 
+use self::threads::{ThreadMeter, Threads};
 use crate::failure::Failure;
+use crate::leg::Cost;
 use crate::machine;
 
 /// How long the guard looks at the machine before a leg.
@@ -15,6 +20,9 @@ const GUARD: Duration = Duration::from_millis(500);
 const SETTLING: Duration = Duration::from_secs(1);
 /// How long an idle broker is watched. One tick of the kernel's clock in this time is 2 ms/s.
 const QUIET: Duration = Duration::from_secs(5);
+/// The same two times for [`idle_cost`].
+const LONG_SETTLING: Duration = Duration::from_secs(4);
+const LONG_QUIET: Duration = Duration::from_secs(15);
 
 /// A running measurement.
 pub struct Meter {
@@ -94,6 +102,16 @@ pub fn idle_cpu_seconds_of_all(brokers: &[u32]) -> Result<f64, Failure> {
     let before = cpu_seconds(brokers)?;
     thread::sleep(QUIET);
     Ok((cpu_seconds(brokers)? - before) / begin.elapsed().as_secs_f64())
+}
+
+/// What nodes that get no request spend together in a second, without the error of ticks. Takes 19 seconds.
+pub fn idle_cost(brokers: Vec<u32>) -> Result<Cost, Failure> {
+    thread::sleep(LONG_SETTLING);
+    let threads = Threads::OfProcesses(brokers);
+    let begin = Instant::now();
+    let meter = ThreadMeter::start(&threads)?;
+    thread::sleep(LONG_QUIET);
+    Ok(meter.stop()?.per(begin.elapsed().as_secs_f64()))
 }
 
 fn cpu_seconds(pids: &[u32]) -> Result<f64, Failure> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::failure::Failure;
 use crate::leg::{Leg, Measurement};
+use crate::loads::cluster::application::{Application, Scenario};
 use crate::loads::compaction::Content;
 use crate::loads::consume::Readers;
 use crate::loads::produce::Shape;
@@ -13,6 +14,7 @@ use crate::loads::{
     cluster, compaction, connections, consume, defaults, durable, encrypted, flood, latency, partitions, produce,
     rebalance, start, topics, transactions, window,
 };
+use crate::meter;
 use crate::raw::member::Protocol;
 use crate::servers::cluster::Setup;
 
@@ -93,6 +95,7 @@ enum Load {
     Encrypted(&'static Load),
     Flood { records_per_second: u64, value_bytes: usize },
     Cluster(cluster::Load, Setup),
+    IdleClusterCost,
 }
 
 impl Row {
@@ -101,21 +104,33 @@ impl Row {
         table::ROWS.iter().chain(table::applications::ROWS.iter().copied().flatten()).chain(table::cluster::ROWS)
     }
 
-    /// The rows that are named, in the table's order; all where none is.
+    /// The rows that are named, in the table's order; where none is, all but those that run only by name.
     pub fn select(names: &[String]) -> Result<Vec<&'static Row>, Failure> {
         if let Some(unknown) = names.iter().find(|name| !Row::all().any(|row| row.is_selected_by(name))) {
             return Err(Failure::new(format!("unknown benchmark '{unknown}'; `bench list` shows the names")));
         }
-        Ok(Row::all().filter(|row| names.is_empty() || names.iter().any(|name| row.is_selected_by(name))).collect())
+        if names.is_empty() {
+            return Ok(Row::all().filter(|row| !row.runs_only_by_name()).collect());
+        }
+        Ok(Row::all().filter(|row| names.iter().any(|name| row.is_selected_by(name))).collect())
     }
 
     fn is_selected_by(&self, name: &str) -> bool {
-        name == self.name || name == CLUSTER_ROWS && self.cluster_load().is_some()
+        name == self.name || name == CLUSTER_ROWS && self.cluster_load().is_some() && !self.runs_only_by_name()
+    }
+
+    /// True if it can add an hour to a run.
+    fn runs_only_by_name(&self) -> bool {
+        matches!(self.cluster_load(), Some(cluster::Load::Application(Application { scenario: Scenario::Soak, .. })))
     }
 
     /// Its load, if it runs on three nodes.
     pub fn cluster_load(&self) -> Option<cluster::Load> {
-        if let Load::Cluster(load, _) = self.load { Some(load) } else { None }
+        match self.load {
+            Load::Cluster(load, _) => Some(load),
+            Load::IdleClusterCost => Some(cluster::Load::Idle),
+            _ => None,
+        }
     }
 
     /// The setup of its cluster.
@@ -137,6 +152,20 @@ impl Row {
     /// Makes one leg.
     pub fn measure(&self, leg: &Leg<'_>) -> Result<Measurement, Failure> {
         self.load.measure(leg)
+    }
+
+    /// Runs the warm-up and the rounds on three nodes.
+    pub fn measure_cluster(&self, leg: &mut cluster::Leg<'_>, rounds: &mut cluster::Rounds) -> Result<(), Failure> {
+        match self.load {
+            Load::Cluster(load, _) => load.measure(leg, rounds),
+            Load::IdleClusterCost => {
+                // Each round has a new cluster, so there is only one here.
+                let cost = meter::idle_cost(leg.cluster.pids())?;
+                rounds.measurements.push(Measurement { cost, ..Measurement::default() });
+                Ok(())
+            }
+            _ => Err(Failure::new("this load needs a single node, not a cluster")),
+        }
     }
 
     /// Does it load the servers that run all the time, so that it can warm them up?
@@ -193,7 +222,9 @@ impl Load {
             Load::Compaction(content) => compaction::run(leg, content),
             Load::Flood { records_per_second, value_bytes } => flood::run(leg, *records_per_second, *value_bytes),
             Load::Encrypted(load) => encrypted::run(leg, |leg| load.measure(leg)),
-            Load::Cluster(..) => Err(Failure::new("this load needs a cluster, not a single node")),
+            Load::Cluster(..) | Load::IdleClusterCost => {
+                Err(Failure::new("this load needs a cluster, not a single node"))
+            }
         }
     }
 }
@@ -207,14 +238,21 @@ mod tests {
         let names = ["start", "produce-16kb"].map(str::to_owned);
         let selected: Vec<_> = Row::select(&names).unwrap().iter().map(|row| row.name).collect();
         assert_eq!(selected, ["produce-16kb", "start"]);
-        assert_eq!(Row::select(&[]).unwrap().len(), Row::all().count());
+        assert_eq!(Row::select(&[]).unwrap().len(), Row::all().count() - 1);
         assert!(Row::select(&["strat".to_owned()]).is_err());
     }
 
     #[test]
-    fn cluster_selects_exactly_the_rows_on_three_nodes() {
+    fn cluster_selects_all_rows_on_three_nodes_but_one() {
         let selected = Row::select(&["cluster".to_owned()]).unwrap();
-        assert_eq!(selected.len(), Row::all().count() - table::ROWS.len());
+        assert_eq!(selected.len(), Row::all().count() - table::ROWS.len() - 1);
         assert!(selected.iter().all(|row| row.name.starts_with("cluster-")));
+    }
+
+    #[test]
+    fn soak_runs_only_by_name() {
+        let has_soak = |names: &[String]| Row::select(names).unwrap().iter().any(|row| row.name == "cluster-soak");
+        assert!(has_soak(&["cluster-soak".to_owned()]));
+        assert!(!has_soak(&["cluster".to_owned()]) && !has_soak(&[]));
     }
 }

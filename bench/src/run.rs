@@ -40,6 +40,7 @@ const QUICK_ROUNDS: u32 = 2;
 #[derive(Args, Debug)]
 pub struct Options {
     /// Only these rows, separated by commas; all without it. `cluster` selects the rows on three nodes.
+    /// `cluster-soak` runs only if it is named.
     #[arg(long, value_delimiter = ',')]
     rows: Vec<String>,
     /// Timed runs of each broker in each row [default: 5, with --quick 2; fewer in rows that take minutes].

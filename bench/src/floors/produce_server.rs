@@ -4,7 +4,7 @@
 //! With replicas, the leader also passes those requests to each follower in one write, and responds when the followers have
 //! written them too. A follower is a thread of the same kind, and acknowledges each request with a few bytes.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, IoSlice, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
@@ -14,6 +14,7 @@ use wire::ApiKey;
 use wire::frame::{LENGTH_SIZE, response_frame};
 use wire::produce_response::{PartitionResponse, ProduceResponse, Response};
 
+use super::unnamed_file;
 use crate::failure::{Failure, Within};
 use crate::raw::produce::{CORRELATION_ID_AT, VERSION};
 
@@ -59,12 +60,6 @@ fn spawn(
     // After an error the socket closes, which fails the client.
     thread::spawn(move || serve(listener.accept()?.0, &files, batch_bytes, &response, &mut followers));
     Ok(address)
-}
-
-fn unnamed_file(directory: &Path) -> io::Result<File> {
-    let path = directory.join("bare-partition");
-    let file = File::create(&path)?;
-    fs::remove_file(path).map(|()| file)
 }
 
 fn serve(

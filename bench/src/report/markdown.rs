@@ -45,6 +45,11 @@ pub fn against_baseline(report: &Report) -> String {
     text
 }
 
+/// The section for the plot of a long run, which has this file name.
+pub fn over_time(plot: &str) -> String {
+    format!("\n## Latency over time\n\n![The end-to-end p99 of each interval of a long run]({plot})\n")
+}
+
 const HOW_TO_READ: &str = "
 Each figure is the median of the rounds, with the lowest and highest in brackets. A ratio above 1 means that the second broker is
 better. It is the smaller of the ratio of the medians and the median of each round's ratio. Absolute figures depend on the

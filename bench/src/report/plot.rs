@@ -1,5 +1,7 @@
 //! The ratios as bars on a logarithmic scale, in a few lines of SVG.
 
+pub mod over_time;
+
 use std::fmt::Write;
 
 use super::markdown::number;
@@ -32,18 +34,23 @@ pub fn bars(report: &Report) -> Option<String> {
     let smallest = bars.iter().map(|bar| bar.ratio).fold(1.0, f64::min);
     let scale = Scale { low: smallest.log10().floor(), high: largest.log10().ceil() };
     let height = TOP + LINE * bars.len() as f64 + 16.0;
-    let mut svg = format!(
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {height}\" font-family=\"sans-serif\" \
-         font-size=\"12\" fill=\"{TEXT}\">\n<rect width=\"100%\" height=\"100%\" fill=\"#fff\"/>\n"
-    );
-    let title = format!("How many times better than {reference} is {}?", report.subject);
-    put(&mut svg, format_args!("<text x=\"10\" y=\"18\" font-size=\"14\">{}</text>\n", escaped(&title)));
+    let mut svg = canvas(&format!("How many times better than {reference} is {}?", report.subject), height);
     grid(&mut svg, &scale, height);
     for (index, bar) in bars.iter().enumerate() {
         draw(&mut svg, bar, TOP + LINE * index as f64, &scale);
     }
     svg.push_str("</svg>\n");
     Some(svg)
+}
+
+/// The start of an image, with its title.
+fn canvas(title: &str, height: f64) -> String {
+    format!(
+        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {height}\" font-family=\"sans-serif\" \
+         font-size=\"12\" fill=\"{TEXT}\">\n<rect width=\"100%\" height=\"100%\" fill=\"#fff\"/>\n\
+         <text x=\"10\" y=\"18\" font-size=\"14\">{}</text>\n",
+        escaped(title)
+    )
 }
 
 fn bar(RowResult { row, rounds }: &RowResult) -> Option<Bar<'static>> {

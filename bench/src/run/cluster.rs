@@ -81,7 +81,7 @@ impl Run<'_> {
         self.warn_of_noise(row, index, meter::share_of_others(cluster.pids(), None)?);
         let (scratch, producers, duration) = (&self.scratch, self.producers.as_ref(), plan.duration);
         let link = (row.setup() == Setup::RoundTrip).then(|| cluster.delay_packets(scratch)).transpose()?;
-        load.measure(&mut Leg { cluster, producers, scratch, duration, topic: scratch.topic() }, rounds)?;
+        row.measure_cluster(&mut Leg { cluster, producers, scratch, duration, topic: scratch.topic() }, rounds)?;
         link.map_or(Ok(()), |link| link.check_used())?;
         Ok(current)
     }

@@ -52,7 +52,15 @@ impl Run<'_> {
         let (report, image) = (self.main_report(), path.with_extension("svg"));
         let plot = plot::bars(&report);
         let name = plot.as_ref().and_then(|_| image.file_name()).map(|name| name.to_string_lossy());
-        fs::write(path, self.page(&report, name.as_deref())).within(path.display())?;
+        let mut page = self.page(&report, name.as_deref());
+
+        if let Some(plot) = plot::over_time::lines(&report) {
+            let image = path.with_extension("p99.svg");
+            fs::write(&image, plot).within(image.display())?;
+            page += &markdown::over_time(&image.file_name().unwrap_or_default().to_string_lossy());
+        }
+
+        fs::write(path, page).within(path.display())?;
         plot.map_or(Ok(()), |plot| fs::write(&image, plot).within(image.display()))
     }
 

@@ -5,6 +5,13 @@
 //! 200 ms after the schedule's end, or once the p99 must exceed a `LIMIT` other than 0. It prints `done` when both groups
 //! have read each record once. It then prints the records sent, and the p50 and p99 from a record's scheduled time to
 //! its consumption. Times are in microseconds. Records without a key are ignored.
+//!
+//! librdkafka's program accepts a number of intervals as a fourth field. Directly after `done`, it then prints a line
+//! with the p99 of each interval.
+
+mod beside_floor;
+mod soak;
+mod topic_reader;
 
 use std::time::{Duration, Instant};
 
@@ -13,8 +20,9 @@ use super::producers::Client;
 use super::rate_search::{self, MAX_P99_US};
 use super::{Leg, Rounds, TOPIC_SETTINGS, backlog};
 use crate::failure::Failure;
-use crate::leg::{Latency, Measurement};
+use crate::leg::{Latency, Measurement, Timeline};
 use crate::machine;
+use crate::meter::Meter;
 use crate::raw::cluster::wait_until;
 use crate::raw::topics;
 use crate::servers::cluster::NODE_IDS;
@@ -53,6 +61,10 @@ pub enum Scenario {
     PastRetention,
     /// One run alone, and one beside a consumer of a topic that is not in the page cache.
     ColdBacklog,
+    /// One run while bare nodes get the same batches at the same pace.
+    BesideFloor,
+    /// One long run, with retention and a consumer that catches up from disk.
+    Soak,
 }
 
 /// Warms the cluster and the client up on the load, and then measures all rounds on the same topic.
@@ -74,6 +86,8 @@ pub fn run(leg: &Leg<'_>, load: Application, rounds: &mut Rounds) -> Result<(), 
             rounds.repeat(|| running.run(load.rate, leg.duration, 0.0))?;
         }
         Scenario::ColdBacklog => backlog::run(leg, rounds, |duration| running.run(load.rate, duration, 0.0))?,
+        Scenario::BesideFloor => beside_floor::run(&mut running, load, rounds)?,
+        Scenario::Soak => rounds.repeat(|| soak::run(&mut running, load))?,
     }
     drop(running);
     leg.delete_topic(true)
@@ -100,9 +114,22 @@ struct Running<'a> {
     program: Tool,
 }
 
+/// A schedule that the program is sending.
+struct Schedule {
+    duration: Duration,
+    records: f64,
+    intervals: Option<u32>,
+    meter: Meter,
+    client_seconds_before: f64,
+}
+
 impl<'a> Running<'a> {
     fn start(leg: &'a Leg<'a>, load: Application) -> Result<Running<'a>, Failure> {
-        let settings = if load.scenario == Scenario::PastRetention { &RETENTION_SETTINGS[..] } else { &TOPIC_SETTINGS };
+        let settings: &[_] = match load.scenario {
+            Scenario::PastRetention => &RETENTION_SETTINGS,
+            Scenario::Soak => &soak::SETTINGS,
+            _ => &TOPIC_SETTINGS,
+        };
         create_topic(leg, load.partitions, settings)?;
         let directory = leg.scratch.directory();
         let mut command = leg.programs()?.application_command(load.client, directory)?;
@@ -121,23 +148,49 @@ impl<'a> Running<'a> {
     }
 
     fn run(&mut self, rate: u32, duration: Duration, limit_us: f64) -> Result<Measurement, Failure> {
-        let (seconds, pid) = (duration.as_secs_f64(), self.program.pid());
-        let scheduled = (f64::from(rate) * seconds).ceil();
-        let (meter, client_before) = (self.leg.meter()?, machine::process_cpu_seconds(pid)?);
-        self.program.write_line(&format!("{rate} {scheduled} {limit_us}"))?;
-        self.program.next_line_after(duration)?;
-        let (usage, client_seconds) = (meter.stop()?, machine::process_cpu_seconds(pid)? - client_before);
+        let schedule = self.begin(rate, duration, limit_us, None)?;
+        self.finish(schedule)
+    }
+
+    fn begin(
+        &mut self,
+        rate: u32,
+        duration: Duration,
+        limit_us: f64,
+        intervals: Option<u32>,
+    ) -> Result<Schedule, Failure> {
+        let records = (f64::from(rate) * duration.as_secs_f64()).ceil();
+        let meter = self.leg.meter()?;
+        let client_seconds_before = machine::process_cpu_seconds(self.program.pid())?;
+        let last_field = intervals.map(|count| format!(" {count}")).unwrap_or_default();
+        self.program.write_line(&format!("{rate} {records} {limit_us}{last_field}"))?;
+        Ok(Schedule { duration, records, intervals, meter, client_seconds_before })
+    }
+
+    fn finish(&self, schedule: Schedule) -> Result<Measurement, Failure> {
+        let seconds = schedule.duration.as_secs_f64();
+        self.program.next_line_after(schedule.duration)?;
+        let usage = schedule.meter.stop()?;
+        let client_seconds = machine::process_cpu_seconds(self.program.pid())? - schedule.client_seconds_before;
+
+        let mut timeline = Timeline::default();
+        if let Some(intervals) = schedule.intervals {
+            timeline.interval_seconds = seconds / f64::from(intervals);
+            timeline.p99_us = numbers(&self.program.next_line()?).leak();
+        }
+
         let line = self.program.next_line()?;
-        let [sent, p50_us, p99_us] = line.split(' ').map_while(|it| it.parse().ok()).collect::<Vec<f64>>()[..] else {
+        let [sent, p50_us, p99_us] = numbers(&line)[..] else {
             return Err(self.program.failure(&format!("printed '{line}' instead of three numbers")));
         };
-        let is_overloaded = sent < scheduled;
+        let is_overloaded = sent < schedule.records;
         Ok(Measurement {
             seconds: if is_overloaded { usage.seconds } else { seconds },
             records: sent as u64,
             is_overloaded,
             client_share: client_seconds / (usage.seconds * machine::cpus() as f64),
             latency: Latency { p50_us, p99_us, ..Latency::default() },
+            timeline,
             ..Measurement::of(usage)
         })
     }
@@ -153,4 +206,8 @@ impl<'a> Running<'a> {
         }
         Ok(())
     }
+}
+
+fn numbers(line: &str) -> Vec<f64> {
+    line.split(' ').map_while(|it| it.parse().ok()).collect()
 }

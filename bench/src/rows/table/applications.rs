@@ -1,12 +1,14 @@
 //! The application benchmarks on three nodes. The suffixes `-java` and `-tls` select the Java client and TLS.
 
 use super::super::Must::{AtMost, Nothing, Times};
-use super::super::{Figure, Must, Row};
+use super::super::{self as rows, Figure, Must, Row};
 use super::cluster::row_with;
 use super::{baseline, broker_cpu_per_record, higher, lower, records_per_second};
+use crate::leg::Measurement;
 use crate::loads::cluster::Load;
 use crate::loads::cluster::application::{Application, Scenario};
 use crate::loads::cluster::producers::Client;
+use crate::report::Spread;
 use crate::servers::cluster::Setup;
 
 /// A load with each client, in plaintext and over TLS.
@@ -31,12 +33,26 @@ pub const ROWS: &[&[Row]] = &[
         SUSTAINED,
         Application { scenario: Scenario::Sustained, ..keyed(100, 4_000) }
     ),
-    variants!(
-        "cluster-lz4",
-        "6 partitions, lz4, linger.ms=50, 15,000 records a second",
-        COMPRESSED_COST,
-        Application { batching: ("lz4", 50), ..keyed(6, 15_000) }
-    ),
+    variants!("cluster-lz4", "6 partitions, lz4, linger.ms=50, 15,000 records a second", COMPRESSED_COST, LZ4),
+    &[
+        row(
+            "cluster-lz4-floor",
+            "The load of cluster-lz4, while three bare nodes get the same batches at the same pace",
+            BESIDE_FLOOR,
+            Application { scenario: Scenario::BesideFloor, ..LZ4 },
+            Setup::Plain,
+        ),
+        Row {
+            name: "cluster-idle-cpu",
+            what: "Three nodes that were just started and get no request for 15 seconds",
+            figures: &[
+                lower("CPU of all nodes", "% of a core", AtMost(1.2), |leg| leg.cost.cpu_seconds * 100.0),
+                lower("wake-ups of all nodes", "per second", Nothing, |leg| leg.cost.wake_ups),
+            ],
+            most_rounds: 3,
+            load: rows::Load::IdleClusterCost,
+        },
+    ],
     variants!(
         "cluster-zstd",
         "6 partitions, zstd, linger.ms=50, 15,000 records a second",
@@ -78,9 +94,21 @@ pub const ROWS: &[&[Row]] = &[
             BESIDE_BACKLOG,
             Setup::SlowDisk,
         ),
+        Row {
+            most_rounds: 1,
+            ..row(
+                "cluster-soak",
+                "librdkafka, TLS: 6 partitions, lz4, linger.ms=50, 10,000 records a second for 90 times the length of a \
+                 timed run, with a retention of six minutes and a consumer that catches up from disk; runs only if named",
+                SOAK,
+                Application { scenario: Scenario::Soak, rate: 10_000, ..LZ4 },
+                Setup::Tls,
+            )
+        },
     ],
 ];
 
+const LZ4: Application = Application { batching: ("lz4", 50), ..keyed(6, 15_000) };
 const BESIDE_BACKLOG: Application = Application { scenario: Scenario::ColdBacklog, ..keyed(6, 500) };
 
 const END_TO_END: Figure = lower("end-to-end p99", "ms", Nothing, |leg| leg.latency.p99_us / 1e3);
@@ -88,6 +116,38 @@ const CLIENT_SHARE: Figure = baseline("CPU of the clients", "% of the machine", 
 const COST: &[Figure] = &[END_TO_END, cpu(Nothing), CLIENT_SHARE];
 const COMPRESSED_COST: &[Figure] = &[cpu(Times(5.0)), END_TO_END, CLIENT_SHARE];
 const SUSTAINED: &[Figure] = &[higher("sustained rate", "records/s", Times(4.0), records_per_second), CLIENT_SHARE];
+
+const BESIDE_FLOOR: &[Figure] = &[
+    lower("CPU of all nodes", "µs/batch", Nothing, |leg| leg.cost.cpu_seconds * 1e6),
+    baseline("CPU of the bare nodes", "µs/batch", |leg| leg.bare_cost.cpu_seconds * 1e6),
+    Figure {
+        must: AtMost(1.25),
+        ..baseline("CPU relative to the bare nodes", "times", |leg| leg.cost.cpu_seconds / leg.bare_cost.cpu_seconds)
+    },
+    lower("wake-ups", "per batch", Nothing, |leg| leg.cost.wake_ups),
+    baseline("wake-ups of the bare nodes", "per batch", |leg| leg.bare_cost.wake_ups),
+    lower("system calls", "per batch", Nothing, |leg| leg.cost.system_calls.unwrap_or(f64::NAN)),
+    baseline("system calls of the bare nodes", "per batch", |leg| leg.bare_cost.system_calls.unwrap_or(f64::NAN)),
+    lower("cache misses", "per batch", Nothing, |leg| leg.cost.cache_misses.unwrap_or(f64::NAN)),
+    baseline("cache misses of the bare nodes", "per batch", |leg| leg.bare_cost.cache_misses.unwrap_or(f64::NAN)),
+    baseline("batches", "per second", |leg| leg.requests as f64 / leg.seconds),
+    baseline("size of a batch", "kB", |leg| leg.bytes as f64 / leg.requests as f64 / 1e3),
+];
+
+const SOAK: &[Figure] = &[
+    lower("p99 of the median interval", "ms", Nothing, |leg| interval_p99_ms(leg).map_or(f64::NAN, |it| it.median)),
+    lower("p99 of the worst interval", "ms", Nothing, |leg| interval_p99_ms(leg).map_or(f64::NAN, |it| it.highest)),
+    END_TO_END,
+    cpu(Nothing),
+    higher("catch-up rate", "MB/s", Nothing, |leg| leg.read_rate / 1e6),
+    baseline("catch-up read from disk", "%", |leg| leg.cold_share * 100.0),
+    baseline("deleted by retention", "records", |leg| leg.deleted_records as f64),
+    CLIENT_SHARE,
+];
+
+fn interval_p99_ms(leg: &Measurement) -> Option<Spread> {
+    Spread::of(leg.timeline.p99_us.iter().map(|us| us / 1e3))
+}
 
 const fn row(
     name: &'static str,
