@@ -7,8 +7,9 @@
 //! ```
 //!
 //! Each node leads a third of the partitions and follows the others. The leader checks the CRC, decompresses and reads
-//! the records with the broker's own function, and appends the batch. There is no Kafka protocol, index, producer state,
-//! timer, group or quorum. A frame is its payload's length, a partition and the payload. The connection implies its kind.
+//! the records with the broker's own function, and appends the batch. There is no Kafka protocol, index, producer
+//! state, timer, group or quorum. A frame is its payload's length, a partition and the payload. The connection implies
+//! its kind.
 //!
 //! The producer replays batches that a real client has sent, at their recorded times. That keeps their size, content
 //! and bursts.

@@ -1,7 +1,7 @@
 //! One long schedule of the application, while retention deletes segments and a third consumer lags.
 //!
-//! That consumer pauses for four minutes, or for less in a short run. Then the leaders' logs are fsynced and evicted from
-//! the page cache, and it reads what it has missed as fast as it can.
+//! That consumer pauses for four minutes, or for less in a short run. Then the leaders' logs are fsynced and evicted
+//! from the page cache, and it reads what it has missed as fast as it can.
 //!
 //! The brokers check retention every five minutes, so a replica keeps at most eleven minutes and a segment. That is
 //! about 9 GB on all nodes, whatever the length of the run. A run of less than ten minutes may delete nothing.
