@@ -32,7 +32,12 @@ impl OsFile {
                 options.create_new(true);
             }
         }
-        Ok(OsFile(options.open(path)?, calls))
+        let file = options.open(path)?;
+        // A read after a write would update the access time. That can wait for the file system's journal, even if the
+        // bytes are cached. Only the file's owner may turn it off, so a flag of `open` could fail the call.
+        #[cfg(target_os = "linux")]
+        let _ = rustix::fs::fcntl_setfl(&file, rustix::fs::OFlags::NOATIME);
+        Ok(OsFile(file, calls))
     }
 
     pub(super) fn calls(&self) -> Option<&Calls> {
@@ -263,6 +268,18 @@ pub(super) fn free_space(path: &Path) -> io::Result<Space> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn reads_leave_the_access_time_alone() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = OsFile::open(&folder.path().join("a.log"), Open::Create, None).unwrap();
+        file.write_all_at(&[IoSlice::new(b"hello")], 0).unwrap();
+        file.0.set_times(std::fs::FileTimes::new().set_accessed(UNIX_EPOCH)).unwrap();
+
+        assert_eq!(file.read_at(&mut [0; 5], 0).unwrap(), 5);
+        assert_eq!(file.0.metadata().unwrap().accessed().unwrap(), UNIX_EPOCH);
+    }
 
     #[test]
     fn a_sparse_file_is_filled_with_blocks_that_all_differ() {
