@@ -6,6 +6,7 @@ mod lock;
 mod memory;
 mod os;
 mod simulated;
+mod sleeps;
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};

@@ -35,7 +35,6 @@ pub(super) const MAX_HELD_BACK: usize = 20_000;
 const SYNC_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Bytes read at once while loading. After a start, 150 coordinators can load at the same time.
 const LOAD_CHUNK: u32 = 128 * 1024;
-const SURVEY_LOCK_TIMEOUT: Duration = Duration::from_millis(1);
 /// A load that takes longer raises a condition.
 const SLOW_LOAD: Duration = Duration::from_secs(60);
 /// A failed write is reported for this long, unless a later one is committed. It exceeds `LONGEST_PAUSE`.
@@ -186,6 +185,11 @@ impl<L: Hosted> Host<L> {
         self.partition.number()
     }
 
+    /// The state's holder appends to the log, so it may be waiting for the disk.
+    fn lock_state(&self) -> MutexGuard<'_, State<L>> {
+        self.partition.log().lock_cooperatively(&self.state)
+    }
+
     fn now(&self) -> Now {
         Now { monotonic: self.clock.monotonic(), wall_ms: self.clock.now_ms() }
     }
@@ -201,7 +205,7 @@ impl<L: Hosted> Host<L> {
         let (ledger, uncommitted) = match self.replay() {
             Ok(replayed) => replayed,
             Err(error) => {
-                let mut state = self.state.lock();
+                let mut state = self.lock_state();
                 if matches!(state.phase, Phase::Loading) && self.epoch().is_some() {
                     *self.health.lock() = Health::Loading(began, Some(error));
                     self.go_on_later(&mut state);
@@ -211,7 +215,7 @@ impl<L: Hosted> Host<L> {
         };
         let took = self.clock.monotonic().saturating_sub(began);
         self.counted.loads.record(took.as_micros() as u64);
-        let mut state = self.state.lock();
+        let mut state = self.lock_state();
         if matches!(state.phase, Phase::Loading) {
             state.uncommitted = uncommitted;
             *self.health.lock() = Health::Working;
@@ -289,12 +293,7 @@ impl<L: Hosted> Host<L> {
 
     /// Like [`Host::ask`], with terms for the log.
     pub(super) fn ask_with(self: &Arc<Host<L>>, command: L::Command, terms: &Terms) -> Result<Asked<L>, ErrorCode> {
-        // Also those who wait for the state wait for the disk, if the one who has it does.
-        self.partition.block_if_slow(|| self.ask_now(command, terms))
-    }
-
-    fn ask_now(self: &Arc<Host<L>>, command: L::Command, terms: &Terms) -> Result<Asked<L>, ErrorCode> {
-        let mut state = self.state.lock();
+        let mut state = self.lock_state();
         match &state.phase {
             Phase::Loading | Phase::Pausing(_) => return Err(ErrorCode::CoordinatorLoadInProgress),
             Phase::Gone => return Err(ErrorCode::NotCoordinator),
@@ -337,7 +336,7 @@ impl<L: Hosted> Host<L> {
     /// The same, with the error of a coordinator that cannot take the command now.
     pub(super) fn try_tell(self: &Arc<Host<L>>, command: L::Command) -> Result<(), ErrorCode> {
         {
-            let mut state = self.state.lock();
+            let mut state = self.lock_state();
             if matches!(state.phase, Phase::Loading | Phase::Pausing(_)) {
                 if state.told_meanwhile.len() < MOST_TOLD {
                     state.told_meanwhile.push(command);
@@ -352,11 +351,7 @@ impl<L: Hosted> Host<L> {
 
     /// Lets time pass; says when it wants to be called again.
     pub(super) fn expire(self: &Arc<Host<L>>, now: Duration) -> Option<Duration> {
-        self.partition.block_if_slow(|| self.expire_now(now))
-    }
-
-    fn expire_now(self: &Arc<Host<L>>, now: Duration) -> Option<Duration> {
-        let mut state = self.state.lock();
+        let mut state = self.lock_state();
         let Phase::Ready(ready) = &state.phase else {
             state.armed = None;
             return None;
@@ -531,7 +526,7 @@ impl<L: Hosted> Host<L> {
         if committed == Err(ErrorCode::RequestTimedOut) {
             self.note_failure(self.commit_timeout, end - 1, "writes are not replicated in time".to_owned());
         }
-        let mut state = self.state.lock();
+        let mut state = self.lock_state();
         if committed == Err(ErrorCode::RequestTimedOut) {
             // The records may still commit. Side effects stay queued for that; clients get an error and retry.
             for (end, ticket, answer) in std::mem::take(&mut state.held_back) {
@@ -588,7 +583,7 @@ impl<L: Hosted> Host<L> {
     }
 
     fn go_on(self: &Arc<Host<L>>) {
-        let mut state = self.state.lock();
+        let mut state = self.lock_state();
         let phase = std::mem::replace(&mut state.phase, Phase::Loading);
         match phase {
             Phase::Pausing(ledger) => self.begin(state, *ledger),
@@ -602,7 +597,7 @@ impl<L: Hosted> Host<L> {
 
     /// The partition moves away: whoever waits is told.
     pub(super) fn resign(&self) {
-        let mut state = self.state.lock();
+        let mut state = self.lock_state();
         if let Phase::Ready(mut ready) = std::mem::replace(&mut state.phase, Phase::Gone) {
             for (ticket, answer) in L::abandon(&mut ready.1, ErrorCode::NotCoordinator) {
                 if let Some(Waiter { sender, .. }) = state.waiting.remove(&ticket) {
@@ -615,7 +610,7 @@ impl<L: Hosted> Host<L> {
     }
 
     pub(super) fn set_options(&self, options: &L::Options) {
-        let mut state = self.state.lock();
+        let mut state = self.lock_state();
         state.options = options.clone();
         if let Phase::Ready(ready) = &mut state.phase {
             L::set_options(&mut ready.1, options.clone());
@@ -624,29 +619,15 @@ impl<L: Hosted> Host<L> {
 
     /// Looks something up in the ledger; nothing while it is not there.
     pub(super) fn look<T: Default>(&self, look: impl FnOnce(&L, &L::Soft) -> T) -> T {
-        match &self.state.lock().phase {
+        match &self.lock_state().phase {
             Phase::Ready(ready) => look(&ready.0, &ready.1),
             _ => T::default(),
         }
     }
 
-    /// Like [`Host::look`], but the worker thread hands off its other tasks before it waits long.
-    pub(super) fn survey<T: Default>(&self, look: impl FnOnce(&L, &L::Soft) -> T) -> T {
-        match self.state.try_lock_for(SURVEY_LOCK_TIMEOUT) {
-            Some(state) => {
-                if let Phase::Ready(ready) = &state.phase {
-                    look(&ready.0, &ready.1)
-                } else {
-                    T::default()
-                }
-            }
-            None => tasks::block_in_place(|| self.look(look)),
-        }
-    }
-
     /// How far it is, in Kafka's words.
     pub(super) fn phase(&self) -> &'static str {
-        match &self.state.lock().phase {
+        match &self.lock_state().phase {
             Phase::Loading | Phase::Pausing(_) => "loading",
             Phase::Ready(_) => "active",
             Phase::Gone => "failed",
@@ -674,6 +655,6 @@ impl<L: Hosted + PartialEq> Host<L> {
     /// Does the ledger know what its log says, and nothing else?
     pub(super) fn is_as_logged(&self) -> bool {
         let replayed = self.replay();
-        matches!((&self.state.lock().phase, replayed), (Phase::Ready(ready), Ok((replayed, _))) if ready.0 == replayed)
+        matches!((&self.lock_state().phase, replayed), (Phase::Ready(ready), Ok((replayed, _))) if ready.0 == replayed)
     }
 }

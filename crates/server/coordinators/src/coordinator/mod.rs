@@ -228,7 +228,7 @@ impl GroupCoordinators {
 
     /// The groups whose assignment does not fit into memory.
     pub(crate) fn unassigned(&self) -> Vec<Str> {
-        self.all().iter().flat_map(|host| host.survey(|ledger, soft| soft.unassigned_groups(ledger))).collect()
+        self.all().iter().flat_map(|host| host.look(|ledger, soft| soft.unassigned_groups(ledger))).collect()
     }
 
     /// Counts the groups of all coordinators.

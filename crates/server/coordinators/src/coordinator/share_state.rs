@@ -128,7 +128,7 @@ impl ShareCoordinators {
     /// Visits the stored state of each share partition whose coordinator is on this node and loaded.
     pub(crate) fn for_each_state(&self, mut visit: impl FnMut(&ShareKey, &ShareState)) {
         for host in self.all() {
-            host.survey(|ledger, _| ledger.states().for_each(|(key, state)| visit(key, state)));
+            host.look(|ledger, _| ledger.states().for_each(|(key, state)| visit(key, state)));
         }
     }
 

@@ -304,6 +304,43 @@ async fn stalled_follower_delays_only_responses_that_depend_on_uncommitted_recor
     assert!(is_prompt(fetch("idle")).await);
 }
 
+#[test]
+fn lookup_behind_a_commit_that_waits_for_the_disk_blocks_no_other_task() {
+    let workers = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let _entered = workers.enter();
+    let simulated = SimulatedDisk::new(1);
+    let world = World::on(&simulated.disk());
+    let partition = world.partition(CONSUMER_OFFSETS);
+    world.groups.lead(partition.clone(), lead(&partition, 1));
+    let commit_offset = |groups: &GroupCoordinators, offset: i64| {
+        groups.ask_at(0, commit("g", 0, offset, None), &Terms::default()).is_ok()
+    };
+    assert!(commit_offset(&world.groups, 1));
+
+    world.directory.expect_slow_writes();
+    simulated.hold_writes_to(".log");
+    let groups = world.groups.clone();
+    let committing = workers.spawn(async move { commit_offset(&groups, 2) });
+    while simulated.blocked_threads() == 0 {
+        assert!(!committing.is_finished(), "the disk held nothing");
+        std::thread::yield_now();
+    }
+
+    // The new task cannot run before the lookup has handed off the only worker.
+    let (done, finished) = std::sync::mpsc::channel();
+    let groups = world.groups.clone();
+    let looking = workers.spawn(async move {
+        tokio::spawn(async move { done.send(()) });
+        groups.look_at("g", 1, |_, _| Some(()))
+    });
+    let has_run = finished.recv_timeout(Duration::from_secs(60)).is_ok();
+    simulated.let_writes_go();
+
+    assert!(has_run);
+    assert!(workers.block_on(committing).unwrap());
+    assert_eq!(workers.block_on(looking).unwrap(), Some(()));
+}
+
 #[tokio::test(start_paused = true)]
 async fn transactions_are_described_below_the_minimum_isr() {
     let world = World::on(&Disk::memory());

@@ -4,7 +4,6 @@
 //! all queued batches, so the requests that arrive together on a connection cost one write for each partition.
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use batch::{BatchError, BatchView, Compression, Header, ProduceRules, ValidatedBatch, validate_produce_streaming};
 use bytes::Bytes;
@@ -164,7 +163,7 @@ impl Partition {
             return Ok(None);
         }
 
-        let begun = self.block_if_slow(|| self.log.begin_verification(producer.0, producer.1, base_sequence, adds));
+        let begun = self.log.begin_verification(producer.0, producer.1, base_sequence, adds);
         begun.map_err(|error| error.code())
     }
 
@@ -182,15 +181,12 @@ impl Partition {
         append: &mut Append,
         conversion: Option<Conversion>,
     ) -> Result<QueuedBatch, AppendError> {
-        let (term, queued) = if !self.log.is_slow() {
-            self.queue_as_leader(term, needs_isr, append)?
-        } else if self.context.activity.is_replaced.load(Ordering::Relaxed) {
+        if self.context.activity.is_replaced.load(Ordering::Relaxed) && self.log.is_slow() {
             // The batch would wait for a disk that hangs, and its producer would not look for the new leader.
             self.note_rejected(append.batch.header());
             return Err(AppendError::NotLeader);
-        } else {
-            tasks::block_in_place(|| self.queue_as_leader(term, needs_isr, append))?
-        };
+        }
+        let (term, queued) = self.queue_as_leader(term, needs_isr, append)?;
 
         let batch = &append.batch;
         Ok(QueuedBatch {
@@ -229,16 +225,11 @@ impl Partition {
 
     /// The write alone. [`Partition::log_has_grown`] must follow.
     pub fn write_log(&self) {
-        if !self.log.is_slow() {
-            self.log.write_queued();
-        } else if !self.log.is_written() {
-            // Handing off the worker wakes a thread, which a large batch does not need: it was written when queued.
-            tasks::block_in_place(|| self.log.write_queued());
-        }
+        self.log.write_queued();
     }
 
-    /// Runs work that writes to the log, or waits for a writer. Linux pauses a writer for up to 200 ms when too many
-    /// pages are dirty. If that is likely, this worker's other tasks continue on another thread.
+    /// Runs work that uses the log's disk. If that is slow, this worker's other tasks continue on another thread.
+    /// Each write to the log does so by itself, but one hand-off costs less than many.
     pub fn block_if_slow<T>(&self, work: impl FnOnce() -> T) -> T {
         if self.log.is_slow() { tasks::block_in_place(work) } else { work() }
     }
@@ -246,9 +237,7 @@ impl Partition {
     /// The gate's holder may be waiting for the disk, so a worker hands off its other tasks before it waits long.
     #[inline]
     pub fn lock_write_gate(&self) -> MutexGuard<'_, ()> {
-        self.write_gate
-            .try_lock_for(Duration::from_millis(1))
-            .unwrap_or_else(|| tasks::block_in_place(|| self.write_gate.lock()))
+        self.log.lock_cooperatively(&self.write_gate)
     }
 
     /// The largest batch that the topic's configuration allows, and its `compression.type` unless that is `producer`.

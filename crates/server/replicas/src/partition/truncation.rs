@@ -138,7 +138,7 @@ impl Partition {
 
     /// Follows the truncations of a whole fetch response. After a failure, the next append tries again.
     pub(crate) fn finish_truncation(&self) {
-        let _gate = self.write_gate.lock();
+        let _gate = self.lock_write_gate();
         let _ = self.checkpoint_truncation();
     }
 

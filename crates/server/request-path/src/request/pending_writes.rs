@@ -42,8 +42,10 @@ impl PendingWrites {
             self.partitions.retain(|partition| seen.insert(Arc::as_ptr(partition)));
         }
 
-        for partition in &self.partitions {
-            partition.write_log();
+        let write_all = || self.partitions.iter().for_each(|partition| partition.write_log());
+        match &self.partitions[..] {
+            [first, _, ..] => first.block_if_slow(write_all),
+            _ => write_all(),
         }
         // Followers and consumers wake up after all writes, and so get them in one response.
         for partition in self.partitions.drain(..) {

@@ -3,13 +3,14 @@
 //! Whoever appends reads one byte in memory; the file system is asked here, from time to time.
 
 use std::io;
+use std::time::Duration;
 
 use runtime::Open;
 
 use super::LogDirectory;
 use crate::error::StorageError;
 use crate::names;
-use crate::segment::Room;
+use crate::segment::{Delay, Room};
 
 /// Where a log directory's steps are, in free bytes, and the size of its reserve. On a small file system each counts for a share of it
 /// at most: a tenth, a twentieth, a fiftieth and a hundredth.
@@ -58,9 +59,7 @@ impl LogDirectory {
 
     /// A call to the disk is late, so the next writes must not block a worker thread.
     pub fn expect_slow_writes(&self) {
-        // One slow write alone does not count.
-        self.health.note_write(true);
-        self.health.note_write(true);
+        self.health.slowness.note_long_write(self.clock.monotonic(), Duration::MAX, Delay::Slept);
     }
 
     /// Is there a reserve to give up?

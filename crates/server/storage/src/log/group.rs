@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use batch::{EndTransactionMarker, Header, first_record};
 use bytes::Bytes;
-use runtime::File;
+use runtime::{Disk, File};
 use types::{Offset, canary};
 
 use super::memory::Counted;
@@ -123,7 +123,13 @@ impl Log {
         if open.queue.is_empty() {
             return Ok(());
         }
+        if self.is_slow() {
+            return Disk::block_in_place(|| self.write_and_publish(open, options));
+        }
+        self.write_and_publish(open, options)
+    }
 
+    fn write_and_publish(&self, open: &mut OpenLog, options: &LogOptions) -> Result<(), StorageError> {
         if let Err(error) = self.write_to_segment(open, options) {
             for batch in open.queue.batches() {
                 self.note_refused_batch(&batch.header, &error);
@@ -153,14 +159,14 @@ impl Log {
     fn write_to_segment(&self, open: &mut OpenLog, options: &LogOptions) -> Result<(), StorageError> {
         let start = open.active.size;
         let end = open.next_position();
-        let began = self.clock.monotonic();
-        let zeros = self.make_headroom(&mut open.active, end, began, options)?;
+        let began = self.begin_write();
+        let zeros = self.make_headroom(&mut open.active, end, began.time, options)?;
 
         if let Err(error) = write_batches(&open.active.file, open.queue.batches(), zeros, start) {
             return Err(self.truncate_failed_write(open, error));
         }
 
-        self.note_write(began, end - start + zeros);
+        self.end_write(&began, end - start + zeros);
         Ok(())
     }
 

@@ -179,8 +179,6 @@ pub struct Log {
     clock: Clock,
     options: Arc<ArcSwap<LogOptions>>,
     writer: Mutex<Writer>,
-    /// On the clock's monotonic scale, in nanoseconds: writes may keep their thread waiting until then.
-    slow_until: AtomicU64,
     /// A writer is waiting for the disk or for the writer's lock.
     is_blocked: AtomicBool,
     /// `flush.messages` or `flush.ms` is or was set.
@@ -320,7 +318,6 @@ impl Log {
             purged: compaction::PurgedFile::default(),
             start: start::Start::default(),
             gaps: gaps::GapMarker::new(summary.segments.last().map(|_| summary.log_end)),
-            slow_until: AtomicU64::new(0),
             refusals: admission::Refusals::default(),
             producer_count: AtomicUsize::new(0),
             sync_turn: Mutex::new(()),

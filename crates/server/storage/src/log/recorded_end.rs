@@ -5,6 +5,7 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::Ordering;
 
+use runtime::Disk;
 use types::{CLUSTER_METADATA, Offset};
 
 use super::Log;
@@ -29,7 +30,8 @@ impl Log {
             // A directory without the file does not call `end_line`.
             self.recorded_end.store(end, Ordering::Relaxed);
             self.recorded_segments.store(segments, Ordering::Relaxed);
-            self.home.health().run.append(|| self.line(true));
+            // The file's lock is shared by the whole directory, and its holder may be waiting for the disk.
+            Disk::block_in_place(|| self.home.health().run.append(|| self.line(true)));
             if self.state.peek(|state| state.segments.len() > 1) {
                 self.home.has_unsynced_line.store(true, Ordering::Release);
             }

@@ -1,49 +1,65 @@
-//! Keeps a slow disk from blocking the runtime's workers: predicts slow writes, and hands off the worker for waits
-//! that are known in advance.
+//! Keeps a slow disk from blocking the runtime's workers. A worker hands off its other tasks before it writes to a slow
+//! directory (`segment/slowness.rs`), before work that always waits for the disk, and before a long wait for a lock.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use parking_lot::MutexGuard;
+use parking_lot::{Mutex, MutexGuard};
 use runtime::Disk;
 
 use super::Log;
 use super::writer::Writer;
-use crate::segment::Health;
+use crate::segment::Delay;
 
-/// One write of this duration marks its log as slow.
-const STALL: Duration = Duration::from_millis(10);
-/// How long that mark lasts.
-const STALL_MEMORY: Duration = Duration::from_secs(10);
-/// Repeated writes of this duration mark the whole log directory as slow.
-const SLOW_WRITE: Duration = Duration::from_millis(1);
+/// A write or a wait for a lock is long from this duration on.
+const LONG_WAIT: Duration = Duration::from_millis(1);
 /// A write also gets this time for each byte, which is 250 MB/s.
 const NANOS_PER_BYTE: u64 = 4;
+
+/// The start of a write.
+pub(super) struct WriteStart {
+    pub time: Duration,
+    is_watched: bool,
+    /// [`Disk::thread_sleeps`] of a watched write.
+    sleeps: Option<u64>,
+}
 
 impl Log {
     /// Is the next write likely to block? Then it does not belong on a thread that other tasks wait for.
     #[inline]
     pub fn is_slow(&self) -> bool {
-        self.is_blocked.load(Ordering::Relaxed)
-            || self.is_before(&self.slow_until)
-            || self.home.with_health(Health::is_slow)
+        self.is_blocked.load(Ordering::Relaxed) || self.home.with_health(|health| health.slowness.is_slow(&self.clock))
     }
 
-    /// Records the duration of a write that has just ended.
-    pub(super) fn note_write(&self, began: Duration, bytes: u64) {
+    /// Precedes a write. [`Log::end_write`] follows on the same thread.
+    #[inline]
+    pub(super) fn begin_write(&self) -> WriteStart {
+        let time = self.clock.monotonic();
+        let is_watched = self.home.with_health(|health| health.slowness.is_watched(time));
+        let sleeps = if is_watched { self.home.disk.thread_sleeps() } else { None };
+        WriteStart { time, is_watched, sleeps }
+    }
+
+    /// Reports a write to its directory if it took long.
+    #[inline]
+    pub(super) fn end_write(&self, start: &WriteStart, bytes: u64) {
         let now = self.clock.monotonic();
-        let took = now.saturating_sub(began);
-        let is_slow = took >= SLOW_WRITE + Duration::from_nanos(bytes * NANOS_PER_BYTE);
-        self.home.with_health(|health| health.note_write(is_slow));
-        if took >= STALL {
-            self.slow_until.store((now + STALL_MEMORY).as_nanos() as u64, Ordering::Relaxed);
-        } else if (1..now.as_nanos() as u64).contains(&self.slow_until.load(Ordering::Relaxed)) {
-            self.slow_until.store(0, Ordering::Relaxed);
+        let took = now.saturating_sub(start.time);
+        if took < LONG_WAIT + Duration::from_nanos(bytes * NANOS_PER_BYTE) {
+            return;
         }
+
+        let delay = match start.sleeps {
+            _ if !start.is_watched => Delay::Unknown,
+            Some(before) if self.home.disk.thread_sleeps() == Some(before) => Delay::Preempted,
+            // Also where the system does not count sleeps.
+            _ => Delay::Slept,
+        };
+        self.home.with_health(|health| health.slowness.note_long_write(now, took, delay));
     }
 
-    /// Runs work that waits for the disk or for the writer's lock. The log counts as slow meanwhile, for threads that
-    /// would wait for the caller's locks.
+    /// Runs work that waits for the disk or for a lock. The log counts as slow meanwhile, for threads that would wait for
+    /// the caller's locks.
     pub(super) fn blocking<T>(&self, work: impl FnOnce() -> T) -> T {
         self.is_blocked.store(true, Ordering::Relaxed);
         let result = Disk::block_in_place(work);
@@ -51,9 +67,25 @@ impl Log {
         result
     }
 
+    /// Takes a lock whose holder may be waiting for this log's disk. A worker hands off its other tasks before it waits:
+    /// at once if the log is slow, and otherwise after a millisecond.
+    #[inline]
+    pub fn lock_cooperatively<'m, T>(&self, mutex: &'m Mutex<T>) -> MutexGuard<'m, T> {
+        mutex.try_lock().unwrap_or_else(|| self.wait_for_lock(mutex))
+    }
+
+    #[cold]
+    fn wait_for_lock<'m, T>(&self, mutex: &'m Mutex<T>) -> MutexGuard<'m, T> {
+        if self.is_slow() {
+            // Not `blocking`: the waiters for a busy lock would keep the log slow for each other.
+            return Disk::block_in_place(|| mutex.lock());
+        }
+        mutex.try_lock_for(LONG_WAIT).unwrap_or_else(|| self.blocking(|| mutex.lock()))
+    }
+
     /// Takes the writer's lock. Retention, compaction and moves hold it while they wait for the disk.
     #[inline]
     pub(super) fn lock_writer(&self) -> MutexGuard<'_, Writer> {
-        self.writer.try_lock_for(SLOW_WRITE).unwrap_or_else(|| self.blocking(|| self.writer.lock()))
+        self.lock_cooperatively(&self.writer)
     }
 }

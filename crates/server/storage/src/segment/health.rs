@@ -17,13 +17,9 @@ use parking_lot::Mutex;
 use runtime::Disk;
 
 use super::run_journal::RunJournal;
+use super::slowness::Slowness;
 use crate::error::StorageError;
 use crate::journal::Journal;
-
-/// What a slow write adds to a directory's slowness; a fast one subtracts 1. One slow write does not make the
-/// directory slow, because its thread may only have been preempted.
-const SLOW_WRITE_WEIGHT: u8 = 8;
-const MAX_SLOWNESS: u8 = 64;
 
 /// How much room a log directory has, in steps that the configuration sets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,7 +57,7 @@ pub(crate) struct Health {
     /// Counts the logs and copies that were set aside.
     pub(crate) strays_added: AtomicUsize,
     failed: AtomicBool,
-    slowness: AtomicU8,
+    pub(crate) slowness: Slowness,
     /// A [`Room`].
     room: AtomicU8,
     reason: Mutex<Option<Arc<str>>>,
@@ -83,20 +79,6 @@ impl fmt::Debug for SyncWatch {
 }
 
 impl Health {
-    /// Were several of the last writes slow?
-    pub(crate) fn is_slow(&self) -> bool {
-        self.slowness.load(Ordering::Relaxed) > SLOW_WRITE_WEIGHT
-    }
-
-    /// Counts a write. On a fast disk this stores nothing, and a lost update does no harm.
-    pub(crate) fn note_write(&self, is_slow: bool) {
-        let old = self.slowness.load(Ordering::Relaxed);
-        let new = if is_slow { (old + SLOW_WRITE_WEIGHT).min(MAX_SLOWNESS) } else { old.saturating_sub(1) };
-        if new != old {
-            self.slowness.store(new, Ordering::Relaxed);
-        }
-    }
-
     /// One of its logs has padding.
     pub(crate) fn note_padding(&self) {
         self.has_padding.store(true, Ordering::Release);

@@ -14,6 +14,7 @@ mod lookup;
 mod memory_index;
 mod run_journal;
 mod scan;
+mod slowness;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -30,6 +31,7 @@ pub use health::Room;
 pub(crate) use home::Home;
 pub(crate) use memory_index::MemoryIndex;
 pub(crate) use scan::{Headers, Step, WholeBatches, Window};
+pub(crate) use slowness::Delay;
 
 use crate::error::StorageError;
 use crate::format::index::{self, IndexEntry, OffsetEntry, TimeEntry};

@@ -99,7 +99,7 @@ impl<'p> Mirrored<'p> {
     /// record, and what must be committed.
     pub fn seal(self) -> Result<(Offset, Unacknowledged), AppendError> {
         let partition = self.0;
-        let gate = partition.write_gate.lock();
+        let gate = partition.lock_write_gate();
         let (term, epoch) = partition.term_to_append(None, true)?;
         let topic =
             self.read_only_topic().filter(|it| it.state() == TopicState::Stopping && !self.has_local_transaction(it));

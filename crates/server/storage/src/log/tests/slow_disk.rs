@@ -84,18 +84,25 @@ fn fetch_does_not_wait_for_the_leader_epochs_that_a_checkpoint_writes() {
     assert!(runs_beside(&simulated, &bench, checkpoint, fetch));
 }
 
+/// Linux throttles writers in this way: a few writes sleep, and all others are fast.
 #[test]
-fn repeated_slow_writes_mark_all_logs_of_the_directory() {
+fn writes_that_sleep_now_and_then_keep_the_whole_directory_slow() {
     let (simulated, bench) = filled();
     let directory = bench.directory.as_ref().unwrap();
     let other = directory.create_log(TopicPartition::new("other", 0), Uuid::ZERO, bench.options.clone());
+    bench.clock.advance(Duration::from_secs(60));
     for _ in 0..2 {
         assert!(!other.is_slow());
         simulated.hold_writes_to(".log");
-        let delay = |log: &Log| log.clock.advance(Duration::from_millis(2));
-        assert!(runs_beside(&simulated, &bench, |log| Disk::block_in_place(|| append(log)), delay));
+        let pause = |log: &Log| log.clock.advance(Duration::from_millis(20));
+        assert!(runs_beside(&simulated, &bench, |log| Disk::block_in_place(|| append(log)), pause));
+        (0..100).for_each(|_| append(bench.log()));
     }
     assert!(other.is_slow());
-    (0..8).for_each(|_| append(bench.log()));
+
+    simulated.hold_writes_to(".log");
+    assert!(runs_beside(&simulated, &bench, append, |_| ()));
+
+    bench.clock.advance(Duration::from_secs(10));
     assert!(!other.is_slow());
 }

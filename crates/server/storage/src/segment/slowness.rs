@@ -1,0 +1,148 @@
+//! `Slowness`: predicts whether the next write to a log directory will wait for the disk.
+//!
+//! When Linux throttles writers, most writes are fast and a few sleep for up to 200 ms, in any log. So fast writes prove
+//! nothing, and the prediction expires with time. A long write proves little either, because its thread may have been
+//! preempted. To tell the two apart costs a system call before the write, so there are three states:
+//!
+//! ```text
+//!  fast ── long writes add up ──▶ watched ── a long write has slept ──▶ slow
+//!       ◀─ one was only preempted ─
+//! ```
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use runtime::Clock;
+
+/// A long write counts for this multiple of its duration. It takes two such steps to reach the slow state, so writes
+/// that were not predicted take less than 1 % of the time.
+const MEMORY_FACTOR: u32 = 250;
+/// No write counts for longer.
+const MAX_MEMORY: Duration = Duration::from_secs(10);
+/// Long writes start a watch only beyond this much of their memory, which stands for 8 ms of writing.
+const TOLERANCE: Duration = Duration::from_secs(2);
+
+/// Why a write took long.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Delay {
+    /// The write was not watched.
+    Unknown,
+    Preempted,
+    Slept,
+}
+
+/// Both times are nanoseconds on the monotonic scale. A lost update only delays a change of state.
+#[derive(Debug, Default)]
+pub(crate) struct Slowness {
+    watched_until: AtomicU64,
+    /// 0 on a fast disk.
+    slow_until: AtomicU64,
+}
+
+impl Slowness {
+    /// Is the next write likely to sleep? On a fast disk this does not read the clock.
+    #[inline]
+    pub(crate) fn is_slow(&self, clock: &Clock) -> bool {
+        let until = self.slow_until.load(Ordering::Relaxed);
+        if until == 0 {
+            return false;
+        }
+
+        let is_slow = nanos(clock.monotonic()) < until;
+        if !is_slow {
+            // A failure means that another write has slept meanwhile.
+            let _ = self.slow_until.compare_exchange(until, 0, Ordering::Relaxed, Ordering::Relaxed);
+        }
+        is_slow
+    }
+
+    /// Must a write that starts now find out whether it sleeps?
+    #[inline]
+    pub(crate) fn is_watched(&self, now: Duration) -> bool {
+        nanos(now) < self.watched_until.load(Ordering::Relaxed).max(self.slow_until.load(Ordering::Relaxed))
+    }
+
+    /// Counts a long write that ends now.
+    #[cold]
+    pub(crate) fn note_long_write(&self, now: Duration, took: Duration, delay: Delay) {
+        let memory = took.saturating_mul(MEMORY_FACTOR);
+        let latest = now + MAX_MEMORY;
+        match delay {
+            Delay::Unknown => {
+                let earlier = Duration::from_nanos(self.watched_until.load(Ordering::Relaxed));
+                let until = earlier.max(now.saturating_sub(TOLERANCE)).saturating_add(memory);
+                self.watched_until.store(nanos(until.min(latest)), Ordering::Relaxed);
+            }
+            Delay::Preempted => self.watched_until.store(0, Ordering::Relaxed),
+            Delay::Slept => {
+                self.slow_until.fetch_max(nanos(now.saturating_add(memory).min(latest)), Ordering::Relaxed);
+            }
+        }
+    }
+}
+
+#[inline]
+fn nanos(time: Duration) -> u64 {
+    time.as_nanos() as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use runtime::Random;
+
+    use super::*;
+
+    const RUN: Duration = Duration::from_secs(600);
+
+    /// Makes long writes of up to 40 ms at random intervals, all with this cause. Returns the time of those that were not
+    /// predicted, and whether any was.
+    fn run(seed: u64, cause: Delay) -> (Duration, bool) {
+        let (random, clock, slowness) = (Random::seeded(seed), Clock::manual(0), Slowness::default());
+        let longest_ms = 1 + random.next_u64() % 40;
+        let max_interval_ms = 50_u64 << (random.next_u64() % 10);
+        let (mut unpredicted, mut was_slow) = (Duration::ZERO, false);
+
+        while clock.monotonic() < RUN {
+            let took = Duration::from_millis(1 + random.next_u64() % longest_ms);
+            if slowness.is_slow(&clock) {
+                was_slow = true;
+            } else {
+                unpredicted += took;
+            }
+
+            let delay = if slowness.is_watched(clock.monotonic()) { cause } else { Delay::Unknown };
+            clock.advance(took);
+            slowness.note_long_write(clock.monotonic(), took, delay);
+            clock.advance(Duration::from_millis(random.next_u64() % max_interval_ms));
+        }
+
+        clock.advance(MAX_MEMORY);
+        assert!(!slowness.is_slow(&clock) && !slowness.is_watched(clock.monotonic()), "seed {seed}");
+        (unpredicted, was_slow)
+    }
+
+    #[test]
+    fn unpredicted_sleeps_take_less_than_one_percent_of_the_time() {
+        for seed in 0..100 {
+            let (unpredicted, _) = run(seed, Delay::Slept);
+            assert!(unpredicted < RUN / 100, "seed {seed}: {unpredicted:?}");
+        }
+    }
+
+    #[test]
+    fn preemption_never_makes_a_directory_slow() {
+        for seed in 0..20 {
+            let (_, was_slow) = run(seed, Delay::Preempted);
+            assert!(!was_slow, "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn rare_short_delays_start_no_watch() {
+        let slowness = Slowness::default();
+        for now in (10..100).map(Duration::from_secs) {
+            slowness.note_long_write(now, Duration::from_millis(3), Delay::Unknown);
+            assert!(!slowness.is_watched(now));
+        }
+    }
+}
