@@ -30,7 +30,7 @@ use runtime::{Clock, Descriptors, Disk};
 use types::{Offset, TopicPartition, canary};
 
 use crate::error::StorageError;
-use crate::format::journal::{ALIGNMENT, Frame, SegmentName};
+use crate::format::journal::{ALIGNMENT, Frame, MAX_FRAME_BYTES, SegmentName};
 use crate::log::{Log, Unsynced};
 use crate::names;
 use crate::segment::{Health, Room};
@@ -43,6 +43,9 @@ const MAX_PASS_AGE: Duration = Duration::from_secs(60);
 /// A flush starts a thread for each this many logs. The file system merges concurrent fsyncs.
 const LOGS_PER_THREAD: usize = 16;
 const MAX_FLUSH_THREADS: usize = 8;
+/// A round that has filled one frame leaves out logs with this many new bytes. One thread copies all bytes of a round,
+/// while direct fsyncs copy nothing and run in parallel.
+const LARGE_PART_BYTES: usize = 32 * 1024;
 /// A check of the files waits this long for a round, so that a hung disk does not delay the other directories' checks.
 const CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -110,7 +113,8 @@ impl Drop for JournalFlush {
 }
 
 /// Makes these logs of one directory durable with one fsync for each 8 MiB. It leaves out a log with much new data or
-/// a new segment, and all logs if the journal is full, disabled or has failed.
+/// a new segment, and all logs if the journal is full, disabled or has failed. After 8 MiB it takes only logs with
+/// little new data.
 pub fn sync_through_journal(logs: &[Arc<Log>]) -> JournalRound {
     let mut round = JournalRound { is_durable: vec![false; logs.len()], flush: None };
     let Some(health) = logs.first().map(|log| log.health()) else { return round };
@@ -270,6 +274,20 @@ impl Journal {
     }
 }
 
+/// What a round copies, each with the index of its log.
+fn parts_of_round(health: &Arc<Health>, logs: &[Arc<Log>]) -> Vec<(usize, Unsynced)> {
+    let mut parts = Vec::with_capacity(logs.len());
+    let mut bytes = 0;
+    for (index, log) in logs.iter().enumerate() {
+        let Some(part) = log.unsynced_part(health) else { continue };
+        if part.length < LARGE_PART_BYTES || bytes + part.length <= MAX_FRAME_BYTES {
+            bytes += part.length;
+            parts.push((index, part));
+        }
+    }
+    parts
+}
+
 /// Fsyncs each log up to its offset.
 fn sync_dependents(disk: &Disk, health: &Arc<Health>, mut logs: Vec<(Arc<Log>, Offset)>) -> Result<(), StorageError> {
     logs.retain(|(log, end)| log.is_in(health) && !log.is_deleted() && log.flushed_offset() < *end);
@@ -350,10 +368,7 @@ impl Files {
         logs: &[Arc<Log>],
         is_durable: &mut [bool],
     ) -> Result<(), StorageError> {
-        let mut parts = Vec::with_capacity(logs.len());
-        for (index, log) in logs.iter().enumerate() {
-            parts.extend(log.unsynced_part(health).map(|part| (index, part)));
-        }
+        let parts = parts_of_round(health, logs);
         let mut rest = &parts[..];
         while !rest.is_empty() {
             let before = rest;

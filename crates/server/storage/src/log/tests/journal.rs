@@ -222,6 +222,25 @@ fn large_batches_and_new_segments_are_left_to_a_direct_fsync() {
 }
 
 #[test]
+fn round_that_has_filled_a_frame_leaves_only_large_parts_to_a_direct_fsync() {
+    let mut node = Node::new(1, 72, 1 << 26);
+    let (small, large) = node.logs.split_last().unwrap();
+    for log in large {
+        log.append(Append::from_client(plain(1, 120_000, 1000), 0)).unwrap();
+    }
+    small.append(Append::from_client(plain(1, 10, 1000), 0)).unwrap();
+
+    // 69 of the large batches fit into 8 MiB.
+    let round = sync_through_journal(&node.logs);
+    let left_out: Vec<usize> = (0..72).filter(|index| !round.is_durable[*index]).collect();
+    assert_eq!(left_out, [69, 70]);
+
+    left_out.iter().for_each(|index| assert_eq!(node.logs[*index].sync().unwrap(), 2));
+    node.cut_power();
+    assert_eq!(node.ends(), [2; 72]);
+}
+
+#[test]
 fn journal_stays_within_its_limit_and_a_flush_frees_it() {
     for seed in 0..6 {
         let mut node = Node::new(seed, 4, 8192);
