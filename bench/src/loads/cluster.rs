@@ -14,6 +14,7 @@ pub mod producers;
 mod queue;
 mod rate_search;
 mod saturation;
+mod throttled;
 
 use std::time::Duration;
 
@@ -70,6 +71,8 @@ pub enum Load {
     RollingRestart,
     /// Keeps all cores and the disk busy while a producer writes.
     Saturation,
+    /// Times requests that need no disk while producers saturate the slow disk, and then on a fast disk.
+    Throttled,
     /// Adds a replica to a partition.
     CatchUp {
         /// The size of the partition.
@@ -139,7 +142,7 @@ impl Load {
 
     /// True if each round needs nodes that have just started.
     pub fn needs_new_cluster(self) -> bool {
-        matches!(self, Load::Idle | Load::ManyPartitions { .. })
+        matches!(self, Load::Idle | Load::ManyPartitions { .. } | Load::Throttled)
     }
 
     /// True if a warm-up comes first. A failover takes too long to depend on compiled code.
@@ -179,6 +182,7 @@ impl Load {
             Load::QueueFailover => rounds.repeat(|| queue::failover(leg)),
             Load::RollingRestart => rounds.repeat(|| failover::rolling_restart(leg)),
             Load::Saturation => rounds.repeat(|| saturation::run(leg)),
+            Load::Throttled => rounds.repeat(|| throttled::run(leg)),
             Load::CatchUp { bytes } => rounds.repeat(|| catch_up::run(leg, bytes)),
             Load::ManyPartitions { partitions } => rounds.repeat(|| many_partitions::run(leg, partitions)),
         }

@@ -12,6 +12,7 @@ use parking_lot::{Condvar, Mutex};
 use types::ErrorCode;
 use wire::FindCoordinatorRequest;
 
+pub use self::classic::SoleMember;
 use super::connection::Connection;
 use crate::failure::Failure;
 
@@ -129,7 +130,7 @@ impl Group {
 /// What a client does before it asks to join.
 pub fn arrive(connection: &mut Connection, group: &Group) -> Result<(), Failure> {
     connection.introduce(SOFTWARE)?;
-    find_coordinator(connection, &group.id)
+    find_coordinator(connection, &group.id).map(drop)
 }
 
 /// Is a member until [`Group::dismiss`] has said that it is none.
@@ -148,13 +149,14 @@ pub fn serve(
     if farewell.is_said() { Ok(()) } else { served }
 }
 
-fn find_coordinator(connection: &mut Connection, group: &str) -> Result<(), Failure> {
+/// Waits until a group has a coordinator, and returns its node id.
+pub fn find_coordinator(connection: &mut Connection, group: &str) -> Result<i32, Failure> {
     let request = FindCoordinatorRequest { coordinator_keys: vec![group.into()], ..Default::default() };
     for _ in 0..TRIES {
         let answer = connection.call(FIND_VERSION, &request)?;
-        let code = answer.coordinators.first().map_or(-1, |coordinator| coordinator.error_code);
+        let (code, node_id) = answer.coordinators.first().map_or((-1, -1), |it| (it.error_code, it.node_id));
         match ErrorCode::from_code(code) {
-            ErrorCode::None => return Ok(()),
+            ErrorCode::None => return Ok(node_id),
             code if code.is_retriable() => std::thread::sleep(PAUSE),
             code => return Err(Failure::new(format!("FindCoordinator failed with {code}"))),
         }

@@ -61,7 +61,7 @@ impl Setup {
 pub struct Cluster {
     nodes: Vec<Server>,
     // After the nodes, so that they end before it is unmounted.
-    _disk: Option<SlowDisk>,
+    disk: Option<SlowDisk>,
 }
 
 impl Cluster {
@@ -95,12 +95,24 @@ impl Cluster {
             )?;
         }
         let nodes = places.into_iter().map(|place| Server::spawn(program, place)).collect::<Result<_, _>>()?;
-        let mut cluster = Cluster { nodes, _disk: disk };
+        let mut cluster = Cluster { nodes, disk };
         for node in &mut cluster.nodes {
             node.certificate = (setup == Setup::Tls).then(|| certificate.clone());
         }
         cluster.await_brokers()?;
         Ok(cluster)
+    }
+
+    /// Starts another cluster of the same program, with [`Setup::Plain`].
+    pub fn start_plain_copy(&self, scratch: &Scratch) -> Result<Cluster, Failure> {
+        // The nodes do not use it. Its own directory keeps it from replacing the run's certificate.
+        let certificate = Certificate::create(&scratch.place("certificate")?.directory)?;
+        Cluster::start(&self.nodes[0].program, scratch, Setup::Plain, &certificate)
+    }
+
+    /// The disk of [`Setup::SlowDisk`].
+    pub fn slow_disk(&self) -> Result<&SlowDisk, Failure> {
+        self.disk.as_ref().ok_or_else(|| Failure::new("the cluster has no slow disk"))
     }
 
     /// The node with this id, one of [`NODE_IDS`].

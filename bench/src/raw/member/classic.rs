@@ -24,6 +24,30 @@ const INTERVAL: Duration = Duration::from_secs(3);
 const SESSION_TIMEOUT_MS: i32 = 45_000;
 const REBALANCE_TIMEOUT_MS: i32 = 300_000;
 
+/// The only member of a group. Its caller decides when it sends a heartbeat.
+pub struct SoleMember {
+    connection: Connection,
+    request: HeartbeatRequest,
+}
+
+impl SoleMember {
+    /// Joins an empty group through a connection to its coordinator.
+    pub fn join(mut connection: Connection, group: &Group) -> Result<SoleMember, Failure> {
+        let joined = join(&mut connection, group, group.seat(), &mut String::new())?;
+        sync(&mut connection, group, &joined)?.ok_or_else(|| Failure::new("the group has another member"))?;
+        Ok(SoleMember { connection, request: heartbeat_request(group, &joined) })
+    }
+
+    /// Sends a heartbeat, which must succeed.
+    pub fn heartbeat(&mut self) -> Result<(), Failure> {
+        let response = self.connection.call(HEARTBEAT_VERSION, &self.request)?;
+        match ErrorCode::from_code(response.error_code) {
+            ErrorCode::None => Ok(()),
+            code => Err(Failure::new(format!("Heartbeat failed with {code}"))),
+        }
+    }
+}
+
 pub(super) fn serve(
     connection: &mut Connection,
     group: &Group,
@@ -104,18 +128,22 @@ fn sync(connection: &mut Connection, group: &Group, joined: &JoinGroupResponse) 
     }
 }
 
+fn heartbeat_request(group: &Group, joined: &JoinGroupResponse) -> HeartbeatRequest {
+    HeartbeatRequest {
+        group_id: group.id.as_str().into(),
+        generation_id: joined.generation_id,
+        member_id: joined.member_id.clone(),
+        ..Default::default()
+    }
+}
+
 fn beat_until_news(
     connection: &mut Connection,
     group: &Group,
     joined: &JoinGroupResponse,
     farewell: &Farewell,
 ) -> Result<(), Failure> {
-    let request = HeartbeatRequest {
-        group_id: group.id.as_str().into(),
-        generation_id: joined.generation_id,
-        member_id: joined.member_id.clone(),
-        ..Default::default()
-    };
+    let request = heartbeat_request(group, joined);
     // Java's client sends the first one an interval after it has its part.
     let mut next = Instant::now() + INTERVAL;
     while !farewell.is_said() {

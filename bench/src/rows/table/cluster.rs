@@ -4,6 +4,7 @@ use super::super::Must::{AtLeast, AtMost, Nothing, Times};
 use super::super::{Figure, Load, Must, Row};
 use super::{LARGE_BATCH, OF_BARE_SERVER, USUAL_BATCH, higher, lower, records_per_second, window};
 use super::{broker_cpu_per_gigabyte, broker_cpu_per_record, megabytes_of_memory, megabytes_per_second};
+use crate::leg::Measurement;
 use crate::loads::cluster;
 use crate::loads::cluster::failover::{Fault, Victim};
 use crate::loads::cluster::producers::Client;
@@ -193,6 +194,13 @@ pub const ROWS: &[Row] = &[
         &[lower("leader changes", "count", AtMost(0.0), |leg| leg.leader_changes.into())],
         cluster::Load::Saturation,
     )),
+    once(row_with(
+        Setup::SlowDisk,
+        "cluster-throttled-slow-disk",
+        "Heartbeats, Metadata and cached fetches while producers saturate a disk of 250 MB/s, against the same rate on a fast disk",
+        THROTTLED,
+        cluster::Load::Throttled,
+    )),
     row(
         "cluster-catch-up",
         "A reassignment adds a replica to a partition of 2 GB, until that replica is in the ISR",
@@ -234,6 +242,15 @@ pub const ROWS: &[Row] = &[
     ),
 ];
 
+const THROTTLED: &[Figure] = &[
+    lower("heartbeat p99", "µs", Nothing, |leg| leg.slow_disk_p99_us[0]),
+    lower("heartbeat p99 relative to a fast disk", "times", AtMost(2.0), relative_to_fast_disk::<0>),
+    lower("Metadata p99", "µs", Nothing, |leg| leg.slow_disk_p99_us[1]),
+    lower("Metadata p99 relative to a fast disk", "times", AtMost(2.0), relative_to_fast_disk::<1>),
+    lower("cached fetch p99", "µs", Nothing, |leg| leg.slow_disk_p99_us[2]),
+    lower("cached fetch p99 relative to a fast disk", "times", AtMost(2.0), relative_to_fast_disk::<2>),
+    higher("throughput", "MB/s", Nothing, megabytes_per_second),
+];
 const ROLLING_RESTART: &[Figure] =
     &[lower("time for all three", "s", Times(5.0), |leg| leg.restart_seconds), AFTER_SIGTERM[0], AFTER_SIGTERM[1]];
 const MANY_PARTITIONS: &[Figure] = &[
@@ -250,6 +267,10 @@ const AFTER_SILENCE: &[Figure] = &[
     TUNED_WAITS[0],
     TUNED_WAITS[1],
 ];
+
+fn relative_to_fast_disk<const REQUEST: usize>(leg: &Measurement) -> f64 {
+    leg.slow_disk_p99_us[REQUEST] / leg.fast_disk_p99_us[REQUEST]
+}
 
 const fn row(name: &'static str, what: &'static str, figures: &'static [Figure], load: cluster::Load) -> Row {
     row_with(Setup::Plain, name, what, figures, load)
