@@ -33,6 +33,7 @@ from_errors!(std::io::Error, wire::DecodeError, wire::EncodeError, batch::BatchE
 from_errors!(records::RecordError, metadata::InvalidRecord);
 from_errors!(vltava_client::AdminError, vltava_client::ConfigError, vltava_client::ConsumerError);
 from_errors!(vltava_client::SendError, vltava_client::TransactionError, tokio::task::JoinError);
+from_errors!(storage::DirectoryError, storage::StorageError);
 from_errors!(rcgen::Error, tls::NamesError, tls::TlsError, tls::rustls::Error);
 
 /// Says what was being done when something failed.
