@@ -7,6 +7,9 @@ use crate::error::{ConfigError, Warning};
 use crate::settings::Settings;
 
 pub(crate) const TOTAL: &str = "vltava.memory.bytes";
+pub(crate) const REQUESTS: &str = "vltava.request.memory.bytes";
+/// A low `vltava.connection.memory.bytes` does not reduce the default for requests below this.
+const MIN_DEFAULT_REQUESTS: i64 = 256 * 1024 * 1024;
 /// With less, one ordinary request would not fit into some shares.
 const LEAST: i64 = 256 * 1024 * 1024;
 /// A thread serves for every so many bytes: its part of the memory for work is then enough to unpack a batch of a megabyte.
@@ -66,6 +69,12 @@ pub(crate) fn shares(total: i64, has_store: bool) -> impl Iterator<Item = (&'sta
     let rest = if has_store { total / sum(SHARES) * (sum(SHARES) - sum(STORE_SHARES)) } else { total };
     let of = |total: i64| move |&(key, parts, each): &Share| (key, total / PARTS * parts / each);
     SHARES.iter().chain(INNER_SHARES).map(of(rest)).chain(STORE_SHARES.iter().map(of(total)))
+}
+
+/// The request budget if its key is not set. Connections must wait at this limit before they are closed at theirs.
+pub(crate) fn default_for_requests(settings: &Settings) -> i64 {
+    let half_of_connections = settings.get_long("vltava.connection.memory.bytes") / 2;
+    settings.get_long(REQUESTS).min(half_of_connections.max(MIN_DEFAULT_REQUESTS))
 }
 
 /// The smallest `vltava.memory.bytes`, in steps of 256 MiB, whose fraction for this key is at least `amount`.
@@ -132,6 +141,18 @@ mod tests {
         assert_eq!(settings.get_long("vltava.group.memory.bytes"), 2_000_000);
         assert_eq!(settings.get_long("queued.max.request.bytes"), -1);
         assert_eq!(settings.held_down(), []);
+    }
+
+    #[test]
+    fn bytes_in_flight_follow_the_budget_unless_their_key_is_set() {
+        let on_large_machine = |set: &[(&str, &str)], key| settings(set).unwrap().on_machine(64 * GIB).get_long(key);
+        assert_eq!(on_large_machine(&[], REQUESTS), 3 << 30);
+        assert_eq!(on_large_machine(&[("vltava.connection.memory.bytes", "1073741824")], REQUESTS), 512 << 20);
+        for key in [REQUESTS, "vltava.store.buffer.bytes", "vltava.store.cache.bytes"] {
+            let store = ("vltava.store.url", "file:///a");
+            assert!(on_large_machine(&[store], key) > 2 << 30, "{key}");
+            assert_eq!(on_large_machine(&[store, (key, "268435456")], key), 256 << 20, "{key}");
+        }
     }
 
     #[test]

@@ -81,9 +81,10 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "The memory limit for decoding requests, decompressing batches and building responses, in bytes. Operations \
          that need more than one thread's fraction of it run one at a time. Operations that need more than half of it \
          are rejected."
-    "vltava.request.memory.bytes" Long = Is("268435456"), AtLeast(1048576), High, ReadOnly, Yes;
+    "vltava.request.memory.bytes" Long = Is("4294967296"), AtLeast(1048576), High, ReadOnly, Yes;
         "The memory limit for in-flight requests on this node, in bytes. At the limit, connections wait. It is never \
-         less than `socket.request.max.bytes`."
+         less than `socket.request.max.bytes`. If not set, it exceeds 256 MiB only up to half of \
+         `vltava.connection.memory.bytes`."
     "vltava.unauthenticated.memory.bytes" Long = Is("16777216"), AtLeast(1048576), Medium, ReadOnly, Yes;
         "The memory limit for requests from unauthenticated connections, in bytes. It is separate from the limit for \
          authenticated clients."

@@ -131,6 +131,9 @@ impl Settings {
             for (key, most) in memory::shares(total, self.has_store()) {
                 self.values.insert(key, Value::Int(self.get_long(key).min(most)));
             }
+            if self.explicit(memory::REQUESTS).is_none() {
+                self.values.insert(memory::REQUESTS, Value::Int(memory::default_for_requests(&self)));
+            }
         }
         self
     }
@@ -577,8 +580,10 @@ mod tests {
     #[test]
     fn the_request_budget_holds_at_least_one_request() {
         let budget = |changes: &[(&str, &str)]| settings(changes).unwrap().0.request_memory_bytes();
-        assert_eq!(budget(&[]), 268_435_456);
-        assert_eq!(budget(&[("socket.request.max.bytes", "500000000")]), 500_000_000);
+        assert_eq!(budget(&[]), 4 << 30);
+        assert_eq!(budget(&[("vltava.request.memory.bytes", "268435456")]), 268_435_456);
+        let large = [("socket.request.max.bytes", "500000000"), ("vltava.connection.memory.bytes", "600000000")];
+        assert_eq!(settings(&large).unwrap().0.on_machine(64 << 30).request_memory_bytes(), 500_000_000);
         assert_eq!(budget(&[("queued.max.request.bytes", "200000000")]), 200_000_000);
     }
 

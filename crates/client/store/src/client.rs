@@ -22,7 +22,9 @@ use crate::providers::Provider;
 use crate::soft_delete::Kept;
 use crate::{ErrorKind, Object, Result, StoreError, is_valid_name, providers};
 
-const MAX_THREADS: usize = 4;
+/// The threads hash and encrypt every byte. There is one for each core up to this number, and at least one for every
+/// two cores.
+const BASE_THREADS: usize = 4;
 /// For files and host name lookups.
 const MAX_BLOCKING_THREADS: usize = 32;
 /// The timeout applies to this many entries of a listing.
@@ -32,7 +34,8 @@ const MAX_LISTED_OBJECTS: usize = 20_000_000;
 /// The threads of all stores in this process. They start with the first store.
 pub(crate) fn threads() -> Result<Handle> {
     static THREADS: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
-        let count = std::thread::available_parallelism().map_or(1, usize::from).min(MAX_THREADS);
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let count = cores.min(BASE_THREADS).max(cores / 2);
         let mut builder = Builder::new_multi_thread();
         builder.worker_threads(count).max_blocking_threads(MAX_BLOCKING_THREADS);
         builder.thread_name("vltava-store").enable_all().build()

@@ -52,6 +52,13 @@ pub fn checksum(bytes: &[u8]) -> u32 {
     crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes) as u32
 }
 
+/// The CRC-32C of these buffers, one after the other.
+pub fn checksum_of_all(buffers: &[Bytes]) -> u32 {
+    let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
+    buffers.iter().for_each(|it| digest.update(it));
+    digest.finalize() as u32
+}
+
 /// Identifies a WAL object. It displays as the object's name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ObjectId {

@@ -6,9 +6,11 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "replica.lag.time.max.ms" Long = Is("30000"), Any, High, ReadOnly, Yes;
         "The leader removes a follower from the ISR if it has not caught up for this long, in milliseconds."
     "replica.fetch.max.bytes" Int = Is("1048576"), AtLeast(0), Medium, ReadOnly, Yes;
-        "The maximum number of bytes per partition that a follower requests in one fetch."
+        "The maximum number of bytes per partition that a follower requests in one fetch. If not set, a follower \
+         requests more when the round trip to the leader would limit its throughput."
     "replica.fetch.response.max.bytes" Int = Is("10485760"), AtLeast(0), Medium, ReadOnly, Yes;
-        "The maximum total number of bytes that a follower requests in one fetch."
+        "The maximum total number of bytes that a follower requests in one fetch. If not set, a follower requests \
+         more when the round trip to the leader would limit its throughput."
     "replica.fetch.min.bytes" Int = Is("1"), Any, High, ReadOnly, Yes;
         "The minimum number of bytes for which the leader responds to a follower's fetch without waiting."
     "replica.fetch.wait.max.ms" Int = Is("500"), Any, High, ReadOnly, Yes;

@@ -19,10 +19,11 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "The session token for S3, a SAS token for Azure, or a bearer token for Google."
     "vltava.store.request.timeout.ms" Int = Is("30000"), AtLeast(1), Low, ReadOnly, Yes;
         "The timeout of one request to the store, including its immediate retries, in milliseconds."
-    "vltava.store.cache.bytes" Long = Is("1073741824"), AtLeast(16777216), Medium, ReadOnly, Yes;
+    "vltava.store.cache.bytes" Long = Is("8589934592"), AtLeast(16777216), Medium, ReadOnly, Yes;
         "The memory limit for records and indexes that were read from the store, in bytes."
-    "vltava.store.buffer.bytes" Long = Is("268435456"), AtLeast(25165824), Medium, ReadOnly, Yes;
-        "The memory limit for records that are being uploaded to the store, in bytes."
+    "vltava.store.buffer.bytes" Long = Is("8589934592"), AtLeast(25165824), Medium, ReadOnly, Yes;
+        "The memory limit for records on their way to or from the store, in bytes. Uploads of segments may use half \
+         of it, uploads of WAL objects a quarter, and downloads of WAL objects a quarter."
     "vltava.store.max.segments" Int = Is("50000000"), AtLeast(1), Medium, ReadOnly, Yes;
         "The limit on the remote segments of the whole cluster, which every broker keeps in memory. At the limit, \
          this broker copies no further segments, and they stay on the disks."

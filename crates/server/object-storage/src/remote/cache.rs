@@ -75,6 +75,12 @@ struct Entry {
     is_read_ahead: bool,
 }
 
+impl Entry {
+    fn awaits_reader(&self, now: Instant) -> bool {
+        self.is_read_ahead && now < self.used + READ_AHEAD_LIFETIME
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Cache {
     pub(super) capacity: usize,
@@ -89,6 +95,12 @@ impl Cache {
 
     pub(super) fn bytes(&self) -> usize {
         self.entries.lock().values().map(|entry| entry.bytes).sum()
+    }
+
+    /// The bytes that were read ahead and still wait for their readers.
+    pub(super) fn read_ahead_bytes(&self) -> usize {
+        let now = tasks::now();
+        self.entries.lock().values().filter(|it| it.awaits_reader(now)).map(|it| it.bytes).sum()
     }
 
     /// Drops a segment in which a reader has found corruption, so that it is downloaded again.
@@ -109,9 +121,7 @@ impl Cache {
     /// Evicts the least recently used entries until these bytes fit. Read-ahead may fill 3/5 of the cache.
     fn make_space(&self, entries: &mut BTreeMap<Key, Entry>, bytes: usize, is_read_ahead: bool) -> bool {
         let now = tasks::now();
-        let is_kept = |it: &Entry| {
-            it.slot.get().is_none() || is_read_ahead && it.is_read_ahead && now < it.used + READ_AHEAD_LIFETIME
-        };
+        let is_kept = |it: &Entry| it.slot.get().is_none() || is_read_ahead && it.awaits_reader(now);
         let kept: usize = entries.values().filter(|it| is_kept(it)).map(|it| it.bytes).sum();
         if kept + bytes > if is_read_ahead { self.capacity / 5 * 3 } else { self.capacity.max(bytes) } {
             return false;

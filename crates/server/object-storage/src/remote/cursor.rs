@@ -14,6 +14,7 @@ use super::cache::{Layout, Value, Wanted};
 use super::{Remote, RemoteError};
 
 /// The chunks that a sequential reader has downloaded ahead of its position: a third of the cache, within these limits.
+/// A reader that consumes more in a second gets that much, while the cache has space to spare.
 const MIN_READ_AHEAD_CHUNKS: usize = 8;
 const MAX_READ_AHEAD_CHUNKS: usize = 16;
 /// A larger batch is taken for a corrupt length in a segment without checksums.
@@ -37,6 +38,8 @@ pub struct Cursor<'c> {
     pub offsets: Range<Offset>,
     /// A batch that was read is part of a transaction.
     pub(super) has_transactions: bool,
+    /// What the reader has consumed in about the last second.
+    pub(super) recent_bytes: usize,
     open: Option<Open<'c>>,
 }
 
@@ -66,6 +69,7 @@ impl<'c> Cursor<'c> {
             access,
             offsets,
             has_transactions: false,
+            recent_bytes: 0,
             open: None,
         }
     }
@@ -123,10 +127,19 @@ impl<'c> Cursor<'c> {
         Ok(())
     }
 
+    fn read_ahead_chunks(&self) -> usize {
+        let cache = &self.remote.cache;
+        let max_bytes = cache.capacity / 3;
+        let chunks = |bytes: usize| bytes / tiering::CHUNK_BYTES as usize;
+        let usual = chunks(max_bytes).clamp(MIN_READ_AHEAD_CHUNKS, MAX_READ_AHEAD_CHUNKS);
+        let wanted = chunks(self.recent_bytes.min(max_bytes));
+        // Fast readers must leave space for the usual read-ahead of the others.
+        if wanted > usual && cache.read_ahead_bytes() < max_bytes { wanted } else { usual }
+    }
+
     /// Requests the next chunks, also across segments, until the cache has no space for them.
     fn read_ahead(&self) -> Option<()> {
-        let chunks = self.remote.cache.capacity / 3 / tiering::CHUNK_BYTES as usize;
-        let mut left = chunks.clamp(MIN_READ_AHEAD_CHUNKS, MAX_READ_AHEAD_CHUNKS) as u32 + 1;
+        let mut left = self.read_ahead_chunks() as u32 + 1;
         for piece in self.chain.within(self.offsets.clone()) {
             let slot = self.remote.request(&Wanted::Layout(self.partition.clone(), piece.segment.clone()), true)?;
             if left == 0 {

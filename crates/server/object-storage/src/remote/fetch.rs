@@ -16,6 +16,7 @@ use replicas::partition::{Found, Isolation, Partition, ReadRequest, RemoteRead, 
 use tasks::BoxFuture;
 use tiering::PartitionKey;
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
+use tokio::time::Instant;
 use types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
 
 use super::{Access, Cursor, Remote, RemoteError};
@@ -46,11 +47,27 @@ struct Batched {
 /// A finished read. Dropping it ends its task.
 type Kept = (Result<Batched, ErrorCode>, oneshot::Sender<()>);
 
+/// Where a read has ended. A read that begins there is taken for the same reader's.
+#[derive(Clone, Copy, Debug)]
+struct End {
+    position: (PartitionKey, Offset),
+    at: Instant,
+    recent_bytes: usize,
+}
+
+impl End {
+    /// The reader's bytes so far, which decay exponentially. At a steady rate, this is what it reads in a second.
+    fn recent_bytes(&self, now: Instant) -> usize {
+        let seconds = now.saturating_duration_since(self.at).as_secs_f64();
+        (self.recent_bytes as f64 * (-seconds).exp()) as usize
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Fetches {
     pending: Mutex<BTreeMap<Key, Option<Kept>>>,
-    /// Where recent reads have ended.
-    ends: Mutex<VecDeque<(PartitionKey, Offset)>>,
+    /// Where recent reads have ended, the latest first.
+    ends: Mutex<VecDeque<End>>,
     /// One for each read that holds memory.
     permits: Semaphore,
 }
@@ -177,7 +194,9 @@ impl Remote {
     ) -> Result<Batched, RemoteError> {
         let (key, start) = (partition.key(), request.offset);
         let mut end = partition.readable_end(request.isolation).min(self.remote_end(partition));
-        let (chain, reads_ahead) = (self.chain(partition)?, self.fetches.ends.lock().contains(&(key, start)));
+        let chain = self.chain(partition)?;
+        let previous = self.fetches.ends.lock().iter().find(|it| it.position == (key, start)).copied();
+        let recent_bytes = |now| previous.map_or(0, |it| it.recent_bytes(now));
         let covered = chain.covered_from(start);
         if request.isolation == Isolation::Committed
             && covered < partition.local_start()
@@ -187,7 +206,9 @@ impl Remote {
             let stable_end = self.layout(&Tiered::of(partition).id(), last, waits).await?.stable_end;
             end = if stable_end > start { end.min(stable_end) } else { end };
         }
-        let mut cursor = Cursor::new(self, partition, &chain, start..end, Access { waits, reads_ahead });
+        let mut cursor =
+            Cursor::new(self, partition, &chain, start..end, Access { waits, reads_ahead: previous.is_some() });
+        cursor.recent_bytes = recent_bytes(tasks::now());
         let batches =
             cursor.read((request.max_bytes as usize).min(if waits { MAX_KEPT_BYTES } else { MAX_READ_BYTES })).await?;
         let (next_offset, has_transactions) = (cursor.offsets.start, cursor.has_transactions);
@@ -200,9 +221,10 @@ impl Remote {
             false => Vec::new(),
         };
         self.throttles.remote_fetch.record(batches.len(), false, self.logs.clock.monotonic());
+        let at = tasks::now();
         let mut ends = self.fetches.ends.lock();
         ends.truncate(MAX_SEQUENTIAL_READERS - 1);
-        ends.push_front((key, next_offset));
+        ends.push_front(End { position: (key, next_offset), at, recent_bytes: recent_bytes(at) + batches.len() });
         Ok(Batched { batches: batches.into(), next_offset, aborted })
     }
 
@@ -229,5 +251,23 @@ impl Remote {
             return Ok(RemoteRead::Pending);
         }
         Ok(RemoteRead::Records(batches, aborted))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recent_bytes_of_a_steady_reader_are_those_of_one_second() {
+        for reads_per_second in [20, 100, 2_000] {
+            let mut end = End { position: ((types::Uuid::ZERO, 0), 0), at: tasks::now(), recent_bytes: 0 };
+            for _ in 0..10 * reads_per_second {
+                let at = end.at + Duration::from_secs(1) / reads_per_second;
+                end = End { at, recent_bytes: end.recent_bytes(at) + (1 << 20), ..end };
+            }
+            assert!((end.recent_bytes >> 20).abs_diff(reads_per_second as usize) <= 1, "{end:?}");
+            assert_eq!(end.recent_bytes(end.at + Duration::from_secs(60)), 0);
+        }
     }
 }

@@ -63,7 +63,7 @@ struct Manager {
 pub fn start(remote: &Arc<Remote>) {
     let settings = &remote.logs.settings;
     // Diskless topics use the other half.
-    let upload_kibibytes = (settings.get_long("vltava.store.buffer.bytes") / 2 / 1024).clamp(1, 1 << 20) as u32;
+    let upload_kibibytes = (settings.get_long("vltava.store.buffer.bytes") / 2 / 1024).clamp(1, 1 << 28) as u32;
     let manager = Arc::new(Manager {
         remote: remote.clone(),
         interval: tasks::millis(settings.get_long("remote.log.manager.task.interval.ms")),

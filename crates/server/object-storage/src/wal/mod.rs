@@ -10,12 +10,14 @@
 mod backup;
 mod claim;
 mod cleanup;
+mod collector;
 mod diverged;
 mod group_offsets;
 mod held_offsets;
 mod losses;
 mod objects;
 mod orphans;
+mod put_window;
 mod rebuild;
 mod receipts;
 mod restore;
@@ -124,6 +126,8 @@ struct Counts {
     failing: AtomicUsize,
     objects: Counter,
     bytes: Counter,
+    /// The time of the uploader's steps that do not run in parallel.
+    serial_nanos: Counter,
     swept: Counter,
     backup_failures: Counter,
     gaps: Counter,
@@ -284,6 +288,8 @@ impl Wal {
             ("vltava_rebuild_gaps_total", &self.counts.gaps),
         ];
         counters.into_iter().for_each(|(name, counter)| page.counter(name, &[], counter.value()));
+        let serial = Duration::from_nanos(self.counts.serial_nanos.value());
+        page.total("vltava_diskless_upload_serial_seconds_total", &[], serial.as_secs_f64());
         let lag = partitions.iter().filter_map(|it| Diskless::of(it).upload_lag()).max().unwrap_or_default();
         page.gauge("vltava_diskless_upload_lag_seconds", &[], lag.as_secs_f64());
         let incomplete = partitions

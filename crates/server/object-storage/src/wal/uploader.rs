@@ -1,6 +1,7 @@
 //! The uploader writes the new records of all diskless partitions that this broker leads into one WAL object.
 //!
-//! Several PUTs are in flight, and each is repeated until it succeeds. Their sections are released to the followers in
+//! As many PUTs are in flight as the records need, within the [`PutWindow`] and a quarter of
+//! `vltava.store.buffer.bytes`. Each is repeated until it succeeds. Their sections are released to the followers in
 //! the order of the objects. While PUTs fail, only one object is retried, so a store that throttles or a link that is full
 //! gets less to do. A slow PUT is sent a second time only if that cannot make a backlog worse.
 
@@ -8,20 +9,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use batch::Batches;
 use bytes::Bytes;
 use config::DirectMode;
-use replicas::partition::{Diskless, Partition, Precedence};
-use tiering::diskless::{NextUpload, Run};
-use tiering::wal::{Directory, ObjectId, Reference, Section, checksum};
-use tokio::sync::{Semaphore, oneshot};
+use parking_lot::Mutex;
+use replicas::partition::{Diskless, Precedence};
+use runtime::Budget;
+use tiering::wal::{Directory, ObjectId, Reference, checksum_of_all};
+use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
-use types::{NO_EPOCH, Offset};
 
+use super::collector::{Collector, Part};
+use super::put_window::{MIN_PUTS, PutWindow};
 use super::{OWNER_LEASE, UPLOAD_BACKOFF, Wal};
 
-const MAX_PUTS_IN_FLIGHT: usize = 4;
-const MAX_SECTIONS: usize = 16_384;
+/// An object counts as at least this large, because its PUT also needs a connection.
+const MIN_CHARGE_BYTES: usize = 256 << 10;
 /// The interval while all new records replicate directly.
 const DIRECT_INTERVAL: Duration = Duration::from_secs(5);
 /// A PUT that takes this long may be sent a second time.
@@ -41,6 +43,10 @@ struct Uploader {
     wal: Arc<Wal>,
     interval: Duration,
     object_bytes: usize,
+    /// For the objects that have been read and not released.
+    memory: Budget,
+    window: Mutex<PutWindow>,
+    released: Notify,
     late_uploads: AtomicUsize,
     puts_in_flight: AtomicUsize,
     /// The bytes that may be sent a second time, up to the size of an object.
@@ -49,36 +55,19 @@ struct Uploader {
     retrying: tokio::sync::Mutex<()>,
 }
 
-/// A section of an object in flight.
-struct Part {
-    partition: Arc<Partition>,
-    run: Run,
-    section: Section,
-    records: Bytes,
-    /// When it was read, if it ended the log then.
-    read_at: Option<Duration>,
-}
-
-impl Part {
-    /// The section and all earlier ones are in the bucket, so the followers may have it.
-    fn release(&self) {
-        Diskless::of(&self.partition)
-            .update(|state, log| state.finish_upload(&self.run, &self.section, self.read_at, log));
-        self.partition.replicate(&Precedence::default());
-    }
-}
-
 pub(super) fn start(wal: &Arc<Wal>) {
     let setting = |key| wal.logs.settings.get_long(key) as usize;
-    let object_bytes = setting("vltava.diskless.object.bytes")
-        .min(setting("vltava.store.buffer.bytes") / 4 / MAX_PUTS_IN_FLIGHT)
-        .clamp(1, 1 << 30);
+    let memory = Budget::new(setting("vltava.store.buffer.bytes") / 4);
+    let object_bytes = setting("vltava.diskless.object.bytes").min(memory.limit() / MIN_PUTS).clamp(1, 1 << 30);
     wal.uploads().object_bytes.store(object_bytes, Ordering::Relaxed);
     let interval = wal.interval("vltava.diskless.interval.ms");
     let uploader = Arc::new(Uploader {
         wal: wal.clone(),
         interval,
         object_bytes,
+        memory,
+        window: Mutex::default(),
+        released: Notify::new(),
         late_uploads: 0.into(),
         puts_in_flight: 0.into(),
         hedge_budget: object_bytes.into(),
@@ -90,36 +79,71 @@ pub(super) fn start(wal: &Arc<Wal>) {
 
 impl Uploader {
     async fn run(self: Arc<Self>) {
-        let slots = Arc::new(Semaphore::new(MAX_PUTS_IN_FLIGHT));
+        let collector = Collector::new(self.wal.clone(), self.object_bytes);
         let (mut last, mut previous) = (None, None::<oneshot::Receiver<()>>);
         for sequence in 0..u64::MAX {
             self.due(last).await;
-            let Ok(slot) = slots.clone().acquire_owned().await else { return };
+            self.await_capacity().await;
             let (incarnation, logs) = (self.owned(Duration::MAX).await, &self.wal.logs);
             let object =
                 ObjectId { incarnation, broker_epoch: logs.cluster.broker_epoch(), broker: logs.node, sequence };
             last = Some(tasks::now());
-            let uploader = self.clone();
-            let Ok(parts) = self.wal.background.blocking(move || uploader.collect(object)).await else { return };
+            let collector = collector.clone();
+            let Ok(mut parts) = self.wal.background.blocking(move || collector.collect()).await else { return };
             if parts.is_empty() {
                 continue;
             }
+
+            // This waits only for the last batch, which can exceed the size of an object.
+            let bytes: usize = parts.iter().map(Part::bytes).sum();
+            let memory = self.memory.acquire(bytes.max(MIN_CHARGE_BYTES)).await;
+            let put = self.window.lock().start(tasks::now());
+
             let (uploader, (done, next)) = (self.clone(), oneshot::channel());
             let before = previous.replace(next);
             self.wal.background.spawn(async move {
+                place_sections(object, &mut parts);
                 uploader.upload(object, &parts).await;
                 if let Some(before) = before
                     && before.await.is_err()
                 {
                     return;
                 }
-                let releasing = uploader.wal.uploads().releasing.write();
-                parts.iter().for_each(Part::release);
-                drop((releasing, slot, done.send(())));
+                uploader.release(&parts);
+                uploader.window.lock().finish(put, tasks::now());
+                uploader.released.notify_one();
+                // An error means that the broker is stopping.
+                let _ = done.send(());
+
                 parts.iter().for_each(|it| Diskless::of(&it.partition).note_stored(*it.run, None));
                 uploader.wal.uploads().stored.notify_one();
+                drop((parts, memory));
             });
         }
+    }
+
+    /// Returns when a full object could start. Only the caller starts objects, so that stays true.
+    async fn await_capacity(&self) {
+        while self.window.lock().is_full() {
+            self.released.notified().await;
+        }
+        drop(self.memory.acquire(self.object_bytes.max(MIN_CHARGE_BYTES)).await);
+    }
+
+    /// These sections and all earlier ones are in the bucket, so the followers may have them.
+    fn release(&self, parts: &[Part]) {
+        // A follower downloads up to the same budget at once, and as much again is released in the meantime.
+        let max_references = 2 * self.memory.limit() / self.object_bytes.max(MIN_CHARGE_BYTES);
+        let clock = &self.wal.logs.clock;
+
+        let _releasing = self.wal.uploads().releasing.write();
+        let began = clock.monotonic();
+        for Part { partition, run, section, read_at, .. } in parts {
+            Diskless::of(partition)
+                .update(|state, log| state.finish_upload(run, section, *read_at, max_references, log));
+            partition.replicate(&Precedence::default());
+        }
+        self.wal.counts.serial_nanos.add(clock.monotonic().saturating_sub(began).as_nanos() as u64);
     }
 
     /// Returns when the next object must be started. `last` is when the previous one was.
@@ -137,101 +161,6 @@ impl Uploader {
         }
     }
 
-    /// Reads the sections of the next object. A partition that has more goes to the back of the queue.
-    fn collect(&self, object: ObjectId) -> Vec<Part> {
-        let uploads = self.wal.uploads();
-        let was_urgent = uploads.is_urgent.swap(false, Ordering::SeqCst);
-        uploads.waiting_bytes.store(0, Ordering::Relaxed);
-        let (queued, mut parts, mut left) = (uploads.queue.lock().len(), Vec::new(), self.object_bytes);
-        for _ in 0..queued {
-            let next = uploads.queue.lock().pop_front();
-            let Some(partition) = next.and_then(|it| it.upgrade()) else { continue };
-            if let Err(error) = self.read(&partition, &mut left, &mut parts) {
-                let cause = format!("cannot read {partition} ({error}); move its leadership to another replica");
-                *self.wal.watched.upload_error.lock() = Some(cause);
-            }
-            Diskless::of(&partition).resume_uploads();
-            if left == 0 || parts.len() >= MAX_SECTIONS {
-                uploads.is_urgent.fetch_or(was_urgent, Ordering::SeqCst);
-                let waiting = if left == 0 { self.queued_bytes() } else { self.object_bytes };
-                uploads.waiting_bytes.store(waiting, Ordering::Relaxed);
-                break;
-            }
-        }
-        // Sections with the same followers are adjacent, so that each follower needs few ranges.
-        parts.sort_by_cached_key(|part| {
-            let mut replicas = part.partition.as_leader(|it| it.view().replicas.clone()).unwrap_or_default();
-            replicas.sort_unstable();
-            replicas
-        });
-        let mut position = 0;
-        for Part { section, records, .. } in &mut parts {
-            section.reference = Reference { object, position, length: records.len() as u32, crc: checksum(records) };
-            position += section.reference.length;
-        }
-        parts
-    }
-
-    /// What a full object has left behind. A backlog is uploaded at once, and a small rest waits for more records.
-    fn queued_bytes(&self) -> usize {
-        let queued: Vec<_> = self.wal.uploads().queue.lock().iter().filter_map(|it| it.upgrade()).collect();
-        let mut bytes = 0;
-        for partition in queued {
-            if bytes >= self.object_bytes {
-                break;
-            }
-            // A read returns whole batches, so it needs a higher limit to reach the size of an object.
-            bytes += unread_bytes(&partition, 2 * self.object_bytes as u32) as usize;
-        }
-        bytes
-    }
-
-    fn read(
-        &self,
-        partition: &Arc<Partition>,
-        left: &mut usize,
-        parts: &mut Vec<Part>,
-    ) -> Result<(), Box<dyn std::error::Error>> {
-        let diskless = Diskless::of(partition);
-        let Some(NextUpload { run, cursor: mut first, awaits_tiering }) = diskless.with(|state, _| state.take_upload())
-        else {
-            return Ok(());
-        };
-        if partition.log().closed_end() < awaits_tiering {
-            partition.log().roll()?;
-        }
-        // Tiering cannot pass an open transaction, so its segment is uploaded here.
-        if first == awaits_tiering
-            && let Some(open) = partition.producers().iter().filter_map(|it| it.transaction_start).min()
-            && let Some(segment) = partition.log().segment_range(open).filter(|it| it.start < first)
-        {
-            first = segment.start.max(partition.local_start());
-            diskless.update(|state, _| state.rewind_upload(&run, first));
-        }
-        if first < partition.log().closed_end() {
-            let tiered_end = self.wal.remote.stored_tiered_end(partition).unwrap_or(0);
-            let Some(next) = diskless.with(|state, log| state.skip_upload(&run, tiered_end, log)) else {
-                return Ok(());
-            };
-            first = next;
-        }
-        let (now, end) = (self.wal.logs.clock.monotonic(), partition.log_end());
-        while first < end && *left > 0 && parts.len() < MAX_SECTIONS {
-            let read = read_section(partition, first, *left as u32);
-            let next = read.as_ref().ok().and_then(Option::as_ref).map_or(first, |it| it.0.next);
-            if diskless.with(|state, _| Some(state.advance_upload(&run, next))) != Some(true) {
-                break;
-            }
-            let Some((section, records)) = read? else { break };
-            first = section.next;
-            *left = left.saturating_sub(records.len());
-            let section = Section { leader_epoch: *run, ..section };
-            let read_at = (first >= end).then_some(now);
-            parts.push(Part { partition: partition.clone(), run: run.clone(), section, records, read_at });
-        }
-        Ok(())
-    }
-
     /// Returns when the object is in a bucket that this cluster still owns.
     async fn upload(&self, object: ObjectId, parts: &[Part]) {
         let (wal, name) = (&self.wal, object.to_string());
@@ -239,7 +168,8 @@ impl Uploader {
         let began = tasks::now();
         let sections = parts.iter().map(|it| it.section).collect();
         let directory = Directory { metadata_offset: wal.logs.cluster.announced().0, sections };
-        let content: Vec<Bytes> = parts.iter().map(|it| it.records.clone()).chain([directory.encode()]).collect();
+        let content: Vec<Bytes> =
+            parts.iter().flat_map(|it| it.records.iter().cloned()).chain([directory.encode()]).collect();
         let bytes: usize = content.iter().map(Bytes::len).sum();
         let failures = AtomicUsize::new(0);
         let put = async {
@@ -338,40 +268,12 @@ impl Uploader {
     }
 }
 
-/// About the bytes that no upload has read yet, up to `max_bytes`.
-fn unread_bytes(partition: &Partition, max_bytes: u32) -> u32 {
-    match Diskless::of(partition).with(|state, _| state.cursor()) {
-        Some(cursor) if cursor < partition.log().closed_end() => max_bytes,
-        Some(cursor) => partition.read_own(cursor, max_bytes).ok().flatten().map_or(0, |it| it.length),
-        None => 0,
+/// Gives each section its position in the object, and its CRC.
+fn place_sections(object: ObjectId, parts: &mut [Part]) {
+    let mut position = 0;
+    for part in parts {
+        let length = part.bytes() as u32;
+        part.section.reference = Reference { object, position, length, crc: checksum_of_all(&part.records) };
+        position += length;
     }
-}
-
-/// The batches from `first` on that have one leader epoch.
-fn read_section(
-    partition: &Partition,
-    first: Offset,
-    max_bytes: u32,
-) -> Result<Option<(Section, Bytes)>, Box<dyn std::error::Error>> {
-    let mut section = Section {
-        key: partition.key(),
-        batch_epoch: NO_EPOCH,
-        previous_epoch: partition.epoch_before(first)?,
-        first,
-        log_start: partition.log_start(),
-        high_watermark: partition.high_watermark(),
-        ..Section::default()
-    };
-    let Some(slice) = partition.read_own(first, max_bytes).map_err(|code| code.to_string())? else { return Ok(None) };
-    let (records, mut length) = (slice.read()?, 0);
-    for batch in Batches::stored(&records) {
-        let batch = batch?;
-        if length > 0 && batch.leader_epoch() != section.batch_epoch {
-            return Ok(Some((section, Bytes::copy_from_slice(&records[..length]))));
-        }
-        batch.check_crc()?;
-        (section.batch_epoch, section.next, length) =
-            (batch.leader_epoch(), batch.next_offset(), length + batch.bytes().len());
-    }
-    Ok((section.next > first).then_some((section, records)))
 }

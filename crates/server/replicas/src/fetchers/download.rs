@@ -16,14 +16,19 @@ use wire::tags::REFERRAL_TAG;
 use wire::{FetchResponse, Records, fetch_response};
 
 use super::Key;
+use super::window::DownloadWindow;
 
 /// A download that takes longer has failed. It must end well within `replica.lag.time.max.ms`.
-const TIMEOUT: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = DownloadWindow::TARGET.saturating_mul(2);
 /// After a failed download, a fetcher requests the records themselves for this long.
 pub(super) const DIRECT_AFTER_FAILURE: Duration = Duration::from_secs(5);
-/// The most bytes that one response refers to.
-const MAX_RESPONSE_BYTES: usize = 32 << 20;
-const MAX_GETS_IN_FLIGHT: usize = 32;
+/// The bytes of one download, unless the store has been measured to deliver more in time.
+const BASE_BYTES: usize = 32 << 20;
+/// The GETs in flight for one download. A follower may have one for every [`BYTES_PER_GET`] of the budget.
+const BASE_GETS: usize = 32;
+const BYTES_PER_GET: usize = 256 << 10;
+/// A task that checks or appends a download lets other tasks run after this many bytes.
+const TIME_SLICE_BYTES: usize = 8 << 20;
 /// To save requests, a download includes unwanted bytes up to this number, or up to the number of wanted ones.
 const SPARE_BYTES: u64 = 1 << 20;
 
@@ -35,6 +40,39 @@ pub struct Downloads {
     pub bytes: Counter,
     pub failures: Counter,
     last_upload: Mutex<Option<Instant>>,
+}
+
+/// What one fetcher remembers between its downloads.
+#[derive(Debug, Default)]
+pub(super) struct DownloadState {
+    /// When the last response arrived, if it referred to all WAL sections that this follower lacked.
+    pub(super) caught_up_at: Option<Instant>,
+    window: DownloadWindow,
+}
+
+/// The download for one response.
+#[derive(Default)]
+pub(super) struct Resolved {
+    /// The response has the first section of each partition. These follow it; joining them would copy them.
+    pub(super) later_sections: BTreeMap<Key, Vec<Bytes>>,
+    pub(super) memory: Option<Permit>,
+    pub(super) has_failed: bool,
+}
+
+/// Keeps a large download from blocking the other tasks of its thread.
+#[derive(Default)]
+pub(super) struct TimeSlice {
+    bytes: usize,
+}
+
+impl TimeSlice {
+    pub(super) async fn spend(&mut self, bytes: usize) {
+        self.bytes += bytes;
+        if self.bytes > TIME_SLICE_BYTES {
+            self.bytes = bytes;
+            tokio::task::yield_now().await;
+        }
+    }
 }
 
 /// What the leader has added to the diskless partitions of a response.
@@ -82,14 +120,25 @@ impl Downloads {
 
     /// The bytes that one download should have at most.
     pub fn max_bytes(&self) -> u32 {
-        (self.budget.limit() / 2).clamp(1, MAX_RESPONSE_BYTES) as u32
+        (self.budget.limit() / 2).clamp(1, BASE_BYTES) as u32
+    }
+
+    /// The bytes that a fetcher's next response may refer to. A leader exceeds them by up to one section.
+    pub(super) fn offer(&self, state: &DownloadState) -> u32 {
+        let bytes = state.window.bytes().min(self.budget.limit() / 4 * 3);
+        u32::try_from(bytes).unwrap_or(u32::MAX).max(self.max_bytes())
     }
 
     /// Returns the checked bytes of each section, with about one GET for each object.
     pub async fn sections(&self, references: &[Reference]) -> (Vec<Result<Bytes, StoreError>>, Permit) {
+        self.download(references, BASE_GETS).await
+    }
+
+    async fn download(&self, references: &[Reference], max_gets: usize) -> (Vec<Result<Bytes, StoreError>>, Permit) {
         let mut order: Vec<usize> = (0..references.len()).collect();
         order.sort_by_key(|it| (references[*it].object, references[*it].position));
-        let mut spare = references.iter().map(|it| u64::from(it.length)).sum::<u64>().max(SPARE_BYTES);
+        let wanted: u64 = references.iter().map(|it| u64::from(it.length)).sum();
+        let mut spare = wanted.min((self.budget.limit() as u64).saturating_sub(wanted)).max(SPARE_BYTES);
         let (mut gets, mut get_of) = (Vec::<(String, Range<u64>)>::new(), vec![0; references.len()]);
         for index in order {
             let (name, range) = (references[index].object.to_string(), references[index].range());
@@ -105,11 +154,11 @@ impl Downloads {
         let total: u64 = gets.iter().map(|(_, range)| range.end - range.start).sum();
         let permit = self.budget.acquire((total as usize).min(self.budget.limit())).await;
         let mut bodies = Vec::new();
-        for some in gets.chunks(MAX_GETS_IN_FLIGHT) {
+        for some in gets.chunks(max_gets) {
             let requests: Vec<_> = some.iter().map(|(name, range)| self.store.get_range(name, range.clone())).collect();
             bodies.extend(tasks::join_all(requests).await);
         }
-        let sections = references.iter().zip(get_of).map(|(reference, get)| {
+        let check = |reference: &Reference, get: usize| {
             let ((name, range), body) = (&gets[get], bodies[get].clone()?);
             let bytes =
                 body.slice((reference.range().start - range.start) as usize..).slice(..reference.length as usize);
@@ -118,48 +167,61 @@ impl Downloads {
             }
             self.bytes.add(bytes.len() as u64);
             Ok(bytes)
-        });
-        (sections.collect(), permit)
+        };
+        let (mut sections, mut time_slice) = (Vec::with_capacity(references.len()), TimeSlice::default());
+        for (reference, get) in references.iter().zip(get_of) {
+            time_slice.spend(reference.length as usize).await;
+            sections.push(check(reference, get));
+        }
+        (sections, permit)
     }
 
-    /// Replaces the references in a response with their records from each log's end on. Returns the memory that those
-    /// take, and whether all arrived. `caught_up_at` is the time of this leader's previous response, if that left out
-    /// no section.
+    /// Replaces the references in a response with their records from each log's end on.
     pub(super) async fn resolve(
         &self,
         response: &mut FetchResponse,
         referrals: &Referrals,
-        caught_up_at: &mut Option<Instant>,
+        state: &mut DownloadState,
         log_end: impl Fn(Key) -> Option<Offset>,
-    ) -> (Option<Permit>, bool) {
+    ) -> Resolved {
         let (mut all, mut targets) = (Vec::new(), Vec::new());
         for topic in &mut response.responses {
             for fetched in &mut topic.partitions {
                 let key = (topic.topic_id, fetched.partition_index);
                 let references = referrals.get(&key).map(|it| &it.references).filter(|it| !it.is_empty());
                 if let Some((references, end)) = references.zip(log_end(key)) {
-                    targets.push((fetched, end, all.len()..all.len() + references.len()));
+                    targets.push((key, fetched, end, all.len()..all.len() + references.len()));
                     all.extend_from_slice(references);
                 }
             }
         }
+
+        let began = tasks::now();
+        let offered = u64::from(self.offer(state));
         let bytes: u64 = all.iter().map(|it| u64::from(it.length)).sum();
-        let previous = std::mem::replace(caught_up_at, (bytes < u64::from(self.max_bytes())).then(tasks::now));
-        let Some((_, before_last)) = all.split_last() else { return (None, true) };
+        let previous = std::mem::replace(&mut state.caught_up_at, (bytes < offered).then_some(began));
+        let Some(last) = all.last() else { return Resolved::default() };
         // The objects of a backlog can have any age.
         if let Some(at) = previous {
             self.note_upload(at);
         }
-        let fits = before_last.iter().map(|it| u64::from(it.length)).sum::<u64>() <= 2 * MAX_RESPONSE_BYTES as u64;
-        let downloaded = if fits { tasks::timeout(TIMEOUT, self.sections(&all)).await } else { None };
-        let is_complete = downloaded.as_ref().is_some_and(|(sections, _)| sections.iter().all(Result::is_ok));
-        self.failures.add(u64::from(!is_complete));
-        let Some((sections, permit)) = downloaded else { return (None, false) };
-        for (fetched, end, range) in targets {
-            let parts: Vec<Bytes> = sections[range].iter().map_while(|it| it.clone().ok()).collect();
-            let records = if let [one] = &parts[..] { one.clone() } else { parts.concat().into() };
-            fetched.records = Some(Records::Bytes(batches_in(&records, end..Offset::MAX)));
+
+        let fits = bytes - u64::from(last.length) <= offered.max(2 * BASE_BYTES as u64);
+        let max_gets = BASE_GETS.max(self.budget.limit() / BYTES_PER_GET);
+        let downloaded = if fits { tasks::timeout(TIMEOUT, self.download(&all, max_gets)).await } else { None };
+        let has_failed = !downloaded.as_ref().is_some_and(|(sections, _)| sections.iter().all(Result::is_ok));
+        self.failures.add(u64::from(has_failed));
+        let elapsed = tasks::now().saturating_duration_since(began);
+        state.window.note_download(if has_failed { 0 } else { bytes as usize }, elapsed);
+        let Some((sections, permit)) = downloaded else { return Resolved { has_failed, ..Resolved::default() } };
+
+        let mut later_sections = BTreeMap::new();
+        for (key, fetched, end, range) in targets {
+            let intact = sections[range].iter().map_while(|it| it.as_ref().ok());
+            let mut needed = intact.map(|it| batches_in(it, end..Offset::MAX)).filter(|it| !it.is_empty());
+            fetched.records = Some(Records::Bytes(needed.next().unwrap_or_default()));
+            later_sections.insert(key, needed.collect());
         }
-        (Some(permit), is_complete)
+        Resolved { later_sections, memory: Some(permit), has_failed }
     }
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use runtime::{Budget, Permit};
 use tasks::Alarm;
+use tokio::time::Instant;
 use wire::Request;
 
 use crate::peers::{Connection, PeerError};
@@ -48,11 +49,13 @@ pub(super) struct Allowance {
     /// The largest response since the receive buffer was last freed.
     buffered: usize,
     reservation: Option<Permit>,
+    /// When the last response began to arrive, before it waited for memory.
+    pub(super) first_byte_at: Option<Instant>,
 }
 
 impl Allowance {
     pub(super) fn new(memory: Arc<FetchMemory>) -> Allowance {
-        Allowance { memory, is_active: false, buffered: 0, reservation: None }
+        Allowance { memory, is_active: false, buffered: 0, reservation: None, first_byte_at: None }
     }
 
     /// A fetcher without partitions leaves its allowance to the others.
@@ -86,6 +89,7 @@ impl Allowance {
             length = connection.response_length() => length?,
             () = alarm.at(tasks::now() + silence) => return Err(PeerError::TimedOut),
         };
+        self.first_byte_at = Some(tasks::now());
         if length > self.bytes() && self.reservation.is_none() {
             self.reservation = Some(Box::pin(self.memory.oversized.acquire(length)).await);
         }

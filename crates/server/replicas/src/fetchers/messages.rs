@@ -1,6 +1,5 @@
 //! The requests that a follower sends to its leader.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use replication::SessionFetch;
@@ -26,8 +25,10 @@ pub(super) fn fetch_request(
     options: &FetcherOptions,
     broker_epoch: i64,
     max_wait: Duration,
+    window: i32,
     version: i16,
 ) -> FetchRequest {
+    let (max_bytes, partition_max_bytes) = options.limits(window);
     let topics = fetch.partitions.chunk_by(|(a, _), (b, _)| a.0 == b.0).map(|of_topic| {
         let partitions = of_topic.iter().map(|((_, number), position)| FetchPartition {
             partition: *number,
@@ -35,7 +36,7 @@ pub(super) fn fetch_request(
             fetch_offset: position.fetch_offset,
             last_fetched_epoch: position.last_fetched_epoch,
             log_start_offset: position.log_start,
-            partition_max_bytes: options.partition_max_bytes,
+            partition_max_bytes,
             ..Default::default()
         });
         Topic { topic_id: of_topic[0].0.0, partitions: partitions.collect(), ..Default::default() }
@@ -61,7 +62,7 @@ pub(super) fn fetch_request(
         replica_state,
         max_wait_ms: i32::try_from(max_wait.as_millis()).unwrap_or(i32::MAX),
         min_bytes: options.min_bytes,
-        max_bytes: options.max_bytes.load(Ordering::Relaxed),
+        max_bytes,
         session_id: fetch.session_id,
         session_epoch: fetch.session_epoch,
         topics: topics.collect(),

@@ -6,6 +6,7 @@ mod fetcher;
 mod log_starts;
 mod memory;
 mod messages;
+mod window;
 
 pub use download::Downloads;
 
@@ -53,6 +54,9 @@ pub struct FetcherOptions {
     /// The limit of one response, which depends on the number of fetchers.
     max_bytes: AtomicI32,
     partition_max_bytes: i32,
+    /// Whether the key of each of these two limits is set. Otherwise a fetcher's window can raise the limit.
+    is_max_bytes_set: bool,
+    is_partition_max_bytes_set: bool,
     memory: Arc<FetchMemory>,
     max_backoff: Duration,
     socket_timeout: Duration,
@@ -71,11 +75,22 @@ impl FetcherOptions {
             min_bytes: settings.get_int(config::key!("replica.fetch.min.bytes")),
             max_bytes: settings.get_int(config::key!("replica.fetch.response.max.bytes")).into(),
             partition_max_bytes: settings.get_int(config::key!("replica.fetch.max.bytes")),
+            is_max_bytes_set: settings.explicit(config::key!("replica.fetch.response.max.bytes")).is_some(),
+            is_partition_max_bytes_set: settings.explicit(config::key!("replica.fetch.max.bytes")).is_some(),
             memory: FetchMemory::new(settings.get_long(config::key!("vltava.replica.fetch.memory.bytes")) as usize),
             max_backoff: tasks::millis(settings.get_int(config::key!("replica.fetch.backoff.ms")).max(1)),
             socket_timeout,
             max_silence: crate::peers::half_open_limit(settings).map_or(socket_timeout, |limit| limit * 3 / 4),
         }
+    }
+
+    /// The byte limits of a response and of each of its partitions, for a fetcher with this window.
+    fn limits(&self, window: i32) -> (i32, i32) {
+        let raised = |limit: i32, is_set: bool| if is_set { limit } else { limit.max(window) };
+        (
+            raised(self.max_bytes.load(Ordering::Relaxed), self.is_max_bytes_set),
+            raised(self.partition_max_bytes, self.is_partition_max_bytes_set),
+        )
     }
 }
 
@@ -308,12 +323,22 @@ impl Fetchers {
 mod tests {
     use super::*;
 
+    fn with(key: &str, value: &str) -> Settings {
+        let set = BTreeMap::from([(key.to_owned(), value.to_owned())]);
+        Settings::zero_configuration().overlaid(&set, &BTreeMap::new()).expect("the setting is valid")
+    }
+
+    #[test]
+    fn window_raises_only_the_limits_that_are_not_set() {
+        let limits = |settings: &Settings, window| FetcherOptions::of(settings).limits(window);
+        assert_eq!(limits(&Settings::zero_configuration(), 0), (10 << 20, 1 << 20));
+        assert_eq!(limits(&Settings::zero_configuration(), 30 << 20), (30 << 20, 30 << 20));
+        assert_eq!(limits(&with("replica.fetch.max.bytes", "100"), 30 << 20), (30 << 20, 100));
+        assert_eq!(limits(&with("replica.fetch.response.max.bytes", "100"), 30 << 20), (100, 30 << 20));
+    }
+
     #[test]
     fn default_fetchers_follow_the_workers_and_take_the_memory_of_one() {
-        let with = |key: &str, value: &str| {
-            let set = BTreeMap::from([(key.to_owned(), value.to_owned())]);
-            Settings::zero_configuration().overlaid(&set, &BTreeMap::new()).unwrap()
-        };
         for (workers, count) in [(1, 1), (2, 1), (4, 2), (16, 8), (64, 8)] {
             assert_eq!(
                 fetchers_per_leader(&Settings::zero_configuration(), workers),

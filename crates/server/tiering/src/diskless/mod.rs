@@ -24,8 +24,8 @@ use types::{LeaderEpoch, NO_OFFSET, Offset, canary};
 
 use crate::wal::{Reference, Referral, Section};
 
-/// The sections that a leader remembers for its followers. A follower that is further behind gets the records.
-const MAX_REFERENCES: usize = 32;
+/// A leader can always remember this many sections for its followers. One that is further behind gets the records.
+const MIN_REFERENCES: usize = 32;
 /// A leader that does not know what the bucket has uploads a log of this size again, and rolls a larger one.
 /// Mode `never` uploads any size: it commits nothing above a gap, and tiering needs committed records.
 const MAX_REUPLOAD_BYTES: u64 = 1 << 20;
@@ -350,7 +350,16 @@ impl DisklessState {
     }
 
     /// This section and all earlier ones are in the bucket. `read_at` is when it was read, if it ended the log then.
-    pub fn finish_upload(&mut self, run: &Run, section: &Section, read_at: Option<Duration>, log: LogOffsets) {
+    /// `max_references` is the number of uncommitted sections that followers can be referred to.
+    pub fn finish_upload(
+        &mut self,
+        run: &Run,
+        section: &Section,
+        read_at: Option<Duration>,
+        max_references: usize,
+        log: LogOffsets,
+    ) {
+        let max_references = max_references.max(MIN_REFERENCES);
         self.in_run(run, |progress| {
             progress.uploaded = progress.uploaded.max(section.next);
             // Any later record was appended after the read.
@@ -361,7 +370,7 @@ impl DisklessState {
             progress.released = section.next;
             // A follower that joins the ISR is one section behind the high watermark.
             let sections = &mut progress.sections;
-            while sections.len() >= MAX_REFERENCES || sections.front().is_some_and(|it| it.next < log.high_watermark) {
+            while sections.len() >= max_references || sections.front().is_some_and(|it| it.next < log.high_watermark) {
                 sections.pop_front();
             }
             sections.push_back(Released { first: section.first, next: section.next, reference: section.reference });

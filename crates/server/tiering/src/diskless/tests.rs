@@ -7,6 +7,7 @@ use proptest::prelude::*;
 use super::*;
 
 const BACKLOG: Duration = Duration::from_secs(10);
+const MAX_REFERENCES: usize = 2 * MIN_REFERENCES;
 const LARGE_LOG: u64 = MAX_REUPLOAD_BYTES + 1;
 
 #[derive(Clone, Copy, Debug)]
@@ -71,7 +72,7 @@ impl Model {
             Event::Store => {
                 if let Some((run, section, records)) = self.in_flight.pop_front() {
                     self.bucket.extend((section.first..).zip(records));
-                    self.state.finish_upload(&run, &section, None, self.log);
+                    self.state.finish_upload(&run, &section, None, MAX_REFERENCES, self.log);
                 }
             }
             Event::Commit => self.log.high_watermark = self.state.released().unwrap(),
@@ -155,6 +156,16 @@ fn a_partition_joins_the_queue_once_and_only_after_the_backup() {
     assert!(!joins_queue(&mut state));
     state.take_upload().unwrap();
     assert!(joins_queue(&mut state));
+}
+
+#[test]
+fn leader_remembers_as_many_uncommitted_sections_as_it_is_allowed() {
+    let mut model = Model::new(DirectMode::Never, 0);
+    for _ in 0..=MAX_REFERENCES {
+        [Event::Append(1), Event::Read(1), Event::Store].into_iter().for_each(|event| model.apply(event));
+    }
+    let references = |offset| model.state.refer(offset, Some(&mut 1_000), false, model.log).unwrap().0.references;
+    assert_eq!((references(0).len(), references(1).len()), (0, MAX_REFERENCES));
 }
 
 #[test]

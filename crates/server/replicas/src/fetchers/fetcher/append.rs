@@ -10,6 +10,7 @@ use wire::{Records, fetch_response};
 use super::Fetcher;
 use super::backoff::PartitionError;
 use super::referrals::Downloaded;
+use crate::fetchers::download::TimeSlice;
 use crate::fetchers::{Followed, Key, log_starts, messages};
 use crate::partition::{Diskless, Partition, Tiered};
 use crate::peers::PeerError;
@@ -26,19 +27,28 @@ pub(super) struct Appended {
 
 impl Fetcher {
     pub(super) async fn append_partitions(&mut self, downloaded: Downloaded) -> Result<Appended, PeerError> {
-        let Downloaded { response, referrals, memory } = downloaded;
+        let Downloaded { response, referrals, mut resolved } = downloaded;
         let mut appended = Appended::default();
+        let mut time_slice = TimeSlice::default();
 
         for topic in response.responses {
-            for fetched in topic.partitions {
+            for mut fetched in topic.partitions {
                 let key = (topic.topic_id, fetched.partition_index);
                 let Some(followed) = self.partitions.get(&key).cloned() else { continue };
                 let stored_end = referrals.get(&key).map_or(NO_OFFSET, |referral| referral.stored_end);
 
                 let result = match ErrorCode::from_code(fetched.error_code) {
                     ErrorCode::None => {
-                        let append = || self.append(&followed, &fetched, stored_end);
-                        self.mailbox.write(&key, append).unwrap_or(Ok(0))
+                        let mut result = self.append_unless_moved(&key, &followed, &fetched, stored_end);
+                        time_slice.spend(*result.as_ref().unwrap_or(&0)).await;
+                        for section in resolved.later_sections.remove(&key).unwrap_or_default() {
+                            let Ok(bytes) = result else { break };
+                            time_slice.spend(section.len()).await;
+                            fetched.records = Some(Records::Bytes(section));
+                            result =
+                                self.append_unless_moved(&key, &followed, &fetched, stored_end).map(|it| bytes + it);
+                        }
+                        result
                     }
                     ErrorCode::OffsetOutOfRange => Box::pin(self.move_into_range(&key, &followed)).await?.map(|()| 0),
                     ErrorCode::OffsetMovedToTieredStorage => self.skip_remote(&key, &followed).map(|()| 0),
@@ -48,7 +58,7 @@ impl Fetcher {
             }
         }
 
-        drop(memory);
+        drop(resolved.memory);
         Ok(appended)
     }
 
@@ -67,12 +77,24 @@ impl Fetcher {
         }
         self.throttle(appended.throttled);
 
+        self.window.note_response(appended.bytes, tasks::now());
         self.parts.metrics.bytes_in.add(appended.bytes as u64);
         self.parts.metrics.fetches.add(1);
         self.mailbox.max_lag.store(appended.max_lag, Ordering::Relaxed);
         if appended.bytes == 0 {
             self.allowance.free_buffer(self.connection.as_mut());
         }
+    }
+
+    /// Appends nothing to a partition that this fetcher is about to lose.
+    fn append_unless_moved(
+        &self,
+        key: &Key,
+        followed: &Followed,
+        fetched: &fetch_response::Partition,
+        stored_end: Offset,
+    ) -> Result<usize, PartitionError> {
+        self.mailbox.write(key, || self.append(followed, fetched, stored_end)).unwrap_or(Ok(0))
     }
 
     /// Returns the bytes appended. `stored_end` is the offset below which the bucket has a diskless partition's records.

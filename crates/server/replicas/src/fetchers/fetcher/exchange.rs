@@ -89,11 +89,16 @@ impl Fetcher {
         let connection = self.connection.as_mut().ok_or(PeerError::Closed)?;
         let alarm = &self.alarm;
         let silence = planned.max_wait + self.max_silence;
+        let sent_at = tasks::now();
         connection.send(version, &request).await?;
         tokio::select! {
             biased;
             response = self.allowance.receive::<FetchRequest>(connection, version, silence, alarm) => {
-                return response.map(Some);
+                let response = response?;
+                if let Some(at) = self.allowance.first_byte_at {
+                    self.window.note_round_trip(at.saturating_duration_since(sent_at));
+                }
+                return Ok(Some(response));
             }
             () = has_new_partitions(&self.mailbox) => {}
         }
@@ -128,8 +133,9 @@ impl Fetcher {
     fn build_request(&self, planned: &PlannedFetch, version: i16) -> FetchRequest {
         let parts = &self.parts;
         let broker_epoch = parts.cluster.broker_epoch();
+        let window = self.window.bytes();
         let mut request =
-            messages::fetch_request(&planned.content, &parts.options, broker_epoch, planned.max_wait, version);
+            messages::fetch_request(&planned.content, &parts.options, broker_epoch, planned.max_wait, window, version);
 
         request.max_bytes = request.max_bytes.min(self.allowance.max_bytes());
         request.min_bytes = request.min_bytes.min(request.max_bytes);

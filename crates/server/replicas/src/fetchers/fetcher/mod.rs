@@ -18,11 +18,12 @@ use std::time::Duration;
 use conditions::{Raiser, Retry};
 use foldhash::HashMap;
 use replication::FetchSession;
-use tokio::time::Instant;
 use types::{Backoff, NodeId};
 
 use self::plan::{Plan, PlannedFetch};
+use super::download::DownloadState;
 use super::memory::Allowance;
+use super::window::FetchWindow;
 use super::{FetcherParts, Followed, Key, Mailbox};
 use crate::peers::{Connection, PeerError};
 
@@ -44,8 +45,8 @@ pub(super) struct Fetcher {
     throttled_until: Duration,
     /// A download has failed, so the leader is asked for the records themselves until then.
     direct_until: Duration,
-    /// When the last response arrived, if it referred to all WAL sections that this follower lacked.
-    caught_up_at: Option<Instant>,
+    download: DownloadState,
+    window: FetchWindow,
     connection: Option<Connection>,
     allowance: Allowance,
     max_silence: Duration,
@@ -71,6 +72,8 @@ impl Fetcher {
             let result = self.fetch(planned).await;
             if result.is_err() {
                 self.connection = None;
+                // The next connection may take another route.
+                self.window = FetchWindow::default();
             }
             self.allowance.finish(self.connection.as_mut());
 
@@ -109,7 +112,8 @@ impl Fetcher {
             throttled: BTreeSet::new(),
             throttled_until: Duration::ZERO,
             direct_until: Duration::ZERO,
-            caught_up_at: None,
+            download: DownloadState::default(),
+            window: FetchWindow::default(),
             connection: None,
             alarm: Arc::default(),
         }

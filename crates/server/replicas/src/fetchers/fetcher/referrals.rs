@@ -1,27 +1,25 @@
 //! Step 4 of a fetcher, for diskless partitions: the leader refers it to WAL objects, and it downloads their records.
 
-use runtime::Permit;
 use wire::tags::REFERRAL_TAG;
 use wire::{FetchRequest, FetchResponse};
 
 use super::Fetcher;
 use super::exchange::Accepted;
 use crate::fetchers::Key;
-use crate::fetchers::download::{DIRECT_AFTER_FAILURE, Referrals, decode_referrals};
+use crate::fetchers::download::{DIRECT_AFTER_FAILURE, Referrals, Resolved, decode_referrals};
 
-/// A response in which each partition has the records that can be appended.
+/// A response, and the records that it refers to.
 pub(super) struct Downloaded {
     pub(super) response: FetchResponse,
     pub(super) referrals: Referrals,
-    /// The memory of the downloaded records.
-    pub(super) memory: Option<Permit>,
+    pub(super) resolved: Resolved,
 }
 
 impl Fetcher {
     pub(super) fn offer_download(&self, request: &mut FetchRequest) {
         let Some(downloads) = &self.parts.downloads else { return };
         if self.mailbox.is_diskless && self.parts.clock.monotonic() >= self.direct_until {
-            request.unknown_tags.push(REFERRAL_TAG, downloads.max_bytes().to_be_bytes().to_vec().into());
+            request.unknown_tags.push(REFERRAL_TAG, downloads.offer(&self.download).to_be_bytes().to_vec().into());
         }
     }
 
@@ -29,21 +27,20 @@ impl Fetcher {
         let Accepted(mut response) = accepted;
         let referrals = decode_referrals(&response);
         let Some(downloads) = self.parts.downloads.as_ref().filter(|_| self.mailbox.is_diskless) else {
-            return Downloaded { response, referrals, memory: None };
+            return Downloaded { response, referrals, resolved: Resolved::default() };
         };
 
         let partitions = &self.partitions;
         let log_end = |key: Key| partitions.get(&key).map(|(partition, _)| partition.log_end());
-        let (memory, is_complete) =
-            Box::pin(downloads.resolve(&mut response, &referrals, &mut self.caught_up_at, log_end)).await;
+        let resolved = Box::pin(downloads.resolve(&mut response, &referrals, &mut self.download, log_end)).await;
 
         let now = self.parts.clock.monotonic();
-        if !is_complete {
+        if resolved.has_failed {
             self.direct_until = now + DIRECT_AFTER_FAILURE;
         }
         if now < self.direct_until {
-            self.caught_up_at = None;
+            self.download.caught_up_at = None;
         }
-        Downloaded { response, referrals, memory }
+        Downloaded { response, referrals, resolved }
     }
 }

@@ -15,6 +15,7 @@ mod losses;
 mod ownership;
 mod replication;
 mod restore;
+mod windows;
 
 use std::collections::BTreeMap;
 
