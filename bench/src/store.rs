@@ -2,6 +2,7 @@
 
 mod bucket;
 mod diskless;
+mod latency;
 mod memory;
 mod read;
 
@@ -51,6 +52,8 @@ enum Row {
     ReadKafkaDefaults,
     /// Latency, traffic between brokers and requests of a diskless topic, beside a classic one.
     Diskless,
+    /// Diskless throughput with a store that takes 400, 100 and 0 ms, and the uploader's serial time.
+    DisklessLatency,
     /// Erases all disks under load, and restores 1,000 partitions.
     Restore,
     /// Peak memory with 100,000 remote segments and the smallest budget.
@@ -87,6 +90,7 @@ pub fn run(options: &Options) -> Result<(), Failure> {
             Row::ReadKafka => read::kafka(&run, true),
             Row::ReadKafkaDefaults => read::kafka(&run, false),
             Row::Diskless => diskless::compare(&run),
+            Row::DisklessLatency => latency::compare(&run),
             Row::Restore => diskless::restore(&run),
             Row::Memory => memory::measure(&run),
         };

@@ -31,13 +31,18 @@ pub struct Bucket {
 
 impl Bucket {
     pub fn start() -> io::Result<Bucket> {
+        Bucket::with_delays(PUT_DELAY, GET_DELAY)
+    }
+
+    /// A bucket with these delays for writes and for other requests.
+    pub fn with_delays(put_delay: Duration, get_delay: Duration) -> io::Result<Bucket> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let bucket = Bucket { address: listener.local_addr()?, state: Arc::default() };
         let state = Arc::downgrade(&bucket.state);
         thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
                 let state = state.clone();
-                thread::spawn(move || serve(stream, &state));
+                thread::spawn(move || serve(stream, &state, put_delay, get_delay));
             }
         });
         Ok(bucket)
@@ -70,12 +75,17 @@ struct Request {
 /// The status, further headers and the body.
 type Response = (u16, String, Bytes);
 
-fn serve(mut stream: TcpStream, state: &Weak<Mutex<State>>) -> io::Result<()> {
+fn serve(
+    mut stream: TcpStream,
+    state: &Weak<Mutex<State>>,
+    put_delay: Duration,
+    get_delay: Duration,
+) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let mut input = BufReader::new(stream.try_clone()?);
     while let (Some(request), Some(state)) = (read_request(&mut input), state.upgrade()) {
         let is_write = matches!(request.method.as_str(), "PUT" | "POST");
-        thread::sleep(if is_write { PUT_DELAY } else { GET_DELAY });
+        thread::sleep(if is_write { put_delay } else { get_delay });
         let (status, headers, body) = {
             let mut state = state.lock();
             *(if is_write { &mut state.puts } else { &mut state.gets }) += 1;

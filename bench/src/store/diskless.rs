@@ -27,13 +27,18 @@ const DURATION: Duration = Duration::from_secs(6);
 const BULK: Shape = Shape { value_bytes: 1024, batch_bytes: 500_000, partitions: 1, depth: 60 };
 
 fn start(run: &Run<'_>, bucket: &Bucket) -> Result<Cluster, Failure> {
+    start_with(run, bucket, &|_| String::new())
+}
+
+/// Starts the brokers with further settings for each node id.
+pub fn start_with(run: &Run<'_>, bucket: &Bucket, more: &dyn Fn(i32) -> String) -> Result<Cluster, Failure> {
     let certificate = Certificate::create(run.scratch.directory())?;
-    let settings = |id| format!("broker.rack=zone-{id}\n{}", bucket.settings());
+    let settings = |id| format!("broker.rack=zone-{id}\n{}{}", bucket.settings(), more(id));
     Cluster::start_with(&run.program(), &run.scratch, Setup::Plain, &certificate, &settings)
 }
 
 /// Creates a topic that the first node leads, and writes one record to each partition.
-fn create(cluster: &Cluster, topic: &str, partitions: i32, is_diskless: bool) -> Result<(), Failure> {
+pub fn create(cluster: &Cluster, topic: &str, partitions: i32, is_diskless: bool) -> Result<(), Failure> {
     let (mut connection, diskless) = (cluster.connect(NODE_IDS[0])?, is_diskless.to_string());
     let settings = [("min.insync.replicas", "2"), ("diskless.enable", &*diskless)];
     topics::create_placed(&mut connection, topic, &vec![NODE_IDS; partitions as usize], &settings)?;
