@@ -35,6 +35,7 @@ mod report;
 mod rows;
 mod run;
 mod scratch;
+mod serial;
 mod servers;
 mod slow_disk;
 mod store;
@@ -74,6 +75,8 @@ enum Verb {
     Instructions(instructions::Options),
     /// Measures the CPU time of the lag metrics with 20,000 groups.
     Lag(lag::Options),
+    /// Measures the work that only one thread can do, and derives the limits for 16 and 64 cores.
+    Serial(serial::Options),
     /// Measures tiered and diskless topics, and a restore.
     Store(store::Options),
     /// Measures a mirror against Apache's MirrorMaker 2.
@@ -116,6 +119,7 @@ fn perform(verb: Verb) -> Result<(), Failure> {
         Verb::Growth(options) => growth::run(&options),
         Verb::Instructions(options) => instructions::run(&options),
         Verb::Lag(options) => lag::run(&options),
+        Verb::Serial(options) => serial::run(&options),
         Verb::Store(options) => store::run(&options),
         Verb::Mirror(options) => mirror::run(&options),
         Verb::Proxy(options) => proxy::run(&options),
