@@ -97,7 +97,7 @@ pub(super) struct Collector {
 
 impl Collector {
     pub(super) fn new(wal: Arc<Wal>, object_bytes: usize) -> Collector {
-        let threads = tokio::runtime::Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers());
+        let threads = runtime::worker_count();
         Collector { wal, object_bytes, threads }
     }
 

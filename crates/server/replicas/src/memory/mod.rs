@@ -51,7 +51,7 @@ pub struct Memory {
 impl Memory {
     pub fn of(settings: &Settings) -> Memory {
         let bytes = |name: &str| usize::try_from(settings.get_long(name)).unwrap_or(1).max(1);
-        let threads = tokio::runtime::Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers());
+        let threads = runtime::worker_count();
         let total = usize::try_from(settings.get_long(key!("vltava.memory.bytes"))).unwrap_or(usize::MAX);
         let requests = || Budget::with_room_for(USUAL_REQUEST, settings.request_memory_bytes().max(1) as usize);
         let answers = || Budget::new(bytes(key!("vltava.answer.memory.bytes")));
