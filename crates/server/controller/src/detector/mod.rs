@@ -190,6 +190,10 @@ impl FailureDetector {
     async fn answer_challenges(&self) {
         loop {
             self.challenged.wait_for(Option::is_some).await;
+            // Probes arrive on all runtimes, and this task runs on the first.
+            for other in runtime::all_runtimes().iter().skip(1) {
+                drop(other.spawn(async {}).await);
+            }
             self.challenged.set(None);
         }
     }

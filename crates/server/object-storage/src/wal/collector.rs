@@ -3,6 +3,7 @@
 //! One thread chooses the slices, and later moves the partitions' cursors past them. In between, several threads copy
 //! the slices and check their batches. A cursor passes only intact records, so the bucket never gets a gap.
 
+use std::collections::{BTreeSet, HashSet};
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -10,9 +11,11 @@ use std::time::Duration;
 
 use batch::Batches;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use replicas::partition::{Diskless, Partition};
 use runtime::FileSlice;
 use storage::Isolation;
+use tiering::PartitionKey;
 use tiering::diskless::{NextUpload, Run};
 use tiering::wal::Section;
 use types::{LeaderEpoch, Offset};
@@ -69,6 +72,8 @@ impl Plan {
 
 /// Whole batches of one log.
 struct Slice {
+    /// The offset that was asked for.
+    start: Offset,
     file: FileSlice,
     spans: OnceLock<Result<Vec<Span>, Error>>,
 }
@@ -93,12 +98,14 @@ pub(super) struct Collector {
     object_bytes: usize,
     /// The most threads that read one object.
     threads: usize,
+    /// The partitions whose last read has failed. Each gets one batch, so that it takes no space from the others.
+    unreadable: Arc<Mutex<BTreeSet<PartitionKey>>>,
 }
 
 impl Collector {
     pub(super) fn new(wal: Arc<Wal>, object_bytes: usize) -> Collector {
         let threads = runtime::worker_count();
-        Collector { wal, object_bytes, threads }
+        Collector { wal, object_bytes, threads, unreadable: Arc::default() }
     }
 
     /// Waits for the disk. A partition that has more records goes to the back of the queue.
@@ -118,20 +125,19 @@ impl Collector {
         let reading = clock.monotonic().saturating_sub(reading_began);
 
         let mut parts = Vec::new();
-        let mut has_failed = false;
         for (partition, source) in sources {
             let added = source.and_then(|it| it.map_or(Ok(()), |it| add_parts(&partition, &it, &slices, &mut parts)));
             if let Err(error) = added {
                 let cause = format!("cannot read {partition} ({error}); move its leadership to another replica");
                 *self.wal.watched.upload_error.lock() = Some(cause);
-                has_failed = true;
+                self.unreadable.lock().insert(partition.key());
             }
             Diskless::of(&partition).resume_uploads();
         }
 
         uploads.is_urgent.fetch_or(is_full && was_urgent, Ordering::SeqCst);
         // The backlog of an unreadable log must not start one object after another.
-        if is_full && !has_failed {
+        if is_full && !parts.is_empty() {
             let waiting = if plan.left == 0 { self.queued_bytes() } else { self.object_bytes };
             uploads.waiting_bytes.store(waiting, Ordering::Relaxed);
         }
@@ -151,9 +157,14 @@ impl Collector {
         let queue = &self.wal.uploads().queue;
         let queued = queue.lock().len();
         let mut sources = Vec::new();
+        let mut planned = HashSet::new();
         for _ in 0..queued {
             let next = queue.lock().pop_front();
             let Some(partition) = next.and_then(|it| it.upgrade()) else { continue };
+            // A topic that became diskless a second time can be queued twice. Both plans would start at one cursor.
+            if !planned.insert(Arc::as_ptr(&partition)) {
+                continue;
+            }
             let source = self.plan_partition(&partition, plan);
             sources.push((partition, source));
             if plan.is_full() {
@@ -164,6 +175,7 @@ impl Collector {
     }
 
     fn plan_partition(&self, partition: &Arc<Partition>, plan: &mut Plan) -> Planned {
+        let has_failed = self.unreadable.lock().remove(&partition.key());
         let Some((run, first)) = self.first_offset(partition)? else { return Ok(None) };
         let (end_at, end) = (self.wal.logs.clock.monotonic(), partition.log_end());
         let template = Section {
@@ -178,7 +190,8 @@ impl Collector {
         let first_slice = plan.slices.len();
         let mut offset = first;
         while offset < end && !plan.is_full() {
-            let read = partition.log().read(offset, plan.left.min(SLICE_BYTES) as u32, true, Isolation::LogEnd);
+            let max_bytes = if has_failed { 1 } else { plan.left.min(SLICE_BYTES) as u32 };
+            let read = partition.log().read(offset, max_bytes, true, Isolation::LogEnd);
             let read = match read.inspect_err(|error| partition.note_damage(error)) {
                 Ok(read) => read,
                 Err(error) if offset == first && advance(partition, &run, first) => return Err(error.into()),
@@ -187,8 +200,11 @@ impl Collector {
             };
             let Some(file) = read.slice else { break };
             plan.left = plan.left.saturating_sub(file.length as usize);
-            plan.slices.push(Slice { file, spans: OnceLock::new() });
+            plan.slices.push(Slice { start: offset, file, spans: OnceLock::new() });
             offset = read.next_offset;
+            if has_failed {
+                break;
+            }
         }
         Ok(Some(Source { run, template, end, end_at, slices: first_slice..plan.slices.len() }))
     }
@@ -265,6 +281,10 @@ fn add_parts(
     let first_part = parts.len();
     let mut first = source.template.first;
     for slice in &slices[source.slices.clone()] {
+        // The plan has followed headers that were not checked yet.
+        if slice.start != first {
+            break;
+        }
         let spans = match slice.spans() {
             Ok(spans) if !spans.is_empty() => spans,
             Err(error) if advance(partition, &source.run, first) => return Err(error.to_string().into()),

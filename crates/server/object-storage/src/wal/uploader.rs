@@ -2,8 +2,8 @@
 //!
 //! As many PUTs are in flight as the records need, within the [`PutWindow`] and a quarter of
 //! `vltava.store.buffer.bytes`. Each is repeated until it succeeds. Their sections are released to the followers in
-//! the order of the objects. While PUTs fail, only one object is retried, so a store that throttles or a link that is full
-//! gets less to do. A slow PUT is sent a second time only if that cannot make a backlog worse.
+//! the order of the objects. [`RetryTurns`] limits the repetitions. A slow PUT is sent a second time only if that cannot
+//! make a backlog worse.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use super::collector::{Collector, Part};
 use super::put_window::{MIN_PUTS, PutWindow};
+use super::retry_turns::{RetryTurns, Turn};
 use super::{OWNER_LEASE, UPLOAD_BACKOFF, Wal};
 
 /// An object counts as at least this large, because its PUT also needs a connection.
@@ -51,14 +52,15 @@ struct Uploader {
     puts_in_flight: AtomicUsize,
     /// The bytes that may be sent a second time, up to the size of an object.
     hedge_budget: AtomicUsize,
-    /// Held by the one object whose PUT is being retried.
-    retrying: tokio::sync::Mutex<()>,
+    retry_turns: RetryTurns,
 }
 
 pub(super) fn start(wal: &Arc<Wal>) {
     let setting = |key| wal.logs.settings.get_long(key) as usize;
     let memory = Budget::new(setting("vltava.store.buffer.bytes") / 4);
-    let object_bytes = setting("vltava.diskless.object.bytes").min(memory.limit() / MIN_PUTS).clamp(1, 1 << 30);
+    // The last batch of an object exceeds its size.
+    let max_object_bytes = memory.limit() / (MIN_PUTS + 1);
+    let object_bytes = setting("vltava.diskless.object.bytes").min(max_object_bytes).clamp(1, 1 << 30);
     wal.uploads().object_bytes.store(object_bytes, Ordering::Relaxed);
     let interval = wal.interval("vltava.diskless.interval.ms");
     let uploader = Arc::new(Uploader {
@@ -71,7 +73,7 @@ pub(super) fn start(wal: &Arc<Wal>) {
         late_uploads: 0.into(),
         puts_in_flight: 0.into(),
         hedge_budget: object_bytes.into(),
-        retrying: Default::default(),
+        retry_turns: RetryTurns::new(),
     });
     wal.background.spawn(uploader.clone().choose_routes());
     wal.background.spawn(uploader.run());
@@ -174,17 +176,21 @@ impl Uploader {
         let failures = AtomicUsize::new(0);
         let put = async {
             let mut retry = wal.logs.conditions.retry(UPLOAD_BACKOFF);
-            let mut turn = None;
+            let mut turn = None::<Turn<'_>>;
             while let Err(error) = wal.store.put_parts(&name, content.clone()).await {
                 *wal.watched.upload_error.lock() = Some(error.to_string());
                 if failures.fetch_add(1, Ordering::Relaxed) + 1 == FAILING_AFTER {
                     wal.counts.failing.fetch_add(1, Ordering::Relaxed);
                 }
+                turn = turn.and_then(Turn::failed);
                 // `watch` reports the records that wait.
                 tasks::sleep(retry.expected()).await;
                 if turn.is_none() {
-                    turn = Some(self.retrying.lock().await);
+                    turn = Some(self.retry_turns.next().await);
                 }
+            }
+            if let Some(turn) = turn {
+                turn.succeeded();
             }
         };
         let second_put = async {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -40,6 +41,8 @@ pub struct Downloads {
     pub bytes: Counter,
     pub failures: Counter,
     last_upload: Mutex<Option<Instant>>,
+    /// Each fetcher that has downloaded holds a reference, which counts those that share the budget.
+    sharers: Arc<()>,
 }
 
 /// What one fetcher remembers between its downloads.
@@ -48,6 +51,7 @@ pub(super) struct DownloadState {
     /// When the last response arrived, if it referred to all WAL sections that this follower lacked.
     pub(super) caught_up_at: Option<Instant>,
     window: DownloadWindow,
+    share: Option<Arc<()>>,
 }
 
 /// The download for one response.
@@ -104,6 +108,7 @@ impl Downloads {
             bytes: Counter::default(),
             failures: Counter::default(),
             last_upload: Mutex::default(),
+            sharers: Arc::default(),
         }
     }
 
@@ -125,7 +130,9 @@ impl Downloads {
 
     /// The bytes that a fetcher's next response may refer to. A leader exceeds them by up to one section.
     pub(super) fn offer(&self, state: &DownloadState) -> u32 {
-        let bytes = state.window.bytes().min(self.budget.limit() / 4 * 3);
+        // A download that waits for another one's memory could time out.
+        let sharers = (Arc::strong_count(&self.sharers) - 1).max(1);
+        let bytes = state.window.bytes().min(self.budget.limit() / 4 * 3 / sharers);
         u32::try_from(bytes).unwrap_or(u32::MAX).max(self.max_bytes())
     }
 
@@ -206,7 +213,10 @@ impl Downloads {
             self.note_upload(at);
         }
 
-        let fits = bytes - u64::from(last.length) <= offered.max(2 * BASE_BYTES as u64);
+        state.share.get_or_insert_with(|| self.sharers.clone());
+        // The offer may have been larger, before another fetcher began to download.
+        let max_offer = state.window.bytes().min(self.budget.limit()).max(2 * BASE_BYTES);
+        let fits = bytes - u64::from(last.length) <= max_offer as u64;
         let max_gets = BASE_GETS.max(self.budget.limit() / BYTES_PER_GET);
         let downloaded = if fits { tasks::timeout(TIMEOUT, self.download(&all, max_gets)).await } else { None };
         let has_failed = !downloaded.as_ref().is_some_and(|(sections, _)| sections.iter().all(Result::is_ok));

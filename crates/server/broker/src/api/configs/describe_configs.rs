@@ -157,7 +157,11 @@ fn read_only((name, value): (&str, String)) -> Resolved {
 
 /// A limit of memory is shown as the node's budget leaves it; its synonyms say what was set.
 fn as_in_force(mut resolved: Resolved, settings: &Settings) -> Resolved {
-    if let Some(held) = resolved.value.as_deref().and_then(|value| settings.in_force(&resolved.name, value)) {
+    let request_memory = config::key!("vltava.request.memory.bytes");
+    if resolved.name == request_memory && resolved.source == config::Source::Default {
+        // Its default also follows the limit for connections.
+        resolved.value = Some(settings.get_long(request_memory).to_string());
+    } else if let Some(held) = resolved.value.as_deref().and_then(|value| settings.in_force(&resolved.name, value)) {
         resolved.value = Some(held.to_string());
     }
     resolved

@@ -91,3 +91,22 @@ fn backlog_that_is_read_in_several_slices_becomes_one_section() {
     assert_eq!(world.machine(B).node().unwrap().broker().wal.as_ref().unwrap().downloads.failures.value(), 0);
     world.check_bucket();
 }
+
+#[test]
+fn large_window_drains_in_a_few_round_trips_after_an_outage() {
+    let mut world = start(&[OBJECT_BYTES]);
+    set_latency(&world, 400);
+    offer_load(&mut world, 4);
+
+    let delay = Duration::from_millis(400);
+    world.bucket.set_faults(Faults { put_delay: delay, get_delay: delay, fail: 1_000, ..Faults::none() });
+    offer_load(&mut world, 1);
+    let wal = world.machine(A).node().unwrap().broker().wal.clone().unwrap();
+    let (started, finished) = wal.upload_counts();
+    assert!(started - finished >= 25, "{started} and {finished}");
+
+    // One after the other, these uploads would take 10 s.
+    set_latency(&world, 400);
+    world.run_for(5_000);
+    assert!(wal.upload_counts().1 >= started, "{started} and {:?}", wal.upload_counts());
+}
