@@ -6,6 +6,7 @@ use store::Faults;
 use types::ErrorCode;
 
 use super::{DISKLESS, with_store};
+use crate::integrity::{flip, segments};
 use crate::scenarios::{A, B, C, cluster, shape};
 use crate::world::World;
 
@@ -109,4 +110,20 @@ fn large_window_drains_in_a_few_round_trips_after_an_outage() {
     set_latency(&world, 400);
     world.run_for(5_000);
     assert!(wal.upload_counts().1 >= started, "{started} and {:?}", wal.upload_counts());
+}
+
+#[test]
+fn uploads_reach_a_corrupt_batch_and_never_pass_it() {
+    let mut world = start(&[("vltava.diskless.interval.ms", "1000")]);
+    for value in ["intact", "intact", "corrupt", "behind"] {
+        world.begin(world.send(A, value));
+        world.run_for(20);
+    }
+    let (_, bytes) = segments(&world, A).remove(0);
+    let position = bytes.windows(7).position(|it| it == b"corrupt").unwrap();
+    flip(&world, A, 0, 8 * position);
+
+    world.run_for(12_000);
+    let plan = super::Contents::of(&world).plan(&world.replica(A).unwrap());
+    assert_eq!((plan.offsets, plan.gaps), (0..3, Vec::new()));
 }
