@@ -115,15 +115,17 @@ fn large_window_drains_in_a_few_round_trips_after_an_outage() {
 #[test]
 fn uploads_reach_a_corrupt_batch_and_never_pass_it() {
     let mut world = start(&[("vltava.diskless.interval.ms", "1000")]);
-    for value in ["intact", "intact", "corrupt", "behind"] {
+    for value in ["intact", "corrupt", "behind"] {
         world.begin(world.send(A, value));
         world.run_for(20);
     }
     let (_, bytes) = segments(&world, A).remove(0);
     let position = bytes.windows(7).position(|it| it == b"corrupt").unwrap();
     flip(&world, A, 0, 8 * position);
+    // Otherwise the upload would read the intact copy in memory.
+    world.replica(A).unwrap().log().release_tail();
 
     world.run_for(12_000);
     let plan = super::Contents::of(&world).plan(&world.replica(A).unwrap());
-    assert_eq!((plan.offsets, plan.gaps), (0..3, Vec::new()));
+    assert_eq!((plan.offsets, plan.gaps), (0..2, Vec::new()));
 }
