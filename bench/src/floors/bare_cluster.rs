@@ -62,9 +62,11 @@ impl Recording {
         Recording { partitions, duration, batches: Vec::new() }
     }
 
-    /// Adds a batch that was sent at this time.
+    /// Adds a stored batch that was sent at this time.
     pub fn add(&mut self, partition: usize, timestamp_ms: i64, batch: &[u8]) {
-        let frame = [&header(batch.len(), partition)[..], batch].concat();
+        // A producer sends the base offset 0, which is outside the CRC.
+        let base_offset = 0_i64.to_be_bytes();
+        let frame = [&header(batch.len(), partition)[..], &base_offset, &batch[base_offset.len()..]].concat();
         let index = self.batches.partition_point(|it| it.timestamp_ms <= timestamp_ms);
         self.batches.insert(index, Recorded { timestamp_ms, partition, frame });
     }
@@ -253,7 +255,7 @@ mod tests {
             state >> 33
         };
         let value: Vec<u8> = (0..next() % 150_000).map(|_| next() as u8).collect();
-        let mut builder = BatchBuilder::new(0).compression(Compression::new(Codec::Lz4));
+        let mut builder = BatchBuilder::new(seed as i64).compression(Compression::new(Codec::Lz4));
         builder.append(1, Some(b"key"), Some(&value), &[]);
         Ok(builder.build()?.to_vec())
     }
