@@ -8,6 +8,8 @@
 //!  fast ── long writes add up ──▶ watched ── a long write has slept ──▶ slow
 //!       ◀─ one was only preempted ─
 //! ```
+//!
+//! A stall is longer than a usual preemption, and makes a fast directory slow at once.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -21,6 +23,8 @@ const MEMORY_FACTOR: u32 = 250;
 const MAX_MEMORY: Duration = Duration::from_secs(10);
 /// Long writes start a watch only beyond this much of their memory, which stands for 8 ms of writing.
 const TOLERANCE: Duration = Duration::from_secs(2);
+/// A write that takes longer is a stall.
+const STALL: Duration = Duration::from_millis(40);
 
 /// Why a write took long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,13 +72,13 @@ impl Slowness {
         let memory = took.saturating_mul(MEMORY_FACTOR);
         let latest = now + MAX_MEMORY;
         match delay {
-            Delay::Unknown => {
+            Delay::Unknown if took <= STALL => {
                 let earlier = Duration::from_nanos(self.watched_until.load(Ordering::Relaxed));
                 let until = earlier.max(now.saturating_sub(TOLERANCE)).saturating_add(memory);
                 self.watched_until.store(nanos(until.min(latest)), Ordering::Relaxed);
             }
             Delay::Preempted => self.watched_until.store(0, Ordering::Relaxed),
-            Delay::Slept => {
+            Delay::Slept | Delay::Unknown => {
                 self.slow_until.fetch_max(nanos(now.saturating_add(memory).min(latest)), Ordering::Relaxed);
             }
         }
@@ -130,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn preemption_never_makes_a_directory_slow() {
+    fn short_preemptions_never_make_a_directory_slow() {
         for seed in 0..20 {
             let (_, was_slow) = run(seed, Delay::Preempted);
             assert!(!was_slow, "seed {seed}");
