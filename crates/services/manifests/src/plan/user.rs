@@ -46,7 +46,7 @@ pub(super) fn compare(
     Some(String::new())
 }
 
-/// The document may have the name of somebody else's user by accident, such as `connect` or `admin`.
+/// The document may have the name of another team's user by accident, such as `connect` or `admin`.
 fn guard_adoption(step: &mut Step, state: &UserState, request: &Request) {
     let mut removed = Vec::new();
     for line in step.diff.iter_mut().filter(|line| line.sign == '-') {

@@ -1,3 +1,5 @@
+//! Tests of the inventory of resources.
+
 use proptest::prelude::*;
 use serde_json::json;
 

@@ -1,3 +1,5 @@
+//! Tests of users' Secrets.
+
 use manifests::{Document, Spec};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
 
