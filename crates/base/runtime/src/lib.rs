@@ -23,6 +23,7 @@ mod scheduler;
 mod slice;
 pub mod socket;
 mod thread;
+mod timer;
 
 pub use budget::{Budget, Permit};
 pub use buffered::BufferedReads;
@@ -37,3 +38,4 @@ pub use random::{Random, random_bytes};
 pub use scheduler::{Runtimes, all_runtimes, next_runtime, serving_threads, worker_count};
 pub use slice::FileSlice;
 pub use thread::{lower_thread_priority, spawn_thread};
+pub use timer::ExactTimer;

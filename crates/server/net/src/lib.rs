@@ -22,6 +22,7 @@ mod service;
 mod transport;
 mod turn;
 mod unsent;
+mod wake_chain;
 mod wake_filter;
 
 pub use holdings::Holdings;

@@ -12,12 +12,14 @@ mod group;
 mod isolated;
 #[cfg(feature = "simulation")]
 pub mod power_cuts;
+mod ticker;
 mod watched;
 
 pub use alarm::Alarm;
 pub use event_loop::{Wakeup, spawn_loop};
 pub use group::Group;
 pub use isolated::run_isolated;
+pub use ticker::Ticker;
 pub use watched::Watched;
 
 use std::future::Future;

@@ -29,7 +29,7 @@ use replicas::fetchers::Reachability;
 use replicas::partition::Lease;
 use replicas::peers::{Peers, Role};
 use runtime::Clock;
-use tasks::Watched;
+use tasks::{Ticker, Watched};
 use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use types::{ErrorCode, LeaderEpoch, NodeId, Offset, Str};
@@ -227,6 +227,7 @@ impl FailureDetector {
 
     async fn tick_forever(self: Arc<Self>) {
         let (mut probers, mut controller) = (BTreeMap::<Target, DropGuard>::new(), None);
+        let mut ticker = Ticker::default();
         loop {
             let active = self.kraft.active().get();
             controller = match active {
@@ -245,7 +246,7 @@ impl FailureDetector {
             let next = self.machine.lock().deadline().unwrap_or_default();
             tokio::select! {
                 biased;
-                () = tasks::sleep(next.saturating_sub(self.clock.monotonic())) => {}
+                () = ticker.sleep(next.saturating_sub(self.clock.monotonic())) => {}
                 _ = self.kraft.active().wait_for(|now| *now != active) => {}
                 () = self.cluster.wait_for(|image| !unfenced(image).eq(brokers.iter().copied())) => {}
             }

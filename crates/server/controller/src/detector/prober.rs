@@ -18,8 +18,12 @@ impl FailureDetector {
         let (mut kept, mut failures) = (None, 0u32);
         loop {
             let (sent, next_tick) = (self.clock.monotonic(), self.ticked.notified());
-            let result = tasks::timeout(self.interval * UNREACHABLE, self.probe(target, kept.take())).await;
-            match result.unwrap_or(Err(PeerError::TimedOut)) {
+            let result = tokio::select! {
+                biased;
+                result = self.probe(target, kept.take()) => result,
+                () = self.after_intervals(UNREACHABLE) => Err(PeerError::TimedOut),
+            };
+            match result {
                 Ok((connection, response)) => {
                     (kept, failures) = (Some(connection), 0);
                     let published = self.cluster.published_offset();
@@ -40,6 +44,14 @@ impl FailureDetector {
         }
     }
 
+    /// Returns at the tick that is nearest to the end of this many intervals. A timer for each probe would cost system calls.
+    async fn after_intervals(&self, intervals: u32) {
+        let earliest = self.clock.monotonic() + self.interval * intervals - self.interval / 2;
+        while self.clock.monotonic() < earliest {
+            self.ticked.notified().await;
+        }
+    }
+
     async fn probe(&self, target: Target, kept: Option<Connection>) -> Result<(Connection, ProbeResponse), PeerError> {
         let on_new = async {
             let connection = self.peers.connect(target.role, &self.address_of(target)?).await?;
@@ -47,7 +59,7 @@ impl FailureDetector {
         };
         let Some(connection) = kept.filter(|it| !it.is_expiring()) else { return on_new.await };
         let redial = async {
-            tasks::sleep(self.interval * REDIAL).await;
+            self.after_intervals(REDIAL).await;
             on_new.await
         };
         tokio::select! {

@@ -33,6 +33,7 @@ use crate::pipeline::Pipeline;
 use crate::transport::Transport;
 use crate::turn::Turn;
 use crate::unsent::Unsent;
+use crate::wake_chain::WakeChain;
 use crate::wake_filter::WakeFilter;
 use crate::{Admission, Service};
 
@@ -125,7 +126,7 @@ impl<'h, S: Service> Connection<'h, S> {
         let mut stopping = WakeFilter::new(stopping);
         let mut cutting = WakeFilter::new(cutting);
 
-        let end = poll_fn(|context| {
+        let mut poll = |context: &mut Context<'_>| {
             if cutting.is_ready(context) {
                 return Poll::Ready(End::Stopping);
             }
@@ -137,8 +138,12 @@ impl<'h, S: Service> Connection<'h, S> {
                 Ok(()) => Poll::Pending,
                 Err(end) => Poll::Ready(end),
             }
-        })
-        .await;
+        };
+
+        let chain = poll_fn(|context| Poll::Ready(WakeChain::new(context.waker().clone()))).await;
+        let end = poll_fn(|_| chain.poll(&mut poll)).await;
+        // No other connection must wait for this one while it closes.
+        drop(chain);
 
         if !matches!(end, End::Io(_)) {
             tokio::select! {

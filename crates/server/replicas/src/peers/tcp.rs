@@ -129,11 +129,12 @@ impl TcpLink {
         Ok(Some((length, (LENGTH_SIZE + length).saturating_sub(self.buffer.len()))))
     }
 
-    /// Reads up to `max_bytes` into the buffer.
-    fn poll_read(&mut self, context: &mut Context<'_>, max_bytes: usize) -> Poll<Result<(), PeerError>> {
+    /// Reads up to `max_bytes` into the buffer. The first read of a frame may fill the buffer that earlier frames have left.
+    fn poll_read(&mut self, context: &mut Context<'_>, mut max_bytes: usize) -> Poll<Result<(), PeerError>> {
         if self.buffer.is_empty() {
             // Start at the front of the allocation, so that the next large frame fits without a move.
             let _ = self.buffer.try_reclaim(self.buffer.capacity() + 1);
+            max_bytes = max_bytes.max(self.buffer.capacity());
         }
         self.buffer.reserve(max_bytes);
         let mut window = (&mut self.buffer).limit(max_bytes);

@@ -120,11 +120,12 @@ impl SelfCheck {
     }
 
     async fn repeat(mut self) {
+        let mut ticker = tasks::Ticker::default();
         let mut elapsed = Duration::ZERO;
         loop {
             let began = self.node.clock.monotonic();
             let interval = self.check(elapsed);
-            tasks::sleep(interval).await;
+            ticker.sleep(interval).await;
             elapsed = self.node.clock.monotonic().saturating_sub(began).min(interval + ALERT_INTERVAL);
         }
     }
@@ -167,9 +168,15 @@ impl SelfCheck {
         let is_alert = !symptoms.is_empty() || !self.in_question.is_empty() || self.store.is_waiting();
         match (is_alert, is_alone) {
             (true, _) => ALERT_INTERVAL,
-            (false, true) => ALONE_INTERVAL,
-            (false, false) => CALM_INTERVAL,
+            (false, true) => self.aligned(ALONE_INTERVAL),
+            (false, false) => self.aligned(CALM_INTERVAL),
         }
+    }
+
+    /// Shortens an interval so that checks fall on its multiples, when the node's other periodic work wakes up too.
+    /// Half of it remains, because a call that outlasts one interval counts as late.
+    fn aligned(&self, interval: Duration) -> Duration {
+        tasks::until_multiple(self.node.clock.now_ms(), interval).max(interval / 2)
     }
 
     /// How long the broker has made no progress with metadata that is committed.

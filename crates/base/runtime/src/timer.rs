@@ -1,0 +1,78 @@
+//! `ExactTimer`: a sleep that wakes its thread once.
+//!
+//! tokio's timer wheel wakes the thread first at the start of the 64 ms in which a timer expires, and then again at its
+//! end. For a loop that does little else, that is half of its wake-ups. On Linux this timer is a `timerfd` instead.
+
+use std::time::Duration;
+
+/// A timer for a loop that sleeps again and again. It holds a file descriptor from its first sleep on.
+#[derive(Debug, Default)]
+pub struct ExactTimer {
+    #[cfg(target_os = "linux")]
+    file: Option<tokio::io::unix::AsyncFd<std::os::fd::OwnedFd>>,
+}
+
+impl ExactTimer {
+    /// Returns after this time. All calls must come from one runtime.
+    pub async fn sleep(&mut self, duration: Duration) {
+        #[cfg(target_os = "linux")]
+        if self.sleep_on_file(duration).await.is_ok() {
+            return;
+        }
+        // No descriptor may be left, or a sandbox may forbid the call.
+        tokio::time::sleep(duration).await;
+    }
+
+    #[cfg(target_os = "linux")]
+    async fn sleep_on_file(&mut self, duration: Duration) -> std::io::Result<()> {
+        use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
+        use tokio::io::Interest;
+        use tokio::io::unix::AsyncFd;
+
+        let file = match &mut self.file {
+            Some(file) => file,
+            absent => {
+                let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
+                let file = rustix::time::timerfd_create(TimerfdClockId::Monotonic, flags)?;
+                absent.insert(AsyncFd::with_interest(file, Interest::READABLE)?)
+            }
+        };
+
+        // Zero would stop the timer. Setting it also discards the expiry of a sleep that was cancelled.
+        let it_value = Timespec::try_from(duration.max(Duration::from_nanos(1))).map_err(std::io::Error::other)?;
+        let setting = Itimerspec { it_interval: Timespec::default(), it_value };
+        rustix::time::timerfd_settime(file.get_ref(), TimerfdTimerFlags::empty(), &setting)?;
+
+        loop {
+            let mut ready = file.readable().await?;
+            // A later expiry makes the file ready again.
+            ready.clear_ready();
+            match rustix::io::read(file.get_ref(), &mut [0u8; 8]) {
+                Err(rustix::io::Errno::AGAIN) => {}
+                read => return read.map(drop).map_err(Into::into),
+            }
+        }
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn sleeps_end_without_tokios_wheel_and_a_cancelled_one_does_not_end_the_next() {
+        let is_ready = |sleep| pin!(sleep).poll(&mut Context::from_waker(Waker::noop())).is_ready();
+        let mut timer = ExactTimer::default();
+        timer.sleep_on_file(Duration::ZERO).await.unwrap();
+        timer.sleep_on_file(Duration::from_millis(1)).await.unwrap();
+
+        assert!(!is_ready(timer.sleep(Duration::from_millis(1))));
+        tokio::time::sleep(Duration::from_millis(5)).await;
+
+        let next = timer.sleep(Duration::from_secs(3_600));
+        assert!(tokio::time::timeout(Duration::from_millis(5), next).await.is_err());
+    }
+}
