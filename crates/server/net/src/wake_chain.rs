@@ -5,7 +5,8 @@
 //! whose caches are cold. So only the first goes to tokio, and it wakes the next when it starts to run.
 //!
 //! Wake-ups by sockets, timers and other tasks go straight to tokio, and so do those beyond [`MAX_WAITING`]. A busy node
-//! therefore uses all its workers.
+//! therefore uses all its workers. And if a disk blocks the worker, a connection that is still in the chain continues at
+//! its next request or timeout.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -13,19 +14,21 @@ use std::task::{Context, Wake, Waker};
 
 use parking_lot::Mutex;
 use smallvec::SmallVec;
+use tokio::runtime::{Handle, Id};
 
 /// tokio runs three woken tasks in a row before it wakes another worker: the first of a chain, and these.
 const MAX_WAITING: usize = 2;
 
 thread_local! {
-    static THREAD: RefCell<Thread> = const { RefCell::new(Thread::Elsewhere) };
+    /// Set while this thread polls a connection.
+    static POLL: RefCell<Option<CurrentPoll>> = const { RefCell::new(None) };
 }
 
-/// What the current thread does.
-enum Thread {
-    Elsewhere,
-    /// It polls a connection, which may have woken the first of a chain.
-    Polling(Option<Arc<Link>>),
+struct CurrentPoll {
+    /// A connection of another runtime needs another thread anyway, so it joins no chain.
+    runtime: Option<Id>,
+    /// The first connection of the chain that this poll has begun.
+    first: Option<Arc<Link>>,
 }
 
 /// The waker of one connection's task.
@@ -36,6 +39,7 @@ pub(crate) struct WakeChain {
 
 struct Link {
     task: Waker,
+    runtime: Option<Id>,
     state: Mutex<State>,
 }
 
@@ -43,71 +47,84 @@ type Waiting = SmallVec<[Arc<Link>; MAX_WAITING]>;
 
 enum State {
     Idle,
-    /// It will be polled or dropped without a further wake-up, and must then wake these.
+    /// It runs next on the worker that has woken it, and then wakes these.
     First(Waiting),
-    /// It runs, is scheduled or has ended. No connection may wait for it, because that can take long.
-    Busy,
+    Running,
+    /// It is in one of tokio's queues, will be after its poll, or has ended. That can take long, so it leads no chain.
+    Scheduled,
 }
 
 impl WakeChain {
-    /// For the task that has this waker.
+    /// For the current task, which has this waker.
     pub(crate) fn new(task: Waker) -> WakeChain {
-        let link = Arc::new(Link { task, state: Mutex::new(State::Busy) });
+        let runtime = Handle::try_current().ok().map(|handle| handle.id());
+        let link = Arc::new(Link { task, runtime, state: Mutex::new(State::Scheduled) });
         WakeChain { waker: link.clone().into(), link }
     }
 
     /// Runs one poll of the task.
     #[inline]
     pub(crate) fn poll<T>(&self, poll: impl FnOnce(&mut Context<'_>) -> T) -> T {
-        let _polling = Polling::begin(&self.link);
-        // Before the poll, so that tokio can move the next task to another thread if this one waits for the disk.
-        self.link.wake_waiting();
+        POLL.set(Some(CurrentPoll { runtime: self.link.runtime, first: None }));
+        let _end = EndOfPoll(&self.link);
+
+        // Before the poll, so that `block_in_place` takes the next task along to another thread.
+        self.link.wake_waiting(State::Running);
         poll(&mut Context::from_waker(&self.waker))
     }
 }
 
 impl Drop for WakeChain {
     fn drop(&mut self) {
-        self.link.wake_waiting();
+        self.link.wake_waiting(State::Scheduled);
     }
 }
 
 /// Ends a poll, also one that panics.
-struct Polling<'l>(&'l Link);
+struct EndOfPoll<'l>(&'l Link);
 
-impl<'l> Polling<'l> {
-    fn begin(link: &'l Link) -> Polling<'l> {
-        THREAD.set(Thread::Polling(None));
-        Polling(link)
-    }
-}
-
-impl Drop for Polling<'_> {
+impl Drop for EndOfPoll<'_> {
     fn drop(&mut self) {
-        THREAD.set(Thread::Elsewhere);
+        POLL.set(None);
 
         let mut state = self.0.state.lock();
-        debug_assert!(matches!(*state, State::Busy), "a running connection has become the first of a chain");
-        *state = State::Idle;
+        debug_assert!(matches!(*state, State::Running | State::Scheduled), "a connection was idle during its poll");
+        if matches!(*state, State::Running) {
+            *state = State::Idle;
+        }
     }
 }
 
 impl Link {
-    fn wake_waiting(&self) {
-        let before = std::mem::replace(&mut *self.state.lock(), State::Busy);
+    fn wake_waiting(&self, next: State) {
+        let before = std::mem::replace(&mut *self.state.lock(), next);
         if let State::First(waiting) = before {
             waiting.into_iter().for_each(Wake::wake);
         }
     }
 
-    /// Leaves the idle state for this one. Returns false if the connection was not idle.
-    fn leave_idle(&self, next: State) -> bool {
-        let mut state = self.state.lock();
-        let is_idle = matches!(*state, State::Idle);
-        if is_idle {
-            *state = next;
+    /// Notes a wake-up. Returns true if another connection will pass it on to tokio.
+    fn note_wake_up(self: &Arc<Link>, poll: Option<&mut CurrentPoll>) -> bool {
+        let first = poll.filter(|poll| poll.runtime == self.runtime).map(|poll| &mut poll.first);
+
+        if let Some(Some(first)) = &first {
+            // It stays idle while it waits, so that any other wake-up reaches tokio.
+            let is_idle = matches!(*self.state.lock(), State::Idle);
+            if is_idle && first.adopt(self) {
+                return true;
+            }
         }
-        is_idle
+
+        let mut state = self.state.lock();
+        match (&*state, first) {
+            (State::Idle, Some(first @ None)) => {
+                *state = State::First(Waiting::new());
+                *first = Some(self.clone());
+            }
+            (State::First(_), _) => {}
+            _ => *state = State::Scheduled,
+        }
+        false
     }
 
     /// Takes over the wake-up of another connection. Returns false if this one has begun to run, or has enough.
@@ -123,29 +140,6 @@ impl Link {
         }
         has_space
     }
-
-    /// Returns true if another connection will wake this one.
-    fn join(self: &Arc<Link>, thread: &mut Thread) -> bool {
-        match thread {
-            Thread::Polling(first @ None) => {
-                if self.leave_idle(State::First(Waiting::new())) {
-                    *first = Some(self.clone());
-                }
-                return false;
-            }
-            Thread::Polling(Some(first)) => {
-                // It stays idle meanwhile, so that any other wake-up reaches tokio.
-                let is_idle = matches!(*self.state.lock(), State::Idle);
-                if is_idle && first.adopt(self) {
-                    return true;
-                }
-            }
-            Thread::Elsewhere => {}
-        }
-
-        self.leave_idle(State::Busy);
-        false
-    }
 }
 
 impl Wake for Link {
@@ -155,7 +149,7 @@ impl Wake for Link {
 
     fn wake_by_ref(self: &Arc<Link>) {
         // A thread that is ending has no variables left.
-        let is_adopted = THREAD.try_with(|thread| self.join(&mut thread.borrow_mut())).unwrap_or(false);
+        let is_adopted = POLL.try_with(|poll| self.note_wake_up(poll.borrow_mut().as_mut())).unwrap_or(false);
         if !is_adopted {
             self.task.wake_by_ref();
         }
@@ -219,11 +213,21 @@ mod tests {
 
     #[test]
     fn no_connection_waits_for_one_that_runs_or_was_scheduled_elsewhere() {
-        let [producer, queued, follower] = std::array::from_fn(|_| Connection::idle());
+        let [producer, queued, yielded, follower] = std::array::from_fn(|_| Connection::idle());
         queued.chain.waker.wake_by_ref();
+        yielded.run(&[&yielded]);
 
-        producer.run(&[&producer, &queued, &follower]);
-        assert!(producer.is_scheduled() && queued.is_scheduled() && follower.is_scheduled());
+        producer.run(&[&producer, &queued, &yielded, &follower]);
+        assert!([&producer, &queued, &yielded, &follower].into_iter().all(Connection::is_scheduled));
+    }
+
+    #[test]
+    fn connections_of_another_runtime_join_no_chain() {
+        let runtimes = [(); 2].map(|()| tokio::runtime::Builder::new_current_thread().build().unwrap());
+        let [producer, near, far, farther] = [0, 0, 1, 1].map(|it| runtimes[it].block_on(async { Connection::idle() }));
+
+        producer.run(&[&far, &near, &farther]);
+        assert!([&near, &far, &farther].into_iter().all(Connection::is_scheduled));
     }
 
     #[test]

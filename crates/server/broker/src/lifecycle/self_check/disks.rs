@@ -134,8 +134,7 @@ impl DiskCheck {
         self.since_probe += elapsed;
         self.since_fsync += elapsed;
         let fsyncs = wants_fsync && self.since_fsync >= TEST_INTERVAL;
-        // A calm check can come a little early, and must not skip its probe.
-        let is_due = fsyncs || !is_alone && self.since_probe > CALM_INTERVAL * 3 / 4;
+        let is_due = fsyncs || !is_alone && self.since_probe >= CALM_INTERVAL;
         if !is_due || self.probe.is_some() || !self.is_online() {
             return;
         }

@@ -125,8 +125,9 @@ impl SelfCheck {
         loop {
             let began = self.node.clock.monotonic();
             let interval = self.check(elapsed);
-            ticker.sleep(interval).await;
-            elapsed = self.node.clock.monotonic().saturating_sub(began).min(interval + ALERT_INTERVAL);
+            ticker.sleep(self.aligned(interval)).await;
+            // A shortened interval counts in full, so that no age misses a threshold by a few milliseconds.
+            elapsed = self.node.clock.monotonic().saturating_sub(began).clamp(interval, interval + ALERT_INTERVAL);
         }
     }
 
@@ -168,14 +169,17 @@ impl SelfCheck {
         let is_alert = !symptoms.is_empty() || !self.in_question.is_empty() || self.store.is_waiting();
         match (is_alert, is_alone) {
             (true, _) => ALERT_INTERVAL,
-            (false, true) => self.aligned(ALONE_INTERVAL),
-            (false, false) => self.aligned(CALM_INTERVAL),
+            (false, true) => ALONE_INTERVAL,
+            (false, false) => CALM_INTERVAL,
         }
     }
 
-    /// Shortens an interval so that checks fall on its multiples, when the node's other periodic work wakes up too.
+    /// Shortens a calm interval so that checks fall on its multiples, when the node's other periodic work wakes up too.
     /// Half of it remains, because a call that outlasts one interval counts as late.
     fn aligned(&self, interval: Duration) -> Duration {
+        if interval == ALERT_INTERVAL {
+            return interval;
+        }
         tasks::until_multiple(self.node.clock.now_ms(), interval).max(interval / 2)
     }
 
