@@ -34,7 +34,10 @@ impl ExactTimer {
             absent => {
                 let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
                 let file = rustix::time::timerfd_create(TimerfdClockId::Monotonic, flags)?;
-                absent.insert(AsyncFd::with_interest(file, Interest::READABLE)?)
+                #[allow(unsafe_code, reason = "tokio cannot check that a descriptor stays open")]
+                // SAFETY: the `AsyncFd` owns the descriptor, and nothing replaces or closes it.
+                let registered = unsafe { AsyncFd::register_with_interest(file, Interest::READABLE) }?;
+                absent.insert(registered)
             }
         };
 
