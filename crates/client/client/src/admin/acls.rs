@@ -1,4 +1,4 @@
-//! Access control lists: who may do what, to what, from where (KIP-140, KIP-290).
+//! Describes, creates and deletes ACLs (KIP-140, KIP-290).
 
 use std::collections::BTreeMap;
 
@@ -15,39 +15,39 @@ use super::{Admin, AdminError, Each, only};
 use crate::cluster::refusal_of;
 use crate::together::Boxed;
 
-/// Kafka's number for "any" in every part of a filter.
+/// The wire code of `ANY`, which is the same for every field of a filter.
 const ANY: i8 = 1;
-/// Kafka's number for patterns that a name falls under.
+/// The wire code of the pattern type `MATCH`.
 const MATCH: i8 = 2;
 
-/// Which entries are meant: those that fit every part that is given.
+/// Selects the ACLs that match all fields, like Java's `AclBindingFilter`. A field that is `None` matches any value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct AclFilter {
-    /// The kind of resource.
+    /// The resource type.
     pub kind: Option<AclResourceType>,
-    /// The resource's name, or its beginning for patterns of that type.
+    /// The resource name, or the prefix of a prefixed pattern.
     pub name: Option<String>,
-    /// How the name in the entry is meant.
+    /// The pattern type.
     pub pattern: PatternFilter,
-    /// Who, as `User:alice`.
+    /// The principal, such as `User:alice`.
     pub principal: Option<String>,
-    /// From where.
+    /// The client host.
     pub host: Option<String>,
-    /// What.
+    /// The operation.
     pub operation: Option<Granted>,
-    /// May it or may it not?
+    /// Whether the ACL allows or denies the operation.
     pub permission: Option<AclPermission>,
 }
 
-/// Which patterns a filter means.
+/// The pattern types that an [`AclFilter`] selects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum PatternFilter {
-    /// Of whatever type.
+    /// Any pattern type.
     #[default]
     Any,
-    /// Those that the filter's name falls under: itself, its beginnings, and `*`.
+    /// All patterns that apply to the filter's resource name: the literal name, its prefixes, and the wildcard `*`.
     Match,
-    /// Of this type.
+    /// Only this pattern type.
     Exactly(PatternType),
 }
 
@@ -62,7 +62,9 @@ impl PatternFilter {
 }
 
 impl Admin {
-    /// The entries that a filter means.
+    /// Returns the ACLs that match the filter.
+    ///
+    /// Java's equivalent is `Admin.describeAcls`.
     pub async fn describe_acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, AdminError> {
         self.describe_acls_boxed(filter).await
     }
@@ -110,7 +112,9 @@ impl Admin {
         })
     }
 
-    /// Adds entries. One that is there already is a success.
+    /// Creates ACLs. Creating an ACL that already exists succeeds.
+    ///
+    /// Java's equivalent is `Admin.createAcls`.
     pub async fn create_acls(&self, acls: impl IntoIterator<Item = Acl>) -> Each<Acl, ()> {
         self.create_acls_boxed(acls.into_iter().collect()).await
     }
@@ -140,7 +144,9 @@ impl Admin {
         })
     }
 
-    /// Removes the entries that filters mean, and says for each filter which they were.
+    /// Deletes the ACLs that match the filters, and returns the deleted ACLs for each filter.
+    ///
+    /// Java's equivalent is `Admin.deleteAcls`.
     pub async fn delete_acls(&self, filters: impl IntoIterator<Item = AclFilter>) -> Each<AclFilter, Vec<Acl>> {
         self.delete_acls_boxed(filters.into_iter().collect()).await
     }
@@ -158,7 +164,7 @@ impl Admin {
                         acl(numbers, &it.resource_name, &it.principal, &it.host)
                     });
                     let gone = gone.collect();
-                    // One that could not be removed speaks for its filter.
+                    // If one ACL could not be deleted, the whole filter fails with its error.
                     let failed = result.matching_acls.iter().find(|it| it.error_code != 0);
                     let (code, message) = match failed {
                         Some(it) if result.error_code == 0 => (it.error_code, it.error_message.as_ref()),
@@ -186,7 +192,7 @@ fn raw(filter: &AclFilter) -> Filter {
     }
 }
 
-/// An entry from its numbers (kind, pattern, operation, permission); none where a newer server says what is not known here.
+/// Builds an ACL from its wire codes. Returns `None` if a newer broker sent a code that this client does not know.
 fn acl([kind, pattern, operation, permission]: [i8; 4], name: &Str, principal: &Str, host: &Str) -> Option<Acl> {
     Some(Acl {
         kind: AclResourceType::from_code(kind)?,

@@ -1,4 +1,4 @@
-//! DescribeActivity, an API that only Vltava has: rates, clients, denials, elections and rebalances as a broker saw them.
+//! DescribeActivity, an API that only Vltava has: a broker's rates, clients, denials, elections and rebalances.
 
 use tokio::time::Instant;
 use types::NodeId;
@@ -12,8 +12,8 @@ use crate::together::{Boxed, together};
 impl Admin {
     /// Sends the request to each of these brokers at the same time.
     ///
-    /// Each broker gets one attempt, so a broker that is down does not delay the call until its timeout. With Apache Kafka,
-    /// the error's code is UNSUPPORTED_VERSION.
+    /// Each broker gets one attempt, so a broker that is down does not delay the call until its timeout. With Apache
+    /// Kafka, the call fails with UNSUPPORTED_VERSION.
     pub async fn describe_activity(
         &self,
         brokers: &[NodeId],

@@ -1,4 +1,4 @@
-//! Quotas of users, clients and addresses (KIP-546).
+//! Describes and alters the quotas of users, client ids and IP addresses (KIP-546).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,14 +13,14 @@ use super::{Admin, AdminError, Each, Execution, only};
 use crate::cluster::refusal_of;
 use crate::together::Boxed;
 
-/// What a quota can be about. The order is that in which Kafka's tools name them.
+/// The entity type of a quota. The variants sort in the order in which Kafka's tools print them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum QuotaEntityKind {
-    /// A user.
+    /// A user principal.
     User,
-    /// What clients call themselves.
+    /// A `client.id`.
     ClientId,
-    /// An address.
+    /// A client IP address.
     Ip,
 }
 
@@ -41,7 +41,9 @@ impl QuotaEntityKind {
     }
 }
 
-/// Whom a quota limits: a user, a client id, both together, or an address; without a name all that have no quota of their own.
+/// The entity that a quota applies to, like Java's `ClientQuotaEntity`: a user, a client id, both, or an IP address.
+///
+/// The name `None` is the default entity, which applies to all clients without a more specific quota.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct QuotaEntity(pub BTreeMap<QuotaEntityKind, Option<String>>);
 
@@ -58,34 +60,36 @@ impl fmt::Display for QuotaEntity {
     }
 }
 
-/// What a filter asks of an entity's name.
+/// How a [`QuotaFilter`] matches the name of an entity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QuotaMatch {
-    /// It is this one.
+    /// Matches this name.
     Exactly(String),
-    /// It is the default.
+    /// Matches the default entity.
     Default,
-    /// It has one, or is the default.
+    /// Matches any name, and the default entity.
     Any,
 }
 
-/// Which quotas are meant: those whose entities fit every part.
+/// Selects the quotas whose entities match every component, like Java's `ClientQuotaFilter`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QuotaFilter {
-    /// What is asked of each kind.
+    /// The condition for each entity type.
     pub parts: BTreeMap<QuotaEntityKind, QuotaMatch>,
-    /// Entities of other kinds as well are left out.
+    /// Whether to exclude entities that also have a type that is not in `parts`.
     pub is_strict: bool,
 }
 
-/// The limits of an entity, by Kafka's names.
+/// The quota values of an entity, by key, such as `producer_byte_rate`.
 pub type Quotas = BTreeMap<String, f64>;
 
 /// The new value of each quota; `None` removes it.
 type QuotaChanges = Vec<(String, Option<f64>)>;
 
 impl Admin {
-    /// The quotas that a filter means.
+    /// Returns the quotas of the entities that match the filter.
+    ///
+    /// Java's equivalent is `Admin.describeClientQuotas`.
     pub async fn describe_client_quotas(
         &self,
         filter: &QuotaFilter,
@@ -132,7 +136,9 @@ impl Admin {
         })
     }
 
-    /// Sets limits, and removes those without a value; what is not named stays.
+    /// Sets quotas. The value `None` removes a quota, and keys that are not listed keep their values.
+    ///
+    /// Java's equivalent is `Admin.alterClientQuotas`.
     pub async fn alter_client_quotas(
         &self,
         changes: impl IntoIterator<Item = (QuotaEntity, Vec<(String, Option<f64>)>)>,

@@ -1,4 +1,4 @@
-//! The cluster: its nodes, what they speak, its features.
+//! Describes the cluster, its API versions and its features. Updates features and unregisters nodes.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -17,53 +17,54 @@ use crate::cluster::{Node, Purpose, refusal_of};
 use crate::connection::{Connection, Features, ServerKind};
 use crate::together::Boxed;
 
-/// In DescribeCluster: brokers, or controllers.
+/// The endpoint types of DescribeCluster.
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
-/// The first version of DescribeCluster that knows of kinds of nodes, and the first that tells of fenced brokers.
+/// The first versions of DescribeCluster that support the endpoint type and fenced brokers.
 const KINDS_SINCE: i16 = 1;
 const FENCED_SINCE: i16 = 2;
-/// The first version of UpdateFeatures with types of upgrades.
+/// The first version of UpdateFeatures that supports upgrade types.
 const UPGRADE_TYPES_SINCE: i16 = 1;
 
-/// The cluster.
+/// The result of [`Admin::describe_cluster`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterDescription {
-    /// Its id.
+    /// The cluster id.
     pub cluster_id: String,
-    /// Whom to send changes to: with brokers one of them, with controllers the active one.
+    /// The node that accepts changes: one of the brokers, or the active controller if the client connects to
+    /// controllers.
     pub controller: Option<NodeId>,
-    /// Its brokers, or its controllers if this admin was made for controllers.
+    /// The brokers, or the controllers if the client connects to controllers.
     pub nodes: Vec<DescribedNode>,
 }
 
 /// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedNode {
-    /// Its address and rack.
+    /// The address and rack.
     pub node: Node,
-    /// Is it registered, but not alive?
+    /// Whether the broker is fenced: registered, but not active.
     pub is_fenced: bool,
 }
 
-/// What a node speaks.
+/// The API versions and features that a node supports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeApiVersions {
-    /// Where it is.
+    /// The node's address.
     pub address: String,
-    /// By API number, the versions it has. [`wire::Api`] names those that this client knows.
+    /// The supported versions, by API key. [`wire::Api`] lists the APIs that this client knows.
     pub versions: BTreeMap<i16, RangeInclusive<i16>>,
-    /// Its features.
+    /// The node's supported features and the cluster's finalized features.
     pub features: Features,
 }
 
 impl NodeApiVersions {
-    /// Kafka's name of an API, where this client knows it.
+    /// Returns Kafka's name for an API key, or `None` if this client does not know the key.
     pub fn api_name(api: i16) -> Option<&'static str> {
         Api::from_code(api).map(Api::name)
     }
 
-    /// The version of an API that this client would use.
+    /// Returns the highest version of an API that both the node and this client support, if there is one.
     pub fn usable(&self, api: i16) -> Option<i16> {
         let served = self.versions.get(&api)?;
         let ours = Api::from_code(api)?.stable_versions();
@@ -72,29 +73,31 @@ impl NodeApiVersions {
     }
 }
 
-/// How a feature may change. The numbers are Kafka's.
+/// The level changes that a [`FeatureUpdate`] allows. The discriminants are Kafka's wire codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(i8)]
 pub enum UpgradeType {
-    /// To a higher level only.
+    /// Allows only an upgrade.
     Upgrade = 1,
-    /// Also to a lower level, where nothing is lost by it.
+    /// Also allows a downgrade that loses no metadata.
     SafeDowngrade = 2,
-    /// Also to a lower level that loses something.
+    /// Also allows a downgrade that may lose metadata.
     UnsafeDowngrade = 3,
 }
 
-/// The level that a feature shall have.
+/// A change of a feature's finalized level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FeatureUpdate {
-    /// The level; 0 turns the feature off.
+    /// The new level; 0 disables the feature.
     pub level: i16,
-    /// How it may change.
+    /// Whether a downgrade is allowed.
     pub upgrade_type: UpgradeType,
 }
 
 impl Admin {
-    /// The cluster and its nodes; with `fenced` also the brokers that are registered and not alive (KIP-1073).
+    /// Returns the cluster id, the controller and the nodes. With `fenced`, includes fenced brokers (KIP-1073).
+    ///
+    /// Java's equivalent is `Admin.describeCluster`.
     pub async fn describe_cluster(&self, fenced: bool) -> Result<ClusterDescription, AdminError> {
         self.describe_cluster_boxed(fenced).await
     }
@@ -134,7 +137,7 @@ impl Admin {
         })
     }
 
-    /// What each node speaks.
+    /// Returns the API versions that each node supports, like `kafka-broker-api-versions.sh`.
     pub async fn api_versions(&self) -> Result<Each<NodeId, NodeApiVersions>, AdminError> {
         self.api_versions_boxed().await
     }
@@ -155,7 +158,9 @@ impl Admin {
         })
     }
 
-    /// The features of the cluster, as one node tells them: `None` asks any.
+    /// Returns the supported and finalized features as `node` reports them. With `None`, queries any node.
+    ///
+    /// Java's equivalent is `Admin.describeFeatures`.
     pub async fn describe_features(&self, node: Option<NodeId>) -> Result<Features, AdminError> {
         self.describe_features_boxed(node).await
     }
@@ -169,7 +174,7 @@ impl Admin {
                 None => self.cluster().responsive_broker(self.cluster().working_broker(), deadline).await?,
             };
             let connection = self.cluster().connect(&broker, deadline).await?;
-            // What the connection heard when it was made may be old.
+            // The ApiVersions response from the connection's handshake may be stale.
             let answer = connection.ask(&crate::connection::api_versions_request()).await?;
             match refusal_of(answer.error_code, None) {
                 Some((code, message)) => Err(AdminError::Refused { code, message }),
@@ -178,7 +183,9 @@ impl Admin {
         })
     }
 
-    /// Changes the levels of features (KIP-584). All of them or none.
+    /// Changes the finalized levels of features (KIP-584). Either all updates are applied, or none.
+    ///
+    /// Java's equivalent is `Admin.updateFeatures`.
     pub async fn update_features(
         &self,
         updates: BTreeMap<String, FeatureUpdate>,
@@ -216,7 +223,7 @@ impl Admin {
             };
             let call = Call::new("update_features", controller_moves);
             self.rounds(call, Route::Controller, updates.keys().cloned(), build, |names, response| {
-                // From version 2 on there is one outcome for all of them.
+                // From version 2, the response has one result for all features.
                 let all = answer(response.error_code, response.error_message.as_ref(), ());
                 let mut outcomes: BTreeMap<String, _> =
                     names.iter().map(|name| (name.clone(), all.clone())).collect_map();
@@ -234,7 +241,9 @@ impl Admin {
         })
     }
 
-    /// Forgets a broker that will not come back.
+    /// Removes the registration of a broker that has left the cluster permanently.
+    ///
+    /// Java's equivalent is `Admin.unregisterBroker`.
     pub async fn unregister_broker(&self, broker_id: NodeId) -> Result<(), AdminError> {
         self.unregister_broker_boxed(broker_id).await
     }
@@ -270,7 +279,7 @@ impl Admin {
         })
     }
 
-    /// Was this admin made for controllers?
+    /// Returns whether this client connects to controllers (`bootstrap.controllers`) instead of brokers.
     pub fn is_for_controllers(&self) -> bool {
         self.cluster().kind() == ServerKind::Controller
     }

@@ -13,13 +13,13 @@ use super::rounds::{Call, Route, answer, controller_moves};
 use super::{Admin, AdminError, Each, Execution, only};
 use crate::together::Boxed;
 
-/// What a configuration belongs to. The numbers are Kafka's.
+/// The type of a [`ConfigResource`]. The discriminants are Kafka's wire codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(i8)]
 pub enum ConfigResourceKind {
     /// A topic.
     Topic = 2,
-    /// A broker by its id; the empty name is the default of all brokers.
+    /// A broker, named by its id. The empty name is the cluster-wide default.
     Broker = 4,
     /// The loggers of a broker.
     BrokerLogger = 8,
@@ -43,12 +43,12 @@ impl ConfigResourceKind {
     }
 }
 
-/// Something that has a configuration.
+/// A resource that has a configuration, such as a topic or a broker.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ConfigResource {
-    /// What it is.
+    /// The resource type.
     pub kind: ConfigResourceKind,
-    /// Its name or id; empty for the default of all brokers.
+    /// The name or id; empty for the cluster-wide broker default.
     pub name: String,
 }
 
@@ -68,7 +68,7 @@ impl ConfigResource {
         ConfigResource::new(ConfigResourceKind::Broker, id.to_string())
     }
 
-    /// The default of all brokers.
+    /// The cluster-wide default of all brokers.
     pub fn brokers() -> ConfigResource {
         ConfigResource::new(ConfigResourceKind::Broker, "")
     }
@@ -78,7 +78,7 @@ impl ConfigResource {
         ConfigResource::new(ConfigResourceKind::Group, id)
     }
 
-    /// The broker that alone can answer for it.
+    /// Returns the broker that must receive requests for this resource, or `None` if any broker can.
     fn node(&self) -> Option<i32> {
         match self.kind {
             ConfigResourceKind::Broker | ConfigResourceKind::BrokerLogger => self.name.parse().ok(),
@@ -87,11 +87,11 @@ impl ConfigResource {
     }
 }
 
-/// Where a value comes from. The numbers are Kafka's.
+/// The source of a configuration value. The discriminants are Kafka's wire codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(i8)]
 pub enum ConfigSource {
-    /// The server did not say, or said something newer than this client.
+    /// The broker reported no source, or one that this client does not know.
     Unknown = 0,
     /// Set for the topic.
     DynamicTopic = 1,
@@ -99,7 +99,7 @@ pub enum ConfigSource {
     DynamicBroker = 2,
     /// Set for all brokers at run time.
     DynamicDefaultBroker = 3,
-    /// From the broker's file.
+    /// Set in the broker's properties file.
     StaticBroker = 4,
     /// Kafka's default.
     Default = 5,
@@ -144,7 +144,7 @@ impl ConfigSource {
     }
 }
 
-/// The type of a value. The numbers are Kafka's.
+/// The type of a configuration value. The discriminants are Kafka's wire codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(i8)]
 #[allow(missing_docs, reason = "the names say it")]
@@ -171,69 +171,69 @@ impl ConfigValueKind {
     }
 }
 
-/// A key of a configuration and its value.
+/// A configuration key with its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigEntry {
     /// The key.
     pub name: String,
-    /// The value; `None` where there is none, or where it is secret.
+    /// The value; `None` if it is unset or sensitive.
     pub value: Option<String>,
-    /// Where the value comes from.
+    /// The source of the value.
     pub source: ConfigSource,
-    /// Is it secret?
+    /// Whether the value is sensitive, such as a password. Brokers do not return such values.
     pub is_sensitive: bool,
-    /// Can it not be changed at run time?
+    /// Whether the key is read-only, so that it cannot be changed at run time.
     pub is_read_only: bool,
     /// The value's type.
     pub kind: ConfigValueKind,
-    /// What the key means, where that was asked for.
+    /// The key's documentation, if [`DescribeConfigs::documentation`] was set.
     pub documentation: Option<String>,
-    /// What the value is made of, the strongest first, where that was asked for.
+    /// The value from each source, highest precedence first, if [`DescribeConfigs::synonyms`] was set.
     pub synonyms: Vec<ConfigSynonym>,
 }
 
-/// A value that would be in force if stronger ones were not set.
+/// The value of a key in one source. It applies unless a source of higher precedence overrides it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigSynonym {
     /// The key.
     pub name: String,
     /// The value.
     pub value: Option<String>,
-    /// Where it comes from.
+    /// The source of the value.
     pub source: ConfigSource,
 }
 
-/// What a description contains besides keys and values.
+/// The options of [`Admin::describe_configs`], like Java's `DescribeConfigsOptions`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct DescribeConfigs {
-    /// Also what the value is made of?
+    /// Whether to return [`ConfigEntry::synonyms`].
     pub synonyms: bool,
-    /// Also what the key means?
+    /// Whether to return [`ConfigEntry::documentation`].
     pub documentation: bool,
 }
 
-/// How a key is changed. The numbers are Kafka's.
+/// The operation of a [`ConfigChange`], like Java's `AlterConfigOp.OpType`. The discriminants are Kafka's wire codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(i8)]
 pub enum ConfigOperation {
-    /// The value is set.
+    /// Sets the value.
     Set = 0,
-    /// The key goes back to its default.
+    /// Reverts the key to its default.
     Delete = 1,
-    /// The value is added to a list.
+    /// Adds the value to a list.
     Append = 2,
-    /// The value is taken out of a list.
+    /// Removes the value from a list.
     Subtract = 3,
 }
 
-/// A change of one key.
+/// A change of one configuration key, like Java's `AlterConfigOp`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigChange {
     /// The key.
     pub name: String,
-    /// How it is changed.
+    /// The operation.
     pub operation: ConfigOperation,
-    /// The value; none where the key is deleted.
+    /// The value; `None` for [`ConfigOperation::Delete`].
     pub value: Option<String>,
 }
 
@@ -243,24 +243,26 @@ impl ConfigChange {
         ConfigChange { name: name.into(), operation: ConfigOperation::Set, value: Some(value.into()) }
     }
 
-    /// Brings a key back to its default.
+    /// Reverts a key to its default.
     pub fn delete(name: impl Into<String>) -> ConfigChange {
         ConfigChange { name: name.into(), operation: ConfigOperation::Delete, value: None }
     }
 
-    /// Adds to a list.
+    /// Adds a value to a key of type list.
     pub fn append(name: impl Into<String>, value: impl Into<String>) -> ConfigChange {
         ConfigChange { operation: ConfigOperation::Append, ..ConfigChange::set(name, value) }
     }
 
-    /// Takes out of a list.
+    /// Removes a value from a key of type list.
     pub fn subtract(name: impl Into<String>, value: impl Into<String>) -> ConfigChange {
         ConfigChange { operation: ConfigOperation::Subtract, ..ConfigChange::set(name, value) }
     }
 }
 
 impl Admin {
-    /// The configurations of resources, by key.
+    /// Returns the configuration entries of each resource, sorted by key.
+    ///
+    /// Java's equivalent is `Admin.describeConfigs`.
     pub async fn describe_configs(
         &self,
         resources: impl IntoIterator<Item = ConfigResource>,
@@ -309,7 +311,9 @@ impl Admin {
         .await
     }
 
-    /// Changes some keys of resources; the others stay as they are (KIP-339).
+    /// Changes the given keys of each resource. Other keys keep their values (KIP-339).
+    ///
+    /// Java's equivalent is `Admin.incrementalAlterConfigs`.
     pub async fn alter_configs(
         &self,
         changes: impl IntoIterator<Item = (ConfigResource, Vec<ConfigChange>)>,
@@ -350,8 +354,10 @@ impl Admin {
         })
     }
 
-    /// The resources of these kinds that have a configuration of their own (KIP-1142); no kind means every kind. Brokers
-    /// before 4.1 tell of client metrics only.
+    /// Lists the configuration resources of these types (KIP-1142), or of all types if `kinds` is empty. Brokers before
+    /// Apache Kafka 4.1 list only client metrics, and other types fail with UNSUPPORTED_VERSION.
+    ///
+    /// Java's equivalent is `Admin.listConfigResources`.
     pub async fn list_config_resources(
         &self,
         kinds: impl IntoIterator<Item = ConfigResourceKind>,

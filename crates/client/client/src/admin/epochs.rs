@@ -1,4 +1,4 @@
-//! Where epochs of leaders ended, for consumers whose records may have been truncated (KIP-320).
+//! Queries the end offsets of leader epochs, with which the consumer detects log truncation (KIP-320).
 
 use std::collections::BTreeMap;
 
@@ -13,14 +13,15 @@ use super::{Admin, Each};
 /// The end of an epoch in a leader's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EpochEnd {
-    /// The epoch that was asked for, or the last one before it that the log has.
+    /// The requested epoch, or the latest earlier epoch in the log.
     pub(crate) epoch: LeaderEpoch,
     /// The offset after its last record.
     pub(crate) offset: Offset,
 }
 
 impl Admin {
-    /// Where these epochs ended, as the leaders of now know it; `None` where a log has neither the epoch nor one before it.
+    /// Queries the current leaders for the end offsets of these epochs. The result is `None` if a log has neither the
+    /// epoch nor an earlier one.
     pub(crate) async fn epoch_ends(
         &self,
         epochs: impl IntoIterator<Item = (TopicPartition, LeaderEpoch)>,
@@ -43,7 +44,7 @@ impl Admin {
                 ..Topic::default()
             });
             Ok(OffsetForLeaderEpochRequest {
-                // Not a replica's question: those need the right to act for the cluster.
+                // A request with a replica id would need the ClusterAction permission.
                 replica_id: NO_NODE,
                 topics: topics.collect(),
                 ..OffsetForLeaderEpochRequest::default()

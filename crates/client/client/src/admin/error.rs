@@ -1,4 +1,4 @@
-//! Why an admin call failed, for the whole of it or for one of the things it was about.
+//! The error type of admin calls.
 
 use std::time::Duration;
 
@@ -6,40 +6,40 @@ use types::ErrorCode;
 
 use crate::connection::RequestError;
 
-/// An admin call, or its part about one thing, failed.
+/// The error of a whole admin call, or of one of its topics, partitions or other keys.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AdminError {
-    /// The request has no answer.
+    /// The request could not be sent, or got no valid response.
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// The cluster refused.
+    /// The request was rejected with a Kafka error code.
     #[error("{}", refusal(*code, message.as_deref()))]
     Refused {
-        /// Kafka's code.
+        /// The error code.
         code: ErrorCode,
-        /// The server's words, where it gave some.
+        /// The broker's error message, if it sent one.
         message: Option<String>,
     },
-    /// The time for the call is over. Whether it was carried out is not known.
+    /// The call timed out or used up its retries. The cluster may or may not have applied the change.
     #[error("the request to {} timed out after {after:?}{}", call.replace('_', " "), last_failure(last.as_deref()))]
     TimedOut {
-        /// The call.
+        /// The name of the call.
         call: &'static str,
-        /// The time it had.
+        /// The timeout of the call.
         after: Duration,
-        /// What the last attempt failed with.
+        /// The error of the last attempt.
         last: Option<Box<AdminError>>,
     },
-    /// The answer says nothing about it.
+    /// The response has no result for this key. The field is the name of the call.
     #[error("the request to {} returned no result for it", .0.replace('_', " "))]
     Unanswered(&'static str),
-    /// Something was asked for that cannot be.
+    /// An argument is invalid, or the returned data cannot be used. The field is the reason.
     #[error("{0}")]
     Invalid(String),
 }
 
 impl AdminError {
-    /// Kafka's code, where there is one.
+    /// Returns the Kafka error code, if the error has one. A timeout is REQUEST_TIMED_OUT.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             AdminError::Request(error) => error.code(),

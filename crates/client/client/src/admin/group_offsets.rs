@@ -1,4 +1,4 @@
-//! How far groups have read: list, set, delete.
+//! Lists, alters and deletes the committed offsets of groups.
 
 use std::collections::BTreeMap;
 
@@ -17,14 +17,16 @@ use crate::together::Boxed;
 
 /// The last versions of OffsetCommit and OffsetFetch that name topics; later ones use ids.
 const NAMES_UNTIL: i16 = 9;
-/// The first version of OffsetFetch that asks for several groups.
+/// The first version of OffsetFetch that supports several groups.
 const GROUPS_SINCE: i16 = 8;
 /// The first version of OffsetFetch with `require_stable`.
 const STABLE_SINCE: i16 = 7;
 
 impl Admin {
-    /// The committed offsets of a group, for these partitions or (`None`) for all that it has committed. A partition without
-    /// a commit is `Ok(None)`.
+    /// Returns the committed offsets of a group for these partitions, or for all partitions with `None`. The result of
+    /// a partition without a committed offset is `Ok(None)`.
+    ///
+    /// Java's equivalent is `Admin.listConsumerGroupOffsets`.
     pub async fn list_group_offsets(
         &self,
         group: &str,
@@ -154,8 +156,10 @@ impl Admin {
         })
     }
 
-    /// Sets offsets of a group. While it has members they would be overwritten: UNKNOWN_MEMBER_ID.
-    /// Thousands of offsets are committed in several requests.
+    /// Commits offsets for a group. The group must be empty, because members would overwrite the offsets; otherwise the
+    /// partitions fail with UNKNOWN_MEMBER_ID. Thousands of offsets are committed in several requests.
+    ///
+    /// Java's equivalent is `Admin.alterConsumerGroupOffsets`.
     pub async fn alter_group_offsets(
         &self,
         group: &str,
@@ -205,14 +209,14 @@ impl Admin {
             });
             Ok(OffsetCommitRequest {
                 group_id: groups.first().map(Into::into).unwrap_or_default(),
-                // Nobody's generation: the coordinator takes it only while the group has no members.
+                // The coordinator accepts a commit without a generation only while the group is empty.
                 generation_id_or_member_epoch: -1,
                 topics: topics.collect(),
                 ..OffsetCommitRequest::default()
             })
         };
         self.for_group(call, group, build, |response: wire::OffsetCommitResponse| {
-            // A coordinator that has moved says so for each partition.
+            // After a coordinator change, the response has the same error for each partition.
             let first = response.topics.iter().flat_map(|topic| &topic.partitions).next();
             let moved =
                 first.and_then(|it| refusal_of(it.error_code, None)).filter(|(code, _)| coordinator_moves(*code));
@@ -231,7 +235,10 @@ impl Admin {
         .await
     }
 
-    /// Deletes offsets of a group. A topic that one of its members reads is GROUP_SUBSCRIBED_TO_TOPIC.
+    /// Deletes committed offsets of a group. A partition fails with GROUP_SUBSCRIBED_TO_TOPIC if a member subscribes to
+    /// its topic.
+    ///
+    /// Java's equivalent is `Admin.deleteConsumerGroupOffsets`.
     pub async fn delete_group_offsets(
         &self,
         group: &str,
@@ -288,7 +295,7 @@ impl Admin {
         .await
     }
 
-    /// A call about one group.
+    /// Runs a call for one group on its coordinator.
     pub(super) async fn for_group<R: wire::Request, V: Send + Clone>(
         &self,
         call: Call,

@@ -1,4 +1,4 @@
-//! Groups: list, describe, delete. Classic groups and those of KIP-848 look the same to the caller.
+//! Lists, describes and deletes groups. All group types use the same result types.
 
 use std::collections::BTreeMap;
 
@@ -16,29 +16,29 @@ use super::{Admin, AdminError, Each, Gathered};
 use crate::cluster::CoordinatorKind;
 use crate::together::Boxed;
 
-/// The protocol type of groups of consumers.
+/// The protocol type of consumer groups.
 const CONSUMER_PROTOCOL: &str = "consumer";
 /// The first version of ListGroups that filters by state, and the first that filters by type.
 const STATES_SINCE: i16 = 4;
 const TYPES_SINCE: i16 = 5;
 
-/// Which protocol a group speaks.
+/// The type of a group, like Java's `GroupType`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum GroupKind {
-    /// Members elect a leader, who assigns.
+    /// A classic group, in which one member, the leader, computes the assignment.
     Classic,
-    /// The broker assigns (KIP-848).
+    /// A consumer group, in which the coordinator computes the assignment (KIP-848).
     Consumer,
-    /// Members share partitions (KIP-932).
+    /// A share group, whose members consume the same partitions together (KIP-932).
     Share,
-    /// Kafka Streams with the broker's assignment (KIP-1071).
+    /// A streams group, in which the coordinator assigns tasks (KIP-1071).
     Streams,
-    /// The broker did not say.
+    /// The broker reported no type, or one that this client does not know.
     Unknown,
 }
 
 impl GroupKind {
-    /// Kafka's name.
+    /// Returns Kafka's name for the type.
     pub fn name(self) -> &'static str {
         match self {
             GroupKind::Classic => "Classic",
@@ -58,80 +58,84 @@ impl GroupKind {
     }
 }
 
-/// Which groups are listed; empty lists let everything pass.
+/// Selects the groups that [`Admin::list_groups`] returns. An empty list matches all groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupFilter {
-    /// In one of these states: "Stable", "Empty", ….
+    /// The group states, such as "Stable" or "Empty".
     pub states: Vec<String>,
-    /// Of one of these kinds.
+    /// The group types.
     pub kinds: Vec<GroupKind>,
-    /// With one of these protocol types: "consumer", "connect", …; filtered by this client.
+    /// The protocol types, such as "consumer" or "connect". The client applies this filter.
     pub protocol_types: Vec<String>,
 }
 
-/// A group in a list.
+/// A group as [`Admin::list_groups`] returns it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupListing {
-    /// Its id.
+    /// The group id.
     pub group_id: String,
-    /// What its members are: "consumer", "connect", or nothing for one that only has offsets.
+    /// The protocol type, such as "consumer" or "connect"; empty for a group that only stores offsets.
     pub protocol_type: String,
-    /// Its state; nothing where the broker is too old to say.
+    /// The group state; empty if the broker is too old to report it.
     pub state: String,
-    /// Which protocol it speaks.
+    /// The group type.
     pub kind: GroupKind,
 }
 
-/// A group.
+/// A group as [`Admin::describe_groups`] returns it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupDescription {
-    /// Its id.
+    /// The group id.
     pub group_id: String,
-    /// Which protocol it speaks.
+    /// The group type.
     pub kind: GroupKind,
-    /// Its state in Kafka's words: "Stable", "Empty", "PreparingRebalance", ….
+    /// The group state, such as "Stable", "Empty" or "PreparingRebalance".
     pub state: String,
-    /// What its members are: "consumer", "connect", ….
+    /// The protocol type, such as "consumer" or "connect".
     pub protocol_type: String,
-    /// Who divides the partitions: "range", "uniform", ….
+    /// The partition assignor, such as "range" or "uniform".
     pub assignor: String,
-    /// The broker that coordinates it; `None` where that moved while it was described.
+    /// The group coordinator; `None` if it changed during the call.
     pub coordinator: Option<NodeId>,
-    /// Its members.
+    /// The members.
     pub members: Vec<GroupMember>,
-    /// How often the group has changed (KIP-848).
+    /// The group epoch (KIP-848); `None` for a classic group.
     pub epoch: Option<i32>,
-    /// For which epoch the present assignment was made (KIP-848).
+    /// The epoch of the target assignment (KIP-848); `None` for a classic group.
     pub assignment_epoch: Option<i32>,
 }
 
 /// A member of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupMember {
-    /// The id that the coordinator gave it.
+    /// The member id.
     pub member_id: String,
-    /// The id that it gave itself, if it is a static member.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
-    /// `client.id` of the member.
+    /// The member's `client.id`.
     pub client_id: String,
-    /// The host it is connected from.
+    /// The host that the member connects from.
     pub host: String,
-    /// The partitions it has. Empty where its protocol is not that of consumers.
+    /// The assigned partitions; empty if the member does not use a consumer protocol, as in a Connect group.
     pub assignment: Vec<TopicPartition>,
-    /// The partitions it shall have (KIP-848).
+    /// The target assignment (KIP-848); `None` in a classic or share group.
     pub target: Option<Vec<TopicPartition>>,
-    /// How far it has followed the group (KIP-848).
+    /// The member epoch (KIP-848); `None` in a classic group.
     pub epoch: Option<i32>,
-    /// Does it speak the group's own protocol? A member that still speaks the classic one has `false` (KIP-848).
+    /// Whether a member of a consumer group uses the consumer protocol (KIP-848) instead of the classic one; `None` if
+    /// the broker does not report it, and in other group types.
     pub upgraded: Option<bool>,
-    /// The topics it has subscribed to (KIP-848).
+    /// The subscribed topics (KIP-848); empty in a classic group.
     pub subscription: Vec<String>,
-    /// What it told about itself when it joined, as it stands (classic).
+    /// The raw metadata from the member's JoinGroup request; empty unless the group is classic.
     pub metadata: Bytes,
 }
 
 impl Admin {
-    /// The groups that all brokers together know of. Each broker lists those it coordinates.
+    /// Lists the groups that match the filter, sorted by id. Each broker lists the groups that it coordinates, so the
+    /// list is incomplete if [`Gathered::failed`] is not empty.
+    ///
+    /// Java's equivalent is `Admin.listGroups`.
     pub async fn list_groups(&self, filter: &GroupFilter) -> Result<Gathered<GroupListing>, AdminError> {
         self.list_groups_boxed(filter).await
     }
@@ -174,7 +178,9 @@ impl Admin {
         })
     }
 
-    /// Describes groups, whichever protocol they use. A group that does not exist is GROUP_ID_NOT_FOUND.
+    /// Describes groups of any type. A group that does not exist fails with GROUP_ID_NOT_FOUND.
+    ///
+    /// Java has one method for each type, such as `Admin.describeConsumerGroups`.
     pub async fn describe_groups<N: Into<String>>(
         &self,
         groups: impl IntoIterator<Item = N>,
@@ -234,7 +240,9 @@ impl Admin {
         .await
     }
 
-    /// Deletes groups and their offsets. One that has members is NON_EMPTY_GROUP.
+    /// Deletes groups and their offsets. A group with members fails with NON_EMPTY_GROUP.
+    ///
+    /// Java's equivalent is `Admin.deleteConsumerGroups`.
     pub async fn delete_groups<N: Into<String>>(&self, groups: impl IntoIterator<Item = N>) -> Each<String, ()> {
         self.delete_groups_boxed(groups.into_iter().map(Into::into).collect()).await
     }
@@ -263,7 +271,7 @@ impl Admin {
 }
 
 impl<T> Gathered<T> {
-    /// What brokers told, each for itself.
+    /// Merges the results of the brokers.
     pub(super) fn of(outcomes: Each<NodeId, Vec<T>>) -> Gathered<T> {
         let mut gathered = Gathered { found: Vec::new(), failed: BTreeMap::new() };
         for (node, outcome) in outcomes {
@@ -318,7 +326,7 @@ fn new_group(group: new_protocol::Group) -> (String, Answer<GroupDescription>) {
     (group_id, answer(group.error_code, group.error_message.as_ref(), description))
 }
 
-/// Brokers before 3.9 describe a group that does not exist as one that is dead.
+/// Older brokers report this state for a group that does not exist.
 const DEAD: &str = "Dead";
 
 fn classic_group(group: classic_protocol::Group) -> (String, Answer<GroupDescription>) {
@@ -353,8 +361,8 @@ fn classic_group(group: classic_protocol::Group) -> (String, Answer<GroupDescrip
     (group_id, answer(group.error_code, group.error_message.as_ref(), description))
 }
 
-/// The partitions in a classic member's assignment. Its first two bytes are the version; the fields that are known stand in front
-/// in every version.
+/// Decodes the partitions in a classic member's assignment. The first two bytes are the version. Newer versions only
+/// append fields, so they decode as the latest known version.
 fn assigned(assignment: &Bytes) -> Vec<TopicPartition> {
     let Some((version, body)) = assignment.split_first_chunk::<2>() else {
         return Vec::new();

@@ -1,7 +1,8 @@
-//! Transactions that nobody will end: find them, and abort them (KIP-664).
+//! Finds and aborts hanging transactions (KIP-664).
 //!
-//! A transaction is open in a partition when its producer has a start offset there. It hangs when it has been open for longer
-//! than any transaction may be and its coordinator does not know of it: the partition's last stable offset then stands still.
+//! A transaction is open in a partition if its producer has a transaction start offset there. It is hanging if it has
+//! been open for longer than the maximum transaction timeout and its coordinator does not track it. A hanging
+//! transaction keeps the partition's last stable offset from advancing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,11 +20,11 @@ use crate::together::Boxed;
 pub struct OpenTransaction {
     /// The partition.
     pub partition: TopicPartition,
-    /// The producer as the partition knows it.
+    /// The producer's state in the partition.
     pub producer: ActiveProducer,
 }
 
-/// What is needed to abort a transaction in a partition.
+/// Identifies the transaction that [`Admin::abort_transaction`] aborts, like Java's `AbortTransactionSpec`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AbortTransaction {
     /// The partition.
@@ -32,7 +33,7 @@ pub struct AbortTransaction {
     pub producer_id: i64,
     /// The producer's epoch.
     pub producer_epoch: i16,
-    /// The coordinator's epoch; −1 stands above all.
+    /// The coordinator epoch; −1 bypasses the epoch check.
     pub coordinator_epoch: i32,
 }
 
@@ -40,8 +41,10 @@ pub struct AbortTransaction {
 type Search = (Vec<OpenTransaction>, BTreeMap<TopicPartition, AdminError>);
 
 impl Admin {
-    /// Among these partitions, the transactions that have been open for `longer_than_ms` at `now_ms` and that no coordinator
-    /// will end. The partitions that could not be asked come with their errors.
+    /// Finds hanging transactions in these partitions, like `kafka-transactions.sh find-hanging`.
+    ///
+    /// Returns the open transactions that no coordinator tracks and whose producer last wrote more than
+    /// `longer_than_ms` before `now_ms`. Also returns the error of each partition that could not be queried.
     pub async fn find_hanging_transactions(
         &self,
         partitions: impl IntoIterator<Item = TopicPartition>,
@@ -81,12 +84,12 @@ impl Admin {
         })
     }
 
-    /// Of these transactions, those that a coordinator knows, by producer and partition.
+    /// Returns the producer id and partition of the transactions that a coordinator tracks.
     async fn looked_after(&self, open: &[OpenTransaction]) -> Result<BTreeSet<(i64, TopicPartition)>, AdminError> {
         let producers: BTreeSet<i64> = open.iter().map(|it| it.producer.producer_id).collect();
         let filter = TransactionFilter { producer_ids: producers.into_iter().collect(), ..Default::default() };
         let listed = self.list_transactions(&filter).await?;
-        // A coordinator that does not answer might know them: nothing can be called hanging then.
+        // An unreachable coordinator might track these transactions, so none can be reported as hanging.
         if let Some(error) = listed.failed.into_values().next() {
             return Err(error);
         }
@@ -102,8 +105,10 @@ impl Admin {
         Ok(known)
     }
 
-    /// Ends a transaction in one partition without its coordinator: its records count as aborted. For transactions that hang;
-    /// one that is alive loses part of its records.
+    /// Aborts a transaction in one partition by writing an abort marker, without the coordinator. Use it only for a
+    /// hanging transaction: a live transaction would lose its records in this partition.
+    ///
+    /// Java's equivalent is `Admin.abortTransaction`.
     pub async fn abort_transaction(&self, abort: &AbortTransaction) -> Result<(), AdminError> {
         self.abort_transaction_boxed(abort).await
     }

@@ -1,4 +1,4 @@
-//! How far groups are behind, and where their offsets could be set: what committed offsets and the ends of partitions say together.
+//! Computes consumer lag and plans offset resets from committed offsets and partition offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,55 +9,56 @@ use super::{Admin, AdminError, Each, GroupDescription, ListedOffset, OffsetSpec}
 use crate::together::Boxed;
 use crate::{CommittedOffset, IsolationLevel};
 
-/// How far a group has read a partition, and how much is left.
+/// The committed offset and the end offset of a group's partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionLag {
-    /// What the group has committed, if it has.
+    /// The committed offset, if there is one.
     pub committed: Option<CommittedOffset>,
-    /// The offset after the last record; `None` where the partition does not answer.
+    /// The end offset; `None` if it could not be queried.
     pub end: Option<Offset>,
-    /// The member that reads it: its place in [`GroupDescription::members`].
+    /// The index in [`GroupDescription::members`] of the member that is assigned the partition.
     pub member: Option<usize>,
 }
 
 impl PartitionLag {
-    /// Offsets that are left to read; `None` where one of the two ends is not known.
+    /// Returns the end offset minus the committed offset, or `None` if either is unknown.
     pub fn lag(&self) -> Option<i64> {
         Some(self.end? - self.committed.as_ref()?.offset)
     }
 }
 
-/// Where offsets of a group shall be.
+/// The target of an offset reset, as in `kafka-consumer-groups.sh --reset-offsets`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetTarget {
-    /// At the first record.
+    /// The log start offset.
     Earliest,
-    /// After the last record.
+    /// The end offset.
     Latest,
-    /// Where they are; after the last record where nothing is committed.
+    /// The committed offset, or the end offset if there is none.
     Current,
-    /// At this offset, or the nearest that the partition has.
+    /// This offset, clamped to the partition's offset range.
     Offset(Offset),
-    /// So many records on, or back where negative; no further than the partition reaches.
+    /// The committed offset plus this number, which may be negative, clamped to the partition's offset range.
     ShiftBy(i64),
-    /// At the first record that is not older, in milliseconds since 1970 UTC; after the last record where there is none.
+    /// The first offset at or after this timestamp, in milliseconds since the Unix epoch, or the end offset if there is
+    /// none.
     Timestamp(TimestampMs),
 }
 
-/// Where an offset would be.
+/// The offset that an [`OffsetTarget`] resolves to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PlannedOffset {
-    /// The offset.
+    /// The offset to commit.
     pub offset: Offset,
-    /// What was asked for, where the partition does not reach there.
+    /// The requested offset, if it was out of range and has been clamped.
     pub wanted: Option<Offset>,
-    /// A time was asked for, and no record is that young.
+    /// Whether the target is a timestamp, and no record is at or after it.
     pub no_record: bool,
 }
 
 impl Admin {
-    /// How far a group is behind, in every partition that it has committed or that one of its members has.
-    /// For a share group, use [`Admin::list_share_group_offsets`].
+    /// Returns the lag of a group in each partition that has a committed offset or is assigned to a member. For a share
+    /// group, use [`Admin::list_share_group_offsets`].
     pub async fn group_lag(&self, group: &GroupDescription) -> Result<Each<TopicPartition, PartitionLag>, AdminError> {
         self.group_lag_boxed(group).await
     }
@@ -85,7 +86,7 @@ impl Admin {
         })
     }
 
-    /// Where the offsets of a group would be, within what the partitions have. Nothing changes.
+    /// Resolves reset targets to offsets, as a dry run. Commit the result with [`Admin::alter_group_offsets`].
     pub async fn plan_group_offsets(
         &self,
         group: &str,

@@ -1,4 +1,4 @@
-//! The directories in which brokers keep their logs: describe them, move replicas between them.
+//! Describes log directories and moves replicas between them.
 
 use std::collections::BTreeMap;
 
@@ -12,27 +12,27 @@ use super::{Admin, AdminError, Each};
 use crate::cluster::refusal_of;
 use crate::together::Boxed;
 
-/// A directory of a broker.
+/// A log directory of a broker, like Java's `LogDirDescription`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogDir {
-    /// The replicas in it.
+    /// The replicas in the directory.
     pub replicas: BTreeMap<TopicPartition, LogDirReplica>,
-    /// Bytes of the file system it is on; `None` where the broker does not tell.
+    /// The size of the file system in bytes; `None` if the broker does not report it.
     pub total_bytes: Option<u64>,
-    /// Bytes that are free there; `None` where the broker does not tell.
+    /// The usable space of the file system in bytes; `None` if the broker does not report it.
     pub usable_bytes: Option<u64>,
-    /// Does it get no new replicas (KIP-1066)?
+    /// Whether the directory is cordoned, so that it gets no new replicas (KIP-1066).
     pub is_cordoned: bool,
 }
 
-/// A replica in a directory.
+/// A replica in a log directory, like Java's `ReplicaInfo`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogDirReplica {
-    /// Bytes of its log.
+    /// The size of the log in bytes.
     pub size: i64,
-    /// How far it is behind: the high watermark, or for a future replica the present one.
+    /// The lag of the log end offset behind the high watermark or, for a future replica, behind the current replica.
     pub offset_lag: i64,
-    /// Is it being built, to replace the replica in another directory?
+    /// Whether this is a future replica, which will replace the current replica in another directory.
     pub is_future: bool,
 }
 
@@ -46,7 +46,9 @@ pub struct TopicPartitionReplica {
 }
 
 impl Admin {
-    /// The directories of brokers, each by its path with what is in it or why it cannot be used.
+    /// Returns the log directories of each broker, by path. A directory that is offline has an error.
+    ///
+    /// Java's equivalent is `Admin.describeLogDirs`.
     pub async fn describe_log_dirs(
         &self,
         brokers: impl IntoIterator<Item = NodeId>,
@@ -58,7 +60,7 @@ impl Admin {
         Box::pin(async move { self.describe_log_dirs_of(brokers.into_iter().collect(), None).await })
     }
 
-    /// The same with the replicas of only these partitions, or with all replicas for `None`.
+    /// Like [`Admin::describe_log_dirs`], but lists only the replicas of these partitions, or all replicas for `None`.
     pub async fn describe_log_dirs_of(
         &self,
         brokers: Vec<NodeId>,
@@ -99,7 +101,9 @@ impl Admin {
         })
     }
 
-    /// Moves replicas to other directories of their brokers, named by their paths (KIP-113).
+    /// Moves each replica to the log directory with the given path on the same broker (KIP-113).
+    ///
+    /// Java's equivalent is `Admin.alterReplicaLogDirs`.
     pub async fn alter_replica_log_dirs(
         &self,
         moves: impl IntoIterator<Item = (TopicPartitionReplica, String)>,

@@ -1,10 +1,11 @@
-//! The admin client: topics, partitions, configurations, groups, offsets, users, rights, quotas, the cluster itself.
+//! The admin client, which manages topics, configurations, groups, offsets, users, ACLs, quotas and the cluster.
 //!
-//! Every call finds the broker that is responsible, tries again what may pass, and gives an outcome for each thing it was about
-//! (`rounds.rs`). One file per family of calls.
+//! Every call routes its requests to the responsible brokers, retries retriable errors, and returns a result for each
+//! key (`rounds.rs`). Each family of calls has its own file.
 //!
-//! The compiler generates an `async fn` again in each crate that awaits it, and a generic one for each type of argument. So a
-//! public method only collects its arguments. Its work is in a private method `…_boxed`, which is compiled once, in this crate.
+//! The compiler generates an `async fn` again in each crate that awaits it, and a generic one for each type of
+//! argument. So a public method only collects its arguments. Its work is in a private method `…_boxed`, which is
+//! compiled once, in this crate.
 
 mod acls;
 mod activity;
@@ -67,31 +68,38 @@ use crate::cluster::Cluster;
 use crate::config::{AdminConfig, ConfigError};
 use crate::connection::{RequestError, ServerKind, Traffic};
 
-/// For each thing a call was about, what it came to.
+/// The result of an admin call for each topic, partition or other key. Keys succeed or fail independently.
+///
+/// It corresponds to the map of futures in the result of a Java `Admin` call.
 pub type Each<K, V> = BTreeMap<K, Result<V, AdminError>>;
 
-/// What several brokers know of together: what was found, and which brokers could not be asked.
+/// The merged result of a call that queries every broker.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Gathered<T> {
-    /// What the brokers told.
+    /// The items from the brokers that responded.
     pub found: Vec<T>,
-    /// By the broker's id, why it told nothing.
+    /// The error of each broker that failed, by broker id. If there is one, `found` may be incomplete.
     pub failed: BTreeMap<i32, AdminError>,
 }
 
-/// Is a change made, or only looked at?
+/// Whether a call applies a change or only validates it, like Java's `validateOnly` option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum Execution {
-    /// The change is made.
+    /// Applies the change.
     #[default]
     Apply,
-    /// The cluster says what would happen; nothing changes.
+    /// Validates the change and returns the results without applying it.
     ValidateOnly,
 }
 
-/// Administers a cluster. Cheap to clone; clones share their connections, which close with the last one.
+/// The admin client, like Java's `Admin`.
 ///
-/// Must be made and used within a tokio runtime.
+/// Each call retries retriable errors until its [timeout](Admin::timeout). A call for several topics, partitions or
+/// groups returns a result for [`Each`] of them.
+///
+/// Cloning is cheap. Clones share their connections, which close when the last clone is dropped.
+///
+/// The client must be created and used within a Tokio runtime.
 ///
 /// ```
 /// # async fn example(servers: &str) -> Result<(), Box<dyn std::error::Error>> {
@@ -118,7 +126,7 @@ struct Shared {
 }
 
 impl Admin {
-    /// An admin for the cluster of this configuration. Connects with the first call.
+    /// Creates an admin client, which connects on its first call. Fails if the configuration is invalid.
     pub fn new(config: AdminConfig) -> Result<Admin, ConfigError> {
         config.check()?;
         let (bootstrap, kind) = match config.bootstrap_controllers.as_slice() {
@@ -130,13 +138,13 @@ impl Admin {
         Ok(Admin { shared: Arc::new(Shared { config, cluster }), timeout })
     }
 
-    /// An admin that shares the connections of another client.
+    /// Creates an admin client that shares the connections of another client.
     pub(crate) fn over(cluster: Cluster, config: AdminConfig) -> Admin {
         let timeout = config.api_timeout;
         Admin { shared: Arc::new(Shared { config, cluster }), timeout }
     }
 
-    /// The same admin with another limit on the time of each call.
+    /// Returns a clone whose calls have this timeout, like Java's `timeoutMs` option.
     #[must_use]
     pub fn within(&self, timeout: Duration) -> Admin {
         Admin { shared: self.shared.clone(), timeout }
@@ -148,7 +156,7 @@ impl Admin {
         self.cluster().bootstrap_failure()
     }
 
-    /// What passes through its connections, also for the producer or consumer that shares them.
+    /// The traffic counters of the connections, including the traffic of a producer or consumer that shares them.
     #[doc(hidden)]
     pub fn traffic(&self) -> Arc<Traffic> {
         self.cluster().traffic()
@@ -162,19 +170,19 @@ impl Admin {
         &self.shared.config
     }
 
-    /// The limit on the time of each call.
+    /// Returns the timeout of each call: `default.api.timeout.ms`, unless [`Admin::within`] has set another.
     pub fn timeout(&self) -> Duration {
         self.timeout
     }
 
-    /// The time that a broker has for a change: that of the call, but no longer than an answer may take.
+    /// The timeout to send in a request: the call's timeout, capped at `request.timeout.ms`.
     fn broker_timeout_ms(&self) -> i32 {
         let timeout = self.timeout.min(self.cluster().config().request_timeout);
         i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX)
     }
 }
 
-/// The only outcome of a call that was about one thing.
+/// Extracts the result of a call that has a single key.
 fn only<V>(call: &'static str, outcomes: Each<(), V>) -> Result<V, AdminError> {
     outcomes.into_values().next().unwrap_or(Err(AdminError::Unanswered(call)))
 }

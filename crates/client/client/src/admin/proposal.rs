@@ -1,7 +1,8 @@
-//! Where replicas could stand: partitions spread evenly over brokers, the replicas of each over racks.
+//! Proposes replica assignments that spread partitions evenly over brokers, and each partition's replicas over racks.
 //!
-//! Brokers stand in a circle in which neighbours are of different racks as far as possible. The leaders of a topic go around
-//! it one by one; the other replicas follow their leader at a distance that grows with each round, and take another rack first.
+//! The brokers form a ring in which racks alternate as far as possible. A topic's leaders are assigned round-robin. The
+//! followers come after their leader at a shift that grows with each pass around the ring, and unused racks are
+//! preferred.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +11,10 @@ use types::{NodeId, TopicPartition};
 use super::AdminError;
 use crate::cluster::Node;
 
-/// Proposes nodes for these partitions, with as many replicas for each topic as it has now. `random` says where each topic
-/// begins in the circle. Refused where a topic has more replicas than there are brokers, or only some brokers have racks.
+/// Proposes replicas for these partitions, like `kafka-reassign-partitions.sh --generate`. Each topic keeps its
+/// replication factor. `random` chooses the first broker and the follower shift of each topic.
+///
+/// Fails if a topic has more replicas than there are brokers, or if only some brokers have a rack.
 pub fn propose_reassignment(
     current: &BTreeMap<TopicPartition, Vec<NodeId>>,
     brokers: &[Node],
@@ -43,7 +46,7 @@ pub fn propose_reassignment(
     Ok(proposed)
 }
 
-/// Brokers of different racks in turn.
+/// Orders the brokers so that their racks alternate.
 fn circle(brokers: &[Node]) -> Vec<&Node> {
     let mut racks: BTreeMap<Option<&str>, Vec<&Node>> = BTreeMap::new();
     brokers.iter().for_each(|broker| racks.entry(broker.rack.as_deref()).or_default().push(broker));
@@ -56,7 +59,7 @@ fn place(circle: &[&Node], leader: usize, shift: usize, replicas: usize) -> Vec<
     let mut order = vec![circle[leader]];
     order.extend((0..others).map(|step| circle[(leader + 1 + (shift.wrapping_add(step)) % others) % circle.len()]));
     let mut chosen: Vec<&Node> = Vec::new();
-    // First one of each rack, then whoever is left.
+    // Choose one broker from each rack first, then fill up with the remaining brokers.
     for broker in &order {
         let is_new_rack = broker.rack.is_none() || chosen.iter().all(|it| it.rack != broker.rack);
         if chosen.len() < replicas && is_new_rack {

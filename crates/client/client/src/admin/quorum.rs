@@ -1,4 +1,4 @@
-//! The quorum of controllers that keeps the metadata (KIP-595, KIP-836).
+//! Describes the KRaft metadata quorum (KIP-595, KIP-836).
 
 use types::{CLUSTER_METADATA, NodeId, Offset, TimestampMs, Uuid};
 use wire::DescribeQuorumRequest;
@@ -9,35 +9,35 @@ use super::{Admin, AdminError, only};
 use crate::cluster::refusal_of;
 use crate::together::Boxed;
 
-/// The quorum.
+/// The state of the metadata quorum, like Java's `QuorumInfo`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumDescription {
-    /// The leader.
+    /// The id of the leader, which is the active controller.
     pub leader: NodeId,
-    /// How often a leader was elected.
+    /// The leader epoch.
     pub leader_epoch: i32,
-    /// How far the metadata is committed.
+    /// The high watermark of the metadata log.
     pub high_watermark: Offset,
-    /// Those who vote.
+    /// The replicas that vote.
     pub voters: Vec<QuorumReplica>,
-    /// Those who only follow.
+    /// The replicas that fetch the log but do not vote.
     pub observers: Vec<QuorumReplica>,
-    /// Where the voters are reached.
+    /// The endpoints of the voters.
     pub nodes: Vec<QuorumNode>,
 }
 
-/// A replica of the metadata.
+/// The state of a replica of the metadata log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumReplica {
     /// The node's id.
     pub id: NodeId,
-    /// The id of its metadata directory; zero where the server does not tell.
+    /// The id of the metadata directory; zero if the server does not report it.
     pub directory_id: Uuid,
-    /// How far it has the log; `None` where the leader does not know.
+    /// The log end offset; `None` if the leader does not know it.
     pub log_end_offset: Option<Offset>,
-    /// When it last fetched, by the leader's clock.
+    /// The time of the last fetch, by the leader's clock.
     pub last_fetch_ms: Option<TimestampMs>,
-    /// When it last had everything, by the leader's clock.
+    /// The time at which the replica was last caught up, by the leader's clock.
     pub last_caught_up_ms: Option<TimestampMs>,
 }
 
@@ -46,12 +46,14 @@ pub struct QuorumReplica {
 pub struct QuorumNode {
     /// The node's id.
     pub id: NodeId,
-    /// Its listeners: name, host, port.
+    /// The listeners: name, host, port.
     pub listeners: Vec<(String, String, u16)>,
 }
 
 impl Admin {
-    /// The quorum of controllers, as its leader sees it.
+    /// Returns the state of the metadata quorum as its leader reports it.
+    ///
+    /// Java's equivalent is `Admin.describeMetadataQuorum`.
     pub async fn describe_quorum(&self) -> Result<QuorumDescription, AdminError> {
         self.describe_quorum_boxed().await
     }

@@ -1,4 +1,4 @@
-//! Who votes in the quorum of controllers: add one, remove one (KIP-853).
+//! Adds and removes voters of the metadata quorum (KIP-853).
 
 use types::{ErrorCode, NodeId, Uuid};
 use wire::add_raft_voter_request::Listener;
@@ -20,7 +20,7 @@ pub struct VoterEndpoint {
 }
 
 impl Admin {
-    /// Adds a controller to the voters; its log must be nearly as long as the leader's.
+    /// Adds a controller to the voters, like Java's `Admin.addRaftVoter`. It must have caught up with the leader.
     ///
     /// The request is repeated after an election, and then fails with DUPLICATE_VOTER if the first one took effect.
     pub async fn add_raft_voter(
@@ -65,7 +65,7 @@ impl Admin {
         })
     }
 
-    /// Removes a controller from the voters.
+    /// Removes a controller from the voters, like Java's `Admin.removeRaftVoter`.
     ///
     /// The request is repeated after an election, and then fails with VOTER_NOT_FOUND if the first one took effect.
     pub async fn remove_raft_voter(&self, voter_id: NodeId, voter_directory_id: Uuid) -> Result<(), AdminError> {

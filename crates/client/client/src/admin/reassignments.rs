@@ -1,4 +1,4 @@
-//! Where replicas stand and who leads: reassignments and elections.
+//! Partition reassignments and leader elections.
 
 use std::collections::BTreeMap;
 
@@ -17,29 +17,32 @@ use crate::together::Boxed;
 /// The first version of AlterPartitionReassignments that can forbid a change of the replication factor.
 const FACTOR_CHECK_SINCE: i16 = 1;
 
-/// A partition whose replicas are on the move.
+/// A reassignment in progress, like Java's `PartitionReassignment`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reassignment {
-    /// All nodes that hold it or shall hold it.
+    /// All replicas, including those being added or removed.
     pub replicas: Vec<NodeId>,
-    /// Those that come.
+    /// The replicas being added.
     pub adding: Vec<NodeId>,
-    /// Those that go.
+    /// The replicas being removed.
     pub removing: Vec<NodeId>,
 }
 
-/// How a leader is chosen. The numbers are Kafka's.
+/// The type of a leader election. The discriminants are Kafka's wire codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(i8)]
 pub enum ElectionType {
-    /// The first replica of the assignment, if it is in sync.
+    /// Elects the first replica of the assignment, if it is in the ISR.
     Preferred = 0,
-    /// Any replica where none that is in sync is left: records may be lost.
+    /// Elects any live replica if no in-sync replica is available. Records may be lost.
     Unclean = 1,
 }
 
 impl Admin {
-    /// Moves partitions to these nodes, the preferred leader first (KIP-455); `None` cancels a move under way.
+    /// Starts reassigning partitions to these replicas, with the preferred leader first (KIP-455). `None` cancels a
+    /// reassignment in progress.
+    ///
+    /// Java's equivalent is `Admin.alterPartitionReassignments`.
     pub async fn alter_partition_reassignments(
         &self,
         targets: impl IntoIterator<Item = (TopicPartition, Option<Vec<NodeId>>)>,
@@ -110,7 +113,10 @@ impl Admin {
         .await
     }
 
-    /// The moves under way, of these partitions or (`None`) of all. A partition that does not move is left out.
+    /// Lists the reassignments in progress for these partitions, or for all partitions with `None`. A partition that is
+    /// not being reassigned is omitted.
+    ///
+    /// Java's equivalent is `Admin.listPartitionReassignments`.
     pub async fn list_partition_reassignments(
         &self,
         partitions: Option<&[TopicPartition]>,
@@ -156,8 +162,12 @@ impl Admin {
         })
     }
 
-    /// Elects leaders of these partitions or (`None`) of all (KIP-183, KIP-460). Where all are asked for, only those appear
-    /// whose leader changed or could not; a partition that has the right leader already is ELECTION_NOT_NEEDED.
+    /// Elects leaders for these partitions, or for all partitions with `None` (KIP-183, KIP-460).
+    ///
+    /// A listed partition that already has the right leader fails with ELECTION_NOT_NEEDED. With `None`, the result has
+    /// only the partitions whose leader changed or whose election failed.
+    ///
+    /// Java's equivalent is `Admin.electLeaders`.
     pub async fn elect_leaders(
         &self,
         election: ElectionType,

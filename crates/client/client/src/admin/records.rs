@@ -1,4 +1,4 @@
-//! What is in partitions: offsets by time, and deleting records from the front.
+//! Lists partition offsets and deletes records from the start of a log.
 
 use std::collections::BTreeMap;
 
@@ -13,27 +13,27 @@ use super::{Admin, AdminError, Each};
 use crate::IsolationLevel;
 use crate::together::Boxed;
 
-/// Which offset of a partition is asked for.
+/// The offset that [`Admin::list_offsets`] looks up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OffsetSpec {
-    /// The first one that can be read.
+    /// The log start offset.
     Earliest,
-    /// The one after the last that can be read at this isolation level.
+    /// The end offset: the high watermark, or the last stable offset with `read_committed`.
     Latest,
-    /// The first one at or after this time, in milliseconds since 1970 UTC.
+    /// The first offset at or after this timestamp, in milliseconds since the Unix epoch.
     Timestamp(TimestampMs),
-    /// That of the record with the highest timestamp (KIP-734).
+    /// The offset of the record with the highest timestamp (KIP-734).
     MaxTimestamp,
-    /// The first one on the broker's own disk (KIP-405).
+    /// The first offset on the broker's local disk (KIP-405).
     EarliestLocal,
-    /// The last one in tiered storage (KIP-1005).
+    /// The last offset in tiered storage (KIP-1005).
     LatestTiered,
-    /// The first one that is still to be copied to tiered storage (KIP-1023).
+    /// The first offset that has not been copied to tiered storage yet (KIP-1023).
     EarliestPendingUpload,
 }
 
 impl OffsetSpec {
-    /// The number on the wire.
+    /// The value of the timestamp field in ListOffsets.
     pub(crate) fn timestamp(self) -> i64 {
         match self {
             OffsetSpec::Timestamp(timestamp_ms) => timestamp_ms,
@@ -46,7 +46,7 @@ impl OffsetSpec {
         }
     }
 
-    /// The first version of ListOffsets that knows it.
+    /// The first version of ListOffsets that supports this lookup.
     fn since(self) -> i16 {
         match self {
             OffsetSpec::Earliest | OffsetSpec::Latest | OffsetSpec::Timestamp(_) => 1,
@@ -58,19 +58,21 @@ impl OffsetSpec {
     }
 }
 
-/// An offset that was asked for.
+/// The result of [`Admin::list_offsets`] for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListedOffset {
-    /// The offset; `None` where no record fits.
+    /// The offset; `None` if no record matches.
     pub offset: Option<Offset>,
-    /// The record's time; `None` where the question was not about a record.
+    /// The record's timestamp; `None` if the lookup was not by timestamp, or no record matches.
     pub timestamp_ms: Option<TimestampMs>,
-    /// The epoch of the leader that wrote it, where it is known.
+    /// The leader epoch of the offset, if known.
     pub leader_epoch: Option<i32>,
 }
 
 impl Admin {
-    /// Offsets of partitions, from their leaders.
+    /// Looks up an offset in each partition, on the partition's leader.
+    ///
+    /// Java's equivalent is `Admin.listOffsets`.
     pub async fn list_offsets(
         &self,
         partitions: impl IntoIterator<Item = (TopicPartition, OffsetSpec)>,
@@ -115,7 +117,7 @@ impl Admin {
                 ..Topic::default()
             });
             Ok(ListOffsetsRequest {
-                // Not a replica's question: those see what is not committed.
+                // A request with a replica id would also see offsets above the high watermark.
                 replica_id: types::NO_NODE,
                 isolation_level: isolation as i8,
                 topics: topics.collect(),
@@ -140,7 +142,10 @@ impl Admin {
         .await
     }
 
-    /// Deletes all records before an offset (−1: all there are). Each outcome is the partition's new first offset.
+    /// Deletes all records before the given offset in each partition; −1 means the high watermark. Returns the new log
+    /// start offset of each partition.
+    ///
+    /// Java's equivalent is `Admin.deleteRecords`.
     pub async fn delete_records(
         &self,
         before: impl IntoIterator<Item = (TopicPartition, Offset)>,

@@ -1,4 +1,4 @@
-//! How every call is carried out: in rounds, until each thing it is about has an answer or the time is over.
+//! The retry loop of all admin calls. It runs in rounds until each key has a result or the call times out.
 //!
 //! ```text
 //!  keys ──locate──▶ broker of each ──build──▶ one request per broker, all at once ──read──▶ outcome of each
@@ -6,7 +6,7 @@
 //!    └───────────────────────────── pause, locate anew ◀──────────────────────────────────────┘
 //! ```
 //!
-//! A [`Route`] says where a key belongs: to the leader of a partition, the coordinator of a group, the controller, any broker.
+//! A [`Route`] selects the node for a key: a partition leader, a coordinator, the controller, or any broker.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,24 +23,24 @@ use crate::connection::{Connection, RequestError, ServerKind};
 use crate::long_wait;
 use crate::together::{Boxed, together};
 
-/// A topic that is missing may have been created a moment ago on another broker: so often it is looked for.
+/// The number of retries for an unknown topic. A topic that was just created may not be in a broker's metadata yet.
 const MISSING_TOPIC_ROUNDS: u32 = 4;
-/// How long the metadata of a topic that a call was about is kept.
+/// How long the client keeps the metadata of a topic that a call has used.
 const KEEP_METADATA: Duration = Duration::from_mins(1);
 
-/// A refusal, or success.
+/// A value, or the error code and message from a response.
 pub(crate) type Answer<V> = Result<V, (ErrorCode, Option<String>)>;
 
-/// How one call behaves.
+/// The settings of one admin call.
 #[derive(Clone, Copy)]
 pub(crate) struct Call {
-    /// For messages: the method's name.
+    /// The method's name, for error messages.
     pub(super) name: &'static str,
-    /// The newest version of the request that is used.
+    /// The highest request version to use.
     pub(super) at_most: i16,
-    /// How many keys go into one request.
+    /// The maximum number of keys in one request.
     pub(super) keys_per_request: usize,
-    /// Which refusals are tried again.
+    /// Returns whether an error code is retried.
     pub(super) retries: fn(ErrorCode) -> bool,
 }
 
@@ -60,30 +60,30 @@ impl Call {
     }
 }
 
-/// Refusals that a controller's change and its quota cause.
+/// Whether the error is caused by a controller change or by the controller mutation quota.
 pub(super) fn controller_moves(code: ErrorCode) -> bool {
     matches!(code, ErrorCode::NotController | ErrorCode::ThrottlingQuotaExceeded)
 }
 
-/// Refusals that a coordinator's change causes.
+/// Whether the error is caused by a coordinator change.
 pub(super) fn coordinator_moves(code: ErrorCode) -> bool {
     use ErrorCode::*;
     matches!(code, CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator)
 }
 
-/// Everything that may go away by itself.
+/// Whether the error is retriable.
 pub(crate) fn whatever_passes(code: ErrorCode) -> bool {
     code.is_retriable()
 }
 
-/// Who answers for a key.
+/// Selects the node that receives the request for a key.
 #[derive(Clone, Copy)]
 pub(crate) enum Route<K> {
     /// Any broker.
     Any,
-    /// The controller; a broker passes the request on.
+    /// The controller. A broker forwards the request to it.
     Controller,
-    /// The node with this id; any broker where there is none.
+    /// The node with this id, or any broker for `None`.
     Node(fn(&K) -> Option<i32>),
     /// The leader of this partition.
     Leader(fn(&K) -> TopicPartition),
@@ -91,10 +91,10 @@ pub(crate) enum Route<K> {
     Coordinator(CoordinatorKind, fn(&K) -> String),
 }
 
-/// Where a key belongs, or why that is not known.
+/// The broker for a key, or the error of the lookup.
 pub(crate) type Place = Result<Broker, Trouble>;
 
-/// A failure, and whether it may pass.
+/// An error, classified by whether the call retries it.
 #[derive(Clone, Debug)]
 pub(crate) enum Trouble {
     Passing(AdminError),
@@ -142,8 +142,8 @@ type Exchange<'a> = dyn Fn(Connection, Vec<usize>, Duration) -> Boxed<'a, Result
 type Failures<E> = Vec<(usize, E)>;
 
 impl Admin {
-    /// Carries a call out for all keys. `build` gets the keys of one broker and the version; `read` gives an answer for each of
-    /// them.
+    /// Runs a call for all keys. `build` creates the request from the keys of one broker and the request version.
+    /// `read` extracts the result of each key from the response.
     pub(crate) async fn rounds<K, V, R>(
         &self,
         call: Call,
@@ -176,8 +176,8 @@ impl Admin {
         with_failures(done.into_inner(), &keys, failures)
     }
 
-    /// Runs rounds until each of `count` keys has succeeded or has failed for good. The future is boxed so that it is
-    /// compiled in this crate, not in each crate that calls it.
+    /// Runs rounds until each of `count` keys has succeeded or has failed permanently. The future is boxed so that it
+    /// is compiled in this crate, not in each crate that calls it.
     fn retry<'a>(
         &'a self,
         call: Call,
@@ -231,7 +231,7 @@ impl Admin {
         AdminError::TimedOut { call, after: self.timeout(), last: Some(Box::new(last)) }
     }
 
-    /// One request to one broker.
+    /// Sends one request to one broker, and returns the keys that failed.
     async fn attempt(
         &self,
         call: Call,
@@ -263,7 +263,7 @@ impl Admin {
         failures.collect()
     }
 
-    /// Where each key belongs; after a failed round that is asked anew.
+    /// Finds the broker for each key. After a failed round, refreshes the metadata and coordinators first.
     async fn places(&self, targets: &Targets, keys: &[usize], rounds: u32, deadline: Instant) -> Vec<Place> {
         let cluster = self.cluster();
         if let Targets::Leader(partitions) = targets {
@@ -333,7 +333,7 @@ impl Admin {
         self.cluster().broker(node, Purpose::Data).map_err(|error| Trouble::Lasting(error.into()))
     }
 
-    /// The leaders of partitions.
+    /// Finds the leader of each partition.
     async fn at_leaders(&self, keys: &[TopicPartition], rounds: u32, deadline: Instant) -> Vec<Place> {
         let cluster = self.cluster();
         cluster.want_topics(keys.iter().map(|key| &key.topic), Some(KEEP_METADATA));
@@ -382,7 +382,7 @@ impl Admin {
         }
     }
 
-    /// Metadata for a first attempt as it is known, for a later one fresh.
+    /// Returns cached metadata in the first round, and fresh metadata in later rounds.
     async fn metadata(&self, rounds: u32, deadline: Instant) -> Result<std::sync::Arc<Metadata>, RequestError> {
         match rounds {
             0 => self.cluster().known_metadata(deadline).await,
@@ -391,8 +391,8 @@ impl Admin {
     }
 }
 
-/// A lookup that the deadline cuts short says nothing about why the call has failed, so the broker's rejection in the
-/// previous round takes its place.
+/// A lookup that hits the deadline hides the reason why the call failed. Replaces its timeout error with the broker's
+/// error from the previous round.
 fn restore_causes(lost: &mut [(usize, Trouble)], previous: &[(usize, AdminError)]) {
     let causes: BTreeMap<usize, &AdminError> = previous.iter().map(|(key, cause)| (*key, cause)).collect();
     for (key, trouble) in lost {
@@ -405,12 +405,12 @@ fn restore_causes(lost: &mut [(usize, Trouble)], previous: &[(usize, AdminError)
     }
 }
 
-/// Waiting for metadata goes on until the deadline by itself: trying again cannot help.
+/// The metadata lookup already retries until the deadline, so its error is final.
 fn without_metadata(error: RequestError) -> Trouble {
     Trouble::Lasting(error.into())
 }
 
-/// Keys by the broker they belong to, no more than so many together; and those that belong nowhere.
+/// Groups the keys by broker, with at most `max_keys` in a group. Also returns the keys whose lookup failed.
 fn group(keys: Vec<usize>, places: Vec<Place>, most: usize) -> (Vec<(Broker, Vec<usize>)>, Failures<Trouble>) {
     let mut groups: Vec<(Broker, Vec<usize>)> = Vec::new();
     let mut lost = Vec::new();
@@ -462,7 +462,7 @@ fn with_failures<K: Clone + Ord, V>(mut done: Each<K, V>, keys: &[K], failures: 
     done
 }
 
-/// Partitions by their topics.
+/// Groups partitions by topic.
 pub(crate) fn by_topic<'a>(keys: impl IntoIterator<Item = &'a TopicPartition>) -> BTreeMap<Str, Vec<i32>> {
     let mut topics: BTreeMap<Str, Vec<i32>> = BTreeMap::new();
     for key in keys {
@@ -471,7 +471,7 @@ pub(crate) fn by_topic<'a>(keys: impl IntoIterator<Item = &'a TopicPartition>) -
     topics
 }
 
-/// Success with this value, or the refusal that code and message say.
+/// Returns `value` if the error code is 0, and otherwise the code and message.
 pub(crate) fn answer<V>(code: i16, message: Option<&Str>, value: V) -> Answer<V> {
     match refusal_of(code, message) {
         None => Ok(value),
@@ -479,7 +479,7 @@ pub(crate) fn answer<V>(code: i16, message: Option<&Str>, value: V) -> Answer<V>
     }
 }
 
-/// A partition's key from an answer.
+/// Builds a partition key from the fields of a response.
 pub(crate) fn key(topic: &Str, partition: i32) -> TopicPartition {
     TopicPartition::new(topic.as_str(), partition)
 }

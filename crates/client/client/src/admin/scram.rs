@@ -1,4 +1,4 @@
-//! SCRAM credentials of users (KIP-554). Passwords stay here: what is sent is derived from them.
+//! SCRAM credentials (KIP-554). The client sends only the salted password, never the password itself.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::cluster::refusal_of;
 use crate::config::Secret;
 use crate::together::Boxed;
 
-/// A mechanism of SCRAM.
+/// A SCRAM mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum ScramMechanism {
     /// `SCRAM-SHA-256`.
@@ -26,10 +26,10 @@ pub enum ScramMechanism {
 }
 
 impl ScramMechanism {
-    /// Both.
+    /// All mechanisms.
     pub const ALL: [ScramMechanism; 2] = [ScramMechanism::Sha256, ScramMechanism::Sha512];
 
-    /// Kafka's name for it.
+    /// Returns the SASL name, such as `SCRAM-SHA-256`.
     pub fn name(self) -> &'static str {
         match self {
             ScramMechanism::Sha256 => "SCRAM-SHA-256",
@@ -37,7 +37,7 @@ impl ScramMechanism {
         }
     }
 
-    /// The mechanism of this name.
+    /// Returns the mechanism with this SASL name, if there is one.
     pub fn named(name: &str) -> Option<ScramMechanism> {
         ScramMechanism::ALL.into_iter().find(|mechanism| mechanism.name() == name)
     }
@@ -50,19 +50,19 @@ impl ScramMechanism {
     }
 }
 
-/// What shall happen to a user's credential.
+/// A change of a user's credential, like Java's `UserScramCredentialAlteration`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ScramChange {
-    /// It is made, or gets a new password.
+    /// Creates or replaces the credential.
     Set {
         /// The mechanism.
         mechanism: ScramMechanism,
         /// The password.
         password: Secret,
-        /// The rounds; Kafka allows 4096 to 16384. `None`: 4096.
+        /// The iteration count, from 4096 to 16384. `None` means 4096.
         iterations: Option<u32>,
     },
-    /// It goes.
+    /// Deletes the credential for this mechanism.
     Delete(ScramMechanism),
 }
 
@@ -70,7 +70,9 @@ pub enum ScramChange {
 type Iterations = BTreeMap<ScramMechanism, u32>;
 
 impl Admin {
-    /// The credentials of users, as mechanisms with their rounds; without names those of all users.
+    /// Returns the mechanisms and iteration counts of these users, or of all users if `users` is empty.
+    ///
+    /// Java's equivalent is `Admin.describeUserScramCredentials`.
     pub async fn describe_scram_credentials<N: Into<String>>(
         &self,
         users: impl IntoIterator<Item = N>,
@@ -113,7 +115,10 @@ impl Admin {
         })
     }
 
-    /// Changes credentials. Each user may have several changes, one for each mechanism; they are made one after the other.
+    /// Creates, replaces or deletes credentials. A user may have one change for each mechanism. These are applied in
+    /// separate requests, and the first error skips the user's remaining changes.
+    ///
+    /// Java's equivalent is `Admin.alterUserScramCredentials`.
     pub async fn alter_scram_credentials(
         &self,
         changes: impl IntoIterator<Item = (String, ScramChange)>,
@@ -126,7 +131,7 @@ impl Admin {
             let mut left: BTreeMap<String, Vec<ScramChange>> = BTreeMap::new();
             changes.into_iter().for_each(|(user, change)| left.entry(user).or_default().push(change));
             let mut outcomes: Each<String, ()> = left.keys().map(|user| (user.clone(), Ok(()))).collect_map();
-            // A request takes one change of a user.
+            // A request may contain only one change for each user.
             while !left.is_empty() {
                 let round: BTreeMap<String, ScramChange> =
                     left.iter_mut().filter_map(|(user, changes)| Some((user.clone(), changes.pop()?))).collect_map();
@@ -175,7 +180,7 @@ impl Admin {
         password: &Secret,
         iterations: u32,
     ) -> Result<Upsertion, AdminError> {
-        // Deriving takes time for every round: what the server will not take is refused before.
+        // Key derivation is slow, so reject an iteration count that the broker would reject before starting it.
         if iterations > security::sasl::MAX_ITERATIONS {
             return Err(AdminError::Refused {
                 code: ErrorCode::UnacceptableCredential,

@@ -72,7 +72,7 @@ impl Admin {
         })
     }
 
-    /// The same for several groups, with one request for each coordinator.
+    /// Like [`Admin::list_share_group_offsets`] for several groups, with one request for each coordinator.
     pub async fn list_offsets_of_share_groups(
         &self,
         groups: &[String],

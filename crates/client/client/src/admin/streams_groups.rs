@@ -21,11 +21,11 @@ const ASSIGNOR: &str = "sticky";
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StreamsGroupDescription {
-    /// Its id, which is the application id.
+    /// The group id, which is the application id.
     pub group_id: String,
     /// "Empty", "NotReady", "Assigning", "Reconciling" or "Stable".
     pub state: String,
-    /// The broker that coordinates it, if known.
+    /// The group coordinator, if known.
     pub coordinator: Option<NodeId>,
     /// The group epoch.
     pub epoch: i32,
@@ -35,9 +35,9 @@ pub struct StreamsGroupDescription {
     pub assignor: String,
     /// The epoch of the topology.
     pub topology_epoch: i32,
-    /// The parts of its topology.
+    /// The subtopologies of the topology.
     pub subtopologies: Vec<StreamsSubtopology>,
-    /// Its members.
+    /// The members.
     pub members: Vec<StreamsGroupMember>,
 }
 
@@ -45,7 +45,7 @@ pub struct StreamsGroupDescription {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StreamsSubtopology {
-    /// Its id.
+    /// The subtopology id.
     pub id: String,
     /// The user's topics that it reads.
     pub source_topics: Vec<String>,
@@ -61,21 +61,21 @@ pub struct StreamsSubtopology {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StreamsGroupMember {
-    /// Its id.
+    /// The member id.
     pub member_id: String,
-    /// Its epoch.
+    /// The member epoch.
     pub epoch: i32,
-    /// Its `client.id`.
+    /// The `client.id`.
     pub client_id: String,
     /// The host that it connects from.
     pub host: String,
-    /// The id of its instance.
+    /// The process id of the member's instance.
     pub process_id: String,
     /// The host and port at which the instance serves interactive queries.
     pub endpoint: Option<(String, u16)>,
-    /// Its current tasks.
+    /// The current tasks.
     pub assignment: StreamsTasks,
-    /// Its tasks in the target assignment.
+    /// The tasks in the target assignment.
     pub target: StreamsTasks,
 }
 
@@ -85,7 +85,7 @@ pub struct StreamsGroupMember {
 pub struct StreamsTasks {
     /// The tasks that the member runs.
     pub active: Vec<(String, Vec<i32>)>,
-    /// The tasks whose changelogs it follows.
+    /// The standby tasks, whose state the member replicates from the changelogs.
     pub standby: Vec<(String, Vec<i32>)>,
 }
 

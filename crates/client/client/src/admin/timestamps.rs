@@ -14,7 +14,7 @@ use super::rounds::{Call, Route, answer, by_topic, key, whatever_passes};
 use super::{Admin, AdminError, Each};
 use crate::together::Boxed;
 
-/// A batch beyond these limits counts with its largest timestamp.
+/// For a batch that exceeds these limits, the result is the batch's maximum timestamp.
 const MAX_DECOMPRESSED_BYTES: u64 = 8 << 20;
 const MAX_HEADERS: i32 = 10_000;
 

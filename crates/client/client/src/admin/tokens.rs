@@ -1,4 +1,4 @@
-//! Delegation tokens: with them others act for a user, without his password (KIP-48).
+//! Delegation tokens, with which a client authenticates as a user without that user's credentials (KIP-48).
 
 use std::fmt;
 use std::time::Duration;
@@ -18,29 +18,32 @@ use super::rounds::{Call, Route, answer, controller_moves};
 use super::{Admin, AdminError, only};
 use crate::together::Boxed;
 
-/// A delegation token. It logs in by SCRAM: its id is the user, [its secret](Self::password) the password, with `tokenauth="true"`.
+/// A delegation token.
+///
+/// To authenticate with it, use SCRAM with `tokenauth="true"`, the token id as the username, and
+/// [`password`](Self::password) as the password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct DelegationToken {
-    /// Its id.
+    /// The token id.
     pub id: String,
-    /// Its secret.
+    /// The HMAC, which is the token's secret.
     pub hmac: Vec<u8>,
-    /// For whom it stands, as `User:alice`.
+    /// The principal that the token authenticates as, such as `User:alice`.
     pub owner: String,
-    /// Who made it; empty where the server does not tell.
+    /// The principal that requested the token; empty if the broker does not report it.
     pub requester: String,
-    /// Who else may renew and end it.
+    /// The other principals that may renew or expire the token.
     pub renewers: Vec<String>,
-    /// When it was made.
+    /// The issue time, in milliseconds since the Unix epoch.
     pub issued_ms: TimestampMs,
-    /// Until when it is valid.
+    /// The expiry time, in milliseconds since the Unix epoch.
     pub expires_ms: TimestampMs,
-    /// Until when it can be renewed.
+    /// The latest expiry time that a renewal can set, like Java's `maxTimestamp`.
     pub last_ms: TimestampMs,
 }
 
 impl DelegationToken {
-    /// Its secret as a password.
+    /// Returns the HMAC in Base64, which is the SCRAM password.
     pub fn password(&self) -> String {
         STANDARD.encode(&self.hmac)
     }
@@ -52,19 +55,21 @@ impl fmt::Debug for DelegationToken {
     }
 }
 
-/// A token that shall be made.
+/// The options of [`Admin::create_delegation_token`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewDelegationToken {
-    /// For whom, as `User:alice`; `None`: for whoever asks.
+    /// The owner, such as `User:alice`; `None` means the caller's principal.
     pub owner: Option<String>,
-    /// Who else may renew and end it.
+    /// The other principals that may renew or expire the token.
     pub renewers: Vec<String>,
-    /// How long it can be renewed; `None`: as long as the server allows.
+    /// The maximum lifetime, including renewals; `None` means the broker's `delegation.token.max.lifetime.ms`.
     pub max_lifetime: Option<Duration>,
 }
 
 impl Admin {
-    /// Makes a token. The connection must have shown who the client is, and not by a token.
+    /// Creates a delegation token. The client must be authenticated, and not with a delegation token.
+    ///
+    /// Java's equivalent is `Admin.createDelegationToken`.
     pub async fn create_delegation_token(&self, token: NewDelegationToken) -> Result<DelegationToken, AdminError> {
         self.create_delegation_token_boxed(token).await
     }
@@ -108,7 +113,10 @@ impl Admin {
         })
     }
 
-    /// Makes a token valid for longer, from now on; `None`: for as long as the server allows. The answer is until when.
+    /// Renews a token for `period` from now, or for the broker's `delegation.token.expiry.time.ms` with `None`. Returns
+    /// the new expiry time.
+    ///
+    /// Java's equivalent is `Admin.renewDelegationToken`.
     pub async fn renew_delegation_token(
         &self,
         hmac: &[u8],
@@ -135,7 +143,9 @@ impl Admin {
         })
     }
 
-    /// Ends a token after a while; `None`: at once. The answer is until when it is valid.
+    /// Makes a token expire after `period`, or immediately with `None`. Returns the new expiry time.
+    ///
+    /// Java's equivalent is `Admin.expireDelegationToken`.
     pub async fn expire_delegation_token(
         &self,
         hmac: &[u8],
@@ -166,7 +176,10 @@ impl Admin {
         })
     }
 
-    /// The tokens of these owners and renewers that the client may see; without any all that it may see.
+    /// Returns the tokens that these principals own or may renew, or all tokens if `owners` is empty. The result has
+    /// only the tokens that the caller is authorized to describe.
+    ///
+    /// Java's equivalent is `Admin.describeDelegationToken`.
     pub async fn describe_delegation_tokens(
         &self,
         owners: impl IntoIterator<Item = &str>,

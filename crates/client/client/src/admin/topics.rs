@@ -1,4 +1,4 @@
-//! Topics: create, grow, list, describe, delete.
+//! Creates, lists, describes and deletes topics, and adds partitions.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ use super::{Admin, AdminError, Each, Execution, only};
 use crate::cluster::Node;
 use crate::together::Boxed;
 
-/// Partitions that one page of a description has.
+/// The maximum number of partitions in one DescribeTopicPartitions response.
 const PAGE_PARTITIONS: i32 = 2_000;
 /// The first version of DeleteTopics that takes ids.
 const DELETE_BY_ID_SINCE: i16 = 6;
@@ -30,26 +30,27 @@ const METADATA_BY_ID_SINCE: i16 = 12;
 /// A topic to create.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewTopic {
-    /// Its name.
+    /// The name.
     pub name: String,
     /// Number of partitions; `None` is the broker's `num.partitions`.
     pub partitions: Option<i32>,
     /// Replicas of each partition; `None` is the broker's `default.replication.factor`.
     pub replication_factor: Option<i16>,
-    /// Which nodes hold each partition, the preferred leader first; empty leaves it to the controller.
+    /// The replicas of each partition, with the preferred leader first. If it is empty, the controller assigns them.
+    /// Otherwise `partitions` and `replication_factor` are ignored.
     pub assignments: BTreeMap<i32, Vec<NodeId>>,
     /// Configuration of the topic.
     pub configs: BTreeMap<String, String>,
 }
 
 impl NewTopic {
-    /// A topic with so many partitions, each with so many replicas.
+    /// A topic with this partition count and replication factor.
     pub fn new(name: impl Into<String>, partitions: i32, replication_factor: i16) -> NewTopic {
         let (partitions, replication_factor) = (Some(partitions), Some(replication_factor));
         NewTopic { partitions, replication_factor, ..NewTopic::with_defaults(name) }
     }
 
-    /// A topic with the broker's numbers of partitions and replicas.
+    /// A topic with the broker's default partition count and replication factor.
     pub fn with_defaults(name: impl Into<String>) -> NewTopic {
         NewTopic {
             name: name.into(),
@@ -60,7 +61,7 @@ impl NewTopic {
         }
     }
 
-    /// A topic whose replicas stand where the caller says.
+    /// A topic with an explicit replica assignment for each partition.
     pub fn assigned(name: impl Into<String>, assignments: BTreeMap<i32, Vec<NodeId>>) -> NewTopic {
         NewTopic { assignments, ..NewTopic::with_defaults(name) }
     }
@@ -76,70 +77,74 @@ impl NewTopic {
 /// A topic that was created.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreatedTopic {
-    /// Its id; zero where the broker is older than ids.
+    /// The topic id; zero if the broker does not support topic ids.
     pub id: Uuid,
-    /// Number of partitions; `None` where the broker does not tell.
+    /// The partition count; `None` if the broker does not report it.
     pub partitions: Option<i32>,
-    /// Replicas of each partition; `None` where the broker does not tell.
+    /// The replication factor; `None` if the broker does not report it.
     pub replication_factor: Option<i16>,
-    /// Its configuration; `None` where the caller may not see it.
+    /// The topic's configuration; `None` if the caller is not authorized to describe it.
     pub configs: Option<BTreeMap<String, Option<String>>>,
 }
 
-/// How far a topic shall grow.
+/// The new partition count of a topic, for [`Admin::create_partitions`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewPartitions {
-    /// Number of partitions afterwards.
+    /// The total partition count, including the existing partitions.
     pub total: i32,
-    /// For each new partition the nodes that hold it; `None` leaves it to the controller.
+    /// The replicas of each new partition. With `None`, the controller assigns them.
     pub assignments: Option<Vec<Vec<NodeId>>>,
 }
 
-/// A topic in a list.
+/// A topic as [`Admin::list_topics`] returns it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicListing {
-    /// Its name.
+    /// The name.
     pub name: String,
-    /// Its id; zero where the broker is older than ids.
+    /// The topic id; zero if the broker does not support topic ids.
     pub id: Uuid,
-    /// One of the broker's own?
+    /// Whether this is an internal topic, such as `__consumer_offsets`.
     pub is_internal: bool,
 }
 
-/// A topic.
+/// A topic as [`Admin::describe_topics`] returns it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicDescription {
-    /// Its name.
+    /// The name.
     pub name: String,
-    /// Its id; zero where the broker is older than ids.
+    /// The topic id; zero if the broker does not support topic ids.
     pub id: Uuid,
-    /// One of the broker's own?
+    /// Whether this is an internal topic, such as `__consumer_offsets`.
     pub is_internal: bool,
-    /// Its partitions, by number.
+    /// The partitions, sorted by index.
     pub partitions: Vec<PartitionDescription>,
 }
 
-/// A partition of a topic.
+/// The leader and replicas of a partition, like Java's `TopicPartitionInfo`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionDescription {
-    /// Its number.
+    /// The partition index.
     pub partition: i32,
-    /// The leader; `None` where there is none, or where its address is not known.
+    /// The leader; `None` if there is none, or if its address is unknown.
     pub leader: Option<NodeId>,
-    /// The nodes that hold it, the preferred leader first.
+    /// The replicas, with the preferred leader first.
     pub replicas: Vec<NodeId>,
-    /// The replicas that are in sync.
+    /// The in-sync replicas.
     pub isr: Vec<NodeId>,
-    /// The replicas that are not running.
+    /// The offline replicas.
     pub offline: Vec<NodeId>,
-    /// Replicas outside the in-sync set that may still be elected without loss (KIP-966); `None` where the broker does not tell.
+    /// The replicas outside the ISR that can be elected without data loss (KIP-966); `None` if the broker does not
+    /// report them.
     pub eligible_leader_replicas: Option<Vec<NodeId>>,
-    /// The last known ones of them (KIP-966).
+    /// The last known eligible leader replicas (KIP-966).
     pub last_known_elr: Option<Vec<NodeId>>,
 }
 
 impl Admin {
-    /// Creates topics. Fails per topic with TOPIC_ALREADY_EXISTS, INVALID_REPLICATION_FACTOR and the like.
+    /// Creates topics. Each topic can fail separately, for example with TOPIC_ALREADY_EXISTS or
+    /// INVALID_REPLICATION_FACTOR.
+    ///
+    /// Java's equivalent is `Admin.createTopics`.
     pub async fn create_topics(
         &self,
         topics: impl IntoIterator<Item = NewTopic>,
@@ -185,7 +190,9 @@ impl Admin {
         })
     }
 
-    /// Deletes topics by their names.
+    /// Deletes topics by name.
+    ///
+    /// Java's equivalent is `Admin.deleteTopics`.
     pub async fn delete_topics<N: Into<String>>(&self, names: impl IntoIterator<Item = N>) -> Each<String, ()> {
         self.delete_topics_boxed(names.into_iter().map(Into::into).collect()).await
     }
@@ -242,7 +249,9 @@ impl Admin {
         })
     }
 
-    /// Lets topics grow. They never shrink.
+    /// Increases the partition count of topics. A lower count fails with INVALID_PARTITIONS.
+    ///
+    /// Java's equivalent is `Admin.createPartitions`.
     pub async fn create_partitions(
         &self,
         topics: BTreeMap<String, NewPartitions>,
@@ -287,7 +296,8 @@ impl Admin {
         })
     }
 
-    /// Every topic that the caller may see, by name; internal ones included.
+    /// Lists the topics that the caller may describe, sorted by name. Unlike Java's `Admin.listTopics`, it always
+    /// includes internal topics.
     pub async fn list_topics(&self) -> Result<Vec<TopicListing>, AdminError> {
         self.list_topics_boxed().await
     }
@@ -329,7 +339,9 @@ impl Admin {
         })
     }
 
-    /// Describes topics by their names. A topic that is missing is UNKNOWN_TOPIC_OR_PARTITION.
+    /// Describes topics by name. A topic that does not exist fails with UNKNOWN_TOPIC_OR_PARTITION.
+    ///
+    /// Java's equivalent is `Admin.describeTopics`.
     pub async fn describe_topics<N: Into<String>>(
         &self,
         names: impl IntoIterator<Item = N>,
@@ -370,7 +382,7 @@ impl Admin {
             };
             topics.into_iter().for_each(|topic| add_page(&mut found, topic));
             match next {
-                // What is before the cursor has been told in full.
+                // The topics before the cursor are complete.
                 Some((topic, partition)) if Some((&topic, partition)) > cursor.as_ref().map(|(t, p)| (t, *p)) => {
                     names.retain(|name| *name >= topic);
                     cursor = Some((topic, partition));
@@ -447,7 +459,7 @@ impl Admin {
         })
     }
 
-    /// The nodes of the cluster as its metadata names them.
+    /// Returns the nodes of the cluster, from fresh metadata.
     pub async fn nodes(&self) -> Result<Vec<Node>, AdminError> {
         let deadline = tokio::time::Instant::now() + self.timeout();
         let metadata = self.cluster().fresh_metadata(deadline).await?;
@@ -457,7 +469,7 @@ impl Admin {
 
 fn new_topic(new: &NewTopic) -> Topic {
     let assigned = !new.assignments.is_empty();
-    // −1 is the broker's default, and what stands beside an assignment.
+    // −1 selects the broker's default, and is required with an explicit assignment.
     let partitions = if assigned { None } else { new.partitions };
     let replication_factor = if assigned { None } else { new.replication_factor };
     let assignments = new.assignments.iter().map(|(&partition_index, nodes)| Assignment {
@@ -480,7 +492,7 @@ fn new_topic(new: &NewTopic) -> Topic {
     }
 }
 
-/// A topic of a page; one that goes on from the page before is continued.
+/// Adds a topic from one page. If the topic began on an earlier page, appends its partitions.
 fn add_page(found: &mut Each<String, TopicDescription>, topic: TopicPage) {
     let Some(name) = topic.name else { return };
     let name: String = name.into();

@@ -1,4 +1,4 @@
-//! Producers and their transactions, as brokers see them (KIP-664).
+//! Describes producers and transactions (KIP-664), and fences producers.
 
 use types::{ErrorCode, NodeId, Offset, SharedSort, TimestampMs, TopicPartition};
 use wire::describe_producers_request::Topic;
@@ -13,44 +13,44 @@ use crate::together::Boxed;
 const DURATION_SINCE: i16 = 1;
 const PATTERN_SINCE: i16 = 2;
 
-/// A producer that has written to a partition.
+/// The state of a producer in a partition, like Java's `ProducerState`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ActiveProducer {
-    /// Its id.
+    /// The producer id.
     pub producer_id: i64,
-    /// Its epoch.
+    /// The producer epoch.
     pub producer_epoch: i32,
     /// The sequence number of its last record; −1 after a marker.
     pub last_sequence: i32,
-    /// When it last wrote.
+    /// The timestamp of the producer's last write.
     pub last_timestamp_ms: TimestampMs,
     /// The epoch of the coordinator that wrote its last marker; `None` without one.
     pub coordinator_epoch: Option<i32>,
-    /// Where its open transaction begins in this partition; `None` without one.
+    /// The first offset of the producer's open transaction in this partition, if there is one.
     pub transaction_start_offset: Option<Offset>,
 }
 
-/// A transaction in a list.
+/// A transaction as [`Admin::list_transactions`] returns it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionListing {
     /// The transactional id.
     pub transactional_id: String,
     /// The producer's id.
     pub producer_id: i64,
-    /// Its state in Kafka's words: "Ongoing", "CompleteCommit", ….
+    /// The transaction state, such as "Ongoing" or "CompleteCommit".
     pub state: String,
 }
 
-/// Which transactions are listed; what is empty lets everything pass.
+/// Selects the transactions that [`Admin::list_transactions`] returns. An empty field matches all transactions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TransactionFilter {
-    /// In one of these states.
+    /// The transaction states, such as "Ongoing".
     pub states: Vec<String>,
-    /// Of one of these producers.
+    /// The producer ids.
     pub producer_ids: Vec<i64>,
-    /// Open for longer than so many milliseconds (KIP-994).
+    /// Selects transactions that have been open for longer than this many milliseconds (KIP-994).
     pub open_longer_than_ms: Option<i64>,
-    /// Whose transactional id matches this regular expression of the broker's (KIP-1152).
+    /// A regular expression that the transactional id must match. The broker evaluates it (KIP-1152).
     pub transactional_id_pattern: Option<String>,
 }
 
@@ -59,24 +59,26 @@ pub struct TransactionFilter {
 pub struct TransactionDescription {
     /// The transactional id.
     pub transactional_id: String,
-    /// Its state in Kafka's words.
+    /// The transaction state, such as "Ongoing" or "CompleteCommit".
     pub state: String,
-    /// The broker that coordinates it.
+    /// The transaction coordinator, if known.
     pub coordinator: Option<NodeId>,
     /// The producer's id.
     pub producer_id: i64,
     /// The producer's epoch.
     pub producer_epoch: i16,
-    /// After so many milliseconds the coordinator aborts it.
+    /// The transaction timeout in milliseconds, after which the coordinator aborts the transaction.
     pub timeout_ms: i32,
-    /// When it began; `None` where none is open.
+    /// The start time of the transaction; `None` if no transaction is open.
     pub start_time_ms: Option<TimestampMs>,
-    /// The partitions that belong to it.
+    /// The partitions in the transaction.
     pub partitions: Vec<TopicPartition>,
 }
 
 impl Admin {
-    /// The producers that partitions know, from the partitions' leaders.
+    /// Returns the active producers of each partition, from the partition's leader.
+    ///
+    /// Java's equivalent is `Admin.describeProducers`.
     pub async fn describe_producers(
         &self,
         partitions: impl IntoIterator<Item = TopicPartition>,
@@ -118,7 +120,10 @@ impl Admin {
         })
     }
 
-    /// The transactions that all brokers together coordinate.
+    /// Lists the transactions that match the filter, sorted by transactional id. Each broker lists the transactions
+    /// that it coordinates, so the list is incomplete if [`Gathered::failed`] is not empty.
+    ///
+    /// Java's equivalent is `Admin.listTransactions`.
     pub async fn list_transactions(
         &self,
         filter: &TransactionFilter,
@@ -162,8 +167,10 @@ impl Admin {
         })
     }
 
-    /// Takes transactional ids away from their producers, and so aborts what these have open (KIP-618). Gives the producer id and epoch that
-    /// each has then.
+    /// Fences the producers with these transactional ids, and aborts their open transactions (KIP-618). Returns the new
+    /// producer id and epoch of each transactional id.
+    ///
+    /// Java's equivalent is `Admin.fenceProducers`.
     pub async fn fence_producers<N: Into<String>>(
         &self,
         transactional_ids: impl IntoIterator<Item = N>,
@@ -178,7 +185,8 @@ impl Admin {
             let build = |ids: &[String], _| {
                 Ok(InitProducerIdRequest {
                     transactional_id: ids.first().map(Into::into),
-                    // No transaction follows, but Kafka gives the coordinator's own write this long (KAFKA-16047).
+                    // No transaction follows, but Kafka uses this timeout for the coordinator's own write
+                    // (KAFKA-16047).
                     transaction_timeout_ms: self.cluster().config().request_timeout.as_millis() as i32,
                     ..InitProducerIdRequest::default()
                 })
@@ -192,7 +200,9 @@ impl Admin {
         })
     }
 
-    /// Describes transactional ids, from their coordinators. One that is not known is TRANSACTIONAL_ID_NOT_FOUND.
+    /// Describes the transactions with these ids. An unknown id fails with TRANSACTIONAL_ID_NOT_FOUND.
+    ///
+    /// Java's equivalent is `Admin.describeTransactions`.
     pub async fn describe_transactions<N: Into<String>>(
         &self,
         transactional_ids: impl IntoIterator<Item = N>,
