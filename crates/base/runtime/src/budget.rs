@@ -1,5 +1,5 @@
-//! Byte budgets: how much memory something may hold, and the right to hold a part of it. Who has to wait gets it in the order of
-//! coming: many small requests cannot keep a large one waiting for ever.
+//! Memory budgets, and permits for a part of one. Waiters are served in FIFO order, so small requests cannot starve a
+//! large one.
 //!
 //! Released bytes stay with the thread that acquired them, as credit for its next request, so a steady load writes
 //! nothing that threads share. All credit is collected before a request is rejected or has to wait.
@@ -11,7 +11,7 @@ use tokio::sync::{Mutex, Notify};
 
 use crate::per_thread::{PerThread, shard_count};
 
-/// So many bytes may be held at once. Clones share the budget.
+/// A limit on the bytes that may be held at once. Clones share the budget.
 #[derive(Clone, Debug)]
 pub struct Budget(Arc<State>);
 
@@ -19,8 +19,8 @@ pub struct Budget(Arc<State>);
 struct State {
     pool: Arc<Pool>,
     accounts: PerThread<Arc<Account>>,
-    /// Held by the first waiter: it alone looks at what is given back. The others queue up for it.
-    turn: Mutex<()>,
+    /// Held by the first waiter, which alone competes for released bytes. The other waiters queue on this lock.
+    queue_lock: Mutex<()>,
     lane: Option<Lane>,
 }
 
@@ -34,7 +34,7 @@ struct Pool {
     reserved: AtomicUsize,
     /// How often `reserved` was written.
     writes: AtomicUsize,
-    /// How many wait for what others give back. Nobody is woken while it is 0, which is the rule.
+    /// The number of waiters. It is usually 0, and a release then wakes no task.
     waiting: AtomicUsize,
     freed: Notify,
 }
@@ -63,7 +63,7 @@ impl Pool {
         update(&self.reserved, |held| held.checked_add(bytes).filter(|&sum| held == 0 || sum <= self.limit)).is_some()
     }
 
-    /// Takes bytes back, and wakes the first waiter even if there are none: it may find new credit.
+    /// Releases bytes. Wakes the first waiter even if `bytes` is 0, because it may find new credit.
     fn release(&self, bytes: usize) {
         if bytes > 0 {
             self.writes.fetch_add(1, Ordering::Relaxed);
@@ -75,15 +75,15 @@ impl Pool {
     }
 }
 
-/// Where large requests queue up before they may ask the budget itself.
+/// A smaller budget that large requests must acquire before the main one.
 #[derive(Debug)]
 struct Lane {
-    /// Requests for more than so many bytes are large.
+    /// Requests above this size are large.
     above: usize,
     budget: Budget,
 }
 
-/// One who waits; counted as long as this lives.
+/// Counts a waiter until it is dropped.
 struct Waiting<'a>(&'a AtomicUsize);
 
 impl Waiting<'_> {
@@ -99,7 +99,7 @@ impl Drop for Waiting<'_> {
     }
 }
 
-/// The right to hold some bytes; given back when dropped.
+/// A reservation of bytes from a budget. Dropping it releases them.
 #[derive(Debug)]
 pub struct Permit {
     account: Arc<Account>,
@@ -109,20 +109,20 @@ pub struct Permit {
 }
 
 impl Budget {
-    /// A budget of so many bytes.
+    /// Creates a budget of `limit` bytes.
     pub fn new(limit: usize) -> Budget {
         Budget::of(limit, None)
     }
 
-    /// A budget of which requests for more than `small` bytes leave an eighth to the others: they wait for each other, and nobody else
-    /// waits behind them meanwhile.
+    /// Creates a budget in which requests above `small` bytes leave 1/8 of the limit to smaller ones. Large requests
+    /// wait for each other in a separate queue, where they do not block small ones.
     pub fn with_room_for(small: usize, limit: usize) -> Budget {
         Budget::of(limit, Some(Lane { above: small, budget: Budget::new(limit - limit / 8) }))
     }
 
     fn of(limit: usize, lane: Option<Lane>) -> Budget {
         let pool = Arc::new(Pool { limit, max_credit: limit / 2 / shard_count(), ..Pool::default() });
-        Budget(Arc::new(State { pool, accounts: PerThread::default(), turn: Mutex::new(()), lane }))
+        Budget(Arc::new(State { pool, accounts: PerThread::default(), queue_lock: Mutex::new(()), lane }))
     }
 
     /// Bytes held now. This reads every thread's credit; [`Budget::is_above`] usually does not.
@@ -131,7 +131,7 @@ impl Budget {
         self.0.pool.reserved.load(Ordering::Relaxed).saturating_sub(credit)
     }
 
-    /// Are more than `bytes` held?
+    /// Returns true if more than `bytes` are held.
     #[inline]
     pub fn is_above(&self, bytes: usize) -> bool {
         self.0.pool.reserved.load(Ordering::Relaxed) > bytes && self.used() > bytes
@@ -148,25 +148,27 @@ impl Budget {
         self.0.pool.limit
     }
 
-    /// Is more than half of it held, or does somebody wait?
+    /// Returns true if more than half of the budget is held, or if a task is waiting.
     pub fn is_contended(&self) -> bool {
-        let is_awaited = |budget: &Budget| budget.0.pool.waiting.load(Ordering::Relaxed) > 0;
-        self.is_above(self.limit() / 2) || is_awaited(self) || self.lane_of(usize::MAX).is_some_and(is_awaited)
+        let has_waiters = |budget: &Budget| budget.0.pool.waiting.load(Ordering::Relaxed) > 0;
+        self.is_above(self.limit() / 2) || has_waiters(self) || self.lane_of(usize::MAX).is_some_and(has_waiters)
     }
 
     fn lane_of(&self, bytes: usize) -> Option<&Budget> {
         self.0.lane.as_ref().filter(|lane| bytes > lane.above).map(|lane| &lane.budget)
     }
 
-    /// The right to hold `bytes` more, or nothing; nothing also as long as others wait. A request larger than the whole budget is
-    /// granted when nobody holds anything: it could never be granted otherwise, and one alone is bounded by the caller's own limit.
+    /// Acquires `bytes` without waiting. Returns `None` if they are not available, or if other tasks are waiting.
+    ///
+    /// A request larger than the whole budget is granted when nothing is held. It could never succeed otherwise, and
+    /// the caller's own limit bounds a single request.
     pub fn try_acquire(&self, bytes: usize) -> Option<Permit> {
-        let Some(lane) = self.lane_of(bytes) else { return self.take_in_turn(bytes) };
-        let in_lane = lane.take_in_turn(bytes)?;
-        Some(self.take_in_turn(bytes)?.behind(in_lane))
+        let Some(lane) = self.lane_of(bytes) else { return self.take_unless_queued(bytes) };
+        let in_lane = lane.take_unless_queued(bytes)?;
+        Some(self.take_unless_queued(bytes)?.with_lane_permit(in_lane))
     }
 
-    fn take_in_turn(&self, bytes: usize) -> Option<Permit> {
+    fn take_unless_queued(&self, bytes: usize) -> Option<Permit> {
         if self.0.pool.waiting.load(Ordering::SeqCst) > 0 { None } else { self.take(bytes) }
     }
 
@@ -176,6 +178,7 @@ impl Budget {
         // While a request larger than the budget is held, credit from its released parts must not be spent.
         let has_credit = pool.reserved.load(Ordering::SeqCst) <= pool.limit
             && update(&account.credit, |credit| credit.checked_sub(bytes)).is_some();
+
         if !has_credit && !pool.reserve(bytes) {
             self.collect_credit();
             if !pool.reserve(bytes) {
@@ -193,21 +196,22 @@ impl Budget {
         }
     }
 
-    /// Waits for the right to hold `bytes` more, behind those who wait already. Whoever waits must not hold a part of the same budget:
-    /// those behind may wait for just that.
+    /// Acquires `bytes`, waiting behind earlier waiters. The caller must not hold a permit of the same budget, because
+    /// that can deadlock the waiters.
     pub async fn acquire(&self, bytes: usize) -> Permit {
         let Some(lane) = self.lane_of(bytes) else { return self.wait_for(bytes).await };
         let in_lane = lane.wait_for(bytes).await;
-        self.wait_for(bytes).await.behind(in_lane)
+        self.wait_for(bytes).await.with_lane_permit(in_lane)
     }
 
     async fn wait_for(&self, bytes: usize) -> Permit {
-        if let Some(permit) = self.take_in_turn(bytes) {
+        if let Some(permit) = self.take_unless_queued(bytes) {
             return permit;
         }
-        // Counted before the next look: who gives back either sees the count, or was early enough for the look to find it.
+
+        // Register before the next attempt: a concurrent release either sees the count, or is visible to that attempt.
         let _waiting = Waiting::begin(&self.0.pool.waiting);
-        let _turn = self.0.turn.lock().await;
+        let _first_in_queue = self.0.queue_lock.lock().await;
         loop {
             let freed = self.0.pool.freed.notified();
             tokio::pin!(freed);
@@ -221,23 +225,23 @@ impl Budget {
 }
 
 impl Permit {
-    fn behind(mut self, in_lane: Permit) -> Permit {
+    fn with_lane_permit(mut self, in_lane: Permit) -> Permit {
         self.lane = Some(Box::new(in_lane));
         self
     }
 
-    /// How many bytes it stands for.
+    /// The number of reserved bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Adds the right to hold what another permit of the same budget stands for.
+    /// Adds the bytes of another permit of the same budget.
     pub fn merge(&mut self, mut other: Permit) {
         debug_assert!(Arc::ptr_eq(&self.account.pool, &other.account.pool), "permits of one budget");
         self.bytes += std::mem::take(&mut other.bytes);
     }
 
-    /// Splits off the right to `bytes` of them.
+    /// Moves up to `bytes` into a new permit.
     pub fn split(&mut self, bytes: usize) -> Permit {
         let bytes = bytes.min(self.bytes);
         self.bytes -= bytes;
@@ -303,7 +307,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_waiter_is_woken_by_what_is_given_back() {
+    async fn release_wakes_a_waiter() {
         let budget = Budget::new(10);
         let held = budget.acquire(10).await;
         let waiter = tokio::spawn({
@@ -326,10 +330,10 @@ mod tests {
         let large = wait_for(10);
         tokio::task::yield_now().await;
         drop(first);
-        assert!(budget.try_acquire(1).is_none(), "what is free is meant for who waits");
+        assert!(budget.try_acquire(1).is_none(), "free bytes are reserved for the waiter");
         let small = wait_for(1);
         tokio::task::yield_now().await;
-        assert_eq!(budget.used(), 5, "nobody was let in before it");
+        assert_eq!(budget.used(), 5, "no request overtook the large one");
         drop(second);
         let large = large.await.expect("not cancelled");
         assert_eq!((large.bytes(), budget.used()), (10, 10));
@@ -338,7 +342,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn large_requests_that_wait_for_each_other_hold_no_small_one_up() {
+    async fn waiting_large_requests_do_not_block_small_ones() {
         let budget = Budget::with_room_for(10, 80);
         let first = budget.acquire(30).await;
         assert!(!budget.is_contended());
@@ -354,11 +358,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_gives_up_waiting_lets_the_next_one_pass() {
+    async fn cancelled_waiter_does_not_block_the_next() {
         let budget = Budget::new(10);
         let held = budget.acquire(5).await;
-        let patience = std::time::Duration::from_millis(1);
-        assert!(tokio::time::timeout(patience, budget.acquire(10)).await.is_err());
+        let timeout = std::time::Duration::from_millis(1);
+        assert!(tokio::time::timeout(timeout, budget.acquire(10)).await.is_err());
         assert_eq!(budget.acquire(5).await.bytes(), 5);
         drop(held);
     }

@@ -1,4 +1,4 @@
-//! The clock: wall time for timestamps, monotonic time for deadlines; real, or set by hand in tests.
+//! The clock: wall time for timestamps, and monotonic time for deadlines. Tests can use a manual clock.
 
 mod skew;
 
@@ -6,18 +6,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// Tells the time. Cheap to clone; clones tell the same time.
+/// A source of time. Cheap to clone; clones return the same time.
 #[derive(Clone, Debug)]
 pub struct Clock(Kind);
 
 #[derive(Clone, Debug)]
 enum Kind {
     System { start: Instant },
-    Manual(Arc<Hands>),
+    Manual(Arc<ManualTime>),
 }
 
 #[derive(Debug)]
-struct Hands {
+struct ManualTime {
     wall_ms: AtomicI64,
     monotonic_ns: AtomicU64,
 }
@@ -28,44 +28,44 @@ impl Clock {
         Clock(Kind::System { start: Instant::now() })
     }
 
-    /// A clock that stands still until it is moved.
+    /// A clock that changes only through [`Clock::advance`] and [`Clock::set`].
     pub fn manual(wall_ms: i64) -> Clock {
-        Clock(Kind::Manual(Arc::new(Hands { wall_ms: AtomicI64::new(wall_ms), monotonic_ns: AtomicU64::new(0) })))
+        Clock(Kind::Manual(Arc::new(ManualTime { wall_ms: AtomicI64::new(wall_ms), monotonic_ns: AtomicU64::new(0) })))
     }
 
-    /// Milliseconds since 1970 UTC. May jump when somebody sets the clock.
+    /// Milliseconds since 1970 UTC. May jump when the system clock is set.
     pub fn now_ms(&self) -> i64 {
         match &self.0 {
             Kind::System { .. } => {
                 let machine = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
                 machine.saturating_add(skew::now_ms())
             }
-            Kind::Manual(hands) => hands.wall_ms.load(Ordering::SeqCst),
+            Kind::Manual(time) => time.wall_ms.load(Ordering::SeqCst),
         }
     }
 
-    /// Time since the clock was made; never goes back.
+    /// The time since the clock was created. It never decreases.
     pub fn monotonic(&self) -> Duration {
         match &self.0 {
             Kind::System { start } => start.elapsed(),
-            Kind::Manual(hands) => Duration::from_nanos(hands.monotonic_ns.load(Ordering::SeqCst)),
+            Kind::Manual(time) => Duration::from_nanos(time.monotonic_ns.load(Ordering::SeqCst)),
         }
     }
 
-    /// Moves a manual clock ahead on both scales. The machine's clock is left alone.
+    /// Advances both the wall time and the monotonic time of a manual clock. Does nothing for the system clock.
     pub fn advance(&self, by: Duration) {
-        if let Kind::Manual(hands) = &self.0 {
-            let before = hands.monotonic_ns.fetch_add(by.as_nanos() as u64, Ordering::SeqCst);
-            // Parts of a millisecond add up.
+        if let Kind::Manual(time) = &self.0 {
+            let before = time.monotonic_ns.fetch_add(by.as_nanos() as u64, Ordering::SeqCst);
+            // Fractions of a millisecond accumulate across calls.
             let passed_ms = (before + by.as_nanos() as u64) / 1_000_000 - before / 1_000_000;
-            hands.wall_ms.fetch_add(passed_ms as i64, Ordering::SeqCst);
+            time.wall_ms.fetch_add(passed_ms as i64, Ordering::SeqCst);
         }
     }
 
-    /// Sets a manual clock's wall time ahead or back, as somebody does who sets the machine's clock.
+    /// Sets a manual clock's wall time, to simulate a step of the system clock in either direction.
     pub fn set(&self, wall_ms: i64) {
-        if let Kind::Manual(hands) = &self.0 {
-            hands.wall_ms.store(wall_ms, Ordering::SeqCst);
+        if let Kind::Manual(time) = &self.0 {
+            time.wall_ms.store(wall_ms, Ordering::SeqCst);
         }
     }
 }
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_manual_clock_moves_only_by_hand() {
+    fn manual_clock_changes_only_when_advanced_or_set() {
         let clock = Clock::manual(1_000);
         let same = clock.clone();
         clock.advance(Duration::from_millis(5));

@@ -1,9 +1,9 @@
-//! `Descriptors`: how many of the files and sockets that this process may have open are in use.
+//! `Descriptors`: how close this process is to its open file limit.
 //!
-//! A log directory goes offline when one of its files cannot be opened. So whatever clients can make a node hold stops short of the limit, the less
-//! important things first, and the last sixteenth is for files that are open for a moment.
+//! A log directory goes offline when one of its files cannot be opened. Descriptors that clients can make a node hold
+//! are therefore capped below the limit, the least important first. The last 1/16 is reserved for short-lived files.
 //!
-//! Nothing is counted: the system hands out the lowest number that is free, so the next one says how many below it are taken.
+//! No counter is needed: the kernel assigns the lowest free descriptor, so all numbers below a new one are in use.
 
 use std::os::fd::{AsRawFd, RawFd};
 
@@ -11,7 +11,7 @@ use rustix::fs::{Mode, OFlags};
 
 use crate::host::open_file_limit;
 
-/// How far the descriptors are used up.
+/// The level of file descriptor usage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Descriptors {
     /// Less than half are in use.
@@ -20,14 +20,14 @@ pub enum Descriptors {
     Half,
     /// Three quarters: no further log is opened for a producer, and idle ones are closed.
     Few,
-    /// Seven eighths: no further connection is taken, and only the logs of coordinators are opened.
+    /// Seven eighths: no further connection is accepted, and only the logs of coordinators are opened.
     Scarce,
-    /// Fifteen sixteenths: nothing is opened that would stay open, but for the metadata log.
+    /// Fifteen sixteenths: no long-lived file is opened, except for the metadata log.
     Exhausted,
 }
 
 impl Descriptors {
-    /// As they are now. Takes three system calls.
+    /// The current level. Takes three system calls.
     pub fn now() -> Descriptors {
         match rustix::fs::open("/dev/null", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty()) {
             Ok(next) => Descriptors::when_opening(&next),
@@ -36,7 +36,7 @@ impl Descriptors {
         }
     }
 
-    /// As they were when this file or socket was opened.
+    /// The level at the time when this file or socket was opened.
     pub fn when_opening(opened: &impl AsRawFd) -> Descriptors {
         Descriptors::of(opened.as_raw_fd(), open_file_limit())
     }
@@ -57,7 +57,7 @@ mod tests {
     use super::Descriptors::{self, *};
 
     #[test]
-    fn the_steps_are_parts_of_the_limit() {
+    fn levels_are_fractions_of_the_open_file_limit() {
         let steps = [511, 512, 767, 768, 895, 896, 959, 960].map(|number| Descriptors::of(number, 1024));
         assert_eq!(steps, [Plenty, Half, Half, Few, Few, Scarce, Scarce, Exhausted]);
         assert_eq!(Descriptors::of(i32::MAX, u64::MAX), Plenty);

@@ -346,7 +346,7 @@ impl Credential {
     }
 
     /// For all services in a keytab. The library then tries every key, whatever version a ticket names.
-    /// [`Context::is_for`] shows whose key has fitted.
+    /// [`Context::is_for`] checks which service's key matched.
     pub fn to_accept_any(keytab: &str) -> Result<Credential, GssError> {
         Credential::acquire(None, USAGE_ACCEPT, &[(c"keytab", Some(keytab))])
     }

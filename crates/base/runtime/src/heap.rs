@@ -1,27 +1,30 @@
-//! The program's memory: an allocator that counts, how much a piece of work leaves behind ([`Meter`]), and giving back what is free ([`Ceiling`]).
+//! Heap accounting: a counting allocator, the net allocation of a piece of work ([`Meter`]), and returning free memory
+//! to the operating system ([`Ceiling`]).
 //!
-//! Each thread counts by itself, which costs an addition. In a program whose allocator is not [`Metered`] nothing is counted.
+//! The counters are thread-local, so counting costs one addition. Nothing is counted unless the global allocator is
+//! [`Metered`].
 #![allow(unsafe_code, reason = "an allocator cannot be written without it")]
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 use std::marker::PhantomData;
 
-// These wrap around. They need neither memory nor a destructor, and so can be used at any moment of a thread's life.
+// These counters wrap around. They need no allocation and no destructor, so they are usable during a thread's whole
+// life.
 thread_local! {
     /// Bytes that this thread has allocated.
     static ALLOCATED: Cell<usize> = const { Cell::new(0) };
     /// Bytes that it has freed.
     static FREED: Cell<usize> = const { Cell::new(0) };
-    /// How many were allocated when it last looked at the [`Ceiling`].
-    static LOOKED_AT: Cell<usize> = const { Cell::new(0) };
+    /// The value of `ALLOCATED` when this thread last checked the [`Ceiling`].
+    static LAST_CHECKED: Cell<usize> = const { Cell::new(0) };
 }
 
 /// The allocator of the program.
 #[cfg(feature = "allocator")]
 pub type Allocator = Metered<Mimalloc>;
 
-/// What the program names as its global allocator.
+/// The value for the program's `#[global_allocator]`.
 #[cfg(feature = "allocator")]
 pub const ALLOCATOR: Allocator = Metered(Mimalloc);
 
@@ -64,15 +67,15 @@ unsafe impl GlobalAlloc for Mimalloc {
     }
 }
 
-/// An allocator that counts what another one hands out.
+/// Wraps an allocator, and counts the bytes that it allocates and frees.
 #[derive(Debug)]
 pub struct Metered<A>(pub A);
 
 #[inline]
-fn count(taken: usize, given_back: usize) {
+fn count(taken: usize, freed: usize) {
     // This code is compiled in the crate that names the allocator. At a low level, `LocalKey::set` is not inlined there.
     ALLOCATED.with(|bytes| bytes.set(bytes.get().wrapping_add(taken)));
-    FREED.with(|bytes| bytes.set(bytes.get().wrapping_add(given_back)));
+    FREED.with(|bytes| bytes.set(bytes.get().wrapping_add(freed)));
 }
 
 #[inline]
@@ -80,7 +83,7 @@ fn held() -> usize {
     ALLOCATED.get().wrapping_sub(FREED.get())
 }
 
-// SAFETY: every call is passed on with its arguments, and its result is returned as it is. Counting neither allocates nor unwinds.
+// SAFETY: every call is forwarded with its arguments and its result unchanged. Counting neither allocates nor unwinds.
 unsafe impl<A: GlobalAlloc> GlobalAlloc for Metered<A> {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
@@ -111,47 +114,50 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for Metered<A> {
     }
 }
 
-/// Measures what this thread takes from now on. It cannot leave its thread, and so cannot be held across a wait.
+/// Measures the net allocation of the current thread. It is not `Send`, so a spawned task cannot hold it across an
+/// await.
 #[derive(Debug)]
 pub struct Meter {
-    began: usize,
-    _of_this_thread: PhantomData<*const ()>,
+    baseline: usize,
+    _not_send: PhantomData<*const ()>,
 }
 
 impl Meter {
-    /// Begins at 0.
+    /// Starts measuring at 0.
     #[inline]
     pub fn start() -> Meter {
-        Meter { began: held(), _of_this_thread: PhantomData }
+        Meter { baseline: held(), _not_send: PhantomData }
     }
 
-    /// Bytes that were allocated since, less those that were freed.
+    /// The bytes allocated since the start, minus the bytes freed.
     #[inline]
     pub fn taken(&self) -> isize {
-        held().wrapping_sub(self.began).cast_signed()
+        held().wrapping_sub(self.baseline).cast_signed()
     }
 }
 
-/// Keeps what is free from counting against a budget. The allocator holds on to it for a second, since it is likely to be wanted again; under
-/// a flood that is as much again as is in use.
+/// A threshold of resident memory above which freed memory is returned to the operating system at once.
+///
+/// The allocator normally keeps freed memory for a second, to reuse it. Under heavy load, that can double the resident
+/// size.
 #[derive(Clone, Copy, Debug)]
 pub struct Ceiling {
-    /// While the process has more bytes in RAM, what is free goes back to the system.
+    /// The threshold, in resident bytes of the process.
     pub resident: u64,
-    /// A thread looks each time that it has allocated so many bytes.
+    /// A thread checks the resident size each time that it has allocated this many bytes.
     pub stride: usize,
 }
 
 impl Ceiling {
-    /// To be called often by threads that work for clients; mostly it is one comparison.
+    /// Enforces the threshold. Threads that serve clients should call this often; it usually costs one comparison.
     #[inline]
     pub fn keep(&self) {
-        if ALLOCATED.get().wrapping_sub(LOOKED_AT.get()) < self.stride {
+        if ALLOCATED.get().wrapping_sub(LAST_CHECKED.get()) < self.stride {
             return;
         }
         #[cfg(feature = "allocator")]
-        give_back_at_once(crate::resident_bytes().is_some_and(|bytes| bytes > self.resident));
-        LOOKED_AT.set(ALLOCATED.get());
+        set_immediate_purge(crate::resident_bytes().is_some_and(|bytes| bytes > self.resident));
+        LAST_CHECKED.set(ALLOCATED.get());
     }
 }
 
@@ -159,23 +165,23 @@ impl Ceiling {
 #[cfg(feature = "allocator")]
 const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
 
-/// Begins or ends giving back what is freed. Collecting now and then would not do: a block that is handed out again is in RAM as a whole,
-/// however little of it is used.
+/// Turns immediate purging of freed memory on or off. Periodic collection is not enough: a reused block stays fully
+/// resident, however little of it is used.
 #[cfg(feature = "allocator")]
-fn give_back_at_once(is_wanted: bool) {
+fn set_immediate_purge(is_enabled: bool) {
     use libmimalloc_sys::{mi_collect, mi_option_get, mi_option_set};
-    /// The delay that was in force, while there is none.
-    static USUAL: parking_lot::Mutex<Option<std::ffi::c_long>> = parking_lot::Mutex::new(None);
-    let Some(mut usual) = USUAL.try_lock() else { return };
-    // SAFETY: this is not inside the allocator. The option is one word, written under the lock only; the allocator reads it anew for each
-    // block, and either value is right for any of them.
+    /// The original purge delay, saved while the delay is 0.
+    static SAVED_DELAY: parking_lot::Mutex<Option<std::ffi::c_long>> = parking_lot::Mutex::new(None);
+    let Some(mut saved_delay) = SAVED_DELAY.try_lock() else { return };
+    // SAFETY: this does not run inside the allocator. The option is one word, written only under the lock. The
+    // allocator rereads it for each block, and either value is valid for any block.
     unsafe {
-        if is_wanted {
-            // First: without a delay it does not look for blocks that wait for the end of theirs.
+        if is_enabled {
+            // Collect first: with a delay of 0, mimalloc skips the blocks that are already scheduled for purging.
             mi_collect(true);
-            usual.get_or_insert_with(|| mi_option_get(PURGE_DELAY));
+            saved_delay.get_or_insert_with(|| mi_option_get(PURGE_DELAY));
             mi_option_set(PURGE_DELAY, 0);
-        } else if let Some(delay) = usual.take() {
+        } else if let Some(delay) = saved_delay.take() {
             mi_option_set(PURGE_DELAY, delay);
         }
     }
@@ -193,17 +199,17 @@ mod tests {
 
     #[test]
     #[cfg(feature = "allocator")]
-    fn the_option_is_the_delay_of_a_second() {
+    fn purge_delay_is_restored_to_one_second() {
         // SAFETY: it only reads.
         let delay = || unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY) };
-        give_back_at_once(true);
+        set_immediate_purge(true);
         assert_eq!(delay(), 0);
-        give_back_at_once(false);
+        set_immediate_purge(false);
         assert_eq!(delay(), 1000);
     }
 
     #[test]
-    fn what_is_kept_counts_and_what_is_freed_does_not() {
+    fn meter_reports_net_allocation() {
         let older = black_box(vec![0u8; 500]);
         let meter = Meter::start();
         let mut kept = black_box(Vec::<u8>::with_capacity(1000));

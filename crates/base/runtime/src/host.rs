@@ -1,9 +1,9 @@
-//! Facts about this process: what it takes of the machine, how many files it may open.
+//! Resource usage and limits of this process.
 
 use std::path::Path;
 use std::time::Duration;
 
-/// Memory of this process that is in RAM, in bytes; `None` where the system does not tell.
+/// The resident memory of this process in bytes. `None` if the system does not report it.
 pub fn resident_bytes() -> Option<u64> {
     #[cfg(target_os = "macos")]
     if let Some(usage) = crate::macos::resource_usage() {
@@ -14,17 +14,17 @@ pub fn resident_bytes() -> Option<u64> {
     Some(pages * rustix::param::page_size() as u64)
 }
 
-/// The memory that this process may have, in bytes: the machine's, or less where a control group, such as a container's, says so. `None`
-/// where the system does not tell.
+/// The memory available to this process in bytes: the machine's, or a lower cgroup limit, such as a container's. `None`
+/// if the system does not report it.
 pub fn machine_memory_bytes() -> Option<u64> {
     #[cfg(target_os = "macos")]
     if let Some(bytes) = crate::macos::memory_bytes() {
         return Some(bytes);
     }
-    memory_told_by(|path| std::fs::read_to_string(path).ok())
+    memory_limit_from(|path| std::fs::read_to_string(path).ok())
 }
 
-fn memory_told_by(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+fn memory_limit_from(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let memory = read(Path::new("/proc/meminfo"))?;
     let kibibytes = memory.lines().find_map(|line| line.strip_prefix("MemTotal:")?.trim().strip_suffix(" kB"))?;
     let mut least = kibibytes.parse::<u64>().ok()? * 1024;
@@ -35,7 +35,7 @@ fn memory_told_by(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
             [_, "memory", group] => ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"], group),
             _ => continue,
         };
-        // The limit of every group above counts too. A container may see its own as the root.
+        // The limits of all ancestor cgroups apply too. A container may see its own cgroup as the root.
         let groups = Path::new(group.trim_start_matches('/')).ancestors().map(|it| Path::new(root).join(it));
         let files = groups.flat_map(|group| names.iter().map(move |name| group.join(name)));
         least = files.filter_map(|file| read(&file)?.trim().parse().ok()).fold(least, u64::min);
@@ -43,10 +43,10 @@ fn memory_told_by(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     Some(least)
 }
 
-/// What this process has taken of the machine; `None` where the system does not tell.
+/// The resource usage of this process. A field is `None` if the system does not report it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Usage {
-    /// Time of processors, in the program and in the system for it.
+    /// User and system CPU time.
     pub processor_time: Option<Duration>,
     /// Files and sockets that are open.
     pub open_files: Option<u64>,
@@ -57,7 +57,7 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// What was taken until now.
+    /// The usage so far.
     pub fn now() -> Usage {
         #[cfg(target_os = "macos")]
         if let Some(usage) = crate::macos::resource_usage() {
@@ -82,7 +82,8 @@ impl Usage {
 
 fn processor_time() -> Option<Duration> {
     let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
-    // The program's name comes before, in parentheses, and may hold anything. The fields are the 14th and the 15th of all.
+    // utime and stime are fields 14 and 15. The program name precedes them in parentheses, and may contain any
+    // character.
     let (_, fields) = stat.rsplit_once(')')?;
     let ticks: u64 = fields.split_whitespace().skip(11).take(2).filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
     Some(Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64))
@@ -90,7 +91,7 @@ fn processor_time() -> Option<Duration> {
 
 fn open_files() -> Option<u64> {
     const FOLDER: &str = "/proc/self/fd";
-    // Since Linux 6.2 the length of the folder says it. Where it is 0 they have to be counted.
+    // Since Linux 6.2, the directory's size is the number of descriptors. Older kernels report 0.
     match std::fs::metadata(FOLDER).ok()?.len() {
         0 => Some(std::fs::read_dir(FOLDER).ok()?.count() as u64),
         count => Some(count),
@@ -110,7 +111,7 @@ pub fn raise_open_file_limit() -> u64 {
     // On macOS the hard limit is "unlimited", which setrlimit(2) rejects as a soft limit.
     let highest = lower_limit(now.maximum, kernel_file_limit());
     if lower_limit(now.current, highest) != highest {
-        // A refusal leaves the old limit in force, which the caller is told.
+        // On failure the old limit stays in force, and is returned.
         let _ = setrlimit(Resource::Nofile, Rlimit { current: highest, maximum: now.maximum });
     }
     open_file_limit()
@@ -147,29 +148,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_narrowest_control_group_says_how_much_memory_there_is() {
-        let told = |groups: &str, limits: &[(&str, &str)]| {
+    fn lowest_cgroup_limit_applies() {
+        let limit_of = |groups: &str, limits: &[(&str, &str)]| {
             let files = [&[("/proc/meminfo", "MemTotal:   8000 kB\n"), ("/proc/self/cgroup", groups)], limits].concat();
-            memory_told_by(|path| files.iter().find(|(name, _)| path == Path::new(name)).map(|it| it.1.to_owned()))
+            memory_limit_from(|path| files.iter().find(|(name, _)| path == Path::new(name)).map(|it| it.1.to_owned()))
         };
-        assert_eq!(told("0::/\n", &[("/sys/fs/cgroup/memory.max", "max\n")]), Some(8_192_000));
+        assert_eq!(limit_of("0::/\n", &[("/sys/fs/cgroup/memory.max", "max\n")]), Some(8_192_000));
         let nested = [("/sys/fs/cgroup/a/b/memory.max", "7000\n"), ("/sys/fs/cgroup/a/memory.max", "5000\n")];
-        assert_eq!(told("0::/a/b\n", &nested), Some(5000));
+        assert_eq!(limit_of("0::/a/b\n", &nested), Some(5000));
         let throttled = [nested[0], ("/sys/fs/cgroup/a/memory.high", "4000\n")];
-        assert_eq!(told("0::/a/b\n", &throttled), Some(4000));
+        assert_eq!(limit_of("0::/a/b\n", &throttled), Some(4000));
         let older = [("/sys/fs/cgroup/memory/memory.limit_in_bytes", "3000\n")];
-        assert_eq!(told("5:cpu:/x\n4:memory:/docker/x\n", &older), Some(3000));
+        assert_eq!(limit_of("5:cpu:/x\n4:memory:/docker/x\n", &older), Some(3000));
     }
 
     #[test]
-    fn unlimited_hard_limit_gives_way_to_the_kernels() {
+    fn kernel_limit_caps_an_unlimited_hard_limit() {
         assert_eq!(lower_limit(None, Some(61_440)), Some(61_440));
         assert_eq!(lower_limit(Some(4_096), Some(61_440)), Some(4_096));
         assert_eq!(lower_limit(None, None), None);
     }
 
     #[test]
-    fn the_process_knows_itself() {
+    fn process_usage_and_limits_are_reported() {
         assert!(raise_open_file_limit() > 0);
         if cfg!(any(target_os = "linux", target_os = "macos")) {
             assert!(machine_memory_bytes().is_some() && crate::Disk::os().boot_id().is_some());

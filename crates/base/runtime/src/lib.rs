@@ -1,7 +1,7 @@
 //! The only crate that touches the operating system: clock, disk, random numbers, threads, byte budgets.
 //!
-//! Everything above it asks these types, so that the same code runs on a real machine, in memory inside a test, and in
-//! a simulator under a seed. `unsafe` and platform differences live here and nowhere else.
+//! Higher layers go through these types, so the same code runs on a real machine, in memory in a test, and in a seeded
+//! simulation. `unsafe` code and platform differences are confined to this crate.
 #![allow(clippy::disallowed_methods)]
 
 mod budget;

@@ -1,38 +1,39 @@
-//! Names of hosts: whether this machine finds an address for one.
+//! Checks whether a host name resolves.
 
 use std::io;
 use std::time::Duration;
 
-/// What is known of a host's name.
+/// The result of resolving a host name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HostName {
-    /// It has an address, or is one.
+    /// It resolves, or is an IP address.
     Known,
-    /// It has none.
+    /// It does not exist, or has no address.
     Unknown,
-    /// No name server has said either.
+    /// The lookup timed out, or failed without a definite result.
     Unanswered,
 }
 
-/// How the C libraries (glibc, musl, macOS) say that there is no such name. The standard library passes on their words and not their number.
+/// Fragments of the messages of glibc, musl and macOS for an unknown host. The standard library exposes only the text,
+/// not the error code.
 const NO_SUCH_NAME: [&str; 4] = ["not known", "No address associated", "does not resolve", "no usable address"];
 
-/// Asks for the addresses of a host, and waits so long at the most.
-pub async fn look_up(host: &str, patience: Duration) -> HostName {
-    // Whoever is asked: RFC 6761, section 6.4.
+/// Resolves a host name, waiting at most `timeout`.
+pub async fn look_up(host: &str, timeout: Duration) -> HostName {
+    // Names under `.invalid` never resolve (RFC 6761, section 6.4).
     if host.trim_end_matches('.').ends_with(".invalid") {
         return HostName::Unknown;
     }
-    match tokio::time::timeout(patience, tokio::net::lookup_host((host, 0))).await {
+    match tokio::time::timeout(timeout, tokio::net::lookup_host((host, 0))).await {
         Ok(Ok(_)) => HostName::Known,
-        Ok(Err(error)) => meaning(&error),
+        Ok(Err(error)) => classify_error(&error),
         Err(_) => HostName::Unanswered,
     }
 }
 
-fn meaning(error: &io::Error) -> HostName {
-    let words = error.to_string();
-    if NO_SUCH_NAME.iter().any(|part| words.contains(part)) { HostName::Unknown } else { HostName::Unanswered }
+fn classify_error(error: &io::Error) -> HostName {
+    let message = error.to_string();
+    if NO_SUCH_NAME.iter().any(|part| message.contains(part)) { HostName::Unknown } else { HostName::Unanswered }
 }
 
 #[cfg(test)]
@@ -40,8 +41,9 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_name_that_there_is_not_is_told_from_a_name_server_that_is_not_there() {
-        let failed = |words| meaning(&io::Error::other(format!("failed to lookup address information: {words}")));
+    async fn unknown_host_is_distinguished_from_dns_failure() {
+        let failed =
+            |message| classify_error(&io::Error::other(format!("failed to lookup address information: {message}")));
         assert_eq!(failed("Name or service not known"), HostName::Unknown);
         assert_eq!(failed("Temporary failure in name resolution"), HostName::Unanswered);
         assert_eq!(look_up("localhost", Duration::from_secs(60)).await, HostName::Known);

@@ -1,4 +1,4 @@
-//! `Port`: an open port, at every address under which its clients look for it.
+//! `Port`: a listening TCP port, bound to every address that clients may use for its host.
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -7,10 +7,10 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::socket::listen;
 
-/// An open port.
+/// A listening port.
 ///
-/// `localhost` is 127.0.0.1 and ::1, and each client's system has its own idea of which comes first; some clients try no other. So a port of
-/// that name is open at both.
+/// `localhost` resolves to both 127.0.0.1 and ::1. The order depends on the client's system, and some clients try only
+/// the first address, so `localhost` is bound to both.
 #[derive(Debug)]
 pub struct Port {
     first: TcpListener,
@@ -23,34 +23,34 @@ impl Port {
     /// The host for all IPv4 addresses and no others. `0.0.0.0` accepts both families, as in Java.
     pub const IPV4_ONLY: &str = "::ffff:0.0.0.0";
 
-    /// Opens a port of this host: an address, a name that has one, or nothing for every address of this machine. Port 0 is any free one.
-    /// `backlog` connections may wait to be accepted.
+    /// Binds a port. `host` is an IP address, a host name, or empty for all interfaces. Port 0 selects a free port.
+    /// `backlog` is the length of the accept queue.
     pub async fn open(host: &str, port: u16, backlog: u32) -> io::Result<Port> {
         let addresses: Vec<SocketAddr> = match host {
             Port::IPV4_ONLY => vec![(Ipv4Addr::UNSPECIFIED, port).into()],
             "" | "0.0.0.0" => vec![(Ipv6Addr::UNSPECIFIED, port).into(), (Ipv4Addr::UNSPECIFIED, port).into()],
             host => {
                 let mut found: Vec<_> = tokio::net::lookup_host((host, port)).await?.collect();
-                // As Java's brokers do.
+                // Prefer IPv4, as Kafka does.
                 found.sort_by_key(SocketAddr::is_ipv6);
                 found
             }
         };
         let first = listen_at_first(&addresses, backlog)?;
         let other = match host.eq_ignore_ascii_case("localhost") {
-            true => listen_beside(first.local_addr()?, port == 0, backlog)?,
+            true => listen_on_ipv6_loopback(first.local_addr()?, port == 0, backlog)?,
             false => None,
         };
         Ok(Port { first, other, is_ipv4_wildcard: host == "0.0.0.0" })
     }
 
-    /// Where it is open; where that is at two addresses, the first.
+    /// The bound address, or the first one if there are two.
     pub fn address(&self) -> io::Result<SocketAddr> {
         let bound = self.first.local_addr()?;
         Ok(if self.is_ipv4_wildcard { (Ipv4Addr::UNSPECIFIED, bound.port()).into() } else { bound })
     }
 
-    /// The next connection, and from where it comes. Who gives up waiting loses none.
+    /// Accepts a connection, and returns it with the peer's address. This is cancel safe.
     pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         let Some(other) = &self.other else { return self.first.accept().await };
         tokio::select! {
@@ -59,13 +59,14 @@ impl Port {
         }
     }
 
-    /// Its sockets, for those who accept by themselves.
+    /// Returns the sockets, for callers with their own accept loop.
     pub fn into_sockets(self) -> impl Iterator<Item = TcpListener> {
         [Some(self.first), self.other].into_iter().flatten()
     }
 }
 
-/// Listens at the first address that this machine has. One where somebody else listens is not passed over: he would get some of the clients.
+/// Binds the first address that is available on this machine. An address in use is an error, and is not skipped: the
+/// other process would receive some of the clients.
 fn listen_at_first(addresses: &[SocketAddr], backlog: u32) -> io::Result<TcpListener> {
     let mut result = Err(io::Error::new(ErrorKind::NotFound, "the host name does not resolve"));
     for address in addresses {
@@ -77,15 +78,15 @@ fn listen_at_first(addresses: &[SocketAddr], backlog: u32) -> io::Result<TcpList
     result
 }
 
-/// Listens at ::1 beside 127.0.0.1, where this machine has it.
-fn listen_beside(first: SocketAddr, is_any: bool, backlog: u32) -> io::Result<Option<TcpListener>> {
+/// Binds ::1 in addition to 127.0.0.1, if this machine has that address.
+fn listen_on_ipv6_loopback(first: SocketAddr, is_ephemeral: bool, backlog: u32) -> io::Result<Option<TcpListener>> {
     if first.ip() != IpAddr::V4(Ipv4Addr::LOCALHOST) {
         return Ok(None);
     }
     match listen((Ipv6Addr::LOCALHOST, first.port()).into(), backlog) {
         Ok(other) => Ok(Some(other)),
-        // Nobody has been told the number yet where any would do.
-        Err(error) if error.kind() == ErrorKind::AddrInUse && !is_any => Err(error),
+        // A conflict is ignored for an ephemeral port, which no client knows yet.
+        Err(error) if error.kind() == ErrorKind::AddrInUse && !is_ephemeral => Err(error),
         Err(_) => Ok(None),
     }
 }
@@ -102,7 +103,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn localhost_is_open_at_both_its_addresses() {
+    async fn localhost_binds_both_loopback_addresses() {
         let port = Port::open("localhost", 0, BACKLOG).await.unwrap();
         let number = port.address().unwrap().port();
         let mut addresses = vec![IpAddr::V4(Ipv4Addr::LOCALHOST)];
@@ -116,13 +117,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_port_that_somebody_has_at_one_of_them_is_taken() {
+    async fn localhost_fails_if_either_address_is_in_use() {
         let loopback: [IpAddr; 2] = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
         for address in loopback.into_iter().filter(|address| address.is_ipv4() || has_ipv6()) {
-            let somebody = std::net::TcpListener::bind((address, 0)).unwrap();
-            let taken = somebody.local_addr().unwrap().port();
-            let refused = Port::open("localhost", taken, BACKLOG).await.unwrap_err();
-            assert_eq!(refused.kind(), ErrorKind::AddrInUse, "{address}");
+            let other_listener = std::net::TcpListener::bind((address, 0)).unwrap();
+            let taken = other_listener.local_addr().unwrap().port();
+            let bind_error = Port::open("localhost", taken, BACKLOG).await.unwrap_err();
+            assert_eq!(bind_error.kind(), ErrorKind::AddrInUse, "{address}");
         }
     }
 
@@ -141,7 +142,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_address_is_open_alone() {
+    async fn ip_address_binds_one_socket() {
         let port = Port::open("127.0.0.1", 0, BACKLOG).await.unwrap();
         assert_eq!(port.into_sockets().count(), 1);
     }

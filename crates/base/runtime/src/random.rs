@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// Bytes from the operating system's generator, fit for secrets and ids.
 pub fn random_bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0u8; N];
-    // The system's generator fails only on systems that have none; there nothing can be safe.
+    // This fails only on a system without a generator, where no secure fallback exists.
     getrandom::fill(&mut bytes).expect("the operating system has a random number generator");
     bytes
 }
@@ -16,12 +16,12 @@ pub fn random_bytes<const N: usize>() -> [u8; N] {
 pub struct Random(Option<Arc<AtomicU64>>);
 
 impl Random {
-    /// The operating system's.
+    /// The operating system's generator.
     pub fn system() -> Random {
         Random(None)
     }
 
-    /// The same numbers again for the same seed.
+    /// A deterministic generator: the same seed gives the same sequence.
     pub fn seeded(seed: u64) -> Random {
         Random(Some(Arc::new(AtomicU64::new(seed))))
     }

@@ -1,4 +1,4 @@
-//! `FileSlice`: a piece of a file that travels to a socket without passing through user space.
+//! `FileSlice`: a range of a file that can be sent to a socket without a copy through user space.
 
 use std::io;
 
@@ -13,18 +13,19 @@ pub struct FileSlice {
     pub file: File,
     /// Where the slice begins.
     pub position: u64,
-    /// How long it is.
+    /// The length in bytes.
     pub length: u32,
-    /// The same bytes, where they are in this process's memory anyway.
+    /// The same bytes, if they are already in memory.
     pub bytes: Option<Bytes>,
 }
 
-/// Where a part begins in its buffer. Large buffers begin with a page, and TLS copies the part into another one, behind a header of five
-/// bytes: AMD's Zen 3 takes twenty times as long for a copy that lands a few bytes further into its page than it began.
+/// The offset of a part in its buffer. Large buffers are page-aligned, and TLS copies the part into another one after a
+/// five-byte header. AMD's Zen 3 is twenty times slower when a copy's target is a few bytes further into its page than
+/// its source.
 const HALF_A_PAGE: usize = 2048;
 
 impl FileSlice {
-    /// Copies the slice into memory: for files that are not on disk, for TLS, and for those who look inside.
+    /// Copies the slice into memory: for in-memory files, for TLS, and for callers that parse the bytes.
     pub fn read(&self) -> io::Result<Bytes> {
         if let Some(bytes) = &self.bytes {
             return Ok(bytes.clone());
@@ -34,7 +35,7 @@ impl FileSlice {
         Ok(buffer.into())
     }
 
-    /// The same, but `None` where it would have to wait for the disk.
+    /// Like [`FileSlice::read`], but returns `None` if it would have to wait for the disk.
     pub fn read_if_cached(&self) -> io::Result<Option<Bytes>> {
         #[cfg(target_os = "linux")]
         if let (None, Some(file)) = (&self.bytes, self.file.os_file()) {
@@ -70,7 +71,7 @@ impl FileSlice {
         #[cfg(target_os = "linux")]
         if let Some(file) = self.file.os_file() {
             let _call = self.file.enter(crate::Call::Brief);
-            // Into memory that nobody has cleared first. What is missing then, and why, shows below.
+            // Read into uninitialized memory. The read below completes a short read, or reports the error.
             let _ = rustix::io::pread(file, rustix::buffer::spare_capacity(&mut buffer), position);
         }
         let filled = buffer.len().min(end);

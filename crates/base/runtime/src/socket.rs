@@ -1,4 +1,4 @@
-//! Sockets: what tokio's do not offer — a long backlog, and file slices that go out without a copy.
+//! Socket features that tokio lacks, such as a long accept backlog and zero-copy sends of file slices.
 
 use std::io;
 use std::net::SocketAddr;
@@ -8,11 +8,11 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::FileSlice;
 
-/// Listens on an address with room for `backlog` connections that nobody has accepted yet.
+/// Listens on an address, with an accept queue of `backlog` connections.
 pub fn listen(address: SocketAddr, backlog: u32) -> io::Result<TcpListener> {
     let domain = if address.is_ipv4() { socket2::Domain::IPV4 } else { socket2::Domain::IPV6 };
     let socket = socket2::Socket::new(domain, socket2::Type::STREAM, Some(socket2::Protocol::TCP))?;
-    // A restarted server must not wait for the connections of the former one to fade.
+    // A restarted server must not wait for the previous process's connections to leave TIME_WAIT.
     socket.set_reuse_address(true)?;
     if address.is_ipv6() {
         // The wildcard address must accept IPv4 too, whatever `net.ipv6.bindv6only` says.
@@ -24,7 +24,7 @@ pub fn listen(address: SocketAddr, backlog: u32) -> io::Result<TcpListener> {
     TcpListener::from_std(socket.into())
 }
 
-/// Sets an accepted connection up: answers leave at once; dead peers are noticed; buffers as asked (`None`: the system's own).
+/// Configures an accepted connection: `TCP_NODELAY`, keepalive, and buffer sizes (`None` keeps the system default).
 pub fn prepare(stream: &TcpStream, send_buffer: Option<usize>, receive_buffer: Option<usize>) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = socket2::SockRef::from(stream);
@@ -81,11 +81,11 @@ fn queued_bytes(stream: &std::net::TcpStream, only_unsent: bool) -> Option<usize
     None
 }
 
-/// Is the slice in memory, so that sending it will not wait for the disk? `true` also where nobody can tell.
+/// Returns true if the slice is in the page cache, so that sending it will not block, or if that cannot be determined.
 pub fn is_cached(slice: &FileSlice) -> bool {
     #[cfg(target_os = "linux")]
     if let Some(file) = slice.file.os_file() {
-        // The last byte stands for the slice: read-ahead brings pages in order.
+        // Check only the last byte, because read-ahead loads pages in order.
         let last = slice.position + u64::from(slice.length.saturating_sub(1));
         let mut byte = [0u8; 1];
         let flags = rustix::io::ReadWriteFlags::NOWAIT;
@@ -95,7 +95,7 @@ pub fn is_cached(slice: &FileSlice) -> bool {
     slice.file.read_exact_if_cached_at(&mut [0], slice.position).unwrap_or(true)
 }
 
-/// Brings the slice into the page cache; may wait for the disk, so it belongs on a thread that may wait.
+/// Loads the slice into the page cache. This may block on the disk, so call it on a blocking thread.
 pub fn read_ahead(slice: &FileSlice) -> io::Result<()> {
     let mut scratch = vec![0u8; 256 * 1024];
     let end = slice.position + u64::from(slice.length);
@@ -111,7 +111,7 @@ pub fn read_ahead(slice: &FileSlice) -> io::Result<()> {
     Ok(())
 }
 
-/// Sends bytes that more will follow at once, so that the kernel can put both into one packet (`MSG_MORE`).
+/// Sends bytes with `MSG_MORE`, so that the kernel can put them into one packet with the bytes that follow.
 pub fn try_send_more(stream: &TcpStream, pieces: &[io::IoSlice<'_>]) -> io::Result<usize> {
     #[cfg(target_os = "linux")]
     let sent = stream.try_io(tokio::io::Interest::WRITABLE, || {
@@ -133,7 +133,7 @@ pub fn try_send_slice(stream: &TcpStream, slice: &FileSlice, done: u32) -> io::R
         let sent = stream.try_io(tokio::io::Interest::WRITABLE, || {
             let mut offset = position;
             match rustix::fs::sendfile(stream, file, Some(&mut offset), count) {
-                // The file is shorter than the slice says: nothing that follows could be right.
+                // The file ends before the slice does, so the response cannot be completed.
                 Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),
                 Ok(sent) => Ok(sent),
                 Err(error) => Err(error.into()),

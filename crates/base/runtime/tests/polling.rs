@@ -1,4 +1,5 @@
-//! A thread that waits awake notices what it waits for. In a process of its own, since the epoll is told from all others by being new.
+//! Busy polling must notice new work. This test has its own process, because the runtime identifies its epoll
+//! descriptor as the only new one.
 #![cfg(target_os = "linux")]
 
 use std::io::{Read, Write};
@@ -7,8 +8,8 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 
 #[test]
-fn who_waits_awake_notices_sockets_and_tasks_from_outside() {
-    // What it does not notice waits for so long.
+fn busy_polling_notices_sockets_and_externally_spawned_tasks() {
+    // With this polling time, a missed event makes the test time out.
     let runtime = runtime::serving_threads("polling", 2, Duration::from_secs(24 * 3600)).unwrap();
     let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
     let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
@@ -18,9 +19,9 @@ fn who_waits_awake_notices_sockets_and_tasks_from_outside() {
         tokio::io::copy(&mut reader, &mut writer).await
     });
     let served = (0..200).all(|_| {
-        let (done, heard) = std::sync::mpsc::channel();
+        let (done, receiver) = std::sync::mpsc::channel();
         runtime.spawn(async move { done.send(()) });
-        heard.recv_timeout(Duration::from_secs(60)).is_ok()
+        receiver.recv_timeout(Duration::from_secs(60)).is_ok()
             && client.write_all(&[1]).and_then(|()| client.read_exact(&mut [0])).is_ok()
     });
     runtime.shutdown_background();

@@ -1,4 +1,4 @@
-//! `End`: why a connection ended, in the words of the log.
+//! `End`: why a connection ended, with the text that is logged.
 
 use std::io;
 

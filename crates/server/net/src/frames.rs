@@ -1,4 +1,4 @@
-//! Cuts a stream of bytes into frames: four bytes of length, then that many bytes.
+//! Splits a byte stream into frames: a four-byte length, followed by that many bytes.
 //!
 //! Small requests are read into a buffer of the thread and copied out, so they allocate only their own size.
 //!
@@ -18,8 +18,8 @@ use runtime::{Budget, Permit};
 
 /// The first buffer of a connection that receives more than small requests.
 pub(crate) const FIRST_BUFFER: usize = 64 * 1024;
-/// Up to this size a frame's buffer is made at once where the frame before was as large.
-const MODEST_FRAME: usize = 2 * 1024 * 1024;
+/// Up to this size, a frame's buffer is allocated in one step if the previous frame was as large.
+const MAX_PREALLOCATED_FRAME: usize = 2 * 1024 * 1024;
 /// The length prefix.
 const PREFIX: usize = 4;
 /// A frame up to this size is not charged to the budget. A full pipeline of them fits into the first buffer.
@@ -40,7 +40,7 @@ fn are_whole_frames(mut bytes: &[u8]) -> bool {
     bytes.is_empty()
 }
 
-/// Why the stream cannot be cut further.
+/// Why no further frame can be read from the stream.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FrameError {
     #[error("the frame declares a size of {announced} bytes; between 1 and {limit} are allowed")]
@@ -96,13 +96,13 @@ pub(crate) struct Frames {
     limit: usize,
     /// 0 during authentication, because a bare GSSAPI token can be empty. Otherwise 1.
     min_length: usize,
-    /// Frames up to this size take nothing of the budget.
+    /// Frames up to this size are not charged to the budget.
     uncounted: usize,
     budget: Budget,
     granted: Option<Permit>,
-    /// Length of the last large frame: the next one is likely alike, so its buffer is made in one piece.
+    /// The length of the last large frame. The next one is probably similar, so its buffer is allocated in one step.
     hint: usize,
-    /// About how much has come at once lately.
+    /// An estimate of how many bytes have recently arrived per read.
     burst: usize,
     /// The permit for the second half of a wide buffer.
     wide: Option<Permit>,
@@ -148,7 +148,7 @@ impl Frames {
         }
     }
 
-    /// Where the memory of frames comes from.
+    /// The budget that frames are charged to.
     pub(crate) fn budget(&self) -> &Budget {
         &self.budget
     }
@@ -179,7 +179,7 @@ impl Frames {
         result
     }
 
-    /// The buffer to read into; has room for at least one byte.
+    /// The buffer to read into. It has spare capacity for at least one byte.
     fn read_buffer(&mut self) -> &mut BytesMut {
         if self.buffer.capacity() == self.buffer.len() {
             let read_size = self.read_size();
@@ -208,8 +208,8 @@ impl Frames {
     /// Updates the estimate of how much the client sends at once.
     fn note_read(&mut self, read: usize) {
         let is_full = self.buffer.len() == self.buffer.capacity();
-        let came = if is_full { 2 * FIRST_BUFFER } else { read };
-        self.burst = came.max(self.burst - self.burst / 8);
+        let burst = if is_full { 2 * FIRST_BUFFER } else { read };
+        self.burst = burst.max(self.burst - self.burst / 8);
     }
 
     /// How much is read at once.
@@ -272,11 +272,11 @@ impl Frames {
 
         self.is_first = false;
         let whole = PREFIX + length;
-        self.hint = if length > FIRST_BUFFER { (whole + FIRST_BUFFER).min(MODEST_FRAME) } else { 0 };
+        self.hint = if length > FIRST_BUFFER { (whole + FIRST_BUFFER).min(MAX_PREALLOCATED_FRAME) } else { 0 };
 
         let mut frame = self.buffer.split_to(whole).freeze();
         frame.advance(PREFIX);
-        if whole > MODEST_FRAME && !self.buffer.is_empty() {
+        if whole > MAX_PREALLOCATED_FRAME && !self.buffer.is_empty() {
             // The beginning of the next frame must not keep the memory of this one.
             self.buffer = BytesMut::from(&self.buffer[..]);
             self.block = self.buffer.capacity();
@@ -288,7 +288,7 @@ impl Frames {
         })
     }
 
-    /// Lets the buffer grow towards a frame of so many bytes, if there is memory for that.
+    /// Grows the buffer towards a frame of `whole` bytes, if the budget allows.
     fn grow_for(&mut self, whole: usize) -> Cut {
         let Some(size) = self.next_size(whole) else { return Cut::Incomplete };
 
@@ -298,15 +298,16 @@ impl Frames {
             return Cut::WantsBudget(whole);
         }
 
-        // What follows a small frame is read with its rest.
+        // The rest of a small frame is read together with the bytes that follow it.
         let size = if whole <= FIRST_BUFFER { self.read_size() } else { size };
         self.reserve(size.saturating_sub(self.buffer.len()));
         Cut::Incomplete
     }
 
-    /// The size of the next buffer on the way to a frame of so many bytes; none while this one will do.
+    /// The next buffer size for a frame of `whole` bytes. `None` while the current buffer suffices.
     fn next_size(&self, whole: usize) -> Option<usize> {
-        let (arrived, capacity) = (self.buffer.len(), self.buffer.capacity());
+        let arrived = self.buffer.len();
+        let capacity = self.buffer.capacity();
         if whole <= capacity {
             None
         } else if whole <= FIRST_BUFFER.max(self.hint) {
@@ -397,12 +398,12 @@ mod tests {
 
     #[test]
     fn frames_of_any_length_come_out_whole_while_others_take_and_give_memory() {
-        const EDGES: [usize; 5] = [5, UNCOUNTED, FIRST_BUFFER, 2 * FIRST_BUFFER, MODEST_FRAME];
+        const EDGES: [usize; 5] = [5, UNCOUNTED, FIRST_BUFFER, 2 * FIRST_BUFFER, MAX_PREALLOCATED_FRAME];
         for seed in 0..100 {
             let random = runtime::Random::seeded(seed);
             let below = |end: usize| random.next_u64() as usize % end;
-            let budget = Budget::new(MODEST_FRAME + 16);
-            let mut frames = Frames::new(MODEST_FRAME + 8, budget.clone());
+            let budget = Budget::new(MAX_PREALLOCATED_FRAME + 16);
+            let mut frames = Frames::new(MAX_PREALLOCATED_FRAME + 8, budget.clone());
             let sent: Vec<Vec<u8>> = (0..8).map(|number| vec![number; EDGES[below(5)] - 4 + below(9)]).collect();
             let framed: Vec<_> = sent.iter().map(|it| [&(it.len() as i32).to_be_bytes()[..], it].concat()).collect();
             let stream = framed.concat();
@@ -416,13 +417,13 @@ mod tests {
                     }
                     Cut::WantsBudget(bytes) => {
                         drop(others.take());
-                        frames.grant(budget.try_acquire(bytes).expect("who waits holds nothing himself"));
+                        frames.grant(budget.try_acquire(bytes).expect("a waiting connection holds no permit"));
                     }
                     Cut::Incomplete => {
                         let buffer = frames.read_buffer();
                         let read = (1 + below(1 << below(20))).min(buffer.capacity() - buffer.len()).min(rest.len());
                         assert!(read > 0, "seed {seed}");
-                        buffer.extend_from_slice(rest.split_off(..read).expect("there is so much"));
+                        buffer.extend_from_slice(rest.split_off(..read).expect("the length is within the stream"));
                         frames.note_read(read);
                         others = budget.try_acquire(below(budget.limit()));
                     }
@@ -435,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_outside_the_limit_are_refused() {
+    fn lengths_outside_the_limit_are_rejected() {
         for announced in [0i32, -1, 101, i32::MAX, i32::MIN] {
             let mut frames = Frames::new(100, Budget::new(1_000));
             feed(&mut frames, &announced.to_be_bytes());
@@ -451,22 +452,22 @@ mod tests {
     }
 
     #[test]
-    fn an_announced_length_takes_no_memory_beyond_the_modest() {
+    fn declared_length_does_not_allocate_a_large_buffer() {
         let limit = 100 << 20;
         let mut frames = Frames::new(limit, Budget::new(limit));
         feed(&mut frames, &(limit as i32).to_be_bytes());
         assert!(matches!(frames.cut(), Ok(Cut::Incomplete)));
-        assert!(frames.buffer.capacity() <= 2 * MODEST_FRAME);
+        assert!(frames.buffer.capacity() <= 2 * MAX_PREALLOCATED_FRAME);
     }
 
     #[test]
-    fn who_only_announces_takes_nothing_of_the_budget() {
+    fn length_prefix_alone_is_not_charged_to_the_budget() {
         let budget = Budget::new(1 << 20);
         let mut frames = Frames::new(1 << 20, budget.clone());
         feed(&mut frames, &(500_000i32).to_be_bytes());
         assert!(matches!(frames.cut(), Ok(Cut::Incomplete)));
         assert_eq!(budget.used(), 0);
-        // The buffer is full of what has arrived: now it grows, in steps.
+        // The buffer grows in steps, each time that it is full.
         let mut sent = PREFIX;
         while sent < PREFIX + 500_000 {
             let buffer = frames.read_buffer();
@@ -476,28 +477,28 @@ mod tests {
             match frames.cut().expect("valid") {
                 Cut::Frame(frame) => assert_eq!((frame.len(), sent), (500_000, PREFIX + 500_000)),
                 Cut::Incomplete => assert!(budget.used() <= 2 * sent.max(FIRST_BUFFER)),
-                Cut::WantsBudget(bytes) => panic!("there is room for {bytes}"),
+                Cut::WantsBudget(bytes) => panic!("the budget should cover {bytes} bytes"),
             }
         }
         assert_eq!(sent, PREFIX + 500_000);
     }
 
     #[test]
-    fn who_sends_much_at_once_gets_a_wide_buffer_while_there_is_room() {
+    fn burst_gets_a_wide_buffer_if_the_budget_allows() {
         let budget = Budget::new(1 << 20);
         let mut frames = Frames::new(100_000, budget.clone());
         let read = |frames: &mut Frames, bytes: usize| {
             let buffer = frames.read_buffer();
-            let room = buffer.capacity() - buffer.len();
-            buffer.extend_from_slice(&vec![0; bytes.min(room)]);
-            frames.note_read(bytes.min(room));
+            let spare = buffer.capacity() - buffer.len();
+            buffer.extend_from_slice(&vec![0; bytes.min(spare)]);
+            frames.note_read(bytes.min(spare));
             frames.buffer.clear();
             frames.release_if_empty();
-            room
+            spare
         };
         assert_eq!(read(&mut frames, 80_000), FIRST_BUFFER);
         assert_eq!(read(&mut frames, 80_000), 2 * FIRST_BUFFER);
-        assert_eq!(budget.used(), 0, "at rest nothing is taken");
+        assert_eq!(budget.used(), 0, "an idle connection holds no permit");
         for _ in 0..10 {
             read(&mut frames, 100);
         }
@@ -519,7 +520,7 @@ mod tests {
     }
 
     #[test]
-    fn a_used_up_budget_holds_the_frame_back() {
+    fn exhausted_budget_delays_the_frame() {
         let budget = Budget::new(4000);
         let held = budget.try_acquire(4000);
         let mut frames = Frames::new(3000, budget.clone());
@@ -533,7 +534,7 @@ mod tests {
     }
 
     #[test]
-    fn who_sends_large_frames_waits_for_memory_before_he_holds_one() {
+    fn large_frame_waits_for_a_permit_before_allocating() {
         let (length, budget) = (1_000_000, Budget::new(4 << 20));
         let mut frames = Frames::new(length, budget.clone());
         feed(&mut frames, &[&(length as i32).to_be_bytes()[..], &vec![7; length]].concat());
@@ -551,11 +552,11 @@ mod tests {
         let budget = Budget::new(limit);
         let mut all: Vec<_> = (0..16).map(|_| (Frames::new(length, budget.clone()), true)).collect();
         all.iter_mut().for_each(|(frames, _)| feed(frames, &(length as i32).to_be_bytes()));
-        while all.iter().any(|(_, goes_on)| *goes_on) {
-            for (frames, goes_on) in all.iter_mut().filter(|(_, goes_on)| *goes_on) {
+        while all.iter().any(|(_, is_reading)| *is_reading) {
+            for (frames, is_reading) in all.iter_mut().filter(|(_, is_reading)| *is_reading) {
                 let buffer = frames.read_buffer();
                 buffer.resize(buffer.capacity().min(PREFIX + length - 1), 7);
-                *goes_on = buffer.len() < PREFIX + length - 1 && matches!(frames.cut(), Ok(Cut::Incomplete));
+                *is_reading = buffer.len() < PREFIX + length - 1 && matches!(frames.cut(), Ok(Cut::Incomplete));
             }
         }
         let held: usize = all.iter().map(|(frames, _)| frames.memory()).sum();
@@ -564,18 +565,18 @@ mod tests {
 
     #[test]
     fn a_long_frame_waits_for_memory_once() {
-        let (length, budget) = (5 * MODEST_FRAME, Budget::new(6 * MODEST_FRAME));
-        let held = budget.try_acquire(6 * MODEST_FRAME);
+        let (length, budget) = (5 * MAX_PREALLOCATED_FRAME, Budget::new(6 * MAX_PREALLOCATED_FRAME));
+        let held = budget.try_acquire(6 * MAX_PREALLOCATED_FRAME);
         let mut frames = Frames::new(length, budget.clone());
         feed(&mut frames, &(length as i32).to_be_bytes());
-        feed(&mut frames, &vec![7; MODEST_FRAME]);
+        feed(&mut frames, &vec![7; MAX_PREALLOCATED_FRAME]);
         let spare = frames.buffer.capacity() - frames.buffer.len();
         frames.buffer.extend_from_slice(&vec![7; spare]);
         let Ok(Cut::WantsBudget(wanted)) = frames.cut() else { panic!("there is no memory") };
         assert_eq!(wanted, PREFIX + length);
         drop(held);
         frames.grant(budget.try_acquire(wanted).expect("all of it is free"));
-        let _others = budget.try_acquire(budget.limit() - wanted).expect("the rest is");
+        let _others = budget.try_acquire(budget.limit() - wanted).expect("the rest is free");
         while frames.buffer.len() < wanted {
             assert!(matches!(frames.cut(), Ok(Cut::Incomplete)));
             let some = (frames.buffer.capacity() - frames.buffer.len()).min(wanted - frames.buffer.len());
@@ -596,11 +597,11 @@ mod tests {
         feed(&mut frames, &vec![7; 80_000]);
         assert!(matches!(frames.cut(), Ok(Cut::WantsBudget(80_000))));
         frames.admit(100_000, Budget::new(1 << 20));
-        assert!(matches!(frames.cut(), Ok(Cut::Frame(..))), "who is known has another budget");
+        assert!(matches!(frames.cut(), Ok(Cut::Frame(..))), "an authenticated client uses another budget");
     }
 
     #[test]
-    fn a_frame_gives_its_memory_back_with_its_last_part() {
+    fn permit_is_released_with_the_last_slice_of_a_frame() {
         let budget = Budget::new(1 << 20);
         let mut frames = Frames::new(200_000, budget.clone());
         feed(&mut frames, &200_000i32.to_be_bytes());
@@ -609,14 +610,14 @@ mod tests {
         frames.release_if_empty();
         let name = frame.slice(10..20);
         drop(frame);
-        assert!(budget.used() >= 200_000, "ten bytes of it keep all of it");
+        assert!(budget.used() >= 200_000, "a slice keeps the whole frame alive");
         drop(name);
         assert_eq!(budget.used(), 0);
     }
 
     #[test]
-    fn what_follows_a_large_frame_does_not_keep_its_memory() {
-        let length = 2 * MODEST_FRAME;
+    fn next_frame_does_not_retain_a_large_buffer() {
+        let length = 2 * MAX_PREALLOCATED_FRAME;
         let mut frames = Frames::new(length, Budget::new(4 * length));
         feed(&mut frames, &(length as i32).to_be_bytes());
         feed(&mut frames, &vec![7; length + 1]);

@@ -1,12 +1,13 @@
-//! `Holdings`: how much memory each connection holds, and who has to leave when together they hold too much.
+//! `Holdings`: per-connection memory accounting, and eviction of connections when their total exceeds the limit.
 //!
-//! The budgets for requests and for answers make connections wait before they take more. They cannot know what a request becomes once it is
-//! read, nor how long its answer is. So every connection also says afterwards what it holds, whatever for. Beyond the limit those that hold
-//! most are closed, and nobody begins anything until they are gone: the limit is exceeded by one piece of work a thread.
+//! The request and response budgets make connections wait before they allocate. They cannot predict the size of a
+//! decoded request or of its response, so each connection also reports its actual memory afterwards. Above the limit,
+//! the largest connections are closed, and no request starts until they are gone. The limit is therefore exceeded by at
+//! most one unit of work per thread.
 //!
-//! Those who have not shown who they are go first while they hold more than a quarter, so that no number of them drives out a client that has.
-//! Nor do they keep one out: when the node has all the connections that it may have, those of them leave who came first from the
-//! addresses that have most.
+//! Unauthenticated connections are evicted first while they hold more than a quarter of the limit, so they cannot
+//! displace an authenticated client. They cannot lock one out either: at the node's connection limit, the oldest
+//! unauthenticated connections from the addresses that have the most are closed.
 //!
 //! Connections from other nodes of the cluster stay as long as together they hold at most a quarter.
 
@@ -22,10 +23,11 @@ use runtime::Interrupter;
 use runtime::per_thread::{PerThread, shard_count};
 use tokio_util::sync::CancellationToken;
 
-/// Memory is counted in such steps, and given back two at a time: an ordinary request changes nothing that connections share.
+/// Memory is counted in steps of this size, and released two steps at a time, so an ordinary request writes no shared
+/// state.
 const STEP: usize = 4 * 1024;
 
-/// The memory of all connections of a node. Clones are the same.
+/// The memory accounting of all connections of a node. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Holdings(Arc<Shared>);
 
@@ -37,13 +39,13 @@ struct Shared {
     /// A thread adds its changes to `held` only beyond `max_pending`. Together they are at most a quarter of the limit.
     pending: PerThread<AtomicIsize>,
     max_pending: usize,
-    /// How many were told to leave and are still there.
-    leaving: AtomicUsize,
+    /// The number of evicted connections that have not closed yet.
+    evicting: AtomicUsize,
     evictions: AtomicU64,
     rejections: Rejections,
-    /// How many have not shown who they are.
-    strangers: AtomicUsize,
-    /// By the ids of their connections, which grow; without those that were told to leave.
+    /// The number of unauthenticated connections.
+    unauthenticated: AtomicUsize,
+    /// The connections that are not evicted, by id. Newer connections have higher ids.
     holders: Mutex<HashMap<u64, Arc<Holder>>>,
 }
 
@@ -51,21 +53,21 @@ struct Shared {
 struct Holder {
     from: IpAddr,
     bytes: AtomicUsize,
-    is_known: AtomicBool,
+    is_authenticated: AtomicBool,
     is_peer: AtomicBool,
-    leaves_for: OnceLock<Scarce>,
+    eviction_cause: OnceLock<Shortage>,
     cut: CancellationToken,
     socket: Interrupter,
 }
 
-/// For lack of what a connection is told to leave.
+/// The resource whose shortage caused an eviction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Scarce {
+pub(crate) enum Shortage {
     Memory,
-    Places,
+    Slots,
 }
 
-/// One connection's part. Must outlive the memory that it stands for.
+/// One connection's entry. It must outlive the memory that it accounts for.
 #[derive(Debug)]
 pub(crate) struct Holding {
     all: Holdings,
@@ -74,19 +76,19 @@ pub(crate) struct Holding {
 }
 
 impl Holdings {
-    /// Connections may hold so many bytes together.
+    /// Limits the total memory of all connections to `limit` bytes.
     pub fn new(limit: usize) -> Holdings {
-        let (held, pending, leaving, evictions, rejections, strangers, holders) = Default::default();
+        let (held, pending, evicting, evictions, rejections, unauthenticated, holders) = Default::default();
         let max_pending = limit / 4 / shard_count();
         Holdings(Arc::new(Shared {
             limit,
             held,
             pending,
             max_pending,
-            leaving,
+            evicting,
             evictions,
             rejections,
-            strangers,
+            unauthenticated,
             holders,
         }))
     }
@@ -109,9 +111,10 @@ impl Holdings {
         }
     }
 
-    /// Is too much held, by some who are about to leave? They are woken already, and only need their turn.
+    /// Returns true if the limit is exceeded while evicted connections are closing. Their tasks are already woken, and
+    /// only need to run.
     pub fn is_crowded(&self) -> bool {
-        self.0.leaving.load(Ordering::Relaxed) > 0 && self.is_over_limit()
+        self.0.evicting.load(Ordering::Relaxed) > 0 && self.is_over_limit()
     }
 
     /// How many connections were closed for their memory.
@@ -146,24 +149,24 @@ impl Holdings {
         true
     }
 
-    /// How many connections there are, without those that were told to leave.
+    /// The number of connections, excluding evicted ones.
     pub(crate) fn count(&self) -> usize {
         self.0.holders.lock().len()
     }
 
-    /// A connection begins. `cut` is cancelled when it has to leave.
+    /// Registers a new connection. `cut` is cancelled when it must close.
     pub(crate) fn enter(&self, id: u64, from: IpAddr, cut: CancellationToken, socket: Interrupter) -> Holding {
-        let (bytes, is_known, is_peer, leaves_for) = Default::default();
-        let own = Arc::new(Holder { from, bytes, is_known, is_peer, leaves_for, cut, socket });
-        self.0.strangers.fetch_add(1, Ordering::SeqCst);
+        let (bytes, is_authenticated, is_peer, eviction_cause) = Default::default();
+        let own = Arc::new(Holder { from, bytes, is_authenticated, is_peer, eviction_cause, cut, socket });
+        self.0.unauthenticated.fetch_add(1, Ordering::SeqCst);
         self.0.holders.lock().insert(id, own.clone());
         Holding { all: self.clone(), id, own }
     }
 
-    /// Tells so many to leave that an eighth is free afterwards, since choosing them looks at everybody. One round at a time: the last to leave
-    /// looks again.
-    fn make_room(&self) {
-        let is_due = || self.is_over_limit() && self.0.leaving.load(Ordering::SeqCst) == 0;
+    /// If the limit is exceeded, evicts connections until 1/8 of it is free, because each round scans all connections.
+    /// Only one round runs at a time: the last evicted connection to close checks the limit again.
+    fn enforce_limit(&self) {
+        let is_due = || self.is_over_limit() && self.0.evicting.load(Ordering::SeqCst) == 0;
         if !is_due() {
             return;
         }
@@ -171,41 +174,47 @@ impl Holdings {
         if !is_due() {
             return;
         }
+
         let candidates = holders.iter().map(|(&id, holder)| Candidate {
             id,
             bytes: holder.bytes.load(Ordering::Relaxed),
-            is_known: holder.is_known.load(Ordering::Relaxed),
+            is_authenticated: holder.is_authenticated.load(Ordering::Relaxed),
             is_peer: holder.is_peer.load(Ordering::Relaxed),
         });
-        for holder in choose(candidates.collect(), self.0.limit).iter().filter_map(|id| holders.remove(id)) {
+        for holder in choose_evictions(candidates.collect(), self.0.limit).iter().filter_map(|id| holders.remove(id)) {
             self.0.evictions.fetch_add(1, Ordering::Relaxed);
             self.0.rejections.note(&limits::CONNECTION_MEMORY);
-            self.send_away(&holder, Scarce::Memory);
+            self.evict(&holder, Shortage::Memory);
         }
     }
 
-    /// Somebody has found no place: a quarter of the strangers leaves. Where they are few, they are not what is wrong, and not worth looking at
-    /// everybody for.
-    pub(crate) fn make_places(&self) {
+    /// Evicts a quarter of the unauthenticated connections, after a new connection found no free slot. Does nothing if
+    /// they are less than 1/16 of all connections: they are then not the cause, and not worth a full scan.
+    pub(crate) fn free_connection_slots(&self) {
         let mut holders = self.0.holders.lock();
-        if self.0.leaving.load(Ordering::SeqCst) > 0 || self.0.strangers.load(Ordering::SeqCst) < holders.len() / 16 {
+        if self.0.evicting.load(Ordering::SeqCst) > 0
+            || self.0.unauthenticated.load(Ordering::SeqCst) < holders.len() / 16
+        {
             return;
         }
-        let unknown = holders.iter().filter(|(_, holder)| !holder.is_known.load(Ordering::Relaxed));
-        let mut strangers: Vec<(u64, IpAddr)> = unknown.map(|(&id, holder)| (id, holder.from)).collect();
-        let mut crowds: HashMap<IpAddr, usize> = HashMap::new();
-        strangers.iter().for_each(|(_, from)| *crowds.entry(*from).or_default() += 1);
-        // A login from far away takes longer than a flood needs to make it the oldest.
-        strangers.sort_by_cached_key(|(id, from)| (Reverse(crowds[from]), *id));
-        for holder in strangers[..strangers.len() / 4].iter().filter_map(|(id, _)| holders.remove(id)) {
-            self.send_away(&holder, Scarce::Places);
+
+        let unknown = holders.iter().filter(|(_, holder)| !holder.is_authenticated.load(Ordering::Relaxed));
+        let mut unauthenticated: Vec<(u64, IpAddr)> = unknown.map(|(&id, holder)| (id, holder.from)).collect();
+        let mut per_address: HashMap<IpAddr, usize> = HashMap::new();
+        unauthenticated.iter().for_each(|(_, from)| *per_address.entry(*from).or_default() += 1);
+        // Sort by address first: during a flood, a distant client becomes the oldest before it can finish
+        // authenticating.
+        unauthenticated.sort_by_cached_key(|(id, from)| (Reverse(per_address[from]), *id));
+
+        for holder in unauthenticated[..unauthenticated.len() / 4].iter().filter_map(|(id, _)| holders.remove(id)) {
+            self.evict(&holder, Shortage::Slots);
         }
     }
 
-    /// For one that was taken out of `holders`, under their lock.
-    fn send_away(&self, holder: &Holder, scarce: Scarce) {
-        self.0.leaving.fetch_add(1, Ordering::SeqCst);
-        holder.leaves_for.get_or_init(|| scarce);
+    /// The caller has removed the connection from `holders`, and still holds that lock.
+    fn evict(&self, holder: &Holder, shortage: Shortage) {
+        self.0.evicting.fetch_add(1, Ordering::SeqCst);
+        holder.eviction_cause.get_or_init(|| shortage);
         holder.cut.cancel();
     }
 }
@@ -214,67 +223,74 @@ impl Holdings {
 struct Candidate {
     id: u64,
     bytes: usize,
-    is_known: bool,
+    is_authenticated: bool,
     is_peer: bool,
 }
 
-/// The ids of those who leave.
-fn choose(mut all: Vec<Candidate>, limit: usize) -> Vec<u64> {
-    // Among equals a client stays that has been there for long, and a stranger that has just come: he may be about to log in.
-    all.sort_unstable_by_key(|it| Reverse((it.bytes, if it.is_known { it.id } else { !it.id })));
+/// Returns the ids of the connections to evict.
+fn choose_evictions(mut all: Vec<Candidate>, limit: usize) -> Vec<u64> {
+    // At equal size, keep the older authenticated connection, but the newer unauthenticated one, which may be about to
+    // authenticate.
+    all.sort_unstable_by_key(|it| Reverse((it.bytes, if it.is_authenticated { it.id } else { !it.id })));
+
     let mut held: usize = all.iter().map(|it| it.bytes).sum();
-    let mut of_strangers: usize = all.iter().filter(|it| !it.is_known).map(|it| it.bytes).sum();
-    let (enough, mut leaving) = (limit - limit / 8, Vec::new());
+    let mut unauthenticated_bytes: usize = all.iter().filter(|it| !it.is_authenticated).map(|it| it.bytes).sum();
+    let target = limit - limit / 8;
+    let mut evicting = Vec::new();
+
     all.retain(|it| {
-        let leaves = !it.is_known && held > enough && of_strangers > limit / 4;
-        if leaves {
-            (held, of_strangers) = (held - it.bytes, of_strangers - it.bytes);
-            leaving.push(it.id);
+        let should_evict = !it.is_authenticated && held > target && unauthenticated_bytes > limit / 4;
+        if should_evict {
+            held -= it.bytes;
+            unauthenticated_bytes -= it.bytes;
+            evicting.push(it.id);
         }
-        !leaves
+        !should_evict
     });
-    // Where strangers have made room, nobody else leaves for the sake of the last eighth.
-    let enough = if leaving.is_empty() { enough } else { limit };
-    let mut of_peers: usize = all.iter().filter(|it| it.is_peer).map(|it| it.bytes).sum();
+
+    // If unauthenticated connections were evicted, evict others only down to the limit, and not to free the last 1/8.
+    let target = if evicting.is_empty() { target } else { limit };
+    let mut peer_bytes: usize = all.iter().filter(|it| it.is_peer).map(|it| it.bytes).sum();
     for it in all {
-        if held <= enough {
+        if held <= target {
             break;
         }
         if it.is_peer {
-            if of_peers <= limit / 4 {
+            if peer_bytes <= limit / 4 {
                 continue;
             }
-            of_peers -= it.bytes;
+            peer_bytes -= it.bytes;
         }
         held -= it.bytes;
-        leaving.push(it.id);
+        evicting.push(it.id);
     }
-    leaving
+    evicting
 }
 
 impl Holding {
-    /// The connection holds so many bytes now.
+    /// Reports the connection's current memory in bytes.
     pub(crate) fn set(&self, bytes: usize) {
         let counted = self.own.bytes.load(Ordering::Relaxed);
         if bytes <= counted && counted - bytes < 2 * STEP {
             return;
         }
+
         let bytes = bytes.next_multiple_of(STEP);
         self.own.bytes.store(bytes, Ordering::Relaxed);
         self.all.add(bytes.wrapping_sub(counted).cast_signed());
-        self.all.make_room();
+        self.all.enforce_limit();
     }
 
-    /// The program knows now who is there.
+    /// Marks the connection as authenticated.
     pub(crate) fn admit(&self) {
-        if !self.own.is_known.swap(true, Ordering::Relaxed) {
-            self.all.0.strangers.fetch_sub(1, Ordering::SeqCst);
+        if !self.own.is_authenticated.swap(true, Ordering::Relaxed) {
+            self.all.0.unauthenticated.fetch_sub(1, Ordering::SeqCst);
         }
     }
 
     /// Whether the client has authenticated, or does not have to.
     pub(crate) fn is_admitted(&self) -> bool {
-        self.own.is_known.load(Ordering::Relaxed)
+        self.own.is_authenticated.load(Ordering::Relaxed)
     }
 
     /// As [`Holdings::rejections`].
@@ -287,9 +303,9 @@ impl Holding {
         self.own.is_peer.store(true, Ordering::Relaxed);
     }
 
-    /// Why it was told to leave, if it was.
-    pub(crate) fn leaves_for(&self) -> Option<Scarce> {
-        self.own.leaves_for.get().copied()
+    /// Why the connection was evicted, if it was.
+    pub(crate) fn eviction_cause(&self) -> Option<Shortage> {
+        self.own.eviction_cause.get().copied()
     }
 
     /// As [`Holdings::is_crowded`].
@@ -301,14 +317,16 @@ impl Holding {
 impl Drop for Holding {
     fn drop(&mut self) {
         let shared = &self.all.0;
-        shared.strangers.fetch_sub(usize::from(!self.own.is_known.load(Ordering::Relaxed)), Ordering::SeqCst);
+        shared
+            .unauthenticated
+            .fetch_sub(usize::from(!self.own.is_authenticated.load(Ordering::Relaxed)), Ordering::SeqCst);
         let mut holders = shared.holders.lock();
         self.all.add(-self.own.bytes.load(Ordering::Relaxed).cast_signed());
         if holders.remove(&self.id).is_none() {
-            shared.leaving.fetch_sub(1, Ordering::SeqCst);
+            shared.evicting.fetch_sub(1, Ordering::SeqCst);
         }
         drop(holders);
-        self.all.make_room();
+        self.all.enforce_limit();
     }
 }
 
@@ -318,13 +336,13 @@ mod tests {
 
     impl Holding {
         fn is_evicted(&self) -> bool {
-            self.leaves_for() == Some(Scarce::Memory)
+            self.eviction_cause() == Some(Shortage::Memory)
         }
     }
 
-    fn holder(all: &Holdings, id: u64, steps: usize, is_known: bool) -> Holding {
+    fn holder(all: &Holdings, id: u64, steps: usize, is_authenticated: bool) -> Holding {
         let holding = all.enter(id, [10, 0, 0, 1].into(), CancellationToken::new(), Interrupter::default());
-        if is_known {
+        if is_authenticated {
             holding.admit();
         }
         holding.set(steps * STEP);
@@ -342,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn who_holds_most_leaves_and_nothing_begins_until_he_has() {
+    fn largest_connection_is_evicted_and_requests_wait_until_it_closes() {
         let all = Holdings::new(80 * STEP);
         let (heavy, light) = (holder(&all, 1, 60, true), holder(&all, 2, 20, true));
         assert!(!light.is_crowded());
@@ -383,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_taken_while_others_left_is_looked_at_by_the_last_of_them() {
+    fn last_evicted_connection_rechecks_the_limit() {
         let all = Holdings::new(80 * STEP);
         let (first, second) = (holder(&all, 1, 90, true), holder(&all, 2, 90, true));
         assert!(first.is_evicted() && !second.is_evicted());
@@ -392,41 +410,41 @@ mod tests {
     }
 
     #[test]
-    fn no_number_of_strangers_drives_out_a_client_and_the_oldest_go_first() {
+    fn unauthenticated_flood_evicts_its_oldest_and_never_a_client() {
         let all = Holdings::new(80 * STEP);
         let client = holder(&all, 0, 55, true);
-        let mut strangers = Vec::new();
+        let mut unauthenticated = Vec::new();
         for id in 1..200 {
-            strangers.push(holder(&all, id, 1, false));
-            assert!(!client.is_evicted() && !strangers[strangers.len() - 1].is_evicted());
-            strangers.retain(|stranger| !stranger.is_evicted());
+            unauthenticated.push(holder(&all, id, 1, false));
+            assert!(!client.is_evicted() && !unauthenticated[unauthenticated.len() - 1].is_evicted());
+            unauthenticated.retain(|newcomer| !newcomer.is_evicted());
             assert!(all.used() <= 80 * STEP);
         }
     }
 
     #[test]
-    fn places_are_made_by_the_oldest_strangers_of_the_largest_crowd() {
+    fn slots_are_freed_from_the_oldest_unauthenticated_of_the_busiest_address() {
         let all = Holdings::new(usize::MAX);
-        let mut there: Vec<_> = (0..200).map(|id| holder(&all, id, 1, id >= 8)).collect();
-        let leaving = |there: &[Holding]| -> Vec<u64> {
-            all.make_places();
-            there.iter().filter(|it| it.leaves_for() == Some(Scarce::Places)).map(|it| it.id).collect()
+        let mut connections: Vec<_> = (0..200).map(|id| holder(&all, id, 1, id >= 8)).collect();
+        let evicting = |connections: &[Holding]| -> Vec<u64> {
+            all.free_connection_slots();
+            connections.iter().filter(|it| it.eviction_cause() == Some(Shortage::Slots)).map(|it| it.id).collect()
         };
-        assert!(leaving(&there).is_empty());
-        there.push(all.enter(200, [10, 0, 0, 2].into(), CancellationToken::new(), Interrupter::default()));
-        there.extend((201..228).map(|id| holder(&all, id, 1, false)));
+        assert!(evicting(&connections).is_empty());
+        connections.push(all.enter(200, [10, 0, 0, 2].into(), CancellationToken::new(), Interrupter::default()));
+        connections.extend((201..228).map(|id| holder(&all, id, 1, false)));
         let first = [0, 1, 2, 3, 4, 5, 6, 7, 201];
-        assert_eq!(leaving(&there), first);
-        assert_eq!(leaving(&there), first, "one round at a time");
-        drop(there);
-        assert_eq!((all.0.strangers.load(Ordering::SeqCst), all.0.leaving.load(Ordering::SeqCst)), (0, 0));
+        assert_eq!(evicting(&connections), first);
+        assert_eq!(evicting(&connections), first, "one round at a time");
+        drop(connections);
+        assert_eq!((all.0.unauthenticated.load(Ordering::SeqCst), all.0.evicting.load(Ordering::SeqCst)), (0, 0));
     }
 
     #[test]
-    fn a_client_that_takes_everything_does_not_keep_others_from_logging_in() {
+    fn large_client_does_not_prevent_authentication() {
         let all = Holdings::new(80 * STEP);
-        let (stranger, client) = (holder(&all, 1, 2, false), holder(&all, 2, 79, true));
-        assert!(client.is_evicted() && !stranger.is_evicted());
+        let (newcomer, client) = (holder(&all, 1, 2, false), holder(&all, 2, 79, true));
+        assert!(client.is_evicted() && !newcomer.is_evicted());
     }
 
     #[test]

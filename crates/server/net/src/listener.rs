@@ -20,16 +20,16 @@ use tracing::{debug, info, warn};
 
 use crate::connection::{Bounds, Connection};
 use crate::end::End;
-use crate::holdings::{Holding, Holdings, Scarce};
+use crate::holdings::{Holding, Holdings, Shortage};
 use crate::transport::{IDLE_BYTES, TLS_BUFFER_BYTES, Transport};
 use crate::{ConnectionInfo, Entrance, Service};
 
-/// After a failed accept (no file handles left, for instance) the listener waits so long.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The backoff after a failed accept, for example when no file descriptors are left.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 static NEXT_ID: AtomicU64 = AtomicU64::new(1);
 
-/// Lines that strangers can cause, by kind.
+/// Rate limits for the log lines that unauthenticated clients can trigger.
 static TOO_MANY: Seldom = Seldom::new();
 static NOT_ACCEPTED: Seldom = Seldom::new();
 static NO_FRAME: Seldom = Seldom::new();
@@ -37,31 +37,31 @@ static NO_HANDSHAKE: Seldom = Seldom::new();
 static CLOSED: Seldom = Seldom::new();
 static EVICTED: Seldom = Seldom::new();
 
-/// What a listener allows to those whom the program does not know yet.
+/// The limits for unauthenticated connections.
 #[derive(Clone, Debug)]
 pub struct Admission {
     /// The longest frame in bytes (`sasl.server.max.receive.size`).
     pub frame_bytes: usize,
-    /// A connection that is not known after this time, its TLS handshake included, is closed.
+    /// A connection is closed if it has not authenticated within this time, which includes the TLS handshake.
     pub patience: Duration,
     /// Memory for their requests, shared by all listeners of the node.
     pub budget: Budget,
 }
 
-/// What a listener allows.
+/// The limits of a listener.
 #[derive(Clone, Debug)]
 pub struct Limits {
     /// The longest frame in bytes (`socket.request.max.bytes`).
     pub frame_bytes: usize,
-    /// What holds until the program knows who is there.
+    /// The limits that apply until a client has authenticated.
     pub admission: Admission,
-    /// Requests of one connection that are worked on at once.
+    /// The maximum number of requests in flight on one connection.
     pub pipeline: usize,
-    /// While so many bytes of answers wait on one connection, no further request of it is read.
+    /// A connection reads no further request while this many response bytes wait to be sent.
     pub outbox_bytes: usize,
-    /// A connection that is silent for so long is closed; `None`: never.
+    /// The idle timeout of a connection. `None` disables it.
     pub idle: Option<Duration>,
-    /// Connections that wait to be accepted.
+    /// The length of the accept queue.
     pub backlog: u32,
     /// Send buffer of a socket; `None`: the system's.
     pub send_buffer: Option<usize>,
@@ -69,9 +69,9 @@ pub struct Limits {
     pub receive_buffer: Option<usize>,
     /// Memory for received requests, shared by all listeners of the node.
     pub budget: Budget,
-    /// Memory for answers that wait to be sent, shared by all listeners of the node.
+    /// Memory for responses that wait to be sent, shared by all listeners of the node.
     pub answers: Budget,
-    /// Everything that connections hold, on all listeners of the node.
+    /// Per-connection memory accounting, shared by all listeners of the node.
     pub holdings: Holdings,
 }
 
@@ -83,21 +83,21 @@ pub struct ListenerError {
     pub name: String,
     /// The address as configured.
     pub address: String,
-    /// What the system says.
+    /// The operating system's error.
     pub source: io::Error,
 }
 
-/// How a listener and its connections are ended.
+/// The shutdown signals of a listener and its connections.
 #[derive(Clone, Debug, Default)]
 pub struct Stops {
-    /// Nothing new begins.
+    /// Stops accepting connections and reading requests.
     pub stop: CancellationToken,
-    /// What has begun is not waited for any more.
+    /// Closes connections without waiting for their requests in flight.
     pub cut: CancellationToken,
 }
 
-/// Connections may have half of the descriptors, and none of the last eighth: logs cannot do without.
-/// Protected listeners have a further sixteenth.
+/// Connections may use half of the file descriptors, and none of the last 1/8, which logs need. Protected listeners may
+/// use a further 1/16.
 fn has_descriptor_for(stream: &TcpStream, all: &Holdings, is_protected: bool) -> bool {
     let limit = runtime::open_file_limit();
     let reserved = if is_protected { limit / 16 } else { 0 };
@@ -122,22 +122,22 @@ impl Listener {
         Ok(Listener { name: name.into(), port: opened, address, limits, tls: None })
     }
 
-    /// Connections speak TLS by these settings.
+    /// Enables TLS with these settings.
     pub fn with_tls(self, tls: Option<tls::Shared>) -> Listener {
         Listener { tls, ..self }
     }
 
-    /// Where it listens.
+    /// The bound address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Its name.
+    /// The listener's name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Accepts until `stops.stop`; then connections finish what they have begun, until `stops.cut`.
+    /// Accepts connections until `stops.stop`. They then finish their requests in flight, until `stops.cut`.
     pub async fn serve<S: Service>(self, service: Arc<S>, stops: Stops, tasks: TaskTracker) {
         loop {
             let accepted = tokio::select! {
@@ -149,7 +149,7 @@ impl Listener {
                 Ok((stream, peer)) => self.admit(stream, peer, &service, &stops, &tasks).await,
                 Err(error) => {
                     self.not_accepted(&error);
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    tokio::time::sleep(ACCEPT_BACKOFF).await;
                 }
             }
         }
@@ -164,33 +164,35 @@ impl Listener {
         tasks: &TaskTracker,
     ) {
         if !has_descriptor_for(&stream, &self.limits.holdings, service.is_protected(&self.name)) {
-            self.limits.holdings.make_places();
+            self.limits.holdings.free_connection_slots();
             self.limits.holdings.rejections().note(&limits::DESCRIPTORS);
             return TOO_MANY.say(since_start(), |left_out| {
                 let limit = runtime::open_file_limit();
                 warn!(listener = %self.name, %peer, left_out, limit, "too many connections for the open file limit: raise it (ulimit -n)");
             });
         }
-        let (place, pause) = match service.enter(&self.name, peer.ip()) {
-            Entrance::Open(place, pause) => (place, pause),
-            Entrance::Later(place, after) => {
+
+        let (slot, pause) = match service.enter(&self.name, peer.ip()) {
+            Entrance::Open(slot, pause) => (slot, pause),
+            Entrance::Later(slot, after) => {
                 debug!(listener = %self.name, %peer, "the connection creation rate of this address exceeds its quota");
                 let stop = stops.stop.clone();
                 tasks.spawn(async move {
-                    let _held = (stream, place);
-                    until(after, &stop).await;
+                    let _held = (stream, slot);
+                    sleep_unless_stopped(after, &stop).await;
                 });
                 return;
             }
             Entrance::Full => {
-                self.limits.holdings.make_places();
+                self.limits.holdings.free_connection_slots();
                 return self.too_many(peer, "of the node");
             }
             Entrance::Closed(of) => return self.too_many(peer, of),
         };
         if !pause.is_zero() {
-            until(pause, &stops.stop).await;
+            sleep_unless_stopped(pause, &stops.stop).await;
         }
+
         let prepared = socket::prepare(&stream, self.limits.send_buffer, self.limits.receive_buffer);
         let (Ok(()), Ok(local)) = (prepared, stream.local_addr()) else {
             return debug!(listener = %self.name, %peer, "the connection closed before it was accepted");
@@ -199,32 +201,37 @@ impl Listener {
             Ok(assigned) => assigned,
             Err(error) => return self.not_accepted(&error),
         };
+
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         let info = ConnectionInfo { id, listener: self.name.clone(), peer, local, certificate: None };
         let mut limits = self.limits.clone();
-        let (service, tls) = (service.clone(), self.tls.as_ref().map(tls::Shared::now));
+        let service = service.clone();
+        let tls = self.tls.as_ref().map(tls::Shared::now);
         let stops = Stops { stop: stops.stop.clone(), cut: stops.cut.child_token() };
+
         let stream = Interruptible::new(stream);
         let holding = limits.holdings.enter(id, peer.ip(), stops.cut.clone(), stream.interrupter());
         holding.set(IDLE_BYTES + if tls.is_some() { TLS_BUFFER_BYTES } else { 0 });
+
         let connection = async move {
             let accepted = Instant::now();
             let end = match encrypted(stream, tls, limits.admission.patience, &stops).await {
                 Ok(encrypted) => {
-                    // Shaking hands is a part of logging in.
+                    // The handshake counts towards the authentication timeout.
                     limits.admission.patience = limits.admission.patience.saturating_sub(accepted.elapsed());
                     serve(encrypted, info, limits, service.clone(), stops, &holding).await
                 }
                 Err(end) => end,
             };
-            let end = match holding.leaves_for() {
-                Some(Scarce::Memory) => End::Evicted,
-                Some(Scarce::Places) => End::Displaced,
+
+            let end = match holding.eviction_cause() {
+                Some(Shortage::Memory) => End::Evicted,
+                Some(Shortage::Slots) => End::Displaced,
                 None => end,
             };
             note_limit(&end, &holding, &*service);
             drop(holding);
-            drop(place);
+            drop(slot);
             report(id, peer, end);
         };
         tasks.spawn_on(connection, &target);
@@ -253,26 +260,26 @@ fn assign_runtime(stream: TcpStream) -> io::Result<(TcpStream, Handle)> {
     Ok((stream, target))
 }
 
-/// Waits so long, or until the node stops.
-async fn until(pause: Duration, stop: &CancellationToken) {
+/// Sleeps for `pause`, or until the node stops.
+async fn sleep_unless_stopped(pause: Duration, stop: &CancellationToken) {
     tokio::select! {
         () = stop.cancelled() => {}
         () = tokio::time::sleep(pause) => {}
     }
 }
 
-/// The connection's bytes, and the certificate that the client has shown.
+/// The connection's transport, and the client's certificate.
 type Encrypted = (Transport, Option<Bytes>);
 
-/// Shakes hands where the listener speaks TLS.
+/// Performs the TLS handshake, if the listener uses TLS.
 async fn encrypted(
     stream: Interruptible,
     tls: Option<Arc<tls::rustls::ServerConfig>>,
-    patience: Duration,
+    timeout: Duration,
     stops: &Stops,
 ) -> Result<Encrypted, End> {
     let Some(config) = tls else { return Ok((Transport::Plain(stream), None)) };
-    let handshake = tokio::time::timeout(patience, TlsAcceptor::from(config).accept(BufferedReads::new(stream)));
+    let handshake = tokio::time::timeout(timeout, TlsAcceptor::from(config).accept(BufferedReads::new(stream)));
     let done = tokio::select! {
         biased;
         () = stops.stop.cancelled() => return Err(End::Stopping),
@@ -335,14 +342,14 @@ fn report(id: u64, peer: SocketAddr, end: End) {
             info!(id, %peer, %error, left_out, "closed a connection that does not use the Kafka protocol, or whose request exceeds socket.request.max.bytes");
         }),
         End::Handshake(error) => NO_HANDSHAKE.say(since_start(), |left_out| {
-            let told = error.get_ref().and_then(|inner| inner.downcast_ref::<tls::rustls::Error>());
-            let error = told.map_or_else(|| error.to_string(), tls::reason);
+            let tls_error = error.get_ref().and_then(|inner| inner.downcast_ref::<tls::rustls::Error>());
+            let error = tls_error.map_or_else(|| error.to_string(), tls::reason);
             info!(id, %peer, %error, left_out, "failed TLS handshake");
         }),
         End::Evicted => EVICTED.say(since_start(), |left_out| {
             warn!(id, %peer, reason = %End::Evicted, left_out, "closed a connection");
         }),
-        // What it could not answer the program has said.
+        // `End::Rejected` is not among these, because the service has already logged its cause.
         End::Torn | End::Stalled | End::UnreadResponses | End::Displaced | End::AuthenticationTimeout => {
             CLOSED.say(since_start(), |left_out| {
                 info!(id, %peer, reason = %end, left_out, "closed a connection");

@@ -1,4 +1,4 @@
-//! What waits to be sent on a connection.
+//! `Outbox`: the response segments that wait to be sent on a connection.
 //!
 //! Bytes and small file slices are gathered into one vectored write. Large slices leave by `sendfile`, or with TLS in
 //! parts. File data passes through a buffer of the thread, and what the socket does not take is read again later.
@@ -50,7 +50,7 @@ pub(crate) struct Outbox {
     warming: Option<Load>,
 }
 
-/// How far sending has come. Positions count all bytes of the connection.
+/// The send progress. Positions count all bytes of the connection.
 #[derive(Default)]
 struct Cursor {
     /// The position of the next byte to send.
@@ -144,12 +144,12 @@ impl Outbox {
         }
     }
 
-    /// Bytes that wait.
+    /// The number of unsent bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Bytes of memory that wait.
+    /// The memory that the unsent segments take.
     pub(crate) fn memory(&self) -> usize {
         self.memory + self.segments.len() * size_of::<Segment>()
     }

@@ -1,7 +1,8 @@
-//! `ReadAhead`: who works through old records finds the next ones in memory.
+//! `ReadAhead`: prefetches log data for consumers that read old records.
 //!
-//! The system reads ahead for those who read in order, but a fetch does not: it looks at the far end of its slice first, to find the last
-//! whole batch. So files are thought of in windows, and a reader who enters one has the next read for him, in order and on another thread.
+//! The kernel reads ahead for sequential access, but a fetch is not sequential: it first reads the end of its slice, to
+//! find the last complete batch. Files are therefore divided into windows. When a consumer enters one, another thread
+//! reads the next window sequentially.
 
 use std::io;
 use std::time::Duration;
@@ -12,8 +13,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// Four fetches of the usual size.
 const WINDOW: u32 = 4 * 1024 * 1024;
-/// Windows that are read for one connection at a time.
-const AT_ONCE: usize = 2;
+/// The maximum number of windows that are prefetched at once for one connection.
+const MAX_WINDOWS: usize = 2;
 
 /// The loads that run at once, each on a thread. Further ones wait, so many consumers do not mean many threads.
 const MAX_LOADS: usize = 16;
@@ -46,20 +47,20 @@ async fn run_limited(limit: &Semaphore, read: impl FnOnce() -> io::Result<()> + 
 pub(crate) struct ReadAhead(Vec<Load>);
 
 impl ReadAhead {
-    /// This slice is about to be sent.
+    /// Called before a slice is sent. Prefetches the next window if the slice enters a new one.
     pub(crate) fn follow(&mut self, slice: &FileSlice) {
         let Some(position) = next_window(slice.position, slice.length) else { return };
         let window = FileSlice { file: slice.file.clone(), position, length: WINDOW, bytes: None };
         self.0.retain(|reading| !reading.is_finished());
         // Slices that a client waits for go first.
-        if self.0.len() < AT_ONCE && LOADS.available_permits() > 0 && !socket::is_cached(&window) {
-            // What fails here fails again when it is asked for, and is told then.
+        if self.0.len() < MAX_WINDOWS && LOADS.available_permits() > 0 && !socket::is_cached(&window) {
+            // Errors are ignored here. They occur again, and are reported, when a client fetches these bytes.
             self.0.push(load(window));
         }
     }
 }
 
-/// Where the window begins that lies behind the one which these bytes enter, if they enter one.
+/// If this range enters a new window, returns the start of the window after it.
 fn next_window(position: u64, length: u32) -> Option<u64> {
     let boundary = |position: u64| position.next_multiple_of(WINDOW.into());
     Some(boundary(position + u64::from(length))).filter(|&next| next > boundary(position))
@@ -85,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn each_window_is_asked_for_once_whatever_the_size_of_the_slices() {
+    fn each_window_is_prefetched_once_for_any_slice_size() {
         for length in [20_000, 1_000_000, 1 << 20, WINDOW] {
             let windows = (0..).step_by(length as usize).filter_map(|position| next_window(position, length));
             assert!(windows.take(9).eq((1..10).map(|number| number * u64::from(WINDOW))), "{length}");

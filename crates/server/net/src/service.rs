@@ -10,18 +10,18 @@ use bytes::Bytes;
 use runtime::{Budget, FileSlice};
 use smallvec::SmallVec;
 
-/// Who is connected, and where.
+/// The endpoints and identity of a connection.
 #[derive(Clone, Debug)]
 pub struct ConnectionInfo {
     /// Unique within the process.
     pub id: u64,
     /// The listener's name.
     pub listener: Arc<str>,
-    /// The address of the other side.
+    /// The remote address.
     pub peer: SocketAddr,
-    /// The address that was connected to.
+    /// The local address.
     pub local: SocketAddr,
-    /// The certificate that the other side has shown in the TLS handshake (DER), if it has. It was found good.
+    /// The verified certificate (DER) that the peer presented in the TLS handshake, if any.
     pub certificate: Option<Bytes>,
 }
 
@@ -55,12 +55,12 @@ impl Segment {
 /// The pieces of a response. Most responses have one.
 pub type Segments = SmallVec<[Segment; 1]>;
 
-/// What becomes of a request.
+/// The result of a request.
 #[derive(Debug)]
 pub enum Answer {
-    /// These segments, length prefix included, go out.
+    /// Send these segments, which include the length prefix.
     Send(Segments),
-    /// These segments go out, and then the connection is closed.
+    /// Send these segments, and then close the connection.
     Last(Segments),
     /// The request has no response, as with `acks=0`.
     Nothing,
@@ -115,17 +115,17 @@ pub struct PeerBudgets {
 /// A running request.
 pub type Reply = Pin<Box<dyn Future<Output = Answer> + Send>>;
 
-/// The program behind the listeners.
+/// The request handler behind the listeners.
 pub trait Service: Send + Sync + 'static {
-    /// What the program remembers of one connection; dropped when the connection ends.
+    /// The state of one connection. It is dropped when the connection ends.
     type Session: Send + Sync + 'static;
-    /// What a connection holds for as long as it is open.
+    /// A connection slot, held while the connection is open.
     type Place: Send + 'static;
 
     /// Decides about a new connection to the listener of this name.
     fn enter(&self, listener: &Arc<str>, address: IpAddr) -> Entrance<Self::Place>;
 
-    /// Do the cluster's nodes have this listener to themselves? It has file descriptors that clients cannot take.
+    /// Whether this listener is only for the cluster's nodes. It then has file descriptors that clients cannot take.
     fn is_protected(&self, _listener: &str) -> bool {
         false
     }
@@ -141,7 +141,7 @@ pub trait Service: Send + Sync + 'static {
         None
     }
 
-    /// Bytes of memory that the program keeps for this connection beyond what every one takes.
+    /// The bytes of memory that the service keeps for this connection, beyond the fixed cost of every connection.
     fn memory(&self, session: &Self::Session) -> usize;
 
     /// The request's API key, which is passed to [`Service::sent_late`].
@@ -150,8 +150,8 @@ pub trait Service: Send + Sync + 'static {
     /// Whether this number is the key of a known API.
     fn is_api_key(&self, key: i16) -> bool;
 
-    /// A frame has arrived. The reply is polled once before the next frame of the connection is looked at, so whatever
-    /// it does before its first wait happens in the order of the requests.
+    /// Handles a frame. The returned future is polled once before the connection's next frame is handled, so the work
+    /// before its first await runs in request order.
     fn call(&self, session: &Arc<Self::Session>, frame: Bytes) -> Reply;
 
     /// Does a request in flight keep later ones from starting? That may end only in a poll of its reply, because

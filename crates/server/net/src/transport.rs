@@ -1,6 +1,6 @@
-//! `Transport`: a connection's bytes, in the clear or through TLS.
+//! `Transport`: a connection's byte stream, in plaintext or through TLS.
 //!
-//! In the clear, slices of files leave by `sendfile`. Through TLS they are read into memory, piece by piece, and encrypted.
+//! In plaintext, file slices are sent with `sendfile`. With TLS they are read into memory in parts, and encrypted.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -13,21 +13,21 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
-/// The time that the last record of TLS may take.
-const FAREWELL: Duration = Duration::from_secs(1);
+/// The timeout for sending the TLS `close_notify` alert.
+const CLOSE_NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// About what a connection takes that does nothing: its task, its timer, what the program remembers of it.
+/// The approximate memory of an idle connection: its task, its timer and its session.
 pub(crate) const IDLE_BYTES: usize = 6 * 1024;
 /// What an idle TLS connection takes on top: its keys, and the 4 KiB into which rustls reads.
 const TLS_BYTES: usize = 9 * 1024;
 /// The largest TLS record. rustls buffers one while it arrives, and one that is decrypted and not yet read.
 const TLS_RECORD_BYTES: usize = 18 * 1024;
-/// What it may take beyond that: for a message of the handshake, or for records that the socket has not taken.
+/// The further memory for a handshake message, or for records that the socket has not accepted yet.
 pub(crate) const TLS_BUFFER_BYTES: usize = 64 * 1024;
 
-/// A connection's bytes.
+/// A connection's byte stream.
 pub(crate) enum Transport {
-    /// In the clear.
+    /// Plaintext.
     Plain(Interruptible),
     /// Through TLS.
     Tls(Box<Tls>, TlsMemory),
@@ -59,7 +59,7 @@ impl Transport {
         Transport::Tls(Box::new(stream), memory)
     }
 
-    /// About how much memory the connection takes without its requests and answers.
+    /// The approximate memory of the connection, without its requests and responses.
     pub(crate) fn memory(&self) -> usize {
         match self {
             Transport::Plain(_) => IDLE_BYTES,
@@ -81,7 +81,7 @@ impl Transport {
         }
     }
 
-    /// Reads once into the buffer's room.
+    /// Reads once into the buffer's spare capacity.
     pub(crate) fn poll_read(&mut self, context: &mut Context<'_>, buffer: &mut BytesMut) -> Poll<io::Result<usize>> {
         match self {
             Transport::Plain(stream) => tokio_util::io::poll_read_buf(Pin::new(stream), context, buffer),
@@ -102,7 +102,7 @@ impl Transport {
         }
     }
 
-    /// Writes what it takes of these pieces.
+    /// Writes a prefix of these pieces, and returns its length.
     pub(crate) fn poll_write(&mut self, context: &mut Context<'_>, pieces: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
         match (self, pieces) {
             (Transport::Plain(stream), [one]) => Pin::new(stream).poll_write(context, one),
@@ -112,7 +112,7 @@ impl Transport {
         }
     }
 
-    /// Ready when everything that was written is on its way. In the clear it always is.
+    /// Ready when all written bytes have reached the socket. Always ready in plaintext.
     pub(crate) fn poll_flush(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Transport::Plain(_) => Poll::Ready(Ok(())),
@@ -120,15 +120,15 @@ impl Transport {
         }
     }
 
-    /// Says goodbye where the protocol has a word for it, so that the other side can tell the end from a cut.
+    /// With TLS, sends `close_notify`, so that the peer can distinguish a clean close from a truncation.
     pub(crate) async fn close(&mut self) {
         if let Transport::Tls(stream, _) = self {
-            // Whoever does not take it within the time has gone.
-            let _ = tokio::time::timeout(FAREWELL, stream.shutdown()).await;
+            // A peer that does not accept it in time is treated as disconnected.
+            let _ = tokio::time::timeout(CLOSE_NOTIFY_TIMEOUT, stream.shutdown()).await;
         }
     }
 
-    /// The socket, where a slice of a file can go straight to it.
+    /// The socket of a plaintext connection, for `sendfile`.
     pub(crate) fn plain(&self) -> Option<&TcpStream> {
         match self {
             Transport::Plain(stream) => Some(stream),
@@ -168,7 +168,7 @@ pub(crate) fn poll_write_with(
     loop {
         ready!(stream.poll_write_ready(context))?;
         match write() {
-            // The readiness was stale; asking again registers for the next.
+            // The readiness was stale. Polling again registers the waker.
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             sent => return Poll::Ready(sent),
         }

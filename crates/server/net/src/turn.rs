@@ -1,16 +1,17 @@
-//! `Turn`: how much a connection receives before the others of its thread are served.
+//! `Turn`: a connection's time slice, measured in the bytes that it receives before it yields to other tasks.
 //!
-//! tokio ends a task's turn after 128 reads and writes, however large they are. For a producer of large batches that is tens of
-//! milliseconds, in which its thread serves nobody else and, where the other threads sleep, nobody asks the system what has arrived.
+//! tokio makes a task yield after 128 reads and writes, regardless of their size. For a producer of large batches that
+//! takes tens of milliseconds. Meanwhile its thread serves no other connection, and if the other workers are asleep, no
+//! thread polls for I/O events.
 
 use std::future::Future;
 use std::pin::pin;
 use std::task::{Context, Poll};
 
-/// Takes about as long as a round trip within a data centre.
+/// Receiving this much takes about as long as a round trip within a data centre.
 const TURN_BYTES: usize = 256 * 1024;
 
-/// What a connection has received since its task was woken.
+/// The bytes that a connection has received since its task was woken.
 #[derive(Debug, Default)]
 pub(crate) struct Turn {
     received: usize,
@@ -21,8 +22,8 @@ impl Turn {
         self.received += bytes;
     }
 
-    /// `Pending` when the turn is over. The task is woken again behind all whose sockets are ready.
-    pub(crate) fn poll_go_on(&self, context: &mut Context<'_>) -> Poll<()> {
+    /// `Pending` when the time slice is used up. The task runs again after the tasks whose sockets are ready.
+    pub(crate) fn poll_continue(&self, context: &mut Context<'_>) -> Poll<()> {
         if self.received < TURN_BYTES { Poll::Ready(()) } else { pin!(tokio::task::yield_now()).poll(context) }
     }
 }
@@ -38,7 +39,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_always_has_more_to_read_lets_another_socket_be_served() {
+    async fn busy_connection_yields_to_another_socket() {
         let (mut client, mut server) = UnixStream::pair().unwrap();
         let other = tokio::spawn(async move { server.read_u8().await });
         client.write_u8(1).await.unwrap();
@@ -46,7 +47,7 @@ mod tests {
         let busy = poll_fn(move |context| {
             let mut turn = Turn::default();
             while !other.is_finished() {
-                ready!(turn.poll_go_on(context));
+                ready!(turn.poll_continue(context));
                 turn.note_read(1024);
                 received += 1024;
                 assert!(received <= 2 * TURN_BYTES, "the other one still waits");

@@ -1,5 +1,5 @@
-//! What shows whether files are still those that an earlier process left: the boot id, the mount, and a file's
-//! identity and change time.
+//! Identifiers that show whether files are unchanged since an earlier process wrote them: the boot id, the mount, and a
+//! file's identity and change time.
 
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -10,7 +10,7 @@ use std::time::UNIX_EPOCH;
 use super::{Disk, Kind};
 
 impl Disk {
-    /// A word that stays the same as long as unflushed writes survive, that is, until the machine restarts. `None` if
+    /// An id that stays the same as long as unflushed writes survive, that is, until the machine restarts. `None` if
     /// the operating system has none.
     pub fn boot_id(&self) -> Option<String> {
         match &self.0 {
@@ -48,8 +48,8 @@ impl Disk {
         directories.iter().find_map(|it| std::fs::metadata(it).ok()).map(|it| it.ino())
     }
 
-    /// Tells a file from its copies: its creation time, or else its inode number. `chown` and `chmod` do not change it.
-    /// Always 0 for a file on a disk in memory.
+    /// Distinguishes a file from its copies: its creation time, or else its inode number. `chown` and `chmod` do not
+    /// change it. Always 0 for a file on a disk in memory.
     pub fn file_identity(&self, path: &Path) -> io::Result<u64> {
         if self.is_memory() {
             return if self.exists(path) { Ok(0) } else { Err(io::ErrorKind::NotFound.into()) };

@@ -1,4 +1,4 @@
-//! A disk in memory: for tests, and for brokers that keep nothing.
+//! An in-memory disk, for tests and for brokers without persistence.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
@@ -28,7 +28,7 @@ pub(super) struct MemoryFile {
     content: RwLock<Vec<u8>>,
 }
 
-/// A held lock; gives the name free when dropped.
+/// A held lock. Dropping it unlocks the path.
 #[derive(Debug)]
 pub(super) struct HeldLock {
     path: PathBuf,

@@ -41,18 +41,18 @@ pub enum Open {
     Read,
     /// For reading and writing; it must exist.
     ReadWrite,
-    /// For reading and writing; made when missing.
+    /// For reading and writing; it is created if it is missing.
     Create,
     /// For reading and writing; it must not exist.
     CreateNew,
 }
 
-/// One name in a directory.
+/// A directory entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// The name without the path.
     pub name: String,
-    /// A directory?
+    /// Whether the entry is a directory.
     pub is_dir: bool,
     /// Length in bytes; 0 for directories.
     pub length: u64,
@@ -67,10 +67,10 @@ pub struct FileStamp {
     pub modified_ns: i64,
 }
 
-/// Room on the file system that holds a path.
+/// The size and free space of a file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space {
-    /// Bytes in all.
+    /// The total size in bytes.
     pub total: u64,
     /// Bytes that this process may still use.
     pub available: u64,
@@ -88,7 +88,7 @@ enum LockKind {
     Simulated(simulated::HeldLock),
 }
 
-/// An open file, shared by its clones. Reads and writes name their position.
+/// An open file, shared by its clones. All reads and writes are positional.
 #[derive(Clone, Debug)]
 pub struct File(FileKind);
 
@@ -131,7 +131,7 @@ impl Disk {
         !matches!(self.0, Kind::Os)
     }
 
-    /// How far the process's descriptors are used up, where files of this disk take any.
+    /// The process's file descriptor usage. Always `Plenty` for a disk in memory, which uses no descriptors.
     pub fn descriptors(&self) -> Descriptors {
         if self.is_memory() { Descriptors::Plenty } else { Descriptors::now() }
     }
@@ -139,7 +139,8 @@ impl Disk {
     /// Runs work that may wait for a disk. On a worker of a multi-threaded runtime, the worker's other tasks continue
     /// on another thread. Not for tasks of a `LocalSet`.
     pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
-        let (mut work, mut result) = (Some(work), None);
+        let mut work = Some(work);
+        let mut result = None;
         hand_off(&mut || result = work.take().map(|work| work()));
         result.unwrap_or_else(|| unreachable!("the work runs once"))
     }
@@ -164,8 +165,8 @@ impl Disk {
         }
     }
 
-    /// The whole content of a file that somebody else has named. A device, a pipe and what has more than `limit` bytes are errors: reading them may
-    /// never end.
+    /// Reads a whole file whose path comes from an untrusted source. Fails for a device, a pipe or a file above `limit`
+    /// bytes, because reading these may never end.
     pub fn read_at_most(&self, path: &Path, limit: usize) -> io::Result<Vec<u8>> {
         if matches!(self.0, Kind::Os) && !std::fs::metadata(path)?.is_file() {
             return Err(io::Error::other("it is not a regular file"));
@@ -189,8 +190,9 @@ impl Disk {
         })
     }
 
-    /// Replaces a file in one step and durably: after a crash it is either the old one or the new one, and after the
-    /// return it is the new one (temporary file, sync, rename, sync of the directory).
+    /// Replaces a file atomically and durably: writes a temporary file, fsyncs it, renames it, and fsyncs the
+    /// directory. A crash during the call leaves the old or the new content, and a crash after it leaves the new
+    /// content.
     pub fn write_durably(&self, path: &Path, content: &[u8]) -> io::Result<()> {
         let _call = self.enter(path, Call::Lengthy);
         match &self.0 {
@@ -200,7 +202,7 @@ impl Disk {
         }
     }
 
-    /// Replaces a file in one step, without waiting for the disk.
+    /// Replaces a file atomically, without an fsync.
     pub fn write_replacing(&self, path: &Path, content: &[u8]) -> io::Result<()> {
         let _call = self.enter(path, Call::Lengthy);
         match &self.0 {
@@ -210,7 +212,7 @@ impl Disk {
         }
     }
 
-    /// Makes a directory and those above it.
+    /// Creates a directory and its missing parents.
     pub fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         let _call = self.enter(path, Call::Lengthy);
         match &self.0 {
@@ -220,14 +222,14 @@ impl Disk {
         }
     }
 
-    /// The same, and their names survive a loss of power as soon as anything in them does.
+    /// Like [`Disk::create_dir_all`], and fsyncs the parent of each new directory so that it survives a power loss.
     pub fn create_dir_all_durably(&self, path: &Path) -> io::Result<()> {
         let missing: Vec<&Path> = path.ancestors().take_while(|path| !self.exists(path)).collect();
         self.create_dir_all(path)?;
         missing.iter().filter_map(|path| path.parent()).try_for_each(|parent| self.sync_dir(parent))
     }
 
-    /// What a directory holds, sorted by name.
+    /// The entries of a directory, sorted by name.
     pub fn list(&self, path: &Path) -> io::Result<Vec<Entry>> {
         Ok(self.list_with_stamps(path)?.into_iter().map(|(entry, _)| entry).collect())
     }
@@ -264,7 +266,7 @@ impl Disk {
         }
     }
 
-    /// Removes a directory and what is in it.
+    /// Removes a directory and its contents.
     pub fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         let _call = self.enter(path, Call::Lengthy);
         match &self.0 {
@@ -274,7 +276,7 @@ impl Disk {
         }
     }
 
-    /// Makes renames, new and removed names in a directory durable.
+    /// Fsyncs a directory, which makes its created, renamed and removed entries durable.
     pub fn sync_dir(&self, path: &Path) -> io::Result<()> {
         let _call = self.enter(path, Call::Lengthy);
         match &self.0 {
@@ -293,7 +295,7 @@ impl Disk {
         }
     }
 
-    /// Room on the file system that holds `path`.
+    /// The size and free space of the file system that contains `path`.
     pub fn free_space(&self, path: &Path) -> io::Result<Space> {
         let _call = self.enter(path, Call::Brief);
         match &self.0 {
@@ -303,7 +305,7 @@ impl Disk {
         }
     }
 
-    /// Locks a file, making it when missing. `None`: somebody else holds it.
+    /// Locks a file, creating it if it is missing. Returns `None` if it is already locked.
     pub fn lock(&self, path: &Path) -> io::Result<Option<Lock>> {
         Ok(match &self.0 {
             Kind::Os => lock::lock(path)?.map(|file| Lock(LockKind::Os(file))),
@@ -372,8 +374,8 @@ impl File {
         if self.read_at(buffer, offset)? == buffer.len() { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
     }
 
-    /// Writes all pieces one behind the other from `offset`, in one system call where the system lets it. After an error
-    /// any part of them may be in the file.
+    /// Writes the pieces contiguously from `offset`, in one system call where possible. After an error, any part of
+    /// them may be in the file.
     pub fn write_all_at(&self, pieces: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
         let _call = self.enter(Call::Brief);
         match &self.0 {
@@ -386,7 +388,7 @@ impl File {
         }
     }
 
-    /// Makes what was written durable, its length included.
+    /// Flushes the file's data and length to disk (`fdatasync`).
     pub fn sync_data(&self) -> io::Result<()> {
         let _call = self.enter(Call::Fsync);
         match &self.0 {
@@ -396,7 +398,7 @@ impl File {
         }
     }
 
-    /// Cuts the file to `length`, or fills it up with zeros.
+    /// Truncates the file to `length`, or extends it with zeros.
     pub fn set_len(&self, length: u64) -> io::Result<()> {
         let _call = self.enter(Call::Lengthy);
         match &self.0 {
@@ -409,8 +411,9 @@ impl File {
         }
     }
 
-    /// Puts blocks aside for these bytes, so that writing them costs less. The length does not change; [`File::set_len`] gives back
-    /// what lies behind it. A hint: a system that cannot do so refuses.
+    /// Preallocates blocks for this range (`fallocate`), which makes writing it cheaper. The length does not change,
+    /// and [`File::set_len`] frees the blocks beyond it. This is only an optimization, and fails where it is not
+    /// supported.
     pub fn reserve(&self, offset: u64, length: u64) -> io::Result<()> {
         let _call = self.enter(Call::Lengthy);
         match &self.0 {
@@ -419,7 +422,7 @@ impl File {
         }
     }
 
-    /// Whether blocks are behind the whole file. False for an empty or sparse file of the operating system.
+    /// Whether the whole file has allocated blocks. False for an empty or sparse file of the operating system.
     pub fn is_allocated(&self) -> io::Result<bool> {
         match &self.0 {
             FileKind::Os(file) => file.is_allocated(),
@@ -427,7 +430,7 @@ impl File {
         }
     }
 
-    /// Makes the file this long, with blocks behind all of it: removing it makes room for as much.
+    /// Extends the file to `length` and allocates all its blocks, so that removing it frees that much disk space.
     pub fn allocate(&self, length: u64) -> io::Result<()> {
         let _call = self.enter(Call::Lengthy);
         match &self.0 {
@@ -447,7 +450,7 @@ impl File {
         }
     }
 
-    /// When it was last written, in milliseconds since 1970; `None` where the disk does not remember that.
+    /// The modification time in milliseconds since 1970. `None` for a disk in memory.
     pub fn modified_ms(&self) -> io::Result<Option<i64>> {
         match &self.0 {
             FileKind::Os(file) => file.modified_ms().map(Some),
@@ -455,12 +458,12 @@ impl File {
         }
     }
 
-    /// Empty?
+    /// Whether the length is 0.
     pub fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
 
-    /// The operating system's file, where it is one.
+    /// The underlying file. `None` for a disk in memory.
     #[cfg(target_os = "linux")]
     pub(crate) fn os_file(&self) -> Option<&std::fs::File> {
         match &self.0 {
@@ -474,24 +477,29 @@ impl File {
 mod tests {
     use super::*;
 
-    /// What must hold on every disk.
-    fn behaves(disk: &Disk, root: PathBuf) {
+    /// Checks the behaviour that all kinds of disk share.
+    fn check_disk_contract(disk: &Disk, root: PathBuf) {
         let dir = root.join("t-0");
         disk.create_dir_all(&dir).unwrap();
+
         let path = dir.join("a.log");
         assert!(disk.open(&path, Open::Read).is_err());
         let file = disk.open(&path, Open::CreateNew).unwrap();
         assert!(disk.open(&path, Open::CreateNew).is_err());
+
         file.write_all_at(&[IoSlice::new(b"hello "), IoSlice::new(b""), IoSlice::new(b"world")], 0).unwrap();
         file.write_all_at(&[IoSlice::new(b"W")], 6).unwrap();
         file.sync_data().unwrap();
         assert_eq!(disk.read(&path).unwrap(), b"hello World");
+
         let mut buffer = [0u8; 20];
         assert_eq!(file.read_at(&mut buffer, 6).unwrap(), 5);
         assert_eq!(file.read_at(&mut buffer, 99).unwrap(), 0);
         assert!(file.read_exact_at(&mut buffer, 0).is_err());
+
         file.set_len(5).unwrap();
         assert_eq!(file.len().unwrap(), 5);
+
         disk.write_durably(&dir.join("b"), b"1").unwrap();
         let before = disk.list_with_stamps(&dir).unwrap();
         disk.write_replacing(&dir.join("b"), b"22").unwrap();
@@ -499,14 +507,17 @@ mod tests {
         assert!(before[0] == after[0] && before[1].1 != after[1].1, "only the replaced file has a new stamp");
         let names: Vec<_> = disk.list(&dir).unwrap().into_iter().map(|e| (e.name, e.is_dir, e.length)).collect();
         assert_eq!(names, [("a.log".to_owned(), false, 5), ("b".to_owned(), false, 2)]);
+
         let moved = root.join("moved");
         disk.rename(&dir, &moved).unwrap();
         assert!(!disk.exists(&path) && disk.exists(&moved.join("a.log")));
         assert_eq!(file.len().unwrap(), 5, "an open file survives the rename of its directory");
+
         let lock = disk.lock(&root.join(".lock")).unwrap().expect("free");
         assert!(disk.lock(&root.join(".lock")).unwrap().is_none());
         drop(lock);
         assert!(disk.lock(&root.join(".lock")).unwrap().is_some());
+
         disk.remove_file(&moved.join("b")).unwrap();
         disk.remove_dir_all(&moved).unwrap();
         assert!(!disk.exists(&moved));
@@ -517,19 +528,19 @@ mod tests {
     fn memory_behaves_like_a_disk() {
         let disk = Disk::memory();
         disk.create_dir_all(Path::new("/data")).unwrap();
-        behaves(&disk, "/data".into());
+        check_disk_contract(&disk, "/data".into());
     }
 
     #[test]
     fn simulated_disk_behaves_like_a_disk() {
         let disk = SimulatedDisk::new(1).disk();
         disk.create_dir_all(Path::new("/data")).unwrap();
-        behaves(&disk, "/data".into());
+        check_disk_contract(&disk, "/data".into());
     }
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn reserved_blocks_leave_the_length_alone_and_can_be_given_back() {
+    fn preallocation_keeps_the_length_and_truncation_frees_it() {
         use std::os::unix::fs::MetadataExt;
         let root = tempfile::tempdir().unwrap();
         let path = root.path().join("a.log");
@@ -537,18 +548,18 @@ mod tests {
         file.write_all_at(&[IoSlice::new(b"hello")], 0).unwrap();
         let blocks = || std::fs::metadata(&path).unwrap().blocks();
         if file.reserve(5, 1 << 20).is_err() {
-            return; // The file system of this machine's temporary files cannot.
+            return; // The file system does not support preallocation.
         }
         assert_eq!(file.len().unwrap(), 5);
         assert!(blocks() * 512 >= 1 << 20);
         file.set_len(5).unwrap();
-        assert!(blocks() * 512 < 1 << 20, "what was not used is free again");
+        assert!(blocks() * 512 < 1 << 20, "the unused blocks are freed");
         assert_eq!(Disk::os().read(&path).unwrap(), b"hello");
     }
 
     #[test]
     fn the_operating_system_behaves_like_a_disk() {
         let root = tempfile::tempdir().unwrap();
-        behaves(&Disk::os(), root.path().to_owned());
+        check_disk_contract(&Disk::os(), root.path().to_owned());
     }
 }

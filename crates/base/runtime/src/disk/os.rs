@@ -9,12 +9,12 @@ use std::time::UNIX_EPOCH;
 
 use super::{Calls, Entry, FileStamp, Open, Space};
 
-/// At most this many pieces go into one vectored write: Linux refuses more (IOV_MAX).
+/// The maximum number of pieces in one vectored write on Linux (`IOV_MAX`).
 const MAX_PIECES: usize = 1024;
-/// Pieces of up to so many bytes together are made one first: the kernel takes longer for each than that copy does.
-const GATHERED: usize = 2048;
-/// Bytes of one write where blocks cannot be had otherwise.
-const FILL_AT_ONCE: u64 = 1024 * 1024;
+/// Pieces up to this total size are copied into one buffer, which is cheaper than the kernel's cost per piece.
+const MAX_GATHERED_BYTES: usize = 2048;
+/// The size of each write that fills a file where `fallocate` does not work.
+const FILL_CHUNK_BYTES: u64 = 1024 * 1024;
 
 #[derive(Debug)]
 pub(super) struct OsFile(File, Option<Arc<Calls>>);
@@ -84,7 +84,7 @@ impl OsFile {
         let mut offset = offset;
         for group in pieces.chunks(MAX_PIECES) {
             let total: usize = group.iter().map(|piece| piece.len()).sum();
-            let written = if total <= GATHERED {
+            let written = if total <= MAX_GATHERED_BYTES {
                 self.write_gathered_at(group, offset)?
             } else {
                 self.write_some_at(group, offset)?
@@ -98,7 +98,7 @@ impl OsFile {
     }
 
     fn write_gathered_at(&self, pieces: &[IoSlice<'_>], offset: u64) -> io::Result<usize> {
-        let mut buffer = [0; GATHERED];
+        let mut buffer = [0; MAX_GATHERED_BYTES];
         let length = buffer.as_mut_slice().write_vectored(pieces)?;
         self.0.write_all_at(&buffer[..length], offset).map(|()| length)
     }
@@ -114,14 +114,14 @@ impl OsFile {
         }
     }
 
-    /// Systems without vectored positional writes take the pieces one by one.
+    /// Writes nothing on systems without `pwritev`. The caller then writes the pieces one by one.
     #[cfg(not(target_os = "linux"))]
     fn write_some_at(&self, _: &[IoSlice<'_>], _: u64) -> io::Result<usize> {
         Ok(0)
     }
 
-    /// The kernel took only the first `written` bytes (disk nearly full, a signal): the rest goes piece by piece, so that
-    /// the error that stopped it comes to light.
+    /// Completes a short write of `written` bytes, caused by a nearly full disk or a signal. The rest is written piece
+    /// by piece, which surfaces the underlying error.
     fn write_rest(&self, pieces: &[IoSlice<'_>], written: usize, offset: u64) -> io::Result<()> {
         let mut position = 0;
         for piece in pieces {
@@ -159,7 +159,7 @@ impl OsFile {
             match rustix::fs::fallocate(&self.0, rustix::fs::FallocateFlags::empty(), 0, length) {
                 Ok(()) if self.is_allocated()? => return Ok(()),
                 Err(error @ (Errno::NOSPC | Errno::DQUOT | Errno::IO)) => return Err(error.into()),
-                // The file system cannot, or it reports success and leaves the file sparse, as ZFS does.
+                // The file system does not support it, or reports success and leaves the file sparse, as ZFS does.
                 Ok(()) | Err(_) => {}
             }
         }
@@ -171,7 +171,7 @@ impl OsFile {
         let random = crate::Random::seeded(u64::from_le_bytes(crate::random_bytes()));
         let mut position = 0;
         while position < length {
-            let count = (length - position).min(FILL_AT_ONCE);
+            let count = (length - position).min(FILL_CHUNK_BYTES);
             let noise: Vec<u8> = (0..count.div_ceil(8)).flat_map(|_| random.next_u64().to_le_bytes()).collect();
             self.0.write_all_at(&noise[..count as usize], position)?;
             position += count;
@@ -199,7 +199,7 @@ pub(super) fn list(path: &Path) -> io::Result<Vec<(Entry, FileStamp)>> {
     for entry in std::fs::read_dir(path)? {
         let entry = entry?;
         let Ok(name) = entry.file_name().into_string() else { continue };
-        // A file may vanish between listing and looking: then it is not there.
+        // Skip a file that was deleted between `readdir` and `stat`.
         let Ok(file) = metadata_of_file(&entry) else { continue };
         let stamp = file.as_ref().map_or_else(FileStamp::default, |file| FileStamp {
             id: file.ino(),
@@ -210,7 +210,7 @@ pub(super) fn list(path: &Path) -> io::Result<Vec<(Entry, FileStamp)>> {
     Ok(entries)
 }
 
-/// `None` for a directory. A link counts as what it leads to; only for that the whole path is walked again.
+/// `None` for a directory. Symbolic links are followed, and only they need a lookup of the whole path.
 fn metadata_of_file(entry: &DirEntry) -> io::Result<Option<Metadata>> {
     let metadata = match entry.file_type()? {
         kind if kind.is_dir() => return Ok(None),
@@ -283,7 +283,7 @@ mod tests {
 
     #[test]
     fn a_sparse_file_is_filled_with_blocks_that_all_differ() {
-        let (folder, length) = (tempfile::tempdir().unwrap(), 2 * FILL_AT_ONCE + 3);
+        let (folder, length) = (tempfile::tempdir().unwrap(), 2 * FILL_CHUNK_BYTES + 3);
         let path = folder.path().join("reserve");
         let file = OsFile::open(&path, Open::Create, None).unwrap();
         file.0.set_len(length).unwrap();

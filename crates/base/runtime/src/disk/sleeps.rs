@@ -1,4 +1,4 @@
-//! Counts how often a thread has slept, which tells a call that waited for the disk from one that was preempted.
+//! Counts how often a thread has slept, to distinguish a call that waited for the disk from one that was preempted.
 
 use super::Disk;
 

@@ -1,4 +1,4 @@
-//! The threads that serve: tokio's, one for each processor.
+//! The tokio worker threads that serve requests, one per core.
 
 #[cfg(target_os = "linux")]
 mod polling;
@@ -11,14 +11,15 @@ use tokio::runtime::{Builder, Runtime};
 
 pub use self::runtimes::{Runtimes, all_runtimes, next_runtime, worker_count};
 
-/// A single runtime, with no more than so many threads unless `TOKIO_WORKER_THREADS` says how many. On Linux, while things happen at shorter
-/// intervals than `poll`, one thread waits for the next without going to sleep; zero: never.
-/// To be called while no other thread opens or closes files.
-pub fn serving_threads(name: &str, most: usize, poll: Duration) -> io::Result<Runtime> {
+/// Builds a single runtime with at most `max_workers` threads, unless `TOKIO_WORKER_THREADS` sets the number.
+///
+/// On Linux, one thread busy-polls while events arrive less than `poll` apart. Zero disables busy polling. No other
+/// thread may open or close files during this call.
+pub fn serving_threads(name: &str, max_workers: usize, poll: Duration) -> io::Result<Runtime> {
     let mut builder = Builder::new_multi_thread();
     builder.enable_all().thread_name(name);
     if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
-        builder.worker_threads(default_workers(most));
+        builder.worker_threads(default_workers(max_workers));
     }
     match poll {
         #[cfg(target_os = "linux")]

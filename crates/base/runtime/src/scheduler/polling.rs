@@ -1,9 +1,9 @@
-//! Waiting awake. To wake a thread whose processor has halted takes longer than to serve a small request, on a virtual machine several times
-//! as long, and the thread then finds its caches cold.
+//! Busy polling. Waking a thread on a halted CPU takes longer than serving a small request, several times longer on a
+//! virtual machine, and the thread then has cold caches.
 //!
-//! A thread that has nothing to do is about to sleep in tokio's epoll. Before that it asks that epoll again and again whether anything is
-//! ready, and takes nothing from it: when something is, the sleep that follows returns at once. A thread does so only if its last wait was short,
-//! so a node that is seldom asked sleeps as ever; and only one does at a time.
+//! Before an idle worker sleeps in tokio's epoll, it polls that epoll for readiness in a loop, without consuming
+//! events. Once an event is ready, the sleep returns immediately. A worker busy-polls only if its last wait was short,
+//! so a lightly loaded node sleeps as usual. Only one worker polls at a time.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -18,37 +18,40 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::Notify;
 
-/// Shorter than consumers let a fetch wait.
+/// Shorter than the usual `fetch.max.wait.ms` of consumers.
 const TICK: Duration = Duration::from_millis(50);
 
 thread_local! {
     /// When this thread last ran out of work.
     static IDLE_SINCE: Cell<Option<Instant>> = const { Cell::new(None) };
-    /// How long it then took until there was more.
+    /// How long it then stayed idle.
     static LAST_WAIT: Cell<Duration> = const { Cell::new(Duration::MAX) };
 }
 
 struct Polling {
-    longest: Duration,
-    /// Locked by the one who waits awake.
+    max_poll_time: Duration,
+    /// Locked by the thread that is busy polling.
     epoll: OnceLock<Mutex<OwnedFd>>,
-    /// Somebody has waited awake since the last tick.
+    /// A thread has busy-polled since the last tick.
     has_polled: AtomicBool,
     is_ticking: AtomicBool,
     tick_again: Notify,
 }
 
-pub(super) fn build(mut builder: Builder, longest: Duration) -> io::Result<Runtime> {
+pub(super) fn build(mut builder: Builder, max_poll_time: Duration) -> io::Result<Runtime> {
     let (epoll, has_polled, is_ticking, tick_again) = Default::default();
-    let polling = Arc::new(Polling { longest, epoll, has_polled, is_ticking, tick_again });
-    let of_threads = polling.clone();
-    builder.on_thread_park(move || of_threads.wait());
+    let polling = Arc::new(Polling { max_poll_time, epoll, has_polled, is_ticking, tick_again });
+    let for_workers = polling.clone();
+    builder.on_thread_park(move || for_workers.wait());
     builder.on_thread_unpark(|| LAST_WAIT.set(IDLE_SINCE.get().map_or(Duration::MAX, |since| since.elapsed())));
-    // tokio does not hand its epoll out: it is the one that was not there before.
+
+    // tokio does not expose its epoll descriptor, so compare the process's descriptors before and after the build.
     let before = epolls()?;
     let runtime = builder.build()?;
     let number = epolls()?.difference(&before).next().copied();
-    let number = number.ok_or_else(|| io::Error::other("the epoll of the threads is not among the process's files"))?;
+    let number =
+        number.ok_or_else(|| io::Error::other("cannot find the runtime's epoll descriptor in /proc/self/fd"))?;
+
     #[allow(unsafe_code, reason = "a file that is known by its number alone")]
     // SAFETY: the runtime has opened it, and keeps it open beyond this statement.
     let epoll = unsafe { BorrowedFd::borrow_raw(number) }.try_clone_to_owned()?;
@@ -57,7 +60,7 @@ pub(super) fn build(mut builder: Builder, longest: Duration) -> io::Result<Runti
     Ok(runtime)
 }
 
-/// The numbers of this process's epolls.
+/// The epoll descriptors of this process.
 fn epolls() -> io::Result<BTreeSet<RawFd>> {
     let files = std::fs::read_dir("/proc/self/fd")?.flatten();
     let epolls =
@@ -66,8 +69,8 @@ fn epolls() -> io::Result<BTreeSet<RawFd>> {
 }
 
 impl Polling {
-    /// Keeps a timer near while threads wait awake. For a timer that is earlier than all others, as that of each fetch that waits would be, tokio
-    /// makes its epoll ready, finds no task, and goes to sleep without coming here again.
+    /// Keeps a short timer pending during busy polling. Otherwise the timer of each delayed fetch would be the earliest
+    /// one. For such a timer tokio wakes its epoll, finds no task, and sleeps without calling the park hook again.
     async fn tick(&self) {
         loop {
             self.tick_again.notified().await;
@@ -82,20 +85,24 @@ impl Polling {
     fn wait(&self) {
         let since = Instant::now();
         IDLE_SINCE.set(Some(since));
-        let Some(epoll) = self.epoll.get().filter(|_| LAST_WAIT.get() < self.longest).and_then(Mutex::try_lock) else {
+        let Some(epoll) = self.epoll.get().filter(|_| LAST_WAIT.get() < self.max_poll_time).and_then(Mutex::try_lock)
+        else {
             return;
         };
+
         self.has_polled.store(true, Ordering::Relaxed);
         if !self.is_ticking.swap(true, Ordering::Relaxed) {
             return self.tick_again.notify_one();
         }
-        let (mut asked, tasks) = ([PollFd::new(&*epoll, PollFlags::IN)], Handle::current().metrics());
-        // tokio takes this thread for one that looks for work, and so wakes nobody for a task that comes from outside.
-        while poll(&mut asked, Some(&Timespec::default())) == Ok(0)
+
+        let mut poll_fds = [PollFd::new(&*epoll, PollFlags::IN)];
+        let tasks = Handle::current().metrics();
+        // tokio counts this worker as searching for work, so it wakes no other worker for a task spawned from outside.
+        while poll(&mut poll_fds, Some(&Timespec::default())) == Ok(0)
             && tasks.global_queue_depth() == 0
-            && since.elapsed() < self.longest
+            && since.elapsed() < self.max_poll_time
         {
-            // Whoever else wants this processor has it, the client that is about to ask for instance.
+            // Let other threads use this CPU, such as a local client that is about to send a request.
             std::thread::yield_now();
         }
     }

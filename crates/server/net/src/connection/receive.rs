@@ -28,7 +28,7 @@ impl<S: Service> Connection<'_, S> {
             context.waker().wake_by_ref();
             return false;
         }
-        turn.poll_go_on(context).is_ready()
+        turn.poll_continue(context).is_ready()
     }
 
     /// Reads once, and starts the requests that are complete. `Pending` means that the connection waits for more bytes,

@@ -1,4 +1,4 @@
-//! Decisions under the seed.
+//! Seeded random decisions of the simulated disk.
 
 use crate::Random;
 
@@ -20,14 +20,14 @@ impl Chance {
     }
 }
 
-/// How much of what was not synced is gone.
+/// How many of the unflushed changes are lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Loss {
-    /// The system happened to have written everything.
+    /// All changes had reached the disk.
     Nothing,
-    /// Nothing had been written.
+    /// No change had reached the disk.
     Everything,
-    /// Each thing has its own fate.
+    /// Each change is kept or lost independently.
     Some,
 }
 

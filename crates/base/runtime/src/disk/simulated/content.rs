@@ -1,11 +1,11 @@
-//! A file's content: what a reader sees, what the platter holds, and the changes in between.
+//! A file's content: the visible bytes, the durable bytes, and the pending changes between them.
 
 use super::chance::{Chance, Loss};
 
-/// The unit in which a disk writes: a write that was cut off has some of its sectors and not others.
+/// The unit of atomic writes. An interrupted write may persist any subset of its sectors.
 const SECTOR: u64 = 512;
 
-/// A change that is not on the platter yet.
+/// A change that is not durable yet.
 #[derive(Debug)]
 enum Change {
     Write { offset: u64, bytes: Vec<u8> },
@@ -14,11 +14,11 @@ enum Change {
 
 #[derive(Debug, Default)]
 pub(super) struct Content {
-    /// What reads see.
+    /// The bytes that reads return.
     now: Vec<u8>,
-    /// What is there whatever happens.
+    /// The bytes that survive a power loss.
     durable: Vec<u8>,
-    /// The way from `durable` to `now`, in order.
+    /// The changes that turn `durable` into `now`, in order.
     pending: Vec<Change>,
     /// Without a write, the file has only zeros.
     is_written: bool,
@@ -49,16 +49,16 @@ impl Content {
         }
     }
 
-    /// A sync failed: some of the changes reached the platter, and none of them will be tried again.
+    /// Simulates a failed fsync: some changes become durable, and the others are never retried.
     pub(super) fn fail_sync(&mut self, chance: &Chance) {
-        self.settle(chance, Loss::draw(chance));
+        self.persist_partially(chance, Loss::draw(chance));
     }
 
-    /// The power is gone: what is left is what a reader sees from now on.
+    /// Simulates a power loss. Afterwards, reads return only the bytes that survived.
     pub(super) fn lose_power(&mut self, chance: &Chance, loss: Loss) {
         let length = self.now.len();
-        self.settle(chance, loss);
-        // The file system may know of the new length and not have the bytes: they read as zeros.
+        self.persist_partially(chance, loss);
+        // The file system may have persisted the new length without the data, which then reads as zeros.
         if self.durable.len() < length && loss == Loss::Some && chance.one_in(4) {
             resize(&mut self.durable, length);
         }
@@ -69,9 +69,9 @@ impl Content {
         }
     }
 
-    /// Some of the pending changes happen, sector by sector, and the rest is forgotten.
-    fn settle(&mut self, chance: &Chance, loss: Loss) {
-        // Most systems write in order and stop somewhere; none promises it.
+    /// Persists a random subset of the pending changes, sector by sector, and discards the rest.
+    fn persist_partially(&mut self, chance: &Chance, loss: Loss) {
+        // Most systems write back in order and stop at some point, but none guarantees that.
         let stop =
             if loss == Loss::Some && chance.one_in(2) { chance.below(self.pending.len() as u64 + 1) } else { u64::MAX };
         for (number, change) in self.pending.drain(..).enumerate() {

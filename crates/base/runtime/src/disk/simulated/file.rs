@@ -1,17 +1,17 @@
-//! `SimulatedFile`: reads, writes and syncs, and what a fault leaves of each.
+//! `SimulatedFile`: reads, writes and fsyncs, and the partial effect of each after a fault.
 
 use std::io::{self, IoSlice};
 use std::path::PathBuf;
 
 use super::names::Id;
-use super::{Fault, Room, SimulatedDisk, State, dead};
+use super::{Fault, SimulatedDisk, SpaceNeed, State, power_off_error};
 
 /// An open file.
 #[derive(Debug)]
 pub(crate) struct SimulatedFile {
     pub(super) disk: SimulatedDisk,
     pub(super) id: Id,
-    /// Under which it was opened.
+    /// The path that was used to open it.
     pub(super) path: PathBuf,
     pub(super) start: u64,
 }
@@ -37,8 +37,8 @@ impl SimulatedFile {
         let mut bytes = Vec::new();
         pieces.iter().for_each(|piece| bytes.extend_from_slice(piece));
         let length = bytes.len();
-        let what = || format!("write {} bytes at {offset} of {}", length, self.path.display());
-        self.disk.operate(what, Room::Needed, |state, fault| {
+        let description = || format!("write {} bytes at {offset} of {}", length, self.path.display());
+        self.disk.operate(description, SpaceNeed::Needed, |state, fault| {
             let grows = (offset + length as u64).saturating_sub(state.content(self)?.bytes().len() as u64);
             let fault = fault.or((grows > state.available()).then_some(Fault::Full));
             if fault.is_some() {
@@ -51,10 +51,10 @@ impl SimulatedFile {
     }
 
     pub(crate) fn set_len(&self, length: u64) -> io::Result<()> {
-        let room = if length > self.len()? { Room::Needed } else { Room::NotNeeded };
-        self.disk.operate_whole(
+        let space_need = if length > self.len()? { SpaceNeed::Needed } else { SpaceNeed::NotNeeded };
+        self.disk.operate_atomically(
             || format!("cut {} to {length}", self.path.display()),
-            room,
+            space_need,
             |state| {
                 if length.saturating_sub(state.content(self)?.bytes().len() as u64) > state.available() {
                     return Err(Fault::Full.error());
@@ -68,7 +68,7 @@ impl SimulatedFile {
     pub(crate) fn sync_data(&self) -> io::Result<()> {
         self.disk.operate(
             || format!("sync {}", self.path.display()),
-            Room::Promised,
+            SpaceNeed::Reserved,
             |state, fault| {
                 let Some(fault) = fault else {
                     state.content_mut(self)?.sync();
@@ -76,7 +76,7 @@ impl SimulatedFile {
                 };
                 if fault != Fault::PowerCut {
                     let State { files, chance, .. } = state;
-                    files.get_mut(&self.id).ok_or_else(dead)?.fail_sync(chance);
+                    files.get_mut(&self.id).ok_or_else(power_off_error)?.fail_sync(chance);
                 }
                 Err(fault.error())
             },

@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::{Condvar, Mutex};
 
-/// Holds writes back until it is opened.
+/// Blocks reads or writes until it is opened.
 #[derive(Debug, Default)]
 pub(super) struct Gate {
-    /// Writes to files with this in their path wait.
+    /// Operations on paths that contain this string block.
     closed_to: Mutex<Option<String>>,
     opened: Condvar,
     waiting: AtomicUsize,
@@ -24,7 +24,7 @@ impl Gate {
         self.opened.notify_all();
     }
 
-    /// Returns when writes to this file may go on.
+    /// Blocks while the gate is closed for this path.
     pub(super) fn pass(&self, path: &Path) {
         let mut closed_to = self.closed_to.lock();
         self.waiting.fetch_add(1, Ordering::Relaxed);

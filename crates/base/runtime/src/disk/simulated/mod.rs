@@ -1,12 +1,14 @@
-//! A disk that remembers what was synced, for tests of what a crash leaves behind.
+//! A simulated disk for crash tests, which tracks what has been fsynced.
 //!
 //! ```text
-//!  write ─▶ seen by readers ──sync_data──▶ on the platter       power cut: of what was not synced, anything from nothing to
-//!  rename ─▶ seen by readers ──sync_dir──▶ on the platter       everything is there, sector by sector, under the seed
+//!  write  ─▶ visible to readers ──sync_data──▶ durable
+//!  rename ─▶ visible to readers ──sync_dir───▶ durable
 //! ```
 //!
-//! Every operation that changes something has a number. Before the n-th one the power can be cut, or it can fail; the same seed and
-//! the same operations end in the same bytes.
+//! A power cut loses none, some or all of the unflushed changes, sector by sector, as the seed decides.
+//!
+//! Mutating operations are numbered. A test can fail the n-th one, or cut the power before it. The same seed and the
+//! same operations always produce the same bytes.
 
 mod chance;
 mod content;
@@ -31,21 +33,21 @@ use names::{Id, Names, ROOT};
 
 /// Linux's EIO: the device failed.
 const EIO: i32 = 5;
-/// What the disk holds where nothing else is said.
-const TOTAL: u64 = 1 << 40;
+/// The default capacity in bytes.
+const DEFAULT_CAPACITY: u64 = 1 << 40;
 
-/// What befalls an operation.
+/// A fault to inject into an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// The device fails (EIO). A write may have happened in part; what a sync was to write may be lost for good.
+    /// The device fails (EIO). A write may be partial, and a failed fsync may lose its data permanently.
     Io,
-    /// No space is left (ENOSPC). A write may have happened in part. Passes by an operation that needs no room.
+    /// No space is left (ENOSPC). A write may be partial. Ignored by an operation that needs no disk space.
     Full,
-    /// The power goes: this operation and all later ones fail until [`SimulatedDisk::restore_power`].
+    /// A power loss: this operation and all later ones fail until [`SimulatedDisk::restore_power`].
     PowerCut,
 }
 
-/// The owner's side of a simulated disk; [`SimulatedDisk::disk`] is what the code under test gets. Clones are the same disk.
+/// The test's handle to a simulated disk. The code under test gets [`SimulatedDisk::disk`]. Clones share the disk.
 #[derive(Clone)]
 pub struct SimulatedDisk(Arc<Mutex<State>>, /* writes */ Arc<Gate>, /* reads */ Arc<Gate>);
 
@@ -59,24 +61,24 @@ struct State {
     /// Operations so far.
     operations: u64,
     faults: BTreeMap<u64, Fault>,
-    /// What befalls the next operation with this in its path.
-    aimed: Option<(String, Fault)>,
+    /// A fault for the next operation whose path contains this string.
+    path_fault: Option<(String, Fault)>,
     full: bool,
-    /// Bytes that fit on it.
+    /// The size of the disk in bytes.
     capacity: u64,
     powered: bool,
     faulted: bool,
-    /// Counts the starts: handles of an earlier one are dead.
+    /// The number of restarts. File handles from before a restart are invalid.
     start: u64,
     trace: Vec<String>,
 }
 
-/// Whether an operation can find the disk full.
+/// Whether an operation needs disk space, and so can fail with ENOSPC.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Room {
+enum SpaceNeed {
     Needed,
-    /// Put aside by the write before; a file system that does not keep that promise fails with it.
-    Promised,
+    /// An earlier write reserved the space. With delayed allocation, the operation can still fail.
+    Reserved,
     NotNeeded,
 }
 
@@ -115,9 +117,9 @@ impl SimulatedDisk {
                 locks: BTreeMap::new(),
                 operations: 0,
                 faults: BTreeMap::new(),
-                aimed: None,
+                path_fault: None,
                 full: false,
-                capacity: TOTAL,
+                capacity: DEFAULT_CAPACITY,
                 powered: true,
                 faulted: false,
                 start: 0,
@@ -128,46 +130,46 @@ impl SimulatedDisk {
         )
     }
 
-    /// The file system on it.
+    /// The file system on this disk.
     pub fn disk(&self) -> Disk {
         Disk(Kind::Simulated(self.clone()), None)
     }
 
-    /// Changing operations so far: create, write, sync, rename, cut, remove.
+    /// The number of mutating operations so far: create, write, fsync, rename, truncate and remove.
     pub fn operations(&self) -> u64 {
         self.0.lock().operations
     }
 
-    /// This befalls the operation that is `count` operations away; 0 is the next one.
+    /// Injects a fault after `count` more operations. 0 selects the next one.
     pub fn fail_after(&self, count: u64, fault: Fault) {
         let mut state = self.0.lock();
         let operation = state.operations + count;
         state.faults.insert(operation, fault);
     }
 
-    /// This befalls the next operation with `part` in its path, whatever other threads do before.
+    /// Injects a fault into the next operation with `part` in its path, regardless of operations on other paths.
     pub fn fail_next_on(&self, part: &str, fault: Fault) {
-        self.0.lock().aimed = Some((part.to_owned(), fault));
+        self.0.lock().path_fault = Some((part.to_owned(), fault));
     }
 
-    /// Nothing befalls any later operation.
+    /// Cancels all scheduled faults.
     pub fn clear_faults(&self) {
         let mut state = self.0.lock();
         state.faults.clear();
-        state.aimed = None;
+        state.path_fault = None;
     }
 
-    /// Everything that needs room fails with ENOSPC as long as this holds.
+    /// While `full` is set, every operation that needs disk space fails with ENOSPC.
     pub fn set_full(&self, full: bool) {
         self.0.lock().full = full;
     }
 
-    /// Writes to open files and syncs of directories with this in their path wait, and so do their threads.
+    /// Blocks writes to open files, and directory fsyncs, whose path contains `part`.
     pub fn hold_writes_to(&self, part: &str) {
         self.1.close_to(part);
     }
 
-    /// Writes go on.
+    /// Unblocks writes.
     pub fn let_writes_go(&self) {
         self.1.open();
     }
@@ -187,13 +189,13 @@ impl SimulatedDisk {
         self.1.waiting() + self.2.waiting()
     }
 
-    /// So many bytes of files fit on it from now on; names take no room.
+    /// Sets the capacity for file data. Directory entries take no space.
     pub fn set_capacity(&self, bytes: u64) {
         self.0.lock().capacity = bytes;
     }
 
-    /// Cuts the power, if it is not gone already, and starts the machine again: open files and locks are gone, and so is some of
-    /// what was not synced.
+    /// Cuts the power if it is still on, and restarts the machine. Open files become invalid, locks are released, and
+    /// unflushed changes may be lost.
     pub fn restore_power(&self) {
         let mut state = self.0.lock();
         let state = &mut *state;
@@ -208,60 +210,65 @@ impl SimulatedDisk {
         state.trace.push(format!("restart {loss:?}"));
     }
 
-    /// Has a fault cut the power?
+    /// False after a fault has cut the power, until it is restored.
     pub fn is_powered(&self) -> bool {
         self.0.lock().powered
     }
 
-    /// Has a fault struck?
+    /// Whether any fault has been injected.
     pub fn faulted(&self) -> bool {
         self.0.lock().faulted
     }
 
-    /// What was done so far, an operation a line.
+    /// The operations so far, one per line.
     pub fn trace(&self) -> Vec<String> {
         self.0.lock().trace.clone()
     }
 
-    /// Runs an operation that changes something.
+    /// Runs a mutating operation, and passes it the fault that is due, if any.
     fn operate<T>(
         &self,
-        what: impl FnOnce() -> String,
-        room: Room,
+        description: impl FnOnce() -> String,
+        space_need: SpaceNeed,
         run: impl FnOnce(&mut State, Option<Fault>) -> io::Result<T>,
     ) -> io::Result<T> {
         let mut state = self.0.lock();
         state.check_power()?;
+
         let number = state.operations;
         state.operations += 1;
-        let what = what();
-        let aimed = state.aimed.take_if(|(part, _)| what.contains(part.as_str())).map(|(_, fault)| fault);
-        let mut fault = state.faults.remove(&number).or(aimed);
-        if fault == Some(Fault::Full) && room == Room::NotNeeded {
+        let description = description();
+
+        let path_fault =
+            state.path_fault.take_if(|(part, _)| description.contains(part.as_str())).map(|(_, fault)| fault);
+        let mut fault = state.faults.remove(&number).or(path_fault);
+        if fault == Some(Fault::Full) && space_need == SpaceNeed::NotNeeded {
             fault = None;
         }
-        if fault.is_none() && room == Room::Needed && state.full {
+        if fault.is_none() && space_need == SpaceNeed::Needed && state.full {
             fault = Some(Fault::Full);
         }
+
         state.faulted |= fault.is_some();
         state.trace.push(match fault {
-            None => what,
-            Some(fault) => format!("{what} {fault:?}"),
+            None => description,
+            Some(fault) => format!("{description} {fault:?}"),
         });
         if fault == Some(Fault::PowerCut) {
             state.powered = false;
         }
+
         run(&mut state, fault)
     }
 
-    /// The same where a fault leaves nothing behind.
-    fn operate_whole<T>(
+    /// Like `operate`, for an atomic operation: after a fault it has no effect.
+    fn operate_atomically<T>(
         &self,
-        what: impl FnOnce() -> String,
-        room: Room,
+        description: impl FnOnce() -> String,
+        space_need: SpaceNeed,
         run: impl FnOnce(&mut State) -> io::Result<T>,
     ) -> io::Result<T> {
-        self.operate(what, room, |state, fault| match fault {
+        self.operate(description, space_need, |state, fault| match fault {
             Some(fault) => Err(fault.error()),
             None => run(state),
         })
@@ -282,9 +289,9 @@ impl SimulatedDisk {
             (None, Open::Read | Open::ReadWrite) => {
                 return Err(io::Error::new(io::ErrorKind::NotFound, format!("{} does not exist", path.display())));
             }
-            (None, Open::Create | Open::CreateNew) => self.operate_whole(
+            (None, Open::Create | Open::CreateNew) => self.operate_atomically(
                 || format!("create {}", path.display()),
-                Room::Needed,
+                SpaceNeed::Needed,
                 |state| {
                     let (parent, name) = state.names.parent(path)?;
                     let id = state.take_id();
@@ -304,7 +311,7 @@ impl SimulatedDisk {
         })
     }
 
-    /// In the steps that a process takes on a real disk, so that each can fail.
+    /// Takes the same steps as on a real disk, so that each of them can fail.
     pub(super) fn replace(&self, path: &Path, content: &[u8], durably: bool) -> io::Result<()> {
         let mut temporary = path.to_owned().into_os_string();
         temporary.push(".tmp");
@@ -328,9 +335,9 @@ impl SimulatedDisk {
         let mut missing: Vec<&Path> =
             path.ancestors().filter(|path| path.file_name().is_some() && !self.exists(path)).collect();
         while let Some(path) = missing.pop() {
-            self.operate_whole(
+            self.operate_atomically(
                 || format!("create {}/", path.display()),
-                Room::Needed,
+                SpaceNeed::Needed,
                 |state| {
                     let (parent, name) = state.names.parent(path)?;
                     let id = state.take_id();
@@ -354,9 +361,9 @@ impl SimulatedDisk {
     }
 
     pub(super) fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.operate_whole(
+        self.operate_atomically(
             || format!("rename {} {}", from.display(), to.display()),
-            Room::Needed,
+            SpaceNeed::Needed,
             |state| {
                 state.names.find(from)?;
                 let ((parent, old), (target, new)) = (state.names.parent(from)?, state.names.parent(to)?);
@@ -371,9 +378,9 @@ impl SimulatedDisk {
 
     pub(super) fn remove_file(&self, path: &Path) -> io::Result<()> {
         self.read_state(|state| state.names.find(path).map(|_| ()))?;
-        self.operate_whole(
+        self.operate_atomically(
             || format!("remove {}", path.display()),
-            Room::NotNeeded,
+            SpaceNeed::NotNeeded,
             |state| {
                 let (parent, name) = state.names.parent(path)?;
                 state.names.unlink(parent, name);
@@ -392,9 +399,9 @@ impl SimulatedDisk {
 
     pub(super) fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.1.pass(path);
-        self.operate_whole(
+        self.operate_atomically(
             || format!("sync {}/", path.display()),
-            Room::NotNeeded,
+            SpaceNeed::NotNeeded,
             |state| {
                 let id = state.names.find(path)?;
                 state.names.sync(id);
@@ -433,19 +440,19 @@ impl Fault {
         match self {
             Fault::Io => io::Error::from_raw_os_error(EIO),
             Fault::Full => io::ErrorKind::StorageFull.into(),
-            Fault::PowerCut => dead(),
+            Fault::PowerCut => power_off_error(),
         }
     }
 }
 
-/// What a process gets that outlives its machine.
-fn dead() -> io::Error {
+/// The error of an operation during a power cut, or on a file that was opened before one.
+fn power_off_error() -> io::Error {
     io::Error::other("the power is off")
 }
 
 impl State {
     fn check_power(&self) -> io::Result<()> {
-        if self.powered { Ok(()) } else { Err(dead()) }
+        if self.powered { Ok(()) } else { Err(power_off_error()) }
     }
 
     fn available(&self) -> u64 {
@@ -464,12 +471,12 @@ impl State {
     }
 
     fn content(&self, file: &SimulatedFile) -> io::Result<&Content> {
-        self.files.get(&file.id).filter(|_| file.start == self.start).ok_or_else(dead)
+        self.files.get(&file.id).filter(|_| file.start == self.start).ok_or_else(power_off_error)
     }
 
     fn content_mut(&mut self, file: &SimulatedFile) -> io::Result<&mut Content> {
         let current = file.start == self.start;
-        self.files.get_mut(&file.id).filter(|_| current).ok_or_else(dead)
+        self.files.get_mut(&file.id).filter(|_| current).ok_or_else(power_off_error)
     }
 }
 

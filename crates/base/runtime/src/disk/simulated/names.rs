@@ -1,7 +1,7 @@
-//! Directories: the names that a process sees, those on the platter, and the changes in between.
+//! Directories: the visible entries, the durable entries, and the pending changes between them.
 //!
-//! The changes of one directory reach the platter in their order, as every file system with a journal does it; those of several
-//! directories, and names and contents, in any order.
+//! The changes of one directory become durable in order, as on a journaling file system. There is no order between
+//! directories, or between directory entries and file contents.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,10 +9,10 @@ use std::path::{Component, Path};
 
 use super::chance::{Chance, Loss};
 
-/// A file or directory, whatever its name.
+/// Identifies a file or directory, like an inode number.
 pub(super) type Id = usize;
 
-/// The directory that holds everything.
+/// The root directory.
 pub(super) const ROOT: Id = 0;
 
 #[derive(Debug)]
@@ -53,7 +53,7 @@ fn parts(path: &Path) -> impl Iterator<Item = &str> {
 }
 
 impl Names {
-    /// What has this path.
+    /// Resolves a path.
     pub(super) fn find(&self, path: &Path) -> io::Result<Id> {
         parts(path)
             .try_fold(ROOT, |id, name| self.directories.get(&id)?.now.get(name).copied())
@@ -81,7 +81,7 @@ impl Names {
             .map(|(name, &id)| (name.as_str(), id))
     }
 
-    /// Everything that has a name.
+    /// The ids in all directory entries.
     pub(super) fn named(&self) -> impl Iterator<Item = Id> {
         self.directories.values().flat_map(|directory| directory.now.values().copied())
     }
@@ -118,7 +118,7 @@ impl Names {
         }
     }
 
-    /// Of each directory's changes a beginning survives.
+    /// Simulates a power loss: a prefix of each directory's pending changes survives.
     pub(super) fn lose_power(&mut self, chance: &Chance, loss: Loss) {
         for directory in self.directories.values_mut() {
             let count = directory.pending.len();

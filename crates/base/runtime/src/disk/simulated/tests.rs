@@ -1,4 +1,4 @@
-//! What the simulated disk promises.
+//! Tests of the simulated disk's guarantees.
 
 use super::*;
 
@@ -7,7 +7,7 @@ fn write(file: &super::super::File, offset: u64, bytes: &[u8]) {
 }
 
 #[test]
-fn what_was_synced_survives_and_nothing_else_is_certain() {
+fn only_fsynced_data_is_guaranteed_to_survive() {
     let mut kept = [0; 3];
     for seed in 0..200 {
         let simulated = SimulatedDisk::new(seed);
@@ -19,14 +19,16 @@ fn what_was_synced_survives_and_nothing_else_is_certain() {
         write(&file, 0, &[1; 1000]);
         file.sync_data().unwrap();
         disk.sync_dir(Path::new("/d")).unwrap();
+
         write(&file, 1000, &[2; 1000]);
         disk.open(Path::new("/d/b"), Open::Create).unwrap();
         simulated.restore_power();
-        assert!(file.len().is_err(), "an open file does not outlive its machine");
+        assert!(file.len().is_err(), "a restart invalidates open files");
+
         let content = disk.read(path).unwrap();
         assert_eq!(content[..1000], [1; 1000], "seed {seed}");
         assert!(content[1000..].iter().all(|&byte| byte == 0 || byte == 2), "seed {seed}");
-        // The write begins in the middle of a sector: three pieces of it have their own fate.
+        // The write starts in the middle of a sector, so its three parts survive independently.
         for (piece, bytes) in [1000..1024, 1024..1536, 1536..2000].into_iter().enumerate() {
             kept[piece] += usize::from(content.get(bytes).is_some_and(|bytes| bytes.iter().all(|&byte| byte == 2)));
         }
@@ -35,7 +37,7 @@ fn what_was_synced_survives_and_nothing_else_is_certain() {
 }
 
 #[test]
-fn names_survive_in_the_order_of_their_changes() {
+fn directory_changes_become_durable_in_order() {
     let mut seen = std::collections::BTreeSet::new();
     for seed in 0..100 {
         let simulated = SimulatedDisk::new(seed);
@@ -67,18 +69,18 @@ fn failed_sync_does_not_try_again() {
         simulated.restore_power();
         disk.read(Path::new("/a")).unwrap() != [1; 100]
     });
-    assert!(lost.count() > 20, "a second sync that succeeds promises nothing");
+    assert!(lost.count() > 20, "a successful retry must not restore the lost data");
 }
 
 #[test]
-fn full_disk_refuses_what_grows_and_nothing_else() {
+fn full_disk_rejects_only_operations_that_need_space() {
     let simulated = SimulatedDisk::new(1);
     let disk = simulated.disk();
     let file = disk.open(Path::new("/a"), Open::Create).unwrap();
     write(&file, 0, &[1; 100]);
     simulated.set_full(true);
-    let refused = file.write_all_at(&[IoSlice::new(&[2; 100])], 100).unwrap_err();
-    assert_eq!(refused.kind(), io::ErrorKind::StorageFull);
+    let error = file.write_all_at(&[IoSlice::new(&[2; 100])], 100).unwrap_err();
+    assert_eq!(error.kind(), io::ErrorKind::StorageFull);
     assert_eq!(disk.free_space(Path::new("/")).unwrap().available, 0);
     file.set_len(50).unwrap();
     file.sync_data().unwrap();
@@ -88,7 +90,7 @@ fn full_disk_refuses_what_grows_and_nothing_else() {
 }
 
 #[test]
-fn removing_a_file_makes_room_for_another() {
+fn removing_a_file_frees_its_space() {
     let simulated = SimulatedDisk::new(1);
     let disk = simulated.disk();
     simulated.set_capacity(1000);
