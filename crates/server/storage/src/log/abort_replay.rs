@@ -50,7 +50,8 @@ impl AbortReplay {
 
     /// Applies the next batch, which has a valid CRC.
     pub(crate) fn apply(&mut self, batch: &BatchView<'_>) -> Result<(), StorageError> {
-        let (producer_id, offset) = (batch.producer_id(), batch.base_offset());
+        let producer_id = batch.producer_id();
+        let offset = batch.base_offset();
         if !batch.has_producer_id() {
             return Ok(());
         }
@@ -92,12 +93,14 @@ impl AbortReplay {
                     && abort.before.first_record.is_none_or(|first| entry.first_offset <= first)
             })
         };
+
         let is_listed = |marker: &Offset| index.binary_search_by_key(marker, |entry| entry.last_offset).is_ok();
         index.iter().all(has_marker)
             && self.aborts.iter().all(|(marker, abort)| abort.before.first_record.is_none() || is_listed(marker))
     }
 
-    /// Is this the index of a segment that was not compacted? A lower last stable offset only makes a read look further.
+    /// Is this the index of a segment that was not compacted? A lower last stable offset only makes a read look
+    /// further.
     pub(crate) fn equals(&self, index: &[AbortedTransaction]) -> bool {
         let entries = self.entries();
         let is_equal = |(found, entry): (&AbortedTransaction, &AbortedTransaction)| {

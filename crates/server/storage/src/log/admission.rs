@@ -1,7 +1,7 @@
-//! Whether a log takes a batch of a producer that it does not know.
+//! Decides whether a log accepts a batch from an unknown producer.
 //!
-//! Such a producer may begin with any sequence number. So where its first batch is refused for a shortage that passes, the second, which is on
-//! its way already, would be written, and the first would then be out of order for good.
+//! An unknown producer may start with any sequence number. If its first batch is rejected for a temporary shortage, the
+//! log would accept the second, which is already in flight. Every retry of the first would then be out of order.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -13,36 +13,36 @@ use super::writer::OpenLog;
 use super::{Log, LogMemory};
 use crate::error::StorageError;
 
-/// So long after a refusal, batches may arrive that were sent before their producer heard of it.
-const ON_THEIR_WAY: Duration = Duration::from_secs(10);
-/// So many producers are told apart. Where more were refused, any producer may have been.
-const NAMED: usize = 16;
+/// For this long after a rejection, batches may arrive that the producer sent before it received the error.
+const IN_FLIGHT_WINDOW: Duration = Duration::from_secs(10);
+/// The maximum number of rejected producers that are tracked by id. Beyond it, every producer counts as rejected.
+const MAX_TRACKED_PRODUCERS: usize = 16;
 
-/// What a log has refused lately.
+/// The batches that a log has recently rejected.
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
-    /// On the clock's monotonic scale, in nanoseconds: from then on, none of them counts.
+    /// When the last rejection expires, in nanoseconds of the monotonic clock.
     until: AtomicU64,
-    lately: Mutex<Lately>,
+    recent: Mutex<RecentRejections>,
 }
 
 #[derive(Debug, Default)]
-struct Lately {
-    named: Vec<Refused>,
-    /// Until then there are others.
-    others_until: Duration,
+struct RecentRejections {
+    tracked: Vec<RejectedBatch>,
+    /// Until this time, there are rejected producers that are not tracked by id.
+    untracked_until: Duration,
 }
 
-/// The earliest batch of a producer that must come again.
+/// The earliest batch that a producer must retry.
 #[derive(Debug)]
-struct Refused {
+struct RejectedBatch {
     producer_id: i64,
     sequence: i32,
     until: Duration,
 }
 
 impl Log {
-    /// An error where the producer is not known, and there is no memory for it, or its batch with this sequence number could overtake another.
+    /// Fails for an unknown producer if there is no memory for it, or if this batch could overtake a rejected one.
     pub(super) fn admit_producer(
         &self,
         open: &OpenLog,
@@ -50,15 +50,16 @@ impl Log {
         producer_id: i64,
         sequence: i32,
     ) -> Result<(), StorageError> {
-        let room = memory.check_producers();
-        if room.is_ok() && open.producers.is_full() && !open.producers.knows(producer_id) {
+        let memory_check = memory.check_producers();
+        if memory_check.is_ok() && open.producers.is_full() && !open.producers.knows(producer_id) {
             memory.note_producer_eviction(self.clock.monotonic());
         }
+
         let may_overtake = sequence > 0 && self.may_overtake(producer_id, sequence);
-        if (room.is_ok() && !may_overtake) || open.producers.knows(producer_id) {
+        if (memory_check.is_ok() && !may_overtake) || open.producers.knows(producer_id) {
             return Ok(());
         }
-        room.and(Err(StorageError::MayOvertake { producer_id, sequence }))
+        memory_check.and(Err(StorageError::MayOvertake { producer_id, sequence }))
     }
 
     /// May an earlier batch of this producer have been rejected just now?
@@ -66,17 +67,19 @@ impl Log {
         if !self.is_before(&self.refusals.until) {
             return false;
         }
-        let (now, lately) = (self.clock.monotonic(), self.refusals.lately.lock());
-        let own = lately.named.iter().find(|it| it.producer_id == producer_id && now < it.until);
-        own.map_or(now < lately.others_until, |refused| sequence > refused.sequence)
+
+        let now = self.clock.monotonic();
+        let recent = self.refusals.recent.lock();
+        let own = recent.tracked.iter().find(|it| it.producer_id == producer_id && now < it.until);
+        own.map_or(now < recent.untracked_until, |rejected| sequence > rejected.sequence)
     }
 
-    /// This batch was not written, for this reason. To be called before the next one gets its turn.
+    /// Records that this batch failed with this error. Call it before the next batch is appended.
     pub(super) fn note_refused_batch(&self, batch: &Header, error: &StorageError) {
         self.note_refusal(batch.producer_id(), batch.base_sequence(), error);
     }
 
-    /// The same by producer and sequence number.
+    /// Like `note_refused_batch`, given the producer id and sequence number.
     pub(super) fn note_refusal(&self, producer_id: i64, sequence: i32, error: &StorageError) {
         if error.is_shortage() {
             self.note_rejected_batch(producer_id, sequence);
@@ -89,17 +92,20 @@ impl Log {
         if producer_id < 0 || sequence < 0 {
             return;
         }
-        let (now, mut lately) = (self.clock.monotonic(), self.refusals.lately.lock());
-        let until = now + ON_THEIR_WAY;
+
+        let now = self.clock.monotonic();
+        let mut recent = self.refusals.recent.lock();
+        let until = now + IN_FLIGHT_WINDOW;
         self.refusals.until.store(until.as_nanos() as u64, Ordering::Relaxed);
-        lately.named.retain(|it| now < it.until);
-        if let Some(earlier) = lately.named.iter_mut().find(|it| it.producer_id == producer_id) {
-            (earlier.sequence, earlier.until) = (earlier.sequence.min(sequence), until);
-        } else if lately.named.len() < NAMED && lately.others_until <= now {
-            lately.named.push(Refused { producer_id, sequence, until });
+        recent.tracked.retain(|it| now < it.until);
+        if let Some(earlier) = recent.tracked.iter_mut().find(|it| it.producer_id == producer_id) {
+            earlier.sequence = earlier.sequence.min(sequence);
+            earlier.until = until;
+        } else if recent.tracked.len() < MAX_TRACKED_PRODUCERS && recent.untracked_until <= now {
+            recent.tracked.push(RejectedBatch { producer_id, sequence, until });
         } else {
-            // Also while there are others: it may be one of them, and this not its earliest batch.
-            lately.others_until = until;
+            // While untracked producers exist, this may be one of them, so this batch may not be its earliest.
+            recent.untracked_until = until;
         }
     }
 }

@@ -1,17 +1,18 @@
-//! `Bookmarks`: where readers of old records will go on.
+//! Tracks the offsets at which readers of old records will continue.
 //!
-//! Records go from the file to the socket unseen, and it is the client that finds a wrong checksum. It then asks for that batch again, or its
-//! successor does: so whoever does not go on where a read ended has his first batch checked, and the node learns of the damage.
+//! The broker sends records from the file to the socket without reading them, so only the client notices a wrong CRC.
+//! That client, or its successor, then fetches the same batch again. The broker therefore checks the first batch of
+//! every read that does not continue an earlier one, and so detects the corruption.
 
 use std::collections::VecDeque;
 
 use parking_lot::Mutex;
 use types::Offset;
 
-/// With more readers of a log than this, some have a batch checked without need.
-const READERS: usize = 64;
+/// With more readers of one log, some batches are checked unnecessarily.
+const MAX_READERS: usize = 64;
 
-/// The reads that nobody has continued yet.
+/// The reads that no later read has continued yet.
 #[derive(Debug, Default)]
 pub(super) struct Bookmarks(Mutex<VecDeque<Bookmark>>);
 
@@ -23,19 +24,19 @@ struct Bookmark {
 }
 
 impl Bookmarks {
-    /// Notes a read. Unless it continues another one, or repeats one that was checked, as a waiting fetch does, `check` comes first; that says
-    /// whether it could look at the batch.
+    /// Records a read. Calls `check` first, unless the read continues another one or repeats a checked one, as a
+    /// delayed fetch does. `check` returns whether it was able to check the batch.
     pub(super) fn note<E>(&self, from: Offset, to: Offset, check: impl FnOnce() -> Result<bool, E>) -> Result<(), E> {
         let continues = self.take(|mark| mark.to == from).is_some();
         let is_checked = !continues && (self.take(|mark| mark.from == from && mark.is_checked).is_some() || check()?);
         let mut marks = self.0.lock();
-        marks.truncate(READERS - 1);
+        marks.truncate(MAX_READERS - 1);
         marks.push_front(Bookmark { from, to, is_checked });
         Ok(())
     }
 
-    fn take(&self, is_meant: impl Fn(&Bookmark) -> bool) -> Option<Bookmark> {
+    fn take(&self, predicate: impl Fn(&Bookmark) -> bool) -> Option<Bookmark> {
         let mut marks = self.0.lock();
-        marks.iter().position(is_meant).and_then(|place| marks.remove(place))
+        marks.iter().position(predicate).and_then(|index| marks.remove(index))
     }
 }

@@ -22,7 +22,7 @@ const MAX_REPLAY_BYTES: u64 = 16 * 1024 * 1024;
 /// Between these limits, one in this many checkpoints is full.
 const FULL_INTERVAL: u8 = 8;
 
-/// What the directory's checkpoint files say about a log.
+/// A log's entries in the checkpoint files of its log directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
     /// Recovery after a crash truncates nothing below this offset.
@@ -37,7 +37,8 @@ impl Log {
     /// Takes a full checkpoint: fsyncs the log, its indexes, its leader epochs and a producer snapshot. An unchanged
     /// log costs nothing.
     pub fn checkpoint(&self) -> Result<Checkpoint, StorageError> {
-        let (log_start, high_watermark) = (self.log_start_offset(), self.high_watermark());
+        let log_start = self.log_start_offset();
+        let high_watermark = self.high_watermark();
         self.raise_recovery_point(false)?;
         Ok(Checkpoint { recovery_point: self.recovery_point(), log_start, high_watermark })
     }
@@ -95,7 +96,8 @@ impl Log {
         })?;
         self.sync_up_to(end)?;
         self.unless_truncated(truncations, || active.write_index())?;
-        let (state, recovery_point) = (self.state.load(), self.recovery_point());
+        let state = self.state.load();
+        let recovery_point = self.recovery_point();
         for segment in state.segments.iter().skip(state.floor(recovery_point).unwrap_or(0)) {
             segment.sync_beside()?;
             if segment.base_offset > recovery_point {
@@ -104,9 +106,10 @@ impl Log {
         }
         self.write_epochs(true)?;
         let is_valid = || self.truncation_count() == truncations;
-        if !self.place_snapshot(end, &snapshot, &is_valid)? {
+        if !self.install_snapshot(end, &snapshot, &is_valid)? {
             return Ok(());
         }
+
         let stray = self.with_writer(|open| {
             if is_valid() {
                 // These two have work only if the log has just rolled or been compacted.
@@ -141,28 +144,33 @@ impl Log {
         if self.truncation_count() == truncations { change() } else { Ok(()) }
     }
 
-    /// Writes a snapshot of the producers durably; false where it has no place any more. Those who append wait for its new name only,
-    /// and not for the disk.
-    fn place_snapshot(&self, end: Offset, snapshot: &[u8], is_valid: &dyn Fn() -> bool) -> Result<bool, StorageError> {
+    /// Writes a producer snapshot durably. Returns false if the log was truncated or moved meanwhile. Appends wait only
+    /// for the rename, not for the fsync.
+    fn install_snapshot(
+        &self,
+        end: Offset,
+        snapshot: &[u8],
+        is_valid: &dyn Fn() -> bool,
+    ) -> Result<bool, StorageError> {
         let name = names::file_name(end, names::SNAPSHOT);
-        // A start that finds it under this name removes it.
-        let unplaced = format!("{name}.new{}", names::TEMPORARY);
-        self.home.write(&unplaced, snapshot, false)?;
-        self.home.sync_file(&unplaced)?;
-        let is_placed = self.with_writer(|open| {
+        // Recovery removes a file with this name.
+        let temporary = format!("{name}.new{}", names::TEMPORARY);
+        self.home.write(&temporary, snapshot, false)?;
+        self.home.sync_file(&temporary)?;
+        let is_installed = self.with_writer(|open| {
             // The log may have moved to another directory meanwhile, without the file.
-            let is_placed = is_valid() && self.home.rename(&unplaced, &name)?;
-            if is_placed {
+            let is_installed = is_valid() && self.home.rename(&temporary, &name)?;
+            if is_installed {
                 open.producers.snapshots.insert(end);
             }
-            Ok(is_placed)
+            Ok(is_installed)
         })?;
-        if is_placed {
+        if is_installed {
             self.home.sync_names()?;
         } else {
-            self.home.remove(&unplaced)?;
+            self.home.remove(&temporary)?;
         }
-        Ok(is_placed)
+        Ok(is_installed)
     }
 
     /// Snapshots that are neither the newest nor at the base offset of a segment.
@@ -176,7 +184,7 @@ impl Log {
         offsets.iter().try_for_each(|&offset| self.home.remove(&names::file_name(offset, names::SNAPSHOT)))
     }
 
-    /// Writes a snapshot that the recovery point covers already, after what light checkpoints have left out.
+    /// Writes a snapshot at or below the recovery point. First flushes the indexes, which light checkpoints skip.
     pub(super) fn write_covered_snapshot(
         &self,
         active: &Segment,

@@ -13,7 +13,7 @@ use crate::inspect::{BatchFile, Found};
 use crate::names;
 use crate::segment::{Home, Segment};
 
-/// Takes a part of a segment, with its first offset.
+/// A callback that receives a slice of a segment and its first offset.
 type Visit<'v> = &'v mut dyn FnMut(Offset, FileSlice) -> Result<(), StorageError>;
 /// Stores a copy durably.
 pub(crate) type Keep<'k> = &'k dyn Fn(CopySource<'_>) -> Result<(), StorageError>;
@@ -38,7 +38,8 @@ pub(super) fn intact_batches(
     let failed = |error| segment.failed("read", error);
     let mut file = BatchFile::open(&home.disk, &home.file(&segment.name(names::LOG))).map_err(failed)?;
     file.seek(position);
-    let (mut first, mut end) = (None, (0, 0));
+    let mut first = None;
+    let mut end = (0, 0);
     while let (position, Some(found)) = (file.position(), file.next_found().map_err(failed)?) {
         if let Found::Batch { bytes, .. } = found
             && let Ok(batch) = BatchView::parse_stored(&bytes)
@@ -52,6 +53,7 @@ pub(super) fn intact_batches(
             file.seek(next);
         }
     }
+
     let Some((offset, position)) = first else { return Ok(None) };
     let slice = FileSlice { file: segment.file()?, position, length: (end.1 - position) as u32, bytes: None };
     Ok(Some((offset..end.0, slice)))

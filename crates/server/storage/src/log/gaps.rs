@@ -1,8 +1,8 @@
 //! Where a log may have offsets without a batch. Any other gap is corruption.
 //!
-//! The limits are the name of an empty file, `vltava-gaps-<known>-<inherited>.deleted`. A name cannot be torn, and needs
-//! no fsync but that of the directory. Apache Kafka and earlier versions do not maintain the limits, and the suffix
-//! makes them remove the file. A log without it may have gaps up to the end that it had when it was loaded.
+//! The limits are the name of an empty file, `vltava-gaps-<known>-<inherited>.deleted`. A name cannot be torn, and
+//! needs no fsync but that of the directory. Apache Kafka and earlier versions do not maintain the limits, and the
+//! suffix makes them remove the file. A log without it may have gaps up to the end that it had when it was loaded.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -110,7 +110,7 @@ impl Log {
         Ok(offset <= self.recorded_gap_limits()?.end().max(self.log_start_offset()))
     }
 
-    /// The same for a read, which also notes a gap without a known cause.
+    /// Like `allows_gap_before`, for a read. Also records a gap that has no known cause.
     pub(super) fn passes_gap(&self, gap: Range<Offset>) -> Result<bool, StorageError> {
         let is_allowed = self.allows_gap_before(gap.end)?;
         if is_allowed && gap.end > self.gap_limits()?.known {
@@ -142,7 +142,7 @@ impl Log {
         })
     }
 
-    /// The names that a copy of the directory needs.
+    /// The marker files that a copy of the directory needs.
     pub(super) fn gap_markers(&self) -> Result<Vec<String>, StorageError> {
         self.recorded_gap_limits()?;
         Ok(self.gaps.files.lock().clone().unwrap_or_default())
@@ -154,6 +154,7 @@ impl Log {
         if *self.home.partition.topic == *CLUSTER_METADATA || !self.gap_markers()?.is_empty() {
             return Ok(());
         }
+
         let name = self.gap_limits()?.file_name();
         match self.home.open(&name, Open::Create) {
             Ok(_) => *self.gaps.files.lock() = Some(vec![name]),

@@ -84,6 +84,7 @@ impl OpenLog {
         } else {
             (Applied::Plain, None)
         };
+
         let last_stable = match &applied {
             Applied::Completed(completed) => Some(self.producers.last_stable_after(completed)),
             Applied::Plain | Applied::Started => None,
@@ -138,7 +139,7 @@ impl Log {
             return Err(error);
         }
 
-        // From here on the batches are part of the log, even if a file beside the segment fails.
+        // From here on the batches are part of the log, even if an index or epoch update fails.
         let result = self.update_epochs_and_aborts(open);
         self.publish_written(open, options);
         match &result {
@@ -217,7 +218,7 @@ impl Log {
         self.write_epochs_if_room()
     }
 
-    /// Indexes the batches that were just written, and shows them to readers.
+    /// Indexes the batches that were just written, and makes them visible to readers.
     fn publish_written(&self, open: &mut OpenLog, options: &LogOptions) {
         let batches = open.queue.batches();
         let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return };
@@ -261,7 +262,7 @@ impl Log {
     }
 }
 
-/// Writes the batches, and this many zeros behind them, with one system call.
+/// Writes the batches, followed by `zeros` bytes of padding, with one system call.
 fn write_batches(file: &File, batches: &[PendingBatch], zeros: u64, position: u64) -> io::Result<()> {
     if let ([only], 0) = (batches, zeros) {
         return file.write_all_at(&only.pieces().map(IoSlice::new), position);
@@ -286,6 +287,7 @@ fn index_aborted_transactions(open: &OpenLog) -> Result<(), StorageError> {
     if canary::planted("aborted-entry-skipped") {
         return Ok(());
     }
+
     for batch in open.queue.batches() {
         if let Applied::Completed(completed) = batch.applied
             && completed.aborted
@@ -318,6 +320,7 @@ pub(super) fn end_marker(header: &Header, body: &[u8]) -> Result<Option<(EndTran
     if !header.is_control() || header.count() == 0 {
         return Ok(None);
     }
+
     let record = first_record(header, body)?;
     let marker = EndTransactionMarker::parse(record.key, record.value)?;
     Ok(marker.map(|marker| (marker, record.timestamp(header))))

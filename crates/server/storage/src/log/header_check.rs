@@ -57,6 +57,7 @@ impl EpochCheck {
             self.expected = expected;
             self.end = end;
         }
+
         let epoch = header.map_or(NO_EPOCH, Header::leader_epoch);
         if epoch != NO_EPOCH && self.expected.is_some_and(|expected| expected != epoch) {
             self.others += 1;
@@ -67,28 +68,32 @@ impl EpochCheck {
 }
 
 impl Log {
-    /// Checks that the span has the log's batches from the start of `offsets` on, and none beyond their end. `None` means
-    /// that only [`Log::verified_span`] can tell.
+    /// Checks that the span has the log's batches from the start of `offsets` on, and none beyond their end. Returns
+    /// `None` if [`Log::verified_span`] must decide.
     pub(super) fn checked_span(
         &self,
         state: &LogState,
         span: Span,
         offsets: Range<Offset>,
     ) -> Result<Option<Span>, StorageError> {
-        let (segment, size) = (&state.segments[span.index], state.size_of(span.index));
+        let segment = &state.segments[span.index];
+        let size = state.size_of(span.index);
         let segment_end = state.segments.get(span.index + 1).map_or(state.end.offset, |next| next.base_offset);
-        let (file, span_end) = (segment.file_to_send()?, span.position + u64::from(span.length));
+        let file = segment.file_to_send()?;
+        let span_end = span.position + u64::from(span.length);
         let mut headers = Headers::new(file.clone(), span.position, size);
         headers.read_at_once(HEADER_LENGTH);
         let mut epochs = EpochCheck::default();
-        let (mut expected, mut version) = (offsets.start, None);
+        let mut expected = offsets.start;
+        let mut version = None;
         loop {
             let (position, header) = match headers.next().map_err(|error| segment.failed("read", error))? {
                 Step::Batch(position, header) => (position, Some(header)),
                 Step::End => (size, None),
                 Step::Broken(..) => return Ok(None),
             };
-            let (base, is_first) = (header.map_or(segment_end, |it| it.base_offset()), position == span.position);
+            let base = header.map_or(segment_end, |it| it.base_offset());
+            let is_first = position == span.position;
             let continues = match base.cmp(&expected) {
                 Ordering::Equal => true,
                 // A read can start inside a batch.
@@ -129,8 +134,8 @@ impl Log {
         }
     }
 
-    /// The intact batches at the start of these offsets, with the state that the span refers to. An error if the first
-    /// batch is corrupt or missing.
+    /// Returns the intact batches at the start of these offsets, with the state that the span refers to. Fails if the
+    /// first batch is corrupt or missing.
     pub(super) fn verified_span(
         &self,
         mut offsets: Range<Offset>,
@@ -172,7 +177,7 @@ impl Log {
         Ok(None)
     }
 
-    /// An error unless the batch at this position has the offsets that its header gives.
+    /// Fails unless the batch at this position has the offsets that its header gives.
     pub(super) fn check_offsets(
         &self,
         state: &LogState,
@@ -184,6 +189,7 @@ impl Log {
         if state.is_in_order_up_to(span, offsets.start)? && self.checked_span(state, span, offsets.clone())?.is_some() {
             return Ok(());
         }
+
         let segment = &state.segments[index];
         match self.verified_span(offsets, 0, true)? {
             Some((now, found))

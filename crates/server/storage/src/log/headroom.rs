@@ -1,13 +1,14 @@
-//! `Headroom`: what is made ready behind the last batch of the active segment, so that appends and syncs find less to do.
+//! Preallocation and zero padding after the last batch of the active segment, which speed up appends and fsyncs.
 //!
 //! ```text
-//!  │ batches                    │ padding: zeros       │ reserve: blocks that are put aside │
+//!  │ batches                    │ padding: zeros       │ reserve: preallocated blocks       │
 //!  0                           size            the file's length
 //! ```
 //!
-//! A write into the reserve need not look for blocks. A write into padding need not look for pages either, and leaves length and blocks of
-//! the file as they are, so that its sync writes nothing but the data: each takes about half the time. Only a busy log is padded. When it
-//! calms down, rolls or closes, its file ends with its last batch again; that this reaches the disk in time is the affair of `sync`.
+//! A write into preallocated space allocates no blocks. A write into padding allocates no pages either, and changes
+//! neither the file's length nor its blocks, so its fsync writes only data. The write and the fsync each take about
+//! half the time. Only a busy log is padded. When the log becomes quiet, rolls or closes, the file is truncated to its
+//! last batch. The `sync` module makes that truncation durable in time.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -21,29 +22,30 @@ use crate::format::padding;
 use crate::options::LogOptions;
 use crate::segment::Room;
 
-/// From this size on, a segment's blocks are put aside before they are written.
-const RESERVE_FROM: u64 = 1024 * 1024;
-/// At most so many bytes are put aside, and never more than a quarter of the segment.
-const RESERVE_MOST: u64 = 16 * 1024 * 1024;
-/// Nothing is put aside where less than this is left: others need it more.
-const RESERVE_LEAVES: u64 = 2 * 1024 * 1024 * 1024;
+/// The segment size at which preallocation starts.
+const MIN_PREALLOCATION_POSITION: u64 = 1024 * 1024;
+/// The limit of one preallocation, which also never exceeds a quarter of the segment's size.
+const MAX_PREALLOCATED_BYTES: u64 = 16 * 1024 * 1024;
+/// With less free disk space than this, nothing is preallocated, so that other logs can use it.
+const MIN_FREE_BYTES: u64 = 2 * 1024 * 1024 * 1024;
 
-/// Padding lasts for about so many writes. More would slow small ones down: ext4 visits every block of the pages that were made together.
+/// Padding covers about this many writes. More would slow down small writes, because ext4 visits every block of the
+/// pages that were allocated together.
 const PADDED_WRITES: u64 = 64;
-/// A write of this size gets its pages in large pieces by itself.
+/// A write of this size gets large page allocations without padding.
 const LARGE_WRITE: u64 = 256 * 1024;
 const SECOND: Duration = Duration::from_secs(1);
 
-/// What the active segment has behind its batches, and how often it is written.
+/// The preallocation and padding of the active segment, and its write rate.
 #[derive(Debug, Default)]
 pub(crate) struct Headroom {
-    /// Up to here the file system has put blocks aside.
+    /// The end position of the preallocated blocks.
     reserved: u64,
     /// Blocks were preallocated, and have not been freed.
     has_reserve: bool,
-    /// Up to here zeros were written.
+    /// The end position of the padding.
     padded: u64,
-    /// Writes from `since` on, which is on the clock's monotonic scale.
+    /// The number of writes since `since`, a time of the monotonic clock.
     writes: u32,
     since: Duration,
     is_busy: bool,
@@ -56,22 +58,23 @@ impl Headroom {
         }
         self.writes += 1;
         if self.writes >= busy_from {
-            (self.is_busy, self.writes) = (!self.is_calm(now), 0);
+            self.is_busy = !self.is_quiet(now);
+            self.writes = 0;
         }
     }
 
-    fn is_calm(&self, now: Duration) -> bool {
+    fn is_quiet(&self, now: Duration) -> bool {
         now.saturating_sub(self.since) > SECOND
     }
 
-    /// The file was cut behind its last batch.
+    /// Resets the state after the file was truncated to its last batch.
     pub(super) fn forget(&mut self) {
         *self = Headroom::default();
     }
 }
 
 impl Log {
-    /// The batches of the active segment are about to grow to `end`. So many zeros are to be written with them.
+    /// Prepares a write that ends at position `end`. Returns the number of zeros to write after its batches.
     pub(super) fn make_headroom(
         &self,
         active: &mut Active,
@@ -89,38 +92,41 @@ impl Log {
         Ok(length - end)
     }
 
-    /// The file's new length, where it is to get new padding.
+    /// The file's new length, if it needs more padding.
     fn padded_length(&self, active: &mut Active, end: u64, now: Duration, options: &LogOptions) -> Option<u64> {
         active.headroom.count_write(now, options.padding_writes_per_second?);
         let written = end - active.size;
         if end <= active.headroom.padded || !active.headroom.is_busy || written >= LARGE_WRITE {
             return None;
         }
+
         let stride = (written * PADDED_WRITES).next_power_of_two().clamp(padding::UNIT, padding::MOST);
         let length = end.next_multiple_of(stride);
         let fits = length <= u64::from(options.segment_bytes).max(padding::UNIT);
         (fits && self.home.health().room() == Room::Enough).then_some(length)
     }
 
-    /// The file will grow to `end`: puts blocks aside for that and for some of what comes then.
+    /// Preallocates blocks up to `end`, and some more for later writes.
     fn reserve(&self, active: &mut Active, end: u64) -> Result<(), StorageError> {
-        if end < RESERVE_FROM || end <= active.headroom.reserved {
+        if end < MIN_PREALLOCATION_POSITION || end <= active.headroom.reserved {
             return Ok(());
         }
-        let has_room =
-            |disk: &Disk| disk.free_space(&self.home.path()).is_ok_and(|space| space.available > RESERVE_LEAVES);
-        if !has_room(&self.home.disk) {
-            // Not one `statvfs` for each write.
-            active.headroom.reserved = end + RESERVE_FROM;
+
+        let has_free_space =
+            |disk: &Disk| disk.free_space(&self.home.path()).is_ok_and(|space| space.available > MIN_FREE_BYTES);
+        if !has_free_space(&self.home.disk) {
+            // Avoid a `statvfs` call for every write.
+            active.headroom.reserved = end + MIN_PREALLOCATION_POSITION;
             return Ok(());
         }
+
         let limit = u64::from(self.options.load().segment_bytes);
-        let until = (end + (end / 4).min(RESERVE_MOST)).min(limit).max(end);
+        let until = (end + (end / 4).min(MAX_PREALLOCATED_BYTES)).min(limit).max(end);
         let from = active.headroom.reserved.max(active.size);
         active.headroom.reserved = match active.file.reserve(from, until - from) {
             Ok(()) => until,
-            // A file system that cannot is not asked again for this segment. What it may have put aside in part goes back; that it is
-            // full is said by the write, if it matters.
+            // Do not try again for this segment, and free any partial preallocation. If the disk is too full, the write
+            // itself reports that.
             Err(_) => {
                 active.file.set_len(active.size).map_err(|error| active.segment.failed("truncate", error))?;
                 u64::MAX
@@ -130,7 +136,7 @@ impl Log {
         Ok(())
     }
 
-    /// The log has not grown for a while: what was put aside for it is free for others.
+    /// Frees the preallocated blocks of a log that has not grown for a while.
     pub(super) fn give_back_reserve(&self) -> Result<(), StorageError> {
         // If another thread holds the lock, the next checkpoint tries again.
         if let Some(mut writer) = self.writer.try_lock()
@@ -142,15 +148,17 @@ impl Log {
         Ok(())
     }
 
-    /// Cuts the padding off where the log is not busy any more. Due whenever [`crate::LogDirectory::take_note_of_padding`] says so.
+    /// Truncates the padding if the log is no longer busy. Call it whenever
+    /// [`crate::LogDirectory::take_note_of_padding`] returns true.
     pub fn trim_if_calm(&self) -> Result<(), StorageError> {
         if !self.is_padded.load(Ordering::Acquire) {
             return Ok(());
         }
+
         let mut writer = self.writer.lock();
         self.home.check()?;
         if let Some(open) = writer.opened() {
-            if !open.active.headroom.is_calm(self.clock.monotonic()) {
+            if !open.active.headroom.is_quiet(self.clock.monotonic()) {
                 self.home.health().note_padding();
                 return Ok(());
             }
@@ -162,9 +170,10 @@ impl Log {
 }
 
 impl Active {
-    /// The file ends with its last batch, and what was put aside and not used goes back, also what an earlier process put aside.
+    /// Truncates the file to its last batch. This frees unused preallocated blocks, including those of an earlier
+    /// process.
     pub(super) fn give_back(&mut self) -> Result<(), StorageError> {
-        if self.size >= RESERVE_FROM || self.headroom.padded > self.size {
+        if self.size >= MIN_PREALLOCATION_POSITION || self.headroom.padded > self.size {
             self.file.set_len(self.size).map_err(|error| self.segment.failed("truncate", error))?;
         }
         self.headroom.forget();

@@ -17,8 +17,8 @@ use crate::segment::{Headers, Home, MemoryIndex, Segment, Step};
 /// No batch of any record format is smaller, so an offset index has at most one entry for this many bytes.
 const SMALLEST_BATCH: u64 = 26;
 
-/// Rebuilds both indexes of a segment unless their files look valid. `files` is the directory's listing, sorted by name,
-/// and `next_offset` is the base offset of the next segment.
+/// Rebuilds both indexes of a segment unless their files look valid. `files` is the directory's listing, sorted by
+/// name, and `next_offset` is the base offset of the next segment.
 pub(super) fn repair_indexes(
     home: &Home,
     files: &[Entry],
@@ -30,14 +30,17 @@ pub(super) fn repair_indexes(
         let name = segment.name(kind);
         files.binary_search_by(|file| file.name.cmp(&name)).ok().map(|index| files[index].length)
     };
+
     let (Some(offsets), Some(times)) = (length(names::OFFSET_INDEX), length(names::TIME_INDEX)) else {
         return rebuild(segment, options);
     };
+
     let entry_length = OffsetEntry::LENGTH as u64;
     let offsets_fit = offsets.is_multiple_of(entry_length) && offsets / entry_length <= segment.size() / SMALLEST_BATCH;
     if offsets_fit && time_index_is_valid(home, segment, times, next_offset)? {
         return Ok(());
     }
+
     // A power failure leaves an index that was not fsynced empty, which is as harmless as a missing one.
     if !offsets_fit || times > 0 {
         tracing::warn!(partition = %home.partition, segment = segment.base_offset, "rebuilding an invalid index");
@@ -53,6 +56,7 @@ fn time_index_is_valid(home: &Home, segment: &Segment, length: u64, next_offset:
     if !length.is_multiple_of(TimeEntry::LENGTH as u64) {
         return Ok(false);
     }
+
     let name = segment.name(names::TIME_INDEX);
     let mut tail = vec![0; length.min(2 * TimeEntry::LENGTH as u64) as usize];
     let position = length - tail.len() as u64;
@@ -65,6 +69,7 @@ fn time_index_is_valid(home: &Home, segment: &Segment, length: u64, next_offset:
     if !entries.iter().all(is_possible) || !entries.is_sorted_by(|before, after| after.follows(*before)) {
         return Ok(false);
     }
+
     // An entry of zeros is valid only if the first batch really has timestamp 0.
     let ends_in_zeros = entries.last() == Some(&TimeEntry { timestamp: 0, relative_offset: 0 });
     Ok(!ends_in_zeros || first_timestamp(segment, &segment.file()?, segment.size())? == Some(0))

@@ -44,7 +44,7 @@ impl Default for Journaled {
 #[derive(Clone, Copy, Debug)]
 enum Membership {
     Out,
-    /// A round has asked for the log, so it joins with its next fsync.
+    /// A round has requested the log, so it joins with its next fsync.
     Wanted,
     /// The segment is durable up to this batch.
     In {
@@ -72,7 +72,7 @@ impl Unsynced {
     }
 }
 
-/// The bytes between two places, if a round may copy them.
+/// The number of bytes between two positions, if a round may copy them.
 fn journaled_length(durable: Place, end: Option<Place>) -> Option<u64> {
     let end = end.filter(|end| end.segment == durable.segment)?;
     end.position.checked_sub(durable.position).filter(|length| *length <= MAX_JOURNALED_BYTES)
@@ -102,16 +102,18 @@ impl Log {
             *membership = Membership::Wanted;
             return None;
         };
+
         let (end_offset, end, segment) =
             self.state.peek(|state| (state.end.offset, state.last_batch(), state.active().cloned()));
         let end = end.filter(|_| self.is_in(directory) && !self.is_deleted())?;
         let length = journaled_length(durable.place, Some(end.place))?;
         drop(membership);
 
-        // The records may rely on a new name, such as the marker.
+        // The records may depend on a directory entry that is not yet durable, such as the marker's.
         if !self.home.are_names_synced() {
             return None;
         }
+
         let file = segment?.file().ok()?;
         Some(Unsynced { token, after: durable, length: length as usize, end_offset, end, file })
     }
@@ -136,7 +138,8 @@ impl Log {
         }
     }
 
-    /// The segments of this state are fsynced. The caller holds `sync_turn`, and fsyncs the names next.
+    /// Records that the segments of this state are fsynced. The caller holds `sync_turn`, and fsyncs the directory
+    /// next.
     pub(super) fn note_flushed(&self, state: &LogState) -> Result<(), StorageError> {
         let mut membership = self.journaled.membership.lock();
         match (&mut *membership, state.last_batch()) {
@@ -147,11 +150,12 @@ impl Log {
             }
             _ => {}
         }
+
         let former = std::mem::replace(&mut *membership, Membership::Out);
         drop(membership);
 
         match (former, state.last_batch()) {
-            // The log has rolled. If it is still busy, the next round asks for it again.
+            // The log has rolled. If it is still busy, the next round requests it again.
             (Membership::In { token, durable }, _) => self.home.remove(&marker_name(durable.place.segment, token)),
             (_, Some(durable)) => self.join_journal(durable),
             (_, None) => Ok(()),
@@ -163,6 +167,7 @@ impl Log {
         if health.room() >= Room::Scarce || self.home.check_descriptors(runtime::Descriptors::Scarce).is_err() {
             return Ok(());
         }
+
         let token = health.journal.new_token();
         self.journaled.has_joined.store(true, Ordering::Release);
         match self.home.open(&marker_name(durable.place.segment, token), Open::Create) {
@@ -183,7 +188,7 @@ impl Log {
         self.leave_journal_in_turn(offset)
     }
 
-    /// The same for a caller that also holds `sync_turn`.
+    /// Like `leave_journal`, for a caller that also holds `sync_turn`.
     pub(super) fn leave_journal_in_turn(&self, offset: Offset) -> Result<(), StorageError> {
         if !self.has_used_journal() || canary::planted("journal-outlives-truncation") {
             return Ok(());
@@ -193,15 +198,15 @@ impl Log {
         health.journal.withdraw(&health, self.partition(), offset)
     }
 
-    /// Follows the log's departure from a directory, with all its records fsynced or deleted. If the entries stay, a
-    /// start finds no segment for them and keeps a needless copy.
+    /// Withdraws the entries after the log has left a directory, with all its records fsynced or deleted. If this
+    /// fails, the next startup finds no segment for them and keeps a needless copy.
     pub(super) fn withdraw_if_possible(&self, health: &Health) {
         if self.has_used_journal() {
             let _ = health.journal.withdraw(health, self.partition(), Offset::MAX);
         }
     }
 
-    /// Fsyncs the segment and removes its marker. The entries stay valid, and a later round can ask for the log again.
+    /// Fsyncs the segment and removes its marker. The entries stay valid, and a later round can request the log again.
     pub(super) fn stop_journaling(&self) -> Result<(), StorageError> {
         let _turn = self.sync_turn.lock();
         self.end_membership(Offset::MAX)
@@ -237,7 +242,8 @@ impl Log {
         {
             self.seal(segment)?;
         }
-        // Nobody would try again to remove the marker.
+
+        // The removal is never retried, so a failure takes the directory offline.
         self.home.remove(&marker_name(base_offset, token)).inspect_err(|error| self.home.health().fail(error))?;
         self.home.sync_names()
     }

@@ -12,7 +12,7 @@ use crate::error::StorageError;
 use crate::names;
 use crate::segment::{Headers, Home, Segment, Step};
 
-/// Leader epochs, read from their file when somebody asks.
+/// Leader epochs, loaded from their file at the first use.
 #[derive(Debug)]
 pub(super) enum EpochsOnDemand {
     /// Only the latest is known.
@@ -20,9 +20,9 @@ pub(super) enum EpochsOnDemand {
     /// All are known.
     Loaded {
         epochs: Box<Epochs>,
-        /// The file does not have them.
+        /// The file is out of date.
         changed: bool,
-        /// The file has them, as long as the machine runs.
+        /// The file is up to date, but not fsynced.
         unsynced: bool,
     },
 }
@@ -54,6 +54,7 @@ pub(super) fn with_earlier_epochs(
     let Some(first) = epochs.entries().first().filter(|first| first.start_offset > log_start) else {
         return Ok(epochs);
     };
+
     let mut all = epochs_of_batches(&segments[..segments.partition_point(|it| it.base_offset < first.start_offset)])?;
     all.truncate_end(first.start_offset);
     for entry in epochs.entries() {
@@ -81,16 +82,17 @@ impl Log {
         LeaderEpoch::try_from(self.latest_epoch.load(Ordering::Acquire)).ok()
     }
 
-    /// This node leads from here on: the epoch begins at the log's end, before it has any record. Reaches the file together with
-    /// the first records; without any, it is forgotten at a restart.
+    /// Starts an epoch at the log end offset when this node becomes the leader. The epoch is written to the file with
+    /// its first records. An epoch without records is lost at a restart.
     pub fn begin_epoch(&self, epoch: LeaderEpoch) -> Result<(), StorageError> {
         let log_end = self.log_end_offset();
-        let falls = self.change_epochs(|epochs| (epochs.latest() > Some(epoch), epochs.assign(epoch, log_end)))?;
+        let drops_higher_epochs =
+            self.change_epochs(|epochs| (epochs.latest() > Some(epoch), epochs.assign(epoch, log_end)))?;
         // Higher epochs were dropped, and must not come back from the file.
-        if falls { self.write_epochs(true) } else { Ok(()) }
+        if drops_higher_epochs { self.write_epochs(true) } else { Ok(()) }
     }
 
-    /// Where the largest epoch ends that is not above this one.
+    /// The largest epoch that is not above this one, and its end offset.
     pub fn epoch_end_offset(&self, epoch: LeaderEpoch) -> Result<EpochEnd, StorageError> {
         let log_end = self.log_end_offset();
         if epoch >= 0 && self.latest_epoch() == Some(epoch) && self.log_start_offset() < log_end {
@@ -109,30 +111,32 @@ impl Log {
         self.with_epochs(|epochs| epochs.entries().to_vec())
     }
 
-    pub(super) fn with_epochs<T>(&self, ask: impl FnOnce(&Epochs) -> T) -> Result<T, StorageError> {
+    pub(super) fn with_epochs<T>(&self, query: impl FnOnce(&Epochs) -> T) -> Result<T, StorageError> {
         if let EpochsOnDemand::Loaded { epochs, .. } = &*self.epochs.read() {
-            return Ok(ask(epochs));
+            return Ok(query(epochs));
         }
-        self.change_epochs(|epochs| (ask(epochs), false))
+        self.change_epochs(|epochs| (query(epochs), false))
     }
 
-    /// Works on the epochs; the second value says whether that changed them.
+    /// Runs `work` on the epochs. Its second return value is whether it changed them.
     pub(super) fn change_epochs<T>(&self, work: impl FnOnce(&mut Epochs) -> (T, bool)) -> Result<T, StorageError> {
         let mut slot = self.epochs.write();
         if let EpochsOnDemand::Latest(_) = *slot {
             let epochs = Box::new(recovery::load_epochs(&self.home, &self.state.load())?);
             *slot = EpochsOnDemand::Loaded { epochs, changed: false, unsynced: false };
         }
+
         let EpochsOnDemand::Loaded { epochs, changed, .. } = &mut *slot else { unreachable!("loaded above") };
-        let (result, news) = work(epochs);
+        let (result, has_changed) = work(epochs);
         self.latest_epoch.store(epochs.latest().map_or(i64::MIN, i64::from), Ordering::Release);
-        *changed |= news;
+        *changed |= has_changed;
         Ok(result)
     }
 
-    /// Writes the epochs' file where it does not have them; where it has, syncs it if that was not done and is asked for.
+    /// Writes `leader-epoch-checkpoint` if it is out of date. With `durably`, also ensures that it is fsynced.
     pub(super) fn write_epochs(&self, durably: bool) -> Result<(), StorageError> {
-        // This keeps out changes, but not readers: a fetch needs the epochs on a worker, and must not wait for this fsync.
+        // This keeps out changes, but not readers: a fetch needs the epochs on a worker, and must not wait for this
+        // fsync.
         let slot = self.epochs.upgradable_read();
         let EpochsOnDemand::Loaded { epochs, changed, unsynced } = &*slot else { return Ok(()) };
         let is_synced = if *changed {
@@ -155,8 +159,8 @@ impl Log {
         Ok(())
     }
 
-    /// The same where a full disk is no reason to stop: recovery finds the epochs in the batches, and the file is tried again at
-    /// the next occasion.
+    /// Like `write_epochs`, but ignores a full disk: recovery finds the epochs in the batches, and the next call
+    /// retries the write.
     pub(super) fn write_epochs_if_room(&self) -> Result<(), StorageError> {
         match self.write_epochs(false) {
             Err(StorageError::DiskFull { .. }) => Ok(()),

@@ -1,5 +1,4 @@
-//! `LogMemory`: what grows with the records of open logs, counted for all logs of a node: their producers, their segments, and the indexes of
-//! those that are being written.
+//! Memory accounting for all open logs of a node: producer state, segments, and the indexes of active segments.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,7 +15,7 @@ use crate::error::StorageError;
 use crate::options::LogOptions;
 use crate::producers::Producers;
 
-/// What the logs take whose options have it. Clones count together.
+/// The memory use of all logs that have this value in their options. Clones share the counters.
 #[derive(Clone, Debug)]
 pub struct LogMemory {
     counts: Arc<Counts>,
@@ -59,7 +58,8 @@ impl LogMemory {
     }
 
     pub(super) fn lease_tail(&self) -> Option<TailLease> {
-        let (used, limit) = (self.tail_bytes(), self.counts.tail_limit.load(Ordering::Relaxed));
+        let used = self.tail_bytes();
+        let limit = self.counts.tail_limit.load(Ordering::Relaxed);
         let is_granted = used + LEASED_BYTES + self.index_bytes() <= limit
             && self
                 .counts
@@ -74,12 +74,12 @@ impl LogMemory {
         self.counts.segments.load(Ordering::Relaxed)
     }
 
-    /// Are there so many that small ones are not closed?
+    /// Is the segment limit reached, so that small segments do not roll?
     pub fn has_too_many_segments(&self) -> bool {
         self.segments() >= self.counts.segment_limit
     }
 
-    /// Bytes that producers take.
+    /// The size of all producer state in bytes.
     pub fn producer_bytes(&self) -> usize {
         self.counts.producers.bytes()
     }
@@ -120,7 +120,7 @@ impl LogMemory {
         Ok(())
     }
 
-    /// Bytes that indexes take. [`Log::evict_index`] and [`Log::roll`] free those of a log.
+    /// The size of the in-memory indexes in bytes. [`Log::evict_index`] and [`Log::roll`] free those of a log.
     pub fn index_bytes(&self) -> usize {
         self.counts.indexes.load(Ordering::Relaxed)
     }
@@ -149,7 +149,7 @@ impl Drop for TailLease {
     }
 }
 
-/// One log's part of the counts; taken out of them when it is dropped.
+/// One log's contribution to the counters. Dropping it subtracts the contribution.
 #[derive(Debug)]
 pub(crate) struct Counted {
     of: LogMemory,
@@ -183,7 +183,9 @@ impl Counted {
         if part == self.part {
             return;
         }
-        let (counts, before) = (&self.of.counts, std::mem::replace(&mut self.part, part));
+
+        let counts = &self.of.counts;
+        let before = std::mem::replace(&mut self.part, part);
         counts.producers.resize(&self.of.topic, before.producers, part.producers);
         // The addition wraps, so it also subtracts.
         counts.indexes.fetch_add(part.index.wrapping_sub(before.index), Ordering::Relaxed);
@@ -198,9 +200,9 @@ impl Drop for Counted {
 }
 
 impl OpenLog {
-    /// Is the producer of this batch to be remembered? A marker cannot be refused. Where there is no room, one that ends nothing here leaves no
-    /// trace, provided that a late batch of its producer will be verified, and so refused, by the coordinator.
-    /// A follower remembers every marker, because the leader may have done so.
+    /// Does this batch's producer go into the producer state? A marker cannot be rejected. If memory is full, a marker
+    /// of an unknown producer creates no entry, provided that transaction verification is on: the coordinator then
+    /// rejects any late batch of that producer. A follower tracks every marker, because the leader may have done so.
     pub(super) fn remembers(&self, options: &LogOptions, batch: &Header, origin: Origin) -> bool {
         let is_dispensable = batch.is_control()
             && origin != Origin::Replication
@@ -211,12 +213,12 @@ impl OpenLog {
 }
 
 impl Log {
-    /// Brings its part of the counts up to date. Tables grow by doubling, so this seldom touches what all logs share.
+    /// Updates this log's contribution. Tables grow by doubling, so this rarely writes the shared counters.
     pub(super) fn count_memory(&self, open: &mut OpenLog) {
         self.count(&mut open.counted, &open.producers, open.active.segment.index_memory());
     }
 
-    /// The same, with so many bytes of index.
+    /// Like `count_memory`, given the size of the index in bytes.
     pub(super) fn count(&self, counted: &mut Option<Counted>, producers: &Producers, index: usize) {
         Counted::update(counted, &self.options.load().memory, producers, index, self.segment_count());
     }
@@ -238,7 +240,7 @@ impl Log {
         Ok(())
     }
 
-    /// Its part of [`LogMemory::index_bytes`].
+    /// This log's contribution to [`LogMemory::index_bytes`].
     pub fn index_bytes(&self) -> usize {
         self.state.load().active().map_or(0, |segment| segment.index_memory())
     }

@@ -6,11 +6,12 @@
 //!    deleted     │  read_committed      │ consumers    │ followers     │ next append
 //! ```
 //!
-//! One writer at a time (`append`, `replicate`, `truncate`, `retention`), readers beside it (`read`, `timestamps`), fsyncs
-//! beside both (`sync`). `relocate` moves it to another log directory. `recovery` brings a directory into order before it is
-//! opened.
+//! There is one writer at a time (`append`, `replicate`, `truncate`, `retention`). Reads (`read`, `timestamps`) and
+//! fsyncs (`sync`) run concurrently with it. `relocate` moves a log to another log directory. `recovery` makes a
+//! partition directory consistent before the log is opened.
 //!
-//! Every change asserts the order of these offsets. The synced offset is at most the log end, and has no order with the others.
+//! Every change asserts the order of these offsets. The synced offset is at most the log end, and is independent of the
+//! others.
 
 mod abort_replay;
 mod admission;
@@ -103,8 +104,8 @@ use state::{LogState, Mark, Published, Transactions};
 use tail::Tail;
 use writer::Writer;
 
-/// The catalog of remote segments. No free-space threshold rejects its records, because a segment can leave the disk only
-/// after they have recorded its upload.
+/// The catalog of remote segments. No free-space threshold rejects its records, because a segment can leave the disk
+/// only after they have recorded its upload.
 pub const CATALOG_TOPIC: &str = "__remote_log_metadata";
 
 /// Where a batch comes from, which decides what is checked.
@@ -112,10 +113,10 @@ pub const CATALOG_TOPIC: &str = "__remote_log_metadata";
 pub enum Origin {
     /// A producer: everything is checked.
     Client,
-    /// A coordinator of this cluster: committed offsets, transaction markers. Sequence numbers are not checked. Markers carry
-    /// the version of transactions of their producer.
+    /// A coordinator of this cluster, which writes committed offsets and transaction markers. Sequence numbers are not
+    /// checked. Markers carry their producer's transaction version.
     Coordinator {
-        /// 0, 1, or 2 where each transaction has an epoch of its own.
+        /// 0, 1 or 2. In version 2, each transaction has its own producer epoch.
         transaction_version: i16,
     },
     /// The leader of the metadata log: batches carry their offsets and epoch.
@@ -125,7 +126,7 @@ pub enum Origin {
 }
 
 impl Origin {
-    /// With so little room it is not taken in.
+    /// The level of free disk space at which batches of this origin are rejected.
     fn refused_at(self) -> Option<Room> {
         match self {
             Origin::Client => Some(Room::Scarce),
@@ -144,7 +145,7 @@ pub struct Append {
     pub leader_epoch: LeaderEpoch,
     /// Where it comes from.
     pub origin: Origin,
-    /// For the first batch of a transaction.
+    /// The verification guard, for the first batch of a transaction.
     pub guard: Option<VerificationGuard>,
 }
 
@@ -162,11 +163,11 @@ pub struct AppendInfo {
     pub base_offset: Offset,
     /// Offset of its last record.
     pub last_offset: Offset,
-    /// The time it was given, -1 where it keeps its producer's.
+    /// The log append time, or -1 if the batch keeps its producer's timestamps.
     pub log_append_time_ms: i64,
     /// First offset of the log.
     pub log_start_offset: Offset,
-    /// It was in the log already; the offsets are those that it has.
+    /// The batch was already in the log. The offsets are those of the original.
     pub duplicate: bool,
 }
 
@@ -191,11 +192,12 @@ pub struct Log {
     tiered_end: AtomicI64,
     /// The latest of `epochs`, or `i64::MIN`.
     latest_epoch: AtomicI64,
-    /// Producers that are remembered, as of the last write.
+    /// The number of producers in the producer state, as of the last write.
     producer_count: AtomicUsize,
     /// The end offset that `vltava-run` has for this log.
     recorded_end: AtomicI64,
-    /// The address of the list of segments that it has. Every change of the segments replaces the list.
+    /// The address of the segment list that `vltava-run` was last written from. Every change of the segments replaces
+    /// the list.
     recorded_segments: AtomicUsize,
     /// The segments that `vltava-run` lists.
     listed: Mutex<recorded_end::Listed>,
@@ -206,13 +208,13 @@ pub struct Log {
     /// The segments are fsynced up to this offset.
     synced: AtomicI64,
     journaled: journaled::Journaled,
-    /// Everything before this offset is synced, and recovery must not truncate it.
+    /// Everything before this offset is fsynced, and recovery must not truncate it.
     recovery_point: AtomicI64,
-    /// The highest recovery point there ever was: the directory's file may still have it after a truncation.
+    /// The highest recovery point so far. The checkpoint file may still have it after a truncation.
     promised: AtomicI64,
-    /// Counts truncations, so that whoever works beside the writer notices one.
+    /// Counts truncations, so that work outside the writer's lock can detect one.
     truncations: AtomicU64,
-    /// Segments that were begun before everything in front of them was synced.
+    /// The segments that were created before all earlier records were fsynced.
     seams: Mutex<seams::Seams>,
     last_sync_ms: AtomicI64,
     /// The active segment may end in zeros.
@@ -223,14 +225,14 @@ pub struct Log {
     start: start::Start,
     /// Counts checkpoints, and is held during one.
     checkpoints: Mutex<u8>,
-    /// Held by the one who syncs; the others wait for the result.
+    /// Held during an fsync. Other threads wait for its result.
     sync_turn: Mutex<()>,
     /// Held by a run of compaction, and by a move to another log directory.
     maintenance: Mutex<()>,
 }
 
 impl Log {
-    /// A new log. Nothing is made on disk before the first append.
+    /// A new log. Its files are created at the first append.
     pub(crate) fn create(
         disk: &Disk,
         directory: &Path,
@@ -252,7 +254,7 @@ impl Log {
         Log::from_summary(disk, directory, partition, &summary, options, clock, health)
     }
 
-    /// A log that is on disk and in order. Nothing is opened before the first use.
+    /// An existing, consistent log. Its files are opened at the first use.
     pub(crate) fn from_summary(
         disk: &Disk,
         directory: &Path,
@@ -350,7 +352,7 @@ impl Log {
         self.home.is_deleted()
     }
 
-    /// An error where records of this origin are refused at once: the directory is offline, or has too little room.
+    /// Fails if the log directory is offline, or has too little free space for records of this origin.
     #[inline]
     fn check_room_for(&self, origin: Origin) -> Result<(), StorageError> {
         match origin.refused_at() {
@@ -359,14 +361,14 @@ impl Log {
         }
     }
 
-    /// Is it earlier than this, in nanoseconds on the clock's monotonic scale? While that was never set, the clock is not asked.
+    /// Is the monotonic clock before `until`, in nanoseconds? If `until` was never set, the clock is not read.
     #[inline]
     fn is_before(&self, until: &AtomicU64) -> bool {
         let until = until.load(Ordering::Relaxed);
         until > 0 && self.clock.monotonic().as_nanos() < u128::from(until)
     }
 
-    /// The options in force.
+    /// The current options.
     pub fn options(&self) -> Arc<LogOptions> {
         self.options.load_full()
     }
@@ -376,13 +378,13 @@ impl Log {
         self.recovery_point.load(Ordering::Acquire)
     }
 
-    /// Puts other options in force.
+    /// Replaces the options.
     pub fn update_options(&self, options: Arc<LogOptions>) {
         self.has_flush_rule.fetch_or(options.has_flush_rule(), Ordering::AcqRel);
         self.options.store(options);
     }
 
-    /// First offset that counts.
+    /// The first offset that is not deleted.
     #[inline]
     pub fn log_start_offset(&self) -> Offset {
         self.state.offsets().log_start()
@@ -426,8 +428,8 @@ impl Log {
         self.synced.load(Ordering::Acquire)
     }
 
-    /// Sets the high watermark, brought into the range from log start to log end; true where it rose. It goes back only when
-    /// the log is truncated.
+    /// Raises the high watermark, clamped between log start and log end. Returns true if it rose. Only a truncation
+    /// lowers it.
     pub fn advance_high_watermark(&self, offset: Offset) -> bool {
         if offset <= self.high_watermark() {
             return false;
@@ -442,7 +444,7 @@ impl Log {
         })
     }
 
-    /// Changes the published state. Short, and without touching the disk: readers wait for it.
+    /// Changes the published state. Readers wait for `change`, so it must be short and do no I/O.
     #[inline]
     fn publish<T>(&self, change: impl FnOnce(&mut LogState, &mut Transactions) -> T) -> T {
         self.state.change(|state, transactions| {
@@ -461,7 +463,7 @@ impl Log {
         self.with_writer(|open| Ok(open.producers.active()))
     }
 
-    /// Has this incarnation of the producer a transaction open here?
+    /// Does the producer have an open transaction with this epoch in this log?
     pub fn has_open_transaction(&self, producer_id: i64, epoch: i16) -> Result<bool, StorageError> {
         if self.segment_count() == 0 {
             return Ok(false);
@@ -469,8 +471,8 @@ impl Log {
         self.with_writer(|open| Ok(open.producers.has_open_transaction(producer_id, epoch)))
     }
 
-    /// Begins to verify that a producer's transaction includes this partition. The guard goes with the append once the
-    /// coordinator has said yes; `None` where the transaction is open here, and no question is needed.
+    /// Starts verifying that a producer's transaction includes this partition. Pass the guard to the append once the
+    /// coordinator has confirmed it. Returns `None` if the transaction is already open here and needs no verification.
     pub fn begin_verification(
         &self,
         producer_id: i64,
@@ -479,7 +481,7 @@ impl Log {
         supports_epoch_bump: bool,
     ) -> Result<Option<VerificationGuard>, StorageError> {
         let now = self.monotonic_ms();
-        // What is queued counts: it has its place, and nothing here needs the file.
+        // The queue need not be written: its batches are already in the producer state.
         let mut writer = self.lock_writer();
         let refused = |error: &StorageError| self.note_refusal(producer_id, sequence, error);
         let open = self.opened_with_queue(&mut writer).inspect_err(refused)?;
@@ -489,20 +491,21 @@ impl Log {
         Ok(guard)
     }
 
-    /// The scale of a producer's idle time. With the wall clock, a step would expire producers that still retry.
+    /// The clock for a producer's idle time. With the wall clock, a step would expire producers that still retry.
     fn monotonic_ms(&self) -> i64 {
         self.clock.monotonic().as_millis() as i64
     }
 
-    /// Forgets producers that were idle for `producer.id.expiration.ms`. To be called from time to time: that one is idle shows from
-    /// one call to the next.
+    /// Expires producers that were idle for `producer.id.expiration.ms`. Call it periodically: idleness is detected
+    /// from one call to the next.
     pub fn expire_producers(&self) {
         self.expire_producers_after(i64::MAX);
     }
 
-    /// The same, and also those that were idle for so many milliseconds.
+    /// Like [`Log::expire_producers`], and also expires producers that were idle for `idle_ms`.
     pub fn expire_producers_after(&self, idle_ms: i64) {
-        let (now, options) = (self.monotonic_ms(), self.options.load());
+        let now = self.monotonic_ms();
+        let options = self.options.load();
         let expired_before = now.saturating_sub(idle_ms.min(options.producer_id_expiration_ms));
         let mut writer = self.lock_writer();
         if let Some(open) = writer.opened() {
@@ -516,15 +519,16 @@ impl Log {
         }
     }
 
-    /// How many idempotent producers are remembered; 0 before the first write.
+    /// The number of idempotent producers in the producer state; 0 before the first write.
     pub fn producer_count(&self) -> usize {
         self.producer_count.load(Ordering::Relaxed)
     }
 
-    /// Lets go the files of closed segments; they are opened again when somebody reads them. What is not synced yet stays open: the system
-    /// tells those who have a file open that its content did not reach the disk.
+    /// Closes the files of fsynced segments. The next read reopens them. Other files stay open, because the kernel
+    /// reports a failed writeback only on an open file.
     pub fn release_files(&self) {
-        let (synced, state) = (self.flushed_offset(), self.state.load());
+        let synced = self.flushed_offset();
+        let state = self.state.load();
         let ends = state.segments.iter().skip(1).map(|next| next.base_offset).chain([state.end.offset]);
         for (segment, _) in state.segments.iter().zip(ends).filter(|(_, end)| *end <= synced) {
             segment.release();

@@ -63,7 +63,8 @@ impl Prefix {
     }
 
     fn rename_all(&self) -> Result<(), StorageError> {
-        // No swap counts while the first segment is still `.cleaned`, so that one is the first in and the last out.
+        // Recovery discards the `.swap` files while the first segment is `.cleaned`. So that segment is the first to
+        // get this suffix and the last to lose it.
         self.finished.iter().try_for_each(|it| it.rename(&self.home, names::TEMPORARY, names::CLEANED))?;
         self.home.sync_names()?;
         self.finished.iter().rev().try_for_each(|it| it.rename(&self.home, names::CLEANED, names::SWAP))?;
@@ -82,7 +83,7 @@ impl std::fmt::Debug for Prefix {
 impl Drop for Prefix {
     fn drop(&mut self) {
         for base_offset in &self.started {
-            // The next start removes what stays.
+            // The next startup removes any files that remain.
             let _ = CleanedSegment::remove_as(&self.home, *base_offset, names::TEMPORARY);
         }
     }

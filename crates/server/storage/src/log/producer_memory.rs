@@ -80,6 +80,7 @@ impl ProducerMemory {
             let count = topics.len();
             topics.reserve(count);
         }
+
         let account = Arc::new(TopicAccount { name: name.to_owned(), ..TopicAccount::default() });
         topics.insert(name.to_owned(), Arc::downgrade(&account));
         account
@@ -92,7 +93,8 @@ impl ProducerMemory {
     }
 
     pub(super) fn pressure(&self, topic: &TopicAccount) -> ProducerPressure {
-        let (bytes, limit) = (topic.bytes.load(Relaxed), self.limit_of(topic));
+        let bytes = topic.bytes.load(Relaxed);
+        let limit = self.limit_of(topic);
         if bytes >= limit {
             ProducerPressure::Full
         } else if bytes > limit / 4 * 3 {
@@ -107,6 +109,7 @@ impl ProducerMemory {
         if before == after {
             return;
         }
+
         let _serialized = self.topics.lock();
         let bytes = topic.bytes.load(Relaxed) - before + after;
         let was_charged = topic.charged.load(Relaxed);
@@ -141,6 +144,7 @@ impl ProducerMemory {
         if self.is_ample() && !is_evicting(&self.total) {
             return Vec::new();
         }
+
         let flooded = self.accounts().into_iter().filter_map(|account| {
             let is_rejecting = self.pressure(&account) == ProducerPressure::Full;
             (is_rejecting || is_evicting(&account)).then(|| FloodedTopic { name: account.name.clone(), is_rejecting })

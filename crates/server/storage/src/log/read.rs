@@ -1,8 +1,8 @@
 //! Reads: whole batches of one segment, as a slice of its file.
 //!
-//! Those who follow the newest records ask for an offset where an append ended, and get everything up to another such offset:
-//! the tail cache has both positions, and usually the bytes. Others find theirs through the offset index. The headers of
-//! batches that come from the file are checked (`header_check`).
+//! A reader at the log end requests an offset where an append ended, and gets everything up to another such offset. The
+//! tail cache has both positions, and usually the bytes. Other reads find their position through the offset index. The
+//! headers of batches that come from the file are checked (`header_check`).
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -23,26 +23,26 @@ use crate::segment::{Headers, Segment, Step, WholeBatches};
 /// After a read at the tail, this many writes are cached.
 const CACHED_WRITES: u8 = 16;
 
-/// How far a reader may see.
+/// The offset up to which a reader may read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
-    /// Everything: replicas.
+    /// The whole log, for replicas.
     LogEnd,
-    /// What all in-sync replicas have: read_uncommitted.
+    /// Up to the high watermark, for read_uncommitted.
     HighWatermark,
-    /// What is decided, too: read_committed.
+    /// Up to the last stable offset, for read_committed.
     LastStable,
 }
 
-/// What a read found.
+/// The result of a read.
 #[derive(Clone, Debug)]
 pub struct ReadResult {
-    /// Whole batches; the first may begin before the offset asked for. `None`: nothing to see (yet), or nothing that fits.
+    /// Whole batches. The first may start before the requested offset. `None` if no batch is visible yet, or none fits.
     pub slice: Option<FileSlice>,
-    /// Offset after the last batch of the slice; the offset asked for where there is none.
+    /// The offset after the last batch of the slice, or the requested offset if there is no slice.
     pub next_offset: Offset,
-    /// For [`Isolation::LastStable`]: producer and first offset of the aborted transactions that the slice may hold records of,
-    /// by first offset.
+    /// For [`Isolation::LastStable`]: producer and first offset of the aborted transactions that the slice may hold
+    /// records of, by first offset.
     pub aborted: Vec<(i64, Offset)>,
     /// As of this read.
     pub log_start_offset: Offset,
@@ -65,16 +65,17 @@ struct Search {
     checks_headers: bool,
 }
 
-/// The part of a segment that a reader may see, and where it begins to read.
+/// The visible part of a segment, and the position where the read starts.
 struct Found {
     index: usize,
     start: u64,
-    /// Position behind the last byte that may be seen.
+    /// The position after the last visible byte.
     end: u64,
 }
 
 impl Found {
-    /// Position and offset behind the last batch that ends by `last_position`, looked for from the one at `from` on.
+    /// The position and offset after the last batch that ends at or before `last_position`. The search starts at
+    /// position `from`.
     fn fitting(
         &self,
         segment: &Segment,
@@ -87,8 +88,8 @@ impl Found {
         while let Step::Batch(position, header) = headers.next().map_err(|error| segment.failed("read", error))? {
             let behind = (position + header.size() as u64, header.next_offset());
             if behind.0 > last_position {
-                // It ends what fits, also where the index led straight to it.
-                // The header of a compressed message of format 0 or 1 lacks its first offset.
+                // The start of this batch is the end of the result, even if the index led straight to it. But the
+                // header of a compressed message of format 0 or 1 lacks its first offset.
                 let before = fitting.or((!header.is_legacy()).then_some((position, header.base_offset())));
                 return Ok(if position == self.start { min_one_batch.then_some(behind) } else { before });
             }
@@ -109,7 +110,8 @@ fn check_first_batch(segment: &Segment, slice: &FileSlice) -> Result<(), Storage
 }
 
 impl Log {
-    /// Reads at most `max_bytes` from this offset on. A first batch that is larger comes all the same where `min_one_batch`.
+    /// Reads at most `max_bytes` from this offset on. With `min_one_batch`, returns the first batch even if it is
+    /// larger.
     pub fn read(
         &self,
         from: Offset,
@@ -157,7 +159,8 @@ impl Log {
         let checks_headers = buffer.is_some();
         let (result, limit, rest) = self.state.peek(|state| {
             if from < state.log_start || from > state.end.offset || (self.is_tiered() && from < state.local_start()) {
-                let (log_start, log_end) = (state.log_start, state.end.offset);
+                let log_start = state.log_start;
+                let log_end = state.end.offset;
                 return Err(StorageError::OffsetOutOfRange { offset: from, log_start, log_end });
             }
             let limit = match isolation {
@@ -174,7 +177,7 @@ impl Log {
                 high_watermark: state.high_watermark.offset,
                 last_stable_offset: state.last_stable.offset,
             };
-            // The rest of a fetch's partitions when its bytes are used up: none of their files is opened.
+            // Once a fetch has reached its byte limit, its remaining partitions open no files.
             let is_full = !min_one_batch && (max_bytes as usize) < batch::HEADER_LENGTH;
             let rest = if is_full {
                 ControlFlow::Break(None)
@@ -221,6 +224,7 @@ impl Log {
             Some(_) => None,
             None => self.verified_span(from..limit.offset, max_bytes, min_one_batch)?,
         };
+
         let (state, span) = match (span, &verified) {
             (Some(span), _) => (state, span),
             (None, Some((state, span))) => (&**state, *span),
@@ -232,7 +236,8 @@ impl Log {
         let segment = &state.segments[index];
         let slice = FileSlice { file: segment.file_to_send()?, position, length, bytes: None };
         if from < self.recovery_point() {
-            // Nobody waits for the disk here. Who asks again has just brought the batch into memory.
+            // Check only a cached batch, so as not to wait for the disk. A client that retries has just brought the
+            // batch into the page cache.
             self.bookmarks.note(from, next_offset, || match socket::is_cached(&slice) {
                 true => check_first_batch(segment, &slice).map(|()| true),
                 false => Ok(false),
@@ -262,6 +267,7 @@ impl Log {
             self.note_tail_reader();
             return ControlFlow::Break(None);
         }
+
         let Some(position) = state.tail.position_of(from) else {
             return ControlFlow::Continue(Box::new(state.without_tail()));
         };
@@ -331,13 +337,14 @@ impl LogState {
         Ok(None)
     }
 
-    /// Where the visible part of this segment ends; `None` where nothing of it is visible.
+    /// The end position of this segment's visible part, or `None` if nothing of it is visible.
     fn visible_end(&self, index: usize, limit: Mark) -> Result<Option<u64>, StorageError> {
         let segment = &self.segments[index];
         let last = match limit.place {
             Some(place) => place.segment,
             None => self.floor(limit.offset).map_or(Offset::MIN, |index| self.segments[index].base_offset),
         };
+
         let size = self.size_of(index);
         if segment.base_offset < last {
             return Ok(Some(size));
@@ -366,13 +373,15 @@ impl LogState {
                 self.segments.get(found.index + 1).map_or(limit.offset, |next| next.base_offset.min(limit.offset));
             return Ok((available as u32, next));
         }
+
         let last_position = found.start + u64::from(max_bytes);
         let indexed = segment.indexed_position(last_position)?.max(found.start);
         let mut fitting = found.fitting(segment, indexed, last_position, min_one_batch)?;
-        // The index leads to damage: what lies in front of that is still good.
+        // The index points at corrupt bytes. The batches before them are still valid.
         if fitting.is_none() && indexed > found.start {
             fitting = found.fitting(segment, found.start, last_position, min_one_batch)?;
         }
+
         let (end, next_offset) = fitting.unwrap_or((found.start, limit.offset));
         Ok((u32::try_from(end - found.start).unwrap_or(0), next_offset))
     }
@@ -406,13 +415,13 @@ pub(super) fn find_batch(
     let start = segment.position_before(offset)?;
     match walk_to(segment, offset, start, end)? {
         Ok(found) => Ok(found),
-        // An index that leads nowhere is not worth the records: they are walked from the beginning.
+        // If the index points at no batch, scan the segment from its start.
         Err(_) if start > 0 => walk_to(segment, offset, 0, end)?.map_err(|(at, reason)| segment.damaged(at, reason)),
         Err((at, reason)) => Err(segment.damaged(at, reason)),
     }
 }
 
-/// The inner error is where the bytes are no batch.
+/// The error has the position of the bytes that are not a batch, and the reason.
 type Walked = Result<Option<(u64, Header)>, (u64, String)>;
 
 fn walk_to(segment: &Arc<Segment>, offset: Offset, start: u64, end: u64) -> Result<Walked, StorageError> {

@@ -22,7 +22,7 @@ impl Default for ReadBuffer {
 }
 
 impl ReadBuffer {
-    /// A buffer that copies at most `limit` bytes. Further reads return only their place in the file.
+    /// A buffer that copies at most `limit` bytes. Further reads return only their file position.
     pub fn with_limit(limit: usize) -> ReadBuffer {
         ReadBuffer { chunk: BytesMut::new(), copied_bytes: 0, limit }
     }

@@ -1,8 +1,9 @@
-//! The batches before the last of each producer, which it may send again.
+//! Restores each producer's recent batches, to detect duplicates after a restart.
 //!
-//! A snapshot has one batch of a producer, as Kafka's format wants it. But a node may go while several of them are unanswered, and the
-//! producer begins with the first: it must be found again, or it is refused as out of order, and written twice by producers that then go
-//! on with another epoch. So the end of the log is read once more when a snapshot is used.
+//! Kafka's snapshot format stores one batch per producer. But a broker may stop while several batches are
+//! unacknowledged, and the producer retries the first of them. Unless the log recognizes that batch, it rejects it as
+//! out of order, and a producer that then bumps its epoch writes it twice. So loading a snapshot also reads the batch
+//! headers before it.
 
 use foldhash::{HashMap, HashMapExt};
 
@@ -11,14 +12,14 @@ use crate::error::StorageError;
 use crate::producers::{ProducerEntry, Producers};
 use crate::segment::{Headers, Step};
 
-/// So many batches are looked at: five of each of a dozen producers.
-const BATCHES: usize = 60;
-/// So much of the log is looked at for them: the larger they are, the more.
-const LOOK_BACK: [u64; 3] = [1 << 20, 8 << 20, 64 << 20];
+/// The minimum number of batches to read: five each for a dozen producers.
+const MIN_BATCHES: usize = 60;
+/// The byte ranges to search, one after the other. Larger batches need a larger range.
+const LOOK_BACK_BYTES: [u64; 3] = [1 << 20, 8 << 20, 64 << 20];
 
-/// Adds to producers that come from a snapshot what the log says of their last batches.
+/// Adds their recent batches from the log to producers that were loaded from a snapshot.
 pub(super) fn recall(state: &LogState, producers: &mut Producers) -> Result<(), StorageError> {
-    for bytes in LOOK_BACK {
+    for bytes in LOOK_BACK_BYTES {
         if look_back(state, producers, bytes)? {
             break;
         }
@@ -26,7 +27,7 @@ pub(super) fn recall(state: &LogState, producers: &mut Producers) -> Result<(), 
     Ok(())
 }
 
-/// The same from so many bytes. True: that was far enough.
+/// Searches the last `bytes` bytes. Returns true if that was far enough.
 fn look_back(state: &LogState, producers: &mut Producers, bytes: u64) -> Result<bool, StorageError> {
     let end = producers.end();
     let Some(last) = state.floor(end - 1).filter(|_| !producers.is_empty()) else { return Ok(true) };
@@ -42,12 +43,13 @@ fn look_back(state: &LogState, producers: &mut Producers, bytes: u64) -> Result<
             break;
         }
     }
+
     let mut known: HashMap<i64, ProducerEntry> = HashMap::new();
     let mut seen = 0;
     for (index, start) in walks.into_iter().rev() {
         let segment = &state.segments[index];
         let mut headers = Headers::new(segment.file()?, start, state.size_of(index));
-        // Damage is told to those who read it; here it only ends what can be known.
+        // Corruption only ends the search here. Reads report it.
         while let Step::Batch(_, header) = headers.next().map_err(|error| segment.failed("read", error))? {
             if header.base_offset() >= end {
                 break;
@@ -62,5 +64,5 @@ fn look_back(state: &LogState, producers: &mut Producers, bytes: u64) -> Result<
         }
     }
     producers.recall(&known);
-    Ok(left > 0 || seen >= BATCHES)
+    Ok(left > 0 || seen >= MIN_BATCHES)
 }

@@ -1,21 +1,22 @@
-//! Brings a log's directory into order before it is opened, and tells what it holds.
+//! Log recovery: makes a partition directory consistent before the log is opened, and returns a summary of it.
 //!
-//! After a clean stop the files are as they were left; only the end of the last segment is looked at. Otherwise:
+//! After a clean shutdown, only the end of the last segment is checked. Otherwise:
 //!
-//! 1. Reading begins at the newest producer snapshot that is not above the recovery point, which is where the last full checkpoint
-//!    took one. Segments before that are left alone, apart from indexes that are missing or invalid.
-//! 2. Every batch from there on is read: format, length, CRC, and offsets without an overlap or an unrecorded gap. The first one that is not as
-//!    it should be ends the log, and so do a tail of zeros and a gap that a loss of power left between two segments (`seams`); later
-//!    segments are removed. Intact batches behind a corrupt one are copied first (`discarded`).
-//! 3. That end is never before the recovery point, because everything before it was synced: damage there is reported, the
-//!    partition stays out of use, and another replica can repair it. Nothing is cut off. The exception is a last segment that
-//!    was replaced after a clean stop: a copy taken from a running node may end in an incomplete batch.
-//!    If the machine has not restarted, the same holds for everything but an interrupted last write (`torn_writes`).
+//! 1. The scan starts at the newest producer snapshot at or below the recovery point, which the last full checkpoint
+//!    wrote. Earlier segments are not changed, except that missing or invalid indexes are rebuilt.
+//! 2. Every batch from there on is checked: format, length, CRC, and offsets without an overlap or an unrecorded gap.
+//!    The log ends at the first invalid batch, at trailing zeros, or at a gap that a power failure left between two
+//!    segments (`seams`). Later segments are removed. Intact batches after a corrupt one are copied first
+//!    (`discarded`).
+//! 3. The log is never truncated below the recovery point, because those records were fsynced. Corruption there is
+//!    reported, the partition stays offline, and another replica can repair it. The exception is a last segment that
+//!    was replaced after a clean shutdown: a copy taken from a running node may end in an incomplete batch. If the
+//!    machine has not restarted, nothing but an interrupted last write is truncated (`torn_writes`).
 //! 4. Indexes, aborted transactions, leader epochs and producers are rebuilt from what was read.
 //!
 //! A copy of a running node's directory has files from different moments, so all of it is read (`copied`).
 //!
-//! Recovering twice, or being interrupted in between, ends in the same state.
+//! Recovery is idempotent, and can be interrupted at any step.
 
 mod copied;
 mod header_fields;
@@ -50,10 +51,10 @@ use crate::options::LogOptions;
 use crate::producers::{Applied, Producers};
 use crate::segment::{Home, Segment, Step, WholeBatches};
 
-/// What the log directory's checkpoints say about a log.
+/// What the log directory's checkpoint files record about a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Hints {
-    /// Everything before this offset is synced.
+    /// Everything before this offset is fsynced.
     pub recovery_point: Offset,
     /// The segments before this offset were closed, and the machine has not restarted since, so none is incomplete.
     pub closed_end: Offset,
@@ -78,11 +79,11 @@ pub(crate) enum Changes {
     None,
     /// Files were added, removed or modified, but the last segment has the same base offset and length.
     OtherFiles,
-    /// The last segment differs, so the recovery point says nothing about it.
+    /// The last segment differs, so the recovery point does not apply to it.
     LastSegment,
 }
 
-/// Brings the directory into order. `closed` has the base offsets and lengths of the segments at a clean stop, if known.
+/// Recovers the log. `closed` has the base offsets and lengths of the segments at a clean shutdown, if known.
 pub(crate) fn load(
     home: &Arc<Home>,
     options: &LogOptions,
@@ -96,20 +97,22 @@ pub(crate) fn load(
     let is_copied_topic = is_topic && hints.is_copy;
     if is_copied_topic || is_topic && copied::has_added_segment(home, &files, closed) {
         let holes = copied::join_segments(home, &files, closed, hints.log_start, keep)?;
-        // After a clean shutdown, the summary tells which segments are missing.
+        // After a clean shutdown, the summary shows which segments are missing.
         for hole in holes.into_iter().filter(|_| hints.is_copy) {
             home.health().run.note_hole(&home.partition, hole);
         }
         files = home.list()?;
     }
+
     let (segments, seams) = find_segments(home, &files);
     for (index, segment) in segments.iter().enumerate() {
         let next_offset = segments.get(index + 1).map(|next| next.base_offset);
-        // After a crash the last one is scanned, and gets its indexes by that.
+        // After a crash, the scan rebuilds the indexes of the last segment.
         if next_offset.is_some() || hints.clean || hints.changes == Changes::OtherFiles {
             repair_indexes(home, &files, segment, next_offset.unwrap_or(Offset::MAX), options)?;
         }
     }
+
     let synced = hints.recovery_point;
     if is_copied_topic {
         hints.recovery_point = 0;
@@ -119,7 +122,8 @@ pub(crate) fn load(
     repair_txn_indexes(home, &files, &segments, hints.recovery_point)?;
     let (epochs, file_epochs) = read_epochs(home, &segments)?;
     let epochs = with_earlier_epochs(epochs, &segments, hints.log_start)?;
-    let (snapshots, end) = (snapshot_offsets(&files), hints.log_start);
+    let snapshots = snapshot_offsets(&files);
+    let end = hints.log_start;
     let mut recovery = Recovery {
         home,
         options,
@@ -135,12 +139,13 @@ pub(crate) fn load(
         end,
         epoch: NO_EPOCH,
     };
+
     let scanned = if hints.clean && recovery.clean_end()? { None } else { Some(recovery.scan()?) };
     seams::settle(home, &recovery.segments, &recovery.seams)?;
     recovery.summarize(topic_id, scanned)
 }
 
-/// The epochs of a log that is in order.
+/// Loads the leader epochs of a recovered log.
 pub(super) fn load_epochs(home: &Home, state: &LogState) -> Result<Epochs, StorageError> {
     let (mut epochs, _) = read_epochs(home, &state.segments)?;
     epochs.truncate_start(state.log_start);
@@ -151,7 +156,7 @@ pub(super) fn load_epochs(home: &Home, state: &LogState) -> Result<Epochs, Stora
 fn read_topic_id(home: &Home) -> Result<Uuid, StorageError> {
     let topic_id = match home.read_if_there(names::PARTITION_METADATA)? {
         None => Uuid::ZERO,
-        // It was never synced, and so nothing else in the directory was.
+        // The file was never fsynced, so nothing else in the directory was either.
         Some(content) if content.iter().all(|&byte| byte == 0) => {
             tracing::warn!(partition = %home.partition, "the topic id in partition.metadata was lost in a power failure");
             Uuid::ZERO
@@ -162,8 +167,9 @@ fn read_topic_id(home: &Home) -> Result<Uuid, StorageError> {
             reason,
         })?,
     };
-    // A directory that was only formatted has a snapshot of the metadata and no id. Kafka does not start on one whose id is
-    // wrong, so it is set right before anything is appended.
+
+    // A newly formatted directory has a metadata snapshot but no topic id. Kafka does not start if the id is wrong, so
+    // write it before the first append.
     if topic_id == Uuid::ZERO && *home.partition.topic == *CLUSTER_METADATA {
         home.write_identity(Uuid::METADATA_TOPIC)?;
         return Ok(Uuid::METADATA_TOPIC);
@@ -171,9 +177,10 @@ fn read_topic_id(home: &Home) -> Result<Uuid, StorageError> {
     Ok(topic_id)
 }
 
-/// The segments that have a file, in order, each as large as its file; and those that are marked.
+/// The segments in offset order, each with the size of its file, and the offsets of the unsynced-segment markers.
 fn find_segments(home: &Arc<Home>, files: &[Entry]) -> (Vec<Arc<Segment>>, Seams) {
-    let (mut segments, mut seams) = (Vec::new(), Seams::new());
+    let mut segments = Vec::new();
+    let mut seams = Seams::new();
     for entry in files {
         match names::parse_file_name(&entry.name) {
             Some((offset, names::LOG)) => segments.push(Arc::new(Segment::new(home.clone(), offset, entry.length))),
@@ -197,11 +204,11 @@ struct Recovery<'a> {
     /// The recovery point in the checkpoint file. Above the one in `hints` if the last segment was replaced.
     synced: Offset,
     epochs: Epochs,
-    /// What the file holds; `None` where it cannot be read.
+    /// The epochs in `leader-epoch-checkpoint`, or `None` if it cannot be read.
     file_epochs: Option<Epochs>,
     segments: Vec<Arc<Segment>>,
     seams: Seams,
-    /// Offsets of the snapshots of producers that have a file.
+    /// The offsets of the producer snapshot files.
     snapshots: BTreeSet<Offset>,
     /// Offset after the last batch.
     end: Offset,
@@ -209,19 +216,20 @@ struct Recovery<'a> {
     epoch: LeaderEpoch,
 }
 
-/// Snapshots of producers: offset and content.
+/// Producer snapshots, as offset and content.
 type Snapshots = Vec<(Offset, Vec<u8>)>;
 
-/// What the scan of one segment came to.
+/// The result of scanning one segment.
 struct SegmentEnd {
     /// Position after the last good batch.
     position: u64,
-    /// What is wrong with the bytes behind it.
+    /// Why the bytes after that position are invalid, if there are any.
     broken: Option<String>,
 }
 
 impl Recovery<'_> {
-    /// After a clean stop: the log's end, where the last batches are whole. False: the log must be scanned after all.
+    /// Finds the log end after a clean shutdown. Returns false if the last batches are invalid, so that a scan is
+    /// needed.
     fn clean_end(&mut self) -> Result<bool, StorageError> {
         let Some(segment) = self.segments.last() else { return Ok(true) };
         let size = segment.size();
@@ -242,15 +250,16 @@ impl Recovery<'_> {
         Ok(self.gap_limits.is_none() || end == self.hints.recovery_point)
     }
 
-    /// Reads everything from the newest usable snapshot on, and cuts off what is not whole.
+    /// Scans the log from the newest usable snapshot on, and truncates an invalid end.
     fn scan(&mut self) -> Result<Producers, StorageError> {
         let first_offset = self.segments.first().map_or(0, |segment| segment.base_offset);
         let limit = self.options.max_producers;
         if self.segments.is_empty() {
             return Ok(Producers::new(self.end, limit));
         }
-        // Segments are deleted only below the high watermark, so nothing before the first one is ever truncated: its snapshot is
-        // right, though the log may have been deleted faster than checkpoints are taken.
+
+        // Segments are deleted only below the high watermark, so nothing before the first one is ever truncated. Its
+        // snapshot is therefore valid, even if retention has overtaken the recovery point.
         let mut at_most = self.hints.recovery_point.max(first_offset);
         loop {
             let snapshot = newest_snapshot(self.home, &mut self.snapshots, first_offset, at_most, limit)?;
@@ -262,24 +271,27 @@ impl Recovery<'_> {
                 producers.set_end(self.end);
                 return Ok(producers);
             }
-            // The disk has lost what it had promised to keep: the snapshot knows more than the log.
-            let (partition, log_end) = (&self.home.partition, self.end);
+            // The disk has lost fsynced data: the snapshot is ahead of the log.
+            let partition = &self.home.partition;
+            let log_end = self.end;
             tracing::error!(%partition, log_end, snapshot = from, "the log ends before its last checkpoint");
             at_most = self.end;
         }
     }
 
-    /// Each further segment gets a snapshot of the producers: the one that is there may be torn, and once the segments before are deleted nothing
-    /// else knows their producers. It is written when a batch behind it was found good, since the next recovery begins there and would pass over
-    /// damage that shows between the two segments. Returns those that are not written yet.
+    /// Scans the segments from `from` on, and writes a new producer snapshot for each later segment. The existing one
+    /// may be incomplete, and once the earlier segments are deleted it is the only record of their producers. A
+    /// snapshot is written only after a valid batch has followed it, because the next recovery starts there and would
+    /// miss corruption at the segment boundary. Returns the snapshots that are not written yet.
     fn scan_from(&mut self, from: Offset, producers: &mut Producers) -> Result<Snapshots, StorageError> {
         let mut snapshots = Vec::new();
-        (self.end, self.epoch) = (from, NO_EPOCH);
+        self.end = from;
+        self.epoch = NO_EPOCH;
         let first = self.segments.partition_point(|segment| segment.base_offset <= from).saturating_sub(1);
         for index in first..self.segments.len() {
             let segment = self.segments[index].clone();
             if index > first && segment.base_offset < self.end {
-                // A truncation that did not reach the disk, unlike what was appended after it.
+                // A truncation did not reach the disk, but the appends after it did.
                 let reason = format!("the segment starts before offset {}, where the previous segment ends", self.end);
                 return self.cut(index - 1, self.segments[index - 1].size(), reason).map(|()| snapshots);
             }
@@ -301,12 +313,12 @@ impl Recovery<'_> {
         Ok(snapshots)
     }
 
-    /// Did the power go before the end of the last segment was on the disk, while this one was? The metadata log has no other gaps.
+    /// Did a power failure lose the end of the previous segment, but keep this one? The metadata log has no other gaps.
     fn has_lost_before(&self, segment: &Segment) -> bool {
-        // In a copy, the mark can be older than a compaction.
+        // In a copy, the marker can be older than a compaction.
         let is_marked = self.seams.contains(&segment.base_offset) && !self.hints.is_copy;
         let is_whole = is_marked || *self.home.partition.topic == *CLUSTER_METADATA;
-        // Of what is deleted nobody misses anything.
+        // A gap below the log start offset is no loss.
         is_whole && segment.base_offset > self.end.max(self.hints.log_start)
     }
 
@@ -367,7 +379,7 @@ impl Recovery<'_> {
             position += batch.size() as u64;
             expected = batch.next_offset();
             epoch = batch.leader_epoch();
-            // Of the epochs before the log's start nothing is kept, and what is kept must not suffer from them.
+            // Epochs below the log start offset are dropped, and must not displace later entries.
             let counts = batch.last_offset() >= self.hints.log_start;
             if counts
                 && self.epochs.epoch_of(batch.base_offset().max(self.hints.log_start)) != Some(epoch)
@@ -376,27 +388,28 @@ impl Recovery<'_> {
                 self.epochs.assign(epoch, batch.base_offset());
             }
             if batch.last_offset() >= from {
-                take_in(producers, &batch, &mut aborted)?;
+                apply_batch(producers, &batch, &mut aborted)?;
             }
         };
-        (self.end, self.epoch) = (expected, epoch);
+        self.end = expected;
+        self.epoch = epoch;
         index.add_largest();
         let is_last = broken.is_none() && self.segments.last().is_some_and(|last| Arc::ptr_eq(last, segment));
         if files.as_ref().is_some_and(|files| files.hold(&index, &aborted)) {
             segment.unload_index();
         } else if is_last && files.is_some_and(|files| files.lack_only_the_end(&index, &aborted)) {
-            // What every log that was written to looks like after a kill. A checkpoint adds such entries without a sync, too.
+            // The usual state of a written log after a kill. A checkpoint also adds such entries without an fsync.
             segment.extend_index(index)?;
         } else {
             segment.replace_index(index)?;
             segment.set_aborted(aborted)?;
-            // The next checkpoint promises that they are there.
+            // The next checkpoint relies on these files being durable.
             segment.sync_beside()?;
         }
         Ok(SegmentEnd { position, broken })
     }
 
-    /// Where the log has only padding from here on, as a busy one has after a kill, that goes. Nothing is torn.
+    /// Truncates the log here if only padding follows, as in a busy log after a kill. Returns true if it did.
     fn cut_padding(&self, segment: &Arc<Segment>, position: u64, offset: Offset) -> Result<bool, StorageError> {
         let is_last = self.segments.last().is_some_and(|last| Arc::ptr_eq(last, segment));
         let file = segment.file()?;
@@ -407,17 +420,18 @@ impl Recovery<'_> {
             file.set_len(position).map_err(|error| segment.failed("truncate", error))?;
             segment.set_size(position);
         }
-        // With nothing else to sync, not even a clean stop would look at this file again.
+
+        // With no records to fsync, not even a clean shutdown would fsync this file again.
         if is_padding && offset == self.hints.recovery_point {
             segment.sync()?;
         }
         Ok(is_padding)
     }
 
-    /// The log ends at this position of this segment: what lies behind it goes, unless it was synced.
+    /// Truncates the log at this position of this segment. Fails if that would remove fsynced or complete data.
     fn cut(&mut self, index: usize, position: u64, reason: String) -> Result<(), StorageError> {
         let segment = self.segments[index].clone();
-        // What lies before the log's start is deleted, and may be damaged.
+        // Records below the log start offset are deleted, so corruption there is harmless.
         let is_below = |point: Offset| self.end < point && self.hints.log_start < point;
         let next_offset = self.segments.get(index + 1).map(|next| next.base_offset);
         // Only the last segment of a copy can have changed while it was read.
@@ -443,6 +457,7 @@ impl Recovery<'_> {
         {
             return Err(segment.damaged(position, reason));
         }
+
         let partition = &self.home.partition;
         tracing::warn!(%partition, segment = segment.base_offset, position, reason, log_end = self.end, "truncating an incomplete or corrupt batch at the end of the log");
         if *partition.topic != *CLUSTER_METADATA {
@@ -450,17 +465,19 @@ impl Recovery<'_> {
             // Also if the segment merely ends early: the next one may have been removed.
             self.keep_intact_batches(index, position)?;
         }
-        // The latest first: whenever this is interrupted, what is left is a log.
+
+        // Remove the newest segment first, so that an interruption leaves a valid log.
         for later in self.segments.drain(index + 1..).rev() {
             for kind in [names::LOG, names::OFFSET_INDEX, names::TIME_INDEX, names::TXN_INDEX, names::TXN_CHECKSUM] {
                 self.home.remove(&later.name(kind))?;
             }
         }
-        // For good, before the reason for it is gone: behind a whole segment they would be taken for its continuation.
+
+        // Make the removals durable first. After a valid segment, restored files would count as its continuation.
         self.home.sync_names()?;
         segment.file()?.set_len(position).map_err(|error| segment.failed("truncate", error))?;
         segment.set_size(position);
-        // Before another segment begins at this end: then nobody looks at this one any more.
+        // Fsync now: once another segment starts at this offset, this one is not checked again.
         segment.sync()
     }
 
@@ -469,6 +486,7 @@ impl Recovery<'_> {
         for segment in &self.segments[index..] {
             found.extend(intact_batches(self.home, segment, std::mem::take(&mut position))?);
         }
+
         let Some((last, _)) = found.last() else { return Ok(()) };
         self.home.health().run.note_discarded_batches();
         (self.keep)(CopySource {
@@ -481,7 +499,7 @@ impl Recovery<'_> {
         })
     }
 
-    /// Writes what was rebuilt, and says what the directory holds.
+    /// Writes the rebuilt epochs and snapshot, and returns the log's summary.
     fn summarize(mut self, topic_id: Uuid, scanned: Option<Producers>) -> Result<Summary, StorageError> {
         let first_offset = self.segments.first().map_or(self.hints.log_start, |segment| segment.base_offset);
         let log_start = self.hints.log_start.max(if self.hints.may_be_tiered { 0 } else { first_offset });
@@ -497,7 +515,8 @@ impl Recovery<'_> {
                     self.home.write(names::EPOCHS, &self.epochs.encode(), true)?;
                 }
                 self.tidy_snapshots()?;
-                // The next recovery would trust the indexes up to a snapshot at the recovery point, and they are not fsynced.
+                // The next recovery would trust the indexes up to a snapshot at the recovery point, and they are not
+                // fsynced.
                 let is_covered =
                     self.end <= self.hints.recovery_point && self.segments.last().is_some_and(|it| it.size() > 0);
                 if !self.segments.is_empty() && !is_covered && !producers.snapshots.contains(&self.end) {
@@ -535,16 +554,17 @@ impl Recovery<'_> {
         }
     }
 
-    /// Snapshots beyond the end belong to batches that are gone; of those that are at no segment's beginning, only the newest is
-    /// of use.
+    /// Removes snapshots beyond the log end, and those that are neither at a segment's base offset nor needed for
+    /// recovery.
     fn tidy_snapshots(&self) -> Result<(), StorageError> {
-        // Until the next checkpoint a recovery begins where this one began.
+        // Until the next checkpoint, another recovery starts where this one did.
         let last_before = |limit: Offset| self.snapshots.range(..=limit).next_back().copied();
         let needed = if self.segments.is_empty() {
             [None; 2]
         } else {
             [last_before(self.end), last_before(self.hints.recovery_point)]
         };
+
         let at_segment = |offset: Offset| self.segments.iter().any(|segment| segment.base_offset == offset);
         for &offset in &self.snapshots {
             if offset > self.end || !(needed.contains(&Some(offset)) || at_segment(offset)) {
@@ -554,15 +574,17 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Every record of the log is deleted: it begins anew where it may begin.
+    /// All records are below the log start offset. Removes them, and restarts the log at that offset.
     fn restart(self, topic_id: Uuid, log_start: Offset) -> Result<Summary, StorageError> {
-        let (partition, log_end) = (&self.home.partition, self.end);
+        let partition = &self.home.partition;
+        let log_end = self.end;
         tracing::warn!(%partition, log_start, log_end, "the log end offset is below the log start offset; restarting the log at its start offset");
         for segment in self.segments.iter().rev() {
             for kind in [names::LOG, names::OFFSET_INDEX, names::TIME_INDEX, names::TXN_INDEX, names::TXN_CHECKSUM] {
                 self.home.remove(&segment.name(kind))?;
             }
         }
+
         for &offset in &self.snapshots {
             self.home.remove(&names::file_name(offset, names::SNAPSHOT))?;
         }
@@ -579,8 +601,8 @@ impl Recovery<'_> {
     }
 }
 
-/// Is this batch one that was appended here? The CRC does not cover offsets, length and epoch, so they are compared with what
-/// came before.
+/// Validates a batch. The CRC does not cover the offsets, length and epoch, so they are compared with the previous
+/// batch.
 fn check(batch: &BatchView<'_>, base_offset: Offset, expected: Offset, epoch: LeaderEpoch) -> Result<(), String> {
     if !canary::planted("recovery-keeps-torn-batch") {
         batch.check_crc().map_err(|error| error.to_string())?;
@@ -591,6 +613,7 @@ fn check(batch: &BatchView<'_>, base_offset: Offset, expected: Offset, epoch: Le
     if batch.last_offset() - base_offset > i64::from(i32::MAX) {
         return Err(format!("offset {} is too far from the segment's base offset", batch.last_offset()));
     }
+
     // Record formats 0 and 1 have no epoch, and neither have the batches that compaction makes of them.
     if batch.leader_epoch() < epoch && batch.leader_epoch() != NO_EPOCH {
         return Err(format!("leader epoch {} comes after {epoch}", batch.leader_epoch()));
@@ -598,7 +621,7 @@ fn check(batch: &BatchView<'_>, base_offset: Offset, expected: Offset, epoch: Le
     Ok(())
 }
 
-fn take_in(
+fn apply_batch(
     producers: &mut Producers,
     batch: &BatchView<'_>,
     aborted: &mut Vec<AbortedTransaction>,

@@ -1,18 +1,18 @@
-//! A log changes its log directory while it is used (KIP-113).
+//! Moves a log to another log directory while it is in use (KIP-113).
 //!
 //! ```text
 //!  source/t-0                                  target/t-0.<id>-future
-//!   copy, round by round, beside the writer ─▶  closed segments, the active one so far; each file synced
+//!   copy in rounds while appends continue   ─▶  closed segments, the active one so far; each file fsynced
 //!   ── the writer waits ───────────────────────────────────────────────────────────────────────────────
-//!   the rest, epochs, producers             ─▶  all of it synced
+//!   the rest, epochs, producers             ─▶  all of it fsynced
 //!                                               the target's checkpoint files get the log's lines
-//!                                               t-0.<id>-future ─rename─▶ t-0      from here on it is here
+//!                                               t-0.<id>-future ─rename─▶ t-0      the log now lives here
 //!   t-0 ─rename─▶ t-0.<id>-delete
 //! ```
 //!
-//! The log stays the same object: its [`Home`] changes, and files are opened anew by their names. Readers in flight keep the files that
-//! they have open. Until the rename the log is untouched in its source, whatever happens; after it the copy has everything. A loss of
-//! power between the two renames leaves both, and a start keeps the one that goes further.
+//! The log stays the same object: its [`Home`] changes, and its files are reopened by name. Reads in flight keep their
+//! open files. Until the first rename, the source is unchanged. After it, the copy is complete. A power failure between
+//! the two renames leaves both directories, and the next startup keeps the one with the higher end offset.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -31,23 +31,23 @@ use crate::format::partition_metadata;
 use crate::names;
 use crate::segment::{Home, Segment};
 
-/// So often somebody who waits for a run of compaction to end looks whether it still should.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// The files beside the batches that a segment may have.
-const BESIDE: [&str; 4] = [names::OFFSET_INDEX, names::TIME_INDEX, names::TXN_INDEX, names::SNAPSHOT];
+/// How often a move that waits for a compaction checks whether it was cancelled.
+const CANCEL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// The auxiliary files that a segment may have.
+const AUXILIARY_FILES: [&str; 4] = [names::OFFSET_INDEX, names::TIME_INDEX, names::TXN_INDEX, names::SNAPSHOT];
 
-/// What is to become of a move that copies.
+/// Whether a running move continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pace {
-    /// It goes on.
+    /// The move continues.
     GoOn,
-    /// It ends, and the copy is removed.
+    /// The move is cancelled, and the copy is removed.
     GiveUp,
-    /// It ends, and the copy's directory stays: the next start finds that the move is to be made.
+    /// The move stops and leaves the copy's directory, so that the next startup restarts it.
     Stop,
 }
 
-/// How far a move has come.
+/// The progress of a move.
 #[derive(Debug, Default)]
 pub struct MoveProgress {
     bytes: AtomicU64,
@@ -60,7 +60,7 @@ impl MoveProgress {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// The copy has every record before this offset; counted by segments until the last one.
+    /// The copy has every record before this offset. It advances once per copied segment.
     pub fn end(&self) -> Offset {
         self.end.load(Ordering::Relaxed)
     }
@@ -71,40 +71,41 @@ impl MoveProgress {
     }
 }
 
-/// How a log moves.
+/// The parameters of a move.
 #[derive(Clone, Copy)]
 pub struct Move<'m> {
-    /// How far it has come.
+    /// Receives the progress.
     pub progress: &'m MoveProgress,
-    /// Told of every so many bytes that were copied; may wait, and says whether to go on. Not asked for the last bytes.
+    /// Called with the size of each copied chunk, except in the final round. It may block to throttle the move, and
+    /// returns whether to continue.
     pub pace: &'m dyn Fn(u64) -> Pace,
-    /// Called once the log is in its new directory, before anybody can append to it there.
+    /// Called when the log is in its new directory, before any append there.
     pub settled: &'m dyn Fn(),
     /// Bytes that are copied at once.
     pub chunk_bytes: u64,
-    /// When no more bytes than these are left, the writer waits for them.
+    /// When at most this many bytes remain, the final round copies them while appends wait.
     pub rest_bytes: u64,
 }
 
 impl<'m> Move<'m> {
-    /// With the usual sizes: 1 MiB at once, and the same at the end.
+    /// Uses the default of 1 MiB for both the chunks and the final round.
     pub fn new(progress: &'m MoveProgress, pace: &'m dyn Fn(u64) -> Pace, settled: &'m dyn Fn()) -> Move<'m> {
         Move { progress, pace, settled, chunk_bytes: 1 << 20, rest_bytes: 1 << 20 }
     }
 }
 
-/// A move, and where to.
+/// A move and its destination.
 pub(crate) struct Relocation<'m> {
-    /// The directory of the copy: not there yet, and called like one that is moving.
+    /// The `-future` directory of the copy. It need not exist yet.
     pub future: &'m Home,
     pub how: Move<'m>,
-    /// The copy is complete: what the target's checkpoint files say of the log must be true of it, and durable.
+    /// Called when the copy is complete. It must durably update the log's entries in the target's checkpoint files.
     pub prepare: &'m dyn Fn() -> Result<(), StorageError>,
 }
 
 /// Why a copy ends early.
 enum Halt {
-    /// The log was truncated: what was copied is void.
+    /// The log was truncated, so the copy must start again.
     Again,
     Paced(Pace),
     Failed(StorageError),
@@ -117,30 +118,31 @@ impl From<StorageError> for Halt {
 }
 
 impl Log {
-    /// Moves the log; gives back what is to be removed of the old one. `Err` in the middle: the move ended as its pace said. After an error
-    /// the log is as it was, and where it was.
+    /// Moves the log, and returns the pending removal of its old directory. The inner `Err` means that `pace` ended the
+    /// move. After an error, the log is unchanged in its old directory.
     pub(crate) fn relocate(&self, relocation: &Relocation<'_>) -> Result<Result<Option<Removal>, Pace>, StorageError> {
-        match self.relocate_alone(relocation) {
+        match self.relocate_exclusively(relocation) {
             Ok(removal) => Ok(Ok(removal)),
             Err(Halt::Paced(Pace::Stop)) => Ok(Err(Pace::Stop)),
             Err(Halt::Paced(pace)) => remove(relocation.future).map(|()| Err(pace)),
-            Err(Halt::Again) => unreachable!("begun again inside"),
+            Err(Halt::Again) => unreachable!("relocate_exclusively retries after a truncation"),
             Err(Halt::Failed(error)) => {
-                // What cannot be removed now is removed at the next start.
+                // If this fails, the next startup removes the copy.
                 let _ = relocation.future.check().and_then(|()| remove(relocation.future));
                 Err(error)
             }
         }
     }
 
-    fn relocate_alone(&self, relocation: &Relocation<'_>) -> Result<Option<Removal>, Halt> {
-        // A run of compaction replaces segments, and would write its own by names that go elsewhere.
+    fn relocate_exclusively(&self, relocation: &Relocation<'_>) -> Result<Option<Removal>, Halt> {
+        // Compaction replaces segments, and must not create its files while the directory changes.
         let _turn = loop {
-            match self.maintenance.try_lock_for(LOOK_EVERY) {
+            match self.maintenance.try_lock_for(CANCEL_CHECK_INTERVAL) {
                 Some(turn) => break turn,
                 None => pace(relocation, 0)?,
             }
         };
+
         loop {
             remove(relocation.future)?;
             relocation.how.progress.begin();
@@ -154,7 +156,8 @@ impl Log {
         }
     }
 
-    /// The copy, where there is one, has everything, and everything of it is synced: it takes the log's name, and is the log.
+    /// Switches the log to the new directory. If there is a copy, it must be complete and fsynced, and gets the log's
+    /// name.
     fn settle(&self, relocation: &Relocation<'_>, copied: bool) -> Result<Option<Removal>, StorageError> {
         (relocation.prepare)()?;
         let name = names::partition_directory(&self.home.partition);
@@ -169,9 +172,9 @@ impl Log {
         let end = self.log_end_offset();
         self.synced.fetch_max(end, Ordering::AcqRel);
         self.promise(end);
-        // A checkpoint in flight wrote its files beside what is now the log.
+        // Invalidate a running checkpoint, which wrote its files to the old directory.
         self.truncations.fetch_add(1, Ordering::AcqRel);
-        // So may have done whoever wrote the epochs.
+        // The epochs may also have been written to the old directory.
         if let EpochsOnDemand::Loaded { changed, .. } = &mut *self.epochs.write() {
             *changed = true;
         }
@@ -179,6 +182,7 @@ impl Log {
         if !former.disk.exists(&former.path()) {
             return Ok(None);
         }
+
         let id = Uuid::from_bytes(runtime::random_bytes());
         let moved_away = former.move_away(&names::deleted_directory(&self.home.partition, id));
         self.withdraw_if_possible(&former.health());
@@ -187,8 +191,8 @@ impl Log {
                 let delay = self.options.load().file_delete_delay_ms;
                 Ok(Some(Removal::new(former.disk.clone(), former.health(), vec![path], delay)))
             }
-            // The log has moved, whatever becomes of what it left. On a full disk even a name may find no room: then its files make some.
-            // If that fails, too, a start finds both, and keeps this one.
+            // The move has succeeded even so. On a full disk a rename can fail, so remove the files at once. If that
+            // fails too, the next startup finds both directories and keeps the new one.
             Err(_) => {
                 let _ = former.check().and_then(|()| remove(&former));
                 Ok(None)
@@ -218,15 +222,15 @@ struct Copied {
     segment: Arc<Segment>,
     /// Bytes of batches.
     bytes: u64,
-    /// It grows no more, and its other files are there, too.
+    /// The segment is closed, and its auxiliary files are copied too.
     complete: bool,
 }
 
-/// A copy of a log that grows.
+/// A copy in progress, while appends continue.
 struct Copy<'m> {
     log: &'m Log,
     relocation: &'m Relocation<'m>,
-    /// Of the log, when the copy began.
+    /// The log's truncation count when the copy began.
     truncations: u64,
     copied: BTreeMap<Offset, Copied>,
 }
@@ -237,14 +241,16 @@ impl Copy<'_> {
         if self.log.segment_count() > 0 {
             future.make()?;
         }
+
         loop {
-            let state = self.look()?;
+            let state = self.load_state()?;
             let left = self.left(&state);
             if left <= self.relocation.how.rest_bytes {
                 break;
             }
             self.round(&state, false)?;
         }
+
         let mut writer = self.log.writer.lock();
         // A log without segments still needs a directory if it has offsets, or a start after a crash would not find it.
         let settled = if self.log.segment_count() > 0 || self.log.log_end_offset() > 0 {
@@ -255,17 +261,20 @@ impl Copy<'_> {
         } else {
             self.log.settle(self.relocation, false)?
         };
-        // What it has open are files of the old directory.
+
+        // The writer's open files are those of the old directory.
         writer.let_go();
         Ok(settled)
     }
 
-    /// Nobody writes: the copy gets what it has not, and is what a clean end would leave. Nothing changes in the source, which may be full.
+    /// Completes the copy under the writer's lock, to the state of a clean shutdown. Writes nothing to the source,
+    /// whose disk may be full.
     fn finish(&mut self, open: &mut OpenLog) -> Result<Option<Removal>, Halt> {
-        let (log, future) = (self.log, self.relocation.future);
-        // No sync is under way, and none begins.
+        let log = self.log;
+        let future = self.relocation.future;
+        // Wait for a running fsync, and block new ones.
         let _turn = log.sync_turn.lock();
-        if self.is_void() {
+        if self.was_truncated() {
             return Err(Halt::Again);
         }
         future.make()?;
@@ -279,6 +288,7 @@ impl Copy<'_> {
         if let Some(purged) = log.home.read_if_there(names::PURGED)? {
             self.write(names::PURGED, &purged)?;
         }
+
         for marker in log.gap_markers()? {
             self.write(&marker, &[])?;
         }
@@ -291,22 +301,23 @@ impl Copy<'_> {
         StorageError::Deleted { partition: self.log.home.partition.to_string() }.into()
     }
 
-    /// The log as it is now: whoever was closing a segment has done so.
-    fn look(&mut self) -> Result<Arc<LogState>, Halt> {
+    /// Loads the log's state under the writer's lock, so that no roll is in progress.
+    fn load_state(&mut self) -> Result<Arc<LogState>, Halt> {
         let writer = self.log.writer.lock();
         if writer.is_deleted() {
             return Err(self.deleted());
         }
+
         let state = self.log.state.load();
         drop(writer);
-        if self.is_void() {
+        if self.was_truncated() {
             return Err(Halt::Again);
         }
         self.drop_deleted(&state)?;
         Ok(state)
     }
 
-    /// Bytes of batches that the copy has not.
+    /// The number of bytes that remain to be copied.
     fn left(&self, state: &LogState) -> u64 {
         let of = |index: usize| {
             let has = self.copied.get(&state.segments[index].base_offset).map_or(0, |copied| copied.bytes);
@@ -315,20 +326,21 @@ impl Copy<'_> {
         (0..state.segments.len()).map(of).sum()
     }
 
-    /// Segments that retention has taken away meanwhile go from the copy, too.
+    /// Removes the segments from the copy that retention has deleted meanwhile.
     fn drop_deleted(&mut self, state: &LogState) -> Result<(), Halt> {
-        let there = |copied: &Copied| state.segments.iter().any(|segment| Arc::ptr_eq(segment, &copied.segment));
-        let gone: Vec<Offset> = self.copied.iter().filter(|(_, it)| !there(it)).map(|(&offset, _)| offset).collect();
+        let is_in_log = |copied: &Copied| state.segments.iter().any(|segment| Arc::ptr_eq(segment, &copied.segment));
+        let gone: Vec<Offset> =
+            self.copied.iter().filter(|(_, it)| !is_in_log(it)).map(|(&offset, _)| offset).collect();
         for offset in gone {
             self.copied.remove(&offset);
-            for kind in [names::LOG].into_iter().chain(BESIDE) {
+            for kind in [names::LOG].into_iter().chain(AUXILIARY_FILES) {
                 self.relocation.future.remove(&names::file_name(offset, kind))?;
             }
         }
         Ok(())
     }
 
-    /// Copies what the log has and the copy has not. The last time nobody writes, and nobody is asked whether to go on.
+    /// Copies the bytes that the copy lacks. The last round runs under the writer's lock and does not call `pace`.
     fn round(&mut self, state: &LogState, last: bool) -> Result<(), Halt> {
         for (index, segment) in state.segments.iter().enumerate() {
             let grows = !last && index + 1 == state.segments.len();
@@ -340,7 +352,7 @@ impl Copy<'_> {
             let size = state.size_of(index);
             match self.copy(segment, bytes, size, !grows, last) {
                 Ok(()) => {}
-                // Retention was here; the next look at the log knows.
+                // Retention has deleted the segment. The next round's state will not list it.
                 Err(Halt::Failed(StorageError::Deleted { .. })) if !last && !self.log.home.is_deleted() => continue,
                 Err(halt) => return Err(halt),
             }
@@ -373,7 +385,7 @@ impl Copy<'_> {
         }
         target.sync_data().map_err(|error| future.failed("sync", &future.file(&name), error))?;
         if closed {
-            for kind in BESIDE {
+            for kind in AUXILIARY_FILES {
                 if let Some(content) = segment.read_beside(kind)? {
                     self.write(&segment.name(kind), &content)?;
                 }
@@ -385,17 +397,17 @@ impl Copy<'_> {
     fn read(&self, segment: &Segment, source: &File, buffer: &mut [u8], position: u64) -> Result<(), Halt> {
         match source.read_exact_at(buffer, position) {
             Ok(()) => Ok(()),
-            // Cut off meanwhile.
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof && self.is_void() => Err(Halt::Again),
+            // The log was truncated meanwhile.
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof && self.was_truncated() => Err(Halt::Again),
             Err(error) => Err(segment.failed("read", error).into()),
         }
     }
 
-    fn is_void(&self) -> bool {
+    fn was_truncated(&self) -> bool {
         self.log.truncations.load(Ordering::Acquire) != self.truncations
     }
 
-    /// A small file of the copy, synced. Nothing of the copy counts before all of it is complete, so it need not be replaced in one step.
+    /// Writes and fsyncs a small file of the copy. An incomplete copy is never used, so the write need not be atomic.
     fn write(&self, name: &str, content: &[u8]) -> Result<(), StorageError> {
         let future = self.relocation.future;
         let file = future.open(name, Open::Create)?;

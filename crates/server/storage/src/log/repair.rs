@@ -31,14 +31,15 @@ impl Log {
         })
     }
 
-    /// The patch for a corrupt range that needs no other replica: one batch with a valid CRC that fills the range exactly.
-    /// Its neighbours and the log's epochs give the header fields that the CRC does not cover.
+    /// The patch for a corrupt range that needs no other replica: one batch with a valid CRC that fills the range
+    /// exactly. Its neighbours and the log's epochs give the header fields that the CRC does not cover.
     pub fn restore_header(&self, range: Range<Offset>, max_bytes: usize) -> Result<Option<Vec<u8>>, StorageError> {
         let read = self.verify(range.clone(), 1, Gaps::Allowed)?;
         let length = read.end_position.saturating_sub(read.position) as usize;
         if !matches!(read.verified, Verified::Corrupt { .. }) || !(HEADER_LENGTH..=max_bytes).contains(&length) {
             return Ok(None);
         }
+
         let mut bytes = vec![0; length];
         if read.state.segments[read.index].file()?.read_exact_at(&mut bytes, read.position).is_err() {
             return Ok(None);
@@ -49,6 +50,7 @@ impl Log {
         if let Some(epoch) = self.epoch_of(range.end - 1)? {
             batch::set_leader_epoch(&mut bytes, epoch);
         }
+
         let is_intact = BatchView::parse(&bytes).is_ok_and(|it| it.crc_is_valid() && it.next_offset() == range.end);
         Ok(is_intact.then_some(bytes))
     }
@@ -57,10 +59,12 @@ impl Log {
     /// [`StorageError::Damaged`] that the patches do not restore the segment. The log is unchanged in both cases.
     pub fn repair(&self, base: Offset, patches: &Patches, gaps: Gaps) -> Result<Option<Removal>, StorageError> {
         let Some(_turn) = self.maintenance.try_lock() else { return Ok(None) };
-        let (truncations, state) = (self.truncations.load(Ordering::Acquire), self.state.load());
+        let truncations = self.truncations.load(Ordering::Acquire);
+        let state = self.state.load();
         let Some([segment, next]) = state.segments.windows(2).find(|pair| pair[0].base_offset == base) else {
             return Ok(None);
         };
+
         let aborted = segment.aborted()?.to_vec();
         let mut output = CleanedSegment::create(&self.home, base, self.options.load().index_interval_bytes)?;
         let copied = self.copy_patched(segment, base..next.base_offset, patches, gaps, &mut output);
@@ -84,7 +88,9 @@ impl Log {
     ) -> Result<(), StorageError> {
         let reject = |reason: &str| Err(segment.damaged(0, reason.to_owned()));
         let log_start = self.log_start_offset();
-        let (mut offset, mut end, mut may_resize) = (range.start, range.start, gaps == Gaps::Rejected);
+        let mut offset = range.start;
+        let mut end = range.start;
+        let mut may_resize = gaps == Gaps::Rejected;
         while offset < range.end {
             let verified = self.read_verified(offset..range.end, IO_BYTES, gaps)?;
             let (records, next_offset, is_patch) = match &verified {
@@ -106,6 +112,7 @@ impl Log {
             }
             offset = next_offset;
         }
+
         let is_restored = output.size() == segment.size() || (may_resize && end == range.end);
         if !is_restored && !canary::planted("repair-accepts-any-patch") {
             return reject("the other replicas store the corrupt range differently");

@@ -1,4 +1,4 @@
-//! Brings the producers up to the log's end: the newest snapshot that can be read, then the headers of the batches after it.
+//! Rebuilds the producer state from the newest readable snapshot and the headers of the batches after it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,8 +22,8 @@ pub(super) fn snapshot_offsets(files: &[Entry]) -> BTreeSet<Offset> {
     names.filter_map(|(offset, kind)| (kind == names::SNAPSHOT).then_some(offset)).collect()
 }
 
-/// The newest of these snapshots in `[first, at_most]` that can be read; those that cannot are removed. `first` is where the first segment
-/// begins: the snapshot there knows the producers of the segments that are deleted.
+/// Loads the newest readable snapshot in `[first, at_most]`, and removes unreadable ones on the way. `first` is the
+/// base offset of the first segment. The snapshot there has the producers of the deleted segments.
 pub(super) fn newest_snapshot(
     home: &Home,
     snapshots: &mut BTreeSet<Offset>,
@@ -55,12 +55,12 @@ pub(super) fn newest_snapshot(
     Ok(None)
 }
 
-/// The producers of a log that is in order, as of its end.
+/// The producer state at the end of a recovered log.
 pub(super) fn load_producers(home: &Home, state: &LogState, limit: usize) -> Result<Producers, StorageError> {
     let end = state.end.offset;
     let first = state.segments.first().map_or(state.log_start, |segment| segment.base_offset);
     let snapshot = newest_snapshot(home, &mut snapshot_offsets(&home.list()?), first, end, limit)?;
-    // Records before the log's start may still be there, and say what their producers wrote last.
+    // Records below the log start offset may still be on disk, and count for the producer state.
     let mut producers = snapshot.unwrap_or_else(|| Producers::new(first, limit));
     recall(state, &mut producers)?;
     let from = producers.end();
@@ -74,7 +74,7 @@ pub(super) fn load_producers(home: &Home, state: &LogState, limit: usize) -> Res
     Ok(producers)
 }
 
-/// Takes in the batches of a segment from this offset on.
+/// Applies the batches of a segment from this offset on.
 fn replay(segment: &Arc<Segment>, size: u64, from: Offset, producers: &mut Producers) -> Result<(), StorageError> {
     let file = segment.file()?;
     let position = if from > segment.base_offset { segment.position_before(from)? } else { 0 };
@@ -88,6 +88,7 @@ fn replay(segment: &Arc<Segment>, size: u64, from: Offset, producers: &mut Produ
         if header.last_offset() < from || !header.has_producer_id() {
             continue;
         }
+
         let body = if header.is_control() {
             let mut body = vec![0; header.size() - HEADER_LENGTH];
             file.read_exact_at(&mut body, position + HEADER_LENGTH as u64)
@@ -100,18 +101,19 @@ fn replay(segment: &Arc<Segment>, size: u64, from: Offset, producers: &mut Produ
     }
 }
 
-/// Takes in a batch that is in the log.
+/// Applies a stored batch to the producer state.
 pub(super) fn apply(
     producers: &mut Producers,
     header: &Header,
     body: &[u8],
 ) -> Result<crate::producers::Applied, StorageError> {
-    // A control batch that compaction emptied has lost its marker, and with it the whole transaction is gone. It stays for the epoch
-    // of its producer: older incarnations are still refused.
+    // Compaction empties a control batch when its whole transaction is gone. The batch stays for its producer epoch, so
+    // that older epochs are still fenced.
     if header.is_control() && header.count() == 0 {
         producers.note_epoch(header);
         return Ok(crate::producers::Applied::Plain);
     }
+
     let marker = end_marker(header, body)?;
     Ok(producers.apply(header, marker, Origin::Replication)?.0)
 }

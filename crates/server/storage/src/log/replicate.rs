@@ -10,7 +10,7 @@ use super::append::{check_epoch, unexpected_offset};
 use super::{AppendInfo, GapLimits, Log, Origin};
 use crate::error::StorageError;
 
-/// The first batches of some bytes. They have valid checksums, and ascending offsets.
+/// The leading batches of a buffer. They have valid checksums and ascending offsets.
 struct CheckedBatches<'r> {
     records: &'r [u8],
     count: usize,

@@ -1,6 +1,6 @@
-//! What is deleted: whole segments that are too old, too many, or before the log's start; and whole logs.
+//! Deletes segments by age, by size or below the log start offset, and deletes whole logs.
 //!
-//! Files first get another name, which readers in flight do not notice; their content is removed later.
+//! Files are first renamed, which does not affect reads in flight, and are removed later.
 
 use std::io;
 use std::path::PathBuf;
@@ -18,7 +18,7 @@ use crate::names;
 use crate::options::LogOptions;
 use crate::segment::{Health, Segment};
 
-/// Files that are out of the way and wait for their removal. Dropping it leaves them to the next start.
+/// Renamed files that wait for their removal. If this is dropped, the next startup removes them.
 #[derive(Debug)]
 #[must_use]
 pub struct Removal {
@@ -36,18 +36,20 @@ impl Removal {
         Removal { disk, health, paths, delay, journal_drains: None }
     }
 
-    /// How long to wait first, for those who still read: `file.delete.delay.ms`.
+    /// How long to wait for reads in flight before the removal: `file.delete.delay.ms`.
     pub fn delay(&self) -> Duration {
         self.delay
     }
 
-    /// Removes them.
+    /// Removes the files.
     pub fn run(self) -> Result<(), StorageError> {
         self.health.check()?;
-        // The log's values go with its files. Until then, its directory tells a replay that it was deleted.
+        // Remove the log's records from the journal too. Until then, its renamed directory shows a replay that it was
+        // deleted.
         if let Some(drains) = self.journal_drains {
             self.health.journal.drain_after(&self.health, drains)?;
         }
+
         for path in &self.paths {
             let is_file = path.to_string_lossy().ends_with(names::DELETED);
             match if is_file { self.disk.remove_file(path) } else { self.disk.remove_dir_all(path) } {
@@ -64,15 +66,16 @@ impl Removal {
 }
 
 impl Log {
-    /// Deletes the segments that nobody needs any more. Nothing at or above the high watermark goes. What is left to do is
-    /// given back.
+    /// Applies retention, which deletes nothing at or above the high watermark. Returns the pending removal of the
+    /// files.
     pub fn retain(&self, now_ms: TimestampMs) -> Result<Option<Removal>, StorageError> {
         let mut options = self.options.load_full();
         if !self.state.peek(|state| self.expires_locally(state)) {
-            // Only the segments before the log start go.
+            // Delete only the segments below the log start offset.
             Arc::make_mut(&mut options).delete = false;
         }
-        // Most logs have nothing to delete: that is seen without opening anything for writing.
+
+        // Most logs have nothing to delete, so check before opening the log for writing.
         if deletable(&self.state.load(), &options, self.follows_leader(), now_ms)?.is_none() {
             return Ok(None);
         }
@@ -105,14 +108,16 @@ impl Log {
             .zip(state.segments.iter().skip(1))
             .take_while(|(_, next)| next.base_offset <= keep_from)
             .count();
-        // Whatever of this survives a loss of power: nothing but the snapshot where the log begins then knows the producers before it.
+        // A power failure may keep only some of the deletions. The snapshot at the resulting first segment is then the
+        // only record of earlier producers, so fsync each of them.
         for next in &state.segments[1..=count] {
             self.home.sync_file(&next.name(names::SNAPSHOT))?;
         }
         self.home.sync_names()?;
         self.home.announce_first_segment(state.segments[count].base_offset);
         self.move_start(open, state.segments[count].base_offset);
-        // The names before the list: a sync in between would pass over segments that a loss of power brings back, perhaps with a torn end.
+        // Rename before updating the list. Otherwise an fsync in between would skip segments that a power failure can
+        // bring back, perhaps with an incomplete last batch.
         let marked = state.segments[..count].iter().map(|segment| {
             open.producers.snapshots.remove(&segment.base_offset);
             segment.mark_deleted(false)
@@ -138,7 +143,7 @@ impl Log {
             moves
         });
         if moved {
-            // In memory only: the file may keep the old beginning until it is written for another reason.
+            // In memory only: the file may keep the old entries until its next write.
             let _ = self.change_epochs(|epochs| ((), epochs.truncate_start(offset)));
             if open.producers.end() < offset {
                 open.producers.set_end(offset);
@@ -146,12 +151,14 @@ impl Log {
         }
     }
 
-    /// Moves the log's start up to this offset, which must not be above the high watermark; the segments before it go with the
-    /// next [`Log::retain`]. Returns the log's start. It is durable once the directory has checkpointed it.
+    /// Raises the log start offset to this offset, which must not be above the high watermark. The next [`Log::retain`]
+    /// deletes the segments before it. Returns the log start offset, which is durable after the directory's next
+    /// checkpoint.
     pub fn delete_records_before(&self, offset: Offset) -> Result<Offset, StorageError> {
         let state = self.state.load();
         if offset < 0 || offset > state.high_watermark.offset {
-            let (log_start, log_end) = (state.log_start, state.high_watermark.offset);
+            let log_start = state.log_start;
+            let log_end = state.high_watermark.offset;
             return Err(StorageError::OffsetOutOfRange { offset, log_start, log_end });
         }
         if offset > state.log_start {
@@ -162,7 +169,7 @@ impl Log {
         Ok(self.log_start_offset())
     }
 
-    /// Moves the log's start up to what the leader says, at most to the log's end.
+    /// Raises the log start offset to the leader's, at most to the log end offset.
     pub fn advance_log_start(&self, offset: Offset) -> Result<(), StorageError> {
         if offset <= self.log_start_offset() {
             return Ok(());
@@ -173,7 +180,7 @@ impl Log {
         })
     }
 
-    /// The log is not used any more: its directory, the path of which is given back, is kept under another name.
+    /// Takes the log out of use, and keeps its directory under another name. Returns the new path.
     pub fn set_aside(&self) -> Result<PathBuf, StorageError> {
         let mut writer = self.writer.lock();
         if writer.delete() {
@@ -185,7 +192,8 @@ impl Log {
         self.home.set_aside()
     }
 
-    /// Deletes the log: its directory gets another name at once, and is removed later. `None`: there was nothing on disk.
+    /// Deletes the log: renames its directory at once, and returns the pending removal. Returns `None` if it had no
+    /// directory.
     pub fn delete(&self) -> Result<Option<Removal>, StorageError> {
         let mut writer = self.writer.lock();
         if let Some(open) = writer.opened() {
@@ -197,6 +205,7 @@ impl Log {
         if !self.home.disk.exists(&self.home.path()) {
             return Ok(None);
         }
+
         let id = Uuid::from_bytes(runtime::random_bytes());
         let path = self.home.move_away(&names::deleted_directory(&self.home.partition, id))?;
         let delay = self.options.load().file_delete_delay_ms;
@@ -208,8 +217,8 @@ impl Log {
     }
 }
 
-/// The offset before which closed segments can go, `None` where none can. The active segment goes, too (after a roll), where all of
-/// it is too old or too much.
+/// The offset before which segments can be deleted, if any. This includes the active segment, after a roll, if all of
+/// it exceeds the time or size limit.
 fn deletable(
     state: &LogState,
     options: &LogOptions,
@@ -221,6 +230,7 @@ fn deletable(
         Ok(allowed) if options.delete => total.saturating_sub(allowed),
         _ => 0,
     };
+
     let mut keep_from = None;
     for index in 0..state.segments.len() {
         let size = state.size_of(index);
@@ -231,13 +241,15 @@ fn deletable(
         {
             break;
         }
+
         // A follower's clock and its segment boundaries differ from the leader's, which may still serve these records.
         if is_follower && end > state.log_start {
             break;
         }
+
         let before_start = next.is_some_and(|next| next <= state.log_start);
-        let too_much = options.delete && excess >= size && excess > 0;
-        if !before_start && !too_much && !has_expired(state, index, options, now)? {
+        let exceeds_size = options.delete && excess >= size && excess > 0;
+        if !before_start && !exceeds_size && !has_expired(state, index, options, now)? {
             break;
         }
         excess = excess.saturating_sub(size);
@@ -263,7 +275,8 @@ pub(super) fn is_too_old(
     if !options.delete || options.retention_ms < 0 {
         return Ok(false);
     }
-    // Compaction has left nothing of it, and it must not keep those behind it.
+
+    // Compaction has emptied the segment, and it must not block the deletion of later ones.
     if size == 0 {
         return Ok(true);
     }

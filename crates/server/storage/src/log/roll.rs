@@ -11,8 +11,8 @@ use super::{Log, LogOptions};
 use crate::error::StorageError;
 use crate::names;
 
-/// While the broker has too many segments, none rolls below this size, whatever its topic says. The disk then limits
-/// their number.
+/// While the broker has too many segments, none rolls below this size, regardless of the topic's configuration. The
+/// disk then limits their number.
 const MIN_BYTES_WITH_MANY_SEGMENTS: u64 = 512 * 1024 * 1024;
 /// A log with fewer segments is not the cause of that, and rolls as usual.
 const FEW_SEGMENTS: usize = 4;
@@ -72,6 +72,7 @@ impl Log {
         if options.segment_jitter_ms <= 0 {
             return 0;
         }
+
         let seed = active.segment.base_offset as u64 ^ (self.home.partition.partition as u64) << 40;
         let spread = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16;
         (spread % options.segment_jitter_ms as u64) as i64
@@ -89,8 +90,8 @@ impl Log {
         let old = open.active.segment.clone();
         open.active.give_back()?;
 
-        // A recovery from a snapshot at or below a former recovery point trusts the old segment: also that it ends
-        // with its last batch, and not with padding or a failed write. And a gap must be the leader's, never a lost end.
+        // A recovery from a snapshot at or below a former recovery point trusts the old segment to end with its last
+        // batch, not with padding or a failed write. And a gap must come from the leader, never from lost records.
         let has_gap = base_offset > self.log_end_offset();
         if has_gap || base_offset <= self.promised.load(Ordering::Acquire) {
             self.seal(&old)?;

@@ -58,8 +58,8 @@ impl Log {
         self.home.with_health(|health| health.slowness.note_long_write(now, took, delay));
     }
 
-    /// Runs work that waits for the disk or for a lock. The log counts as slow meanwhile, for threads that would wait for
-    /// the caller's locks.
+    /// Runs work that waits for the disk or for a lock. The log counts as slow meanwhile, for threads that would wait
+    /// for the caller's locks.
     pub(super) fn blocking<T>(&self, work: impl FnOnce() -> T) -> T {
         self.is_blocked.store(true, Ordering::Relaxed);
         let result = Disk::block_in_place(work);
@@ -67,8 +67,8 @@ impl Log {
         result
     }
 
-    /// Takes a lock whose holder may be waiting for this log's disk. A worker hands off its other tasks before it waits:
-    /// at once if the log is slow, and otherwise after a millisecond.
+    /// Takes a lock whose holder may be waiting for this log's disk. A worker hands off its other tasks before it
+    /// waits: at once if the log is slow, and otherwise after a millisecond.
     #[inline]
     pub fn lock_cooperatively<'m, T>(&self, mutex: &'m Mutex<T>) -> MutexGuard<'m, T> {
         mutex.try_lock().unwrap_or_else(|| self.wait_for_lock(mutex))

@@ -1,6 +1,6 @@
 //! Why a log starts where it does.
 //!
-//! Retention, DeleteRecords and a lost file all leave a log that starts later. Replicas must tell them apart: a deletion
+//! Retention, DeleteRecords and a lost file all raise the log start offset. Replicas must distinguish them: a deletion
 //! must reach every replica, and a loss must reach none.
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -59,7 +59,8 @@ impl Log {
 
     /// Could retention delete every record before this offset, if a segment ended there?
     pub fn has_expired_before(&self, offset: Offset, now_ms: TimestampMs) -> Result<bool, StorageError> {
-        let (state, options) = (self.state.load(), self.options.load_full());
+        let state = self.state.load();
+        let options = self.options.load_full();
         if !self.expires_locally(&state) {
             return Ok(false);
         }
@@ -73,9 +74,11 @@ impl Log {
                 return Ok(true);
             }
         }
+
         let is_expired = |timestamp: TimestampMs| {
             options.delete && timestamp >= 0 && (0..now_ms.saturating_sub(timestamp)).contains(&options.retention_ms)
         };
+
         let segments = state.segments.iter().enumerate().skip(state.floor(state.log_start).unwrap_or(0));
         for (index, segment) in segments.take_while(|(_, segment)| segment.base_offset < offset) {
             let size = state.size_of(index);

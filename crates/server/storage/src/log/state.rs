@@ -1,4 +1,4 @@
-//! What readers see of a log: one value that stays as it is for whoever has loaded it, so that nobody waits for a write.
+//! The state that readers see. A loaded copy does not change, so a read never waits for a write to the disk.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -52,23 +52,23 @@ impl Published {
     }
 }
 
-/// A place in a segment's file.
+/// A position in a segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Place {
     /// First offset of the segment.
     pub segment: Offset,
-    /// Where in its file.
+    /// The byte position in its file.
     pub position: u64,
 }
 
-/// The place after a batch.
+/// The position after a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchEnd {
     pub place: Place,
     pub batch: BatchId,
 }
 
-/// An offset, with its place where that is known without searching.
+/// An offset, with its file position if that is known without a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark {
     pub offset: Offset,
@@ -84,7 +84,7 @@ impl Mark {
 /// The published state of a log.
 #[derive(Debug)]
 pub(crate) struct LogState {
-    /// In order; the last one is written. Empty until the first append.
+    /// In offset order. The last one is the active segment. Empty until the first append.
     pub segments: Arc<[Arc<Segment>]>,
     pub log_start: Offset,
     pub end: Mark,
@@ -134,11 +134,12 @@ impl LogState {
         }
     }
 
-    /// The mark of an offset, with its place where that is at hand.
+    /// An offset with its file position, if that is known without I/O.
     pub(crate) fn mark(&self, offset: Offset) -> Mark {
         if offset == self.end.offset {
             return self.end;
         }
+
         let place = self.tail.position_of(offset).zip(self.end.place);
         Mark { offset, place: place.map(|(position, end)| Place { position, ..end }) }
     }
@@ -163,7 +164,7 @@ impl Transactions {
         self.ended.insert(first_offset, (marker_offset, place));
     }
 
-    /// Replaces the open transactions by those that the producers have.
+    /// Replaces the open transactions with those of the producer state.
     pub(crate) fn reset(&mut self, open: impl Iterator<Item = Offset>) {
         self.ended.clear();
         self.open = open.map(|offset| (offset, None)).collect();

@@ -1,4 +1,4 @@
-//! Files that an interrupted process left behind: removals, compactions, replacements. Every step can be interrupted again.
+//! Cleans up after an interrupted deletion, compaction or replacement. Every step can itself be interrupted.
 
 use runtime::{Entry, Open};
 use types::Offset;
@@ -8,8 +8,8 @@ use crate::error::StorageError;
 use crate::names;
 use crate::segment::{Headers, Home, Step};
 
-/// Brings the names in a log's directory into order: what was being removed is gone, a compaction that had finished is in place,
-/// one that had not is undone, and every index has its segment. Gives back the files that are there then.
+/// Finishes pending deletions, completes a finished compaction, rolls back an unfinished one, and removes indexes
+/// without a segment. Returns the resulting directory listing.
 pub(super) fn tidy(home: &Home) -> Result<Vec<Entry>, StorageError> {
     let mut entries = home.list()?;
     for step in [remove_leftovers, complete_swaps, remove_orphans] {
@@ -31,7 +31,7 @@ fn remove_leftovers(home: &Home, entries: &[Entry]) -> Result<bool, StorageError
         let others = [names::DELETED_CHECKPOINT, names::UNSYNCED, names::TXN_CHECKSUM];
         let deleted =
             name.ends_with(names::DELETED) && !others.iter().any(|other| name.ends_with(other)) && !is_gap_marker(name);
-        // A swap beside files that are not finished belongs to the same interrupted step.
+        // A `.swap` file at or after a `.cleaned` one belongs to the same unfinished compaction.
         let unfinished_swap = name.ends_with(names::SWAP)
             && first_cleaned.is_some_and(|first| offset_of(name).is_some_and(|offset| offset >= first));
         if deleted || unfinished_swap || name.ends_with(names::CLEANED) || name.ends_with(names::TEMPORARY) {
@@ -42,12 +42,13 @@ fn remove_leftovers(home: &Home, entries: &[Entry]) -> Result<bool, StorageError
     Ok(has_changed)
 }
 
-/// The swapped segments replace those whose offsets they cover: these go first, then the new ones get their names.
+/// Removes the segments whose offsets the `.swap` segments cover, and then renames the `.swap` files.
 fn complete_swaps(home: &Home, entries: &[Entry]) -> Result<bool, StorageError> {
     let swaps: Vec<&Entry> = entries.iter().filter(|entry| entry.name.ends_with(names::SWAP)).collect();
     if swaps.is_empty() {
         return Ok(false);
     }
+
     let mut covered: Option<(Offset, Offset)> = None;
     for swap in &swaps {
         if let Some((offset, "log.swap")) = names::parse_file_name(&swap.name) {
@@ -60,7 +61,7 @@ fn complete_swaps(home: &Home, entries: &[Entry]) -> Result<bool, StorageError> 
         let mut behind: Option<Offset> = None;
         for entry in entries.iter().filter(|entry| !entry.name.ends_with(names::SWAP)) {
             let Some((offset, kind)) = names::parse_file_name(&entry.name) else { continue };
-            // What lies before the first of them is as it was, and so is its mark.
+            // The segment before the first replaced one is unchanged, so the marker at that boundary stays.
             let stays = kind == names::SNAPSHOT || (kind == names::UNSYNCED && offset == low);
             if (low..high).contains(&offset) && !stays {
                 home.remove(&entry.name)?;
@@ -70,7 +71,9 @@ fn complete_swaps(home: &Home, entries: &[Entry]) -> Result<bool, StorageError> 
         }
         behind.map_or(Ok(()), |offset| seams::unmark(home, offset))?;
     }
-    // The batches first: as long as they wait, indexes that have their names are taken for those of the replaced segments.
+
+    // Rename the `.log` files first. While one is still `.swap`, renamed indexes would count as those of the old
+    // segments.
     let (logs, indexes): (Vec<_>, Vec<_>) = swaps.into_iter().partition(|swap| swap.name.ends_with("log.swap"));
     for swap in logs.into_iter().chain(indexes) {
         let target = swap.name.strip_suffix(names::SWAP).unwrap_or(&swap.name);

@@ -1,6 +1,6 @@
-//! What is durable: syncs on the way to an acknowledgement, and the clean end.
+//! Durability: fsyncs before an acknowledgement, and the clean shutdown.
 //!
-//! The writer goes on while the disk works. Those who wait for a sync at the same time share one.
+//! Appends continue during an fsync. Threads that need an fsync at the same time share one.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,20 +17,20 @@ use crate::names;
 use crate::segment::Segment;
 
 impl Log {
-    /// Syncs everything that is in the log now; returns the offset up to which it is durable.
+    /// Fsyncs the whole log. Returns the offset up to which it is durable.
     pub fn sync(&self) -> Result<Offset, StorageError> {
         self.sync_up_to(self.log_end_offset())
     }
 
-    /// Syncs the log at least up to this offset; returns the offset up to which it is durable. Waits for the disk, so it does
-    /// not belong on a thread that others wait for.
+    /// Fsyncs the log at least up to this offset. Returns the offset up to which it is durable. This blocks on the
+    /// disk, so do not call it on a thread that other tasks wait for.
     pub fn sync_up_to(&self, offset: Offset) -> Result<Offset, StorageError> {
         let flushed = self.flushed_offset();
         if flushed >= offset {
             return Ok(flushed);
         }
 
-        // The fsync that had the turn before may have covered this offset.
+        // The fsync that held the lock before may have covered this offset.
         let _turn = self.sync_turn.lock();
         let flushed = self.flushed_offset();
         if flushed >= offset {
@@ -41,8 +41,8 @@ impl Log {
         let state = self.state.load();
         let began = self.clock.monotonic();
         if let Err(error) = self.sync_files(&state, flushed) {
-            // After a failed fsync the disk's content is unknown, on a full disk too: the pages may be marked clean. But
-            // the files of a deleted log may be gone from a healthy disk.
+            // After a failed fsync the disk's content is unknown, on a full disk too: the pages may be marked clean.
+            // But the files of a deleted log may be gone from a healthy disk.
             if !matches!(error, StorageError::Deleted { .. }) {
                 self.home.health().fail(&error);
             }
@@ -66,6 +66,7 @@ impl Log {
         if canary::planted("sync-skips-old-segments") {
             first = state.segments.len().saturating_sub(1);
         }
+
         for segment in &state.segments[first..] {
             segment.sync()?;
         }
@@ -75,8 +76,8 @@ impl Log {
         self.home.sync_names()
     }
 
-    /// Where a segment begins at this offset, syncs the one before it. Its batches are synced, but that it ends with them may not be: padding
-    /// or a failed write was cut off later. If that came back, recovery would take it for the end of the log.
+    /// If a segment starts at this offset, fsyncs the one before it. Its batches are durable, but a later truncation of
+    /// padding or of a failed write may not be. If those bytes came back, recovery would end the log there.
     pub(super) fn seal_before(&self, offset: Offset) -> Result<(), StorageError> {
         let state = self.state.load();
         match state.segments.binary_search_by_key(&offset, |segment| segment.base_offset) {
@@ -92,12 +93,13 @@ impl Log {
         }
     }
 
-    /// Do `flush.messages` or `flush.ms` ask for a sync?
+    /// Does `flush.messages` or `flush.ms` require an fsync?
     #[inline]
     pub fn needs_sync(&self, now_ms: TimestampMs) -> bool {
         if !self.has_flush_rule.load(Ordering::Acquire) {
             return false;
         }
+
         let options = self.options.load();
         let waiting = self.log_end_offset() - self.synced_offset();
         // A clock that was set back must not delay the fsync.
@@ -105,7 +107,7 @@ impl Log {
         waiting > 0 && (waiting >= options.flush_messages || since_ms >= options.flush_ms.max(0) as u64)
     }
 
-    /// From now on recovery may begin here.
+    /// Raises the recovery point.
     pub(super) fn promise(&self, recovery_point: Offset) {
         self.recovery_point.fetch_max(recovery_point, Ordering::AcqRel);
         self.promised.fetch_max(recovery_point, Ordering::AcqRel);
@@ -116,7 +118,7 @@ impl Log {
         self.promised.load(Ordering::Acquire) > self.recovery_point()
     }
 
-    /// Closes the log cleanly: everything is on disk and synced. A log that was not used since it was opened costs nothing.
+    /// Closes the log cleanly, with everything fsynced. A log that was not used since it was loaded costs nothing.
     pub(crate) fn close(&self) -> Result<Summary, StorageError> {
         let mut writer = self.writer.lock();
         if let Some(open) = writer.opened() {
@@ -152,17 +154,21 @@ impl Log {
         self.home.sync_names()
     }
 
-    /// Closes the file of a log that was not written since its last checkpoint, until its next use; false where it is in use, or not open.
+    /// Closes the files of a log that was not written since its last checkpoint, until its next use. Returns false if
+    /// the log is in use or not open.
     pub fn rest(&self) -> Result<bool, StorageError> {
         let (Some(_turn), Some(mut writer)) = (self.maintenance.try_lock(), self.writer.try_lock()) else {
             return Ok(false);
         };
+
         let is_idle = |open: &&mut OpenLog| {
             open.queue.is_empty() && !open.producers.is_verifying() && self.recovery_point() >= self.log_end_offset()
         };
+
         let Some(open) = writer.opened().filter(is_idle) else { return Ok(false) };
         let finished = self.finish_writing(open);
-        // What is left undone is done at the next try, or at the close. Until then appends need the index, which may be closed already.
+        // After a failure, the next call or the shutdown finishes the work. Until then appends need the index, which
+        // may already be closed.
         if finished.is_ok() || open.active.segment.load_index().is_err() {
             self.count_memory(open);
             writer.rest();
@@ -172,7 +178,7 @@ impl Log {
         finished.map(|()| true)
     }
 
-    /// Leaves the files as the next writer wants to find them, in this process or another.
+    /// Flushes all files to the state that the next writer expects, in this process or another.
     fn finish_writing(&self, open: &mut OpenLog) -> Result<(), StorageError> {
         self.write_queue(open, &self.options.load());
         self.home.check()?;
@@ -180,7 +186,7 @@ impl Log {
         open.producers.set_end(self.log_end_offset());
         self.write_snapshot(open)?;
         let segment: Arc<Segment> = open.active.segment.clone();
-        // A sync that began before the cut does not cover it.
+        // An fsync that began before the padding was truncated does not cover that truncation.
         drop(self.sync_turn.lock());
         if self.flushed_offset() >= self.log_end_offset() {
             self.seal_before(self.log_end_offset())?;

@@ -1,6 +1,7 @@
 //! The tail cache: where the last writes to the active segment ended, and their bytes while readers follow the log.
 //!
-//! The bytes are in a ring buffer, so a write allocates nothing. Readers get copies, so a slow one retains no part of it.
+//! The bytes are in a ring buffer, so a write allocates nothing. Readers get copies, so a slow one retains no part of
+//! it.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -89,6 +90,7 @@ impl Tail {
         if wanted > FREE_BYTES && self.lease.is_none() {
             self.lease = memory.lease_tail();
         }
+
         let limit = self.limit();
         if length > limit {
             return false;
@@ -125,6 +127,7 @@ impl Tail {
             let last = self.writes.iter().rposition(|it| it.end_position == position)?;
             Some(self.writes.range(..=last).map(|it| it.cached_bytes).sum::<usize>())
         };
+
         let range = ring_index(start)?..ring_index(end)?;
         (range.len() == length).then_some(range)
     }

@@ -124,7 +124,8 @@ impl Log {
     pub fn local_segment(&self, offset: Offset) -> Result<Option<LocalSegment>, StorageError> {
         let state = self.state.load();
         let Some(index) = state.floor(offset).filter(|_| offset < state.end.offset) else { return Ok(None) };
-        let (segment, next) = (&state.segments[index], state.segments.get(index + 1));
+        let segment = &state.segments[index];
+        let next = state.segments.get(index + 1);
         Ok(Some(LocalSegment {
             offsets: segment.base_offset..next.map_or(state.end.offset, |next| next.base_offset),
             size: state.size_of(index),
@@ -179,6 +180,7 @@ impl Log {
             }
             list.extend(&segment.aborted()?, &markers);
         }
+
         // The index of a segment that was deleted meanwhile reads as empty.
         self.state.peek(|now| now.floor(markers.start).map(drop).ok_or_else(|| now.out_of_range(markers.start)))
     }
@@ -192,7 +194,8 @@ impl Log {
         let producers = match stored.filter(|it| Producers::from_snapshot(it, offset, usize::MAX).is_ok()) {
             Some(snapshot) => snapshot,
             None => {
-                let (segments, end) = (state.segments[..index].into(), Mark::somewhere(offset));
+                let segments = state.segments[..index].into();
+                let end = Mark::somewhere(offset);
                 let before = LogState { segments, end, log_start: offset, ..state.without_tail() };
                 let rebuilt = load_producers(&self.home, &before, self.options.load().max_producers)?;
                 if self.local_start_offset() != state.local_start() {
@@ -201,6 +204,7 @@ impl Log {
                 rebuilt.to_snapshot()
             }
         };
+
         let mut epochs = self.with_epochs(Epochs::clone)?;
         epochs.truncate_end(offset);
         Ok(StartState { offset, epochs: epochs.encode(), producers })
@@ -209,7 +213,8 @@ impl Log {
     /// Drops all local records and continues at the state's offset. The records from `log_start` up to there must be
     /// in the object store. If this is interrupted, the log is empty at its checkpointed start.
     pub fn start_from(&self, log_start: Offset, start: &StartState) -> Result<(), StorageError> {
-        let (offset, name) = (start.offset, names::file_name(start.offset, names::SNAPSHOT));
+        let offset = start.offset;
+        let name = names::file_name(start.offset, names::SNAPSHOT);
         let invalid = |reason: String| StorageError::Damaged { path: self.home.file(&name), position: 0, reason };
         let mut producers =
             Producers::from_snapshot(&start.producers, offset, self.options.load().max_producers).map_err(invalid)?;
@@ -256,7 +261,8 @@ impl Log {
                 return Ok(None);
             }
             self.write_epochs(true)?;
-            let (state, mut paths) = (self.state.load(), Vec::new());
+            let state = self.state.load();
+            let mut paths = Vec::new();
             let pairs = state.segments.windows(2).take(MAX_DELETED_AT_ONCE);
             for pair in pairs.take_while(|pair| pair[1].base_offset <= offset.min(state.high_watermark.offset)) {
                 self.home.sync_file(&pair[1].name(names::SNAPSHOT))?;

@@ -1,4 +1,5 @@
-//! Offsets by time, for ListOffsets: the time index leads near, then batches are walked, and the records of one are looked at.
+//! Finds offsets by timestamp, for ListOffsets. A lookup uses the time index, then the batch headers, and then the
+//! records of one batch.
 
 use std::cmp::Reverse;
 use std::ops::ControlFlow;
@@ -24,8 +25,8 @@ pub struct OffsetAndTimestamp {
 }
 
 impl Log {
-    /// The first record that is not older than this. Whether the asker may see it is for the caller to say. An error where a batch
-    /// would have to be unpacked to more than so many bytes.
+    /// The first record with at least this timestamp. The caller checks whether the client may see it. Fails if a batch
+    /// would decompress to more than `max_unpacked_bytes`.
     pub fn offset_for_timestamp(
         &self,
         timestamp: TimestampMs,
@@ -89,20 +90,24 @@ fn newest_in_segment(
     let segment = &state.segments[index];
     let start = segment.position_before(state.log_start.max(segment.base_offset))?;
     let mut headers = Headers::new(segment.file()?, start, state.size_of(index));
-    // The log may start inside the first batch, so only the headers of the others tell their highest timestamp.
-    let (mut first, mut highest, mut timestamp) = (None, None, NO_TIMESTAMP);
+    // The log may start inside the first batch, so only the headers of the others give their highest timestamp.
+    let mut first = None;
+    let mut highest = None;
+    let mut timestamp = NO_TIMESTAMP;
     loop {
         match headers.next().map_err(|error| segment.failed("read", error))? {
             Step::Batch(_, header) if header.last_offset() < state.log_start || header.count() == 0 => {}
             Step::Batch(position, header) if first.is_none() => first = Some((position, header.size() as u64)),
             Step::Batch(position, header) if header.max_timestamp() > timestamp => {
-                (highest, timestamp) = (Some((position, header.size() as u64)), header.max_timestamp());
+                highest = Some((position, header.size() as u64));
+                timestamp = header.max_timestamp();
             }
             Step::Batch(..) => {}
             Step::End => break,
             Step::Broken(position, reason) => return Err(segment.damaged(position, reason)),
         }
     }
+
     let mut newest: Option<OffsetAndTimestamp> = None;
     for (position, size) in first.into_iter().chain(highest) {
         visit_batch(segment, position, size, max_unpacked_bytes, |record| {
@@ -115,7 +120,8 @@ fn newest_in_segment(
     Ok(newest)
 }
 
-/// The first record from this position on that is not older than `timestamp`, in the first batches whose highest time fits.
+/// The first record from this position on with at least `timestamp`. Only batches whose maximum timestamp satisfies
+/// `fits` are read.
 fn first_record(
     log: &Log,
     state: &LogState,
@@ -161,6 +167,7 @@ fn visit_batch(
     let Step::Batch(_, batch) = batches.next().map_err(|error| segment.failed("read", error))? else {
         return Ok(());
     };
+
     let limit = DecompressionLimit::for_stored(batch.body().len()).min(DecompressionLimit::bytes(max_unpacked_bytes));
     let upgraded = batch.upgraded(limit)?;
     let batch = upgraded.as_deref().map_or(Ok(batch), BatchView::parse)?;

@@ -1,4 +1,4 @@
-//! Truncation: a follower drops what its leader does not have, or begins anew at the leader's start.
+//! Truncation: a follower drops the records that its leader lacks, or restarts at the leader's log start offset.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,7 +17,8 @@ use crate::names;
 use crate::producers::Producers;
 use crate::segment::{Headers, Segment, Step};
 
-/// The offset after the last batch before this position. Compaction may have left a gap behind it, which no file tells of.
+/// The offset after the last batch before this position. Compaction may have left a gap after that batch, so the next
+/// batch does not give it.
 fn end_before(segment: &Segment, position: u64) -> Result<Offset, StorageError> {
     let Some(last) = position.checked_sub(1) else { return Ok(segment.base_offset) };
     let mut headers = Headers::new(segment.file()?, segment.indexed_position(last)?, position);
@@ -28,13 +29,13 @@ fn end_before(segment: &Segment, position: u64) -> Result<Offset, StorageError> 
     Ok(end)
 }
 
-/// What a truncation left.
+/// The result of a truncation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Truncated {
-    /// Offset of the next record now. Below the offset asked for where that was inside a batch, or in a gap between two.
+    /// The new log end offset. It is below the requested offset if that was inside a batch or in a gap.
     pub log_end: Offset,
-    /// Were any records dropped? Then [`crate::LogDirectory::lower_recovery_points`] comes next, before the log is appended to:
-    /// recovery never cuts below the recovery point that it finds.
+    /// Were any records dropped? If so, call [`crate::LogDirectory::lower_recovery_points`] before the next append,
+    /// because recovery never truncates below the checkpointed recovery point.
     pub changed: bool,
 }
 
@@ -42,7 +43,8 @@ impl Log {
     /// Drops every record from this offset on, and all of the batch that holds it.
     pub fn truncate_to(&self, offset: Offset) -> Result<Truncated, StorageError> {
         if offset < 0 {
-            let (log_start, log_end) = (self.log_start_offset(), self.log_end_offset());
+            let log_start = self.log_start_offset();
+            let log_end = self.log_end_offset();
             return Err(StorageError::OffsetOutOfRange { offset, log_start, log_end });
         }
         if self.segment_count() == 0 && offset >= self.log_end_offset() {
@@ -54,13 +56,14 @@ impl Log {
         self.reopening_after_failure(|open| {
             let state = self.state.load();
             if offset >= state.end.offset {
-                // An epoch that began here and has no record must not stay: another leader may begin at the same offset.
+                // An epoch that began here and has no record must not stay: another leader may begin at the same
+                // offset.
                 self.change_epochs(|epochs| ((), epochs.truncate_end(state.end.offset)))?;
                 self.write_epochs_if_room()?;
                 return Ok(Truncated { log_end: state.end.offset, changed: false });
             }
             if state.segments.first().is_none_or(|first| first.base_offset > offset) {
-                // A tiered log must not give up its remote records. Its leader tells it where to continue.
+                // A tiered log must keep its remote records. The leader determines where it continues.
                 let offset = if self.is_tiered() { offset.min(state.log_start) } else { offset };
                 self.begin_at(open, offset)?;
                 return Ok(Truncated { log_end: offset, changed: true });
@@ -95,8 +98,9 @@ impl Log {
         self.reopening_after_failure(|open| self.begin_at(open, offset))
     }
 
-    /// Readers see a truncation before the files do. Where it gets stuck in between, on a full disk, what the writer holds is out of
-    /// date: the log is opened anew, as readers see it.
+    /// Runs a truncation, which is published to readers before the files change. If it fails in between, as on a full
+    /// disk, the writer's state is stale. That state is dropped, and the next use reopens the log from the published
+    /// state.
     pub(super) fn reopening_after_failure<T>(
         &self,
         work: impl FnOnce(&mut OpenLog) -> Result<T, StorageError>,
@@ -119,7 +123,7 @@ impl Log {
         let turn = self.sync_turn.lock();
         self.leave_journal_in_turn(Offset::MAX)?;
         self.lower(log_end);
-        // Readers go first, then the files, the latest first: whenever this is interrupted, what is left is a log.
+        // Publish first, then remove the files, newest first, so that an interruption leaves a valid log.
         self.publish(|state, _| {
             state.segments = state.segments[..=index].to_vec().into();
             state.end = Mark { offset: log_end, place: Some(Place { segment: segment.base_offset, position }) };
@@ -136,15 +140,15 @@ impl Log {
             later.remove_files()?;
         }
         if index + 1 < state.segments.len() {
-            // Behind what is appended from here on they must not come back.
+            // The removed segments must not reappear after new appends.
             self.home.sync_names()?;
         }
         segment.truncate(log_end, position)?;
         // Otherwise a power loss could bring truncated batches back behind new ones, and recovery would keep them.
         segment.sync()?;
         self.change_epochs(|epochs| ((), epochs.truncate_end(log_end)))?;
-        // Their file is left for the next occasion. Written now, it would say less than a log that a loss of power brings back, and
-        // whose recovery point is still above.
+        // The epochs' file is written later. If it were written now, a power failure could restore records below the
+        // old recovery point whose epochs the file lacks.
         self.rebuild_producers(open, log_end)?;
         let file = segment.file()?;
         open.active.first_timestamp = if index + 1 == state.segments.len() && position > 0 {
@@ -156,8 +160,8 @@ impl Log {
         Ok(log_end)
     }
 
-    /// Nothing above this offset is durable any more, and that the log ends here is not either: the next sync must not think that it
-    /// has nothing to do.
+    /// Lowers the durable offsets to below the new log end. The truncation itself is not durable yet, so the next fsync
+    /// must not be skipped.
     fn lower(&self, log_end: Offset) {
         self.truncations.fetch_add(1, Ordering::AcqRel);
         self.synced.fetch_min(log_end - 1, Ordering::AcqRel);
@@ -172,6 +176,7 @@ impl Log {
         for offset in beyond {
             self.home.remove(&names::file_name(offset, names::SNAPSHOT))?;
         }
+
         let options = self.options.load();
         let state = self.state.load();
         open.producers = load_producers(&self.home, &state, options.max_producers)?;
@@ -202,6 +207,7 @@ impl Log {
                 self.home.sync_names()?;
             }
         }
+
         for &snapshot in &open.producers.snapshots {
             self.home.remove(&names::file_name(snapshot, names::SNAPSHOT))?;
         }
@@ -213,7 +219,7 @@ impl Log {
         self.remove_all(open, offset)?;
         self.home.announce_first_segment(offset);
         open.active = self.begin_segment(offset, |segments, segment| segments.push(segment))?;
-        // What is gone must not come back once the recovery point is above it.
+        // The removed segments must not reappear once the recovery point is above them.
         self.home.sync_names()?;
         self.write_epochs_if_room()?;
         // An empty log is durable as it is, and a log that begins above its old end has nothing to recover before that.

@@ -1,4 +1,5 @@
-//! What recovery believes of the files beside a segment: everything up to where it begins to read, if that rises and leads to a batch.
+//! The part of a segment's index files that recovery trusts: the entries before the start of the scan, if they ascend
+//! and point to a batch.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -10,20 +11,20 @@ use crate::format::index::{IndexEntry, OffsetEntry, TimeEntry};
 use crate::format::txn_index::AbortedTransaction;
 use crate::segment::{Headers, MemoryIndex, Segment, Step};
 
-/// What can be believed of the files beside a segment.
+/// The trusted part of a segment's index files.
 #[derive(Default)]
 pub(super) struct Trusted {
     pub(super) index: MemoryIndex,
     pub(super) aborted: Vec<AbortedTransaction>,
-    /// Where reading begins.
+    /// The position where the scan starts.
     pub(super) start: u64,
     /// The relative offset that the index has for the batch there.
     start_offset: Option<i64>,
-    /// What the files hold; `None` where they hold anything else, too.
+    /// The entries in the files, or `None` if the files also have invalid bytes.
     pub(super) files: Option<Files>,
 }
 
-/// What the files beside a segment hold.
+/// The entries in a segment's index files.
 pub(super) struct Files {
     offsets: Vec<OffsetEntry>,
     times: Vec<TimeEntry>,
@@ -31,18 +32,19 @@ pub(super) struct Files {
 }
 
 impl Files {
-    /// Exactly this? Then they need not be written.
+    /// Do the files have exactly these entries? If so, they need no write.
     pub(super) fn hold(&self, index: &MemoryIndex, aborted: &[AbortedTransaction]) -> bool {
         self.offsets == index.offsets && self.times == index.times && *self.aborted == *aborted
     }
 
-    /// This, but for the last entries of the indexes? Then nothing that is in them need be touched.
+    /// Do the files lack only the last index entries? If so, appending those is enough.
     pub(super) fn lack_only_the_end(&self, index: &MemoryIndex, aborted: &[AbortedTransaction]) -> bool {
         index.offsets.starts_with(&self.offsets) && index.times.starts_with(&self.times) && *self.aborted == *aborted
     }
 }
 
-/// The indexes and aborted transactions of a segment up to this offset; no indexes where they do not lead to a batch.
+/// The index entries and aborted transactions of a segment before this offset. The indexes are empty if they do not
+/// point to a batch.
 pub(super) fn trusted_part(segment: &Segment, from: Offset) -> Result<Trusted, StorageError> {
     if from < segment.base_offset {
         return Ok(Trusted::default());
@@ -69,7 +71,8 @@ pub(super) fn trusted_part(segment: &Segment, from: Offset) -> Result<Trusted, S
     if !leads_to_a_batch {
         trusted = Trusted::default();
     }
-    // Those that end before `from` were synced; what was torn is an entry behind them.
+
+    // The entries that end before `from` were fsynced, so only a later entry can be incomplete.
     let (aborted, whole) = segment.readable_aborted()?;
     trusted.aborted = aborted.iter().copied().filter(|transaction| transaction.last_offset < from).collect();
     if !whole {
@@ -82,11 +85,12 @@ pub(super) fn trusted_part(segment: &Segment, from: Offset) -> Result<Trusted, S
 
 fn trusted_index(index: &mut MemoryIndex, relative: i64) -> Trusted {
     let mut index = std::mem::take(index);
-    let rises = index.offsets.is_sorted_by(|before, after| after.follows(*before))
+    let is_ascending = index.offsets.is_sorted_by(|before, after| after.follows(*before))
         && index.times.is_sorted_by(|before, after| after.follows(*before));
-    if !rises {
+    if !is_ascending {
         return Trusted::default();
     }
+
     let is_before = |entry: &OffsetEntry| i64::from(entry.relative_offset) < relative;
     let files = index.intact.then(|| Files {
         offsets: index.offsets.clone(),
@@ -97,7 +101,7 @@ fn trusted_index(index: &mut MemoryIndex, relative: i64) -> Trusted {
     let start = index.offsets.pop();
     index.times.retain(|entry| i64::from(entry.relative_offset) < relative);
     index.largest = index.times.last().copied();
-    // The last entry is made again by the batch that it points to.
+    // The scan recreates the last entry from the batch that it points to.
     index.unindexed = if start.is_some() { u64::MAX / 2 } else { 0 };
     let start_offset = start.map(|entry| i64::from(entry.relative_offset));
     let start = start.map_or(0, |entry| u64::from(entry.position));

@@ -31,6 +31,7 @@ pub(super) fn repair_txn_indexes(
         if files.binary_search_by(|file| file.name.cmp(&name)).is_err() || segment.aborted_match_checksum()? {
             continue;
         }
+
         let mut replay = replay_before(home, &segments[..=index])?;
         let next = segments.get(index + 1).map_or(Offset::MAX, |next| next.base_offset);
         let (end, broken) = walk(&mut replay, segment, segment.size(), next)?;
@@ -60,6 +61,7 @@ impl Log {
             let _turn = self.sync_turn.lock();
             (self.state.load(), self.truncations.load(Ordering::Acquire))
         };
+
         let Some(index) = state.floor(offset) else { return Ok(false) };
         let segment = &state.segments[index];
         let end = state.segments.get(index + 1).map_or(state.end.offset, |next| next.base_offset);
@@ -105,6 +107,7 @@ fn replay_at(home: &Home, segment: &Segment) -> Result<Option<AbortReplay>, Stor
     if segment.base_offset == 0 {
         return Ok(Some(AbortReplay::default()));
     }
+
     let content = home.read_if_there(&segment.name(names::SNAPSHOT))?;
     let producers = content.and_then(|it| Producers::from_snapshot(&it, segment.base_offset, usize::MAX).ok());
     Ok(producers.map(|it| AbortReplay::new(it.open_transactions())))
@@ -112,11 +115,13 @@ fn replay_at(home: &Home, segment: &Segment) -> Result<Option<AbortReplay>, Stor
 
 /// The transactions that are open where the last of these segments starts, from the newest snapshot before it.
 fn replay_before(home: &Home, segments: &[Arc<Segment>]) -> Result<AbortReplay, StorageError> {
-    let (mut first, mut start) = (segments.len(), None);
+    let mut first = segments.len();
+    let mut start = None;
     while first > 0 && start.is_none() {
         first -= 1;
         start = replay_at(home, &segments[first])?;
     }
+
     let mut replay = start.unwrap_or_default();
     for pair in segments[first..].windows(2) {
         walk(&mut replay, &pair[0], pair[0].size(), pair[1].base_offset)?.1.map_or(Ok(()), Err)?;

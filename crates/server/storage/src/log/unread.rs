@@ -12,8 +12,8 @@ impl Log {
     /// Skips transaction markers, aborted transactions and compacted batches from `from` on. Returns the offset that it
     /// has reached and, if a batch with records is there, the largest timestamp of that batch.
     ///
-    /// The search ends without a timestamp at the high watermark, when it has skipped `max_skipped` batches, and at once
-    /// if `from` is not on the local disk. It subtracts the skipped batches from `max_skipped`.
+    /// The search ends without a timestamp at the high watermark, when it has skipped `max_skipped` batches, and at
+    /// once if `from` is not on the local disk. It subtracts the skipped batches from `max_skipped`.
     pub fn first_unread(
         &self,
         from: Offset,

@@ -64,7 +64,7 @@ pub struct Checked {
     pub has_markers: bool,
 }
 
-/// A verified read and its place in the log.
+/// A verified read and its location in the log.
 pub(super) struct Located<T = Verified> {
     pub(super) verified: T,
     pub(super) state: Arc<LogState>,
@@ -107,7 +107,7 @@ impl Log {
 
     /// Checks what [`Log::read_verified`] would read, and keeps no records.
     pub fn check_batches(&self, range: Range<Offset>, max_bytes: usize, gaps: Gaps) -> Result<Checked, StorageError> {
-        // The open segment stays readable, so the scan would go on for minutes and keep its disk space in use.
+        // The open segment stays readable, so the scan would continue for minutes and keep its disk space in use.
         if self.is_deleted() {
             return Err(StorageError::Deleted { partition: self.home.partition.to_string() });
         }
@@ -138,12 +138,17 @@ impl Log {
             let _turn = self.sync_turn.lock();
             (self.state.load(), self.truncations.load(Ordering::Acquire))
         };
-        let (offset, log_start, log_end) = (range.start, state.log_start, state.end.offset);
+
+        let offset = range.start;
+        let log_start = state.log_start;
+        let log_end = state.end.offset;
         let out_of_range = StorageError::OffsetOutOfRange { offset, log_start, log_end };
         let Some(index) = state.floor(offset).filter(|_| offset < log_end.min(range.end)) else {
             return Err(out_of_range);
         };
-        let (segment, size) = (&state.segments[index], state.size_of(index));
+
+        let segment = &state.segments[index];
+        let size = state.size_of(index);
         let limit = state.segments.get(index + 1).map_or(log_end, |next| next.base_offset);
         let until = range.end.min(limit);
         let file = match segment.file_to_send() {
@@ -155,6 +160,7 @@ impl Log {
             }
             Err(error) => return Err(error),
         };
+
         let limits = self.gap_limits()?;
         let mut walk = Walk {
             state: &state,
@@ -180,6 +186,7 @@ impl Log {
         if self.truncations.load(Ordering::Acquire) != truncations {
             return Err(out_of_range);
         }
+
         let Walk { start, position, .. } = walk;
         Ok(Located { verified, state, index, position: start, end_position: position })
     }
@@ -216,7 +223,7 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// Moves behind an indexed batch that is intact and lies before this offset, if there is one.
+    /// Moves past an indexed batch that is intact and lies before this offset, if there is one.
     fn seek(&mut self, segment: &Segment, offset: Offset) -> Result<(), StorageError> {
         let mut position = segment.position_before(offset - 1)?.min(self.size);
         while position > 0 {
@@ -295,7 +302,8 @@ impl Walk<'_> {
 
     /// Moves to the next intact batch. Returns its header, and what was wrong with the bytes before it.
     fn next_intact(&mut self) -> io::Result<(Option<Header>, Option<String>)> {
-        let (mut fault, mut has_overlap) = (None, false);
+        let mut fault = None;
+        let mut has_overlap = false;
         while self.position < self.size {
             let (reason, skipped) = match self.batch_at(self.position)? {
                 Err(reason) => (reason, 1),
@@ -319,15 +327,19 @@ impl Walk<'_> {
             Ok(header) => header,
             Err(error) => return Ok(Err(error.to_string())),
         };
-        let (base, behind) = (header.base_offset(), position + header.size() as u64);
+
+        let base = header.base_offset();
+        let behind = position + header.size() as u64;
         if !(self.end..self.limit).contains(&base) || !(base..self.limit).contains(&header.last_offset()) {
             return Ok(Err(format!("the offsets from {base} are not between {} and {}", self.end, self.limit)));
         }
+
         // A corrupt length must not cause a large allocation.
         if behind > self.size || (header.size() > 16 * CHUNK && behind < self.size && self.header_at(behind)?.is_none())
         {
             return Ok(Err(format!("invalid batch size of {} bytes", header.size())));
         }
+
         let batch = BatchView::parse_stored(self.window.at(position, header.size() + HEADER_LENGTH)?);
         let checked = batch.and_then(|it| if canary::planted("scan-skips-crc") { Ok(()) } else { it.check_crc() });
         Ok(checked.map(|()| header).map_err(|error| error.to_string()))
@@ -350,6 +362,7 @@ impl Walk<'_> {
         if !fits {
             return Ok(Some(format!("base offset {} does not fit the next batch", header.base_offset())));
         }
+
         // A log that was copied into a recreated topic has whole runs of batches with other epochs.
         let is_corrupt = has_other_epoch(&self.epochs, header)
             && !self.follows_other_epoch
@@ -369,6 +382,7 @@ impl Walk<'_> {
                 _ => None,
             }))
         };
+
         let previous = self.index.checked_sub(1).filter(|_| self.position == 0);
         let next = (behind == self.size).then_some(self.index + 1);
         let before = previous.and_then(|index| headers(index, u64::MAX)?.last());
@@ -381,6 +395,7 @@ impl Walk<'_> {
         let is_candidate = |bytes: &[u8]| {
             bytes[MAGIC_AT] == 2 && bytes.first_chunk().is_some_and(|base| offsets.contains(&i64::from_be_bytes(*base)))
         };
+
         loop {
             let bytes = self.window.at(self.position, HEADER_LENGTH)?;
             if bytes.len() < HEADER_LENGTH {

@@ -79,7 +79,7 @@ impl Writer {
         Some((open, &**options))
     }
 
-    /// What the log has kept, if it was closed as idle.
+    /// The state that the log has kept, if it was closed as idle.
     pub(crate) fn resting(&mut self) -> Option<&mut Resting> {
         self.resting.as_deref_mut()
     }
@@ -147,7 +147,8 @@ impl Log {
         self.opened_for(writer, Origin::Replication).map(|(open, _)| open)
     }
 
-    /// The same for an append. The origin decides how much disk space and how many file descriptors must be left.
+    /// Opens the log for an append, if necessary. The origin decides how much disk space and how many file descriptors
+    /// must be left.
     #[inline]
     pub(super) fn opened_for<'w>(
         &self,
@@ -232,6 +233,7 @@ impl Log {
         if length > size {
             file.set_len(size).map_err(|error| segment.failed("truncate", error))?;
         }
+
         let first_timestamp = first_timestamp(&segment, &file, size)?;
         Ok(Active::new(segment, file, size, self.clock.now_ms(), first_timestamp))
     }
