@@ -1,7 +1,7 @@
-//! Which leader epoch began at which offset (KIP-101): what followers compare to find where their logs part.
+//! The leader epoch cache (KIP-101): the start offset of each epoch. Followers use it to find where their logs diverge.
 //!
-//! Epochs and offsets both rise. An entry that does not rise removes those that it contradicts: they belonged to batches
-//! that are gone.
+//! Epochs and offsets both increase. A new entry removes the entries that conflict with it, because their batches no
+//! longer exist.
 
 use types::{LeaderEpoch, NO_EPOCH, NO_OFFSET, Offset};
 
@@ -19,14 +19,14 @@ pub struct EpochStart {
 /// Where an epoch ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEnd {
-    /// The largest epoch of the log that is not above the one asked for, -1 where there is none.
+    /// The largest epoch of the log that is not above the requested one, or -1 if there is none.
     pub epoch: LeaderEpoch,
-    /// Offset after its last record, -1 where there is none.
+    /// The offset after its last record, or -1 if there is none.
     pub end_offset: Offset,
 }
 
 impl EpochEnd {
-    /// No answer.
+    /// The result for an unknown epoch.
     pub const UNKNOWN: EpochEnd = EpochEnd { epoch: NO_EPOCH, end_offset: NO_OFFSET };
 }
 
@@ -37,7 +37,7 @@ pub(crate) struct Epochs {
 }
 
 impl Epochs {
-    /// The epochs in a file; an error where it does not parse.
+    /// Parses the content of `leader-epoch-checkpoint`.
     pub(crate) fn decode(content: &[u8]) -> Result<Epochs, String> {
         let mut epochs = Epochs::default();
         for (epoch, start_offset) in epoch_file::decode(content)? {
@@ -58,7 +58,7 @@ impl Epochs {
         self.entries.last().map(|entry| entry.epoch)
     }
 
-    /// A batch of this epoch lies at this offset. True where that is news.
+    /// Records that a batch of this epoch is at this offset. Returns false if that was already known, or is invalid.
     pub(crate) fn assign(&mut self, epoch: LeaderEpoch, start_offset: Offset) -> bool {
         let known = self.entries.last().is_some_and(|last| last.epoch == epoch && last.start_offset <= start_offset);
         if epoch < 0 || start_offset < 0 || known {
@@ -77,7 +77,7 @@ impl Epochs {
         true
     }
 
-    /// Where the epoch ends, in a log that ends at `log_end`.
+    /// Returns the end of the epoch in a log that ends at `log_end`.
     pub(crate) fn end_of(&self, epoch: LeaderEpoch, log_end: Offset) -> EpochEnd {
         if epoch < 0 {
             return EpochEnd::UNKNOWN;
@@ -88,7 +88,7 @@ impl Epochs {
         let above = self.entries.partition_point(|entry| entry.epoch <= epoch);
         match (above.checked_sub(1), self.entries.get(above)) {
             (_, None) => EpochEnd::UNKNOWN,
-            // Older than everything that is left: the follower may go on from the first offset there is.
+            // The epoch predates all entries, so the follower may continue from the first known offset.
             (None, Some(first)) => EpochEnd { epoch, end_offset: first.start_offset },
             (Some(floor), Some(next)) => EpochEnd { epoch: self.entries[floor].epoch, end_offset: next.start_offset },
         }
@@ -106,14 +106,14 @@ impl Epochs {
         self.entries.get(after).map_or(Offset::MAX, |entry| entry.start_offset)
     }
 
-    /// Records from this offset on are gone. True where that changes something.
+    /// Removes the entries from this offset on. Returns true if anything changed.
     pub(crate) fn truncate_end(&mut self, log_end: Offset) -> bool {
         let before = self.entries.len();
         self.entries.retain(|entry| entry.start_offset < log_end);
         self.entries.len() != before
     }
 
-    /// Records before this offset are gone. True where that changes something.
+    /// Removes the entries before this offset. Returns true if anything changed.
     pub(crate) fn truncate_start(&mut self, log_start: Offset) -> bool {
         let after = self.entries.partition_point(|entry| entry.start_offset <= log_start);
         let Some(floor) = after.checked_sub(1) else { return false };
@@ -166,16 +166,16 @@ mod tests {
     }
 
     #[test]
-    fn both_ends_are_cut() {
-        let mut cut = epochs(&[(1, 0), (3, 10), (7, 25)]);
-        assert!(cut.truncate_start(12));
-        assert_eq!(cut, epochs(&[(3, 12), (7, 25)]));
-        assert!(!cut.truncate_start(12));
-        assert!(cut.truncate_end(25));
-        assert_eq!(cut, epochs(&[(3, 12)]));
-        assert!(cut.truncate_end(0));
-        assert_eq!(cut, Epochs::default());
-        assert!(!cut.truncate_start(5));
+    fn both_ends_can_be_truncated() {
+        let mut truncated = epochs(&[(1, 0), (3, 10), (7, 25)]);
+        assert!(truncated.truncate_start(12));
+        assert_eq!(truncated, epochs(&[(3, 12), (7, 25)]));
+        assert!(!truncated.truncate_start(12));
+        assert!(truncated.truncate_end(25));
+        assert_eq!(truncated, epochs(&[(3, 12)]));
+        assert!(truncated.truncate_end(0));
+        assert_eq!(truncated, Epochs::default());
+        assert!(!truncated.truncate_start(5));
     }
 
     #[test]

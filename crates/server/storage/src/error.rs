@@ -1,4 +1,4 @@
-//! What goes wrong in a log or its directory, and the code that a client gets for it.
+//! Errors of logs and log directories, and the error codes that clients receive for them.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,55 +10,56 @@ use types::ErrorCode;
 /// Why an operation on a log failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum StorageError {
-    /// The operating system refused.
+    /// A system call failed.
     #[error("cannot {operation} {}: {source}", .path.display())]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
-        /// On what.
+        /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: Arc<io::Error>,
     },
-    /// No room: nothing was written, and freeing space is enough to go on.
+    /// The disk is full. Nothing was written, and writes succeed again once space is freed.
     #[error("no space is left on the disk of {}", .path.display())]
     DiskFull {
         /// The file that could not grow.
         path: PathBuf,
     },
-    /// So little room is left that it is kept for others. Freeing space is enough to go on.
+    /// The remaining disk space is reserved for more important writes. Writes succeed again once space is freed.
     #[error("the disk of {} is nearly full", .path.display())]
     NearlyFull {
         /// The log's directory.
         path: PathBuf,
     },
-    /// There is no memory for one more producer until idle ones are forgotten.
+    /// There is no memory for another producer until idle ones expire.
     #[error(
         "this topic has too many producer ids: their state has reached its {limit} bytes of \
          vltava.producer.memory.bytes; reuse producers instead of creating new ones"
     )]
     TooManyProducers {
-        /// The bytes that they may take.
+        /// The memory limit for producer state, in bytes.
         limit: usize,
     },
-    /// The descriptors that are left are kept for what the node cannot do without.
+    /// The remaining file descriptors are reserved for essential operations.
     #[error("this node is close to its open file limit: raise the limit (ulimit -n)")]
     TooManyFiles,
-    /// A batch was refused a moment ago, which may have been an earlier one of this producer, whom the log does not know.
+    /// The log does not know this producer, and has just rejected a batch that may have been an earlier one of the same
+    /// producer.
     #[error("batch {sequence} of producer {producer_id} must be retried: an earlier batch may just have been rejected")]
     MayOvertake {
         /// The producer.
         producer_id: i64,
-        /// Of the batch's first record.
+        /// The sequence number of the batch's first record.
         sequence: i32,
     },
-    /// The directory failed earlier; nothing is written to it any more.
+    /// The directory failed earlier, and accepts no more writes.
     #[error("the log directory is offline: {reason}")]
     Offline {
         /// The first failure.
         reason: Arc<str>,
     },
-    /// A log cannot move to where something else has its name.
+    /// A log cannot be moved because its target directory already exists.
     #[error("{} already exists and holds a log that is not in use; inspect it, then remove it", .path.display())]
     Occupied {
         /// The directory.
@@ -70,24 +71,24 @@ pub enum StorageError {
         /// The partition.
         partition: String,
     },
-    /// The bytes on disk are not what was written.
+    /// The data on disk is corrupt.
     #[error("{} is corrupt at byte {position}: {reason}", .path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// Where.
+        /// The position in the file.
         position: u64,
         /// What is wrong.
         reason: String,
     },
-    /// No such offset.
+    /// The offset is outside the log.
     #[error("offset {offset} is not in [{log_start}, {log_end}]")]
     OffsetOutOfRange {
-        /// The offset asked for.
+        /// The requested offset.
         offset: i64,
         /// First offset of the log.
         log_start: i64,
-        /// Offset after the last one that counts.
+        /// The offset after the last readable one.
         log_end: i64,
     },
     /// A batch that no segment can hold.
@@ -108,23 +109,23 @@ pub enum StorageError {
         /// Where the log ends.
         log_end: i64,
     },
-    /// A batch of the metadata log that carries another epoch than its leader's.
+    /// A batch of the metadata log whose epoch differs from the leader's.
     #[error("the batch has leader epoch {batch}, expected {expected}")]
     UnexpectedEpoch {
-        /// In the batch.
+        /// The epoch in the batch.
         batch: i32,
-        /// The leader's.
+        /// The leader's epoch.
         expected: i32,
     },
-    /// This node's leadership has ended, or begun anew, since the batch was taken in.
+    /// This node has lost or regained leadership since it accepted the batch.
     #[error("the batch was accepted in leader epoch {epoch}, but the log has records of epoch {latest}")]
     StaleLeaderEpoch {
-        /// The epoch of the leader that took it in.
+        /// The leader epoch in which the batch was accepted.
         epoch: i32,
-        /// The latest in the log.
+        /// The latest epoch in the log.
         latest: i32,
     },
-    /// A replicated or own batch is not one.
+    /// A replicated or internally built batch is invalid.
     #[error(transparent)]
     Batch(#[from] BatchError),
     /// A sequence number that does not follow the last one.
@@ -134,17 +135,17 @@ pub enum StorageError {
         producer_id: i64,
         /// The first sequence number of the batch.
         sequence: i32,
-        /// The last one in the log, -1 where there is none.
+        /// The last sequence number in the log, or -1 if there is none.
         last_sequence: i32,
     },
-    /// An older incarnation of the producer.
+    /// The producer has been fenced by a newer epoch.
     #[error("producer {producer_id} has epoch {epoch}, but its current epoch is {current}")]
     InvalidProducerEpoch {
         /// The producer.
         producer_id: i64,
-        /// In the batch.
+        /// The epoch in the batch.
         epoch: i16,
-        /// In the log.
+        /// The epoch in the log.
         current: i16,
     },
     /// A transactional batch outside of a transaction, or another batch inside one.
@@ -152,19 +153,19 @@ pub enum StorageError {
     InvalidTxnState {
         /// The producer.
         producer_id: i64,
-        /// What does not fit.
+        /// The violated rule.
         reason: &'static str,
     },
-    /// A marker from a deposed coordinator.
+    /// A marker from a fenced coordinator.
     #[error(
         "producer {producer_id}: the marker has coordinator epoch {epoch}, but the current coordinator epoch is {current}"
     )]
     TransactionCoordinatorFenced {
         /// The producer.
         producer_id: i64,
-        /// In the marker.
+        /// The coordinator epoch in the marker.
         epoch: i32,
-        /// In the log.
+        /// The coordinator epoch in the log.
         current: i32,
     },
 }
@@ -177,12 +178,12 @@ impl StorageError {
         StorageError::Io { operation, path: path.to_owned(), source: Arc::new(source) }
     }
 
-    /// Was there no room?
+    /// Returns true if the disk was full.
     pub(crate) fn is_full(&self) -> bool {
         matches!(self, StorageError::DiskFull { .. })
     }
 
-    /// Was something lacking that may be there again at the next try?
+    /// Returns true if a resource was exhausted, so that a retry may succeed.
     pub(crate) fn is_shortage(&self) -> bool {
         matches!(
             self,
@@ -193,7 +194,7 @@ impl StorageError {
         )
     }
 
-    /// The code in the answer to the client.
+    /// The error code for the response to the client.
     pub fn code(&self) -> ErrorCode {
         match self {
             StorageError::Io { .. }
@@ -221,7 +222,7 @@ impl StorageError {
     }
 }
 
-/// Does the operating system say that there is no room?
+/// Returns true if the error means a full disk or an exceeded quota.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
@@ -229,7 +230,7 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
 /// Why a log directory cannot be used; the message names the remedy.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum DirectoryError {
-    /// Another process has it.
+    /// Another process holds the directory's lock.
     #[error("log directory {} is in use by another process: stop that process, or use a different directory", .0.display())]
     Locked(PathBuf),
     /// Never formatted.
@@ -239,7 +240,7 @@ pub enum DirectoryError {
         .0.display()
     )]
     Unformatted(PathBuf),
-    /// Formatted, for somebody else.
+    /// The directory was formatted for another cluster or node.
     #[error("log directory {} belongs to {what} {found}, not to {expected}: correct log.dirs or the configuration", .path.display())]
     Foreign {
         /// The directory.
@@ -257,7 +258,7 @@ pub enum DirectoryError {
     /// Two directories with one id.
     #[error("log directories {} and {} have the same directory.id: one is a copy of the other; remove the copy from log.dirs", .0.display(), .1.display())]
     SameId(PathBuf, PathBuf),
-    /// A file that does not parse.
+    /// A file cannot be parsed.
     #[error("{} is unreadable: {reason}; restore it from another copy, or format an empty directory", .path.display())]
     Unreadable {
         /// The file.
@@ -265,14 +266,14 @@ pub enum DirectoryError {
         /// What is wrong.
         reason: String,
     },
-    /// The operating system refused.
+    /// A system call failed.
     #[error("cannot {operation} {}: {source}; {}", .path.display(), advice(.source))]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
-        /// On what.
+        /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: Arc<io::Error>,
     },
 }
@@ -291,8 +292,8 @@ fn advice(error: &io::Error) -> &'static str {
 }
 
 impl DirectoryError {
-    /// Is it the directory itself that fails, as a broken disk does? A node can go on without it. Everything else somebody has to set right
-    /// first, a full disk among it.
+    /// Returns true if the directory itself has failed, as with a broken disk. A node can start without such a
+    /// directory. The operator must fix all other errors first, including a full disk.
     pub fn is_failure(&self) -> bool {
         match self {
             DirectoryError::Io { source, .. } => !is_full(source),

@@ -43,6 +43,7 @@ impl GapFiller {
     ) -> Option<GapFiller> {
         let mut history = epoch_file::decode(epochs).ok()?;
         history.retain(|it| it.1 < gap.end);
+
         // Where each producer's first transaction starts that the later segment aborts or leaves open.
         let after = Producers::from_snapshot(producers_after, after_end, usize::MAX).ok()?;
         let mut later: BTreeMap<i64, Offset> = after.open_transactions().map(|(first, id)| (id, first)).collect();
@@ -54,10 +55,14 @@ impl GapFiller {
         let last_stable_offset = open.iter().filter_map(|it| it.transaction_start).min().unwrap_or(gap.start);
         open.retain(|it| it.transaction_start.is_some() && next_start(it.producer_id) >= gap.start);
         open.shared_sort_by_key(|it| next_start(it.producer_id));
-        let (mut batches, mut aborted) = (Vec::new(), AbortedList::default());
-        let (mut last_offset, mut unmarked) = (gap.start, Vec::new());
+
+        let mut batches = Vec::new();
+        let mut aborted = AbortedList::default();
+        let mut last_offset = gap.start;
+        let mut unmarked = Vec::new();
         for producer in open {
-            let (producer_id, first_offset) = (producer.producer_id, producer.transaction_start?);
+            let producer_id = producer.producer_id;
+            let first_offset = producer.transaction_start?;
             let entry = AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset };
             // A later marker would also end the producer's next transaction.
             if last_offset >= next_start(producer_id) {
@@ -76,10 +81,12 @@ impl GapFiller {
             last_offset += 1;
         }
         aborted.entries.shared_sort_by_key(|it| it.last_offset);
+
         let mut index = IndexBuilder::new(gap.start);
         index.add(&batches).ok()?;
         // The older snapshot only makes a reader look for markers in more segments.
-        let (epochs, producers) = (epoch_file::encode(history.iter().copied()), producers_before.to_vec());
+        let epochs = epoch_file::encode(history.iter().copied());
+        let producers = producers_before.to_vec();
         let indexes = index.finish(StartState { offset: gap.end, epochs, producers }, &aborted);
         Some(GapFiller { batches, indexes, history, unmarked })
     }

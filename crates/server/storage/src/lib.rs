@@ -1,22 +1,22 @@
-//! The log on disk, file for file Kafka's.
+//! The log on disk, in Kafka's file formats.
 //!
 //! A log directory holds:
 //!
 //! ```text
 //! .lock                               held by the process that uses the directory
 //! meta.properties                     which cluster, node and directory this is
-//! .kafka_cleanshutdown                everything was synced when the last process stopped
+//! .kafka_cleanshutdown                everything was fsynced when the last process stopped
 //! vltava-boot                         the machine's boot id and the mount when the logs were last recovered
 //! vltava-run                          the running broker process, and how far its logs reach at least
 //! vltava-journal-0, -1                acknowledged batches whose segments may not be fsynced yet
 //! vltava-must-replay-its-journal/     an empty directory that keeps Kafka from starting without the journal
 //! vltava-lost-offsets                 committed records that a start did not find
 //! vltava-epoch-checkpoint             per partition: the latest leader epoch below the high watermark
-//! recovery-point-offset-checkpoint    per partition: synced up to here
+//! recovery-point-offset-checkpoint    per partition: fsynced up to this offset
 //! replication-offset-checkpoint       per partition: high watermark
 //! log-start-offset-checkpoint         per partition: records before this offset are deleted
-//! cleaner-offset-checkpoint           per partition: compaction has come so far
-//! vltava-logs-checkpoint              what is in the partitions' directories, so that a clean start only lists them
+//! cleaner-offset-checkpoint           per partition: compacted up to this offset
+//! vltava-logs-checkpoint              a summary of the partition directories, so that a clean start only lists them
 //! vltava-scan-checkpoint              where the background scan continues
 //! vltava-corrupt-checkpoint           per partition: a corrupt segment that is not repaired yet
 //! vltava-remote-catalog-<n>           a snapshot of one partition of __remote_log_metadata
@@ -26,7 +26,7 @@
 //!                                     offsets may be absent below these two (ours; Kafka removes it)
 //!     partition.metadata              topic id
 //!     leader-epoch-checkpoint         epoch and first offset, line by line
-//!     00000000000000000000.log        record batches, one behind the other; the name is the first offset
+//!     00000000000000000000.log        record batches, in order; the name is the first offset
 //!     00000000000000000000.index      offset (relative) -> position, one entry per 4 KiB or so
 //!     00000000000000000000.timeindex  highest timestamp so far -> offset (relative)
 //!     00000000000000000000.txnindex   aborted transactions that end in this segment
@@ -36,12 +36,12 @@
 //!                                     new batches go to the journal with this token (ours; Kafka removes it)
 //!     00000000000000000123.snapshot   producers as of this offset
 //!     00000000000000000123.unsynced.deleted
-//!                                     what lies before this segment is not synced yet (ours; Kafka removes it)
+//!                                     earlier segments are not fsynced yet (ours; Kafka removes it)
 //! ```
 //!
-//! [`LogDirectory`] owns a directory, [`Log`] one partition. A log costs little until it is used: files are made at the
-//! first append and opened at the first use. Writers of a log take turns and write everything that is queued in one system
-//! call; readers load the published state and never wait for a writer.
+//! [`LogDirectory`] owns a directory, and [`Log`] one partition. An unused log costs little: its files are created by
+//! the first append and opened on first use. One writer at a time writes all queued batches in one system call. Readers
+//! load the published state and never wait for a writer.
 
 mod directory;
 mod epochs;

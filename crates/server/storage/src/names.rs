@@ -10,17 +10,17 @@ pub(crate) const TXN_INDEX: &str = "txnindex";
 pub(crate) const TXN_CHECKSUM: &str = "txncrc.deleted";
 pub(crate) const SNAPSHOT: &str = "snapshot";
 
-/// A file that waits for its removal.
+/// Suffix of a file that awaits removal.
 pub(crate) const DELETED: &str = ".deleted";
-/// Compaction was writing it.
+/// Suffix of a file that compaction is writing.
 pub(crate) const CLEANED: &str = ".cleaned";
-/// Compaction had finished it and was putting it in place.
+/// Suffix of a file that compaction has finished and is swapping in.
 pub(crate) const SWAP: &str = ".swap";
-/// The segment of this offset was begun before the one in front of it was synced (`log/seams.rs`).
+/// Marks a segment that was created before the previous one was fsynced (`log/seams.rs`).
 pub(crate) const UNSYNCED: &str = "unsynced.deleted";
-/// A file that was being replaced.
+/// Suffix of the temporary file of an atomic replacement.
 pub(crate) const TEMPORARY: &str = ".tmp";
-/// A snapshot of the metadata log that waits for its removal: its owner removes it.
+/// Suffix of a metadata snapshot that awaits removal. The snapshot's owner removes it.
 pub(crate) const DELETED_CHECKPOINT: &str = ".checkpoint.deleted";
 
 pub(crate) const EPOCHS: &str = "leader-epoch-checkpoint";
@@ -50,7 +50,7 @@ pub(crate) const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
 pub(crate) const LOG_STARTS: &str = "log-start-offset-checkpoint";
 pub(crate) const DELETIONS: &str = "vltava-deleted-offsets";
 pub(crate) const CLEANED_TO: &str = "cleaner-offset-checkpoint";
-/// Holds room for what must go on when the disk is full.
+/// Reserves disk space for essential writes when the disk is full.
 pub(crate) const RESERVE: &str = "vltava-reserve";
 pub(crate) const LOGS: &str = "vltava-logs-checkpoint";
 
@@ -74,18 +74,18 @@ pub(crate) fn parse_file_name(name: &str) -> Option<(i64, &str)> {
     Some((digits.parse().ok()?, kind))
 }
 
-/// What a directory inside a log directory is, from its name.
+/// The kind of a subdirectory of a log directory, derived from its name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum DirectoryName {
     /// A partition.
     Partition(TopicPartition),
     /// A deleted partition that waits for its removal.
     Deleted,
-    /// A replica that was moving here, if its name is not cut off.
+    /// A future replica. The partition is `None` if the name may have been truncated.
     Future(Option<TopicPartition>),
     /// A partition that this node should not have.
     Stray,
-    /// Not ours.
+    /// Any other directory.
     Other,
 }
 
@@ -109,7 +109,8 @@ pub(crate) fn stray_directory(partition: &TopicPartition, id: Uuid) -> String {
     directory_with(partition, id, STRAY_SUFFIX)
 }
 
-/// Of a name that would be too long the topic's end is left out, never the number: Kafka does not start on a directory without one.
+/// If the name would be too long, the topic is shortened, never the partition number: Kafka does not start if a
+/// directory lacks it.
 fn directory_with(partition: &TopicPartition, id: Uuid, suffix: &str) -> String {
     let id = id.to_bytes().map(|byte| format!("{byte:02x}")).concat();
     let rest = format!("-{}.{id}{suffix}", partition.partition);
@@ -119,13 +120,13 @@ fn directory_with(partition: &TopicPartition, id: Uuid, suffix: &str) -> String 
 
 pub(crate) fn parse_directory(name: &str) -> DirectoryName {
     for suffix in [DELETE_SUFFIX, FUTURE_SUFFIX, STRAY_SUFFIX] {
-        // A topic may well be called "x-delete": then a number follows. With the suffix there is an id before it.
+        // A topic may be called "x-delete", but then a partition number follows. A real suffix follows an id.
         if let Some(rest) = name.strip_suffix(suffix)
             && let Some((partition, _)) = rest.rsplit_once('.').filter(|(_, id)| id.len() == 32)
         {
             return match suffix {
                 DELETE_SUFFIX => DirectoryName::Deleted,
-                // As long as that, it may be the beginning of another topic's name.
+                // A name of the maximum length may hold only a prefix of the topic name.
                 FUTURE_SUFFIX => {
                     DirectoryName::Future(parse_partition(partition).filter(|_| name.len() < LONGEST_NAME))
                 }
@@ -169,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn directories_are_told_apart() {
+    fn directory_kinds_are_distinguished() {
         let partition = TopicPartition::new("my-topic.x-delete", 7);
         assert_eq!(parse_directory("my-topic.x-delete-7"), DirectoryName::Partition(partition.clone()));
         let deleted = deleted_directory(&partition, Uuid::from_bytes([0xab; 16]));
@@ -178,8 +179,8 @@ mod tests {
         assert_eq!(parse_directory("t-0.abababababababababababababababab-stray"), DirectoryName::Stray);
         let future = future_directory(&partition, Uuid::from_bytes([0xcd; 16]));
         assert_eq!(parse_directory(&future), DirectoryName::Future(Some(partition)));
-        let cut_off = future_directory(&TopicPartition::new("t".repeat(249), 123), Uuid::ZERO);
-        assert_eq!(parse_directory(&cut_off), DirectoryName::Future(None));
+        let truncated = future_directory(&TopicPartition::new("t".repeat(249), 123), Uuid::ZERO);
+        assert_eq!(parse_directory(&truncated), DirectoryName::Future(None));
         for other in ["lost+found", "topic", "topic-", "topic-x", "topic-01", "-1", "topic-99999999999"] {
             assert_eq!(parse_directory(other), DirectoryName::Other, "{other}");
         }

@@ -1,31 +1,31 @@
-//! What a topic's configuration says about its logs.
+//! The topic configuration that applies to a log.
 
 use crate::LogMemory;
 
 /// Options of a log, with Kafka's defaults.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogOptions {
-    /// `segment.bytes`: a segment is closed before it gets larger.
+    /// `segment.bytes`: a segment is rolled before it exceeds this size.
     pub segment_bytes: u32,
-    /// `segment.ms`: a segment is closed when it is older.
+    /// `segment.ms`: a segment is rolled when it exceeds this age.
     pub segment_ms: i64,
-    /// `segment.jitter.ms`: at most so much earlier, so that segments made at one time are not closed at one time.
+    /// `segment.jitter.ms`: the maximum jitter subtracted from `segment.ms`, so that segments do not all roll at once.
     pub segment_jitter_ms: i64,
-    /// `segment.index.bytes`: a segment is closed when one of its indexes would get larger.
+    /// `segment.index.bytes`: a segment is rolled before one of its indexes exceeds this size.
     pub segment_index_bytes: u32,
-    /// `index.interval.bytes`: so many bytes of batches between two entries of an index.
+    /// `index.interval.bytes`: the bytes of batches between two index entries.
     pub index_interval_bytes: u32,
-    /// `cleanup.policy` contains delete: [`LogOptions::retention_ms`] and [`LogOptions::retention_bytes`] count.
+    /// `cleanup.policy` contains delete: [`LogOptions::retention_ms`] and [`LogOptions::retention_bytes`] apply.
     pub delete: bool,
-    /// `cleanup.policy` contains compact: of each key only the last record stays.
+    /// `cleanup.policy` contains compact: only the last record of each key is kept.
     pub compact: bool,
-    /// `min.cleanable.dirty.ratio`: a log is compacted when more than this part of it is dirty, 0 to 1.
+    /// `min.cleanable.dirty.ratio`: a log is compacted when its dirty fraction (0 to 1) exceeds this.
     pub min_cleanable_dirty_ratio: f64,
-    /// `min.compaction.lag.ms`: so long a record stays in any case.
+    /// `min.compaction.lag.ms`: the minimum time for which a record stays uncompacted.
     pub min_compaction_lag_ms: i64,
-    /// `max.compaction.lag.ms`: when a record has waited for so long, its log is compacted whatever the ratio.
+    /// `max.compaction.lag.ms`: a log with a dirty record of this age is compacted regardless of the ratio.
     pub max_compaction_lag_ms: i64,
-    /// `delete.retention.ms`: so long a tombstone stays after it was compacted, for those who read slowly.
+    /// `delete.retention.ms`: how long a tombstone is kept after compaction, for slow consumers.
     pub delete_retention_ms: i64,
     /// `retention.ms`: older segments are deleted; -1 keeps them.
     pub retention_ms: i64,
@@ -33,22 +33,22 @@ pub struct LogOptions {
     pub retention_bytes: i64,
     /// `file.delete.delay.ms`: how long deleted files keep their content, for reads in flight.
     pub file_delete_delay_ms: i64,
-    /// `flush.messages`: so many records may wait for a sync.
+    /// `flush.messages`: the maximum number of records between two fsyncs.
     pub flush_messages: i64,
-    /// `flush.ms`: so long may a record wait for a sync.
+    /// `flush.ms`: the maximum time for which a record may wait for an fsync.
     pub flush_ms: i64,
-    /// `preallocate`: new segments get their whole length at once. Accepted; files grow as they are written.
+    /// `preallocate`: accepted but ignored. Segment files grow as they are written.
     pub preallocate: bool,
-    /// `vltava.log.padding.writes.per.second`: a log that is written so often has zeros behind its last batch, which halve the time of
-    /// appends and syncs. `None`: never.
+    /// `vltava.log.padding.writes.per.second`: a log with this write rate gets zero padding after its last batch, which
+    /// halves the time of appends and fsyncs. `None` disables padding.
     pub padding_writes_per_second: Option<u32>,
-    /// `producer.id.expiration.ms`: a producer that was idle for longer is forgotten.
+    /// `producer.id.expiration.ms`: a producer's state expires after this idle time.
     pub producer_id_expiration_ms: i64,
     /// `transaction.partition.verification.enable`: the first batch of a transaction needs a [`crate::VerificationGuard`].
     pub transaction_verification: bool,
-    /// So many producers are remembered; beyond that, those that were idle longest are forgotten.
+    /// The maximum number of producers per log. Beyond it, those that have been idle longest are evicted.
     pub max_producers: usize,
-    /// Where its memory is counted, with that of the node's other logs.
+    /// The memory accounting that all logs of the node share.
     pub memory: LogMemory,
 }
 

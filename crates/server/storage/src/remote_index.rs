@@ -23,12 +23,12 @@ pub struct IndexBuilder {
 }
 
 impl IndexBuilder {
-    /// For a segment with this base offset.
+    /// Creates a builder for a segment with this base offset.
     pub fn new(base_offset: Offset) -> IndexBuilder {
         IndexBuilder { base_offset, position: 0, index: MemoryIndex::default() }
     }
 
-    /// Takes the next whole batches.
+    /// Indexes the next whole batches.
     pub fn add(&mut self, batches: &[u8]) -> Result<(), BatchError> {
         for batch in Batches::stored(batches) {
             let batch = batch?;
@@ -41,7 +41,8 @@ impl IndexBuilder {
     /// The offset index, the time index, the producer snapshot, the leader epochs and the transaction index.
     pub fn finish(mut self, end: StartState, aborted: &AbortedList) -> [Bytes; 5] {
         self.index.add_largest();
-        let (offsets, times) = (index::encode(&self.index.offsets), index::encode(&self.index.times));
+        let offsets = index::encode(&self.index.offsets);
+        let times = index::encode(&self.index.times);
         [offsets, times, end.producers, end.epochs, txn_index::encode(&aborted.entries)].map(Bytes::from)
     }
 }
@@ -68,7 +69,7 @@ impl RemoteIndex {
         Ok(RemoteIndex { base_offset, offsets, times, aborted: txn_index::decode_remote(aborted, base_offset)? })
     }
 
-    /// The memory that it takes.
+    /// The memory usage in bytes.
     pub fn bytes(&self) -> usize {
         size_of_val(&*self.offsets) + size_of_val(&*self.times) + size_of_val(&*self.aborted)
     }
@@ -117,12 +118,12 @@ impl AbortedList {
         }
     }
 
-    /// No later marker can belong to the list.
+    /// Returns true if no later marker can belong to the list.
     pub fn is_complete(&self) -> bool {
         self.is_complete
     }
 
-    /// It has no transaction.
+    /// Returns true if the list has no transaction.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }

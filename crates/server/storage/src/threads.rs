@@ -1,12 +1,12 @@
-//! Work on many files at once.
+//! Runs file operations in parallel.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 
-/// Does something with each item, on at most so many threads; the results are in the items' order. One thread is this one, so that
-/// a simulation stays what it is.
+/// Applies `work` to each item on at most `threads` threads, and returns the results in the order of the items. With
+/// one thread it runs on the caller's thread, which keeps a simulation deterministic.
 pub(crate) fn on_threads<T: Sync, R: Send>(threads: usize, items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
     if threads <= 1 || items.len() <= 1 {
         return items.iter().map(work).collect();

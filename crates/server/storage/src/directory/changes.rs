@@ -29,7 +29,8 @@ impl Listing {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             listed => listed?,
         };
-        let (mut described, mut segments) = (Vec::new(), Vec::new());
+        let mut described = Vec::new();
+        let mut segments = Vec::new();
         for (entry, stamp) in entries.iter().filter(|(entry, _)| !entry.is_dir) {
             described.extend_from_slice(entry.name.as_bytes());
             // Earlier versions get another fingerprint. They then load the log from its files and remove the marker,
@@ -73,7 +74,8 @@ impl Listing {
     }
 }
 
-/// Removes the gap limits of a log that has got segments from elsewhere. They say nothing about those.
+/// Removes the gap limits of a log that has received segments from elsewhere. The limits do not describe those
+/// segments.
 pub(super) fn remove_stale_gap_limits(disk: &Disk, path: &Path, before: &Summary) -> io::Result<()> {
     if !Listing::of(disk, path)?.has_added_records(before) {
         return Ok(());

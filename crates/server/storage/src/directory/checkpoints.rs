@@ -1,4 +1,5 @@
-//! The files over all logs of a directory. A file is written only when its content has changed, so that an idle node writes nothing.
+//! The checkpoint files, which cover all logs of a directory. A file is written only when its content has changed, so
+//! an idle node writes nothing.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,26 +19,26 @@ use crate::log::Log;
 use crate::names;
 use crate::threads::on_threads;
 
-/// A checkpoint starts a thread for each this many changed logs. The file system merges concurrent fsyncs.
+/// A checkpoint starts one thread per this many changed logs. The file system merges concurrent fsyncs.
 const LOGS_PER_THREAD: usize = 32;
 const MAX_CHECKPOINT_THREADS: usize = 4;
 
-/// CRC and length of what each file holds.
+/// The CRC and length of each file's content.
 pub(super) type Written = HashMap<&'static str, (u32, usize)>;
 
-/// What each file says about logs that cannot be used, and about those that whoever writes it may not know of yet.
+/// Per file, the entries to preserve: those of unusable logs, and those of logs that the next writer may not know yet.
 pub(super) type Kept = HashMap<&'static str, Offsets>;
 
 impl LogDirectory {
-    /// Checkpoints the logs: each is synced as far as it has changed, then the recovery points and log starts are written. A log
-    /// that fails keeps its old recovery point, and does not keep the others from theirs; the first failure is given back. One that was
-    /// deleted since the list was made is none.
+    /// Checkpoints the logs: fsyncs the changed ones, then writes the recovery points and log start offsets. A log that
+    /// fails keeps its old recovery point and does not affect the others. Returns the first error. A log that was
+    /// deleted since the list was made is not an error.
     pub fn checkpoint(&self, logs: &[Arc<Log>]) -> Result<(), StorageError> {
         let raised = self.raise_recovery_points(logs);
         self.write_checkpoint(logs).and(raised)
     }
 
-    /// The first part of [`LogDirectory::checkpoint`], for any of the logs.
+    /// The first step of [`LogDirectory::checkpoint`]. It accepts any subset of the logs.
     pub fn raise_recovery_points(&self, logs: &[Arc<Log>]) -> Result<(), StorageError> {
         // A simulated disk needs a repeatable order.
         let changed = if self.disk.is_memory() { 0 } else { logs.iter().filter(|log| log.needs_checkpoint()).count() };
@@ -46,25 +47,25 @@ impl LogDirectory {
         results.into_iter().filter(|it| !matches!(it, Err(StorageError::Deleted { .. }))).collect()
     }
 
-    /// The second part, which needs all logs of the directory.
+    /// The second step of [`LogDirectory::checkpoint`]. It needs all logs of the directory.
     pub fn write_checkpoint(&self, logs: &[Arc<Log>]) -> Result<(), StorageError> {
         self.write_recovery_points(logs)?;
         self.write_log_starts(logs)?;
         self.health.journal.checkpoint(&self.health)
     }
 
-    /// Writes the recovery points as they are.
+    /// Writes the current recovery points.
     pub(crate) fn write_recovery_points(&self, logs: &[Arc<Log>]) -> Result<(), StorageError> {
         self.write_offsets(names::RECOVERY_POINTS, logs, Log::recovery_point)
     }
 
-    /// Writes the logs' first offsets. They stay in the file, whoever writes it next: his list may be older than one of these logs, and
-    /// what was deleted must not come back.
+    /// Writes the log start offsets. Later writes preserve these entries, because the next caller's list may predate
+    /// one of these logs, and deleted records must not reappear.
     pub fn write_log_starts(&self, logs: &[Arc<Log>]) -> Result<(), StorageError> {
         {
             let mut kept = self.kept.lock();
-            let begun = logs.iter().filter(|log| self.has(log) && log.log_start_offset() > 0);
-            let lines = begun.map(|log| (log.partition().clone(), log.log_start_offset()));
+            let advanced = logs.iter().filter(|log| self.has(log) && log.log_start_offset() > 0);
+            let lines = advanced.map(|log| (log.partition().clone(), log.log_start_offset()));
             kept.entry(names::LOG_STARTS).or_default().extend(lines);
         }
         self.store_deletions(logs.iter().map(Arc::as_ref).filter(|log| self.has(log)))?;
@@ -76,8 +77,8 @@ impl LogDirectory {
         self.write_offsets(names::HIGH_WATERMARKS, logs, Log::high_watermark)
     }
 
-    /// Is the log here? A list of logs may be older than a move to another directory, or than a deletion: then the lines are gone, and
-    /// another log of the name must not find them again.
+    /// Returns true if the log is still in this directory. A list of logs may predate a move or a deletion. The log's
+    /// entries are then already removed, and must not reappear for a new log of the same name.
     pub(super) fn has(&self, log: &Log) -> bool {
         log.is_in(&self.health) && !log.is_deleted()
     }
@@ -89,15 +90,16 @@ impl LogDirectory {
         offset: impl Fn(&Log) -> Offset,
     ) -> Result<(), StorageError> {
         self.health.check()?;
-        // The offsets are read under the lock: whoever writes last has not read first.
+        // Read the offsets under the lock, so that the last write has the newest values.
         let mut written = self.written.lock();
-        // Zero is what a missing line means.
+        // A missing line means offset 0.
         let kept = self.kept.lock();
         let mut lines: BTreeMap<&TopicPartition, Offset> =
             kept.get(name).into_iter().flatten().map(|(partition, &offset)| (partition, offset)).collect();
         lines.extend(logs.iter().filter(|log| self.has(log)).map(|log| (log.partition(), offset(log))));
         lines.retain(|_, offset| *offset > 0);
         let content = offset_checkpoint::encode(lines.into_iter());
+
         // Read after the high watermarks and written before them, so that no record below one has a later epoch.
         if name == names::HIGH_WATERMARKS {
             self.write_if_changed(&mut written, names::COMMITTED_EPOCHS, &self.encode_epochs(logs))?;
@@ -106,17 +108,17 @@ impl LogDirectory {
     }
 
     fn write_if_changed(&self, written: &mut Written, name: &'static str, content: &[u8]) -> Result<(), StorageError> {
-        let mark = (crc_fast::crc32_iscsi(content), content.len());
-        if written.get(name) == Some(&mark) {
+        let fingerprint = (crc_fast::crc32_iscsi(content), content.len());
+        if written.get(name) == Some(&fingerprint) {
             return Ok(());
         }
         self.write_file(name, content)?;
-        written.insert(name, mark);
+        written.insert(name, fingerprint);
         Ok(())
     }
 
-    /// These partitions are gone: another log of their name must not find what was said about them. Comes after [`Log::delete`] and
-    /// before [`LogDirectory::create_log`].
+    /// Removes the entries of deleted partitions, so that a new log of the same name does not inherit them. Call it
+    /// after [`Log::delete`] and before [`LogDirectory::create_log`].
     pub fn forget(&self, partitions: &[TopicPartition]) -> Result<(), StorageError> {
         self.record_removal(partitions);
         self.remove_lines(names::MISSING_SEGMENTS, partitions)?;
@@ -135,12 +137,12 @@ impl LogDirectory {
         Ok(())
     }
 
-    /// A log is about to be here, complete and synced: what the files say is true of it from now on, also when they are written by
-    /// somebody who does not know of it yet.
+    /// Writes the entries of a complete, fsynced log that is about to move here. They are preserved even if the next
+    /// writer does not know the log yet.
     pub(super) fn prepare_for(&self, log: &Log, cleaned_to: Option<Offset>) -> Result<(), StorageError> {
         let line = |name: &'static str, offset: Offset| {
             self.edit(name, |offsets| {
-                // Zero is what a missing line means.
+                // A missing line means offset 0.
                 let before = match offset {
                     0 => offsets.remove(log.partition()),
                     _ => offsets.insert(log.partition().clone(), offset),
@@ -149,6 +151,7 @@ impl LogDirectory {
                 before.unwrap_or(0) != offset
             })
         };
+
         self.health.run.append(|| log.end_line());
         self.health.run.sync();
         self.store_deletions(std::iter::once(log))?;
@@ -161,10 +164,10 @@ impl LogDirectory {
         })
     }
 
-    /// These logs were truncated. Comes before anything is appended to them again: recovery never cuts below the recovery point that
-    /// it finds.
+    /// Lowers the checkpoints of truncated logs. Call it before the next append to them, because recovery never
+    /// truncates below the stored recovery point.
     pub fn lower_recovery_points(&self, logs: &[Arc<Log>]) -> Result<(), StorageError> {
-        // What is appended in the place of what was cut is dirty.
+        // Records that replace the truncated ones have not been compacted.
         self.edit(names::CLEANED_TO, |offsets| lower(offsets, logs, Log::log_end_offset))?;
         self.edit(names::HIGH_WATERMARKS, |offsets| lower(offsets, logs, Log::log_end_offset))?;
         self.edit(names::LOG_STARTS, |offsets| lower(offsets, logs, Log::log_start_offset))?;
@@ -183,7 +186,7 @@ impl LogDirectory {
         self.edit(name, |offsets| partitions.iter().filter_map(|partition| offsets.remove(partition)).count() > 0)
     }
 
-    /// Changes lines of a file, and writes it where `change` says that it has.
+    /// Edits a checkpoint file, and writes it if `change` returns true.
     pub(super) fn edit(
         &self,
         name: &'static str,
@@ -211,13 +214,13 @@ impl LogDirectory {
             Err(error) => return Err(self.failed("read", &path, error)),
         };
         match offset_checkpoint::decode(&content) {
-            // It only saves work, and the next run writes it anew.
+            // This file is only an optimization, and the next compaction rewrites it.
             Err(_) if name == names::CLEANED_TO => Ok(Offsets::new()),
             decoded => decoded.map_err(|reason| StorageError::Damaged { path, position: 0, reason }),
         }
     }
 
-    /// What the files say about logs that cannot be used stays, for the day when they can.
+    /// Preserves the entries of unusable logs until these logs can be loaded again.
     pub(super) fn keep(&self, name: &'static str, offsets: Offsets) {
         self.kept.lock().insert(name, offsets);
     }
@@ -235,18 +238,20 @@ impl LogDirectory {
         self.write_durably(&path, content)
     }
 
-    /// Closes the logs cleanly and marks the directory as clean. `broker_epoch` goes into the mark, -1 where there is none. After
-    /// an error there is no mark, and the next start recovers. Several threads let the file system put syncs together.
+    /// Closes the logs and writes the clean-shutdown marker with `broker_epoch` (-1 if there is none). After an error
+    /// there is no marker, and the next start runs recovery. Several threads let the file system merge fsyncs.
     pub fn close(&self, logs: &[Arc<Log>], broker_epoch: i64, threads: usize) -> Result<(), StorageError> {
         self.health.journal.stop();
         let closed: Result<Vec<_>, _> = on_threads(threads, logs, |log| self.close_log(log)).into_iter().collect();
         let mut closed: Vec<ClosedLog> = closed?.into_iter().flatten().collect();
         closed.shared_sort_by(|one, other| one.partition.cmp(&other.partition));
+
         self.write_recovery_points(logs)?;
         self.write_log_starts(logs)?;
         self.write_high_watermarks(logs)?;
         self.write_cleaned_offsets()?;
         self.health.journal.close(&self.health)?;
+
         if broker_epoch >= 0 {
             self.health.run.discard();
         }
@@ -266,13 +271,14 @@ impl LogDirectory {
     }
 }
 
-/// Lowers what is said about these logs where it is above what they have; true where that changed anything.
+/// Lowers each log's entry to `offset` if it is higher. Returns true if an entry changed.
 fn lower(offsets: &mut Offsets, logs: &[Arc<Log>], offset: impl Fn(&Log) -> Offset) -> bool {
     let mut lowered = false;
     for log in logs {
         let limit = offset(log);
-        if let Some(promised) = offsets.get_mut(log.partition()).filter(|promised| **promised > limit) {
-            (*promised, lowered) = (limit, true);
+        if let Some(stored) = offsets.get_mut(log.partition()).filter(|stored| **stored > limit) {
+            *stored = limit;
+            lowered = true;
         }
     }
     lowered

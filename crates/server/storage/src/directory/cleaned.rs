@@ -24,23 +24,24 @@ pub(super) struct CleanedOffsets {
 }
 
 impl LogDirectory {
-    /// Per partition, how far compaction has come.
+    /// Returns the offset up to which each partition is compacted.
     pub fn cleaned_to(&self) -> Result<BTreeMap<TopicPartition, Offset>, StorageError> {
         self.with_cleaned(|cleaned| Ok(cleaned.offsets.clone()))
     }
 
-    /// The same for one partition.
+    /// Returns the offset up to which this partition is compacted.
     pub fn cleaned_offset(&self, partition: &TopicPartition) -> Result<Option<Offset>, StorageError> {
         self.with_cleaned(|cleaned| Ok(cleaned.offsets.get(partition).copied()))
     }
 
-    /// Stores durably how far a log is compacted. A log that was moved or deleted meanwhile gets no line, because
-    /// another log of the same name would take it for its own.
+    /// Stores durably how far a log is compacted. A log that was moved or deleted meanwhile gets no entry, because a
+    /// new log of the same name would inherit it.
     pub fn set_cleaned_to(&self, log: &Log, offset: Offset) -> Result<(), StorageError> {
         self.edit_cleaned(|offsets| self.has(log) && offsets.insert(log.partition().clone(), offset) != Some(offset))
     }
 
-    /// The same for an offset that has risen. It may reach the disk only with [`LogDirectory::write_cleaned_offsets`].
+    /// Raises the offset up to which a log is compacted. The write may be deferred until
+    /// [`LogDirectory::write_cleaned_offsets`].
     pub fn raise_cleaned_to(&self, log: &Log, offset: Offset) -> Result<(), StorageError> {
         self.with_cleaned(|cleaned| {
             if !self.has(log) || cleaned.offsets.get(log.partition()).is_some_and(|known| *known >= offset) {

@@ -1,5 +1,5 @@
 //! Copies of truncated records. Each is a directory `<topic>-<partition>.<id>-stray`, a name that Apache Kafka accepts,
-//! with segment files and a note. The note is written last, and its name gives the reason. A copy that a start has made
+//! with segment files and a note. The note is written last, and its name gives the reason. A copy made during startup
 //! is removed once the replica has the same batches again.
 
 use std::collections::BTreeSet;
@@ -24,7 +24,7 @@ use crate::segment::{Headers, Step};
 
 /// Bytes that are copied at once.
 const CHUNK: u64 = 1024 * 1024;
-/// What a copy counts for its directory and its small files.
+/// The bytes charged to each copy for its directory and its small files.
 const OVERHEAD: u64 = 16 * 1024;
 /// The copies are measured at most this often, because an election can truncate thousands of logs.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
@@ -79,9 +79,9 @@ pub struct Stray {
     pub truncation: Option<Truncation>,
     /// The size of its segment files.
     pub bytes: u64,
-    /// A failback has made it. Earlier versions marked only the copy of a split transaction.
+    /// The copy was made by a failback. Earlier versions marked only the copy of a split transaction.
     pub is_from_failback: bool,
-    /// It is a whole log that lacked segments, and goes once its replica has the same batches.
+    /// This is a whole log that lacked segments. It is removed once its replica has the same batches.
     pub is_replaced: bool,
 }
 
@@ -165,7 +165,8 @@ impl LogDirectory {
 
     /// Copies the intact batches that recovery is about to truncate, because they follow a corrupt one.
     pub(super) fn keep_discarded(&self, source: CopySource<'_>) -> Result<(), StorageError> {
-        let (partition, offset) = (source.partition, source.offsets.start);
+        let partition = source.partition;
+        let offset = source.offsets.start;
         let (copy, omitted_bytes) = self.write_copy(source, Truncation::Unconfirmed)?;
         tracing::info!(
             %partition, offset, copy = %copy.display(), omitted_bytes,
@@ -174,14 +175,14 @@ impl LogDirectory {
         Ok(())
     }
 
-    /// Lets a log that was set aside, and that ended at this offset, go once its replica has the same batches.
+    /// Marks a log that was set aside, and that ends at `end`, for removal once its replica has the same batches.
     pub fn mark_replaced(&self, stray: &Path, end: Offset) -> Result<(), StorageError> {
         let path = stray.join(REPLACED_NOTE);
         let note = format!("log.end.offset={end}\nomitted.bytes=0\n");
         self.disk.write_durably(&path, note.as_bytes()).map_err(|error| StorageError::io("write", &path, error))
     }
 
-    /// Removes a copy that a start has made, if the replica has committed the same batches. Returns true if it did.
+    /// Removes a copy made during startup, if the replica has committed the same batches. Returns true if it did.
     pub fn remove_redundant_copy(&self, stray: &Stray, log: &Log) -> Result<bool, StorageError> {
         let note = match stray.truncation {
             Some(reason @ (Truncation::Unconfirmed | Truncation::Unplaced)) => reason.note(),
@@ -229,7 +230,7 @@ impl LogDirectory {
         self.disk.remove_dir_all(&deleted).map_err(failed)
     }
 
-    /// Does the log have all intact batches of this file?
+    /// Returns true if the log has all intact batches of this file.
     fn is_in_log(&self, path: &Path, log: &Log) -> Result<bool, StorageError> {
         let unreadable = |error| StorageError::io("read", path, error);
         let mut file = BatchFile::open(&self.disk, path).map_err(unreadable)?;
@@ -271,6 +272,7 @@ impl LogDirectory {
         self.health.check()?;
         let mut budget = self.copies.lock();
         let mut left = max_bytes.map_or_else(|| self.copy_allowance(&mut budget, reason), Ok)?;
+
         // A retry gets the same name. At the limit, all notes of a partition share one directory.
         let identity = format!("{topic_id} {from} {epoch}");
         let id = u128::from(crc_fast::crc32_iscsi(identity.as_bytes())) << 96 | (reason as u128) << 64 | end as u128;
@@ -279,15 +281,19 @@ impl LogDirectory {
         budget.different.remove(&path);
         let failed = |error| self.failed("write", &path, error);
         self.disk.create_dir_all(&path).map_err(failed)?;
-        let (mut kept, mut omitted) = (0, 0);
+
+        let mut kept = 0;
+        let mut omitted = 0;
         each_slice(&mut |base_offset, slice| {
             let name = names::file_name(base_offset, names::LOG);
             let copied = self.copy_slice(&slice, left, &path.join(name)).map_err(failed)?;
-            (kept, omitted) = (kept + copied, omitted + u64::from(slice.length).saturating_sub(copied));
+            kept += copied;
+            omitted += u64::from(slice.length).saturating_sub(copied);
             left = if omitted == 0 { left.saturating_sub(copied) } else { 0 };
             Ok(())
         })?;
         budget.used += kept + OVERHEAD;
+
         // `marks.split` says that only a copy with the file `SavedCopy::SPLIT` starts with a split transaction.
         let note = format!(
             "time.ms={}\ntruncated.to={from}\nlog.end.offset={end}\nhigh.watermark={high_watermark}\n\
@@ -307,7 +313,8 @@ impl LogDirectory {
         let now = self.clock.monotonic();
         if now >= budget.measure_at {
             let copies = self.strays()?.into_iter().filter(|stray| stray.truncation.is_some());
-            (budget.used, budget.measure_at) = (copies.map(|it| it.bytes + OVERHEAD).sum(), now + MEASURE_INTERVAL);
+            budget.used = copies.map(|it| it.bytes + OVERHEAD).sum();
+            budget.measure_at = now + MEASURE_INTERVAL;
         }
         let limit = if reason == Truncation::Committed { budget.limit } else { budget.limit / 2 };
         Ok(limit.saturating_sub(budget.used).min(self.max_copy_bytes()))
@@ -333,8 +340,10 @@ impl LogDirectory {
         if length == 0 {
             return Ok(0);
         }
+
         let temporary = path.with_extension("tmp");
-        let (file, mut buffer) = (self.disk.open(&temporary, Open::Create)?, Vec::new());
+        let file = self.disk.open(&temporary, Open::Create)?;
+        let mut buffer = Vec::new();
         for position in (0..length).step_by(CHUNK as usize) {
             buffer.resize(CHUNK.min(length - position) as usize, 0);
             let read = slice.file.read_at(&mut buffer, slice.position + position)?;
@@ -361,7 +370,8 @@ fn length_before(slice: &FileSlice, end: Offset) -> io::Result<u32> {
     Ok(slice.length)
 }
 
-/// Has the log committed this batch? The leader epoch may differ, because a producer may have sent the batch again.
+/// Returns true if the log has committed this batch. The leader epoch may differ, because a producer may have resent
+/// the batch.
 fn has_batch(log: &Log, batch: &BatchView<'_>) -> Result<bool, StorageError> {
     let offset = batch.last_offset();
     if !(log.local_start_offset()..log.high_watermark()).contains(&offset) {

@@ -1,4 +1,4 @@
-//! Whose a directory is, seen from outside: before a node knows its cluster, and when it is formatted.
+//! Reads and writes a directory's identity without opening it: before a node knows its cluster, and during formatting.
 
 use std::io;
 use std::path::Path;
@@ -11,15 +11,15 @@ use crate::error::DirectoryError;
 use crate::names::{self, DirectoryName};
 
 impl LogDirectory {
-    /// The cluster that a directory belongs to; `None` where it is missing or not formatted.
+    /// Returns the directory's cluster id, or `None` if the directory is missing or not formatted.
     pub fn identity(disk: &Disk, path: &Path) -> Result<Option<String>, DirectoryError> {
-        Ok(read_if_there(disk, path)?.map(|meta| meta.cluster_id))
+        Ok(read_meta_if_exists(disk, path)?.map(|meta| meta.cluster_id))
     }
 
-    /// The cluster that a directory belongs to, after a look at what would keep this node from using it: another node's name on it,
-    /// or another process in it. `None` where it is missing or not formatted. Nothing is changed.
+    /// Returns the directory's cluster id, or `None` if the directory is missing or not formatted. Fails if it belongs
+    /// to another node or is locked by another process. Changes nothing.
     pub fn inspect(disk: &Disk, path: &Path, node_id: NodeId) -> Result<Option<String>, DirectoryError> {
-        let Some(meta) = read_if_there(disk, path)? else { return Ok(None) };
+        let Some(meta) = read_meta_if_exists(disk, path)? else { return Ok(None) };
         meta.check_owner(path, &meta.cluster_id, node_id)?;
         let lock = path.join(names::LOCK);
         if disk.exists(&lock) && disk.lock(&lock).map_err(|error| DirectoryError::io("lock", path, error))?.is_none() {
@@ -28,7 +28,7 @@ impl LogDirectory {
         Ok(Some(meta.cluster_id))
     }
 
-    /// Are there partitions in it, other than the one whose directory is `known`? Looks at the whole directory.
+    /// Returns true if the directory has a partition other than the one at `known`. Lists the whole directory.
     pub fn has_partitions_besides(disk: &Disk, path: &Path, known: &Path) -> bool {
         let is_partition =
             |entry: &Entry| entry.is_dir && matches!(names::parse_directory(&entry.name), DirectoryName::Partition(_));
@@ -36,13 +36,13 @@ impl LogDirectory {
         disk.list(path).is_ok_and(|entries| entries.iter().any(is_another))
     }
 
-    /// Is a formatted directory this cluster's and this node's? An error says whose it is.
+    /// Checks that a formatted directory belongs to this cluster and node. The error names the actual owner.
     pub fn check_owner(disk: &Disk, path: &Path, cluster_id: &str, node_id: NodeId) -> Result<(), DirectoryError> {
         let meta = read_meta(disk, path)?.ok_or_else(|| DirectoryError::Unformatted(path.to_owned()))?;
         meta.check_owner(path, cluster_id, node_id)
     }
 
-    /// The same as `format`, with a directory id that was chosen before.
+    /// Like [`LogDirectory::format`], but with a given directory id.
     pub fn format_with_id(
         disk: &Disk,
         path: &Path,
@@ -58,8 +58,8 @@ impl LogDirectory {
     }
 }
 
-/// The content of meta.properties; `None` where there is none. A directory that cannot be looked into is not taken for one that is missing.
-fn read_if_there(disk: &Disk, path: &Path) -> Result<Option<MetaProperties>, DirectoryError> {
+/// Reads `meta.properties`. Returns `None` if it does not exist. An unreadable directory is an error.
+fn read_meta_if_exists(disk: &Disk, path: &Path) -> Result<Option<MetaProperties>, DirectoryError> {
     match read_meta(disk, path) {
         Err(DirectoryError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(None),
         read => read,

@@ -1,5 +1,5 @@
-//! The journal at the start. The start replays it, keeps a copy of the entries that it cannot place, and removes it. A
-//! corrupt file stays under another name until the operator removes it.
+//! Journal recovery. Startup replays the journal, keeps a copy of the entries that it cannot apply, and removes the
+//! journal. A corrupt file stays under another name until the operator removes it.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -18,13 +18,13 @@ use crate::log::CopySource;
 use crate::names;
 use crate::threads::on_threads;
 
-/// The journal takes at most this part of its file system.
-const MAX_SHARE: u64 = 50;
+/// The journal takes at most `1 / MAX_SIZE_DIVISOR` of its file system.
+const MAX_SIZE_DIVISOR: u64 = 50;
 /// A replay opens this many segments at once, and reads the journal again for the next ones.
 const OPEN_SEGMENTS: usize = 512;
 const SYNC_THREADS: usize = 8;
 
-/// What the start knows about the segments.
+/// The state of the segments at startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Segments {
     /// A clean shutdown has closed them, so a journal is left over from an earlier copy of the directory.
@@ -43,11 +43,11 @@ type Replays<'t> = BTreeMap<u64, (&'t Path, Replay)>;
 impl LogDirectory {
     /// Lets [`crate::sync_through_journal`] use up to this many bytes. Call it once, after [`LogDirectory::load`].
     pub fn enable_journal(&self, max_bytes: u64) {
-        let share = self.free_space().map_or(u64::MAX, |space| space.total / MAX_SHARE);
+        let share = self.free_space().map_or(u64::MAX, |space| space.total / MAX_SIZE_DIVISOR);
         self.health.journal.enable(&self.disk, &self.path, &self.clock, max_bytes.min(share));
     }
 
-    /// The corrupt journal files that starts have kept. The logs may lack acknowledged records.
+    /// The corrupt journal files that were kept at startup. The logs may lack acknowledged records.
     pub fn corrupt_journals(&self) -> Vec<PathBuf> {
         names::CORRUPT_JOURNALS.into_iter().map(|name| self.path.join(name)).filter(|it| self.disk.exists(it)).collect()
     }
@@ -87,7 +87,8 @@ impl LogDirectory {
         }
 
         for file in &mut files {
-            // A copy is read while frames are written, so it can have holes. What they cost shows as unplaced entries.
+            // A copy is read while frames are written, so it can have holes. Any resulting loss shows as unplaced
+            // entries.
             file.has_hole &= matches!(segments, Segments::Cached | Segments::Torn);
         }
         Ok(files)

@@ -1,5 +1,5 @@
-//! What a start finds in a directory. After a clean stop of Vltava, the summary describes each partition whose files
-//! are unchanged. Every other partition is loaded from its files, and recovered unless it was closed cleanly.
+//! Loads a directory's logs at startup. After a clean shutdown of Vltava, the summary describes each partition whose
+//! files are unchanged. Every other partition is loaded from its files, and recovered unless it was closed cleanly.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,30 +23,30 @@ use crate::options::LogOptions;
 use crate::segment::Home;
 use crate::threads::on_threads;
 
-/// A log that cannot be used, though its directory can.
+/// An unusable log in a healthy directory.
 #[derive(Clone, Debug)]
 pub struct FailedLog {
     /// The partition.
     pub partition: TopicPartition,
-    /// Why.
+    /// The cause.
     pub error: StorageError,
 }
 
-/// What an earlier process left in a directory.
+/// Files that an earlier process did not remove.
 #[derive(Debug)]
 pub struct Leftovers {
-    /// Directories of deleted partitions, and copies that moves had begun.
+    /// Directories of deleted partitions, and partial copies of interrupted moves.
     pub removal: Option<Removal>,
-    /// Partitions that were moving here: their moves begin anew.
+    /// Partitions that were moving here. Their moves must be restarted.
     pub moving: Vec<TopicPartition>,
 }
 
-/// What a directory holds.
+/// The result of loading a directory.
 #[derive(Debug)]
 pub struct LoadedLogs {
     /// The logs, by partition.
     pub logs: Vec<Arc<Log>>,
-    /// Logs whose files are damaged below what was synced: another replica must supply them.
+    /// Logs that are corrupt below their recovery point. They must be fetched from another replica.
     pub failed: Vec<FailedLog>,
     /// Partitions that held records at the last clean stop and whose directory is gone. They are not among `logs`.
     pub missing: Vec<TopicPartition>,
@@ -60,9 +60,9 @@ pub struct LoadedLogs {
 
 /// The directory's checkpoint files, as the last process left them.
 struct LastRun {
-    /// The epoch in the clean-shutdown mark.
+    /// The epoch in the clean-shutdown marker.
     mark: Option<i64>,
-    /// The summary, if Vltava wrote the mark.
+    /// The summary, if Vltava wrote the marker.
     closed: Option<Vec<ClosedLog>>,
     recovery_points: Offsets,
     log_starts: Offsets,
@@ -106,7 +106,7 @@ fn offset_of(offsets: &Offsets, partition: &TopicPartition) -> Offset {
     offsets.get(partition).copied().unwrap_or(0).max(0)
 }
 
-/// Loads these directories beside each other, as [`LogDirectory::load`] does each: a disk need not wait for another one.
+/// Runs [`LogDirectory::load`] on these directories in parallel, so that no disk waits for another.
 pub fn load_all(
     directories: &[Arc<LogDirectory>],
     options: &(dyn Fn(&TopicPartition) -> Arc<LogOptions> + Sync),
@@ -116,8 +116,8 @@ pub fn load_all(
 }
 
 impl LogDirectory {
-    /// Loads all logs. `options` tells each one's options; recoveries run on at most `threads` threads. The mark of a clean stop is
-    /// gone afterwards.
+    /// Loads all logs and removes the clean-shutdown marker. `options` returns each log's options. Recovery uses at
+    /// most `threads` threads.
     pub fn load(
         &self,
         options: &(dyn Fn(&TopicPartition) -> Arc<LogOptions> + Sync),
@@ -133,6 +133,7 @@ impl LogDirectory {
             let directory = self.path.display();
             tracing::warn!(%directory, "the directory was copied without a clean shutdown; reading all segments");
         }
+
         let journals = self.replay_journal(last.segments)?;
         let stopped_run = run.take_if(|_| last.mark.is_some_and(|epoch| epoch >= 0));
         let partitions = self.partitions()?;
@@ -141,6 +142,7 @@ impl LogDirectory {
         let sources =
             on_threads(threads, &partitions, |partition| self.source_of(partition, &last, closed_end(partition)));
         self.remove_stale_lines(&partitions, &sources, &last)?;
+
         let failed_run = self.read_failed_run().filter(|_| last.mark.is_none());
         let listed = run.as_ref().or(failed_run.as_ref());
         let missing = partitions.iter().zip(&sources).filter_map(|(partition, source)| {
@@ -159,12 +161,14 @@ impl LogDirectory {
         });
         let missing: Offsets = missing.collect();
         self.add_missing_segments(missing.clone()).map_err(|error| self.unwritten(names::MISSING_SEGMENTS, &error))?;
+
         // Only the marker keeps the next start from replaying a leftover journal.
         let is_closed = last.segments == Segments::Closed;
         if is_closed {
             self.retire_journal(&journals, last.segments)?;
         }
-        // From here on the directory is not clean, whatever happens.
+
+        // From here on, the next start treats the shutdown as unclean.
         self.remove(names::CLEAN_SHUTDOWN)?;
         self.remove(names::LOGS)?;
         // Recovery removes the signs of a loss, so the file must not outlive an interrupted start.
@@ -175,6 +179,7 @@ impl LogDirectory {
         if !is_closed {
             self.retire_journal(&journals, last.segments)?;
         }
+
         let mut high_watermarks = self.offsets(names::HIGH_WATERMARKS)?;
         let mut loaded = self.load_partitions(&partitions, &sources, &last, options, threads);
         // A restore over the original files leaves no sign that `chown -R` or a slow fsync could not leave too.
@@ -185,6 +190,7 @@ impl LogDirectory {
                  run `cp -p meta.properties meta.tmp && mv meta.tmp meta.properties` there, so that it is read as a copy"
             );
         }
+
         // A later start must not take the corruption for an incomplete end either.
         for FailedLog { partition, error } in &loaded.failed {
             let corrupt_end = self.health.run.take_corrupt_batch(partition).map_or(0, |offset| offset + 1);
@@ -196,11 +202,13 @@ impl LogDirectory {
                     .map_err(|error| self.unwritten(names::RECOVERY_POINTS, &error))?;
             }
         }
+
         // Recovery ends a log before a segment that a power failure took, which leaves no hole.
         for log in loaded.logs.iter().filter(|log| missing.get(log.partition()) >= Some(&log.log_end_offset())) {
             self.accept_missing_segments(log.partition())
                 .map_err(|error| self.unwritten(names::MISSING_SEGMENTS, &error))?;
         }
+
         self.add_absent(&mut loaded, &partitions, &last, options);
         for log in &loaded.logs {
             log.advance_high_watermark(offset_of(&high_watermarks, log.partition()));
@@ -226,6 +234,7 @@ impl LogDirectory {
             self.remove_gap_limits(&partitions)?;
         }
         self.update_checkpoints(&loaded, &partitions, &last, is_short)?;
+
         let is_complete = loaded.failed.is_empty() && loaded.missing.is_empty() && loaded.shortened.is_empty();
         loaded.clean_broker_epoch =
             last.mark.filter(|_| is_complete || types::canary::planted("lost-log-counts-as-clean"));
@@ -250,7 +259,8 @@ impl LogDirectory {
             Some(epoch) => self.read(names::LOGS)?.and_then(|content| logs_checkpoint::decode(&content, epoch)),
             None => None,
         };
-        let (recovery_points, log_starts) = (self.offsets(names::RECOVERY_POINTS)?, self.offsets(names::LOG_STARTS)?);
+        let recovery_points = self.offsets(names::RECOVERY_POINTS)?;
+        let log_starts = self.offsets(names::LOG_STARTS)?;
         let after_crash = self.read_boot();
         let segments = if mark.is_some() { Segments::Closed } else { after_crash };
         Ok(LastRun { mark, closed, recovery_points, log_starts, segments })
@@ -275,10 +285,11 @@ impl LogDirectory {
             is_copy: last.segments == Segments::Copied,
             log_start: offset_of(&last.log_starts, partition),
             may_be_tiered: self.may_be_tiered.load(Ordering::Relaxed) && *partition.topic != *CLUSTER_METADATA,
-            // Kafka's mark covers all logs. Vltava's covers those in the summary.
+            // Kafka's marker covers all logs. Vltava's covers those in the summary.
             clean: last.mark.is_some() && last.closed.is_none(),
             changes: Changes::None,
         };
+
         let Some(closed) = last.closed(partition) else { return Source::Files(hints) };
         // Loading the files reports the error.
         let Ok(listing) = Listing::of(&self.disk, &self.path.join(names::partition_directory(partition))) else {
@@ -289,7 +300,9 @@ impl LogDirectory {
         if listing.restores_deleted_segments(&closed.summary) {
             hints.log_start = 0;
         }
-        // Kafka's quorum appends to the metadata log without removing the mark, so that log never relies on the summary.
+
+        // Kafka's quorum appends to the metadata log without removing the marker, so that log never relies on the
+        // summary.
         let is_current = hints.clean
             && closed.fingerprint.is_some()
             && (hints.log_start.max(first_offset(&closed.summary)) == closed.summary.log_start
@@ -352,13 +365,15 @@ impl LogDirectory {
         options: &(dyn Fn(&TopicPartition) -> Arc<LogOptions> + Sync),
         threads: usize,
     ) -> LoadedLogs {
-        let (mut logs, mut from_files) = (Vec::with_capacity(partitions.len()), Vec::new());
+        let mut logs = Vec::with_capacity(partitions.len());
+        let mut from_files = Vec::new();
         for (partition, source) in partitions.iter().zip(sources) {
             match source {
                 Source::Summary(summary) => logs.push(self.loaded(partition, summary, options)),
                 Source::Files(hints) => from_files.push((partition, *hints)),
             }
         }
+
         let progress = Progress::new(&self.path, &self.clock, from_files.len());
         let results = on_threads(threads, &from_files, |&(partition, hints)| {
             let closed = last.closed(partition).map_or(&[][..], |it| &it.summary.segments);
@@ -366,7 +381,9 @@ impl LogDirectory {
             progress.advance();
             loaded
         });
-        let (mut failed, mut shortened) = (Vec::new(), Vec::new());
+
+        let mut failed = Vec::new();
+        let mut shortened = Vec::new();
         for ((partition, _), result) in from_files.into_iter().zip(results) {
             match result {
                 Ok(summary) => {
@@ -401,6 +418,7 @@ impl LogDirectory {
             }
         }
         loaded.logs.shared_sort_by(|one, other| one.partition().cmp(other.partition()));
+
         for partition in last.with_records().into_iter().filter(|partition| is_absent(partition)) {
             tracing::error!(
                 %partition,
@@ -427,16 +445,19 @@ impl LogDirectory {
                 self.keep(name, offsets);
             }
         }
-        // A log that was deleted, or removed by hand because it was damaged, is not the one that the next of its name is.
+
+        // A new log must not inherit the entries of one that was deleted, or removed by hand because it was corrupt.
         let named = last.recovery_points.keys().chain(last.log_starts.keys()).chain(&loaded.missing);
         let gone: Vec<_> = named.filter(|partition| partitions.binary_search(partition).is_err()).cloned().collect();
         if !gone.is_empty() {
             self.forget(&gone).map_err(|error| self.unwritten(names::RECOVERY_POINTS, &error))?;
         }
-        // Nothing may be appended below a recovery point: the next recovery would not dare to cut it.
+
+        // Nothing may be appended below a recovery point, because the next recovery would not truncate it.
         if loaded.logs.iter().any(|log| offset_of(&last.recovery_points, log.partition()) > log.recovery_point()) {
             self.write_recovery_points(&loaded.logs).map_err(|error| self.unwritten(names::RECOVERY_POINTS, &error))?;
         }
+
         // The old high watermark must not cover records that are appended in place of the lost ones.
         if is_short || !loaded.shortened.is_empty() {
             self.write_high_watermarks(&loaded.logs).map_err(|error| self.unwritten(names::HIGH_WATERMARKS, &error))?;
@@ -479,12 +500,14 @@ impl LogDirectory {
         Ok(partitions)
     }
 
-    /// What an earlier process, of ours or of Kafka's, did not get to remove. Looks at the whole directory: not on the way to readiness.
+    /// Finds the directories that an earlier Vltava or Kafka process did not remove. Lists the whole directory, so call
+    /// it after the node is ready.
     pub fn leftovers(&self) -> Result<Leftovers, DirectoryError> {
-        // Held, so that no directory of a move that begins now is taken for one of an earlier process.
+        // Hold the lock, so that the directory of a move that starts now is not mistaken for a leftover.
         let futures = self.futures.lock();
         let entries = self.disk.list(&self.path).map_err(|error| DirectoryError::io("list", &self.path, error))?;
-        let (mut paths, mut moving) = (Vec::new(), Vec::new());
+        let mut paths = Vec::new();
+        let mut moving = Vec::new();
         for entry in entries.iter().filter(|entry| entry.is_dir && !futures.contains(&entry.name)) {
             match names::parse_directory(&entry.name) {
                 DirectoryName::Deleted => {}

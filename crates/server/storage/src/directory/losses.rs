@@ -60,14 +60,14 @@ fn has_offset(log: &Log, offset: Offset) -> Result<bool, StorageError> {
 }
 
 impl LogDirectory {
-    /// The losses that starts have found in this directory.
+    /// The losses that were found in this directory at startup.
     pub fn losses(&self) -> Vec<Loss> {
         self.losses.lock().clone()
     }
 
-    /// Changes each loss, or removes it if `keep` returns false. The result is durable before anybody sees it.
+    /// Edits each loss, or removes it if `keep` returns false. The result is durable before other threads see it.
     pub fn review_losses(&self, keep: impl FnMut(&mut Loss) -> bool) -> Result<(), StorageError> {
-        let _turn = self.reviewing.lock();
+        let _guard = self.reviewing.lock();
         let before = self.losses();
         let mut losses = before.clone();
         losses.retain_mut(keep);
@@ -87,7 +87,7 @@ impl LogDirectory {
         self.record_loss(log, offsets, LossState::Hole)
     }
 
-    /// Does this log lack its first segments, while it is still unknown whether the partition has lost them?
+    /// Returns true if this log lacks its first segments and it is still unknown whether the partition has lost them.
     pub fn has_missing_start(&self, log: &Log) -> bool {
         let is_own = |it: &Loss| it.partition == *log.partition() && it.topic_id == log.topic_id();
         self.losses.lock().iter().any(|it| it.state == LossState::Start && is_own(it))
@@ -100,7 +100,7 @@ impl LogDirectory {
             return Ok(());
         }
 
-        let _turn = self.reviewing.lock();
+        let _guard = self.reviewing.lock();
         let mut losses = self.losses();
         let mut known: Vec<_> = losses.iter_mut().filter(|it| it.partition == loss.partition).collect();
         let is_full = known.len() >= MAX_LOSSES_PER_PARTITION;

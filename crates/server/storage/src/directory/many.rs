@@ -8,12 +8,12 @@ use super::LogDirectory;
 use crate::error::DirectoryError;
 use crate::segment::Room;
 
-/// All log directories of a node; at least the online ones are usable.
+/// All log directories of a node, online and offline.
 #[derive(Clone, Debug)]
 pub struct LogDirectories(Vec<Arc<LogDirectory>>);
 
 impl LogDirectories {
-    /// These directories, whose ids must differ.
+    /// Creates the list. Fails if two directories have the same id.
     pub fn new(directories: Vec<Arc<LogDirectory>>) -> Result<LogDirectories, DirectoryError> {
         for (index, directory) in directories.iter().enumerate() {
             let is_copy = |other: &&Arc<LogDirectory>| other.id() == directory.id() && !directory.id().is_reserved();
@@ -24,18 +24,18 @@ impl LogDirectories {
         Ok(LogDirectories(directories))
     }
 
-    /// All of them, in the order of `log.dirs`.
+    /// All directories, in the order of `log.dirs`.
     pub fn all(&self) -> &[Arc<LogDirectory>] {
         &self.0
     }
 
-    /// The directory with this id. A reserved one is nobody's.
+    /// The directory with this id. A reserved id matches no directory.
     pub fn by_id(&self, id: Uuid) -> Option<&Arc<LogDirectory>> {
         self.0.iter().find(|directory| directory.id() == id && !id.is_reserved())
     }
 
-    /// Where a new log goes: the online directory with the fewest logs, the first of equals, and one that takes in records if there is any.
-    /// `None`: all are offline.
+    /// Chooses the directory for a new log: the first online one with the fewest logs, preferring those with enough
+    /// free space for producers. Returns `None` if all are offline.
     pub fn choose(&self) -> Option<&Arc<LogDirectory>> {
         let online = self.0.iter().filter(|directory| directory.failure().is_none());
         online.min_by_key(|directory| (directory.room() >= Room::Scarce, directory.log_count()))

@@ -1,4 +1,4 @@
-//! A log directory: whose it is, who uses it, and the checkpoint files over all its logs.
+//! A log directory: its identity, its lock, and the checkpoint files that cover all its logs.
 
 mod boot;
 mod changes;
@@ -51,7 +51,7 @@ use crate::options::LogOptions;
 use crate::segment::Health;
 use checkpoints::{Kept, Written};
 
-/// A log directory that this process holds, or that it would if it could be read.
+/// A log directory that this process has locked, or an offline one that could not be opened.
 #[derive(Debug)]
 pub struct LogDirectory {
     disk: Disk,
@@ -61,7 +61,7 @@ pub struct LogDirectory {
     health: Arc<Health>,
     previous_run: OnceLock<Run>,
     may_be_tiered: AtomicBool,
-    /// What the checkpoint files hold, so that nothing is written twice.
+    /// Checksums of the checkpoint files, to skip writes that would change nothing.
     written: Mutex<Written>,
     kept: Mutex<Kept>,
     /// `None` until `cleaner-offset-checkpoint` is read.
@@ -81,7 +81,7 @@ pub struct LogDirectory {
 }
 
 impl LogDirectory {
-    /// Prepares an empty directory for a node of a cluster; gives back the directory's id.
+    /// Formats an empty directory for a node of a cluster. Returns the directory id.
     pub fn format(disk: &Disk, path: &Path, cluster_id: &str, node_id: NodeId) -> Result<Uuid, DirectoryError> {
         disk.create_dir_all_durably(path).map_err(|error| DirectoryError::io("create", path, error))?;
         if read_meta(disk, path)?.is_some() {
@@ -92,17 +92,17 @@ impl LogDirectory {
         Ok(id)
     }
 
-    /// The content of a file that only saves work; `None` if it cannot be read.
+    /// Reads a cache file. Returns `None` if it cannot be read.
     pub fn read_cache(&self, name: &str) -> Option<Vec<u8>> {
         self.disk.read(&self.path.join(name)).ok()
     }
 
-    /// Replaces such a file, without an fsync.
+    /// Replaces a cache file, without an fsync.
     pub fn write_cache(&self, name: &str, content: &[u8]) -> io::Result<()> {
         self.disk.write_replacing(&self.path.join(name), content)
     }
 
-    /// Takes a formatted directory for this process.
+    /// Opens and locks a formatted directory.
     pub fn open(
         disk: &Disk,
         path: &Path,
@@ -118,7 +118,7 @@ impl LogDirectory {
             .ok_or_else(|| DirectoryError::Locked(path.to_owned()))?;
         let id = match meta.directory_id {
             Some(id) => id,
-            // Formatted by a version that did not give directories ids.
+            // Formatted by a version that did not assign directory ids.
             None => {
                 let id = Uuid::from_random(runtime::random_bytes());
                 write_meta(disk, path, cluster_id, node_id, id)?;
@@ -148,8 +148,7 @@ impl LogDirectory {
         Ok(directory)
     }
 
-    /// A directory that cannot be used, and why: it has its place among the node's directories, and nothing is in it. Its id is that of lost
-    /// directories.
+    /// Creates an empty, offline placeholder for a directory that cannot be used. Its id is `Uuid::DIRECTORY_LOST`.
     pub fn offline(disk: &Disk, path: &Path, clock: Clock, reason: &DirectoryError) -> LogDirectory {
         let directory = LogDirectory {
             disk: disk.clone(),
@@ -179,42 +178,42 @@ impl LogDirectory {
         self.id
     }
 
-    /// Where it is.
+    /// The directory's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The disk it is on.
+    /// The disk that holds the directory.
     pub fn disk(&self) -> &Disk {
         &self.disk
     }
 
-    /// Why the directory is offline; `None` where all is well.
+    /// Why the directory is offline, or `None` if it is online.
     pub fn failure(&self) -> Option<Arc<str>> {
         self.health.failure()
     }
 
-    /// Takes the directory offline, for a reason that somebody else found.
+    /// Takes the directory offline because of an error that the caller found.
     pub fn fail(&self, error: &impl fmt::Display) {
         self.health.fail(error);
     }
 
-    /// Tells `tell` from now on how long each sync of a log here takes. The first one who asks is told.
-    pub fn watch_syncs(&self, tell: impl Fn(Duration) + Send + Sync + 'static) {
-        self.health.watch_syncs(tell);
+    /// Registers a callback that receives the duration of each log fsync. Only the first registration takes effect.
+    pub fn watch_syncs(&self, observer: impl Fn(Duration) + Send + Sync + 'static) {
+        self.health.watch_syncs(observer);
     }
 
-    /// Number of logs that live here.
+    /// The number of logs in this directory.
     pub fn log_count(&self) -> usize {
         self.health.log_count()
     }
 
-    /// Room on its file system.
+    /// The total and free space of the directory's file system.
     pub fn free_space(&self) -> io::Result<Space> {
         self.disk.free_space(&self.path)
     }
 
-    /// A new log. Nothing is made on disk before the first append.
+    /// Creates a log. Its files are created by the first append.
     pub fn create_log(&self, partition: TopicPartition, topic_id: Uuid, options: Arc<LogOptions>) -> Arc<Log> {
         Arc::new(Log::create(
             &self.disk,

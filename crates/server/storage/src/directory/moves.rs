@@ -1,4 +1,4 @@
-//! Replicas that change their log directory, and what a start makes of one that was caught in between.
+//! Moves replicas between log directories, and resolves interrupted moves at startup.
 
 use std::cmp::Reverse;
 use std::path::PathBuf;
@@ -14,9 +14,10 @@ use crate::names;
 use crate::segment::Home;
 
 impl LogDirectory {
-    /// Takes a log over from another directory of this node, while it is used; waits for the disks. From the moment at which it is here,
-    /// this directory's files speak of it. Gives back what is to be removed in the other directory, or how the move was ended. After an
-    /// error the log is as it was, and where it was; only the directory at fault is offline.
+    /// Moves a log here from another directory of this node while the log is in use. Blocks on disk I/O. This
+    /// directory's checkpoint files cover the log from the moment it arrives. Returns the files to remove from the
+    /// source directory, or the reason why the move stopped. After an error the log is unchanged in the source
+    /// directory, and only the directory that failed is offline.
     pub fn take_over(
         &self,
         log: &Log,
@@ -25,15 +26,17 @@ impl LogDirectory {
     ) -> Result<Result<Option<Removal>, Pace>, StorageError> {
         self.health.check()?;
         from.health.check()?;
-        let taken = self.path.join(names::partition_directory(log.partition()));
-        if self.disk.exists(&taken) {
-            return Err(StorageError::Occupied { path: taken });
+        let target = self.path.join(names::partition_directory(log.partition()));
+        if self.disk.exists(&target) {
+            return Err(StorageError::Occupied { path: target });
         }
+
         let name = names::future_directory(log.partition(), Uuid::from_bytes(runtime::random_bytes()));
         self.futures.lock().insert(name.clone());
         let moved = self.take_over_as(&name, log, from, how);
         self.futures.lock().remove(&name);
-        // Only one of them has the log. Where the other one's files keep a line, it matters to the next log of its name alone.
+
+        // Only one directory has the log. A stale entry in the other affects only a later log of the same name.
         let without = if log.is_in(&self.health) { from } else { self };
         if without.failure().is_none()
             && let Err(error) = without.forget(std::slice::from_ref(log.partition()))
@@ -43,7 +46,7 @@ impl LogDirectory {
         moved
     }
 
-    /// Keeps the files of a log that cannot be used under another name, so that another log can have theirs. Gives back where they are.
+    /// Renames the directory of an unusable log, so that a new log can take its name. Returns the new path.
     pub fn set_aside(&self, partition: &TopicPartition) -> Result<PathBuf, StorageError> {
         let path = self.path.join(names::partition_directory(partition));
         let home = Home::new(self.disk.clone(), partition.clone(), path, self.health.clone());
@@ -69,18 +72,19 @@ impl LogDirectory {
     }
 }
 
-/// Where a partition was found in two directories, a move was interrupted between its last two steps: the log that goes further stays,
-/// which is the one of the later leader epoch, then the longer, then the first. The others get names of their own, and are kept.
+/// Resolves partitions that exist in two directories, because a move was interrupted between its last two steps. Uses
+/// the log with the latest leader epoch, then the longest, then the first. The others are renamed and kept.
 pub fn settle_duplicates(loaded: &mut [(Arc<LogDirectory>, LoadedLogs)]) -> Result<(), StorageError> {
-    let mut places: HashMap<TopicPartition, Vec<usize>> = HashMap::default();
+    let mut locations: HashMap<TopicPartition, Vec<usize>> = HashMap::default();
     for (index, (_, found)) in loaded.iter().enumerate() {
-        found.logs.iter().for_each(|log| places.entry(log.partition().clone()).or_default().push(index));
+        found.logs.iter().for_each(|log| locations.entry(log.partition().clone()).or_default().push(index));
     }
-    let mut twice: Vec<_> = places.into_iter().filter(|(_, indexes)| indexes.len() > 1).collect();
-    twice.sort_unstable();
-    for (partition, indexes) in twice {
+    let mut duplicates: Vec<_> = locations.into_iter().filter(|(_, indexes)| indexes.len() > 1).collect();
+    duplicates.sort_unstable();
+
+    for (partition, indexes) in duplicates {
         let logs = indexes.iter().filter_map(|&index| find(&loaded[index].1, &partition).map(|log| (index, log)));
-        // Of equals the first: the reversed index decides.
+        // The reversed index makes the first log win a tie.
         let best = logs.max_by_key(|(index, log)| (log.latest_epoch(), log.log_end_offset(), Reverse(*index)));
         let Some((best, used)) = best.map(|(index, log)| (index, log.path())) else { continue };
         for index in indexes.into_iter().filter(|&index| index != best) {

@@ -31,7 +31,7 @@ impl LogDirectory {
             Err(DirectoryError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
                 "has been deleted, moved or unmounted"
             }
-            // The logs find a failing disk themselves.
+            // Log I/O detects a failing disk.
             Err(_) => return None,
         };
         self.fail(&format_args!("log directory {} {change} while the node was running", self.path.display()));
@@ -52,7 +52,7 @@ mod tests {
 
     use super::*;
 
-    /// What a running node finds after this change of its directory.
+    /// Applies a change to the directory of a running node, and returns the failure that the node detects.
     fn found_after(change: impl FnOnce(&Disk, &Path)) -> Option<Arc<str>> {
         let root = tempfile::tempdir().expect("a directory");
         let disk = Disk::os();

@@ -1,6 +1,6 @@
-//! Looks at how much room a log directory has, and keeps a reserve for the day when there is none.
+//! Monitors a log directory's free disk space, and keeps a reserve file to release when the disk is full.
 //!
-//! Whoever appends reads one byte in memory; the file system is asked here, from time to time.
+//! An append only reads one byte in memory. This module queries the file system periodically.
 
 use std::io;
 use std::time::Duration;
@@ -12,17 +12,17 @@ use crate::error::StorageError;
 use crate::names;
 use crate::segment::{Delay, Room};
 
-/// Where a log directory's steps are, in free bytes, and the size of its reserve. On a small file system each counts for a share of it
-/// at most: a tenth, a twentieth, a fiftieth and a hundredth.
+/// A log directory's free-space thresholds and the size of its reserve file, in bytes. They are capped at 10 %, 5 %, 2
+/// % and 1 % of the file system, respectively.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RoomMarks {
-    /// Below this it is said.
+    /// Below this, a warning is logged.
     pub warn: u64,
-    /// Below this producers are refused.
+    /// Below this, produce requests are rejected.
     pub refuse: u64,
-    /// Below this so are coordinators.
+    /// Below this, coordinator writes are rejected too.
     pub read_only: u64,
-    /// Bytes of the reserve; 0: there is none.
+    /// The size of the reserve file; 0 disables it.
     pub reserve: u64,
 }
 
@@ -36,9 +36,11 @@ impl RoomMarks {
         }
     }
 
-    /// A step is left only when there is a tenth more than its mark, so that nothing goes to and fro at it.
+    /// A level is left only at 10 % above its threshold, so that the state does not flap.
     fn room(&self, available: u64, before: Room) -> Room {
-        let is_below = |mark: u64, room: Room| available < if before >= room { mark + mark / 10 } else { mark };
+        let is_below = |threshold: u64, room: Room| {
+            available < if before >= room { threshold + threshold / 10 } else { threshold }
+        };
         if is_below(self.read_only, Room::Exhausted) {
             Room::Exhausted
         } else if is_below(self.refuse, Room::Scarce) {
@@ -52,44 +54,47 @@ impl RoomMarks {
 }
 
 impl LogDirectory {
-    /// How much room there was at the last look.
+    /// The free-space level at the last check.
     pub fn room(&self) -> Room {
         self.health.room()
     }
 
-    /// A call to the disk is late, so the next writes must not block a worker thread.
+    /// Marks the disk as slow after a late I/O call, so that the next writes do not block a worker thread.
     pub fn expect_slow_writes(&self) {
         self.health.slowness.note_long_write(self.clock.monotonic(), Duration::MAX, Delay::Slept);
     }
 
-    /// Is there a reserve to give up?
+    /// Returns true if the reserve file exists.
     pub fn has_reserve(&self) -> bool {
         self.health.has_reserve()
     }
 
-    /// May one of its logs have padding? Who is told so calls [`crate::Log::trim_if_calm`] on all of them; at rest nobody has to visit them.
+    /// Returns and clears the flag that a log here may have padding. If it was set, the caller must call
+    /// [`crate::Log::trim_if_calm`] on all logs. So an idle node need not visit them.
     pub fn take_note_of_padding(&self) -> bool {
         self.health.take_note_of_padding()
     }
 
-    /// Asks the file system. Producers and coordinators are refused or let in from now on as the answer says; the reserve is made where it
-    /// is missing and there is room for it.
+    /// Queries the free space and updates the level, which decides whether producers and coordinators may write.
+    /// Creates the reserve file if it is missing and there is enough space.
     pub fn look_at_room(&self, marks: &RoomMarks) -> io::Result<Room> {
         if self.failure().is_some() {
             return Ok(self.room());
         }
         let space = self.disk.free_space(&self.path)?;
         let marks = marks.on_disk_of(space.total);
-        // What the reserve will take is not there for others.
+
+        // The space that the reserve file will take is not available for logs.
         let missing = if self.has_reserve() { 0 } else { marks.reserve };
         let mut room = marks.room(space.available.saturating_sub(missing), self.room());
-        // Free space that cannot be had, because of a quota, is none.
+        // A quota can make the reported free space unusable.
         if missing > 0 && room < Room::Scarce && self.make_reserve(missing).is_err() {
             room = Room::Scarce;
         }
+
         let before = self.health.set_room(room);
         if room != before {
-            self.tell(room, before, space.available);
+            self.log_level_change(room, before, space.available);
         }
         Ok(room)
     }
@@ -98,7 +103,7 @@ impl LogDirectory {
         let path = self.path.join(names::RESERVE);
         let made = self.disk.open(&path, Open::Create).and_then(|file| file.allocate(bytes));
         made.map_err(|error| {
-            // What it got of the room goes back.
+            // Free the space that was partly allocated.
             let _ = self.disk.remove_file(&path);
             self.failed("write", &path, error)
         })?;
@@ -106,7 +111,7 @@ impl LogDirectory {
         Ok(())
     }
 
-    /// The reserve of an earlier process is this one's, unless it is sparse: deleting that would free nothing.
+    /// Adopts the reserve file of an earlier process, unless it is sparse: deleting that would free nothing.
     pub(super) fn find_reserve(&self) {
         let path = self.path.join(names::RESERVE);
         let is_allocated = || self.disk.open(&path, Open::Read).and_then(|file| file.is_allocated());
@@ -115,7 +120,7 @@ impl LogDirectory {
         }
     }
 
-    fn tell(&self, room: Room, before: Room, available: u64) {
+    fn log_level_change(&self, room: Room, before: Room, available: u64) {
         let directory = self.path.display();
         match room {
             Room::Enough if before == Room::Little => {
@@ -139,12 +144,13 @@ impl LogDirectory {
         }
     }
 
-    /// Does what the node cannot go on without: where the disk is full, the reserve is given up for it.
+    /// Runs an essential operation. If the disk is full, releases the reserve file and retries.
     pub fn insist<T>(&self, work: impl FnMut() -> Result<T, StorageError>) -> Result<T, StorageError> {
         self.health.insist(StorageError::is_full, work)
     }
 
-    /// Replaces a file of this directory, in one step and durably; on a full disk the reserve is given up for it.
+    /// Replaces a file of this directory atomically and durably. If the disk is full, releases the reserve file and
+    /// retries.
     pub fn write_durably(&self, path: &std::path::Path, content: &[u8]) -> Result<(), StorageError> {
         let written = self.health.insist(crate::error::is_full, || self.disk.write_durably(path, content));
         written.map_err(|error| self.failed("write", path, error))

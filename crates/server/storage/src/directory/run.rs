@@ -37,7 +37,7 @@ impl Run {
         Run { broker_epoch, is_intact: true, is_synced, covered, has_rebooted: false }
     }
 
-    /// A process that has shut down cleanly. Only the clean-shutdown marker vouches for its logs.
+    /// A process that has shut down cleanly. Only the clean-shutdown marker shows that its logs are intact.
     pub fn stopped(broker_epoch: i64, covered: Vec<(NodeId, i64)>) -> Run {
         Run { broker_epoch, covered, ..Run::default() }
     }
@@ -52,7 +52,7 @@ pub(super) struct RunFile {
 }
 
 impl RunFile {
-    /// Does it have a boot id, and not the current one?
+    /// Returns true if the file has a boot id other than the current one.
     pub(super) fn names_other_boot(&self) -> bool {
         self.header.boot_id.is_some() && !self.is_same_boot
     }
@@ -61,7 +61,7 @@ impl RunFile {
         self.logs.ends.iter().filter(|(_, end)| **end > 0).map(|(partition, _)| partition)
     }
 
-    /// The process ended after it had deleted this log, and before it had said so here.
+    /// Removes a log that the process deleted without recording the deletion in this file.
     pub(super) fn forget(&mut self, partition: &TopicPartition) {
         self.logs.ends.remove(partition);
     }
@@ -93,7 +93,7 @@ impl LogDirectory {
         self.previous_run.get()
     }
 
-    /// Is `vltava-run` absent, or has it grown too large?
+    /// Returns true if `vltava-run` is absent or has grown too large.
     pub fn needs_run_record(&self) -> bool {
         self.health.run.needs_rewrite()
     }
@@ -108,6 +108,7 @@ impl LogDirectory {
             meta_changed_ns: self.disk.changed_ns(&self.path.join(names::META))?,
             covered: run.covered.clone(),
         };
+
         self.health.run.replace(&self.disk, self.path.join(names::RUN), || {
             let is_listed = |log: &Arc<Log>| {
                 is_topic(log.partition()) && log.is_in(&self.health) && !log.is_deleted() && log.log_end_offset() > 0
@@ -119,7 +120,7 @@ impl LogDirectory {
         self.disk.sync_dir(&self.path).inspect_err(|error| drop(self.failed("sync", &self.path, error.kind().into())))
     }
 
-    /// These logs were deleted or moved to another directory.
+    /// Records that these logs were deleted or moved to another directory.
     pub(super) fn record_removal(&self, partitions: &[TopicPartition]) {
         self.health.run.append(|| partitions.iter().map(|partition| run_file::encode_log(partition, 0, [])).collect());
         self.health.run.sync();
@@ -153,6 +154,7 @@ impl LogDirectory {
             tracing::error!(%partition, %directory, "the log lacks records that were flushed to disk");
             return;
         }
+
         let Header { broker_epoch, is_synced, covered, .. } = file.header;
         let short = first_short_log(loaded, committed).or_else(|| first_short_log(loaded, &file.logs.ends));
         let doubt = match short {
@@ -166,6 +168,7 @@ impl LogDirectory {
             Some(reason) => tracing::warn!(%directory, reason, "the logs may lack records that were not flushed"),
             None => tracing::info!(%directory, "the logs are intact after an unclean shutdown"),
         }
+
         let has_rebooted = !file.is_same_boot;
         self.inherit(Run { broker_epoch, is_intact: doubt.is_none(), is_synced, covered, has_rebooted }, loaded);
     }
@@ -183,7 +186,7 @@ impl LogDirectory {
         }
     }
 
-    /// Was the directory, or a partition in it, replaced by a copy?
+    /// Returns true if the directory, or a partition in it, was replaced by a copy.
     fn is_restored(&self, file: &RunFile, loaded: &LoadedLogs) -> bool {
         let is_newer = |log: &Arc<Log>| {
             is_topic(log.partition())

@@ -24,7 +24,7 @@ pub struct SavedCopy {
     pub path: PathBuf,
     /// The partition in its name.
     pub partition: TopicPartition,
-    /// A start has made the copy, or the election is unknown, so the cluster may still have the records.
+    /// The copy was made during startup, or the election is unknown, so the cluster may still have the records.
     pub is_unconfirmed: bool,
     /// It has the file [`SavedCopy::SPLIT`].
     pub is_split: bool,

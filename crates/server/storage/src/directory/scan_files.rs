@@ -1,4 +1,4 @@
-//! What the background scan keeps across restarts, in the format of the offset checkpoint files.
+//! The state that the background scan keeps across restarts, in the format of the offset checkpoint files.
 
 use std::collections::BTreeMap;
 

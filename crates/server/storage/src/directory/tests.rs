@@ -1,4 +1,4 @@
-//! Whose a directory is, and what its checkpoint files say.
+//! Tests of a directory's identity and its checkpoint files.
 
 mod changed_files;
 mod room;
@@ -58,27 +58,27 @@ fn compactions_of_many_logs_share_writes_and_the_file_is_never_ahead() {
 }
 
 #[test]
-fn each_obstacle_is_named_with_its_remedy() {
+fn open_errors_name_cause_and_remedy() {
     let disk = formatted();
     let path = Path::new("/d");
-    let words = |result: Result<LogDirectory, DirectoryError>| result.err().unwrap().to_string();
+    let message = |result: Result<LogDirectory, DirectoryError>| result.err().unwrap().to_string();
     let held = open(&disk, "c", 1).unwrap();
-    assert!(words(open(&disk, "c", 1)).contains("another process"));
+    assert!(message(open(&disk, "c", 1)).contains("another process"));
     drop(held);
-    assert!(words(open(&disk, "other", 1)).contains("belongs to cluster c, not to other"));
-    assert!(words(open(&disk, "c", 2)).contains("belongs to node 1, not to 2"));
+    assert!(message(open(&disk, "other", 1)).contains("belongs to cluster c, not to other"));
+    assert!(message(open(&disk, "c", 2)).contains("belongs to node 1, not to 2"));
     let again = LogDirectory::format(&disk, path, "c", 1).unwrap_err();
     assert!(again.to_string().contains("already formatted"));
     disk.write_durably(&path.join("meta.properties"), b"version=9").unwrap();
-    assert!(words(open(&disk, "c", 1)).contains("version"));
+    assert!(message(open(&disk, "c", 1)).contains("version"));
     disk.remove_file(&path.join("meta.properties")).unwrap();
-    assert!(words(open(&disk, "c", 1)).contains("format it first"));
+    assert!(message(open(&disk, "c", 1)).contains("format it first"));
     let missing = LogDirectory::open(&disk, Path::new("/nowhere"), "c", 1, Clock::manual(0)).err().unwrap();
     assert!(missing.to_string().contains("check that the directory exists"));
 }
 
 #[test]
-fn directory_without_an_id_gets_one_that_stays() {
+fn directory_without_an_id_gets_a_persistent_one() {
     let disk = formatted();
     disk.write_durably(Path::new("/d/meta.properties"), b"version=1\ncluster.id=c\nnode.id=1\n").unwrap();
     let id = open(&disk, "c", 1).unwrap().id();
@@ -110,9 +110,9 @@ fn checkpoint_files_are_kafkas_and_change_only_with_the_logs() {
     assert!(!disk.exists(Path::new("/d/recovery-point-offset-checkpoint")), "the same content is not written again");
 }
 
-/// A checkpoint takes as long as the disk takes to sync all logs: its list is from before.
+/// A checkpoint fsyncs all logs, which takes time, so its list of logs can be outdated.
 #[test]
-fn a_checkpoint_under_way_says_nothing_of_a_deleted_log_to_the_next_of_its_name() {
+fn concurrent_checkpoint_does_not_pass_offsets_of_a_deleted_log_to_its_successor() {
     let disk = formatted();
     let directory = open(&disk, "c", 1).unwrap();
     directory.load(&|_| Arc::default(), 1).unwrap();
@@ -133,7 +133,7 @@ fn a_checkpoint_under_way_says_nothing_of_a_deleted_log_to_the_next_of_its_name(
 }
 
 #[test]
-fn a_checkpoint_under_way_brings_back_no_deleted_records_of_a_log_that_came_since() {
+fn concurrent_checkpoint_keeps_the_start_offset_of_a_newer_log() {
     let disk = formatted();
     let directory = open(&disk, "c", 1).unwrap();
     directory.load(&|_| Arc::default(), 1).unwrap();
@@ -173,7 +173,7 @@ fn high_watermarks_survive_within_the_log() {
 }
 
 #[test]
-fn clean_mark_is_used_up() {
+fn load_removes_the_clean_shutdown_marker() {
     let disk = formatted();
     let directory = open(&disk, "c", 1).unwrap();
     directory.close(&[], 11, 1).unwrap();
@@ -202,7 +202,7 @@ fn many_logs_are_recovered_on_several_threads() {
 }
 
 #[test]
-fn new_logs_go_where_the_fewest_are() {
+fn new_logs_go_to_the_directory_with_the_fewest_logs() {
     let disk = Disk::memory();
     let open = |path: &str| {
         LogDirectory::format(&disk, Path::new(path), "c", 1).unwrap();
@@ -223,7 +223,7 @@ fn new_logs_go_where_the_fewest_are() {
 }
 
 #[test]
-fn offline_directory_refuses_writes_and_gives_the_first_reason() {
+fn offline_directory_rejects_writes_and_reports_the_first_failure() {
     let disk = formatted();
     let directory = open(&disk, "c", 1).unwrap();
     let log = directory.create_log(TopicPartition::new("t", 0), Uuid::ZERO, Arc::default());
@@ -235,10 +235,10 @@ fn offline_directory_refuses_writes_and_gives_the_first_reason() {
     let mut builder = BatchBuilder::new(0);
     builder.append(1, None, None, &[]);
     let batch = ValidatedBatch::trusted(&builder.build().unwrap()).unwrap();
-    let refused = log.append(Append::from_client(batch, 0)).unwrap_err();
-    assert_eq!(refused.code(), types::ErrorCode::KafkaStorageError);
+    let rejected = log.append(Append::from_client(batch, 0)).unwrap_err();
+    assert_eq!(rejected.code(), types::ErrorCode::KafkaStorageError);
     assert!(log.sync().is_err());
-    assert!(log.read(0, 1000, true, crate::Isolation::LogEnd).unwrap().slice.is_some(), "reads go on");
+    assert!(log.read(0, 1000, true, crate::Isolation::LogEnd).unwrap().slice.is_some(), "reads continue");
     assert!(directory.close(&[log], 1, 1).is_err());
     assert!(!disk.exists(Path::new("/d/.kafka_cleanshutdown")));
 }
@@ -252,7 +252,7 @@ fn unreadable_checkpoint_is_named() {
 }
 
 #[test]
-fn directories_are_loaded_beside_each_other_and_one_that_fails_is_alone_with_it() {
+fn failure_of_one_directory_does_not_affect_loading_the_others() {
     let disk = Disk::memory();
     let open = |path: &str| Arc::new(LogDirectory::open(&disk, Path::new(path), "c", 1, Clock::manual(0)).unwrap());
     for (path, count) in [("/a", 1), ("/b", 2), ("/c", 3)] {
@@ -271,7 +271,7 @@ fn directories_are_loaded_beside_each_other_and_one_that_fails_is_alone_with_it(
 }
 
 #[test]
-fn directory_that_cannot_be_read_has_its_place_and_no_id() {
+fn unreadable_directory_is_listed_as_offline_without_an_id() {
     let disk = formatted();
     disk.write_durably(Path::new("/d/meta.properties"), b"garbage").unwrap();
     let reason = open(&disk, "c", 1).unwrap_err();
@@ -285,7 +285,7 @@ fn directory_that_cannot_be_read_has_its_place_and_no_id() {
     assert!(missing.is_failure(), "a disk that is gone");
     disk.remove_file(Path::new("/e/meta.properties")).unwrap();
     let unformatted = LogDirectory::open(&disk, Path::new("/e"), "c", 1, Clock::manual(0)).unwrap_err();
-    assert!(!unformatted.is_failure(), "somebody must format it, or correct the configuration");
+    assert!(!unformatted.is_failure(), "the operator must format it, or correct the configuration");
 }
 
 #[test]
@@ -306,7 +306,7 @@ fn logs_that_were_moved_by_hand_after_a_clean_stop_are_found() {
 }
 
 #[test]
-fn damaged_log_is_damaged_after_a_clean_stop_and_forgotten_when_it_is_removed() {
+fn corrupt_log_stays_failed_after_a_clean_shutdown_until_it_is_removed() {
     let disk = formatted();
     let directory = open(&disk, "c", 1).unwrap();
     directory.load(&|_| Arc::default(), 1).unwrap();
@@ -335,7 +335,7 @@ fn damaged_log_is_damaged_after_a_clean_stop_and_forgotten_when_it_is_removed() 
     append(&successor, 1);
     drop((successor, directory));
     let loaded = open(&disk, "c", 1).unwrap().load(&|_| Arc::default(), 1).unwrap();
-    assert!(loaded.failed.is_empty(), "it is held to the recovery point of another log: {:?}", loaded.failed);
+    assert!(loaded.failed.is_empty(), "it inherited the recovery point of another log: {:?}", loaded.failed);
 }
 
 #[test]

@@ -1,7 +1,7 @@
-//! The batches of a file, one by one, with their positions; damage in between is told.
+//! Iterates over the batches of a file with their positions, and reports corrupt ranges between them.
 //!
-//! Where a batch's length can be believed, reading goes on behind it, whatever else is wrong with it. Where it cannot, the next
-//! batch is looked for: the first place where a header stands that fits what is left of the file and whose CRC is right.
+//! If a batch's length is plausible, reading continues after the batch, even if it is otherwise invalid. If not, the
+//! reader searches for the next position with a header that fits the rest of the file and has a valid CRC.
 
 use std::io;
 use std::path::Path;
@@ -14,28 +14,28 @@ use super::Damage;
 use crate::format::padding;
 use crate::names;
 
-/// The smallest entry of any format: offset, length and what stands behind them in the oldest.
+/// The smallest entry of any format: offset, length and the smallest message of format 0.
 const SMALLEST: u64 = 12 + 14;
-/// Bytes that are looked through at once for the next batch.
+/// The bytes that are read at once in a search for the next batch.
 const SEARCH_WINDOW: usize = 1 << 20;
 /// No broker accepts a batch that is larger.
 const LARGEST: u64 = i32::MAX as u64;
 
-/// What stands at a position.
+/// An item of a batch file.
 #[derive(Clone, Debug)]
 pub enum Found {
-    /// A batch whose length and format are right; its CRC may be wrong.
+    /// A batch with a valid length and format. Its CRC is not checked.
     Batch {
-        /// Where it begins.
+        /// The position of the batch.
         position: u64,
-        /// All of it.
+        /// The whole batch.
         bytes: Bytes,
     },
-    /// Bytes that are no batch.
+    /// Bytes that are not a valid batch.
     Damage(Damage),
 }
 
-/// A file of batches, read from its beginning to its end.
+/// A sequential reader of a file of batches.
 #[derive(Debug)]
 pub struct BatchFile {
     file: File,
@@ -46,7 +46,7 @@ pub struct BatchFile {
 }
 
 impl BatchFile {
-    /// Opens a file to be read.
+    /// Opens a file for reading.
     pub fn open(disk: &Disk, path: &Path) -> io::Result<BatchFile> {
         let file = disk.open(path, Open::Read)?;
         let length = file.len()?;
@@ -54,12 +54,12 @@ impl BatchFile {
         Ok(BatchFile { file, length, position: 0, may_be_padded })
     }
 
-    /// Bytes of the file.
+    /// The file's length in bytes.
     pub fn len(&self) -> u64 {
         self.length
     }
 
-    /// Is there nothing in it?
+    /// Returns true if the file is empty.
     pub fn is_empty(&self) -> bool {
         self.length == 0
     }
@@ -69,12 +69,12 @@ impl BatchFile {
         self.position
     }
 
-    /// Goes on at this position.
+    /// Continues reading at this position.
     pub fn seek(&mut self, position: u64) {
         self.position = position;
     }
 
-    /// What comes next; `None` at the end of the file.
+    /// Returns the next item, or `None` at the end of the file.
     pub fn next_found(&mut self) -> io::Result<Option<Found>> {
         if self.position >= self.length {
             return Ok(None);
@@ -86,6 +86,7 @@ impl BatchFile {
         if self.may_be_padded && head == [0; HEADER_LENGTH] && self.is_padding(position)? {
             return Ok(None);
         }
+
         let damage = |reason: String| Found::Damage(Damage { position, reason });
         let size = match head[..read].get(8..12).and_then(|bytes| bytes.first_chunk::<4>()) {
             Some(length) => u64::from(u32::from_be_bytes(*length)) + 12,
@@ -97,6 +98,7 @@ impl BatchFile {
         if !(SMALLEST..=LARGEST).contains(&size) || size > left {
             return self.skip_to_next(position, left, size).map(Some);
         }
+
         let mut bytes = vec![0; size as usize];
         let whole = self.read(position, &mut bytes)? == bytes.len();
         self.position = position + size;
@@ -109,7 +111,7 @@ impl BatchFile {
         }
     }
 
-    /// There were zeros here. A node that runs may have written batches over them since.
+    /// Returns true if the zeros that were read here are padding. A running node may have overwritten them since.
     fn is_padding(&self, position: u64) -> io::Result<bool> {
         if padding::begins_at(&self.file, position, self.length)? {
             return Ok(true);
@@ -128,7 +130,7 @@ impl BatchFile {
         Ok(done)
     }
 
-    /// Goes on where a whole and intact batch begins, or at the end.
+    /// Skips to the next intact batch, or to the end of the file.
     fn skip_to_next(&mut self, position: u64, left: u64, size: u64) -> io::Result<Found> {
         let next = self.find_intact(position + 1)?;
         self.position = next.unwrap_or(self.length);
@@ -153,9 +155,9 @@ impl BatchFile {
             if read < HEADER_LENGTH {
                 return Ok(None);
             }
-            for place in 0..=read - HEADER_LENGTH {
-                let position = begin + place as u64;
-                if self.is_intact(position, &window[place..place + HEADER_LENGTH])? {
+            for index in 0..=read - HEADER_LENGTH {
+                let position = begin + index as u64;
+                if self.is_intact(position, &window[index..index + HEADER_LENGTH])? {
                     return Ok(Some(position));
                 }
             }
@@ -164,7 +166,8 @@ impl BatchFile {
         Ok(None)
     }
 
-    /// Does an intact batch begin with this header? Its magic and length are looked at before the rest is read.
+    /// Returns true if an intact batch starts with this header. Checks the magic byte and the length before it reads
+    /// the rest.
     fn is_intact(&self, position: u64, header: &[u8]) -> io::Result<bool> {
         let Ok(header) = Header::parse_stored(header) else { return Ok(false) };
         let size = header.size() as u64;
@@ -178,7 +181,8 @@ impl BatchFile {
 
     fn are_zeros(&self, position: u64, count: u64) -> io::Result<bool> {
         let mut window = vec![0; SEARCH_WINDOW];
-        let (mut at, end) = (position, position + count);
+        let mut at = position;
+        let end = position + count;
         while at < end {
             let wanted = (end - at).min(SEARCH_WINDOW as u64) as usize;
             let read = self.read(at, &mut window[..wanted])?;
@@ -193,9 +197,9 @@ impl BatchFile {
 
 fn is_last_segment(disk: &Disk, path: &Path) -> bool {
     let directory = path.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
-    let Ok(beside) = disk.list(directory) else { return false };
+    let Ok(siblings) = disk.list(directory) else { return false };
     let is_segment = |name: &str| matches!(names::parse_file_name(name), Some((_, names::LOG)));
-    !beside.iter().any(|entry| is_segment(&entry.name) && Some(entry.name.as_ref()) > path.file_name())
+    !siblings.iter().any(|entry| is_segment(&entry.name) && Some(entry.name.as_ref()) > path.file_name())
 }
 
 #[cfg(test)]
@@ -232,8 +236,9 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_byte_costs_one_batch() {
-        let (first, second) = (batch_at(0), batch_at(1));
+    fn corrupt_byte_affects_only_one_batch() {
+        let first = batch_at(0);
+        let second = batch_at(1);
         let mut content = [first.clone(), second.clone(), batch_at(2)].concat();
         content[first.len() + 50] ^= 1;
         let all = read_all(&content);
@@ -242,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn behind_a_length_that_cannot_be_the_next_batch_is_found() {
+    fn next_batch_is_found_after_an_invalid_length() {
         let first = batch_at(0);
         let mut content = [first.clone(), batch_at(1), batch_at(2)].concat();
         content[first.len() + 8] = 0xff;
@@ -253,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn zeros_and_pieces_at_the_end_are_told() {
+    fn trailing_zeros_and_partial_batches_are_reported() {
         let mut content = batch_at(0);
         content.extend([0; 300]);
         let all = read_all(&content);
@@ -263,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn padding_is_no_damage_but_zeros_before_something_else_are() {
+    fn padding_is_valid_but_zeros_followed_by_data_are_corrupt() {
         let mut content = batch_at(0);
         content.resize(padding::UNIT as usize, 0);
         assert_eq!(positions(&read_all(&content)), [(0, true)]);

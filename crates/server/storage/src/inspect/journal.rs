@@ -1,4 +1,4 @@
-//! The journal of a log directory: is it corrupt, and does it hold records that the segments lack?
+//! Checks whether the journal of a log directory is corrupt, and whether it holds records that the segments lack.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -32,7 +32,8 @@ struct Findings {
     incomplete: BTreeSet<PathBuf>,
 }
 
-/// Does the journal of this partition's log directory hold records that its segments may lack after a power failure?
+/// Returns true if the journal of this partition's log directory holds records that its segments may lack after a power
+/// failure.
 pub fn relies_on_journal(disk: &Disk, partition: &Path) -> bool {
     let has_journal = || names::JOURNALS.iter().any(|name| disk.exists(&partition.join("..").join(name)));
     let is_marker = |entry: &Entry| parse_marker(&entry.name).is_some();

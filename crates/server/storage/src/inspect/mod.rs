@@ -1,12 +1,12 @@
-//! Files of a log directory, read without a log: for people who look into them, also when they are damaged.
+//! Reads the files of a log directory without opening a log, for inspection tools. The files may be corrupt.
 //!
-//! Nothing here changes a file, and nothing is believed: what does not fit is told with its position, and reading goes on
-//! behind it where that is possible.
+//! This module changes no file and trusts no content. It reports invalid data with its position, and continues after it
+//! where possible.
 //!
 //! ```text
-//! BatchFile     .log and .checkpoint: batches with their positions, damage in between
-//! read_small    everything else, in one piece
-//! verify        do a segment's indexes and producers fit its batches? Can a log be read as far as it is believed?
+//! BatchFile     .log and .checkpoint: batches with their positions, and corrupt ranges
+//! read_small    all other files, read whole
+//! verify        checks a segment's indexes against its batches, and a log up to its recovery point
 //! ```
 
 mod batches;
@@ -23,16 +23,16 @@ pub use verify::{SegmentReport, believed_to, first_damage, verify_segment};
 
 use crate::names;
 
-/// Something in a file that cannot be.
+/// A corrupt part of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// Where, in bytes from the beginning of the file.
+    /// The byte position in the file.
     pub position: u64,
     /// What is wrong there.
     pub reason: String,
 }
 
-/// What a file is, by its name.
+/// The kind of a file, derived from its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum FileKind {
     /// `.log`: a segment's batches.
@@ -60,10 +60,10 @@ pub enum FileKind {
 }
 
 impl FileKind {
-    /// The kind of a file with this name; `None` for what is none of Kafka's.
+    /// Returns the kind of a file with this name, or `None` if it is not one of Kafka's files.
     pub fn of(path: &Path) -> Option<FileKind> {
         let name = path.file_name()?.to_str()?;
-        // A file that waits for its removal, or was being put in place, is still what it was.
+        // A file that awaits removal or a swap keeps its kind.
         let name = [names::DELETED, names::SWAP, names::CLEANED]
             .iter()
             .find_map(|suffix| name.strip_suffix(suffix))
@@ -95,7 +95,7 @@ impl FileKind {
         }
     }
 
-    /// Kafka's word for it.
+    /// Kafka's term for this kind of file.
     pub fn name(self) -> &'static str {
         match self {
             FileKind::Log => "log",
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_known_by_their_names() {
+    fn file_kind_is_derived_from_the_name() {
         let kind = |name: &str| FileKind::of(Path::new(name));
         assert_eq!(kind("t-0/00000000000000000000.log"), Some(FileKind::Log));
         assert_eq!(kind("00000000000000000007.index.deleted"), Some(FileKind::OffsetIndex));

@@ -1,4 +1,4 @@
-//! The small files of a log directory, each read in one piece.
+//! Decodes the small files of a log directory, each of which is read whole.
 
 use std::io;
 use std::path::Path;
@@ -12,7 +12,7 @@ use crate::format::producer_snapshot::SnapshotEntry;
 use crate::format::txn_index::{self, AbortedTransaction};
 use crate::format::{epoch_file, offset_checkpoint, partition_metadata, producer_snapshot};
 
-/// What a small file says.
+/// The decoded content of a small file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SmallFile {
     /// Offset and position of batches.
@@ -53,21 +53,21 @@ pub struct ProducerEntry {
     pub producer_id: i64,
     /// Its epoch.
     pub epoch: i16,
-    /// The sequence number of its last record; −1 where it has none.
+    /// The sequence number of its last record, or -1 if it has none.
     pub last_sequence: i32,
     /// The offset of its last record.
     pub last_offset: i64,
-    /// How many offsets its last batch has, less one.
+    /// The last offset delta of its last batch.
     pub offset_delta: i32,
     /// When it last wrote.
     pub timestamp_ms: i64,
     /// The epoch of the coordinator that wrote its last marker.
     pub coordinator_epoch: i32,
-    /// Where its open transaction begins; −1 without one.
+    /// The first offset of its open transaction, or -1 if it has none.
     pub transaction_first_offset: i64,
 }
 
-/// Reads a file: what it says, as far as it can be read, and what is wrong with it.
+/// Reads a file. Returns the content that can be decoded, and the corruption found.
 pub fn read_small(disk: &Disk, path: &Path, kind: FileKind) -> io::Result<(SmallFile, Vec<Damage>)> {
     let content = disk.read(path)?;
     let base = base_offset(path).unwrap_or(0);
@@ -88,9 +88,9 @@ pub fn read_small(disk: &Disk, path: &Path, kind: FileKind) -> io::Result<(Small
             Err(reason) => (SmallFile::TxnIndex(Vec::new()), whole(reason)),
         },
         FileKind::ProducerSnapshot => {
-            let (entries, wrong) = producer_snapshot::decode_what_is_there(&content);
+            let (entries, error) = producer_snapshot::decode_what_is_there(&content);
             let entries = entries.into_iter().map(ProducerEntry::from).collect();
-            (SmallFile::ProducerSnapshot(entries), wrong.map(whole).unwrap_or_default())
+            (SmallFile::ProducerSnapshot(entries), error.map(whole).unwrap_or_default())
         }
         FileKind::LeaderEpochs => match epoch_file::decode(&content) {
             Ok(entries) => (SmallFile::LeaderEpochs(entries), Vec::new()),
@@ -126,16 +126,17 @@ fn lines(content: &[u8]) -> Vec<String> {
     String::from_utf8_lossy(content).lines().map(str::to_owned).collect()
 }
 
-/// The entries of an index. Where some are not above those before them, the first of these is told. Zeros behind are room that was put
-/// aside, and no damage.
+/// Decodes an index. Reports the first entry of each run of out-of-order entries. Trailing zeros are preallocated
+/// space, not corruption.
 fn index<E: IndexEntry>(content: &[u8]) -> (Vec<E>, Vec<Damage>) {
-    let (mut entries, mut damage) = (Vec::new(), Vec::new());
+    let mut entries = Vec::new();
+    let mut damage = Vec::new();
     let mut highest: Option<E> = None;
     let mut rises = true;
     for (number, bytes) in content.chunks(E::LENGTH).enumerate() {
-        let place = number * E::LENGTH;
-        let position = place as u64;
-        if number > 0 && content[place..].iter().all(|byte| *byte == 0) {
+        let start = number * E::LENGTH;
+        let position = start as u64;
+        if number > 0 && content[start..].iter().all(|byte| *byte == 0) {
             break;
         }
         if bytes.len() < E::LENGTH {
@@ -190,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_are_read_on_behind_those_that_cannot_be_and_these_are_told_once() {
+    fn out_of_order_entries_are_reported_once_and_reading_continues() {
         let mut content = Vec::new();
         for (offset, position) in [(5, 100), (9, 200), (7, 300), (8, 400), (12, 500)] {
             OffsetEntry { relative_offset: offset, position }.encode(&mut content);
@@ -201,11 +202,11 @@ mod tests {
         assert_eq!(damage.iter().map(|damage| damage.position).collect::<Vec<_>>(), [16]);
         content.truncate(16);
         content.extend([0; 64]);
-        assert_eq!(read("00000000000000001000.index", &content).1, [], "room that was put aside");
+        assert_eq!(read("00000000000000001000.index", &content).1, [], "preallocated space");
     }
 
     #[test]
-    fn producers_are_shown_though_their_snapshot_is_damaged() {
+    fn producers_of_a_corrupt_snapshot_are_shown() {
         let entry = SnapshotEntry {
             producer_id: 7,
             epoch: 1,
@@ -224,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_snapshot_is_told() {
+    fn corrupt_snapshot_is_reported() {
         let (file, damage) = read("00000000000000000007.snapshot", &[0, 1, 2, 3]);
         assert_eq!(file, SmallFile::ProducerSnapshot(Vec::new()));
         assert_eq!(damage.len(), 1);

@@ -1,4 +1,4 @@
-//! Does a segment hold together: batches with rising offsets and right CRCs, and indexes that point at them?
+//! Verifies a segment: its batches have increasing offsets and valid CRCs, and its indexes point at them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,33 +14,34 @@ use crate::format::{offset_checkpoint, txn_index};
 use crate::log::AbortReplay;
 use crate::names;
 
-/// What was found in a segment and in what belongs to it.
+/// The result of verifying a segment and its indexes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SegmentReport {
-    /// Batches that are in order.
+    /// The number of valid batches.
     pub batches: u64,
-    /// Records in them, as their headers say.
+    /// The number of records in them, according to their headers.
     pub records: u64,
     /// First and last offset of the batches.
     pub offsets: Option<(i64, i64)>,
-    /// What is wrong, by file.
+    /// The corruption found, by file.
     pub damages: Vec<(PathBuf, Damage)>,
 }
 
-/// A batch, as far as indexes are about it.
-struct Place {
+/// The properties of a batch that index entries refer to.
+struct IndexedBatch {
     position: u64,
     max_timestamp: i64,
 }
 
-/// Reads a segment and its indexes. `progress` hears how many bytes of the segment have been read.
+/// Verifies a segment and its indexes. `progress` receives the bytes read so far and the segment's length.
 pub fn verify_segment(disk: &Disk, log: &Path, mut progress: impl FnMut(u64, u64)) -> io::Result<SegmentReport> {
     let mut report = SegmentReport::default();
-    let mut by_last_offset: BTreeMap<i64, Place> = BTreeMap::new();
+    let mut by_last_offset: BTreeMap<i64, IndexedBatch> = BTreeMap::new();
     let mut file = BatchFile::open(disk, log)?;
     let length = file.len();
     let mut next = base_offset(log).unwrap_or(0);
     let mut transactions = AbortReplay::default();
+
     while let Some(found) = file.next_found()? {
         progress(file.position(), length);
         let (position, bytes) = match found {
@@ -56,6 +57,7 @@ pub fn verify_segment(disk: &Disk, log: &Path, mut progress: impl FnMut(u64, u64
             wrong(error.to_string());
             continue;
         }
+
         // The header of a compressed message of format 0 or 1 has neither the first offset nor the count.
         let upgraded = batch.upgraded(DecompressionLimit::for_stored(bytes.len())).ok().flatten();
         let max_timestamp = batch.max_timestamp();
@@ -67,13 +69,15 @@ pub fn verify_segment(disk: &Disk, log: &Path, mut progress: impl FnMut(u64, u64
         if let Err(error) = transactions.apply(&batch) {
             wrong(error.to_string());
         }
+
         next = batch.next_offset();
         let first = report.offsets.map_or(batch.base_offset(), |(first, _)| first);
         report.offsets = Some((first, batch.last_offset()));
         report.batches += 1;
         report.records += u64::try_from(batch.count()).unwrap_or(0);
-        by_last_offset.insert(batch.last_offset(), Place { position, max_timestamp });
+        by_last_offset.insert(batch.last_offset(), IndexedBatch { position, max_timestamp });
     }
+
     for kind in [FileKind::OffsetIndex, FileKind::TimeIndex, FileKind::TxnIndex] {
         let extension = match kind {
             FileKind::OffsetIndex => "index",
@@ -85,6 +89,7 @@ pub fn verify_segment(disk: &Disk, log: &Path, mut progress: impl FnMut(u64, u64
             verify_index(disk, &path, kind, &by_last_offset, &mut report)?;
         }
     }
+
     let path = log.with_extension(names::TXN_INDEX);
     let content = if disk.exists(&path) { disk.read(&path)? } else { Vec::new() };
     if let Ok(mut entries) = txn_index::decode(&content, base_offset(log).unwrap_or(0)) {
@@ -102,7 +107,7 @@ fn verify_index(
     disk: &Disk,
     path: &Path,
     kind: FileKind,
-    batches: &BTreeMap<i64, Place>,
+    batches: &BTreeMap<i64, IndexedBatch>,
     report: &mut SegmentReport,
 ) -> io::Result<()> {
     let (content, damages) = read_small(disk, path, kind)?;
@@ -113,7 +118,8 @@ fn verify_index(
     } as u64;
     let mut found: Vec<Damage> = Vec::new();
     let mut wrong = |position: usize, reason: String| found.push(Damage { position: position as u64, reason });
-    // An index that was made and not used yet is zeros: Apache Kafka puts its room aside.
+
+    // An unused index consists of zeros, because Apache Kafka preallocates it.
     let base = base_offset(path).unwrap_or(0);
     match content {
         SmallFile::OffsetIndex(entries) => {
@@ -122,8 +128,8 @@ fn verify_index(
                 let is_unused = number == 0 && (offset, position) == (base, 0);
                 match batches.get(&offset) {
                     _ if is_unused => {}
-                    Some(place) if place.position == u64::from(position) => {}
-                    Some(place) => wrong(at, format!("offset {offset} is at {}, not at {position}", place.position)),
+                    Some(batch) if batch.position == u64::from(position) => {}
+                    Some(batch) => wrong(at, format!("offset {offset} is at {}, not at {position}", batch.position)),
                     None => wrong(
                         at,
                         format!("no batch ends with offset {offset}, which the index maps to position {position}"),
@@ -137,11 +143,11 @@ fn verify_index(
                 let is_unused = number == 0 && (timestamp, offset) == (0, base);
                 match batches.get(&offset) {
                     _ if is_unused => {}
-                    Some(place) if place.max_timestamp == timestamp => {}
-                    Some(place) => {
+                    Some(batch) if batch.max_timestamp == timestamp => {}
+                    Some(batch) => {
                         wrong(
                             at,
-                            format!("offset {offset} has the timestamp {}, not {timestamp}", place.max_timestamp),
+                            format!("offset {offset} has the timestamp {}, not {timestamp}", batch.max_timestamp),
                         );
                     }
                     None => wrong(
@@ -153,17 +159,19 @@ fn verify_index(
         }
         _ => {}
     }
-    // That an entry is out of order is worth a word where each of them is right by itself.
+
+    // Report an out-of-order entry only if each entry is valid by itself.
     let others: Vec<Damage> =
         damages.into_iter().filter(|damage| found.is_empty() || damage.position >= entries_end).collect();
     report.damages.extend(found.into_iter().chain(others).map(|damage| (path.to_owned(), damage)));
     Ok(())
 }
 
-/// Up to which offset a start believes in a log: all of it after a clean stop, otherwise up to the last checkpoint. Behind that, damage
-/// is the end of the log and no more.
+/// Returns the offset up to which startup trusts a log: its end after a clean shutdown, otherwise its recovery point.
+/// Beyond that offset, corruption only marks the end of the log.
 pub fn believed_to(disk: &Disk, log_dir: &Path, partition: &TopicPartition) -> io::Result<Offset> {
-    // Vltava's clean stop stores the end as the recovery point, which stays true if the mark is restored from a backup.
+    // Vltava's clean shutdown stores the end as the recovery point, which stays true if the marker is restored from a
+    // backup.
     if disk.exists(&log_dir.join(names::CLEAN_SHUTDOWN)) && !disk.exists(&log_dir.join(names::LOGS)) {
         return Ok(Offset::MAX);
     }
@@ -176,17 +184,18 @@ pub fn believed_to(disk: &Disk, log_dir: &Path, partition: &TopicPartition) -> i
     Ok(offsets.get(partition).copied().unwrap_or(0))
 }
 
-/// The first place in a partition's directory where its batches from `from` up to `to` cannot be read, with the file.
+/// Returns the file and position of the first corruption among a partition's batches from `from` up to `to`.
 pub fn first_damage(disk: &Disk, directory: &Path, from: Offset, to: Offset) -> io::Result<Option<(PathBuf, Damage)>> {
     let entries = disk.list(directory)?;
-    let begins = entries.iter().filter_map(|entry| match names::parse_file_name(&entry.name) {
+    let base_offsets = entries.iter().filter_map(|entry| match names::parse_file_name(&entry.name) {
         Some((offset, names::LOG)) => Some(offset),
         _ => None,
     });
-    let mut segments: Vec<Offset> = begins.collect();
+    let mut segments: Vec<Offset> = base_offsets.collect();
     segments.sort_unstable();
+
     for (index, &first) in segments.iter().enumerate() {
-        if segments.get(index + 1).is_some_and(|&behind| behind <= from) {
+        if segments.get(index + 1).is_some_and(|&next_base| next_base <= from) {
             continue;
         }
         let path = directory.join(names::file_name(first, names::LOG));
@@ -244,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_in_order_has_no_damage() {
+    fn valid_segment_has_no_corruption() {
         let disk = Disk::memory();
         let (log, size) = segment(&disk);
         index(&disk, &[(1, size as u32), (2, 2 * size as u32)]);
@@ -254,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_damage_is_found_where_it_matters() {
+    fn first_corruption_is_reported_only_within_the_range() {
         let disk = Disk::memory();
         let (log, size) = segment(&disk);
         let directory = Path::new("/t-0");
@@ -264,12 +273,16 @@ mod tests {
         disk.write_replacing(&log, &content).expect("written");
         let (path, damage) = first_damage(&disk, directory, 0, Offset::MAX).expect("readable").expect("damaged");
         assert_eq!((path, damage.position), (log, size as u64));
-        assert_eq!(first_damage(&disk, directory, 2, Offset::MAX).expect("readable"), None, "nobody reads there");
-        assert_eq!(first_damage(&disk, directory, 0, 1).expect("readable"), None, "a start cuts it off");
+        assert_eq!(
+            first_damage(&disk, directory, 2, Offset::MAX).expect("readable"),
+            None,
+            "the corruption is before the range"
+        );
+        assert_eq!(first_damage(&disk, directory, 0, 1).expect("readable"), None, "recovery truncates it");
     }
 
     #[test]
-    fn a_log_is_believed_up_to_its_last_sync() {
+    fn log_is_trusted_up_to_its_recovery_point() {
         let disk = Disk::memory();
         let (directory, partition) = (Path::new("/data"), TopicPartition::new("t", 0));
         disk.create_dir_all(directory).expect("made");
@@ -284,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn an_index_of_zeros_is_room_that_was_put_aside() {
+    fn preallocated_index_of_zeros_is_valid() {
         let disk = Disk::memory();
         let mut builder = BatchBuilder::new(0);
         for number in 0..4 {
@@ -301,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_that_point_elsewhere_are_named_with_their_positions() {
+    fn wrong_index_entries_are_reported_with_their_positions() {
         let disk = Disk::memory();
         let (log, size) = segment(&disk);
         index(&disk, &[(1, size as u32 + 1), (7, 2 * size as u32 + 5)]);
@@ -311,13 +324,13 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_entry_is_told_once_and_those_behind_it_are_looked_at() {
+    fn wrong_entry_is_reported_once_and_later_entries_are_checked() {
         let disk = Disk::memory();
         let (log, size) = segment(&disk);
         index(&disk, &[(1, size as u32), (0, 0), (2, 2 * size as u32), (9, 9 * size as u32)]);
         let report = verify_segment(&disk, &log, |_, _| {}).expect("readable");
         let positions: Vec<u64> = report.damages.iter().map(|(_, damage)| damage.position).collect();
-        assert_eq!(positions, [24], "a batch ends with offset 0, though nobody puts it there: {report:?}");
+        assert_eq!(positions, [24], "a batch ends with offset 0, though a broker never indexes it: {report:?}");
         index(&disk, &[(1, size as u32), (0, 0), (2, 2 * size as u32)]);
         let report = verify_segment(&disk, &log, |_, _| {}).expect("readable");
         assert_eq!(report.damages.len(), 1, "{report:?}");
@@ -325,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_batch_is_named_and_the_rest_counted() {
+    fn corrupt_batch_is_reported_and_the_others_are_counted() {
         let disk = Disk::memory();
         let (log, size) = segment(&disk);
         let mut content = disk.read(&log).expect("there");

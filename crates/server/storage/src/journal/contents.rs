@@ -1,4 +1,4 @@
-//! What the journal of a stopped node holds, and which segments that is for. Nothing here changes a file.
+//! Reads the journal of a stopped node, and finds the segments that its entries belong to. This module changes no file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -73,7 +73,7 @@ impl Contents {
             return Ok(Contents { files, targets: Vec::new() });
         }
 
-        // Version 1 names no segments, and a corrupt frame can take a name with it.
+        // Version 1 names no segments, and a name can be lost in a corrupt frame.
         if tokens.iter().any(|token| !segments.contains_key(token)) {
             add_marked_segments(disk, directory, &listing, &mut segments)?;
         }
@@ -151,16 +151,19 @@ impl JournalFile {
 
 impl Target {
     fn find(disk: &Disk, directory: &Path, token: u64, name: SegmentName) -> Result<Target, DirectoryError> {
-        let home = directory.join(names::partition_directory(&name.partition));
-        let topic_id = topic_id_in(disk, &home);
+        let partition_path = directory.join(names::partition_directory(&name.partition));
+        let topic_id = topic_id_in(disk, &partition_path);
         let is_same_topic = topic_id == name.topic_id || topic_id.is_zero() || name.topic_id.is_zero();
-        let files = if is_same_topic && disk.exists(&home) { list(disk, &home)? } else { Vec::new() };
+        let files =
+            if is_same_topic && disk.exists(&partition_path) { list(disk, &partition_path)? } else { Vec::new() };
 
         let named = files.iter().filter_map(|file| names::parse_file_name(&file.name));
         let bases: BTreeSet<Offset> = named.filter(|(_, kind)| *kind == names::LOG).map(|(base, _)| base).collect();
         Ok(Target {
             token,
-            path: bases.contains(&name.base_offset).then(|| home.join(names::file_name(name.base_offset, names::LOG))),
+            path: bases
+                .contains(&name.base_offset)
+                .then(|| partition_path.join(names::file_name(name.base_offset, names::LOG))),
             has_log: !bases.is_empty(),
             first_offset: bases.first().copied().unwrap_or(0),
             next_offset: bases.iter().copied().find(|base| *base > name.base_offset).unwrap_or(Offset::MAX),
@@ -179,7 +182,7 @@ pub(crate) fn deleted_logs(disk: &Disk, directory: &Path, listing: &[runtime::En
     deleted.filter_map(identify).collect()
 }
 
-/// Is this log among the [`deleted_logs`]? Their names may be shortened, so a known topic id decides.
+/// Returns true if this log is among the [`deleted_logs`]. Their names may be shortened, so a known topic id decides.
 pub(crate) fn was_deleted(
     deleted: &BTreeSet<(i32, Uuid, String)>,
     partition: &TopicPartition,
@@ -194,8 +197,8 @@ pub(crate) fn was_deleted(
 }
 
 /// Zero if the partition's directory has no valid id.
-pub(crate) fn topic_id_in(disk: &Disk, home: &Path) -> Uuid {
-    let content = disk.read(&home.join(names::PARTITION_METADATA)).unwrap_or_default();
+pub(crate) fn topic_id_in(disk: &Disk, partition_path: &Path) -> Uuid {
+    let content = disk.read(&partition_path.join(names::PARTITION_METADATA)).unwrap_or_default();
     partition_metadata::decode(&content).unwrap_or(Uuid::ZERO)
 }
 
@@ -207,9 +210,13 @@ fn add_marked_segments(
 ) -> Result<(), DirectoryError> {
     for entry in listing.iter().filter(|entry| entry.is_dir) {
         let DirectoryName::Partition(partition) = names::parse_directory(&entry.name) else { continue };
-        let home = directory.join(&entry.name);
-        for (base_offset, token) in list(disk, &home)?.iter().filter_map(|file| parse_marker(&file.name)) {
-            let name = || SegmentName { partition: partition.clone(), topic_id: topic_id_in(disk, &home), base_offset };
+        let partition_path = directory.join(&entry.name);
+        for (base_offset, token) in list(disk, &partition_path)?.iter().filter_map(|file| parse_marker(&file.name)) {
+            let name = || SegmentName {
+                partition: partition.clone(),
+                topic_id: topic_id_in(disk, &partition_path),
+                base_offset,
+            };
             segments.entry(token).or_insert_with(name);
         }
     }

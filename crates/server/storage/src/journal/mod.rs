@@ -40,7 +40,7 @@ use pass::Pass;
 /// Checkpoints change files this often. By then they have fsynced the logs, so freeing a file costs nothing, and
 /// deleted records do not stay in the journal.
 const MAX_PASS_AGE: Duration = Duration::from_secs(60);
-/// A flush starts a thread for each this many logs. The file system merges concurrent fsyncs.
+/// A flush starts one thread per this many logs. The file system merges concurrent fsyncs.
 const LOGS_PER_THREAD: usize = 16;
 const MAX_FLUSH_THREADS: usize = 8;
 /// A round that has filled one frame leaves out logs with this many new bytes. One thread copies all bytes of a round,
@@ -87,7 +87,7 @@ struct Files {
 /// The result of [`sync_through_journal`].
 #[derive(Debug)]
 pub struct JournalRound {
-    /// For each log: is it durable up to the end that it had at the call? The others need [`Log::sync`].
+    /// For each log, whether it is durable up to the end that it had at the call. The others need [`Log::sync`].
     pub is_durable: Vec<bool>,
     /// Work for another thread, without which the journal fills up.
     pub flush: Option<JournalFlush>,
@@ -99,9 +99,9 @@ pub struct JournalRound {
 pub struct JournalFlush(Arc<Health>);
 
 impl JournalFlush {
-    /// Waits for the disk.
+    /// Runs the flush. Blocks on disk I/O.
     pub fn run(self) -> Result<(), StorageError> {
-        let _turn = self.0.journal.freeing.lock();
+        let _freeing = self.0.journal.freeing.lock();
         self.0.journal.free_spare(&self.0)
     }
 }
@@ -120,9 +120,9 @@ pub fn sync_through_journal(logs: &[Arc<Log>]) -> JournalRound {
     let Some(health) = logs.first().map(|log| log.health()) else { return round };
     let mut files = health.journal.files.lock();
     let Some(files) = files.as_mut().filter(|it| !it.is_draining && !it.is_stopped) else { return round };
-    // The little room that is left is for the logs.
+    // When disk space is low, leave it to the logs.
     if health.room() < Room::Scarce {
-        // `Log::sync` reports a failure, and needs no room.
+        // `Log::sync` reports a failure, and needs no disk space.
         let _ = files.write_round(&health, logs, &mut round.is_durable);
         files.publish_size(&health);
     }
@@ -169,7 +169,7 @@ impl Journal {
 
     /// Removes the files. Follows [`Journal::stop`] and an fsync of all logs.
     pub(crate) fn close(&self, health: &Health) -> Result<(), StorageError> {
-        let _turn = self.freeing.lock();
+        let _freeing = self.freeing.lock();
         self.files.lock().take().map_or(Ok(()), |mut files| files.remove(health))
     }
 
@@ -221,7 +221,7 @@ impl Journal {
     /// Fsyncs all logs that depend on the journal and removes its files, unless that has happened since the caller read
     /// [`Journal::drains`].
     pub(crate) fn drain_after(&self, health: &Arc<Health>, drains: u64) -> Result<(), StorageError> {
-        let _turn = self.freeing.lock();
+        let _freeing = self.freeing.lock();
         let mut guard = self.files.lock();
         let Some(files) = guard.as_mut().filter(|_| self.drains() == drains) else { return Ok(()) };
         self.drains.fetch_add(1, Ordering::AcqRel);
@@ -245,7 +245,7 @@ impl Journal {
 
     /// Changes files once the current one is old. A journal without rounds shrinks, and is then removed.
     pub(crate) fn checkpoint(&self, health: &Arc<Health>) -> Result<(), StorageError> {
-        let _turn = self.freeing.lock();
+        let _freeing = self.freeing.lock();
         if !self.files.lock().as_ref().is_some_and(Files::is_old) {
             return Ok(());
         }
@@ -339,7 +339,7 @@ impl Files {
             return Ok(());
         }
 
-        // The frame may exceed the file's limit: a truncation cannot wait for room, and each token is withdrawn once.
+        // The frame may exceed the file's limit: a truncation cannot wait for space, and each token is withdrawn once.
         health.insist(StorageError::is_full, || {
             let mut frame = Frame::with_capacity(tokens.len(), 0);
             tokens.iter().for_each(|token| frame.add_withdrawal(*token));

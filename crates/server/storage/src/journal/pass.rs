@@ -76,7 +76,7 @@ impl Pass {
         self.file.is_some()
     }
 
-    /// Has another program removed, replaced or truncated the file?
+    /// Returns true if another program has removed, replaced or truncated the file.
     pub(super) fn is_lost(&self, disk: &Disk) -> bool {
         self.file.as_ref().is_some_and(|file| {
             disk.file_identity(&self.path).ok() != Some(self.identity)
@@ -84,7 +84,7 @@ impl Pass {
         })
     }
 
-    /// Does the file say which segment this token stands for?
+    /// Returns true if the file maps this token to its segment.
     pub(super) fn names_segment(&self, token: u64) -> bool {
         self.dependents.contains_key(&token)
     }
@@ -112,7 +112,7 @@ impl Pass {
         self.dependents.values().filter_map(|(log, end)| Some((log.upgrade()?, *end))).collect()
     }
 
-    /// Appends a frame durably. After a write to a full disk, the next frame takes the same place.
+    /// Appends a frame durably. After a write fails on a full disk, the next frame uses the same position.
     pub(super) fn write(
         &mut self,
         disk: &Disk,
@@ -141,7 +141,7 @@ impl Pass {
         Ok(())
     }
 
-    /// No log depends on the file any more. It keeps the length that this pass has used.
+    /// Frees the file once no log depends on it. It keeps the length that this pass has used.
     pub(super) fn free(&mut self, health: &Health) -> Result<(), StorageError> {
         if let Some(file) = self.file.as_ref().filter(|_| self.length > 0) {
             health.check()?;
@@ -151,7 +151,7 @@ impl Pass {
             {
                 self.failed(health, "write", error);
                 health.check()?;
-                // The disk is full, and cutting the file to nothing needs no room.
+                // The disk is full, and truncating the file to zero needs no space.
                 self.position = 0;
             }
             file.set_len(self.position).map_err(|error| self.failed(health, "truncate", error))?;
@@ -170,14 +170,15 @@ impl Pass {
         }
         let file = disk.open(&self.path, Open::Create).map_err(|error| self.failed(health, "create", error))?;
         self.identity = disk.file_identity(&self.path).unwrap_or_default();
-        // The guard comes second and goes first, so a guard without a journal shows that the journal was removed.
+        // The guard is created second and removed first, so a guard without a journal shows that the journal was
+        // removed.
         let guarded = disk.create_dir_all(&self.path.with_file_name(names::JOURNAL_GUARD));
         guarded.map_err(|error| self.failed(health, "create", error))?;
         self.sync(health, self.path.parent().map_or(Ok(()), |directory| disk.sync_dir(directory)))?;
         Ok(self.file.insert(file).clone())
     }
 
-    /// A failed fsync takes the directory offline, on a full disk too: nobody can tell what the disk holds.
+    /// A failed fsync takes the directory offline, even on a full disk, because the disk's content is then unknown.
     fn sync(&self, health: &Health, result: io::Result<()>) -> Result<(), StorageError> {
         result.map_err(|error| StorageError::io("sync", &self.path, error)).inspect_err(|error| health.fail(error))
     }

@@ -1,5 +1,5 @@
 //! Decides whether a journal entry may be written into a segment. The files may be copies from different moments, or
-//! another program may have written them, so the entry must prove its place:
+//! another program may have written them, so the entry must meet three conditions:
 //!
 //! 1. The batch that it continues ends at its position. So it leaves no hole.
 //! 2. None of its batches would overwrite another intact one.
@@ -30,12 +30,12 @@ impl Replay {
         Replay { file, next_offset, placed_end: None, walked: (0, 0) }
     }
 
-    /// The segment has this entry now.
+    /// Records that the segment now has this entry.
     pub(crate) fn note_placed(&mut self, entry: &Appended<'_>) {
         self.placed_end = Some(entry.position + entry.bytes.len() as u64);
     }
 
-    /// May this entry be written?
+    /// Returns true if this entry may be written.
     pub(crate) fn accepts(&mut self, entry: &Appended<'_>) -> io::Result<bool> {
         if canary::planted("replay-trusts-entry") {
             return Ok(true);
@@ -68,7 +68,8 @@ impl Replay {
         Ok(matches!(headers.next()?, Step::Batch(_, header) if BatchId::of(&header) == previous))
     }
 
-    /// Version 1 does not name the previous batch. Do the segment's batches lead to this position, and precede this offset?
+    /// Returns true if the segment's batches end at this position and precede this offset. Version 1 needs this check,
+    /// because it does not name the previous batch.
     fn has_boundary(&mut self, position: u64, offset: Offset) -> io::Result<bool> {
         if self.walked.0 > position {
             self.walked = (0, 0);
@@ -80,7 +81,7 @@ impl Replay {
         Ok(self.walked.0 == position && self.walked.1 <= offset)
     }
 
-    /// Does the segment have an intact batch here that is not this one?
+    /// Returns true if the segment has a different intact batch at this position.
     fn has_other_batch(&self, position: u64, length: u64, batch: &BatchView<'_>) -> io::Result<bool> {
         let mut batches = WholeBatches::new(self.file.clone(), position, length).reading(HEADER_LENGTH);
         let Step::Batch(_, found) = batches.next()? else { return Ok(false) };

@@ -1,4 +1,4 @@
-//! What is remembered of one producer.
+//! The state of one producer.
 
 use batch::{EndTransactionMarker, Header, NO_PRODUCER_EPOCH, NO_SEQUENCE};
 use types::{NO_OFFSET, NO_TIMESTAMP, Offset, TimestampMs, canary};
@@ -8,8 +8,8 @@ use crate::error::StorageError;
 use crate::format::producer_snapshot::SnapshotEntry;
 use crate::log::Origin;
 
-/// So many batches of a producer can come again and are recognized: as many as a producer may have in flight.
-const REMEMBERED: usize = 5;
+/// The number of batches kept for duplicate detection. It equals a producer's maximum number of in-flight batches.
+const RETAINED_BATCHES: usize = 5;
 
 /// A batch that is in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -27,23 +27,23 @@ impl LastBatch {
 
     fn first_sequence(&self) -> i32 {
         let first = i64::from(self.last_sequence) - i64::from(self.offset_delta);
-        // Below zero, the numbering had begun anew inside the batch.
+        // A negative value means that the sequence number wrapped around inside the batch.
         if first < 0 { (first + i64::from(i32::MAX) + 1) as i32 } else { first as i32 }
     }
 }
 
-/// One producer. The default is one of which nothing is known.
+/// The state of one producer. The default is an unknown producer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ProducerEntry {
     pub epoch: i16,
     pub coordinator_epoch: i32,
     pub last_timestamp: TimestampMs,
     pub transaction_start: Option<Offset>,
-    /// Where it wrote last: who wrote longest ago has the lowest.
+    /// The offset of its last write. The producer that has been idle longest has the lowest.
     pub last_use: Offset,
-    /// When it was first seen to have written nothing since the look before.
+    /// The time of the first expiration check since its last write.
     idle_since: Option<TimestampMs>,
-    batches: [LastBatch; REMEMBERED],
+    batches: [LastBatch; RETAINED_BATCHES],
     count: u8,
 }
 
@@ -56,7 +56,7 @@ impl Default for ProducerEntry {
             transaction_start: None,
             last_use: NO_OFFSET,
             idle_since: None,
-            batches: [LastBatch::default(); REMEMBERED],
+            batches: [LastBatch::default(); RETAINED_BATCHES],
             count: 0,
         }
     }
@@ -101,33 +101,36 @@ impl ProducerEntry {
         &self.batches[..usize::from(self.count)]
     }
 
-    /// The last sequence number, -1 where no batch of this epoch is known.
+    /// The last sequence number, or -1 if no batch of this epoch is known.
     pub(crate) fn last_sequence(&self) -> i32 {
         self.batches().last().map_or(NO_SEQUENCE, |batch| batch.last_sequence)
     }
 
-    /// Looks whether it has written since the last look; has it not for all the time since `expired_before`? The times of its records
-    /// do not matter: they may be as old as they like. A producer that was read from the disk is seen for the first time.
+    /// Returns true if the producer has no open transaction and has been idle since `expired_before`. Record timestamps
+    /// are ignored, because they can be arbitrarily old. For a producer loaded from disk, the idle time starts at the
+    /// first check.
     pub(super) fn has_expired(&mut self, now: TimestampMs, expired_before: TimestampMs) -> bool {
         let idle_since = *self.idle_since.get_or_insert(now);
         self.transaction_start.is_none() && idle_since <= expired_before
     }
 
     fn note_use(&mut self, offset: Offset) {
-        (self.last_use, self.idle_since) = (offset, None);
+        self.last_use = offset;
+        self.idle_since = None;
     }
 
     pub(crate) fn duplicate(&self, batch: &Header) -> Option<LastBatch> {
         if batch.producer_epoch() != self.epoch {
             return None;
         }
-        let (first, last) = (batch.base_sequence(), batch.last_sequence());
+        let first = batch.base_sequence();
+        let last = batch.last_sequence();
         self.batches().iter().find(|known| known.first_sequence() == first && known.last_sequence == last).copied()
     }
 
     fn remember(&mut self, batch: LastBatch) {
-        let remembered = if canary::planted("dedup-window-of-four") { REMEMBERED - 1 } else { REMEMBERED };
-        if usize::from(self.count) == remembered {
+        let retained = if canary::planted("dedup-window-of-four") { RETAINED_BATCHES - 1 } else { RETAINED_BATCHES };
+        if usize::from(self.count) == retained {
             self.batches.rotate_left(1);
             self.count -= 1;
         }
@@ -153,14 +156,15 @@ impl ProducerEntry {
         });
     }
 
-    /// Remembers the batches before its last one, where this one knows them.
+    /// Copies the earlier batches from `known`, if it has the same epoch and the same last batch.
     pub(super) fn recall(&mut self, known: &ProducerEntry) {
         if self.epoch == known.epoch && self.batches().last() == known.batches().last() {
-            (self.batches, self.count) = (known.batches, known.count);
+            self.batches = known.batches;
+            self.count = known.count;
         }
     }
 
-    /// Takes in a batch that passed the checks, at the offsets in its header.
+    /// Applies a validated batch, at the offsets in its header.
     pub(super) fn append(&mut self, producer_id: i64, batch: &Header, origin: Origin) -> Result<Applied, StorageError> {
         if self.transaction_start.is_some() && !batch.is_transactional() && origin != Origin::Replication {
             let reason = "a batch outside of the producer's open transaction";
@@ -176,7 +180,7 @@ impl ProducerEntry {
         Ok(Applied::Plain)
     }
 
-    /// Takes in a marker that passed the checks. A marker without a transaction changes nothing that readers see.
+    /// Applies a validated marker. A marker without an open transaction has no effect on readers.
     pub(super) fn end_transaction(
         &mut self,
         producer_id: i64,

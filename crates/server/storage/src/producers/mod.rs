@@ -1,8 +1,8 @@
-//! The idempotent producers of a log: what each wrote last, and the transaction it has open.
+//! The producer state of a log: the last batches and the open transaction of each idempotent producer.
 //!
-//! A producer's batches carry its id, its epoch and consecutive sequence numbers. The last five batches are remembered: a batch
-//! that comes again is answered with the offsets it has (`entry`); one that leaves a gap, or comes from an older incarnation, is
-//! refused (`sequence`). The state is rebuilt from the log, beginning at a snapshot file.
+//! A producer's batches carry its id, its epoch and consecutive sequence numbers. The last five batches are kept, so a
+//! duplicate gets its original offsets in the response (`entry`). A batch with a sequence gap or an older epoch is
+//! rejected (`sequence`). The state is rebuilt from the log, starting at a snapshot file.
 
 mod entry;
 mod sequence;
@@ -23,17 +23,17 @@ use crate::log::Origin;
 /// from another cluster, whose producer ids may be given out again here. To Apache Kafka it is an ordinary abort marker.
 pub const RESET_PRODUCER_ID: i64 = i64::MAX;
 
-/// Is this the marker of [`RESET_PRODUCER_ID`]?
+/// Returns true if this is the marker of [`RESET_PRODUCER_ID`].
 pub(crate) fn is_reset(batch: &Header) -> bool {
     batch.producer_id() == RESET_PRODUCER_ID && batch.is_control()
 }
 
-/// Proof that the transaction coordinator was asked whether a producer's transaction includes this partition. It is good for the
-/// first batch of that transaction only (KIP-890).
+/// Proof that the transaction coordinator was queried whether a producer's transaction includes this partition. It is
+/// valid only for the first batch of that transaction (KIP-890).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VerificationGuard(u64);
 
-/// By producer: the offset of its last record, `None` where its last word is a marker; its epoch.
+/// By producer id: the offset of its last record (`None` if it has no batch in its epoch), and its epoch.
 pub(crate) type LastRecords = HashMap<i64, (Option<Offset>, i16)>;
 
 /// A producer as DescribeProducers shows it.
@@ -43,11 +43,11 @@ pub struct ActiveProducer {
     pub producer_id: i64,
     /// Its epoch.
     pub epoch: i16,
-    /// Sequence number of its last record, -1 where none is known.
+    /// The sequence number of its last record, or -1 if unknown.
     pub last_sequence: i32,
     /// When it last wrote.
     pub last_timestamp: TimestampMs,
-    /// Epoch of the coordinator that ended its last transaction, -1 where none is known.
+    /// The epoch of the coordinator that ended its last transaction, or -1 if unknown.
     pub coordinator_epoch: i32,
     /// First offset of its open transaction.
     pub transaction_start: Option<Offset>,
@@ -62,10 +62,10 @@ pub(crate) struct CompletedTransaction {
     pub aborted: bool,
 }
 
-/// What a batch did to its producer.
+/// The effect of a batch on its producer's transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Applied {
-    /// Nothing that matters to transactions.
+    /// The batch neither starts nor ends a transaction.
     Plain,
     /// It is the first of a transaction.
     Started,
@@ -73,7 +73,7 @@ pub(crate) enum Applied {
     Completed(CompletedTransaction),
 }
 
-/// A transaction that waits for the coordinator's word.
+/// A transaction that awaits verification by the coordinator.
 #[derive(Clone, Copy, Debug)]
 struct Verification {
     guard: VerificationGuard,
@@ -83,7 +83,7 @@ struct Verification {
     since: TimestampMs,
 }
 
-/// Undoes [`Producers::apply`] when the write that it announced failed.
+/// Undoes [`Producers::apply`] if the write of the batch fails.
 #[derive(Debug)]
 pub(crate) struct Undo {
     producer_id: i64,
@@ -98,7 +98,7 @@ pub(crate) struct Producers {
     open: BTreeSet<(Offset, i64)>,
     verifications: HashMap<i64, Verification>,
     next_guard: u64,
-    /// Offset after the last batch that is in here.
+    /// The offset after the last applied batch.
     end: Offset,
     /// Offsets of the snapshot files.
     pub(crate) snapshots: BTreeSet<Offset>,
@@ -139,7 +139,7 @@ impl Producers {
         self.entries.is_empty()
     }
 
-    /// Adds what is known of the batches before the last of each producer.
+    /// Restores the batches that precede each producer's last one from `known`.
     pub(crate) fn recall(&mut self, known: &HashMap<i64, ProducerEntry>) {
         for (producer_id, entry) in &mut self.entries {
             if let Some(known) = known.get(producer_id) {
@@ -148,27 +148,27 @@ impl Producers {
         }
     }
 
-    /// How many are remembered.
+    /// The number of producers.
     pub(crate) fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Would one more producer evict idle ones?
+    /// Returns true if one more producer would evict idle ones.
     pub(crate) fn is_full(&self) -> bool {
         self.entries.len() >= self.limit
     }
 
-    /// Is anything remembered of this one?
+    /// Returns true if this producer has an entry or a pending verification.
     pub(crate) fn knows(&self, producer_id: i64) -> bool {
         self.entries.contains_key(&producer_id) || self.verifications.contains_key(&producer_id)
     }
 
-    /// Does a transaction wait for the coordinator's word? No snapshot has that.
+    /// Returns true if a transaction awaits verification. Snapshots do not store that state.
     pub(crate) fn is_verifying(&self) -> bool {
         !self.verifications.is_empty()
     }
 
-    /// About how much memory they take.
+    /// The approximate memory usage in bytes.
     pub(crate) fn bytes(&self) -> usize {
         table_bytes(&self.entries) + table_bytes(&self.verifications)
     }
@@ -207,7 +207,7 @@ impl Producers {
         self.open.first().map_or(completed.last_offset + 1, |(offset, _)| *offset)
     }
 
-    /// Has this incarnation of the producer an open transaction?
+    /// Returns true if the producer has an open transaction in this epoch.
     pub(crate) fn has_open_transaction(&self, producer_id: i64, epoch: i16) -> bool {
         self.entries.get(&producer_id).is_some_and(|entry| entry.epoch == epoch && entry.transaction_start.is_some())
     }
@@ -221,7 +221,7 @@ impl Producers {
         {
             return Ok(());
         }
-        // Of an older incarnation more is known than that its guard has ended (KAFKA-19690).
+        // An older epoch gets the more specific error, although its guard is invalid too (KAFKA-19690).
         if let Some(entry) = self.entries.get(&producer_id)
             && batch.producer_epoch() < entry.epoch
         {
@@ -236,7 +236,7 @@ impl Producers {
         Err(StorageError::InvalidTxnState { producer_id, reason })
     }
 
-    /// Begins to verify a producer's transaction; `None` where it is open in this log already.
+    /// Starts verifying a producer's transaction. Returns `None` if it is already open in this log.
     pub(crate) fn begin_verification(
         &mut self,
         producer_id: i64,
@@ -251,6 +251,7 @@ impl Producers {
         if self.verifications.len() >= self.limit && !self.verifications.contains_key(&producer_id) {
             self.forget_unverified();
         }
+
         let next_guard = &mut self.next_guard;
         let verification = self.verifications.entry(producer_id).or_insert_with(|| {
             *next_guard += 1;
@@ -258,14 +259,16 @@ impl Producers {
             Verification { guard, lowest_sequence: sequence, epoch, supports_epoch_bump, since: now }
         });
         if epoch > verification.epoch {
-            (verification.epoch, verification.lowest_sequence) = (epoch, sequence);
+            verification.epoch = epoch;
+            verification.lowest_sequence = sequence;
         } else if epoch == verification.epoch {
             verification.lowest_sequence = verification.lowest_sequence.min(sequence);
         }
         Some(verification.guard)
     }
 
-    /// Checks a batch that is about to be appended at its offsets, and takes it in. The caller undoes that if the write fails.
+    /// Validates and applies a batch that is about to be appended at its offsets. The caller undoes this if the write
+    /// fails.
     pub(crate) fn apply(
         &mut self,
         batch: &Header,
@@ -280,6 +283,7 @@ impl Producers {
                 return Ok((Applied::Plain, Undo { producer_id, before: None }));
             }
         }
+
         let slot = self.entries.get_mut(&producer_id);
         let mut entry = slot.as_deref().cloned().unwrap_or_default();
         let applied = match marker {
@@ -300,6 +304,7 @@ impl Producers {
                 entry.append(producer_id, batch, origin)?
             }
         };
+
         let transaction_start = entry.transaction_start;
         let before = match slot {
             Some(slot) => Some(std::mem::replace(slot, entry)),
@@ -321,7 +326,7 @@ impl Producers {
         Ok((applied, Undo { producer_id, before }))
     }
 
-    /// All that is known of a transaction is the epoch of its producer.
+    /// Records only the producer epoch of a batch, when nothing else is known about its transaction.
     pub(crate) fn note_epoch(&mut self, batch: &Header) {
         let entry = self.entries.entry(batch.producer_id()).or_default();
         if batch.producer_epoch() > entry.epoch {
@@ -331,7 +336,7 @@ impl Producers {
         entry.last_use = entry.last_use.max(batch.last_offset());
     }
 
-    /// Takes back what [`Producers::apply`] did; the latest first.
+    /// Reverts [`Producers::apply`]. Several calls must be reverted in reverse order.
     pub(crate) fn undo(&mut self, undo: Undo) {
         let transaction_start = undo.before.as_ref().and_then(|it| it.transaction_start);
         let undone = match undo.before {
@@ -341,8 +346,8 @@ impl Producers {
         self.move_transaction_start(undo.producer_id, undone.and_then(|it| it.transaction_start), transaction_start);
     }
 
-    /// Forgets the producers that were idle since before a moment and have no open transaction. How long they are idle is seen from
-    /// one call to the next.
+    /// Removes the producers that have been idle since `expired_before` and have no open transaction. Idle time is
+    /// measured between calls.
     pub(crate) fn expire(&mut self, now: TimestampMs, expired_before: TimestampMs) {
         self.entries.retain(|_, entry| !entry.has_expired(now, expired_before));
         self.verifications.retain(|_, verification| verification.since > expired_before);
@@ -350,19 +355,19 @@ impl Producers {
         self.verifications.shrink_to_fit();
     }
 
-    /// Makes room: a tenth of the questions, those asked longest ago. Their answers come too late, and the producers ask again.
+    /// Evicts the oldest tenth of the pending verifications. Their guards become invalid, and the producers retry.
     fn forget_unverified(&mut self) {
-        let mut asked: Vec<(TimestampMs, i64)> = self.verifications.iter().map(|(&id, it)| (it.since, id)).collect();
-        let count = (self.limit / 10).clamp(1, asked.len());
-        if count < asked.len() {
-            asked.select_nth_unstable(count);
+        let mut pending: Vec<(TimestampMs, i64)> = self.verifications.iter().map(|(&id, it)| (it.since, id)).collect();
+        let count = (self.limit / 10).clamp(1, pending.len());
+        if count < pending.len() {
+            pending.select_nth_unstable(count);
         }
-        for (_, id) in &asked[..count] {
+        for (_, id) in &pending[..count] {
             self.verifications.remove(id);
         }
     }
 
-    /// Makes room: a tenth of the producers, those idle longest.
+    /// Evicts the tenth of the producers that have been idle longest.
     fn forget_idle(&mut self) {
         let mut idle: Vec<(Offset, i64)> = self
             .entries
@@ -379,7 +384,7 @@ impl Producers {
         }
     }
 
-    /// The last word of each producer.
+    /// The last record offset and the epoch of each producer.
     pub(crate) fn last_records(&self) -> LastRecords {
         let last = |entry: &ProducerEntry| entry.batches().last().map(|batch| batch.last_offset);
         self.entries.iter().map(|(&id, entry)| (id, (last(entry), entry.epoch))).collect()
@@ -404,7 +409,7 @@ impl Producers {
     }
 }
 
-/// A table has a power of two of places, and a byte beside each.
+/// A hash table has a power-of-two number of slots, each with one control byte.
 fn table_bytes<V>(table: &HashMap<i64, V>) -> usize {
     match table.capacity() {
         0 => 0,

@@ -1,7 +1,8 @@
-//! Why a producer's batch is refused: an older epoch, a sequence number that does not follow, a marker of a deposed coordinator.
+//! Validates a producer's batches. Rejects an older epoch, an out-of-order sequence number, and a marker from a fenced
+//! coordinator.
 //!
-//! Batches that come by replication or recovery were checked by their leader and are taken as they are. A producer of which
-//! nothing is known (its records expired, or it is new) may begin with any number.
+//! Batches from replication or recovery were validated by their leader and are accepted unchecked. An unknown producer
+//! (new or expired) may start with any sequence number.
 
 use batch::{EndTransactionMarker, Header, NO_PRODUCER_EPOCH};
 
@@ -16,23 +17,26 @@ pub(super) fn check_batch(
     batch: &Header,
     origin: Origin,
 ) -> Result<(), StorageError> {
-    let (producer_id, epoch) = (batch.producer_id(), batch.producer_epoch());
+    let producer_id = batch.producer_id();
+    let epoch = batch.producer_epoch();
     if epoch < entry.epoch && origin != Origin::Replication && !types::canary::planted("fence-skipped") {
         return Err(StorageError::InvalidProducerEpoch { producer_id, epoch, current: entry.epoch });
     }
     if origin != Origin::Client {
         return Ok(());
     }
+
     let sequence = batch.base_sequence();
     let out_of_order = |last_sequence| Err(StorageError::OutOfOrderSequence { producer_id, sequence, last_sequence });
     if let Some(verification) = verification {
-        // The first batch of the transaction is still on its way: a later one must not overtake it.
+        // The first batch of the transaction is still in flight, and a later one must not overtake it.
         let unknown = entry.batches().is_empty() && entry.epoch == NO_PRODUCER_EPOCH;
         let must_begin = verification.supports_epoch_bump && unknown && sequence != 0;
         if must_begin || (epoch == verification.epoch && sequence > verification.lowest_sequence) {
             return out_of_order(verification.lowest_sequence);
         }
     }
+
     if entry.epoch == NO_PRODUCER_EPOCH {
         return Ok(());
     }
@@ -53,16 +57,18 @@ pub(super) fn check_marker(
     if origin == Origin::Replication {
         return Ok(());
     }
-    let (producer_id, epoch) = (batch.producer_id(), batch.producer_epoch());
-    // With transaction version 2 each transaction has an epoch of its own: its marker carries the next one. The same epoch is
-    // a marker that comes again, harmless as long as no transaction has begun in that epoch.
+    let producer_id = batch.producer_id();
+    let epoch = batch.producer_epoch();
+    // With transaction version 2, each transaction has its own epoch, and its marker carries the next one. A marker
+    // with the same epoch is a retry, which is harmless unless a transaction has started in that epoch.
     let strict = matches!(origin, Origin::Coordinator { transaction_version: 2.. });
     let repeated = epoch == entry.epoch && entry.transaction_start.is_some();
     if epoch < entry.epoch || (strict && repeated) {
         return Err(StorageError::InvalidProducerEpoch { producer_id, epoch, current: entry.epoch });
     }
     if entry.coordinator_epoch > marker.coordinator_epoch {
-        let (epoch, current) = (marker.coordinator_epoch, entry.coordinator_epoch);
+        let epoch = marker.coordinator_epoch;
+        let current = entry.coordinator_epoch;
         return Err(StorageError::TransactionCoordinatorFenced { producer_id, epoch, current });
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! The sequence rules as a table, the window of five, the life of a transaction, and the snapshot.
+//! Tests of sequence validation, duplicate detection, transactions and snapshots.
 
 use batch::{BatchBuilder, BatchView, EndTransactionMarker, Header};
 use proptest::prelude::*;
@@ -55,7 +55,7 @@ fn sequence_rules_are_kafkas() {
     assert_eq!(
         send(&mut producers, &data(1, 0, 12, 1, 6, false)),
         Err(ErrorCode::InvalidProducerEpoch),
-        "an older incarnation"
+        "an older epoch"
     );
     assert!(producers.apply(&data(1, 0, 12, 1, 6, false), None, Origin::Replication).is_ok(), "its leader had checked");
     assert!(send(&mut producers, &data(2, 0, i32::MAX - 1, 2, 7, false)).is_ok());
@@ -117,7 +117,7 @@ fn transaction_lives_from_its_first_batch_to_its_marker() {
     assert_eq!(producers.open_transactions().count(), 0);
     let fenced = producers.apply(&marker(1, 0, 8), end(true, 2), coordinator).err().unwrap();
     assert_eq!(fenced.code(), ErrorCode::TransactionCoordinatorFenced);
-    assert!(producers.apply(&marker(1, 0, 8), end(true, 3), coordinator).is_ok(), "a marker may come again");
+    assert!(producers.apply(&marker(1, 0, 8), end(true, 3), coordinator).is_ok(), "a marker may be retried");
 }
 
 #[test]
@@ -151,7 +151,7 @@ fn first_batch_of_a_transaction_needs_its_guard() {
     assert!(producers.check_verified(&data(1, 0, 1, 1, 1, true), None).is_ok(), "the transaction is open now");
     assert_eq!(producers.begin_verification(1, 0, 1, false, 10), None);
     producers.apply(&marker(1, 0, 2), end(true, 0), Origin::Coordinator { transaction_version: 0 }).unwrap();
-    assert!(producers.check_verified(&batch, Some(guard)).is_err(), "an old guard is worth nothing");
+    assert!(producers.check_verified(&batch, Some(guard)).is_err(), "an old guard is invalid");
 }
 
 #[test]
@@ -167,14 +167,14 @@ fn failed_write_leaves_the_producers_as_they_were() {
 }
 
 #[test]
-fn questions_that_nobody_waits_for_make_room_for_others() {
+fn oldest_verifications_are_evicted_at_the_limit() {
     let mut producers = Producers::new(0, 10);
     for id in 0..25 {
         assert!(producers.begin_verification(id, 0, 0, true, id).is_some());
         assert!(producers.verifications.len() <= 10);
     }
     assert!(producers.verifications.contains_key(&24), "the newest stays");
-    assert!(!producers.verifications.contains_key(&0), "the oldest went");
+    assert!(!producers.verifications.contains_key(&0), "the oldest is evicted");
 }
 
 #[test]
@@ -185,10 +185,11 @@ fn idle_producers_are_forgotten_and_open_transactions_are_not() {
     }
     send(&mut producers, &data(9, 0, 0, 1, 9, false)).unwrap();
     let left: Vec<_> = producers.active().iter().map(|producer| producer.producer_id).collect();
-    assert_eq!(left, [0, 2, 3, 9], "the one idle longest made room");
+    assert_eq!(left, [0, 2, 3, 9], "the longest-idle one is evicted");
     let left = |producers: &Producers| -> Vec<i64> { producers.active().iter().map(|it| it.producer_id).collect() };
-    // Their records are fifty years old, which says nothing about them.
-    let (now, day) = (1_700_000_000_000, 86_400_000);
+    // The record timestamps are fifty years old, which must not expire the producers.
+    let now = 1_700_000_000_000;
+    let day = 86_400_000;
     producers.expire(now, now - day);
     assert_eq!(left(&producers), [0, 2, 3, 9]);
     send(&mut producers, &data(3, 0, 1, 1, 10, false)).unwrap();
@@ -197,13 +198,14 @@ fn idle_producers_are_forgotten_and_open_transactions_are_not() {
 }
 
 #[test]
-fn producers_of_a_snapshot_are_seen_for_the_first_time() {
+fn idle_time_restarts_after_loading_a_snapshot() {
     let mut producers = Producers::new(0, 4);
     send(&mut producers, &data(1, 0, 0, 1, 0, false)).unwrap();
     let mut read = Producers::from_snapshot(&producers.to_snapshot(), 1, 4).unwrap();
-    let (now, day) = (1_700_000_000_000, 86_400_000);
+    let now = 1_700_000_000_000;
+    let day = 86_400_000;
     read.expire(now, now - day);
-    assert!(read.duplicate(&data(1, 0, 0, 1, 5, false)).is_some(), "what it sends again is still recognized");
+    assert!(read.duplicate(&data(1, 0, 0, 1, 5, false)).is_some(), "a duplicate is still detected");
     read.expire(now + day, now);
     assert!(read.active().is_empty());
 }

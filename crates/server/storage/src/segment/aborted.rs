@@ -1,4 +1,4 @@
-//! The aborted transactions that end in a segment: in memory once somebody has asked, and in `.txnindex`.
+//! The aborted transactions that end in a segment. They are stored in `.txnindex`, and cached on first use.
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ impl Segment {
         Ok(aborted)
     }
 
-    /// The same as far as the file can be read, and whether that is all of it.
+    /// Returns the aborted transactions that can be decoded, and whether the whole file was valid.
     pub(crate) fn readable_aborted(&self) -> Result<(Arc<Vec<AbortedTransaction>>, bool), StorageError> {
         match self.aborted() {
             Ok(aborted) => Ok((aborted, true)),
@@ -38,8 +38,8 @@ impl Segment {
         }
     }
 
-    /// Replaces the aborted transactions, in memory and in the file. That is synced before it takes the place of the old one, some entries of
-    /// which may have been promised.
+    /// Replaces the aborted transactions, in memory and in the file. The new file is fsynced before it replaces the old
+    /// one, whose entries may already be covered by a checkpoint.
     pub(crate) fn set_aborted(&self, aborted: Vec<AbortedTransaction>) -> Result<(), StorageError> {
         let name = self.name(names::TXN_INDEX);
         if aborted.is_empty() {
@@ -49,12 +49,14 @@ impl Segment {
         }
         self.home.remove(&self.name(names::TXN_CHECKSUM))?;
         let mut parts = self.parts.write();
-        (parts.aborted, parts.aborted_unsynced, parts.aborted_unwritten) = (Some(aborted.into()), true, false);
+        parts.aborted = Some(aborted.into());
+        parts.aborted_unsynced = true;
+        parts.aborted_unwritten = false;
         Ok(())
     }
 
-    /// Adds an aborted transaction, in memory and in the file. A full disk is no reason to stop: recovery finds the transaction in the
-    /// batches, and no checkpoint is taken before the file has it.
+    /// Adds an aborted transaction, in memory and in the file. A full disk is not an error: recovery finds the
+    /// transaction in the batches, and no checkpoint is taken until the file has it.
     pub(crate) fn add_aborted(&self, transaction: AbortedTransaction) -> Result<(), StorageError> {
         let known = self.aborted()?;
         let unwritten = self.parts.read().aborted_unwritten || self.append_aborted(known.len(), transaction)?;
@@ -63,11 +65,12 @@ impl Segment {
         // With the old reference gone, the list is copied only while a reader holds it.
         parts.aborted = None;
         Arc::make_mut(parts.aborted.insert(known)).push(transaction);
-        (parts.aborted_unsynced, parts.aborted_unwritten) = (true, unwritten);
+        parts.aborted_unsynced = true;
+        parts.aborted_unwritten = unwritten;
         Ok(())
     }
 
-    /// True: there was no room.
+    /// Appends an entry to the file. Returns true if the disk was full.
     fn append_aborted(&self, known: usize, transaction: AbortedTransaction) -> Result<bool, StorageError> {
         let name = self.name(names::TXN_INDEX);
         let mut entry = Vec::with_capacity(txn_index::ENTRY_LENGTH);
@@ -85,9 +88,10 @@ impl Segment {
         }
     }
 
-    /// Writes the aborted transactions that found no room before.
+    /// Writes the aborted transactions that a full disk kept out of the file.
     pub(super) fn write_missing_aborted(&self) -> Result<(), StorageError> {
-        // Under the lock: what is added meanwhile must not be lost, and a replaced segment's name is another's by now.
+        // Hold the lock: concurrent additions must not be lost, and a replaced segment's file name now belongs to
+        // another segment.
         let mut parts = self.parts.write();
         if !parts.aborted_unwritten || parts.deleted {
             return Ok(());

@@ -16,7 +16,7 @@ fn line(content: &[u8]) -> String {
 }
 
 impl Segment {
-    /// Does `.txnindex` start with the bytes that the checksum describes? True if there is no checksum.
+    /// Returns true if `.txnindex` starts with the bytes that the checksum describes, or if there is no checksum.
     pub(crate) fn aborted_match_checksum(&self) -> Result<bool, StorageError> {
         let stored = self.home.read_if_there(&self.name(names::TXN_CHECKSUM))?.unwrap_or_default();
         let stored = String::from_utf8_lossy(&stored);

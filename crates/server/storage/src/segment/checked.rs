@@ -38,7 +38,7 @@ type CheckedRange = (FileVersion, Range<u64>);
 pub(crate) struct Checked(Mutex<Option<Box<CheckedRange>>>);
 
 impl Checked {
-    /// Were these batches checked, and also the one after them?
+    /// Returns true if these batches and the one after them were checked.
     pub(crate) fn covers(&self, now: FileVersion, wanted: &Range<u64>) -> bool {
         let checked = self.0.lock();
         checked

@@ -1,4 +1,4 @@
-//! A segment that a cleaner writes: its files end in `.cleaned` until it takes the place of others.
+//! A segment that the log cleaner writes. Its files end in `.cleaned` until it replaces the original segments.
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use crate::format::index;
 use crate::format::txn_index::{self, AbortedTransaction};
 use crate::names;
 
-/// The files, in the order in which they get their names. The batches first: as long as they have not, the next start takes what has the
-/// names of indexes for that of the replaced segments, and removes it.
+/// The files, in rename order. The `.log` file comes first: until it is renamed, the next start treats index files with
+/// final names as those of the replaced segments, and removes them.
 const FILES: [&str; 4] = [names::LOG, names::OFFSET_INDEX, names::TIME_INDEX, names::TXN_INDEX];
 
 /// A segment that is being written.
@@ -27,7 +27,7 @@ pub(crate) struct CleanedSegment {
     buffer: Vec<u8>,
     index: MemoryIndex,
     interval: u32,
-    /// Ends the names of its files.
+    /// The suffix of its file names.
     suffix: &'static str,
 }
 
@@ -42,7 +42,7 @@ impl CleanedSegment {
         CleanedSegment::create_as(home, base_offset, interval, names::CLEANED)
     }
 
-    /// The same with another ending of the files' names.
+    /// Like [`CleanedSegment::create`], with another file name suffix.
     pub(crate) fn create_as(
         home: &Arc<Home>,
         base_offset: Offset,
@@ -67,20 +67,20 @@ impl CleanedSegment {
         self.size
     }
 
-    /// Adds a batch; writes when so many bytes have come together.
-    pub(crate) fn add(&mut self, batch: &[u8], at_once: usize) -> Result<(), StorageError> {
+    /// Adds a batch. Writes the buffer once it has `flush_bytes` bytes.
+    pub(crate) fn add(&mut self, batch: &[u8], flush_bytes: usize) -> Result<(), StorageError> {
         if let Ok(header) = Header::parse_stored(batch) {
             self.index.add(self.base_offset, self.size, &header, self.interval);
         }
-        // A large batch goes straight from the buffer of its reader.
-        if batch.len() >= at_once {
+        // A large batch is written directly from the reader's buffer.
+        if batch.len() >= flush_bytes {
             self.flush()?;
             self.write_at(batch, self.size)?;
         } else {
             self.buffer.extend_from_slice(batch);
         }
         self.size += batch.len() as u64;
-        if self.buffer.len() >= at_once {
+        if self.buffer.len() >= flush_bytes {
             self.flush()?;
         }
         Ok(())
@@ -101,16 +101,16 @@ impl CleanedSegment {
         written.map_err(|error| self.home.failed("write", &path(), error))
     }
 
-    /// Writes what is left and the files beside it, and syncs all of them.
+    /// Writes the remaining batches and the index files, and fsyncs all files.
     pub(crate) fn finish(mut self, aborted: Vec<AbortedTransaction>) -> Result<FinishedSegment, StorageError> {
         self.flush()?;
         self.index.add_largest();
-        let beside = [
+        let indexes = [
             (names::OFFSET_INDEX, index::encode(&self.index.offsets)),
             (names::TIME_INDEX, index::encode(&self.index.times)),
             (names::TXN_INDEX, txn_index::encode(&aborted)),
         ];
-        for (kind, content) in beside {
+        for (kind, content) in indexes {
             if kind == names::TXN_INDEX && content.is_empty() {
                 continue;
             }
@@ -125,12 +125,12 @@ impl CleanedSegment {
         Ok(FinishedSegment { base_offset: self.base_offset, size: self.size })
     }
 
-    /// It is not needed.
+    /// Removes the files of a segment that is not needed.
     pub(crate) fn discard(self) -> Result<(), StorageError> {
         CleanedSegment::remove_as(&self.home, self.base_offset, self.suffix)
     }
 
-    /// Removes what is left of an attempt.
+    /// Removes the files of an earlier attempt.
     pub(crate) fn remove(home: &Home, base_offset: Offset) -> Result<(), StorageError> {
         CleanedSegment::remove_as(home, base_offset, names::CLEANED)
     }
@@ -149,8 +149,8 @@ impl FinishedSegment {
         Ok(())
     }
 
-    /// Removes the files, however far their renaming has come. As long as one of them is `.cleaned`, a start that comes in between
-    /// removes the others.
+    /// Removes the files, even if they are partly renamed. If a crash interrupts this, the next start removes the rest,
+    /// as long as one of them ends in `.cleaned`.
     pub(crate) fn remove(&self, home: &Home) -> Result<(), StorageError> {
         FILES.into_iter().try_for_each(|kind| home.remove(&name(self.base_offset, kind, names::SWAP)))?;
         CleanedSegment::remove(home, self.base_offset)

@@ -1,9 +1,9 @@
-//! Whether a log directory can be written to: what has failed, how much room is left, and a file that is given up when there is none.
+//! Whether a log directory is writable: its first failure, its free-space level, and its reserve file.
 //!
 //! ```text
 //!  Enough ──▶ Little ──▶ Scarce ──▶ Exhausted
-//!             a line     producers  so are coordinators: what is left is for the metadata log, for checkpoints,
-//!             in the log are refused and for what makes room
+//!             logs a     rejects    also rejects coordinators: the remaining space is for the metadata log,
+//!             warning    producers  checkpoints and operations that free space
 //! ```
 
 use std::fmt;
@@ -21,18 +21,18 @@ use super::slowness::Slowness;
 use crate::error::StorageError;
 use crate::journal::Journal;
 
-/// How much room a log directory has, in steps that the configuration sets.
+/// The free-space level of a log directory. The thresholds are configurable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Room {
-    /// No need to think of it.
+    /// There is enough free space.
     #[default]
     Enough,
-    /// Somebody should know.
+    /// Space is low, and a warning is logged.
     Little,
-    /// Producers are refused.
+    /// Produce requests are rejected.
     Scarce,
-    /// Coordinators are refused, too: the directory is read-only but for what makes room.
+    /// Coordinator writes are rejected too. The directory is read-only, except for operations that free space.
     Exhausted,
 }
 
@@ -47,8 +47,8 @@ impl Room {
     }
 }
 
-/// Whether a log directory can be written to. The first failure takes it offline for good: after a failed write or sync nobody
-/// knows what the disk holds, and a second try may succeed without the data.
+/// Whether a log directory is writable. The first failure takes it offline permanently: after a failed write or fsync
+/// the disk's content is unknown, and a retry may succeed although the data is lost.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     pub(crate) run: RunJournal,
@@ -61,15 +61,15 @@ pub(crate) struct Health {
     /// A [`Room`].
     room: AtomicU8,
     reason: Mutex<Option<Arc<str>>>,
-    /// Logs that live in the directory.
+    /// The number of logs in the directory.
     logs: AtomicUsize,
     reserve: Mutex<Option<(Disk, PathBuf)>>,
-    /// How often the reserve was given up.
-    given_up: AtomicUsize,
+    /// How often the reserve file was released.
+    reserve_releases: AtomicUsize,
     watch: OnceLock<SyncWatch>,
 }
 
-/// Is told how long each sync of a log took.
+/// A callback that receives the duration of each log fsync.
 struct SyncWatch(Box<dyn Fn(Duration) + Send + Sync>);
 
 impl fmt::Debug for SyncWatch {
@@ -79,17 +79,17 @@ impl fmt::Debug for SyncWatch {
 }
 
 impl Health {
-    /// One of its logs has padding.
+    /// Records that a log of the directory has padding.
     pub(crate) fn note_padding(&self) {
         self.has_padding.store(true, Ordering::Release);
     }
 
-    /// Was that said since this was asked last?
+    /// Returns and clears the flag that [`Health::note_padding`] sets.
     pub(crate) fn take_note_of_padding(&self) -> bool {
         self.has_padding.swap(false, Ordering::AcqRel)
     }
 
-    /// An error where the directory is offline.
+    /// Fails if the directory is offline.
     pub(crate) fn check(&self) -> Result<(), StorageError> {
         if !self.failed.load(Ordering::Acquire) {
             return Ok(());
@@ -97,19 +97,19 @@ impl Health {
         Err(StorageError::Offline { reason: self.failure().unwrap_or_else(|| "unknown".into()) })
     }
 
-    /// Tells this from now on how long syncs take. The first one who asks is told.
-    pub(crate) fn watch_syncs(&self, tell: impl Fn(Duration) + Send + Sync + 'static) {
-        let _ = self.watch.set(SyncWatch(Box::new(tell)));
+    /// Registers a callback that receives fsync durations. Only the first registration takes effect.
+    pub(crate) fn watch_syncs(&self, observer: impl Fn(Duration) + Send + Sync + 'static) {
+        let _ = self.watch.set(SyncWatch(Box::new(observer)));
     }
 
-    /// A log was synced within this time.
+    /// Reports the duration of a log fsync.
     pub(crate) fn synced_within(&self, time: Duration) {
         if let Some(watch) = self.watch.get() {
             (watch.0)(time);
         }
     }
 
-    /// Number of logs that live in the directory.
+    /// The number of logs in the directory.
     pub(crate) fn log_count(&self) -> usize {
         self.logs.load(Ordering::Relaxed)
     }
@@ -140,17 +140,17 @@ impl Health {
         self.run.abandon();
     }
 
-    /// How much room there was at the last look.
+    /// The free-space level at the last check.
     pub(crate) fn room(&self) -> Room {
         Room::from_number(self.room.load(Ordering::Relaxed))
     }
 
-    /// Sets it; gives back what it was.
+    /// Sets the free-space level, and returns the previous one.
     pub(crate) fn set_room(&self, room: Room) -> Room {
         Room::from_number(self.room.swap(room as u8, Ordering::Relaxed))
     }
 
-    /// This file holds room that can be had by removing it.
+    /// Registers the reserve file, which can be deleted to free space.
     pub(crate) fn hold_reserve(&self, disk: Disk, path: PathBuf) {
         *self.reserve.lock() = Some((disk, path));
     }
@@ -159,24 +159,24 @@ impl Health {
         self.reserve.lock().is_some()
     }
 
-    /// Does what the node cannot go on without. Where the disk is full, the reserve is given up for it, and it is done once more.
+    /// Runs an essential operation. If the disk is full, releases the reserve file and retries once.
     pub(crate) fn insist<T, E>(
         &self,
         is_full: impl Fn(&E) -> bool,
         mut work: impl FnMut() -> Result<T, E>,
     ) -> Result<T, E> {
-        let given_up = self.given_up.load(Ordering::Acquire);
+        let reserve_releases = self.reserve_releases.load(Ordering::Acquire);
         match work() {
-            Err(error) if is_full(&error) && self.give_up_reserve(given_up) => work(),
+            Err(error) if is_full(&error) && self.release_reserve(reserve_releases) => work(),
             result => result,
         }
     }
 
-    /// True where there is room now that was not there when the reserve had been given up so often.
-    fn give_up_reserve(&self, known: usize) -> bool {
+    /// Deletes the reserve file. Returns true if it was released since the caller read `known`, so a retry may succeed.
+    fn release_reserve(&self, known: usize) -> bool {
         let mut reserve = self.reserve.lock();
         if let Some((disk, path)) = reserve.take() {
-            // First: nobody else shall take the room.
+            // Set the level first, so that other writers do not take the freed space.
             self.set_room(Room::Exhausted);
             match disk.remove_file(&path) {
                 Ok(()) => tracing::warn!(
@@ -187,8 +187,8 @@ impl Health {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => tracing::warn!(path = %path.display(), %error, "cannot release the reserve file"),
             }
-            self.given_up.fetch_add(1, Ordering::AcqRel);
+            self.reserve_releases.fetch_add(1, Ordering::AcqRel);
         }
-        self.given_up.load(Ordering::Acquire) != known
+        self.reserve_releases.load(Ordering::Acquire) != known
     }
 }

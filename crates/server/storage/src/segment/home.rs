@@ -1,4 +1,4 @@
-//! Where a log lives: its directory, which may be renamed or change places.
+//! The partition directory of a log. It can be renamed or moved to another log directory.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,12 +14,12 @@ use crate::error::{StorageError, is_full};
 use crate::format::{partition_metadata, run_file};
 use crate::names;
 
-/// The directory of one partition. Whoever opens, replaces or removes a file by its name does so within one look at where the directory
-/// is, so that a move to another log directory comes before it or after it.
+/// The directory of one partition. Each operation that opens, replaces or removes a file holds the lock on the
+/// directory's location, so a move to another log directory happens entirely before or after it.
 #[derive(Debug)]
 #[repr(C)]
 pub(crate) struct Home {
-    /// The health in `place` until the log moves. Appends read it without a lock.
+    /// The health in `location` until the log moves. Appends read it without a lock.
     first_health: Arc<Health>,
     has_moved: AtomicBool,
     pub(crate) partition: TopicPartition,
@@ -30,12 +30,14 @@ pub(crate) struct Home {
     pub(crate) max_first_segment: AtomicI64,
     /// `vltava-run` lists closed segments in a line that a power failure could still undo.
     pub(crate) has_unsynced_line: AtomicBool,
-    place: RwLock<Place>,
-    /// Held while names are synced: who finds none left to sync must know that the sync that took them is over.
-    names_turn: Mutex<()>,
-    /// Names were made or removed that are not synced. Set after the change, or a sync could come in between.
+    location: RwLock<Location>,
+    /// Held during a directory fsync, so that a caller that finds nothing to fsync knows that the previous fsync has
+    /// finished.
+    directory_sync: Mutex<()>,
+    /// Directory entries have changed since the last fsync. Set after the change, so that a concurrent fsync cannot
+    /// clear it too early.
     names_changed: AtomicBool,
-    /// The topic's id was written and is not synced.
+    /// The topic id was written but not fsynced.
     identity_changed: AtomicBool,
     /// The log is deleted.
     deleted: AtomicBool,
@@ -43,7 +45,7 @@ pub(crate) struct Home {
 
 /// Where a partition's directory is, and the health of the log directory around it.
 #[derive(Debug)]
-struct Place {
+struct Location {
     path: PathBuf,
     health: Arc<Health>,
 }
@@ -58,9 +60,9 @@ impl Home {
             first_recorded: AtomicI64::new(i64::MAX),
             max_first_segment: AtomicI64::new(0),
             has_unsynced_line: AtomicBool::new(false),
-            place: RwLock::new(Place { path, health }),
-            names_turn: Mutex::new(()),
-            // An earlier process may have made what it did not live to sync.
+            location: RwLock::new(Location { path, health }),
+            directory_sync: Mutex::new(()),
+            // An earlier process may have crashed before it fsynced its changes.
             names_changed: AtomicBool::new(true),
             identity_changed: AtomicBool::new(true),
             deleted: AtomicBool::new(false),
@@ -68,84 +70,88 @@ impl Home {
     }
 
     pub(crate) fn path(&self) -> PathBuf {
-        self.place.read().path.clone()
+        self.location.read().path.clone()
     }
 
     pub(crate) fn file(&self, name: &str) -> PathBuf {
-        self.place.read().path.join(name)
+        self.location.read().path.join(name)
     }
 
     /// The health of the log directory in which the log is now.
     pub(crate) fn health(&self) -> Arc<Health> {
-        self.place.read().health.clone()
+        self.location.read().health.clone()
     }
 
     #[inline]
     pub(crate) fn with_health<T>(&self, read: impl FnOnce(&Health) -> T) -> T {
-        if self.has_moved.load(Ordering::Acquire) { read(&self.place.read().health) } else { read(&self.first_health) }
+        if self.has_moved.load(Ordering::Acquire) {
+            read(&self.location.read().health)
+        } else {
+            read(&self.first_health)
+        }
     }
 
-    /// An error where the log directory is offline.
+    /// Fails if the log directory is offline.
     pub(crate) fn check(&self) -> Result<(), StorageError> {
         self.with_health(Health::check)
     }
 
-    /// The same, and an error where there is so little room that it is refused.
-    pub(crate) fn check_room(&self, refused_at: Room) -> Result<(), StorageError> {
+    /// Fails if the log directory is offline, or if its free-space level has reached `rejected_at`.
+    pub(crate) fn check_room(&self, rejected_at: Room) -> Result<(), StorageError> {
         let room = self.with_health(|health| health.check().map(|()| health.room()))?;
-        if room < refused_at { Ok(()) } else { Err(StorageError::NearlyFull { path: self.path() }) }
+        if room < rejected_at { Ok(()) } else { Err(StorageError::NearlyFull { path: self.path() }) }
     }
 
-    /// An error where the process's descriptors are used up so far.
-    pub(crate) fn check_descriptors(&self, refused_at: Descriptors) -> Result<(), StorageError> {
-        if self.disk.descriptors() < refused_at { Ok(()) } else { Err(StorageError::TooManyFiles) }
+    /// Fails if the process's file descriptor usage has reached `rejected_at`.
+    pub(crate) fn check_descriptors(&self, rejected_at: Descriptors) -> Result<(), StorageError> {
+        if self.disk.descriptors() < rejected_at { Ok(()) } else { Err(StorageError::TooManyFiles) }
     }
 
-    /// Is the log in the log directory with this health?
+    /// Returns true if the log is in the log directory with this health.
     pub(crate) fn is_in(&self, health: &Arc<Health>) -> bool {
-        Arc::ptr_eq(&self.place.read().health, health)
+        Arc::ptr_eq(&self.location.read().health, health)
     }
 
-    /// An error of the operating system, in words. Anything but a full disk takes the log directory offline.
+    /// Converts an I/O error. Any error but a full disk takes the log directory offline.
     pub(crate) fn failed(&self, operation: &'static str, path: &Path, source: io::Error) -> StorageError {
-        self.failed_in(&self.place.read(), operation, path, source)
+        self.failed_in(&self.location.read(), operation, path, source)
     }
 
-    fn failed_in(&self, place: &Place, operation: &'static str, path: &Path, source: io::Error) -> StorageError {
-        // Whoever still works on a deleted log finds its files gone; the disk is well.
+    fn failed_in(&self, location: &Location, operation: &'static str, path: &Path, source: io::Error) -> StorageError {
+        // An operation on a deleted log finds its files missing. That is not a disk failure.
         if self.is_deleted() && source.kind() == io::ErrorKind::NotFound {
             return StorageError::Deleted { partition: self.partition.to_string() };
         }
         let error = StorageError::io(operation, path, source);
         if !matches!(error, StorageError::DiskFull { .. }) {
-            place.health.fail(&error);
+            location.health.fail(&error);
         }
         error
     }
 
-    /// Does what the node cannot go on without: where the disk is full, the reserve of the log directory is given up for it.
+    /// Runs an essential operation. If the disk is full, releases the log directory's reserve file and retries.
     pub(crate) fn insist<T>(&self, work: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         self.health().insist(is_full, work)
     }
 
-    /// Does something with the file of this name, which stays where it is meanwhile.
+    /// Runs `work` on the file with this name. The directory cannot move meanwhile.
     fn with_file<T>(
         &self,
         operation: &'static str,
         name: &str,
         work: impl Fn(&Disk, &Path) -> io::Result<T>,
     ) -> Result<T, StorageError> {
-        let place = self.place.read();
-        let path = place.path.join(name);
-        let done = place.health.insist(is_full, || work(&self.disk, &path));
-        done.map_err(|error| self.failed_in(&place, operation, &path, error))
+        let location = self.location.read();
+        let path = location.path.join(name);
+        let done = location.health.insist(is_full, || work(&self.disk, &path));
+        done.map_err(|error| self.failed_in(&location, operation, &path, error))
     }
 
-    /// The files in it, by their names.
+    /// Lists the directory's files.
     pub(crate) fn list(&self) -> Result<Vec<Entry>, StorageError> {
-        let place = self.place.read();
+        let location = self.location.read();
         let entries =
-            self.disk.list(&place.path).map_err(|error| self.failed_in(&place, "list", &place.path, error))?;
+            self.disk.list(&location.path).map_err(|error| self.failed_in(&location, "list", &location.path, error))?;
         Ok(entries.into_iter().filter(|entry| !entry.is_dir).collect())
     }
 
@@ -159,15 +165,15 @@ impl Home {
 
     /// Opens a file that need not exist.
     pub(crate) fn open_if_there(&self, name: &str, how: Open) -> Result<Option<File>, StorageError> {
-        Disk::block_in_place(|| self.with_file("open", name, |disk, path| if_there(disk.open(path, how))))
+        Disk::block_in_place(|| self.with_file("open", name, |disk, path| if_exists(disk.open(path, how))))
     }
 
     /// Reads a file that need not exist.
     pub(crate) fn read_if_there(&self, name: &str) -> Result<Option<Vec<u8>>, StorageError> {
-        Disk::block_in_place(|| self.with_file("read", name, |disk, path| if_there(disk.read(path))))
+        Disk::block_in_place(|| self.with_file("read", name, |disk, path| if_exists(disk.read(path))))
     }
 
-    /// Replaces a file in one step.
+    /// Replaces a file atomically.
     pub(crate) fn write(&self, name: &str, content: &[u8], durably: bool) -> Result<(), StorageError> {
         if durably {
             return self.with_file("write", name, |disk, path| disk.write_durably(path, content));
@@ -178,7 +184,7 @@ impl Home {
         written
     }
 
-    /// Writes the topic's id; it becomes durable with the first sync of names.
+    /// Writes the topic id. It becomes durable with the next [`Home::sync_names`].
     pub(crate) fn write_identity(&self, topic_id: Uuid) -> Result<(), StorageError> {
         self.write(names::PARTITION_METADATA, &partition_metadata::encode(topic_id), false)?;
         self.identity_changed.store(true, Ordering::Release);
@@ -214,36 +220,36 @@ impl Home {
     /// Removes a file that need not exist.
     pub(crate) fn remove(&self, name: &str) -> Result<(), StorageError> {
         self.announce_removal(name);
-        if self.with_file("remove", name, |disk, path| if_there(disk.remove_file(path)))?.is_some() {
+        if self.with_file("remove", name, |disk, path| if_exists(disk.remove_file(path)))?.is_some() {
             self.names_changed.store(true, Ordering::Release);
         }
         Ok(())
     }
 
-    /// Renames a file that need not exist. True where it did.
+    /// Renames a file that need not exist. Returns true if it existed.
     pub(crate) fn rename(&self, from: &str, to: &str) -> Result<bool, StorageError> {
         self.announce_removal(from);
         self.announce_removal(to);
         let renamed =
-            self.with_file("rename", from, |disk, path| if_there(disk.rename(path, &path.with_file_name(to))))?;
+            self.with_file("rename", from, |disk, path| if_exists(disk.rename(path, &path.with_file_name(to))))?;
         if renamed.is_some() {
             self.names_changed.store(true, Ordering::Release);
         }
         Ok(renamed.is_some())
     }
 
-    /// Makes the directory and the name of it durable.
+    /// Creates the directory and fsyncs its parent.
     pub(crate) fn make(&self) -> Result<(), StorageError> {
-        let place = self.place.read();
-        let Place { path, .. } = &*place;
-        let made = place.health.insist(is_full, || self.disk.create_dir_all(path));
-        made.map_err(|error| self.failed_in(&place, "create", path, error))?;
-        self.sync_parent(&place)
+        let location = self.location.read();
+        let Location { path, .. } = &*location;
+        let made = location.health.insist(is_full, || self.disk.create_dir_all(path));
+        made.map_err(|error| self.failed_in(&location, "create", path, error))?;
+        self.sync_parent(&location)
     }
 
-    fn sync_parent(&self, place: &Place) -> Result<(), StorageError> {
-        match place.path.parent() {
-            Some(parent) => self.disk.sync_dir(parent).map_err(|error| self.failed_in(place, "sync", parent, error)),
+    fn sync_parent(&self, location: &Location) -> Result<(), StorageError> {
+        match location.path.parent() {
+            Some(parent) => self.disk.sync_dir(parent).map_err(|error| self.failed_in(location, "sync", parent, error)),
             None => Ok(()),
         }
     }
@@ -252,13 +258,13 @@ impl Home {
         self.deleted.load(Ordering::Acquire)
     }
 
-    /// Moves the directory out of the way; the log is not used any more.
+    /// Renames the directory and marks the log as deleted.
     pub(crate) fn move_away(&self, name: &str) -> Result<PathBuf, StorageError> {
-        let mut place = self.place.write();
-        self.rename_in(&mut place, name)?;
+        let mut location = self.location.write();
+        self.rename_in(&mut location, name)?;
         self.deleted.store(true, Ordering::Release);
-        self.sync_parent(&place)?;
-        Ok(place.path.clone())
+        self.sync_parent(&location)?;
+        Ok(location.path.clone())
     }
 
     /// Moves the directory away as a stray.
@@ -269,62 +275,64 @@ impl Home {
         moved
     }
 
-    /// Gives the directory another name, durably. After a failed sync nobody can tell which one it has, on a full disk, too.
+    /// Renames the directory durably. A failed fsync takes the log directory offline, even on a full disk, because the
+    /// name on disk is then unknown.
     pub(crate) fn call(&self, name: &str) -> Result<(), StorageError> {
-        let mut place = self.place.write();
-        self.rename_in(&mut place, name)?;
-        self.sync_parent(&place).inspect_err(|error| place.health.fail(error))
+        let mut location = self.location.write();
+        self.rename_in(&mut location, name)?;
+        self.sync_parent(&location).inspect_err(|error| location.health.fail(error))
     }
 
-    /// The directory will have another name once it is made.
+    /// Changes the name of a directory that has not been created yet.
     pub(crate) fn will_be(&self, name: &str) {
-        let mut place = self.place.write();
-        place.path.set_file_name(name);
+        let mut location = self.location.write();
+        location.path.set_file_name(name);
     }
 
-    fn rename_in(&self, place: &mut Place, name: &str) -> Result<(), StorageError> {
-        let target = place.path.with_file_name(name);
-        let renamed = place.health.insist(is_full, || self.disk.rename(&place.path, &target));
-        renamed.map_err(|error| self.failed_in(place, "rename", &place.path, error))?;
-        place.path = target;
+    fn rename_in(&self, location: &mut Location, name: &str) -> Result<(), StorageError> {
+        let target = location.path.with_file_name(name);
+        let renamed = location.health.insist(is_full, || self.disk.rename(&location.path, &target));
+        renamed.map_err(|error| self.failed_in(location, "rename", &location.path, error))?;
+        location.path = target;
         Ok(())
     }
 
-    /// From here on this is where `other` is, which has the same files, all of them synced. Gives back where it was, for its removal.
+    /// Switches to the location of `other`, which has the same files, all fsynced. Returns the previous location, for
+    /// its removal.
     pub(crate) fn settle_in(&self, other: &Home) -> Home {
         let (path, health) = {
-            let other = other.place.read();
+            let other = other.location.read();
             (other.path.clone(), other.health.clone())
         };
         health.add_log();
-        let mut place = self.place.write();
+        let mut location = self.location.write();
         self.has_moved.store(true, Ordering::Release);
-        let former = std::mem::replace(&mut *place, Place { path, health });
+        let former = std::mem::replace(&mut *location, Location { path, health });
         former.health.remove_log();
         self.names_changed.store(false, Ordering::Release);
         self.identity_changed.store(false, Ordering::Release);
-        drop(place);
+        drop(location);
         Home::new(self.disk.clone(), self.partition.clone(), former.path, former.health)
     }
 
-    /// Makes the content of a file durable that need not exist.
+    /// Fsyncs a file that need not exist.
     pub(crate) fn sync_file(&self, name: &str) -> Result<(), StorageError> {
         let sync =
-            |disk: &Disk, path: &Path| if_there(disk.open(path, Open::ReadWrite).and_then(|file| file.sync_data()));
+            |disk: &Disk, path: &Path| if_exists(disk.open(path, Open::ReadWrite).and_then(|file| file.sync_data()));
         self.with_file("sync", name, sync).map(|_| ())
     }
 
-    /// Has [`Home::sync_names`] nothing to do or to wait for?
+    /// Returns true if [`Home::sync_names`] has nothing to do or to wait for.
     pub(crate) fn are_names_synced(&self) -> bool {
-        let Some(_turn) = self.names_turn.try_lock() else { return false };
+        let Some(_guard) = self.directory_sync.try_lock() else { return false };
         let flags = [&self.names_changed, &self.identity_changed, &self.has_unsynced_line];
         !flags.iter().any(|flag| flag.load(Ordering::Acquire)) && self.check().is_ok()
     }
 
-    /// Makes new and removed names durable, where there are any. Nobody tries it again after a failure, so that takes the directory
-    /// offline, also where the disk is only full.
+    /// Fsyncs the directory if its entries have changed. A failure is never retried, so it takes the log directory
+    /// offline, even if the disk is only full.
     pub(crate) fn sync_names(&self) -> Result<(), StorageError> {
-        let _turn = self.names_turn.lock();
+        let _guard = self.directory_sync.lock();
         self.check()?;
         self.sync_new_names().inspect_err(|error| {
             if !matches!(error, StorageError::Deleted { .. }) {
@@ -345,13 +353,13 @@ impl Home {
         if !self.names_changed.swap(false, Ordering::AcqRel) {
             return Ok(());
         }
-        let place = self.place.read();
-        self.disk.sync_dir(&place.path).map_err(|error| self.failed_in(&place, "sync", &place.path, error))
+        let location = self.location.read();
+        self.disk.sync_dir(&location.path).map_err(|error| self.failed_in(&location, "sync", &location.path, error))
     }
 }
 
-/// What is not there is no error.
-fn if_there<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+/// Maps a missing file to `None`.
+fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Ok(value) => Ok(Some(value)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -369,7 +377,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_overtakes_a_sync_of_names() {
+    fn second_caller_waits_for_a_running_directory_fsync() {
         let simulated = SimulatedDisk::new(1);
         let home = Home::new(simulated.disk(), TopicPartition::new("t", 0), "/t-0".into(), Arc::default());
         home.make().unwrap();

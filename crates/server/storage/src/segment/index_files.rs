@@ -51,7 +51,9 @@ impl Segment {
     pub(crate) fn evict_index(&self) {
         fn evict<E: Copy>(entries: &mut Vec<E>, evicted: &mut usize, written: &mut usize) {
             let count = written.saturating_sub(KEPT_ENTRIES);
-            (*entries, *evicted, *written) = (entries[count..].to_vec(), *evicted + count, *written - count);
+            *entries = entries[count..].to_vec();
+            *evicted += count;
+            *written -= count;
         }
         let _writing = self.index_files.lock();
         self.with_index(|it| {
@@ -77,7 +79,8 @@ impl Segment {
         // A file that has lost entries is rewritten from there on.
         let found = all.len() - entries.len();
         *written = if found == *evicted { found + *written } else { found };
-        (*entries, *evicted) = (all, 0);
+        *entries = all;
+        *evicted = 0;
         Ok(())
     }
 

@@ -1,5 +1,5 @@
-//! Binary search in an index: in memory for the segment that is written, in its file for all others. Nothing of a closed
-//! segment's index stays in memory.
+//! Binary search in an index: in memory for the active segment, and in the index file for all others. The index of a
+//! closed segment is not kept in memory.
 
 use std::io;
 
@@ -7,7 +7,7 @@ use runtime::File;
 
 use crate::format::index::IndexEntry;
 
-/// So many entries are read at once at the end of a search in a file.
+/// The number of entries that the last step of a file search reads at once.
 const PAGE_ENTRIES: usize = 512;
 
 /// The last entry for which `is_before` holds; the entries for which it holds come first.
@@ -15,9 +15,10 @@ pub(crate) fn last_in_memory<E: IndexEntry>(entries: &[E], is_before: impl Fn(&E
     entries.partition_point(is_before).checked_sub(1).map(|index| entries[index])
 }
 
-/// The same in a file.
+/// Like [`last_in_memory`], but searches a file.
 pub(crate) fn last_in_file<E: IndexEntry>(file: &File, is_before: impl Fn(&E) -> bool) -> io::Result<Option<E>> {
-    let (mut low, mut high) = (0, file.len()? as usize / E::LENGTH);
+    let mut low = 0;
+    let mut high = file.len()? as usize / E::LENGTH;
     while high - low > PAGE_ENTRIES {
         let middle = low + (high - low) / 2;
         let mut bytes = vec![0; E::LENGTH];

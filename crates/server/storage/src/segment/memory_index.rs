@@ -5,7 +5,7 @@ use types::{NO_TIMESTAMP, Offset};
 
 use crate::format::index::{IndexEntry, OffsetEntry, TimeEntry};
 
-/// The indexes of the segment that is written.
+/// The indexes of the active segment.
 #[derive(Debug, Default)]
 pub(crate) struct MemoryIndex {
     pub(crate) offsets: Vec<OffsetEntry>,
@@ -25,7 +25,7 @@ pub(crate) struct MemoryIndex {
 }
 
 impl MemoryIndex {
-    /// Takes in a batch, and makes entries where enough bytes lie behind the last ones.
+    /// Indexes a batch. Adds entries once more than `interval` bytes follow the last ones.
     pub(crate) fn add(&mut self, base_offset: Offset, position: u64, batch: &Header, interval: u32) {
         let relative_offset = (batch.last_offset() - base_offset) as u32;
         let timestamp = batch.max_timestamp();
@@ -50,7 +50,7 @@ impl MemoryIndex {
         self.offsets.capacity() * size_of::<OffsetEntry>() + self.times.capacity() * size_of::<TimeEntry>()
     }
 
-    /// The highest timestamp gets its entry, unless it has one.
+    /// Adds a time index entry for the highest timestamp, unless it has one.
     pub(crate) fn add_largest(&mut self) {
         if let Some(largest) = self.largest
             && self.times.last().is_none_or(|&last| largest.follows(last))
@@ -59,7 +59,7 @@ impl MemoryIndex {
         }
     }
 
-    /// Batches with offsets from this one on, which began at this position, are gone.
+    /// Removes the entries from this offset and position on.
     pub(super) fn truncate(&mut self, relative_offset: u32, position: u64) {
         self.offsets.retain(|entry| entry.relative_offset < relative_offset && u64::from(entry.position) < position);
         self.times.retain(|entry| entry.relative_offset < relative_offset);

@@ -1,7 +1,7 @@
 //! One segment: a file of batches and its indexes.
 //!
-//! The segment that is written keeps its two indexes in memory and adds to their files when it is told to; a closed one reads
-//! them from their files. Files are opened at the first use and can be let go.
+//! The active segment keeps its two indexes in memory and appends them to their files on request. A closed segment
+//! reads them from the files. Files are opened on first use and can be closed again.
 
 mod aborted;
 mod aborted_checksum;
@@ -38,7 +38,8 @@ use crate::format::index::{self, IndexEntry, OffsetEntry, TimeEntry};
 use crate::format::txn_index::{self, AbortedTransaction};
 use crate::names;
 
-/// The files of a segment. The batches first: what is left of an interrupted removal belongs to no segment.
+/// The files of a segment. The `.log` file is removed first, so the leftovers of an interrupted removal belong to no
+/// segment.
 const ALL_FILES: [&str; 5] = [names::LOG, names::OFFSET_INDEX, names::TIME_INDEX, names::TXN_INDEX, names::SNAPSHOT];
 
 /// A segment of a log.
@@ -54,20 +55,20 @@ pub(crate) struct Segment {
     pub(crate) checked: checked::Checked,
 }
 
-/// What is open or in memory.
+/// The segment's open file and cached state.
 #[derive(Debug, Default)]
 struct Parts {
     file: Option<File>,
     index: Option<Box<MemoryIndex>>,
     largest: Option<TimeEntry>,
     aborted: Option<Arc<Vec<AbortedTransaction>>>,
-    /// The index files were written and not synced.
+    /// The index files were written but not fsynced.
     indexes_unsynced: bool,
-    /// So was the file of aborted transactions.
+    /// The transaction index was written but not fsynced.
     aborted_unsynced: bool,
-    /// It does not hold all of them: the disk was full.
+    /// The transaction index lacks entries, because the disk was full.
     aborted_unwritten: bool,
-    /// The files have the names of files that wait for their removal, or are gone.
+    /// The files are renamed to `.deleted`, or removed.
     deleted: bool,
 }
 
@@ -77,7 +78,7 @@ impl Parts {
             + self.aborted.as_ref().map_or(0, |it| it.capacity() * size_of::<AbortedTransaction>())
     }
 
-    /// What a file is called now. Whoever opens it by that name holds the lock, so that it has it still.
+    /// The current name of a file. The caller holds the lock while it opens the file, so that the name stays valid.
     fn name(&self, base_offset: Offset, kind: &str) -> String {
         let name = names::file_name(base_offset, kind);
         if self.deleted { name + names::DELETED } else { name }
@@ -86,7 +87,7 @@ impl Parts {
 
 impl Segment {
     pub(crate) fn new(home: Arc<Home>, base_offset: Offset, size: u64) -> Segment {
-        // An earlier process may have written what it did not live to sync.
+        // An earlier process may have crashed before it fsynced these files.
         let parts = Parts { indexes_unsynced: true, aborted_unsynced: true, ..Parts::default() };
         Segment {
             base_offset,
@@ -98,13 +99,13 @@ impl Segment {
         }
     }
 
-    /// Makes the file of a new segment. One that is left from an interrupted attempt has nothing in it that was acknowledged.
+    /// Creates the file of a new segment. A file left by an interrupted attempt holds no acknowledged records.
     pub(crate) fn create(home: Arc<Home>, base_offset: Offset) -> Result<Segment, StorageError> {
         let segment = Segment::new(home, base_offset, 0);
         let name = segment.name(names::LOG);
         let file = segment.home.open(&name, Open::Create)?;
         let failed = |error| segment.home.failed("truncate", &segment.home.file(&name), error);
-        // Not on an empty file: ext4 takes a cut to zero for "to be replaced" and writes the whole file out when it is closed.
+        // Skip an empty file: after a truncation to zero, ext4 flushes the whole file when it is closed.
         if !file.is_empty().map_err(failed)? {
             file.set_len(0).map_err(failed)?;
         }
@@ -128,7 +129,7 @@ impl Segment {
         self.size.store(size, Ordering::Release);
     }
 
-    /// The file of batches. That of a closed segment stays open only while there are plenty of descriptors.
+    /// The `.log` file. A closed segment keeps it open only while file descriptors are plentiful.
     pub(crate) fn file(&self) -> Result<File, StorageError> {
         if let Some(file) = &self.parts.read().file {
             return Ok(file.clone());
@@ -139,7 +140,7 @@ impl Segment {
         }
         let name = parts.name(self.base_offset, names::LOG);
         let Some(file) = self.home.open_if_there(&name, Open::ReadWrite)? else {
-            // Whoever still reads a segment after `file.delete.delay.ms` has waited too long; the disk is well.
+            // The reader has outlasted `file.delete.delay.ms`. That is not a disk failure.
             if parts.deleted || self.home.is_deleted() {
                 return Err(StorageError::Deleted { partition: self.home.partition.to_string() });
             }
@@ -155,7 +156,7 @@ impl Segment {
         Ok(file)
     }
 
-    /// The same for an answer, which holds it for as long as its client likes.
+    /// Like [`Segment::file`], for a fetch response, which a slow client can keep open indefinitely.
     pub(crate) fn file_to_send(&self) -> Result<File, StorageError> {
         if let Some(file) = &self.parts.read().file {
             return Ok(file.clone());
@@ -175,7 +176,7 @@ impl Segment {
         }
     }
 
-    /// Lets the file go; it is opened again when it is needed. The segment that is written keeps its own.
+    /// Closes the file until its next use. The active segment keeps its file open.
     pub(crate) fn release(&self) {
         let mut parts = self.parts.write();
         if parts.index.is_none() {
@@ -186,7 +187,7 @@ impl Segment {
         }
     }
 
-    /// The files are elsewhere now, complete and synced: what is open or in memory of them is let go.
+    /// Drops the open file and the cached state, after the files were moved and fsynced.
     pub(crate) fn forget_files(&self) {
         let mut parts = self.parts.write();
         let largest = parts.index.as_ref().map_or(parts.largest, |index| index.largest);
@@ -196,17 +197,17 @@ impl Segment {
         drop(former);
     }
 
-    /// An error of the operating system with this segment's file.
+    /// Converts an I/O error on this segment's `.log` file.
     pub(crate) fn failed(&self, operation: &'static str, error: std::io::Error) -> StorageError {
         self.home.failed(operation, &self.home.file(&self.name(names::LOG)), error)
     }
 
-    /// The batch file's bytes are not what they should be.
+    /// Builds the error for corruption in the `.log` file.
     pub(crate) fn damaged(&self, position: u64, reason: String) -> StorageError {
         StorageError::Damaged { path: self.home.file(&self.name(names::LOG)), position, reason }
     }
 
-    /// Brings the indexes into memory: this segment is written from now on.
+    /// Loads the indexes into memory, which makes this segment writable.
     pub(crate) fn load_index(&self) -> Result<(), StorageError> {
         let mut parts = self.parts.write();
         if parts.index.is_some() {
@@ -215,15 +216,19 @@ impl Segment {
         let read = |kind: &str| -> Result<Vec<u8>, StorageError> {
             Ok(self.home.read_if_there(&self.name(kind))?.unwrap_or_default())
         };
+
         let size = self.size();
-        let (offset_bytes, time_bytes) = (read(names::OFFSET_INDEX)?, read(names::TIME_INDEX)?);
+        let offset_bytes = read(names::OFFSET_INDEX)?;
+        let time_bytes = read(names::TIME_INDEX)?;
         let mut offsets: Vec<OffsetEntry> = index::decode(&offset_bytes);
         offsets.retain(|entry| u64::from(entry.position) < size);
         let times: Vec<TimeEntry> = index::decode(&time_bytes);
         let intact = offsets.len() * OffsetEntry::LENGTH == offset_bytes.len()
             && times.len() * TimeEntry::LENGTH == time_bytes.len();
+
         let unindexed = size - offsets.last().map_or(0, |entry| u64::from(entry.position));
-        let (offsets_written, times_written) = (offsets.len(), times.len());
+        let offsets_written = offsets.len();
+        let times_written = times.len();
         let largest = times.last().copied();
         parts.index = Some(Box::new(MemoryIndex {
             offsets,
@@ -238,13 +243,14 @@ impl Segment {
         Ok(())
     }
 
-    /// The indexes of a segment that was walked from end to end; their files are written anew.
+    /// Rewrites the index files from an index that was built by scanning the whole segment.
     pub(crate) fn replace_index(&self, mut index: MemoryIndex) -> Result<(), StorageError> {
-        (index.offsets_written, index.times_written) = (0, 0);
+        index.offsets_written = 0;
+        index.times_written = 0;
         self.extend_index(index)
     }
 
-    /// Indexes that were loaded and have grown since; their files get what is new.
+    /// Appends the new entries of an index that was loaded and has grown since to the files.
     pub(crate) fn extend_index(&self, index: MemoryIndex) -> Result<(), StorageError> {
         {
             let mut parts = self.parts.write();
@@ -254,12 +260,12 @@ impl Segment {
         self.close_index()
     }
 
-    /// Drops the indexes from memory; their files are as they should be.
+    /// Drops the indexes from memory. Their files must be up to date.
     pub(crate) fn unload_index(&self) {
         self.parts.write().index = None;
     }
 
-    /// Works on the indexes in memory, where they are.
+    /// Runs `work` on the in-memory indexes, if they are loaded.
     pub(crate) fn with_index<T>(&self, work: impl FnOnce(&mut MemoryIndex) -> T) -> Option<T> {
         self.parts.write().index.as_deref_mut().map(work)
     }
@@ -283,7 +289,7 @@ impl Segment {
         self.parts.read().memory()
     }
 
-    /// Finishes the indexes: their files are complete, and nothing of them stays in memory.
+    /// Completes the index files, and drops the indexes from memory.
     pub(crate) fn close_index(&self) -> Result<(), StorageError> {
         self.with_index(MemoryIndex::add_largest);
         self.write_index()?;
@@ -356,7 +362,7 @@ impl Segment {
         Ok((length(names::OFFSET_INDEX)?, length(names::TIME_INDEX)?))
     }
 
-    /// The highest timestamp, and the offset of the last record of the batch that has it; `None` where no batch has one.
+    /// The highest timestamp and the last offset of its batch, or `None` if no batch has a timestamp.
     pub(crate) fn largest_timestamp(&self) -> Result<Option<(TimestampMs, Offset)>, StorageError> {
         let absolute = |entry: TimeEntry| (entry.timestamp, self.base_offset + i64::from(entry.relative_offset));
         let mut parts = self.parts.write();
@@ -383,12 +389,13 @@ impl Segment {
         }
     }
 
-    /// Cuts the segment: batches with offsets from this one on, which begin at this position, are gone.
+    /// Truncates the segment at this offset, whose batch starts at this position.
     pub(crate) fn truncate(&self, offset: Offset, position: u64) -> Result<(), StorageError> {
         let file = self.file()?;
         file.set_len(position).map_err(|error| self.failed("truncate", error))?;
         self.set_size(position);
         self.load_index()?;
+
         let relative = u32::try_from(offset - self.base_offset).unwrap_or(0);
         let largest = {
             let mut parts = self.parts.write();
@@ -399,7 +406,8 @@ impl Segment {
             index.times_written = index.times_written.min(index.times.len());
             index.largest
         };
-        // Behind the last entry that is left there may be a higher timestamp.
+
+        // A batch after the last remaining entry may have a higher timestamp.
         let from = self.position_before(
             largest.map_or(self.base_offset, |entry| self.base_offset + i64::from(entry.relative_offset)),
         )?;
@@ -412,18 +420,20 @@ impl Segment {
                 }
             });
         }
-        self.cut_files_beside(offset)
+        self.truncate_index_files(offset)
     }
 
-    /// Cuts the files beside the batches to what was kept. Nothing is written: that needs no room.
-    fn cut_files_beside(&self, offset: Offset) -> Result<(), StorageError> {
+    /// Truncates the index files to the remaining entries. This writes nothing, so it needs no disk space.
+    fn truncate_index_files(&self, offset: Offset) -> Result<(), StorageError> {
         let aborted = self.aborted()?;
         let kept = aborted.partition_point(|transaction| transaction.last_offset < offset);
-        // As long as the batches may come back, what is known of their transactions must stay: recovery believes it below the recovery point.
+        // Keep the aborted transactions until the truncation of their batches is durable. Recovery trusts the index
+        // below the recovery point.
         if kept < aborted.len() {
             self.home.remove(&self.name(names::TXN_CHECKSUM))?;
             self.sync()?;
         }
+
         let (offsets, times) =
             self.with_index(|index| (index.offsets_written, index.times_written)).unwrap_or_default();
         for (kind, length) in [
@@ -433,20 +443,21 @@ impl Segment {
         ] {
             let name = self.name(kind);
             let path = self.home.file(&name);
-            let cut = || match self.home.disk.open(&path, Open::ReadWrite) {
-                // For good: a recovery would take entries that came back for those of the batches that follow.
+            let truncate = || match self.home.disk.open(&path, Open::ReadWrite) {
+                // Fsync, or recovery could apply entries that reappear after a crash to the batches appended later.
                 Ok(file) if file.len()? > length as u64 => file.set_len(length as u64).and_then(|()| file.sync_data()),
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
                 _ => Ok(()),
             };
-            cut().map_err(|error| self.home.failed("truncate", &path, error))?;
+            truncate().map_err(|error| self.home.failed("truncate", &path, error))?;
         }
         let mut parts = self.parts.write();
-        (parts.aborted, parts.aborted_unsynced) = (Some(aborted[..kept].to_vec().into()), true);
+        parts.aborted = Some(aborted[..kept].to_vec().into());
+        parts.aborted_unsynced = true;
         Ok(())
     }
 
-    /// The content of one of the files beside the batches, where there is one. Indexes that are in memory count as they are there.
+    /// Returns the content of an index file, if it exists. An index that is in memory is encoded from there.
     pub(crate) fn read_beside(&self, kind: &str) -> Result<Option<Vec<u8>>, StorageError> {
         let parts = self.parts.read();
         match (&parts.index, kind) {
@@ -464,8 +475,8 @@ impl Segment {
         self.home.read_if_there(&parts.name(self.base_offset, kind))
     }
 
-    /// Renames the files so that the next start removes them; gives back what the names are now. Readers in flight do not notice.
-    /// The snapshot of producers that was taken where the segment begins goes, too, unless it is still needed.
+    /// Renames the files so that the next start removes them, and returns the new names. Reads in progress are not
+    /// affected. The producer snapshot at the base offset is included unless `keeps_snapshot` is set.
     pub(crate) fn mark_deleted(&self, keeps_snapshot: bool) -> Result<Vec<String>, StorageError> {
         let mut parts = self.parts.write();
         parts.deleted = true;
@@ -477,7 +488,8 @@ impl Segment {
             match self.home.rename(&name, &target) {
                 Ok(true) => marked.push(target),
                 Ok(false) => {}
-                // On a full disk even a name may find no room, and these files are in the way of it: readers lose them early.
+                // On a full disk even a rename can fail. Remove the file now to free space, although readers lose it
+                // early.
                 Err(StorageError::DiskFull { .. }) => self.home.remove(&name)?,
                 Err(error) => return Err(error),
             }
@@ -485,7 +497,7 @@ impl Segment {
         Ok(marked)
     }
 
-    /// Removes the files at once. Those who have one open do not notice.
+    /// Removes the files immediately. Readers that have one open are not affected.
     pub(crate) fn remove_files(&self) -> Result<(), StorageError> {
         let mut parts = self.parts.write();
         parts.deleted = true;
@@ -493,7 +505,7 @@ impl Segment {
         ALL_FILES.into_iter().try_for_each(|kind| self.home.remove(&self.name(kind)))
     }
 
-    /// Syncs the files beside the batches that recovery will believe: the aborted transactions and the indexes.
+    /// Fsyncs the files that recovery trusts: the transaction index, the offset index and the time index.
     pub(crate) fn sync_beside(&self) -> Result<(), StorageError> {
         self.sync_aborted()?;
         if std::mem::take(&mut self.parts.write().indexes_unsynced) {
@@ -515,7 +527,7 @@ impl Segment {
         Ok(())
     }
 
-    /// Syncs the file.
+    /// Fsyncs the `.log` file.
     pub(crate) fn sync(&self) -> Result<(), StorageError> {
         match self.file() {
             // A removed file has nothing to fsync, and is no failure of the disk. Reads and the scan report it.

@@ -45,7 +45,8 @@ impl RunJournal {
         let replaced = {
             let mut open = self.open.lock();
             let content = content();
-            let (length, max_length) = (content.len() as u64, content.len() as u64 + MAX_APPENDED_BYTES);
+            let length = content.len() as u64;
+            let max_length = content.len() as u64 + MAX_APPENDED_BYTES;
             let file = disk.write_replacing(&path, content.as_bytes()).and_then(|()| disk.open(&path, Open::ReadWrite));
             file.map(|file| *open = Some(OpenJournal { disk: disk.clone(), path, file, length, max_length }))
         };
@@ -54,7 +55,8 @@ impl RunJournal {
 
     pub(crate) fn append(&self, lines: impl FnOnce() -> String) {
         let written = self.open.lock().as_mut().map(|open| {
-            let (lines, position) = (lines(), open.length);
+            let lines = lines();
+            let position = open.length;
             open.length += lines.len() as u64;
             open.file.write_all_at(&[IoSlice::new(lines.as_bytes())], position)
         });
@@ -127,7 +129,7 @@ impl RunJournal {
         self.has_torn_log.store(true, Ordering::Relaxed);
     }
 
-    /// Intact batches followed it, so it may have been complete once.
+    /// Recovery has discarded intact batches, so the corrupt batch before them may have been complete once.
     pub(crate) fn note_discarded_batches(&self) {
         self.has_discarded_batches.store(true, Ordering::Relaxed);
     }

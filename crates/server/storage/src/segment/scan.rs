@@ -1,7 +1,7 @@
-//! Walks over the batches of a segment's file: by header only, or whole.
+//! Scans the batches of a segment file, either headers only or whole batches.
 //!
-//! A walk ends at the end of the valid bytes, or at the first thing that cannot be a batch (zeros, a torn length, a batch that
-//! reaches beyond the end). It never allocates more than the file has bytes. Messages of record formats 0 and 1 count as
+//! A scan ends at the end of the valid bytes, or at the first invalid batch (zeros, a torn length, or a batch that
+//! extends past the end). It never allocates more than the file's size. Messages of record formats 0 and 1 count as
 //! batches: see [`Header::parse_stored`].
 
 use std::io;
@@ -14,21 +14,21 @@ const HEADER_CHUNK: usize = 8 * 1024;
 /// Bytes read at once while whole batches matter.
 const BATCH_CHUNK: usize = 1024 * 1024;
 
-/// What a walk met.
+/// One step of a scan.
 #[derive(Debug)]
 pub(crate) enum Step<T> {
     /// A batch at this position.
     Batch(u64, T),
     /// The end of the valid bytes.
     End,
-    /// Something that is no batch, at this position.
+    /// Invalid data at this position, with the reason.
     Broken(u64, String),
 }
 
-/// Reads a file in pieces, each position once.
+/// Reads a file in chunks, each position once.
 pub(crate) struct Window {
     file: File,
-    /// Position behind the last byte to read.
+    /// The position after the last byte to read.
     end: u64,
     start: u64,
     bytes: Vec<u8>,
@@ -54,7 +54,7 @@ impl Window {
     }
 }
 
-/// Looks at the header of the batch at `position` in a file whose valid bytes end at `end`.
+/// Validates the header of the batch at `position` in a file whose valid bytes end at `end`.
 fn check_header(bytes: &[u8], position: u64, end: u64) -> Result<Header, String> {
     let header = Header::parse_stored(bytes).map_err(|error| error.to_string())?;
     if position + header.size() as u64 > end {
@@ -85,7 +85,8 @@ impl Headers {
 
     /// The next header.
     pub(crate) fn next(&mut self) -> io::Result<Step<Header>> {
-        let (position, end) = (self.position, self.window.end);
+        let position = self.position;
+        let end = self.window.end;
         if position >= end {
             return Ok(Step::End);
         }
@@ -115,7 +116,7 @@ impl WholeBatches {
         WholeBatches { window: Window::new(file, end, BATCH_CHUNK), position }
     }
 
-    /// Reads so many bytes at once.
+    /// Sets the number of bytes to read at once.
     pub(crate) fn reading(mut self, bytes: usize) -> WholeBatches {
         self.window.chunk = bytes.max(HEADER_CHUNK);
         self
@@ -123,7 +124,8 @@ impl WholeBatches {
 
     /// The next batch; its CRC is not checked.
     pub(crate) fn next(&mut self) -> io::Result<Step<BatchView<'_>>> {
-        let (position, end) = (self.position, self.window.end);
+        let position = self.position;
+        let end = self.window.end;
         if position >= end {
             return Ok(Step::End);
         }

@@ -60,7 +60,7 @@ impl Slowness {
         is_slow
     }
 
-    /// Must a write that starts now find out whether it sleeps?
+    /// Returns true if a write that starts now must measure whether it sleeps.
     #[inline]
     pub(crate) fn is_watched(&self, now: Duration) -> bool {
         nanos(now) < self.watched_until.load(Ordering::Relaxed).max(self.slow_until.load(Ordering::Relaxed))
@@ -104,7 +104,8 @@ mod tests {
         let (random, clock, slowness) = (Random::seeded(seed), Clock::manual(0), Slowness::default());
         let longest_ms = 1 + random.next_u64() % 40;
         let max_interval_ms = 50_u64 << (random.next_u64() % 10);
-        let (mut unpredicted, mut was_slow) = (Duration::ZERO, false);
+        let mut unpredicted = Duration::ZERO;
+        let mut was_slow = false;
 
         while clock.monotonic() < RUN {
             let took = Duration::from_millis(1 + random.next_u64() % longest_ms);

@@ -78,7 +78,8 @@ impl Node {
     }
 
     fn served(&self) -> Vec<u8> {
-        let (mut bytes, mut from) = (Vec::new(), self.log().log_start_offset());
+        let mut bytes = Vec::new();
+        let mut from = self.log().log_start_offset();
         loop {
             let read = self.log().read(from, 500, true, Isolation::LogEnd).unwrap();
             let Some(slice) = read.slice else { return bytes };
@@ -87,30 +88,30 @@ impl Node {
         }
     }
 
-    fn home(&self) -> PathBuf {
+    fn partition_path(&self) -> PathBuf {
         self.root.join(self.partition.to_string())
     }
 
     fn file(&self, base_offset: Offset, kind: &str) -> PathBuf {
-        self.home().join(names::file_name(base_offset, kind))
+        self.partition_path().join(names::file_name(base_offset, kind))
     }
 
     fn backup(&self) -> Backup {
-        let names = self.disk.list(&self.home()).unwrap().into_iter().map(|entry| entry.name);
-        names.map(|name| (name.clone(), self.disk.read(&self.home().join(name)).unwrap())).collect()
+        let names = self.disk.list(&self.partition_path()).unwrap().into_iter().map(|entry| entry.name);
+        names.map(|name| (name.clone(), self.disk.read(&self.partition_path().join(name)).unwrap())).collect()
     }
 
     fn restore(&self, backup: &Backup) {
-        self.disk.remove_dir_all(&self.home()).unwrap();
-        self.disk.create_dir_all(&self.home()).unwrap();
+        self.disk.remove_dir_all(&self.partition_path()).unwrap();
+        self.disk.create_dir_all(&self.partition_path()).unwrap();
         for (name, content) in backup {
-            self.disk.write_replacing(&self.home().join(name), content).unwrap();
+            self.disk.write_replacing(&self.partition_path().join(name), content).unwrap();
         }
     }
 
     fn remove(&self, selects: impl Fn(&str) -> bool) {
         for (name, _) in self.backup().iter().filter(|(name, _)| selects(name)) {
-            self.disk.remove_file(&self.home().join(name)).unwrap();
+            self.disk.remove_file(&self.partition_path().join(name)).unwrap();
         }
     }
 
@@ -130,7 +131,7 @@ impl Node {
         self.backup().into_iter().filter_map(segment).collect()
     }
 
-    /// What Kafka does when it opens the log, and an operator who accepts its gaps.
+    /// Removes the gap markers, as Kafka does when it opens the log, or an operator who accepts the gaps.
     fn accept_gaps(&self) {
         self.remove(crate::log::is_gap_marker);
     }
@@ -161,7 +162,7 @@ fn batches(offsets: std::ops::Range<Offset>) -> Vec<u8> {
 fn missing_partition_is_reported_and_makes_the_stop_unclean() {
     for is_kafkas in [false, true] {
         let mut node = Node::stopped_with(3);
-        node.disk.remove_dir_all(&node.home()).unwrap();
+        node.disk.remove_dir_all(&node.partition_path()).unwrap();
         if is_kafkas {
             node.forget_summary();
         }
@@ -281,8 +282,9 @@ fn file_modified_in_place_is_detected_on_a_real_disk() {
     let mut node = Node::on(Disk::os(), root.path(), "t");
     node.append(3);
     node.stop();
-    let stamps = || node.disk.list_with_stamps(&node.home()).unwrap();
-    let (before, file) = (stamps(), node.disk.open(&node.file(0, names::LOG), Open::ReadWrite).unwrap());
+    let stamps = || node.disk.list_with_stamps(&node.partition_path()).unwrap();
+    let before = stamps();
+    let file = node.disk.open(&node.file(0, names::LOG), Open::ReadWrite).unwrap();
     // Modification times advance in ticks.
     while stamps() == before {
         file.write_all_at(&[IoSlice::new(&batch_at(8))], batches(0..2).len() as u64).unwrap();
@@ -324,7 +326,7 @@ fn edited_log_start_checkpoint_counts() {
     assert_eq!(node.range(), (4, 7));
 }
 
-/// Kafka's quorum leaves the clean-shutdown mark in place.
+/// Kafka's quorum leaves the clean-shutdown marker in place.
 #[test]
 fn records_that_kafka_appended_to_the_metadata_log_are_kept() {
     let mut node = Node::new(CLUSTER_METADATA);
@@ -344,7 +346,7 @@ fn kafkas_empty_checkpoint_files_have_no_entries() {
     for name in [names::RECOVERY_POINTS, names::LOG_STARTS, names::HIGH_WATERMARKS, names::CLEANED_TO] {
         node.disk.write_replacing(&node.root.join(name), b"").unwrap();
     }
-    node.edit(&node.home().join(names::EPOCHS), Vec::clear);
+    node.edit(&node.partition_path().join(names::EPOCHS), Vec::clear);
     assert_eq!(node.start().clean_broker_epoch, Some(EPOCH));
     assert_eq!((node.range(), node.log().latest_epoch()), ((0, 7), Some(0)));
 }
@@ -374,7 +376,7 @@ fn invalid_time_index_is_rebuilt_and_retention_keeps_young_records() {
     }
 }
 
-/// Something that is done to the partition of a stopped node.
+/// A change to the partition of a stopped node.
 #[derive(Clone, Debug)]
 enum Change {
     /// Restores one of the earlier backups. Some were taken while the node ran.
@@ -429,13 +431,14 @@ fn apply(node: &Node, change: &Change, backups: &[Backup]) {
         Change::RemoveAll(suffix) => node.remove(|name| name.ends_with(suffix)),
         Change::PadAll(suffix) => {
             for (name, _) in node.backup().iter().filter(|(name, _)| name.ends_with(suffix)) {
-                node.edit(&node.home().join(name), |content| content.extend([0; 1200]));
+                node.edit(&node.partition_path().join(name), |content| content.extend([0; 1200]));
             }
         }
         Change::Shorten(bytes) => node.edit(&last, |content| content.truncate(content.len().saturating_sub(bytes))),
         Change::PadLastSegment(bytes) => node.edit(&last, |content| content.extend(vec![0; bytes])),
         Change::Append(count, rolls) => {
-            let (end, size) = (end_of_files(node), batch_at(0).len());
+            let end = end_of_files(node);
+            let size = batch_at(0).len();
             let keep_intact = |content: &mut Vec<u8>| {
                 let intact = Batches::new(content).map_while(Result::ok).take_while(BatchView::crc_is_valid).count();
                 content.truncate(intact * size);
@@ -461,9 +464,11 @@ proptest! {
             backups.push(node.backup());
             node.stop();
             backups.push(node.backup());
-            let (before, end_before) = (in_files(&node), end_of_files(&node));
+            let before = in_files(&node);
+            let end_before = end_of_files(&node);
             changes.iter().for_each(|change| apply(&node, change, &backups));
-            let (expected, range) = (in_files(&node), (node.segments()[0].0, end_of_files(&node)));
+            let expected = in_files(&node);
+            let range = (node.segments()[0].0, end_of_files(&node));
 
             let loaded = node.start();
             prop_assert!(loaded.failed.is_empty(), "{:?}", loaded.failed);

@@ -1,4 +1,4 @@
-//! A disk that fills up: who is refused when, what goes on, and what comes back.
+//! Tests of a disk that fills up: which writes are rejected at each level, and how the directory recovers.
 
 use runtime::{Fault, Open, SimulatedDisk};
 use types::ErrorCode;
@@ -38,22 +38,22 @@ impl Bench {
         self.append(builder, origin)
     }
 
-    /// Somebody else's file leaves so much room on the disk.
-    fn leave(&self, bytes: u64) {
+    /// Resizes a filler file so that `bytes` stay free on the disk.
+    fn leave_free(&self, bytes: u64) {
         let file = self.simulated.disk().open(Path::new("/filler"), Open::Create).unwrap();
         let room = self.directory.free_space().unwrap().available + file.len().unwrap();
         file.set_len(room - bytes).unwrap();
     }
 
-    fn look(&self) -> Room {
+    fn check_space(&self) -> Room {
         self.directory.look_at_room(&MARKS).unwrap()
     }
 }
 
 #[test]
-fn producers_are_refused_first_then_coordinators_and_room_lets_them_in_again() {
+fn producers_then_coordinators_are_rejected_until_space_is_freed() {
     let bench = Bench::new();
-    assert_eq!(bench.look(), Room::Enough);
+    assert_eq!(bench.check_space(), Room::Enough);
     assert!(bench.directory.has_reserve());
     for (left, room, producers, coordinators) in [
         (9_000, Room::Little, true, true),
@@ -64,23 +64,23 @@ fn producers_are_refused_first_then_coordinators_and_room_lets_them_in_again() {
         (3_000, Room::Scarce, false, true),
         (50_000, Room::Enough, true, true),
     ] {
-        bench.leave(left);
-        assert_eq!(bench.look(), room, "{left}");
-        let takes = |origin| match bench.write(origin) {
+        bench.leave_free(left);
+        assert_eq!(bench.check_space(), room, "{left}");
+        let accepts = |origin| match bench.write(origin) {
             Ok(()) => true,
             Err(error) => {
                 assert!(matches!(error, StorageError::NearlyFull { .. }) && error.code().is_retriable(), "{error}");
                 false
             }
         };
-        assert_eq!((takes(Origin::Client), takes(COORDINATOR)), (producers, coordinators), "{left}");
+        assert_eq!((accepts(Origin::Client), accepts(COORDINATOR)), (producers, coordinators), "{left}");
     }
 }
 
 #[test]
-fn no_batch_overtakes_one_that_was_refused_for_want_of_room() {
-    // Refused before the write, and by it.
-    for is_foreseen in [true, false] {
+fn no_batch_overtakes_one_rejected_on_a_full_disk() {
+    // The batch is rejected either before the write or by the write.
+    for is_detected_early in [true, false] {
         let bench = Bench::new();
         let send = |sequence| {
             let mut builder = BatchBuilder::new(0).producer(1, 0, sequence);
@@ -88,19 +88,23 @@ fn no_batch_overtakes_one_that_was_refused_for_want_of_room() {
             bench.append(builder, Origin::Client).map_err(|error| error.code())
         };
         bench.write(Origin::Client).unwrap();
-        bench.leave(0);
-        if is_foreseen {
-            bench.look();
+        bench.leave_free(0);
+        if is_detected_early {
+            bench.check_space();
         }
         assert_eq!(send(0), Err(ErrorCode::KafkaStorageError));
-        bench.leave(50_000);
-        bench.look();
-        assert_eq!((send(1), send(0), send(1)), (Err(ErrorCode::KafkaStorageError), Ok(()), Ok(())), "{is_foreseen}");
+        bench.leave_free(50_000);
+        bench.check_space();
+        assert_eq!(
+            (send(1), send(0), send(1)),
+            (Err(ErrorCode::KafkaStorageError), Ok(()), Ok(())),
+            "{is_detected_early}"
+        );
     }
 }
 
 #[test]
-fn marks_are_a_share_of_a_small_disk_at_most() {
+fn thresholds_are_capped_on_a_small_disk() {
     let large = RoomMarks { warn: 1 << 40, refuse: 1 << 40, read_only: 1 << 40, reserve: 1 << 40 };
     let small = RoomMarks { warn: 100_000, refuse: 50_000, read_only: 20_000, reserve: 10_000 };
     assert_eq!(large.on_disk_of(1_000_000), small);
@@ -108,33 +112,36 @@ fn marks_are_a_share_of_a_small_disk_at_most() {
 }
 
 #[test]
-fn what_must_go_on_gets_the_reserve_and_it_is_made_again() {
+fn checkpoint_releases_the_reserve_and_it_is_recreated() {
     let bench = Bench::new();
-    bench.look();
+    bench.check_space();
     bench.write(Origin::Client).unwrap();
-    bench.leave(0);
-    // Nobody has looked at the disk yet: the write itself finds it full, and is taken back.
+    bench.leave_free(0);
+    // Free space has not been checked yet, so the write itself fails and is rolled back.
     assert!(matches!(bench.write(Origin::Client), Err(StorageError::DiskFull { .. })));
     assert!(bench.directory.has_reserve(), "not for producers");
     bench.directory.checkpoint(&bench.logs).unwrap();
     assert!(!bench.directory.has_reserve());
-    assert!(matches!(bench.write(COORDINATOR), Err(StorageError::NearlyFull { .. })), "nobody else gets the room");
-    assert_eq!(bench.look(), Room::Exhausted);
+    assert!(
+        matches!(bench.write(COORDINATOR), Err(StorageError::NearlyFull { .. })),
+        "the freed space is not for coordinators"
+    );
+    assert_eq!(bench.check_space(), Room::Exhausted);
     let removal = bench.logs[0].delete().unwrap().unwrap();
     removal.run().unwrap();
-    bench.leave(20_000);
-    assert_eq!(bench.look(), Room::Enough);
+    bench.leave_free(20_000);
+    assert_eq!(bench.check_space(), Room::Enough);
     assert!(bench.directory.has_reserve() && bench.directory.failure().is_none());
 }
 
 #[test]
-fn start_on_a_full_disk_has_the_reserve_of_the_process_before() {
+fn start_on_a_full_disk_uses_the_reserve_of_the_previous_process() {
     let bench = Bench::new();
-    bench.look();
+    bench.check_space();
     bench.write(Origin::Client).unwrap();
     bench.directory.checkpoint(&bench.logs).unwrap();
     bench.write(Origin::Client).unwrap();
-    bench.leave(0);
+    bench.leave_free(0);
     let Bench { simulated, directory, logs } = bench;
     drop((directory, logs));
     let directory = open(&simulated.disk(), "c", 1).unwrap();
@@ -144,17 +151,17 @@ fn start_on_a_full_disk_has_the_reserve_of_the_process_before() {
 }
 
 #[test]
-fn free_space_that_cannot_be_had_is_none() {
+fn space_blocked_by_a_quota_does_not_count_as_free() {
     let bench = Bench::new();
-    // The first thing that a look does is to make the reserve: a quota is in the way.
+    // The check first creates the reserve file, which a quota prevents.
     bench.simulated.fail_after(1, Fault::Full);
-    assert_eq!(bench.look(), Room::Scarce);
+    assert_eq!(bench.check_space(), Room::Scarce);
     assert!(!bench.simulated.disk().exists(Path::new("/d/vltava-reserve")));
-    assert_eq!(bench.look(), Room::Enough);
+    assert_eq!(bench.check_space(), Room::Enough);
 }
 
 #[test]
-fn aborted_transaction_on_a_full_disk_is_known_and_written_when_there_is_room() {
+fn aborted_transaction_on_a_full_disk_is_indexed_once_space_is_freed() {
     let bench = Bench::new();
     let transactional = |producer| {
         let mut builder = BatchBuilder::new(0).producer(producer, 0, 0).transactional();
@@ -167,7 +174,7 @@ fn aborted_transaction_on_a_full_disk_is_known_and_written_when_there_is_room() 
     };
     (1..=3).for_each(transactional);
     abort(1);
-    // The marker finds room, and the file of aborted transactions does not.
+    // The marker fits on the disk, but the transaction index entry does not.
     bench.simulated.fail_after(1, Fault::Full);
     abort(2);
     abort(3);
@@ -180,7 +187,7 @@ fn aborted_transaction_on_a_full_disk_is_known_and_written_when_there_is_room() 
     assert_eq!(aborted(&bench.logs[0]), all);
     bench.logs[0].release_files();
     bench.simulated.set_full(true);
-    assert!(bench.directory.checkpoint(&bench.logs).is_err(), "recovery would believe the file");
+    assert!(bench.directory.checkpoint(&bench.logs).is_err(), "recovery would trust the file");
     assert_eq!(bench.logs[0].recovery_point(), 0);
     bench.simulated.set_full(false);
     bench.directory.checkpoint(&bench.logs).unwrap();

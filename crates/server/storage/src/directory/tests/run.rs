@@ -1,4 +1,4 @@
-//! What a start concludes from `vltava-run` after a kill, on the operating system's files.
+//! Tests what startup concludes from `vltava-run` after a kill, on the operating system's files.
 
 use runtime::Open;
 
@@ -8,7 +8,8 @@ const LAST_SEGMENT: &str = "t-0/00000000000000000003.log";
 
 /// Writes two segments and deletes another log, ends without closing, applies `change`, and starts twice.
 fn is_intact_after(change: impl FnOnce(&Disk, &Path)) -> bool {
-    let (disk, temporary) = (Disk::os(), tempfile::tempdir().unwrap());
+    let disk = Disk::os();
+    let temporary = tempfile::tempdir().unwrap();
     let path = temporary.path();
     LogDirectory::format(&disk, path, "c", 1).unwrap();
     let open = || LogDirectory::open(&disk, path, "c", 1, Clock::manual(0)).unwrap();
@@ -41,7 +42,8 @@ fn is_intact_after(change: impl FnOnce(&Disk, &Path)) -> bool {
 
 /// Replaces a file with a copy. Change times have the resolution of a kernel tick.
 fn restore(disk: &Disk, directory: &Path, name: &str) {
-    let (path, run) = (directory.join(name), directory.join(names::RUN));
+    let path = directory.join(name);
+    let run = directory.join(names::RUN);
     while disk.changed_ns(&path).unwrap() <= disk.changed_ns(&run).unwrap() {
         disk.write_replacing(&path, &disk.read(&path).unwrap()).unwrap();
     }
