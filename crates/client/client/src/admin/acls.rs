@@ -10,7 +10,7 @@ use wire::create_acls_request::Creation;
 use wire::delete_acls_request::Filter;
 use wire::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 
-use super::rounds::{Call, Route, answer, controller_moves};
+use super::rounds::{Call, Route, answer, is_controller_retry};
 use super::{Admin, AdminError, Each, only};
 use crate::cluster::refusal_of;
 use crate::together::Boxed;
@@ -94,9 +94,10 @@ impl Admin {
                     ..DescribeAclsRequest::default()
                 })
             };
+
             let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
-                if let Some(refusal) = refusal_of(response.error_code, response.error_message.as_ref()) {
-                    return vec![((), Err(refusal))];
+                if let Some(rejection) = refusal_of(response.error_code, response.error_message.as_ref()) {
+                    return vec![((), Err(rejection))];
                 }
                 let found = response.resources.iter().flat_map(|resource| {
                     let entries = resource.acls.iter();
@@ -134,11 +135,12 @@ impl Admin {
                 });
                 Ok(CreateAclsRequest { creations: creations.collect(), ..CreateAclsRequest::default() })
             };
-            let call = Call::new("create_acls", controller_moves);
+
+            let call = Call::new("create_acls", is_controller_retry);
             self.rounds(call, Route::Any, acls, build, |acls, response| {
                 let results = response.results.into_iter();
-                let answers = results.map(|it| answer(it.error_code, it.error_message.as_ref(), ()));
-                acls.iter().cloned().zip(answers).collect()
+                let outcomes = results.map(|it| answer(it.error_code, it.error_message.as_ref(), ()));
+                acls.iter().cloned().zip(outcomes).collect()
             })
             .await
         })
@@ -156,23 +158,24 @@ impl Admin {
             let build = |filters: &[AclFilter], _| {
                 Ok(DeleteAclsRequest { filters: filters.iter().map(raw).collect(), ..DeleteAclsRequest::default() })
             };
-            let call = Call::new("delete_acls", controller_moves);
+
+            let call = Call::new("delete_acls", is_controller_retry);
             self.rounds(call, Route::Any, filters, build, |filters, response| {
-                let answers = response.filter_results.into_iter().map(|result| {
-                    let gone = result.matching_acls.iter().filter_map(|it| {
+                let outcomes = response.filter_results.into_iter().map(|result| {
+                    let deleted = result.matching_acls.iter().filter_map(|it| {
                         let numbers = [it.resource_type, it.pattern_type, it.operation, it.permission_type];
                         acl(numbers, &it.resource_name, &it.principal, &it.host)
                     });
-                    let gone = gone.collect();
+                    let deleted = deleted.collect();
                     // If one ACL could not be deleted, the whole filter fails with its error.
                     let failed = result.matching_acls.iter().find(|it| it.error_code != 0);
                     let (code, message) = match failed {
                         Some(it) if result.error_code == 0 => (it.error_code, it.error_message.as_ref()),
                         _ => (result.error_code, result.error_message.as_ref()),
                     };
-                    answer(code, message, gone)
+                    answer(code, message, deleted)
                 });
-                filters.iter().cloned().zip(answers).collect::<BTreeMap<_, _>>().into_iter().collect()
+                filters.iter().cloned().zip(outcomes).collect::<BTreeMap<_, _>>().into_iter().collect()
             })
             .await
         })

@@ -8,7 +8,7 @@ use wire::describe_client_quotas_request::Component;
 use wire::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
 
 use super::collect::CollectMap;
-use super::rounds::{Call, Route, answer, controller_moves};
+use super::rounds::{Call, Route, answer, is_controller_retry};
 use super::{Admin, AdminError, Each, Execution, only};
 use crate::cluster::refusal_of;
 use crate::together::Boxed;
@@ -49,11 +49,11 @@ pub struct QuotaEntity(pub BTreeMap<QuotaEntityKind, Option<String>>);
 
 impl fmt::Display for QuotaEntity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (place, (kind, name)) in self.0.iter().enumerate() {
-            let gap = if place == 0 { "" } else { ", " };
+        for (index, (kind, name)) in self.0.iter().enumerate() {
+            let separator = if index == 0 { "" } else { ", " };
             match name {
-                Some(name) => write!(f, "{gap}{} {name}", kind.name())?,
-                None => write!(f, "{gap}any {}", kind.name())?,
+                Some(name) => write!(f, "{separator}{} {name}", kind.name())?,
+                None => write!(f, "{separator}any {}", kind.name())?,
             }
         }
         Ok(())
@@ -118,9 +118,10 @@ impl Admin {
                     ..DescribeClientQuotasRequest::default()
                 })
             };
+
             let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
-                if let Some(refusal) = refusal_of(response.error_code, response.error_message.as_ref()) {
-                    return vec![((), Err(refusal))];
+                if let Some(rejection) = refusal_of(response.error_code, response.error_message.as_ref()) {
+                    return vec![((), Err(rejection))];
                 }
                 let found = response.entries.into_iter().flatten().filter_map(|entry| {
                     let parts = entry.entity.into_iter();
@@ -166,7 +167,8 @@ impl Admin {
                     ..AlterClientQuotasRequest::default()
                 })
             };
-            let call = Call::new("alter_client_quotas", controller_moves);
+
+            let call = Call::new("alter_client_quotas", is_controller_retry);
             self.rounds(call, Route::Any, changes.keys().cloned(), build, |_, response| {
                 let altered = response.entries.into_iter().filter_map(|entry| {
                     let parts = entry.entity.into_iter();

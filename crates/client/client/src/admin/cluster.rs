@@ -11,7 +11,7 @@ use wire::{
 };
 
 use super::collect::CollectMap;
-use super::rounds::{Call, Route, answer, controller_moves};
+use super::rounds::{Call, Route, answer, is_controller_retry};
 use super::{Admin, AdminError, Each, Execution, only};
 use crate::cluster::{Node, Purpose, refusal_of};
 use crate::connection::{Connection, Features, ServerKind};
@@ -66,10 +66,10 @@ impl NodeApiVersions {
 
     /// Returns the highest version of an API that both the node and this client support, if there is one.
     pub fn usable(&self, api: i16) -> Option<i16> {
-        let served = self.versions.get(&api)?;
-        let ours = Api::from_code(api)?.stable_versions();
-        let version = (*served.end()).min(*ours.end());
-        (version >= *served.start() && ours.contains(&version)).then_some(version)
+        let supported = self.versions.get(&api)?;
+        let client_versions = Api::from_code(api)?.stable_versions();
+        let version = (*supported.end()).min(*client_versions.end());
+        (version >= *supported.start() && client_versions.contains(&version)).then_some(version)
     }
 }
 
@@ -110,8 +110,9 @@ impl Admin {
                 _ => CONTROLLERS,
             };
             let build = |_: &[()], version| {
-                let unknown = (version < KINDS_SINCE && endpoint_type != BROKERS) || (version < FENCED_SINCE && fenced);
-                if unknown {
+                let is_unsupported =
+                    (version < KINDS_SINCE && endpoint_type != BROKERS) || (version < FENCED_SINCE && fenced);
+                if is_unsupported {
                     return Err(AdminError::refused(types::ErrorCode::UnsupportedVersion));
                 }
                 Ok(DescribeClusterRequest {
@@ -120,6 +121,7 @@ impl Admin {
                     ..DescribeClusterRequest::default()
                 })
             };
+
             let call = Call::new(CALL, |code| code.is_retriable());
             let outcome = self.rounds(call, Route::Any, [()], build, |_, response| {
                 let nodes = response.brokers.into_iter().map(|it| DescribedNode {
@@ -146,15 +148,15 @@ impl Admin {
         Box::pin(async move {
             let nodes = self.nodes().await?;
             let deadline = tokio::time::Instant::now() + self.timeout();
-            let asked = nodes.iter().map(|node| -> Boxed<'_, _> {
+            let queries = nodes.iter().map(|node| -> Boxed<'_, _> {
                 Box::pin(async move {
                     let broker = self.cluster().broker(node.id, Purpose::Data)?;
                     let connection = self.cluster().connect(&broker, deadline).await?;
-                    Ok(spoken(&connection))
+                    Ok(node_api_versions(&connection))
                 })
             });
-            let answers = crate::together::together(asked.collect()).await;
-            Ok(nodes.iter().map(|node| node.id).zip(answers).collect_map())
+            let results = crate::together::together(queries.collect()).await;
+            Ok(nodes.iter().map(|node| node.id).zip(results).collect_map())
         })
     }
 
@@ -175,10 +177,10 @@ impl Admin {
             };
             let connection = self.cluster().connect(&broker, deadline).await?;
             // The ApiVersions response from the connection's handshake may be stale.
-            let answer = connection.ask(&crate::connection::api_versions_request()).await?;
-            match refusal_of(answer.error_code, None) {
+            let response = connection.ask(&crate::connection::api_versions_request()).await?;
+            match refusal_of(response.error_code, None) {
                 Some((code, message)) => Err(AdminError::Refused { code, message }),
-                None => Ok(crate::connection::Versions::new(&answer).features().clone()),
+                None => Ok(crate::connection::Versions::new(&response).features().clone()),
             }
         })
     }
@@ -221,7 +223,8 @@ impl Admin {
                     ..UpdateFeaturesRequest::default()
                 })
             };
-            let call = Call::new("update_features", controller_moves);
+
+            let call = Call::new("update_features", is_controller_retry);
             self.rounds(call, Route::Controller, updates.keys().cloned(), build, |names, response| {
                 // From version 2, the response has one result for all features.
                 let all = answer(response.error_code, response.error_message.as_ref(), ());
@@ -252,7 +255,7 @@ impl Admin {
         Box::pin(async move {
             const CALL: &str = "unregister_broker";
             let build = |_: &[()], _| Ok(UnregisterBrokerRequest { broker_id, ..UnregisterBrokerRequest::default() });
-            let call = Call::new(CALL, controller_moves);
+            let call = Call::new(CALL, is_controller_retry);
             let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| {
                 vec![((), answer(response.error_code, response.error_message.as_ref(), ()))]
             });
@@ -270,7 +273,7 @@ impl Admin {
         Box::pin(async move {
             const CALL: &str = "unregister_controller";
             let build = |_: &[()], _| Ok(UnregisterControllerRequest { controller_id, ..Default::default() });
-            let call = Call::new(CALL, controller_moves);
+            let call = Call::new(CALL, is_controller_retry);
             let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| match response.error_code {
                 UnregisterControllerResponse::CONTROLLER_ID_NOT_REGISTERED => vec![((), Ok(false))],
                 code => vec![((), answer(code, response.error_message.as_ref(), true))],
@@ -285,7 +288,7 @@ impl Admin {
     }
 }
 
-fn spoken(connection: &Connection) -> NodeApiVersions {
+fn node_api_versions(connection: &Connection) -> NodeApiVersions {
     NodeApiVersions {
         address: connection.peer().address.clone(),
         versions: connection.versions().all().collect_map(),

@@ -9,7 +9,7 @@ use wire::incremental_alter_configs_request::{Config as AlteredConfig, Resource 
 use wire::{DescribeConfigsRequest, IncrementalAlterConfigsRequest, ListConfigResourcesRequest};
 
 use super::collect::CollectMap;
-use super::rounds::{Call, Route, answer, controller_moves};
+use super::rounds::{Call, Route, answer, is_controller_retry};
 use super::{Admin, AdminError, Each, Execution, only};
 use crate::together::Boxed;
 
@@ -147,7 +147,7 @@ impl ConfigSource {
 /// The type of a configuration value. The discriminants are Kafka's wire codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(i8)]
-#[allow(missing_docs, reason = "the names say it")]
+#[allow(missing_docs, reason = "the variants are named after Kafka's types")]
 pub enum ConfigValueKind {
     Unknown = 0,
     Boolean = 1,
@@ -298,6 +298,7 @@ impl Admin {
                 ..DescribeConfigsRequest::default()
             })
         };
+
         let call = Call::new("describe_configs", |_| false);
         self.rounds(call, Route::Node(ConfigResource::node), resources, build, |_, response| {
             let described = response.results.into_iter().filter_map(|it| {
@@ -342,7 +343,8 @@ impl Admin {
                     ..IncrementalAlterConfigsRequest::default()
                 })
             };
-            let call = Call::new("alter_configs", controller_moves);
+
+            let call = Call::new("alter_configs", is_controller_retry);
             self.rounds(call, Route::Node(ConfigResource::node), changes.keys().cloned(), build, |_, response| {
                 let altered = response.responses.into_iter().filter_map(|it| {
                     let resource = resource(it.resource_type, &it.resource_name)?;
@@ -380,6 +382,7 @@ impl Admin {
                 let resource_types = if version == 0 { Vec::new() } else { kinds.clone() };
                 Ok(ListConfigResourcesRequest { resource_types, ..ListConfigResourcesRequest::default() })
             };
+
             let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
                 let listed = response.config_resources.iter();
                 let listed = listed.filter_map(|it| resource(it.resource_type, &it.resource_name)).collect();

@@ -50,6 +50,7 @@ impl Admin {
                 ..OffsetForLeaderEpochRequest::default()
             })
         };
+
         let call = Call::new("epoch_ends", whatever_passes);
         self.rounds(call, Route::Leader(TopicPartition::clone), epochs.keys().cloned(), build, |_, response| {
             let ends = response.topics.into_iter().flat_map(|topic| {

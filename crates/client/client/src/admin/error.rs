@@ -13,7 +13,7 @@ pub enum AdminError {
     #[error(transparent)]
     Request(#[from] RequestError),
     /// The request was rejected with a Kafka error code.
-    #[error("{}", refusal(*code, message.as_deref()))]
+    #[error("{}", error_text(*code, message.as_deref()))]
     Refused {
         /// The error code.
         code: ErrorCode,
@@ -54,7 +54,7 @@ impl AdminError {
     }
 }
 
-fn refusal(code: ErrorCode, message: Option<&str>) -> String {
+fn error_text(code: ErrorCode, message: Option<&str>) -> String {
     match message.filter(|message| *message != code.to_string()) {
         Some(message) => format!("{code}: {message}"),
         None => code.to_string(),

@@ -9,7 +9,7 @@ use wire::offset_fetch_request::{Group, GroupTopic, OffsetFetchRequestTopic};
 use wire::{OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest};
 
 use super::collect::CollectMap;
-use super::rounds::{Call, Route, answer, by_topic, coordinator_moves, key};
+use super::rounds::{Call, Route, answer, by_topic, is_coordinator_change, key};
 use super::{Admin, AdminError, Each};
 use crate::cluster::{CoordinatorKind, refusal_of};
 use crate::group::{CommittedOffset, commit_parts};
@@ -52,7 +52,7 @@ impl Admin {
         is_stable: bool,
     ) -> Boxed<'a, Result<Each<TopicPartition, Option<CommittedOffset>>, AdminError>> {
         Box::pin(async move {
-            let call = Call::new("list_group_offsets", coordinator_moves).at_most(NAMES_UNTIL).keys_per_request(1);
+            let call = Call::new("list_group_offsets", is_coordinator_change).at_most(NAMES_UNTIL).keys_per_request(1);
             let build = |groups: &[String], version| {
                 let topics = partitions.map(by_topic);
                 let group_id: Str = groups.first().map(Into::into).unwrap_or_default();
@@ -83,35 +83,39 @@ impl Admin {
                 });
                 Ok(OffsetFetchRequest { group_id, topics, require_stable, ..OffsetFetchRequest::default() })
             };
+
             self.for_group(call, group, build, |response: wire::OffsetFetchResponse| {
                 let mut found: Each<TopicPartition, Option<CommittedOffset>> = BTreeMap::new();
-                let mut refused = refusal_of(response.error_code, None);
+                let mut group_error = refusal_of(response.error_code, None);
                 let mut add = |topic: &Str, partition, offset, epoch, metadata: Option<Str>, code| {
                     let committed = CommittedOffset {
                         offset,
                         leader_epoch: Some(epoch).filter(|epoch| *epoch >= 0),
                         metadata: metadata.map(Into::into).unwrap_or_default(),
                     };
+
                     let outcome = answer(code, None, Some(committed).filter(|it| it.offset >= 0));
-                    found.insert(key(topic, partition), outcome.map_err(refused_error));
+                    found.insert(key(topic, partition), outcome.map_err(response_error));
                 };
                 for topic in &response.topics {
                     for it in &topic.partitions {
-                        let (offset, epoch) = (it.committed_offset, it.committed_leader_epoch);
+                        let offset = it.committed_offset;
+                        let epoch = it.committed_leader_epoch;
                         add(&topic.name, it.partition_index, offset, epoch, it.metadata.clone(), it.error_code);
                     }
                 }
                 for group in &response.groups {
-                    refused = refused.or(refusal_of(group.error_code, None));
+                    group_error = group_error.or(refusal_of(group.error_code, None));
                     for topic in &group.topics {
                         for it in &topic.partitions {
-                            let (offset, epoch) = (it.committed_offset, it.committed_leader_epoch);
+                            let offset = it.committed_offset;
+                            let epoch = it.committed_leader_epoch;
                             add(&topic.name, it.partition_index, offset, epoch, it.metadata.clone(), it.error_code);
                         }
                     }
                 }
-                match refused {
-                    Some(refusal) => Err(refusal),
+                match group_error {
+                    Some(rejection) => Err(rejection),
                     None => Ok(found),
                 }
             })
@@ -130,7 +134,7 @@ impl Admin {
         groups: &'a [String],
     ) -> Boxed<'a, Each<String, BTreeMap<TopicPartition, Offset>>> {
         Box::pin(async move {
-            let call = Call::new("list_offsets_of_groups", coordinator_moves).at_most(NAMES_UNTIL);
+            let call = Call::new("list_offsets_of_groups", is_coordinator_change).at_most(NAMES_UNTIL);
             let build = |groups: &[String], version: i16| {
                 if version < GROUPS_SINCE {
                     return Err(AdminError::refused(ErrorCode::UnsupportedVersion));
@@ -138,6 +142,7 @@ impl Admin {
                 let groups = groups.iter().map(|id| Group { group_id: id.into(), topics: None, ..Group::default() });
                 Ok(OffsetFetchRequest { groups: groups.collect(), ..OffsetFetchRequest::default() })
             };
+
             let read = |_: &[String], response: wire::OffsetFetchResponse| {
                 let mut found = Vec::new();
                 for group in &response.groups {
@@ -151,6 +156,7 @@ impl Admin {
                 }
                 found
             };
+
             self.rounds(call, Route::Coordinator(CoordinatorKind::Group, String::clone), groups.to_vec(), build, read)
                 .await
         })
@@ -192,7 +198,7 @@ impl Admin {
         group: &str,
         offsets: BTreeMap<TopicPartition, CommittedOffset>,
     ) -> Result<Each<TopicPartition, ()>, AdminError> {
-        let call = Call::new("alter_group_offsets", coordinator_moves).at_most(NAMES_UNTIL).keys_per_request(1);
+        let call = Call::new("alter_group_offsets", is_coordinator_change).at_most(NAMES_UNTIL).keys_per_request(1);
         let build = |groups: &[String], _| {
             let topics = by_topic(offsets.keys()).into_iter().map(|(name, partitions)| {
                 let partitions = partitions.into_iter().map(|partition_index| {
@@ -215,18 +221,19 @@ impl Admin {
                 ..OffsetCommitRequest::default()
             })
         };
+
         self.for_group(call, group, build, |response: wire::OffsetCommitResponse| {
             // After a coordinator change, the response has the same error for each partition.
             let first = response.topics.iter().flat_map(|topic| &topic.partitions).next();
             let moved =
-                first.and_then(|it| refusal_of(it.error_code, None)).filter(|(code, _)| coordinator_moves(*code));
-            if let Some(refusal) = moved {
-                return Err(refusal);
+                first.and_then(|it| refusal_of(it.error_code, None)).filter(|(code, _)| is_coordinator_change(*code));
+            if let Some(rejection) = moved {
+                return Err(rejection);
             }
             let outcomes = response.topics.iter().flat_map(|topic| {
                 let partitions = topic.partitions.iter();
                 partitions.map(|it| {
-                    let outcome = answer(it.error_code, None, ()).map_err(refused_error);
+                    let outcome = answer(it.error_code, None, ()).map_err(response_error);
                     (key(&topic.name, it.partition_index), outcome)
                 })
             });
@@ -270,7 +277,7 @@ impl Admin {
         group: &str,
         partitions: &[TopicPartition],
     ) -> Result<Each<TopicPartition, ()>, AdminError> {
-        let call = Call::new("delete_group_offsets", coordinator_moves).keys_per_request(1);
+        let call = Call::new("delete_group_offsets", is_coordinator_change).keys_per_request(1);
         let build = |groups: &[String], _| {
             let topics = by_topic(partitions).into_iter().map(|(name, partitions)| DeleteTopic {
                 name,
@@ -279,14 +286,15 @@ impl Admin {
             let group_id = groups.first().map(Into::into).unwrap_or_default();
             Ok(OffsetDeleteRequest { group_id, topics: topics.collect() })
         };
+
         self.for_group(call, group, build, |response: wire::OffsetDeleteResponse| {
-            if let Some(refusal) = refusal_of(response.error_code, None) {
-                return Err(refusal);
+            if let Some(rejection) = refusal_of(response.error_code, None) {
+                return Err(rejection);
             }
             let outcomes = response.topics.iter().flat_map(|topic| {
                 let partitions = topic.partitions.iter();
                 partitions.map(|it| {
-                    let outcome = answer(it.error_code, None, ()).map_err(refused_error);
+                    let outcome = answer(it.error_code, None, ()).map_err(response_error);
                     (key(&topic.name, it.partition_index), outcome)
                 })
             });
@@ -327,6 +335,6 @@ fn rest_failed<'a>(
     Ok(outcomes)
 }
 
-pub(super) fn refused_error((code, message): (ErrorCode, Option<String>)) -> AdminError {
+pub(super) fn response_error((code, message): (ErrorCode, Option<String>)) -> AdminError {
     AdminError::Refused { code, message }
 }

@@ -11,7 +11,7 @@ use wire::{
     ListGroupsRequest, Message,
 };
 
-use super::rounds::{Answer, Call, Route, answer, coordinator_moves, key};
+use super::rounds::{Answer, Call, Route, answer, is_coordinator_change, key};
 use super::{Admin, AdminError, Each, Gathered};
 use crate::cluster::CoordinatorKind;
 use crate::together::Boxed;
@@ -147,9 +147,9 @@ impl Admin {
         Box::pin(async move {
             let call = Call::new("list_groups", |code| code.is_retriable());
             let build = |_: &[NodeId], version| {
-                let refused = (version < STATES_SINCE && !filter.states.is_empty())
+                let is_unsupported = (version < STATES_SINCE && !filter.states.is_empty())
                     || (version < TYPES_SINCE && !filter.kinds.is_empty());
-                if refused {
+                if is_unsupported {
                     return Err(AdminError::refused(ErrorCode::UnsupportedVersion));
                 }
                 Ok(ListGroupsRequest {
@@ -158,6 +158,7 @@ impl Admin {
                     ..ListGroupsRequest::default()
                 })
             };
+
             let nodes = self.nodes().await?.into_iter().map(|node| node.id);
             let outcomes = self.rounds(call, Route::Node(|node| Some(*node)), nodes, build, |nodes, response| {
                 let listed = response.groups.into_iter().map(|group| GroupListing {
@@ -217,11 +218,12 @@ impl Admin {
     }
 
     async fn describe_new_groups(&self, groups: Vec<String>) -> Each<String, GroupDescription> {
-        let call = Call::new("describe_groups", coordinator_moves);
+        let call = Call::new("describe_groups", is_coordinator_change);
         let build = |groups: &[String], _| {
             let group_ids = groups.iter().map(Into::into).collect();
             Ok(ConsumerGroupDescribeRequest { group_ids, ..ConsumerGroupDescribeRequest::default() })
         };
+
         self.rounds(call, Route::Coordinator(CoordinatorKind::Group, String::clone), groups, build, |_, response| {
             response.groups.into_iter().map(new_group).collect()
         })
@@ -229,11 +231,12 @@ impl Admin {
     }
 
     async fn describe_classic_groups(&self, groups: Vec<String>) -> Each<String, GroupDescription> {
-        let call = Call::new("describe_groups", coordinator_moves);
+        let call = Call::new("describe_groups", is_coordinator_change);
         let build = |groups: &[String], _| {
             let groups = groups.iter().map(Into::into).collect();
             Ok(DescribeGroupsRequest { groups, ..DescribeGroupsRequest::default() })
         };
+
         self.rounds(call, Route::Coordinator(CoordinatorKind::Group, String::clone), groups, build, |_, response| {
             response.groups.into_iter().map(classic_group).collect()
         })
@@ -249,7 +252,7 @@ impl Admin {
 
     fn delete_groups_boxed(&self, groups: Vec<String>) -> Boxed<'_, Each<String, ()>> {
         Box::pin(async move {
-            let call = Call::new("delete_groups", coordinator_moves);
+            let call = Call::new("delete_groups", is_coordinator_change);
             let build = |groups: &[String], _| {
                 let groups_names = groups.iter().map(Into::into).collect();
                 Ok(DeleteGroupsRequest { groups_names, ..DeleteGroupsRequest::default() })
@@ -326,7 +329,7 @@ fn new_group(group: new_protocol::Group) -> (String, Answer<GroupDescription>) {
     (group_id, answer(group.error_code, group.error_message.as_ref(), description))
 }
 
-/// Older brokers report this state for a group that does not exist.
+/// Brokers before 3.9 report this state for a group that does not exist.
 const DEAD: &str = "Dead";
 
 fn classic_group(group: classic_protocol::Group) -> (String, Answer<GroupDescription>) {

@@ -78,14 +78,17 @@ impl Admin {
             if open.is_empty() {
                 return Ok((open, failed));
             }
-            let looked_after = self.looked_after(&open).await?;
-            open.retain(|it| !looked_after.contains(&(it.producer.producer_id, it.partition.clone())));
+            let tracked = self.tracked_by_coordinators(&open).await?;
+            open.retain(|it| !tracked.contains(&(it.producer.producer_id, it.partition.clone())));
             Ok((open, failed))
         })
     }
 
     /// Returns the producer id and partition of the transactions that a coordinator tracks.
-    async fn looked_after(&self, open: &[OpenTransaction]) -> Result<BTreeSet<(i64, TopicPartition)>, AdminError> {
+    async fn tracked_by_coordinators(
+        &self,
+        open: &[OpenTransaction],
+    ) -> Result<BTreeSet<(i64, TopicPartition)>, AdminError> {
         let producers: BTreeSet<i64> = open.iter().map(|it| it.producer.producer_id).collect();
         let filter = TransactionFilter { producer_ids: producers.into_iter().collect(), ..Default::default() };
         let listed = self.list_transactions(&filter).await?;
@@ -132,16 +135,17 @@ impl Admin {
                 };
                 Ok(WriteTxnMarkersRequest { markers: vec![marker], ..WriteTxnMarkersRequest::default() })
             };
+
             let route = Route::Leader(TopicPartition::clone);
             let outcomes: Each<TopicPartition, ()> = self
                 .rounds(Call::new(CALL, whatever_passes), route, [abort.partition.clone()], build, |_, response| {
                     let topics = response.markers.into_iter().flat_map(|marker| marker.topics);
-                    let told = topics.flat_map(|topic| {
+                    let results = topics.flat_map(|topic| {
                         let partitions = topic.partitions.into_iter();
                         partitions
                             .map(move |it| (key(&topic.name, it.partition_index), answer(it.error_code, None, ())))
                     });
-                    told.collect()
+                    results.collect()
                 })
                 .await;
             only(CALL, outcomes.into_values().map(|outcome| ((), outcome)).collect_map())

@@ -70,11 +70,11 @@ impl Admin {
         Box::pin(async move {
             let mut committed = self.list_group_offsets(&group.group_id, None).await?;
             let owners = group.members.iter().enumerate();
-            let owners = owners.flat_map(|(place, member)| member.assignment.iter().map(move |it| (it.clone(), place)));
+            let owners = owners.flat_map(|(index, member)| member.assignment.iter().map(move |it| (it.clone(), index)));
             let owners: BTreeMap<TopicPartition, usize> = owners.collect_map();
             let keys: BTreeSet<TopicPartition> = committed.keys().chain(owners.keys()).cloned().collect();
-            let asked = keys.iter().map(|key| (key.clone(), OffsetSpec::Latest));
-            let mut ends = self.list_offsets(asked, IsolationLevel::ReadUncommitted).await;
+            let specs = keys.iter().map(|key| (key.clone(), OffsetSpec::Latest));
+            let mut ends = self.list_offsets(specs, IsolationLevel::ReadUncommitted).await;
             let lags = keys.into_iter().map(|key| {
                 let end = ends.remove(&key).and_then(Result::ok).and_then(|listed| listed.offset);
                 let member = owners.get(&key).copied();
@@ -101,13 +101,13 @@ impl Admin {
         targets: BTreeMap<TopicPartition, OffsetTarget>,
     ) -> Boxed<'a, Result<Each<TopicPartition, PlannedOffset>, AdminError>> {
         Box::pin(async move {
-            let ask = |spec: fn(OffsetTarget) -> Option<OffsetSpec>| {
-                let asked = targets.iter().filter_map(move |(key, target)| Some((key.clone(), spec(*target)?)));
-                self.list_offsets(asked, IsolationLevel::ReadUncommitted)
+            let list = |spec: fn(OffsetTarget) -> Option<OffsetSpec>| {
+                let specs = targets.iter().filter_map(move |(key, target)| Some((key.clone(), spec(*target)?)));
+                self.list_offsets(specs, IsolationLevel::ReadUncommitted)
             };
-            let firsts = ask(|_| Some(OffsetSpec::Earliest)).await;
-            let ends = ask(|_| Some(OffsetSpec::Latest)).await;
-            let times = ask(|target| match target {
+            let firsts = list(|_| Some(OffsetSpec::Earliest)).await;
+            let ends = list(|_| Some(OffsetSpec::Latest)).await;
+            let times = list(|target| match target {
                 OffsetTarget::Timestamp(timestamp_ms) => Some(OffsetSpec::Timestamp(timestamp_ms)),
                 _ => None,
             });
@@ -126,6 +126,7 @@ impl Admin {
                 Some(Err(error)) => Err(error.clone()),
                 None => Ok(None),
             };
+
             let plan = |key: &TopicPartition, target| {
                 let first = known(&firsts, key)?.unwrap_or(0);
                 let end = known(&ends, key)?.unwrap_or(first);
@@ -143,9 +144,9 @@ impl Admin {
                     }
                     OffsetTarget::Offset(offset) => offset,
                     OffsetTarget::ShiftBy(by) => {
-                        let nothing =
+                        let no_commit =
                             || AdminError::Invalid("the group has no committed offset to shift from".to_owned());
-                        committed.ok_or_else(nothing)?.saturating_add(by)
+                        committed.ok_or_else(no_commit)?.saturating_add(by)
                     }
                     OffsetTarget::Timestamp(_) => known(&times, key)?.unwrap_or(end),
                 };

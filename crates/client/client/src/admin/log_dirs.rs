@@ -89,10 +89,11 @@ impl Admin {
             let build = |_: &[NodeId], _| {
                 Ok(DescribeLogDirsRequest { topics: topics.clone(), ..DescribeLogDirsRequest::default() })
             };
+
             self.rounds(call, Route::Node(|node| Some(*node)), brokers, build, |nodes, response| {
-                let refused = refusal_of(response.error_code, None);
-                let outcome: Answer<Each<String, LogDir>> = match refused {
-                    Some(refusal) => Err(refusal),
+                let broker_error = refusal_of(response.error_code, None);
+                let outcome: Answer<Each<String, LogDir>> = match broker_error {
+                    Some(rejection) => Err(rejection),
                     None => Ok(response.results.into_iter().map(directory).collect_map()),
                 };
                 nodes.iter().map(|node| (*node, outcome.clone())).collect()
@@ -132,6 +133,7 @@ impl Admin {
                 });
                 Ok(AlterReplicaLogDirsRequest { dirs: dirs.collect(), ..AlterReplicaLogDirsRequest::default() })
             };
+
             let call = Call::new("alter_replica_log_dirs", |_| false);
             let route = Route::Node(|replica: &TopicPartitionReplica| Some(replica.broker));
             self.rounds(call, route, moves.keys().cloned(), build, |replicas, response| {
@@ -154,7 +156,8 @@ fn directory(result: wire::describe_log_dirs_response::Result) -> (String, Resul
     let replicas = result.topics.iter().flat_map(|topic| {
         let name: &Str = &topic.name;
         topic.partitions.iter().map(move |it| {
-            let (size, offset_lag) = (it.partition_size, it.offset_lag);
+            let size = it.partition_size;
+            let offset_lag = it.offset_lag;
             (key(name, it.partition_index), LogDirReplica { size, offset_lag, is_future: it.is_future_key })
         })
     });
@@ -164,6 +167,6 @@ fn directory(result: wire::describe_log_dirs_response::Result) -> (String, Resul
         usable_bytes: bytes(result.usable_bytes),
         is_cordoned: result.is_cordoned,
     };
-    let refusal = |(code, message)| AdminError::Refused { code, message };
-    (result.log_dir.into(), answer(result.error_code, None, directory).map_err(refusal))
+    let rejection = |(code, message)| AdminError::Refused { code, message };
+    (result.log_dir.into(), answer(result.error_code, None, directory).map_err(rejection))
 }

@@ -24,40 +24,41 @@ pub fn propose_reassignment(
     if with_rack != 0 && with_rack != brokers.len() {
         return Err(AdminError::Invalid("not all brokers have a rack".to_owned()));
     }
-    let circle = circle(brokers);
+    let ring = ring(brokers);
     let mut proposed = BTreeMap::new();
     let current: Vec<_> = current.iter().collect();
     for partitions in current.chunk_by(|(a, _), (b, _)| a.topic == b.topic) {
         let topic = &partitions[0].0.topic;
         let replicas = partitions.first().map_or(0, |(_, replicas)| replicas.len());
-        if replicas > circle.len() {
-            let count = circle.len();
+        if replicas > ring.len() {
+            let count = ring.len();
             return Err(AdminError::Invalid(format!(
                 "{topic} has {replicas} replicas, but there are only {count} brokers"
             )));
         }
-        let (start, shift) = (random() as usize, random() as usize);
+        let start = random() as usize;
+        let shift = random() as usize;
         for (number, &(key, _)) in partitions.iter().enumerate() {
-            let leader = start.wrapping_add(number) % circle.len().max(1);
-            let shift = shift.wrapping_add(number / circle.len().max(1));
-            proposed.insert(key.clone(), place(&circle, leader, shift, replicas));
+            let leader = start.wrapping_add(number) % ring.len().max(1);
+            let shift = shift.wrapping_add(number / ring.len().max(1));
+            proposed.insert(key.clone(), choose_replicas(&ring, leader, shift, replicas));
         }
     }
     Ok(proposed)
 }
 
 /// Orders the brokers so that their racks alternate.
-fn circle(brokers: &[Node]) -> Vec<&Node> {
+fn ring(brokers: &[Node]) -> Vec<&Node> {
     let mut racks: BTreeMap<Option<&str>, Vec<&Node>> = BTreeMap::new();
     brokers.iter().for_each(|broker| racks.entry(broker.rack.as_deref()).or_default().push(broker));
     let longest = racks.values().map(Vec::len).max().unwrap_or(0);
-    (0..longest).flat_map(|place| racks.values().filter_map(move |rack| rack.get(place).copied())).collect()
+    (0..longest).flat_map(|index| racks.values().filter_map(move |rack| rack.get(index).copied())).collect()
 }
 
-fn place(circle: &[&Node], leader: usize, shift: usize, replicas: usize) -> Vec<NodeId> {
-    let others = circle.len().saturating_sub(1);
-    let mut order = vec![circle[leader]];
-    order.extend((0..others).map(|step| circle[(leader + 1 + (shift.wrapping_add(step)) % others) % circle.len()]));
+fn choose_replicas(ring: &[&Node], leader: usize, shift: usize, replicas: usize) -> Vec<NodeId> {
+    let others = ring.len().saturating_sub(1);
+    let mut order = vec![ring[leader]];
+    order.extend((0..others).map(|step| ring[(leader + 1 + (shift.wrapping_add(step)) % others) % ring.len()]));
     let mut chosen: Vec<&Node> = Vec::new();
     // Choose one broker from each rack first, then fill up with the remaining brokers.
     for broker in &order {
@@ -113,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
+    fn too_few_brokers_and_partial_racks_are_rejected() {
         assert!(propose_reassignment(&topic(1, 2), &[broker(1, None)], || 0).is_err());
         assert!(propose_reassignment(&topic(1, 1), &[broker(1, None), broker(2, Some("a"))], || 0).is_err());
         assert_eq!(

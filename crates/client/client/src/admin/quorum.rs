@@ -41,7 +41,7 @@ pub struct QuorumReplica {
     pub last_caught_up_ms: Option<TimestampMs>,
 }
 
-/// A voter's addresses.
+/// The endpoints of a voter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumNode {
     /// The node's id.
@@ -66,10 +66,11 @@ impl Admin {
                 let topics = vec![Topic { topic_name: CLUSTER_METADATA.into(), partitions, ..Topic::default() }];
                 Ok(DescribeQuorumRequest { topics, ..DescribeQuorumRequest::default() })
             };
+
             let call = Call::new(CALL, |code| code.is_retriable());
             let outcome = self.rounds(call, Route::Any, [()], build, |_, response| {
-                if let Some(refusal) = refusal_of(response.error_code, response.error_message.as_ref()) {
-                    return vec![((), Err(refusal))];
+                if let Some(rejection) = refusal_of(response.error_code, response.error_message.as_ref()) {
+                    return vec![((), Err(rejection))];
                 }
                 let nodes: Vec<QuorumNode> = response.nodes.into_iter().map(node).collect();
                 let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next();

@@ -4,7 +4,7 @@ use types::{ErrorCode, NodeId, Uuid};
 use wire::add_raft_voter_request::Listener;
 use wire::{AddRaftVoterRequest, RemoveRaftVoterRequest};
 
-use super::rounds::{Call, Route, answer, controller_moves};
+use super::rounds::{Call, Route, answer, is_controller_retry};
 use super::{Admin, AdminError, only};
 use crate::together::Boxed;
 
@@ -57,7 +57,8 @@ impl Admin {
                     ..AddRaftVoterRequest::default()
                 })
             };
-            let call = Call::new(CALL, leader_moves);
+
+            let call = Call::new(CALL, is_quorum_leader_change);
             let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| {
                 vec![((), answer(response.error_code, response.error_message.as_ref(), ()))]
             });
@@ -83,7 +84,8 @@ impl Admin {
                     ..RemoveRaftVoterRequest::default()
                 })
             };
-            let call = Call::new(CALL, leader_moves);
+
+            let call = Call::new(CALL, is_quorum_leader_change);
             let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| {
                 vec![((), answer(response.error_code, response.error_message.as_ref(), ()))]
             });
@@ -93,6 +95,6 @@ impl Admin {
 }
 
 /// A quorum leader that resigns fails its pending change of the voters with NOT_LEADER_OR_FOLLOWER.
-fn leader_moves(code: ErrorCode) -> bool {
-    code == ErrorCode::NotLeaderOrFollower || controller_moves(code)
+fn is_quorum_leader_change(code: ErrorCode) -> bool {
+    code == ErrorCode::NotLeaderOrFollower || is_controller_retry(code)
 }

@@ -9,7 +9,7 @@ use wire::list_partition_reassignments_request::Topic as ListedTopic;
 use wire::{AlterPartitionReassignmentsRequest, ElectLeadersRequest, ListPartitionReassignmentsRequest};
 
 use super::collect::CollectMap;
-use super::rounds::{Call, Route, answer, by_topic, controller_moves, key};
+use super::rounds::{Call, Route, answer, by_topic, is_controller_retry, key};
 use super::{Admin, AdminError, Each, only};
 use crate::cluster::refusal_of;
 use crate::together::Boxed;
@@ -97,10 +97,11 @@ impl Admin {
                 ..Default::default()
             })
         };
-        let call = Call::new("alter_partition_reassignments", controller_moves);
+
+        let call = Call::new("alter_partition_reassignments", is_controller_retry);
         self.rounds(call, Route::Controller, targets.keys().cloned(), build, |keys, response| {
-            if let Some(refusal) = refusal_of(response.error_code, response.error_message.as_ref()) {
-                return keys.iter().map(|key| (key.clone(), Err(refusal.clone()))).collect();
+            if let Some(rejection) = refusal_of(response.error_code, response.error_message.as_ref()) {
+                return keys.iter().map(|key| (key.clone(), Err(rejection.clone()))).collect();
             }
             let outcomes = response.responses.iter().flat_map(|topic| {
                 topic.partitions.iter().map(|it| {
@@ -144,7 +145,8 @@ impl Admin {
                 });
                 Ok(ListPartitionReassignmentsRequest { timeout_ms, topics, ..Default::default() })
             };
-            let call = Call::new(CALL, controller_moves);
+
+            let call = Call::new(CALL, is_controller_retry);
             let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| {
                 let moving = response.topics.iter().flat_map(|topic| {
                     topic.partitions.iter().map(|it| {
@@ -202,12 +204,13 @@ impl Admin {
                     ..ElectLeadersRequest::default()
                 })
             };
-            let call = Call::new(CALL, controller_moves);
+
+            let call = Call::new(CALL, is_controller_retry);
             let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| {
                 let elected = response.replica_election_results.iter().flat_map(|topic| {
                     topic.partition_result.iter().map(|it| {
-                        let refusal = |(code, message)| AdminError::Refused { code, message };
-                        let outcome = answer(it.error_code, it.error_message.as_ref(), ()).map_err(refusal);
+                        let rejection = |(code, message)| AdminError::Refused { code, message };
+                        let outcome = answer(it.error_code, it.error_message.as_ref(), ()).map_err(rejection);
                         (key(&topic.topic, it.partition_id), outcome)
                     })
                 });

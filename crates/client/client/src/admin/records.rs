@@ -125,6 +125,7 @@ impl Admin {
                 ..ListOffsetsRequest::default()
             })
         };
+
         let call = Call::new("list_offsets", whatever_passes);
         self.rounds(call, Route::Leader(TopicPartition::clone), specs.keys().cloned(), build, |_, response| {
             let listed = response.topics.into_iter().flat_map(|topic| {
@@ -172,6 +173,7 @@ impl Admin {
                 });
                 Ok(DeleteRecordsRequest { topics: topics.collect(), timeout_ms, ..DeleteRecordsRequest::default() })
             };
+
             let call = Call::new("delete_records", whatever_passes);
             self.rounds(call, Route::Leader(TopicPartition::clone), before.keys().cloned(), build, |_, response| {
                 let deleted = response.topics.into_iter().flat_map(|topic| {

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!  keys ──locate──▶ broker of each ──build──▶ one request per broker, all at once ──read──▶ outcome of each
-//!    ▲                                                                                        │ may be tried again
-//!    └───────────────────────────── pause, locate anew ◀──────────────────────────────────────┘
+//!    ▲                                                                                        │ retriable error
+//!    └───────────────────────── back off, locate again ◀──────────────────────────────────────┘
 //! ```
 //!
 //! A [`Route`] selects the node for a key: a partition leader, a coordinator, the controller, or any broker.
@@ -61,12 +61,12 @@ impl Call {
 }
 
 /// Whether the error is caused by a controller change or by the controller mutation quota.
-pub(super) fn controller_moves(code: ErrorCode) -> bool {
+pub(super) fn is_controller_retry(code: ErrorCode) -> bool {
     matches!(code, ErrorCode::NotController | ErrorCode::ThrottlingQuotaExceeded)
 }
 
 /// Whether the error is caused by a coordinator change.
-pub(super) fn coordinator_moves(code: ErrorCode) -> bool {
+pub(super) fn is_coordinator_change(code: ErrorCode) -> bool {
     use ErrorCode::*;
     matches!(code, CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator)
 }
@@ -92,20 +92,20 @@ pub(crate) enum Route<K> {
 }
 
 /// The broker for a key, or the error of the lookup.
-pub(crate) type Place = Result<Broker, Trouble>;
+pub(crate) type Destination = Result<Broker, Failure>;
 
 /// An error, classified by whether the call retries it.
 #[derive(Clone, Debug)]
-pub(crate) enum Trouble {
-    Passing(AdminError),
-    Lasting(AdminError),
+pub(crate) enum Failure {
+    Retriable(AdminError),
+    Fatal(AdminError),
 }
 
-impl From<RequestError> for Trouble {
-    fn from(error: RequestError) -> Trouble {
+impl From<RequestError> for Failure {
+    fn from(error: RequestError) -> Failure {
         let retriable = error.is_retriable();
         let error = AdminError::Request(error);
-        if retriable { Trouble::Passing(error) } else { Trouble::Lasting(error) }
+        if retriable { Failure::Retriable(error) } else { Failure::Fatal(error) }
     }
 }
 
@@ -136,7 +136,7 @@ type Statuses = Vec<Option<Answer<()>>>;
 /// Sends one request for the keys with these ascending indices, with a timeout, and stores the successful results.
 ///
 /// This is the only part of a call that depends on its types. The retry loop works on indices and is compiled once.
-type Exchange<'a> = dyn Fn(Connection, Vec<usize>, Duration) -> Boxed<'a, Result<Statuses, Trouble>> + Sync + 'a;
+type Exchange<'a> = dyn Fn(Connection, Vec<usize>, Duration) -> Boxed<'a, Result<Statuses, Failure>> + Sync + 'a;
 
 /// Keys that failed, by index.
 type Failures<E> = Vec<(usize, E)>;
@@ -160,15 +160,18 @@ impl Admin {
         let keys = sorted(keys.into_iter().collect());
         let done: Mutex<Each<K, V>> = Mutex::new(BTreeMap::new());
         let failures = {
-            let (keys, done, build, read) = (&keys, &done, &build, &read);
+            let keys = &keys;
+            let done = &done;
+            let build = &build;
+            let read = &read;
             let exchange = move |connection: Connection, indices: Vec<usize>, timeout| -> Boxed<'_, _> {
                 Box::pin(async move {
                     let keys = select(keys, &indices);
                     let version = connection.version::<R>(call.at_most)?;
-                    let request = build(&keys, version).map_err(Trouble::Lasting)?;
+                    let request = build(&keys, version).map_err(Failure::Fatal)?;
                     let response = connection.ask_version(version, &request, timeout).await?;
-                    let answers = read(&keys, response);
-                    Ok(store(&keys, answers, &mut done.lock()))
+                    let results = read(&keys, response);
+                    Ok(store(&keys, results, &mut done.lock()))
                 })
             };
             self.retry(call, route.targets(keys), keys.len(), &exchange).await
@@ -186,27 +189,27 @@ impl Admin {
         exchange: &'a Exchange<'a>,
     ) -> Boxed<'a, Failures<AdminError>> {
         let all_rounds = Box::pin(async move {
-            let began = Instant::now();
-            let deadline = began + self.timeout();
+            let start = Instant::now();
+            let deadline = start + self.timeout();
             let mut failed = Vec::new();
             let mut pending: Vec<usize> = (0..count).collect();
             let mut rounds = 0;
             let mut retried = Vec::new();
             while !pending.is_empty() {
-                let places = self.places(&targets, &pending, rounds, deadline).await;
-                let (groups, mut lost) = group(pending, places, call.keys_per_request);
+                let destinations = self.destinations(&targets, &pending, rounds, deadline).await;
+                let (groups, mut unrouted) = group(pending, destinations, call.keys_per_request);
                 if Instant::now() >= deadline {
-                    restore_causes(&mut lost, &retried);
+                    restore_causes(&mut unrouted, &retried);
                 }
-                let attempts = groups.into_iter().map(|(broker, keys)| -> Boxed<'_, Failures<Trouble>> {
+                let attempts = groups.into_iter().map(|(broker, keys)| -> Boxed<'_, Failures<Failure>> {
                     Box::pin(self.attempt(call, broker, keys, deadline, exchange))
                 });
-                let troubles = together(attempts.collect()).await;
+                let round_failures = together(attempts.collect()).await;
                 retried.clear();
-                for (key, trouble) in lost.into_iter().chain(troubles.into_iter().flatten()) {
-                    match trouble {
-                        Trouble::Lasting(error) => failed.push((key, error)),
-                        Trouble::Passing(error) => retried.push((key, error)),
+                for (key, failure) in unrouted.into_iter().chain(round_failures.into_iter().flatten()) {
+                    match failure {
+                        Failure::Fatal(error) => failed.push((key, error)),
+                        Failure::Retriable(error) => retried.push((key, error)),
                     }
                 }
 
@@ -218,7 +221,7 @@ impl Admin {
                 }
                 pending = sorted(retried.iter().map(|(key, _)| *key).collect());
                 if let Some((_, cause)) = retried.first() {
-                    long_wait::report(began, "complete a request", &format_args!("{}: {cause}", call.name));
+                    long_wait::report(start, "complete a request", &format_args!("{}: {cause}", call.name));
                     tokio::time::sleep_until(next).await;
                 }
             }
@@ -239,32 +242,39 @@ impl Admin {
         keys: Vec<usize>,
         deadline: Instant,
         exchange: &Exchange<'_>,
-    ) -> Failures<Trouble> {
-        let asked = async {
+    ) -> Failures<Failure> {
+        let exchanged = async {
             let connection = self.cluster().connect(&broker, deadline).await?;
             let left = deadline.saturating_duration_since(Instant::now());
             exchange(connection, keys.clone(), left.min(self.cluster().config().request_timeout)).await
         };
-        let statuses = match asked.await {
+        let statuses = match exchanged.await {
             Ok(statuses) => statuses,
-            Err(trouble) => return keys.into_iter().map(|key| (key, trouble.clone())).collect(),
+            Err(failure) => return keys.into_iter().map(|key| (key, failure.clone())).collect(),
         };
+
         let failures = keys.into_iter().zip(statuses).filter_map(|(key, status)| {
-            let trouble = match status {
-                None => Trouble::Lasting(AdminError::Unanswered(call.name)),
+            let failure = match status {
+                None => Failure::Fatal(AdminError::Unanswered(call.name)),
                 Some(Ok(())) => return None,
                 Some(Err((code, message))) => {
                     let error = AdminError::Refused { code, message };
-                    if (call.retries)(code) { Trouble::Passing(error) } else { Trouble::Lasting(error) }
+                    if (call.retries)(code) { Failure::Retriable(error) } else { Failure::Fatal(error) }
                 }
             };
-            Some((key, trouble))
+            Some((key, failure))
         });
         failures.collect()
     }
 
     /// Finds the broker for each key. After a failed round, refreshes the metadata and coordinators first.
-    async fn places(&self, targets: &Targets, keys: &[usize], rounds: u32, deadline: Instant) -> Vec<Place> {
+    async fn destinations(
+        &self,
+        targets: &Targets,
+        keys: &[usize],
+        rounds: u32,
+        deadline: Instant,
+    ) -> Vec<Destination> {
         let cluster = self.cluster();
         if let Targets::Leader(partitions) = targets {
             return self.at_leaders(&select(partitions, keys), rounds, deadline).await;
@@ -278,12 +288,12 @@ impl Admin {
             Targets::Controller => {
                 let controller = cluster.broker(metadata.controller, Purpose::Data);
                 let first = controller.unwrap_or_else(|_| cluster.any_broker());
-                let place = match cluster.kind() {
+                let destination = match cluster.kind() {
                     ServerKind::Controller => Ok(first),
                     // Every broker forwards the request to the controller.
-                    ServerKind::Broker => cluster.responsive_broker(first, deadline).await.map_err(Trouble::from),
+                    ServerKind::Broker => cluster.responsive_broker(first, deadline).await.map_err(Failure::from),
                 };
-                vec![place; keys.len()]
+                vec![destination; keys.len()]
             }
             Targets::Node(nodes) => {
                 if rounds == 0 && nodes.iter().flatten().any(|id| !metadata.nodes.contains_key(id)) {
@@ -295,7 +305,7 @@ impl Admin {
                 if rounds == 0 {
                     cluster.prefetch_coordinators(*kind, names, deadline).await;
                 }
-                let found = keys.iter().map(|&key| -> Boxed<'_, Place> {
+                let found = keys.iter().map(|&key| -> Boxed<'_, Destination> {
                     Box::pin(self.coordinator(*kind, &names[key], rounds, deadline))
                 });
                 together(found.collect()).await
@@ -305,7 +315,7 @@ impl Admin {
     }
 
     /// Any broker, or else the active controller: a standby controller forwards nothing (KIP-919).
-    async fn any_node(&self, deadline: Instant) -> Place {
+    async fn any_node(&self, deadline: Instant) -> Destination {
         let cluster = self.cluster();
         let active = (cluster.kind() == ServerKind::Controller).then(|| cluster.metadata().controller);
         match active.and_then(|id| cluster.broker(id, Purpose::Data).ok()) {
@@ -323,18 +333,18 @@ impl Admin {
     }
 
     /// The keys without a node all go to the same broker.
-    async fn at_nodes(&self, nodes: &[Option<i32>], deadline: Instant) -> Vec<Place> {
+    async fn at_nodes(&self, nodes: &[Option<i32>], deadline: Instant) -> Vec<Destination> {
         let any = if nodes.contains(&None) { Some(self.any_node(deadline).await) } else { None };
         nodes.iter().filter_map(|node| node.map(|id| self.at_node(id)).or_else(|| any.clone())).collect()
     }
 
-    fn at_node(&self, node: i32) -> Place {
+    fn at_node(&self, node: i32) -> Destination {
         // A node that fresh metadata lacks is down or does not exist, so the call does not wait for it.
-        self.cluster().broker(node, Purpose::Data).map_err(|error| Trouble::Lasting(error.into()))
+        self.cluster().broker(node, Purpose::Data).map_err(|error| Failure::Fatal(error.into()))
     }
 
     /// Finds the leader of each partition.
-    async fn at_leaders(&self, keys: &[TopicPartition], rounds: u32, deadline: Instant) -> Vec<Place> {
+    async fn at_leaders(&self, keys: &[TopicPartition], rounds: u32, deadline: Instant) -> Vec<Destination> {
         let cluster = self.cluster();
         cluster.want_topics(keys.iter().map(|key| &key.topic), Some(KEEP_METADATA));
         let known = self.metadata(rounds, deadline).await;
@@ -350,7 +360,7 @@ impl Admin {
         }
     }
 
-    fn leader(&self, metadata: &Metadata, key: &TopicPartition, rounds: u32) -> Place {
+    fn leader(&self, metadata: &Metadata, key: &TopicPartition, rounds: u32) -> Destination {
         let topic = metadata.topic(&key.topic);
         let code = match topic {
             None => ErrorCode::UnknownTopicOrPartition,
@@ -363,12 +373,12 @@ impl Admin {
             },
         };
         let missing = matches!(code, ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId);
-        let passes = code.is_retriable() && !(missing && rounds >= MISSING_TOPIC_ROUNDS);
+        let is_retried = code.is_retriable() && !(missing && rounds >= MISSING_TOPIC_ROUNDS);
         let error = AdminError::refused(code);
-        Err(if passes { Trouble::Passing(error) } else { Trouble::Lasting(error) })
+        Err(if is_retried { Failure::Retriable(error) } else { Failure::Fatal(error) })
     }
 
-    async fn coordinator(&self, kind: CoordinatorKind, key: &str, rounds: u32, deadline: Instant) -> Place {
+    async fn coordinator(&self, kind: CoordinatorKind, key: &str, rounds: u32, deadline: Instant) -> Destination {
         if rounds > 0 {
             self.cluster().forget_coordinator(kind, key);
         }
@@ -377,7 +387,7 @@ impl Admin {
             Err(Ok(error)) => Err(error.into()),
             Err(Err((code, message))) => {
                 let error = AdminError::Refused { code, message };
-                Err(if code.is_retriable() { Trouble::Passing(error) } else { Trouble::Lasting(error) })
+                Err(if code.is_retriable() { Failure::Retriable(error) } else { Failure::Fatal(error) })
             }
         }
     }
@@ -393,39 +403,44 @@ impl Admin {
 
 /// A lookup that hits the deadline hides the reason why the call failed. Replaces its timeout error with the broker's
 /// error from the previous round.
-fn restore_causes(lost: &mut [(usize, Trouble)], previous: &[(usize, AdminError)]) {
+fn restore_causes(unrouted: &mut [(usize, Failure)], previous: &[(usize, AdminError)]) {
     let causes: BTreeMap<usize, &AdminError> = previous.iter().map(|(key, cause)| (*key, cause)).collect();
-    for (key, trouble) in lost {
-        let (Trouble::Passing(error) | Trouble::Lasting(error)) = &*trouble;
+    for (key, failure) in unrouted {
+        let (Failure::Retriable(error) | Failure::Fatal(error)) = &*failure;
         if error.code() == Some(ErrorCode::RequestTimedOut)
             && let Some(cause @ AdminError::Refused { .. }) = causes.get(key).copied()
         {
-            *trouble = Trouble::Passing(cause.clone());
+            *failure = Failure::Retriable(cause.clone());
         }
     }
 }
 
 /// The metadata lookup already retries until the deadline, so its error is final.
-fn without_metadata(error: RequestError) -> Trouble {
-    Trouble::Lasting(error.into())
+fn without_metadata(error: RequestError) -> Failure {
+    Failure::Fatal(error.into())
 }
 
 /// Groups the keys by broker, with at most `max_keys` in a group. Also returns the keys whose lookup failed.
-fn group(keys: Vec<usize>, places: Vec<Place>, most: usize) -> (Vec<(Broker, Vec<usize>)>, Failures<Trouble>) {
+fn group(
+    keys: Vec<usize>,
+    destinations: Vec<Destination>,
+    max_keys: usize,
+) -> (Vec<(Broker, Vec<usize>)>, Failures<Failure>) {
     let mut groups: Vec<(Broker, Vec<usize>)> = Vec::new();
-    let mut lost = Vec::new();
-    for (key, place) in keys.into_iter().zip(places) {
-        match place {
-            Err(trouble) => lost.push((key, trouble)),
+    let mut unrouted = Vec::new();
+    for (key, destination) in keys.into_iter().zip(destinations) {
+        match destination {
+            Err(failure) => unrouted.push((key, failure)),
             Ok(broker) => {
-                match groups.iter_mut().rfind(|(known, _)| known.is(&broker)).filter(|(_, keys)| keys.len() < most) {
+                match groups.iter_mut().rfind(|(known, _)| known.is(&broker)).filter(|(_, keys)| keys.len() < max_keys)
+                {
                     Some((_, keys)) => keys.push(key),
                     None => groups.push((broker, vec![key])),
                 }
             }
         }
     }
-    (groups, lost)
+    (groups, unrouted)
 }
 
 /// The keys in ascending order, each once.
@@ -442,9 +457,9 @@ fn select<K: Clone>(keys: &[K], indices: &[usize]) -> Vec<K> {
 
 /// Moves the successful results for the sorted `keys` into `done`. Results for other keys are ignored. If the response
 /// has a key twice, the last result counts.
-fn store<K: Clone + Ord, V>(keys: &[K], answers: Vec<(K, Answer<V>)>, done: &mut Each<K, V>) -> Statuses {
+fn store<K: Clone + Ord, V>(keys: &[K], results: Vec<(K, Answer<V>)>, done: &mut Each<K, V>) -> Statuses {
     let mut statuses: Statuses = vec![None; keys.len()];
-    for (key, answer) in answers.into_iter().rev() {
+    for (key, answer) in results.into_iter().rev() {
         if let Ok(index) = keys.binary_search(&key)
             && statuses[index].is_none()
         {
@@ -475,7 +490,7 @@ pub(crate) fn by_topic<'a>(keys: impl IntoIterator<Item = &'a TopicPartition>) -
 pub(crate) fn answer<V>(code: i16, message: Option<&Str>, value: V) -> Answer<V> {
     match refusal_of(code, message) {
         None => Ok(value),
-        Some(refusal) => Err(refusal),
+        Some(rejection) => Err(rejection),
     }
 }
 
@@ -491,10 +506,10 @@ mod tests {
     #[test]
     fn store_takes_the_last_result_of_each_requested_key() {
         let rejected = (ErrorCode::NotController, None);
-        let answers =
+        let results =
             vec![(3, Ok("first")), (9, Ok("other")), (1, Ok("first")), (1, Err(rejected.clone())), (3, Ok("last"))];
         let mut done = BTreeMap::new();
-        let statuses = store(&[1, 2, 3], answers, &mut done);
+        let statuses = store(&[1, 2, 3], results, &mut done);
         assert_eq!(statuses, [Some(Err(rejected)), None, Some(Ok(()))]);
         assert_eq!(done, BTreeMap::from([(3, Ok("last"))]));
     }

@@ -10,7 +10,7 @@ use wire::describe_user_scram_credentials_request::User;
 use wire::{AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest};
 
 use super::collect::CollectMap;
-use super::rounds::{Call, Route, answer, controller_moves};
+use super::rounds::{Call, Route, answer, is_controller_retry};
 use super::{Admin, AdminError, Each, only};
 use crate::cluster::refusal_of;
 use crate::config::Secret;
@@ -92,9 +92,10 @@ impl Admin {
                 let users = (!users.is_empty()).then_some(users);
                 Ok(DescribeUserScramCredentialsRequest { users, ..DescribeUserScramCredentialsRequest::default() })
             };
+
             let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
-                if let Some(refusal) = refusal_of(response.error_code, response.error_message.as_ref()) {
-                    return vec![((), Err(refusal))];
+                if let Some(rejection) = refusal_of(response.error_code, response.error_message.as_ref()) {
+                    return vec![((), Err(rejection))];
                 }
                 let described = response.results.into_iter().map(|result| {
                     let credentials = result.credential_infos.iter().filter_map(|info| {
@@ -165,7 +166,8 @@ impl Admin {
             }
             Ok(request)
         };
-        let call = Call::new("alter_scram_credentials", controller_moves);
+
+        let call = Call::new("alter_scram_credentials", is_controller_retry);
         self.rounds(call, Route::Any, changes.keys().cloned(), build, |_, response| {
             let altered = response.results.into_iter();
             altered.map(|it| (it.user.into(), answer(it.error_code, it.error_message.as_ref(), ()))).collect()

@@ -11,8 +11,8 @@ use wire::{
     describe_share_group_offsets_response as listed, share_group_describe_response as described,
 };
 
-use super::group_offsets::refused_error;
-use super::rounds::{Answer, Call, Route, answer, by_topic, coordinator_moves, key};
+use super::group_offsets::response_error;
+use super::rounds::{Answer, Call, Route, answer, by_topic, is_coordinator_change, key};
 use super::{Admin, AdminError, Each, GroupDescription, GroupKind, GroupMember, OffsetTarget, PlannedOffset};
 use crate::cluster::CoordinatorKind;
 use crate::together::Boxed;
@@ -39,7 +39,7 @@ impl Admin {
 
     fn describe_share_groups_boxed<'a>(&'a self, groups: &'a [String]) -> Boxed<'a, Each<String, GroupDescription>> {
         Box::pin(async move {
-            let call = Call::new("describe_share_groups", coordinator_moves);
+            let call = Call::new("describe_share_groups", is_coordinator_change);
             let build = |groups: &[String], _| {
                 Ok(ShareGroupDescribeRequest {
                     group_ids: groups.iter().map(Into::into).collect(),
@@ -85,12 +85,13 @@ impl Admin {
         groups: &'a [String],
     ) -> Boxed<'a, Each<String, Each<TopicPartition, ShareOffset>>> {
         Box::pin(async move {
-            let call = Call::new("list_share_group_offsets", coordinator_moves);
+            let call = Call::new("list_share_group_offsets", is_coordinator_change);
             let build = |groups: &[String], _| {
                 let groups =
                     groups.iter().map(|id| list::Group { group_id: id.into(), topics: None, ..Default::default() });
                 Ok(DescribeShareGroupOffsetsRequest { groups: groups.collect(), ..Default::default() })
             };
+
             self.rounds(call, COORDINATOR, groups.to_vec(), build, |_, it| it.groups.iter().map(offsets).collect())
                 .await
         })
@@ -151,7 +152,7 @@ impl Admin {
         offsets: &'a BTreeMap<TopicPartition, Offset>,
     ) -> Boxed<'a, Result<Each<TopicPartition, ()>, AdminError>> {
         Box::pin(async move {
-            let call = Call::new("alter_share_group_offsets", coordinator_moves);
+            let call = Call::new("alter_share_group_offsets", is_coordinator_change);
             let build = |_: &[String], _| {
                 let topics = by_topic(offsets.keys()).into_iter().map(|(topic_name, partitions)| {
                     let partitions = partitions.into_iter().map(|partition_index| alter::Partition {
@@ -167,6 +168,7 @@ impl Admin {
                     ..Default::default()
                 })
             };
+
             self.for_group(call, group, build, |response: wire::AlterShareGroupOffsetsResponse| {
                 let mut results = unanswered(call, offsets.keys());
                 for topic in &response.responses {
@@ -196,7 +198,7 @@ impl Admin {
         topics: &'a [String],
     ) -> Boxed<'a, Result<Each<String, ()>, AdminError>> {
         Box::pin(async move {
-            let call = Call::new("delete_share_group_offsets", coordinator_moves);
+            let call = Call::new("delete_share_group_offsets", is_coordinator_change);
             let build = |_: &[String], _| {
                 let topics = topics.iter().map(|name| delete::Topic { topic_name: name.into(), ..Default::default() });
                 Ok(DeleteShareGroupOffsetsRequest {
@@ -205,10 +207,11 @@ impl Admin {
                     ..Default::default()
                 })
             };
+
             self.for_group(call, group, build, |response: wire::DeleteShareGroupOffsetsResponse| {
                 let mut results = unanswered(call, topics.iter());
                 for it in &response.responses {
-                    let result = answer(it.error_code, it.error_message.as_ref(), ()).map_err(refused_error);
+                    let result = answer(it.error_code, it.error_message.as_ref(), ()).map_err(response_error);
                     results.insert(it.topic_name.to_string(), result);
                 }
                 answer(response.error_code, response.error_message.as_ref(), results)
@@ -225,8 +228,8 @@ fn unanswered<'a, K: Clone + Ord + 'a>(call: Call, keys: impl Iterator<Item = &'
 /// The result of one partition. If its share coordinator is moving, the outer error makes the call retry.
 fn part<V>(code: i16, message: Option<&Str>, value: V) -> Answer<Result<V, AdminError>> {
     match answer(code, message, value) {
-        Err(error) if coordinator_moves(error.0) => Err(error),
-        result => Ok(result.map_err(refused_error)),
+        Err(error) if is_coordinator_change(error.0) => Err(error),
+        result => Ok(result.map_err(response_error)),
     }
 }
 
@@ -239,7 +242,7 @@ fn offsets(group: &listed::Group) -> (String, Answer<Each<TopicPartition, ShareO
                 leader_epoch: (it.leader_epoch >= 0).then_some(it.leader_epoch),
                 lag: (it.lag >= 0).then_some(it.lag),
             };
-            let result = answer(it.error_code, it.error_message.as_ref(), offset).map_err(refused_error);
+            let result = answer(it.error_code, it.error_message.as_ref(), offset).map_err(response_error);
             found.insert(key(&topic.topic_name, it.partition_index), result);
         }
     }

@@ -7,7 +7,7 @@ use types::{NodeId, Str, TopicPartition};
 use wire::StreamsGroupDescribeRequest;
 use wire::streams_group_describe_response as response;
 
-use super::rounds::{Answer, Call, Route, answer, coordinator_moves};
+use super::rounds::{Answer, Call, Route, answer, is_coordinator_change};
 use super::{Admin, Each, GroupDescription, GroupKind, GroupMember};
 use crate::cluster::CoordinatorKind;
 use crate::together::Boxed;
@@ -103,10 +103,11 @@ impl Admin {
     }
 
     async fn request_streams_groups(&self, groups: Vec<String>) -> Each<String, StreamsGroupDescription> {
-        let call = Call::new("describe_streams_groups", coordinator_moves);
+        let call = Call::new("describe_streams_groups", is_coordinator_change);
         let build = |groups: &[String], _| {
             Ok(StreamsGroupDescribeRequest { group_ids: groups.iter().map(Into::into).collect(), ..Default::default() })
         };
+
         let route = Route::Coordinator(CoordinatorKind::Group, String::clone);
         let described = self.rounds(call, route, groups, build, |_, it| it.groups.into_iter().map(group).collect());
         let mut described = described.await;

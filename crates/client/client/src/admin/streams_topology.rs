@@ -4,7 +4,7 @@ use types::{ErrorCode, Str};
 use wire::StreamsGroupDescribeRequest;
 use wire::streams_group_describe_response::{Group, TopologyDescription};
 
-use super::rounds::{Answer, Call, Route, answer, coordinator_moves};
+use super::rounds::{Answer, Call, Route, answer, is_coordinator_change};
 use super::{Admin, Each};
 use crate::cluster::CoordinatorKind;
 use crate::together::Boxed;
@@ -21,7 +21,7 @@ impl Admin {
 
     fn describe_streams_topologies_boxed(&self, groups: Vec<String>) -> Boxed<'_, Each<String, Option<String>>> {
         Box::pin(async move {
-            let call = Call::new("describe_streams_topologies", coordinator_moves);
+            let call = Call::new("describe_streams_topologies", is_coordinator_change);
             let build = |groups: &[String], version: i16| {
                 Ok(StreamsGroupDescribeRequest {
                     group_ids: groups.iter().map(Into::into).collect(),
@@ -29,6 +29,7 @@ impl Admin {
                     ..Default::default()
                 })
             };
+
             let route = Route::Coordinator(CoordinatorKind::Group, String::clone);
             self.rounds(call, route, groups, build, |_, it| it.groups.into_iter().map(result).collect()).await
         })
@@ -54,7 +55,8 @@ struct Node<'a> {
 /// Reads a node. The generated types differ only in name.
 macro_rules! node {
     ($it:expr) => {{
-        let (name, kind) = (&$it.name, $it.node_type);
+        let name = &$it.name;
+        let kind = $it.node_type;
         let title = match kind {
             SOURCE => format!("Source: {name} (topics: [{}])", list(&$it.source_topics, "")),
             SINK => format!("Sink: {name} (topic: {})", $it.sink_topic.as_deref().unwrap_or("null")),
@@ -105,8 +107,12 @@ mod tests {
     fn predecessors_follow_from_successors() {
         let mut topology = TopologyDescription { global_stores: vec![Default::default()], ..Default::default() };
         let store = &mut topology.global_stores[0];
-        (store.source.name, store.source.node_type, store.source.successors) = ("a".into(), SOURCE, vec!["b".into()]);
-        (store.processor.name, store.processor.stores) = ("b".into(), vec!["y".into(), "x".into()]);
+        store.source.name = "a".into();
+        store.source.node_type = SOURCE;
+        store.source.successors = vec!["b".into()];
+        store.processor.name = "b".into();
+        store.processor.stores = vec!["y".into(), "x".into()];
+
         let text = text(&topology).concat();
         let lines: Vec<&str> = text.lines().skip(2).map(str::trim).collect();
         assert_eq!(

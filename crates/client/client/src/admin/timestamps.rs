@@ -97,6 +97,7 @@ impl Admin {
             }
             Ok(FetchRequest { max_bytes: MAX_RESPONSE_BYTES, topics, ..FetchRequest::default() })
         };
+
         let read = |_: &[TopicPartition], response: FetchResponse| {
             let mut probes = Vec::new();
             for topic in response.responses {
@@ -110,6 +111,7 @@ impl Admin {
             }
             probes
         };
+
         let call = Call::new("record_timestamps", whatever_passes).at_most(NAMES_UNTIL);
         let keys: Vec<TopicPartition> = offsets.keys().cloned().collect();
         self.rounds(call, Route::Leader(TopicPartition::clone), keys, build, read).await

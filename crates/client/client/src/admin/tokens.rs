@@ -14,7 +14,7 @@ use wire::{
     RenewDelegationTokenRequest,
 };
 
-use super::rounds::{Call, Route, answer, controller_moves};
+use super::rounds::{Call, Route, answer, is_controller_retry};
 use super::{Admin, AdminError, only};
 use crate::together::Boxed;
 
@@ -96,8 +96,9 @@ impl Admin {
                     ..CreateDelegationTokenRequest::default()
                 })
             };
-            let outcome = self.rounds(Call::new(CALL, controller_moves), Route::Any, [()], build, |_, it| {
-                let made = DelegationToken {
+
+            let outcome = self.rounds(Call::new(CALL, is_controller_retry), Route::Any, [()], build, |_, it| {
+                let created = DelegationToken {
                     id: it.token_id.into(),
                     hmac: it.hmac.to_vec(),
                     owner: format!("{}:{}", it.principal_type, it.principal_name),
@@ -107,7 +108,7 @@ impl Admin {
                     expires_ms: it.expiry_timestamp_ms,
                     last_ms: it.max_timestamp_ms,
                 };
-                vec![((), answer(it.error_code, None, made))]
+                vec![((), answer(it.error_code, None, created))]
             });
             only(CALL, outcome.await)
         })
@@ -133,10 +134,12 @@ impl Admin {
         Box::pin(async move {
             const CALL: &str = "renew_delegation_token";
             let build = |_: &[()], _| {
-                let (hmac, renew_period_ms) = (Bytes::copy_from_slice(hmac), period.map_or(-1, millis));
+                let hmac = Bytes::copy_from_slice(hmac);
+                let renew_period_ms = period.map_or(-1, millis);
                 Ok(RenewDelegationTokenRequest { hmac, renew_period_ms, ..RenewDelegationTokenRequest::default() })
             };
-            let outcome = self.rounds(Call::new(CALL, controller_moves), Route::Any, [()], build, |_, response| {
+
+            let outcome = self.rounds(Call::new(CALL, is_controller_retry), Route::Any, [()], build, |_, response| {
                 vec![((), answer(response.error_code, None, response.expiry_timestamp_ms))]
             });
             only(CALL, outcome.await)
@@ -162,14 +165,16 @@ impl Admin {
         Box::pin(async move {
             const CALL: &str = "expire_delegation_token";
             let build = |_: &[()], _| {
-                let (hmac, expiry_time_period_ms) = (Bytes::copy_from_slice(hmac), period.map_or(-1, millis));
+                let hmac = Bytes::copy_from_slice(hmac);
+                let expiry_time_period_ms = period.map_or(-1, millis);
                 Ok(ExpireDelegationTokenRequest {
                     hmac,
                     expiry_time_period_ms,
                     ..ExpireDelegationTokenRequest::default()
                 })
             };
-            let outcome = self.rounds(Call::new(CALL, controller_moves), Route::Any, [()], build, |_, response| {
+
+            let outcome = self.rounds(Call::new(CALL, is_controller_retry), Route::Any, [()], build, |_, response| {
                 vec![((), answer(response.error_code, None, response.expiry_timestamp_ms))]
             });
             only(CALL, outcome.await)
@@ -204,6 +209,7 @@ impl Admin {
                 let owners = (!owners.is_empty()).then_some(owners);
                 Ok(DescribeDelegationTokenRequest { owners, ..DescribeDelegationTokenRequest::default() })
             };
+
             let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
                 let tokens = response.tokens.into_iter().map(|it| DelegationToken {
                     id: it.token_id.into(),

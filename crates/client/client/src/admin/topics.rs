@@ -15,7 +15,7 @@ use wire::{
 };
 
 use super::collect::CollectMap;
-use super::rounds::{Answer, Call, Route, answer, controller_moves};
+use super::rounds::{Answer, Call, Route, answer, is_controller_retry};
 use super::{Admin, AdminError, Each, Execution, only};
 use crate::cluster::Node;
 use crate::together::Boxed;
@@ -46,7 +46,8 @@ pub struct NewTopic {
 impl NewTopic {
     /// A topic with this partition count and replication factor.
     pub fn new(name: impl Into<String>, partitions: i32, replication_factor: i16) -> NewTopic {
-        let (partitions, replication_factor) = (Some(partitions), Some(replication_factor));
+        let partitions = Some(partitions);
+        let replication_factor = Some(replication_factor);
         NewTopic { partitions, replication_factor, ..NewTopic::with_defaults(name) }
     }
 
@@ -170,7 +171,8 @@ impl Admin {
                     ..CreateTopicsRequest::default()
                 })
             };
-            let call = Call::new("create_topics", controller_moves);
+
+            let call = Call::new("create_topics", is_controller_retry);
             self.rounds(call, Route::Controller, topics.keys().cloned(), build, |_, response| {
                 let created = response.topics.into_iter().map(|topic| {
                     let configs = topic.configs.map(|configs| {
@@ -210,7 +212,8 @@ impl Admin {
                 };
                 Ok(DeleteTopicsRequest { topics, topic_names, timeout_ms, ..DeleteTopicsRequest::default() })
             };
-            let call = Call::new("delete_topics", controller_moves);
+
+            let call = Call::new("delete_topics", is_controller_retry);
             self.rounds(call, Route::Controller, names, build, |_, response| {
                 let deleted = response
                     .responses
@@ -240,7 +243,8 @@ impl Admin {
                     .collect();
                 Ok(DeleteTopicsRequest { topics, timeout_ms, ..DeleteTopicsRequest::default() })
             };
-            let call = Call::new("delete_topics_by_id", controller_moves);
+
+            let call = Call::new("delete_topics_by_id", is_controller_retry);
             self.rounds(call, Route::Controller, ids, build, |_, response| {
                 let deleted = response.responses.into_iter();
                 deleted.map(|it| (it.topic_id, answer(it.error_code, it.error_message.as_ref(), ()))).collect()
@@ -287,7 +291,8 @@ impl Admin {
                     ..CreatePartitionsRequest::default()
                 })
             };
-            let call = Call::new("create_partitions", controller_moves);
+
+            let call = Call::new("create_partitions", is_controller_retry);
             self.rounds(call, Route::Controller, topics.keys().cloned(), build, |_, response| {
                 let grown = response.results.into_iter();
                 grown.map(|it| (it.name.into(), answer(it.error_code, it.error_message.as_ref(), ()))).collect()
@@ -415,6 +420,7 @@ impl Admin {
                 ..DescribeTopicPartitionsRequest::default()
             })
         };
+
         let call = Call::new(CALL, |_| false);
         let outcome = self.rounds(call, Route::Any, [()], build, |_, response| {
             let next = response.next_cursor.map(|next| (next.topic_name.into(), next.partition_index));
@@ -429,6 +435,7 @@ impl Admin {
             let topics = names.iter().map(|name| MetadataTopic { name: Some(name.into()), ..MetadataTopic::default() });
             Ok(MetadataRequest { topics: Some(topics.collect()), ..MetadataRequest::default() })
         };
+
         self.rounds(call, Route::Any, names, build, |_, response| {
             let topics = response.topics.into_iter();
             topics.filter_map(|topic| Some((topic.name.clone()?.into(), known_topic(topic)))).collect()
@@ -452,6 +459,7 @@ impl Admin {
                     ids.iter().map(|&topic_id| MetadataTopic { topic_id, name: None, ..MetadataTopic::default() });
                 Ok(MetadataRequest { topics: Some(topics.collect()), ..MetadataRequest::default() })
             };
+
             self.rounds(call, Route::Any, ids, build, |_, response| {
                 response.topics.into_iter().map(|topic| (topic.topic_id, known_topic(topic))).collect()
             })
@@ -505,8 +513,8 @@ fn add_page(found: &mut Each<String, TopicDescription>, topic: TopicPage) {
         eligible_leader_replicas: it.eligible_leader_replicas,
         last_known_elr: it.last_known_elr,
     });
-    if let Some(Ok(begun)) = found.get_mut(&name) {
-        begun.partitions.extend(partitions);
+    if let Some(Ok(earlier)) = found.get_mut(&name) {
+        earlier.partitions.extend(partitions);
         return;
     }
     let description = TopicDescription {
@@ -515,8 +523,8 @@ fn add_page(found: &mut Each<String, TopicDescription>, topic: TopicPage) {
         is_internal: topic.is_internal,
         partitions: partitions.collect(),
     };
-    let refusal = |(code, message)| AdminError::Refused { code, message };
-    found.insert(name, answer(topic.error_code, None, description).map_err(refusal));
+    let rejection = |(code, message)| AdminError::Refused { code, message };
+    found.insert(name, answer(topic.error_code, None, description).map_err(rejection));
 }
 
 fn known_topic(topic: KnownTopic) -> Answer<TopicDescription> {

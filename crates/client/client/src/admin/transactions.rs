@@ -4,7 +4,7 @@ use types::{ErrorCode, NodeId, Offset, SharedSort, TimestampMs, TopicPartition};
 use wire::describe_producers_request::Topic;
 use wire::{DescribeProducersRequest, DescribeTransactionsRequest, InitProducerIdRequest, ListTransactionsRequest};
 
-use super::rounds::{Call, Route, answer, by_topic, coordinator_moves, key, whatever_passes};
+use super::rounds::{Call, Route, answer, by_topic, is_coordinator_change, key, whatever_passes};
 use super::{Admin, AdminError, Each, Gathered};
 use crate::cluster::CoordinatorKind;
 use crate::together::Boxed;
@@ -98,6 +98,7 @@ impl Admin {
                     topics.map(|(name, partition_indexes)| Topic { name, partition_indexes, ..Topic::default() });
                 Ok(DescribeProducersRequest { topics: topics.collect(), ..DescribeProducersRequest::default() })
             };
+
             self.rounds(call, Route::Leader(TopicPartition::clone), partitions, build, |_, response| {
                 let described = response.topics.into_iter().flat_map(|topic| {
                     topic.partitions.into_iter().map(move |it| {
@@ -138,9 +139,9 @@ impl Admin {
         Box::pin(async move {
             let call = Call::new("list_transactions", |code| code.is_retriable());
             let build = |_: &[NodeId], version| {
-                let refused = (version < DURATION_SINCE && filter.open_longer_than_ms.is_some())
+                let is_unsupported = (version < DURATION_SINCE && filter.open_longer_than_ms.is_some())
                     || (version < PATTERN_SINCE && filter.transactional_id_pattern.is_some());
-                if refused {
+                if is_unsupported {
                     return Err(AdminError::refused(ErrorCode::UnsupportedVersion));
                 }
                 Ok(ListTransactionsRequest {
@@ -151,6 +152,7 @@ impl Admin {
                     ..ListTransactionsRequest::default()
                 })
             };
+
             let nodes = self.nodes().await?.into_iter().map(|node| node.id);
             let outcomes = self.rounds(call, Route::Node(|node| Some(*node)), nodes, build, |nodes, response| {
                 let listed = response.transaction_states.into_iter().map(|it| TransactionListing {
@@ -180,7 +182,7 @@ impl Admin {
 
     fn fence_producers_boxed(&self, transactional_ids: Vec<String>) -> Boxed<'_, Each<String, (i64, i16)>> {
         Box::pin(async move {
-            let retries = |code| coordinator_moves(code) || code == ErrorCode::ConcurrentTransactions;
+            let retries = |code| is_coordinator_change(code) || code == ErrorCode::ConcurrentTransactions;
             let call = Call::new("fence_producers", retries).keys_per_request(1);
             let build = |ids: &[String], _| {
                 Ok(InitProducerIdRequest {
@@ -191,6 +193,7 @@ impl Admin {
                     ..InitProducerIdRequest::default()
                 })
             };
+
             let route = Route::Coordinator(CoordinatorKind::Transaction, String::clone);
             self.rounds(call, route, transactional_ids, build, |ids, response| {
                 let producer = (response.producer_id, response.producer_epoch);
@@ -215,7 +218,7 @@ impl Admin {
         transactional_ids: Vec<String>,
     ) -> Boxed<'_, Each<String, TransactionDescription>> {
         Box::pin(async move {
-            let call = Call::new("describe_transactions", coordinator_moves);
+            let call = Call::new("describe_transactions", is_coordinator_change);
             let build = |ids: &[String], _| {
                 let transactional_ids = ids.iter().map(Into::into).collect();
                 Ok(DescribeTransactionsRequest { transactional_ids, ..DescribeTransactionsRequest::default() })

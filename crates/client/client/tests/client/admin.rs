@@ -1,4 +1,4 @@
-//! Every call of the admin.
+//! Tests of the admin client's calls.
 
 use std::collections::BTreeMap;
 
@@ -15,14 +15,20 @@ use crate::subject::{Subject, unique};
 async fn topics_are_created_described_grown_and_deleted() {
     let subject = Subject::start().await;
     let admin = subject.admin();
-    let (one, two) = (unique("one"), unique("two"));
+    let one = unique("one");
+    let two = unique("two");
     let new = || [NewTopic::new(&one, 2, 1).config("retention.ms", "86400000"), NewTopic::with_defaults(&two)];
-    let looked_at = admin.create_topics(new(), Execution::ValidateOnly).await;
-    assert!(looked_at.values().all(Result::is_ok), "{looked_at:?}");
+    let validated = admin.create_topics(new(), Execution::ValidateOnly).await;
+    assert!(validated.values().all(Result::is_ok), "{validated:?}");
+
     let created = admin.create_topics(new(), Execution::Apply).await;
     let created = created[&one].as_ref().expect("created");
     assert_eq!((created.partitions, created.replication_factor), (Some(2), Some(1)));
-    assert_eq!(created.configs.as_ref().expect("may be seen")["retention.ms"].as_deref(), Some("86400000"));
+    assert_eq!(
+        created.configs.as_ref().expect("the caller may describe it")["retention.ms"].as_deref(),
+        Some("86400000")
+    );
+
     let again = admin.create_topics(new(), Execution::Apply).await;
     assert_eq!(again[&two].as_ref().expect_err("exists").code(), Some(ErrorCode::TopicAlreadyExists));
 
@@ -34,8 +40,10 @@ async fn topics_are_created_described_grown_and_deleted() {
     let described = admin.describe_topics([&one, &unique("missing")]).await;
     let topic = described[&one].as_ref().expect("described");
     assert_eq!((topic.id, topic.partitions.len()), (created.id, 2));
+
     let missing = described.values().find_map(|outcome| outcome.as_ref().err()).expect("one is missing");
     assert_eq!(missing.code(), Some(ErrorCode::UnknownTopicOrPartition));
+
     let by_id = admin.describe_topics_by_id([created.id]).await;
     assert_eq!(by_id[&created.id].as_ref().expect("described").name, one);
 
@@ -55,7 +63,8 @@ async fn topics_are_created_described_grown_and_deleted() {
 #[tokio::test(start_paused = true)]
 async fn a_description_of_many_partitions_is_complete() {
     let subject = Subject::start().await;
-    let (wide, narrow) = (subject.topic(120).await, subject.topic(1).await);
+    let wide = subject.topic(120).await;
+    let narrow = subject.topic(1).await;
     let described = subject.admin().describe_topics([&wide, &narrow]).await;
     let numbers: Vec<i32> =
         described[&wide].as_ref().expect("described").partitions.iter().map(|it| it.partition).collect();
@@ -77,8 +86,8 @@ async fn offsets_of_an_empty_partition_are_its_ends() {
         (OffsetSpec::MaxTimestamp, None),
         (OffsetSpec::LatestTiered, None),
     ] {
-        let asked = [(partition(0), spec), (partition(1), spec)];
-        let listed = admin.list_offsets(asked, IsolationLevel::ReadCommitted).await;
+        let requested = [(partition(0), spec), (partition(1), spec)];
+        let listed = admin.list_offsets(requested, IsolationLevel::ReadCommitted).await;
         for outcome in listed.values() {
             assert_eq!(outcome.as_ref().expect("listed").offset, offset, "{spec:?}");
         }
@@ -86,10 +95,12 @@ async fn offsets_of_an_empty_partition_are_its_ends() {
     }
     let missing = TopicPartition::new(unique("missing"), 0);
     let listed = admin.list_offsets([(missing.clone(), OffsetSpec::Latest)], IsolationLevel::default()).await;
-    let refused = listed[&missing].as_ref().expect_err("no such topic");
-    assert_eq!(refused.code(), Some(ErrorCode::UnknownTopicOrPartition), "{refused}");
+    let rejection = listed[&missing].as_ref().expect_err("no such topic");
+    assert_eq!(rejection.code(), Some(ErrorCode::UnknownTopicOrPartition), "{rejection}");
+
     let deleted = admin.delete_records([(partition(0), -1), (partition(1), 7)]).await;
     assert_eq!(deleted[&partition(0)], Ok(0));
+
     let beyond = deleted[&partition(1)].as_ref().expect_err("beyond the end");
     assert_eq!(beyond.code(), Some(ErrorCode::OffsetOutOfRange));
 }
@@ -108,6 +119,7 @@ async fn configurations_are_described_and_changed() {
     let before = value("cleanup.policy").await;
     assert_eq!((before.value.as_deref(), before.source), (Some("delete"), ConfigSource::Default));
     assert!(before.documentation.is_some_and(|text| !text.is_empty()));
+
     let change = |changes| [(topic.clone(), changes)];
     let set = || vec![ConfigChange::append("cleanup.policy", "compact"), ConfigChange::set("retention.ms", "5000")];
     admin.alter_configs(change(set()), Execution::ValidateOnly).await[&topic].as_ref().expect("valid");
@@ -121,13 +133,14 @@ async fn configurations_are_described_and_changed() {
     let back = vec![ConfigChange::subtract("cleanup.policy", "compact"), ConfigChange::delete("retention.ms")];
     admin.alter_configs(change(back), Execution::Apply).await[&topic].as_ref().expect("changed back");
     let wrong = vec![ConfigChange::set("retention.ms", "soon")];
-    let refused = admin.alter_configs(change(wrong), Execution::Apply).await;
-    assert_eq!(refused[&topic].as_ref().expect_err("no number").code(), Some(ErrorCode::InvalidConfig));
+    let rejection = admin.alter_configs(change(wrong), Execution::Apply).await;
+    assert_eq!(rejection[&topic].as_ref().expect_err("no number").code(), Some(ErrorCode::InvalidConfig));
 
     let node = admin.nodes().await.expect("nodes")[0].id;
     let broker = ConfigResource::broker(node);
     let described = admin.describe_configs([broker.clone()], DescribeConfigs::default()).await;
     assert!(described[&broker].as_ref().expect("described").iter().any(|entry| entry.name == "log.dirs"));
+
     let listed = admin.list_config_resources([ConfigResourceKind::Topic]).await.expect("listed");
     assert!(listed.contains(&topic), "{listed:?}");
 }
@@ -139,7 +152,7 @@ async fn offsets_of_a_group_without_members_are_set_listed_and_deleted() {
     let topic = subject.topic(3).await;
     let group = unique("group");
     let partition = |number| TopicPartition::new(topic.as_str(), number);
-    let offset = |offset, words: &str| CommittedOffset { metadata: words.to_owned(), ..CommittedOffset::new(offset) };
+    let offset = |offset, text: &str| CommittedOffset { metadata: text.to_owned(), ..CommittedOffset::new(offset) };
     let offsets = [(partition(0), offset(5, "five")), (partition(1), offset(0, ""))];
     let set = admin.alter_group_offsets(&group, offsets).await.expect("set");
     assert!(set.values().all(Result::is_ok), "{set:?}");
@@ -147,14 +160,17 @@ async fn offsets_of_a_group_without_members_are_set_listed_and_deleted() {
     let listed = admin.list_group_offsets(&group, None).await.expect("listed");
     assert_eq!(listed.len(), 2);
     assert_eq!(listed[&partition(0)], Ok(Some(offset(5, "five"))));
-    let asked = [partition(1), partition(2)];
-    let listed = admin.list_group_offsets(&group, Some(&asked)).await.expect("listed");
+
+    let requested = [partition(1), partition(2)];
+    let listed = admin.list_group_offsets(&group, Some(&requested)).await.expect("listed");
     assert_eq!((&listed[&partition(1)], &listed[&partition(2)]), (&Ok(Some(offset(0, ""))), &Ok(None)));
 
     let groups = admin.list_groups(&GroupFilter::default()).await.expect("listed");
     assert!(groups.failed.is_empty());
+
     let listing = groups.found.iter().find(|it| it.group_id == group).expect("listed");
     assert_eq!(listing.state, "Empty");
+
     let stable = GroupFilter { states: vec!["Stable".to_owned()], ..GroupFilter::default() };
     let groups = admin.list_groups(&stable).await.expect("listed");
     assert!(!groups.found.iter().any(|it| it.group_id == group));
@@ -163,6 +179,7 @@ async fn offsets_of_a_group_without_members_are_set_listed_and_deleted() {
     let description = described[&group].as_ref().expect("described");
     assert_eq!((description.state.as_str(), description.members.len()), ("Empty", 0));
     assert!(description.coordinator.is_some());
+
     let missing = described.values().find_map(|outcome| outcome.as_ref().err()).expect("one is missing");
     assert_eq!(missing.code(), Some(ErrorCode::GroupIdNotFound));
 
@@ -181,13 +198,16 @@ async fn the_cluster_describes_itself() {
     let cluster = admin.describe_cluster(false).await.expect("described");
     assert_eq!(cluster.nodes.len(), 1);
     assert!(cluster.controller.is_some() && !cluster.cluster_id.is_empty() && !cluster.nodes[0].is_fenced);
+
     let with_fenced = admin.describe_cluster(true).await.expect("described");
     assert_eq!(with_fenced.nodes, cluster.nodes);
+
     let node = cluster.nodes[0].node.id;
 
-    let spoken = admin.api_versions().await.expect("nodes are known");
-    let spoken = spoken[&node].as_ref().expect("told");
-    assert!(spoken.usable(3).is_some() && spoken.usable(9_999).is_none());
+    let versions = admin.api_versions().await.expect("nodes are known");
+    let versions = versions[&node].as_ref().expect("described");
+    assert!(versions.usable(3).is_some() && versions.usable(9_999).is_none());
+
     let quorum = admin.describe_quorum().await.expect("described");
     assert_eq!((quorum.leader, quorum.voters.len()), (node, 1));
     assert!(quorum.high_watermark > 0);
@@ -195,12 +215,14 @@ async fn the_cluster_describes_itself() {
     let features = admin.describe_features(None).await.expect("described");
     let level = features.finalized["metadata.version"];
     assert!(features.supported["metadata.version"].contains(&level));
+
     let update = FeatureUpdate { level: level + 1_000, upgrade_type: UpgradeType::Upgrade };
     let updates = BTreeMap::from([("metadata.version".to_owned(), update)]);
-    let refused = admin.update_features(updates, Execution::ValidateOnly).await;
-    assert!(refused["metadata.version"].as_ref().expect_err("no such level").code().is_some());
-    let refused = admin.unregister_broker(node + 1_000).await.expect_err("no such broker");
-    assert_eq!(refused.code(), Some(ErrorCode::BrokerIdNotRegistered));
+    let rejection = admin.update_features(updates, Execution::ValidateOnly).await;
+    assert!(rejection["metadata.version"].as_ref().expect_err("no such level").code().is_some());
+
+    let rejection = admin.unregister_broker(node + 1_000).await.expect_err("no such broker");
+    assert_eq!(rejection.code(), Some(ErrorCode::BrokerIdNotRegistered));
 }
 
 #[tokio::test(start_paused = true)]
@@ -212,37 +234,42 @@ async fn replicas_directories_and_leaders_are_described() {
     let node = admin.nodes().await.expect("nodes")[0].id;
     let moving = admin.list_partition_reassignments(None).await.expect("listed");
     assert!(moving.is_empty());
+
     let cancel = [(partition.clone(), None)];
-    let refused = admin.alter_partition_reassignments(cancel).await;
-    let refused = refused[&partition].as_ref().expect_err("nothing moves");
-    assert_eq!(refused.code(), Some(ErrorCode::NoReassignmentInProgress));
+    let rejection = admin.alter_partition_reassignments(cancel).await;
+    let rejection = rejection[&partition].as_ref().expect_err("no reassignment is in progress");
+    assert_eq!(rejection.code(), Some(ErrorCode::NoReassignmentInProgress));
+
     let elected = admin.elect_leaders(ElectionType::Preferred, Some(std::slice::from_ref(&partition))).await;
-    let elected = elected.expect("asked");
+    let elected = elected.expect("a response");
     let not_needed = elected[&partition].as_ref().expect_err("it leads already");
     assert_eq!(not_needed.code(), Some(ErrorCode::ElectionNotNeeded));
+
     let directories = admin.describe_log_dirs([node]).await;
-    let directories = directories[&node].as_ref().expect("told");
+    let directories = directories[&node].as_ref().expect("described");
     assert_eq!(directories.len(), 1);
     assert!(directories.values().all(Result::is_ok));
+
     let producers = admin.describe_producers([partition.clone()]).await;
     assert_eq!(producers[&partition], Ok(Vec::new()));
+
     let missing = admin.describe_log_dirs([node + 1_000]).await;
     assert!(missing[&(node + 1_000)].as_ref().expect_err("no such node").to_string().contains("not in the cluster"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_the_server_does_not_serve_is_said() {
+async fn unsupported_or_unknown_transactions_return_errors() {
     let subject = Subject::start().await;
     let admin = subject.admin();
-    // A server without transactions serves neither; one with them has none yet.
+    // A broker without transactions supports neither request. A broker with them has no transaction yet.
     let listed = admin.list_transactions(&TransactionFilter::default()).await.expect("nodes are known");
     for error in listed.failed.values() {
         assert_eq!(error.code(), Some(ErrorCode::UnsupportedVersion));
     }
     let id = unique("transaction");
     let described = admin.describe_transactions([&id]).await;
-    let refused = described[&id].as_ref().expect_err("no such transaction");
-    assert!(refused.code().is_some(), "{refused}");
+    let rejection = described[&id].as_ref().expect_err("no such transaction");
+    assert!(rejection.code().is_some(), "{rejection}");
 }
 
 #[tokio::test(start_paused = true)]

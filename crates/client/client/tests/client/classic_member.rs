@@ -37,8 +37,10 @@ async fn rebalance(member: &ClassicMember) -> JoinGroupResponse {
 
 #[tokio::test(start_paused = true)]
 async fn heartbeats_report_that_a_member_joins_or_leaves() {
-    let (subject, group) = (Subject::start().await, unique("group"));
-    let (first, second) = (member(&subject, &group, "test"), member(&subject, &group, "test"));
+    let subject = Subject::start().await;
+    let group = unique("group");
+    let first = member(&subject, &group, "test");
+    let second = member(&subject, &group, "test");
     rebalance(&first).await;
     let follow = async {
         while first.heartbeat().await.is_ok() {}
@@ -49,13 +51,15 @@ async fn heartbeats_report_that_a_member_joins_or_leaves() {
     assert_eq!(tokio::join!(follow, rebalance(&second)).0.members.len(), 2);
     second.leave("test").await.unwrap();
     assert!(matches!(first.heartbeat().await, Err(MemberError::Rebalance)));
+
     let error = join(&member(&subject, &group, "other")).await.unwrap_err();
     assert!(matches!(error, MemberError::Rejected(ErrorCode::InconsistentGroupProtocol)), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn only_unknown_member_id_clears_the_member_id() {
-    let (subject, group) = (Subject::start().await, unique("group"));
+    let subject = Subject::start().await;
+    let group = unique("group");
     let member = member(&subject, &group, "test");
     let mut joined = rebalance(&member).await;
     joined.generation_id += 1;
@@ -68,7 +72,8 @@ async fn only_unknown_member_id_clears_the_member_id() {
 
 #[tokio::test(start_paused = true)]
 async fn fenced_member_is_rejected_and_does_not_remove_its_successor() {
-    let (subject, group) = (Subject::start().await, unique("group"));
+    let subject = Subject::start().await;
+    let group = unique("group");
     let [old, new] = [(); 2].map(|()| member(&subject, &group, "test").with_instance_id("a"));
     rebalance(&old).await;
     let joined = rebalance(&new).await;

@@ -1,4 +1,4 @@
-//! What is said when an address is not that of a broker.
+//! Connection errors, bootstrapping, and addresses that do not belong to a broker.
 
 use std::time::Duration;
 
@@ -10,9 +10,9 @@ use crate::subject::Subject;
 
 const SHORT: Duration = Duration::from_millis(500);
 
-/// What listing the topics fails with.
+/// Returns the error of `list_topics`.
 async fn failure(config: AdminConfig) -> AdminError {
-    Admin::new(config).expect("valid").list_topics().await.expect_err("no broker is there")
+    Admin::new(config).expect("valid").list_topics().await.expect_err("no broker is reachable")
 }
 
 fn reason(error: &AdminError) -> &ConnectFailure {
@@ -22,15 +22,15 @@ fn reason(error: &AdminError) -> &ConnectFailure {
     }
 }
 
-/// A port at which every connection gets these bytes.
-async fn port_that_says(bytes: &'static [u8]) -> String {
+/// Starts a server that responds to every connection with these bytes, and returns its address.
+async fn server_responding_with(bytes: &'static [u8]) -> String {
     let mut listener = testkit::Listener::bind().await;
     let address = listener.address().to_string();
     tokio::spawn(async move {
         while let Ok(mut stream) = listener.accept().await {
-            let mut asked = [0; 64];
-            // Whatever the client sent, and whether it still listens, does not matter.
-            let _ = stream.read(&mut asked).await;
+            let mut request = [0; 64];
+            // The request and any I/O error do not matter.
+            let _ = stream.read(&mut request).await;
             let _ = stream.write_all(bytes).await;
         }
     });
@@ -38,7 +38,7 @@ async fn port_that_says(bytes: &'static [u8]) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_address_where_nobody_listens_is_named_when_the_time_is_over() {
+async fn timeout_error_names_the_closed_address() {
     testkit::simulate();
     let address = format!("127.0.0.1:{}", testkit::free_port());
     let error = failure(AdminConfig::new(address.as_str())).await;
@@ -47,19 +47,20 @@ async fn an_address_where_nobody_listens_is_named_when_the_time_is_over() {
 }
 
 #[tokio::test]
-async fn a_port_of_something_else_is_recognised_at_once() {
+async fn http_and_tls_ports_are_detected_immediately() {
     // The call's timeout is beyond the deadline.
     let config = |address: &str| AdminConfig::new(address).api_timeout(Duration::from_hours(1));
-    let http = port_that_says(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
+    let http = server_responding_with(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
     let error = testkit::in_time("HTTP is recognized", failure(config(&http))).await;
     assert!(matches!(reason(&error), ConnectFailure::NotKafka(_)), "{error}");
-    let tls = port_that_says(&[21, 3, 3, 0, 2, 2, 80]).await;
+
+    let tls = server_responding_with(&[21, 3, 3, 0, 2, 2, 80]).await;
     let error = testkit::in_time("TLS is recognized", failure(config(&tls))).await;
     assert_eq!(reason(&error), &ConnectFailure::Tls);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_port_that_stays_silent_is_named() {
+async fn unresponsive_port_is_reported() {
     testkit::simulate();
     let listener = testkit::Listener::bind().await;
     let address = listener.address().to_string();
@@ -69,36 +70,38 @@ async fn a_port_that_stays_silent_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn controllers_and_brokers_are_told_apart() {
-    // Controllers tell clients the address that the quorum knows, so the port must be chosen before the start.
+async fn controller_and_broker_ports_are_distinguished() {
+    // Controllers advertise their quorum address, so the port must be chosen before the start.
     let controller = format!("127.0.0.1:{}", testkit::free_port());
     let listeners = format!("PLAINTEXT://127.0.0.1:0,CONTROLLER://{controller}");
     let broker = TestBroker::in_memory_with(&[("listeners", listeners.as_str())]).await;
     let error = failure(AdminConfig::new(controller.as_str())).await;
     assert_eq!(reason(&error), &ConnectFailure::ControllerPort);
+
     let error = failure(AdminConfig::for_controllers(&broker.address().to_string())).await;
     assert_eq!(reason(&error), &ConnectFailure::BrokerPort);
+
     let admin = Admin::new(AdminConfig::for_controllers(&controller)).expect("valid");
-    let quorum = admin.describe_quorum().await.expect("controllers answer");
+    let quorum = admin.describe_quorum().await.expect("the controller responds");
     assert_eq!(quorum.voters.len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn one_good_address_among_bad_ones_is_enough() {
     let subject = Subject::start().await;
-    let http = port_that_says(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
+    let http = server_responding_with(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
     let servers = format!("127.0.0.1:1,{http},{}", subject.servers);
     let admin = Admin::new(AdminConfig::new(servers.as_str())).expect("valid");
     admin.list_topics().await.expect("the third address is a broker's");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_that_comes_back_elsewhere_is_found_over_the_bootstrap_addresses() {
+async fn client_rebootstraps_when_its_broker_stops() {
     let first = TestBroker::in_memory().await;
     let second = TestBroker::in_memory().await;
     let servers = format!("{},{}", first.address(), second.address());
     let admin = Admin::new(AdminConfig::new(servers.as_str())).expect("valid");
-    let port = async || admin.nodes().await.expect("one of them answers")[0].port;
+    let port = async || admin.nodes().await.expect("one broker responds")[0].port;
     let before = port().await;
     let (gone, survivor) = if before == i32::from(first.address().port()) { (first, second) } else { (second, first) };
     gone.stop().await;
@@ -110,10 +113,10 @@ async fn closed_ports_are_reported_before_the_timeout_of_the_call() {
     let ports = [testkit::ClosedPort::bind(), testkit::ClosedPort::bind()];
     let closed = format!("{},PLAINTEXT://{}", ports[0], ports[1]);
     let mut config = AdminConfig::new(closed.as_str()).api_timeout(Duration::from_hours(1));
-    let patient = Admin::new(config.clone()).expect("a valid configuration");
+    let waiting_admin = Admin::new(config.clone()).expect("a valid configuration");
     tokio::select! {
-        listed = patient.list_topics() => panic!("the call ended: {listed:?}"),
-        cause = patient.bootstrap_failure() => assert_eq!(reason(&cause.expect("a cause").into()), &ConnectFailure::Refused),
+        listed = waiting_admin.list_topics() => panic!("the call ended: {listed:?}"),
+        cause = waiting_admin.bootstrap_failure() => assert_eq!(reason(&cause.expect("a cause").into()), &ConnectFailure::Refused),
     }
     config.client.bootstrap_connect_timeout = Duration::from_millis(1);
     assert_eq!(reason(&failure(config).await), &ConnectFailure::Refused);

@@ -1,4 +1,4 @@
-//! Reading partitions without sharing them: where it begins, how it goes on, what is seen.
+//! The consumer with manual assignment: start positions, seeking, and isolation levels.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,9 +14,9 @@ use crate::subject::{Subject, eventually_eq, unique};
 use crate::unreliable::Proxy;
 
 /// How long a test waits for records.
-const PATIENCE: Duration = Duration::from_secs(90);
-/// How long a poll may take.
-const POLL: Duration = Duration::from_millis(500);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
+/// The timeout of one poll.
+const POLL_TIMEOUT: Duration = Duration::from_millis(500);
 
 fn config(subject: &Subject) -> ConsumerConfig {
     ConsumerConfig::new(subject.servers.as_str()).offset_reset(OffsetReset::Earliest)
@@ -33,7 +33,7 @@ pub(crate) async fn write(servers: &str, topic: &str, partition: i32, values: im
     let mut deliveries = Vec::new();
     for value in values {
         let record = ProducerRecord::to(topic).partition(partition).value(&value);
-        deliveries.push(producer.send(record).await.expect("taken"));
+        deliveries.push(producer.send(record).await.expect("accepted"));
     }
     producer.flush().await;
     for delivery in deliveries {
@@ -41,15 +41,15 @@ pub(crate) async fn write(servers: &str, topic: &str, partition: i32, values: im
     }
 }
 
-/// Polls until so many records have come.
+/// Polls until at least `count` records have arrived.
 pub(crate) async fn poll_records(consumer: &mut Consumer, count: usize) -> Vec<ConsumerRecord> {
     let mut records = Vec::new();
     let all = async {
         while records.len() < count {
-            records.extend(consumer.poll(POLL).await.expect("polled"));
+            records.extend(consumer.poll(POLL_TIMEOUT).await.expect("polled"));
         }
     };
-    tokio::time::timeout(PATIENCE, all).await.expect("the records come");
+    tokio::time::timeout(WAIT_TIMEOUT, all).await.expect("the records arrive");
     records
 }
 
@@ -77,6 +77,7 @@ async fn everything_is_read_once_and_in_the_order_of_its_partition() {
         assert_eq!(found[&partition], expected);
     }
     assert!(consumer.poll(Duration::ZERO).await.expect("polled").is_empty());
+
     let first = TopicPartition::new(topic.as_str(), 0);
     assert_eq!(consumer.current_lag(&first), Some(0));
 }
@@ -94,12 +95,12 @@ async fn an_idle_partition_that_is_assigned_again_has_a_lag() {
                 consumer.poll(Duration::from_millis(20)).await.expect("polled");
             }
         };
-        tokio::time::timeout(PATIENCE, has_lag).await.expect("the lag is known");
+        tokio::time::timeout(WAIT_TIMEOUT, has_lag).await.expect("the lag is known");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn records_are_whole_with_every_codec() {
+async fn records_are_intact_with_every_codec() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
     for codec in [
@@ -116,7 +117,7 @@ async fn records_are_whole_with_every_codec() {
             let value = format!("{codec:?} {number}");
             let record =
                 ProducerRecord::to(&topic).key("k").value(&value).headers(&headers).timestamp_ms(1_000 + number);
-            drop(producer.send(record).await.expect("taken"));
+            drop(producer.send(record).await.expect("accepted"));
         }
         producer.close().await;
     }
@@ -129,7 +130,7 @@ async fn records_are_whole_with_every_codec() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_consumer_that_knows_its_partitions_already_finds_where_to_begin() {
+async fn position_is_reset_when_metadata_is_already_cached() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
     let partition = TopicPartition::new(topic.as_str(), 0);
@@ -137,13 +138,13 @@ async fn a_consumer_that_knows_its_partitions_already_finds_where_to_begin() {
     let set = config(&subject).offset_reset(OffsetReset::Earliest).api_timeout(Duration::from_secs(10));
     let mut consumer = consumer(set);
     consumer.assign([partition.clone()]).expect("no group");
-    // What it hears of the cluster has arrived before it is asked for the first time.
+    // This loads the metadata before the first call of `position`.
     consumer.end_offsets([partition.clone()]).await.expect("there is an end");
     assert_eq!(consumer.position(&partition).await, Ok(0));
 }
 
 #[tokio::test(start_paused = true)]
-async fn reading_begins_where_the_configuration_says() {
+async fn start_position_follows_auto_offset_reset() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
     let partition = TopicPartition::new(topic.as_str(), 0);
@@ -157,12 +158,13 @@ async fn reading_begins_where_the_configuration_says() {
     assert_eq!(first(OffsetReset::Latest).await, Ok(1));
     assert_eq!(first(OffsetReset::ByDuration(Duration::from_secs(3_600))).await, Ok(0));
     assert_eq!(first(OffsetReset::ByDuration(Duration::ZERO)).await, Ok(1));
-    let nowhere = ConsumerError::NoOffset { partition: partition.clone() };
-    assert_eq!(first(OffsetReset::None).await, Err(nowhere));
+
+    let no_offset = ConsumerError::NoOffset { partition: partition.clone() };
+    assert_eq!(first(OffsetReset::None).await, Err(no_offset));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_partition_that_was_sought_is_not_complained_about_any_more() {
+async fn seek_clears_the_no_offset_error() {
     let subject = Subject::start().await;
     let topic = subject.topic(3).await;
     let partitions = [0, 1, 2].map(|number| TopicPartition::new(topic.as_str(), number));
@@ -171,7 +173,7 @@ async fn a_partition_that_was_sought_is_not_complained_about_any_more() {
     }
     let mut consumer = consumer(config(&subject).offset_reset(OffsetReset::None));
     consumer.assign(partitions.clone()).expect("no group");
-    let first = consumer.poll(POLL).await.expect_err("nothing says where to begin");
+    let first = consumer.poll(POLL_TIMEOUT).await.expect_err("there is no offset and no reset policy");
     assert!(first.partition().is_some_and(|partition| partitions.contains(partition)), "{first}");
     for partition in &partitions {
         consumer.seek(partition, 0).expect("assigned");
@@ -180,7 +182,7 @@ async fn a_partition_that_was_sought_is_not_complained_about_any_more() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_partition_without_a_leader_does_not_keep_back_the_others() {
+async fn leaderless_partition_does_not_block_the_others() {
     testkit::simulate();
     let broker = ScriptedBroker::start(&[]).await;
     broker.add_leaderless_partition();
@@ -191,7 +193,7 @@ async fn a_partition_without_a_leader_does_not_keep_back_the_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_consumer_that_goes_leaves_no_fetch_session_behind() {
+async fn dropped_consumer_closes_its_fetch_session() {
     testkit::simulate();
     const SESSIONS: &str = "kafka_server_fetchsessioncache_numincrementalfetchsessions";
     let broker = TestBroker::in_memory().await;
@@ -209,29 +211,31 @@ async fn a_consumer_that_goes_leaves_no_fetch_session_behind() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_offset_that_was_deleted_is_gone_over_or_named() {
+async fn out_of_range_offset_is_reset_or_reported() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
     let partition = TopicPartition::new(topic.as_str(), 0);
     write(&subject.servers, &topic, 0, (0..10).map(|number| number.to_string())).await;
     let deleted = subject.admin().delete_records([(partition.clone(), 5)]).await;
     assert_eq!(deleted[&partition], Ok(5));
-    let mut careless = consumer(config(&subject));
-    careless.assign([partition.clone()]).expect("no group");
-    careless.seek(&partition, 2).expect("assigned");
-    assert_eq!(value(&poll_records(&mut careless, 5).await[0]), "5");
-    let mut careful = consumer(config(&subject).offset_reset(OffsetReset::None));
-    careful.assign([partition.clone()]).expect("no group");
-    careful.seek(&partition, 2).expect("assigned");
-    let refused = tokio::time::timeout(PATIENCE, async {
+
+    let mut resetting = consumer(config(&subject));
+    resetting.assign([partition.clone()]).expect("no group");
+    resetting.seek(&partition, 2).expect("assigned");
+    assert_eq!(value(&poll_records(&mut resetting, 5).await[0]), "5");
+
+    let mut strict = consumer(config(&subject).offset_reset(OffsetReset::None));
+    strict.assign([partition.clone()]).expect("no group");
+    strict.seek(&partition, 2).expect("assigned");
+    let rejection = tokio::time::timeout(WAIT_TIMEOUT, async {
         loop {
-            if let Err(error) = careful.poll(POLL).await {
+            if let Err(error) = strict.poll(POLL_TIMEOUT).await {
                 return error;
             }
         }
     });
-    let refused = refused.await.expect("it is named");
-    assert_eq!(refused, ConsumerError::OffsetOutOfRange { partition, offset: 2 });
+    let rejection = rejection.await.expect("the error is reported");
+    assert_eq!(rejection, ConsumerError::OffsetOutOfRange { partition, offset: 2 });
 }
 
 #[tokio::test(start_paused = true)]
@@ -243,10 +247,10 @@ async fn seeking_and_pausing_take_effect_at_once() {
         write(&subject.servers, &topic, partition, (0..100).map(|number| number.to_string())).await;
     }
     let mut consumer = consumer(config(&subject).max_poll_records(10usize));
-    assert!(matches!(consumer.poll(POLL).await, Err(ConsumerError::WrongUse(_))));
+    assert!(matches!(consumer.poll(POLL_TIMEOUT).await, Err(ConsumerError::WrongUse(_))));
     consumer.assign([one.clone(), two.clone()]).expect("no group");
     poll_records(&mut consumer, 10).await;
-    // What has arrived of a paused partition stays where it is.
+    // The buffered records of a paused partition are not returned.
     consumer.pause(std::slice::from_ref(&one)).expect("assigned");
     let records = poll_records(&mut consumer, 50).await;
     assert!(records.iter().all(|record| record.partition == two));
@@ -264,12 +268,13 @@ async fn seeking_and_pausing_take_effect_at_once() {
     assert!(consumer.seek(&TopicPartition::new("other", 0), 1).is_err());
     assert_eq!(consumer.end_offsets([one.clone(), two.clone()]).await.expect("listed")[&two], 100);
     assert_eq!(consumer.beginning_offsets([one.clone()]).await.expect("listed")[&one], 0);
+
     let found = consumer.offsets_for_times([(one.clone(), 0), (two.clone(), i64::MAX)]).await.expect("listed");
     assert_eq!((found[&one].map(|it| it.offset), found[&two]), (Some(Some(0)), None));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stream_gives_one_record_after_the_other() {
+async fn stream_yields_records_in_order() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
     let partition = TopicPartition::new(topic.as_str(), 0);
@@ -281,11 +286,15 @@ async fn a_stream_gives_one_record_after_the_other() {
         assert_eq!(value(&stream.next().await.expect("a record")), number.to_string());
     }
     drop(stream);
-    assert_eq!(consumer.position(&partition).await, Ok(650), "what the stream did not give out was not read");
+    assert_eq!(
+        consumer.position(&partition).await,
+        Ok(650),
+        "the position counts only the records that the stream yielded"
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_poll_that_is_given_up_loses_nothing() {
+async fn cancelled_poll_loses_no_records() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
     write(&subject.servers, &topic, 0, (0..2_000).map(|number| number.to_string())).await;
@@ -294,24 +303,25 @@ async fn a_poll_that_is_given_up_loses_nothing() {
     let mut next = 0;
     let all = async {
         while next < 2_000 {
-            // Every other poll is given up as soon as it would have to wait.
-            let polled = tokio::time::timeout(Duration::from_micros(1 + next as u64 % 300), consumer.poll(POLL));
+            // The short timeout cancels many of the polls that have to wait.
+            let polled =
+                tokio::time::timeout(Duration::from_micros(1 + next as u64 % 300), consumer.poll(POLL_TIMEOUT));
             for record in polled.await.unwrap_or(Ok(Default::default())).expect("polled") {
                 assert_eq!(record.offset, next);
                 next += 1;
             }
         }
     };
-    tokio::time::timeout(PATIENCE, all).await.expect("the records come");
+    tokio::time::timeout(WAIT_TIMEOUT, all).await.expect("the records arrive");
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_lost_or_doubled_when_connections_break() {
+async fn no_record_is_lost_or_duplicated_when_connections_break() {
     testkit::simulate();
     let proxy = Proxy::to("127.0.0.1:1").await;
     let advertised = format!("PLAINTEXT://{}", proxy.address());
     let broker = TestBroker::in_memory_with(&[("advertised.listeners", &advertised)]).await;
-    proxy.turn_to(&broker.address().to_string());
+    proxy.forward_to(&broker.address().to_string());
     let admin = Admin::new(AdminConfig::new(proxy.address())).expect("valid");
     let created = admin.create_topics([NewTopic::new("t", 2, 1)], Execution::Apply).await;
     assert!(created.values().all(Result::is_ok), "{created:?}");
@@ -340,13 +350,13 @@ async fn committed_transactions_are_read_and_aborted_ones_are_not() {
     let topic = subject.topic(1).await;
     let config = ProducerConfig::new(subject.servers.as_str()).transactional_id(unique("id"));
     let producer = Producer::new(config).expect("a valid configuration");
-    producer.init_transactions().await.expect("nobody else has the id");
+    producer.init_transactions().await.expect("the transactional id is unused");
     let mut expected = Vec::new();
     for round in 0..10 {
         producer.begin_transaction().expect("ready");
         for number in 0..3 {
             let value = format!("{round} {number}");
-            drop(producer.send(ProducerRecord::to(&topic).value(&value)).await.expect("taken"));
+            drop(producer.send(ProducerRecord::to(&topic).value(&value)).await.expect("accepted"));
             if round % 2 == 0 {
                 expected.push(value);
             }
@@ -391,22 +401,22 @@ async fn partitions_are_changed_without_a_group() {
     poll_records(&mut consumer, 10).await;
     consumer.assign([one.clone(), two.clone()]).expect("no group");
     let records = poll_records(&mut consumer, 10).await;
-    assert!(records.iter().all(|record| record.partition == two), "what stays assigned keeps its position");
+    assert!(records.iter().all(|record| record.partition == two), "a partition that stays assigned keeps its position");
     assert_eq!(consumer.assignment(), BTreeSet::from([one, two]));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_partition_that_was_refused_is_asked_for_again() {
+async fn rejected_fetch_is_retried() {
     testkit::simulate();
     let broker = ScriptedBroker::start(&[]).await;
-    // Longer than the metadata takes, which wakes the consumer as well.
+    // The backoff outlasts the metadata refresh, which also wakes the consumer.
     let settings = [("bootstrap.servers", broker.address.as_str()), ("retry.backoff.ms", "300")];
     let (config, _) = ConsumerConfig::from_properties(settings).expect("a valid configuration");
     let mut consumer = Consumer::new(config).expect("a valid configuration");
     let partition = TopicPartition::new("t", 0);
-    consumer.assign([partition.clone()]).expect("it reads nothing else");
+    consumer.assign([partition.clone()]).expect("no subscription");
     consumer.seek(&partition, 0).expect("it is assigned");
-    assert_eq!(consumer.poll(Duration::from_secs(20)).await.expect("it passes").len(), 1);
+    assert_eq!(consumer.poll(Duration::from_secs(20)).await.expect("the retry succeeds").len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -414,8 +424,8 @@ async fn an_idle_partition_does_not_delay_a_busy_one() {
     let subject = Subject::start().await;
     let topic = subject.topic(2).await;
     write(&subject.servers, &topic, 0, (0..1_000).map(|number| number.to_string())).await;
-    let mut config = config(&subject).max_partition_fetch_bytes(1usize).fetch_max_wait(PATIENCE * 2);
-    config.client.request_timeout = PATIENCE * 3;
+    let mut config = config(&subject).max_partition_fetch_bytes(1usize).fetch_max_wait(WAIT_TIMEOUT * 2);
+    config.client.request_timeout = WAIT_TIMEOUT * 3;
     let mut consumer = consumer(config);
     let partitions = [0, 1].map(|number| TopicPartition::new(topic.as_str(), number));
     consumer.assign(partitions.clone()).expect("assigned");

@@ -1,5 +1,4 @@
-//! Members of a group: who reads what, what is committed, what happens when members come and go. `consumer_protocol.rs` has those
-//! whose coordinator assigns.
+//! Classic consumer groups: assignment, offset commits and rebalances. `consumer_protocol.rs` tests KIP-848.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,12 +14,12 @@ use vltava_client::{
 use crate::consumer::{poll_records, value, write};
 use crate::subject::{Subject, unique};
 
-/// The shortest that brokers allow.
+/// The minimum session timeout that brokers allow by default.
 const SESSION: Duration = Duration::from_secs(6);
-/// How long a group may take to come to rest.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
-/// How long a poll may take.
-pub(crate) const POLL: Duration = Duration::from_millis(100);
+/// How long a test waits for a group to become stable.
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
+/// The timeout of one poll.
+pub(crate) const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 
 pub(crate) fn config(subject: &Subject, group: &str) -> ConsumerConfig {
     ConsumerConfig::new(subject.servers.as_str())
@@ -36,19 +35,19 @@ pub(crate) fn member(config: ConsumerConfig, topics: &[&str]) -> Consumer {
     consumer
 }
 
-/// Polls all members until it holds for what they have.
-pub(crate) async fn settle(
+/// Polls all members until their assignments satisfy the condition.
+pub(crate) async fn poll_until(
     what: &str,
     members: &mut [&mut Consumer],
-    holds: impl Fn(&[BTreeSet<TopicPartition>]) -> bool,
+    condition: impl Fn(&[BTreeSet<TopicPartition>]) -> bool,
 ) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
         for member in members.iter_mut() {
-            member.poll(POLL).await.expect("polled");
+            member.poll(POLL_TIMEOUT).await.expect("polled");
         }
         let assigned: Vec<_> = members.iter().map(|member| member.assignment()).collect();
-        if holds(&assigned) {
+        if condition(&assigned) {
             return;
         }
         assert!(Instant::now() < deadline, "{what}: {assigned:?}");
@@ -61,18 +60,18 @@ pub(crate) fn sizes(assigned: &[BTreeSet<TopicPartition>]) -> Vec<usize> {
     assigned.iter().map(BTreeSet::len).collect()
 }
 
-/// Remembers what it hears.
+/// A rebalance listener that records each callback with its number of partitions.
 #[derive(Clone, Default)]
-pub(crate) struct Ear(Arc<Mutex<Vec<(&'static str, usize)>>>);
+pub(crate) struct RecordingListener(Arc<Mutex<Vec<(&'static str, usize)>>>);
 
-impl Ear {
-    /// What has moved.
+impl RecordingListener {
+    /// The recorded callbacks that had at least one partition.
     pub(crate) fn moved(&self) -> Vec<(&'static str, usize)> {
         self.0.lock().iter().copied().filter(|(_, count)| *count > 0).collect()
     }
 }
 
-impl RebalanceListener for Ear {
+impl RebalanceListener for RecordingListener {
     fn assigned(&mut self, partitions: &[TopicPartition]) {
         self.0.lock().push(("assigned", partitions.len()));
     }
@@ -104,48 +103,52 @@ async fn members_share_the_partitions_with_every_strategy() {
         let group = unique("group");
         let config = || config(&subject, &group).assignment_strategies(vec![strategy]);
         let mut one = member(config(), &[&topic]);
-        settle("one has all", &mut [&mut one], |assigned| sizes(assigned) == [4]).await;
+        poll_until("the first member has all partitions", &mut [&mut one], |assigned| sizes(assigned) == [4]).await;
         let mut two = member(config(), &[&topic]);
-        settle("both have half", &mut [&mut one, &mut two], |assigned| sizes(assigned) == [2, 2]).await;
+        poll_until("each member has two partitions", &mut [&mut one, &mut two], |assigned| sizes(assigned) == [2, 2])
+            .await;
         let described = subject.admin().describe_groups([&group]).await;
         let described = described[&group].as_ref().expect("described");
         assert_eq!((described.assignor.as_str(), described.members.len()), (strategy.name(), 2));
         assert!(described.members.iter().all(|member| member.assignment.len() == 2));
         two.close().await.expect("left");
-        settle("one has all again", &mut [&mut one], |assigned| sizes(assigned) == [4]).await;
+        poll_until("the first member has all partitions again", &mut [&mut one], |assigned| sizes(assigned) == [4])
+            .await;
         one.close().await.expect("left");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn cooperative_members_keep_what_they_keep() {
+async fn cooperative_rebalance_revokes_only_moved_partitions() {
     let subject = Subject::start().await;
     let topic = subject.topic(4).await;
     let group = unique("group");
     let config = || config(&subject, &group).assignment_strategies(vec![AssignmentStrategy::CooperativeSticky]);
-    let (ear, mut one) = (Ear::default(), member(config(), &[&topic]));
-    one.on_rebalance(ear.clone());
-    settle("one has all", &mut [&mut one], |assigned| sizes(assigned) == [4]).await;
+    let listener = RecordingListener::default();
+    let mut one = member(config(), &[&topic]);
+    one.on_rebalance(listener.clone());
+    poll_until("the first member has all partitions", &mut [&mut one], |assigned| sizes(assigned) == [4]).await;
     let before = one.assignment();
     let mut two = member(config(), &[&topic]);
-    settle("both have half", &mut [&mut one, &mut two], |assigned| sizes(assigned) == [2, 2]).await;
+    poll_until("each member has two partitions", &mut [&mut one, &mut two], |assigned| sizes(assigned) == [2, 2]).await;
     assert!(one.assignment().is_subset(&before));
-    let heard = ear.0.lock().clone();
-    let moved: Vec<_> = heard.iter().filter(|(_, count)| *count > 0).collect();
+
+    let events = listener.0.lock().clone();
+    let moved: Vec<_> = events.iter().filter(|(_, count)| *count > 0).collect();
     assert_eq!(moved, [&("assigned", 4), &("revoked", 2)]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_that_dies_is_replaced_after_its_session() {
+async fn dead_member_is_removed_after_its_session_timeout() {
     let subject = Subject::start().await;
     let topic = subject.topic(2).await;
     let group = unique("group");
     let mut one = member(config(&subject, &group), &[&topic]);
     let mut two = member(config(&subject, &group), &[&topic]);
-    settle("both have one", &mut [&mut one, &mut two], |assigned| sizes(assigned) == [1, 1]).await;
-    // Dropped without a word.
+    poll_until("each member has one partition", &mut [&mut one, &mut two], |assigned| sizes(assigned) == [1, 1]).await;
+    // A dropped consumer sends no LeaveGroup request.
     drop(two);
-    settle("one has all", &mut [&mut one], |assigned| sizes(assigned) == [2]).await;
+    poll_until("the first member has all partitions", &mut [&mut one], |assigned| sizes(assigned) == [2]).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -153,22 +156,25 @@ async fn a_member_that_does_not_poll_leaves_and_comes_back() {
     let subject = Subject::start().await;
     let topic = subject.topic(2).await;
     let group = unique("group");
-    let lazy = config(&subject, &group).max_poll_interval(Duration::from_secs(2));
+    let slow = config(&subject, &group).max_poll_interval(Duration::from_secs(2));
     let mut one = member(config(&subject, &group), &[&topic]);
-    let (ear, mut two) = (Ear::default(), member(lazy, &[&topic]));
-    two.on_rebalance(ear.clone());
-    settle("both have one", &mut [&mut one, &mut two], |assigned| sizes(assigned) == [1, 1]).await;
-    settle("one has all", &mut [&mut one], |assigned| sizes(assigned) == [2]).await;
+    let listener = RecordingListener::default();
+    let mut two = member(slow, &[&topic]);
+    two.on_rebalance(listener.clone());
+    poll_until("each member has one partition", &mut [&mut one, &mut two], |assigned| sizes(assigned) == [1, 1]).await;
+    poll_until("the first member has all partitions", &mut [&mut one], |assigned| sizes(assigned) == [2]).await;
     let late = two.commit_sync().await;
     assert!(matches!(late, Ok(()) | Err(CommitError::Fenced(_))), "{late:?}");
-    settle("both have one again", &mut [&mut one, &mut two], |assigned| sizes(assigned) == [1, 1]).await;
-    assert!(ear.0.lock().contains(&("lost", 1)), "{:?}", ear.0.lock());
+    poll_until("each member has one partition again", &mut [&mut one, &mut two], |assigned| sizes(assigned) == [1, 1])
+        .await;
+    assert!(listener.0.lock().contains(&("lost", 1)), "{:?}", listener.0.lock());
 }
 
 #[tokio::test(start_paused = true)]
 async fn position_in_a_deleted_topic_is_not_committed_for_its_successor() {
     let subject = Subject::start().await;
-    let (topic, admin) = (subject.topic(1).await, subject.admin());
+    let topic = subject.topic(1).await;
+    let admin = subject.admin();
     write(&subject.servers, &topic, 0, ["old".to_owned()]).await;
     let mut consumer = member(config(&subject, &unique("group")), &[&topic]);
     poll_records(&mut consumer, 1).await;
@@ -193,31 +199,35 @@ async fn a_static_member_comes_back_to_its_partitions_without_a_rebalance() {
         let config = config(&subject, &group).session_timeout(Duration::from_secs(25));
         member(config.group_instance_id(name.to_owned()), &[&topic])
     };
-    let (ear, mut one, mut two) = (Ear::default(), named("one"), named("two"));
-    settle("both have one", &mut [&mut one, &mut two], |assigned| sizes(assigned) == [1, 1]).await;
-    one.on_rebalance(ear.clone());
-    let had = two.assignment();
+    let listener = RecordingListener::default();
+    let mut one = named("one");
+    let mut two = named("two");
+    poll_until("each member has one partition", &mut [&mut one, &mut two], |assigned| sizes(assigned) == [1, 1]).await;
+    one.on_rebalance(listener.clone());
+    let previous = two.assignment();
     two.close().await.expect("closed");
     let mut two = named("two");
-    settle("it has the same", &mut [&mut two], |assigned| assigned[0] == had).await;
-    one.poll(POLL).await.expect("polled");
-    assert_eq!(*ear.0.lock(), [], "the other one did not notice");
+    poll_until("the member has its previous assignment", &mut [&mut two], |assigned| assigned[0] == previous).await;
+    one.poll(POLL_TIMEOUT).await.expect("polled");
+    assert_eq!(*listener.0.lock(), [], "the other member saw no rebalance");
+
     let again = named("two");
     let mut again = again;
-    settle("a second one with the name takes over", &mut [&mut again], |assigned| assigned[0] == had).await;
-    let fenced = tokio::time::timeout(PATIENCE, async {
+    poll_until("a member with the same instance id takes over", &mut [&mut again], |assigned| assigned[0] == previous)
+        .await;
+    let fenced = tokio::time::timeout(WAIT_TIMEOUT, async {
         loop {
-            if let Err(error) = two.poll(POLL).await {
+            if let Err(error) = two.poll(POLL_TIMEOUT).await {
                 return error;
             }
         }
     });
-    let fenced = fenced.await.expect("the first one hears of it");
+    let fenced = fenced.await.expect("the first member is fenced");
     assert!(fenced.is_fatal(), "{fenced}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn reading_goes_on_where_it_was_committed() {
+async fn consumer_resumes_at_the_committed_offset() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
     let partition = TopicPartition::new(topic.as_str(), 0);
@@ -234,12 +244,13 @@ async fn reading_goes_on_where_it_was_committed() {
     one.close().await.expect("left");
     let mut two = member(manual(), &[&topic]);
     assert_eq!(value(&poll_records(&mut two, 10).await[0]), "50");
-    let pending = two.commit_async().expect("taken");
-    let later = two.commit_async().expect("taken");
+
+    let pending = two.commit_async().expect("accepted");
+    let later = two.commit_async().expect("accepted");
     later.await.expect("committed");
     pending.await.expect("committed before");
     two.close().await.expect("left");
-    // Without asking: what has been handed out is committed when the member leaves.
+    // With auto-commit, closing the consumer commits the offsets of the records that `poll` has returned.
     let mut three = member(config(&subject, &group).max_poll_records(10usize), &[&topic]);
     assert_eq!(value(&poll_records(&mut three, 10).await[0]), "60");
     three.close().await.expect("left");
@@ -248,7 +259,7 @@ async fn reading_goes_on_where_it_was_committed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn offsets_are_committed_by_themselves_while_polling() {
+async fn offsets_are_auto_committed_while_polling() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
     let partition = TopicPartition::new(topic.as_str(), 0);
@@ -256,9 +267,9 @@ async fn offsets_are_committed_by_themselves_while_polling() {
     let group = unique("group");
     let mut one = member(config(&subject, &group).auto_commit_interval(Duration::from_millis(50)), &[&topic]);
     poll_records(&mut one, 10).await;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
-        one.poll(POLL).await.expect("polled");
+        one.poll(POLL_TIMEOUT).await.expect("polled");
         let committed = one.committed(std::slice::from_ref(&partition)).await.expect("known");
         if committed.get(&partition).is_some_and(|committed| committed.offset == 10) {
             break;
@@ -268,7 +279,7 @@ async fn offsets_are_committed_by_themselves_while_polling() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_the_program_still_works_on_is_not_committed() {
+async fn auto_commit_excludes_the_records_of_the_last_poll() {
     let subject = Subject::start().await;
     let topic = subject.topic(2).await;
     let [partition, other] = [0, 1].map(|number| TopicPartition::new(topic.as_str(), number));
@@ -276,7 +287,7 @@ async fn what_the_program_still_works_on_is_not_committed() {
     let mut one = member(config(&subject, &unique("group")).auto_commit_interval(Duration::ZERO), &[&topic]);
     poll_records(&mut one, 10).await;
     assert_eq!(one.position(&partition).await, Ok(10));
-    // Commits are carried out one after the other: this is the last one.
+    // Commits run in order, so all earlier ones are complete after this one.
     one.commit_offsets([(other, CommittedOffset::new(0))]).await.expect("committed");
     let committed = one.committed(std::slice::from_ref(&partition)).await.expect("known");
     assert_ne!(committed.get(&partition).map(|committed| committed.offset), Some(10));
@@ -293,24 +304,25 @@ async fn automatic_commits_do_not_pile_up_behind_a_slow_one() {
     consumer.assign([partition.clone()]).expect("not subscribed");
     consumer.seek(&partition, 5).expect("assigned");
     assert!(consumer.poll(Duration::from_secs(5)).await.expect("polled").is_empty());
-    consumer.commit_async().expect("the queue of commits has room");
+    consumer.commit_async().expect("the commit queue is not full");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_commit_for_a_topic_that_is_gone_is_refused_soon_and_the_others_are_made() {
+async fn commit_for_an_unknown_topic_fails_early_and_other_offsets_are_committed() {
     let subject = Subject::start().await;
-    let (topic, gone) = (subject.topic(1).await, unique("gone"));
+    let topic = subject.topic(1).await;
+    let gone = unique("gone");
     let mut consumer = Consumer::new(config(&subject, &unique("group"))).expect("a valid configuration");
-    let [there, gone] = [topic, gone].map(|topic| TopicPartition::new(topic, 0));
-    let offsets = [there.clone(), gone].map(|partition| (partition, CommittedOffset::new(0)));
+    let [existing, gone] = [topic, gone].map(|topic| TopicPartition::new(topic, 0));
+    let offsets = [existing.clone(), gone].map(|partition| (partition, CommittedOffset::new(0)));
     // `default.api.timeout.ms` is longer.
-    let committed = tokio::time::timeout(PATIENCE, consumer.commit_offsets(offsets)).await.expect("answered");
+    let committed = tokio::time::timeout(WAIT_TIMEOUT, consumer.commit_offsets(offsets)).await.expect("a response");
     assert_eq!(committed, Err(CommitError::Refused(ErrorCode::UnknownTopicOrPartition)));
-    assert!(consumer.committed(std::slice::from_ref(&there)).await.expect("known").contains_key(&there));
+    assert!(consumer.committed(std::slice::from_ref(&existing)).await.expect("known").contains_key(&existing));
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_listener_commits_is_where_the_next_owner_begins() {
+async fn next_owner_starts_at_the_offsets_that_the_listener_commits() {
     let subject = Subject::start().await;
     let topic = subject.topic(2).await;
     for partition in 0..2 {
@@ -318,17 +330,18 @@ async fn what_a_listener_commits_is_where_the_next_owner_begins() {
     }
     let group = unique("group");
     let manual = || config(&subject, &group).auto_commit(false).max_poll_records(10usize);
-    let (ear, mut one) = (Ear::default(), member(manual(), &[&topic]));
-    one.on_rebalance(ear.clone());
+    let listener = RecordingListener::default();
+    let mut one = member(manual(), &[&topic]);
+    one.on_rebalance(listener.clone());
     poll_records(&mut one, 40).await;
     let mut two = member(manual(), &[&topic]);
-    settle("both have one", &mut [&mut one, &mut two], |assigned| sizes(assigned) == [1, 1]).await;
+    poll_until("each member has one partition", &mut [&mut one, &mut two], |assigned| sizes(assigned) == [1, 1]).await;
     assert!(two.poll(Duration::from_millis(200)).await.expect("polled").is_empty(), "all had been read");
-    assert!(ear.0.lock().contains(&("revoked", 2)));
+    assert!(listener.0.lock().contains(&("revoked", 2)));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pattern_finds_topics_that_come_later_and_topics_that_grow() {
+async fn pattern_subscription_finds_new_topics_and_partitions() {
     let subject = Subject::start().await;
     let admin = subject.admin();
     let prefix = unique("pattern");
@@ -340,15 +353,15 @@ async fn a_pattern_finds_topics_that_come_later_and_topics_that_grow() {
     let mut config = config(&subject, &unique("group"));
     config.client = config.client.metadata_max_age(Duration::from_millis(300));
     let mut consumer = Consumer::new(config).expect("a valid configuration");
-    consumer.subscribe_pattern("a)|(b").expect_err("no pattern by itself");
+    consumer.subscribe_pattern("a)|(b").expect_err("an invalid pattern");
     consumer.subscribe_pattern(&format!("{prefix}-.*")).expect("a pattern");
-    settle("the first topic", &mut [&mut consumer], |assigned| sizes(assigned) == [1]).await;
+    poll_until("the first topic", &mut [&mut consumer], |assigned| sizes(assigned) == [1]).await;
     create(format!("{prefix}-b")).await;
     create(format!("other-{prefix}-c")).await;
-    settle("the second topic", &mut [&mut consumer], |assigned| sizes(assigned) == [2]).await;
+    poll_until("the second topic", &mut [&mut consumer], |assigned| sizes(assigned) == [2]).await;
     let grow = BTreeMap::from([(format!("{prefix}-b"), NewPartitions { total: 3, assignments: None })]);
     assert!(admin.create_partitions(grow, Execution::Apply).await.values().all(Result::is_ok));
-    settle("its new partitions", &mut [&mut consumer], |assigned| sizes(assigned) == [4]).await;
+    poll_until("its new partitions", &mut [&mut consumer], |assigned| sizes(assigned) == [4]).await;
     assert_eq!(consumer.subscription().len(), 2);
     consumer.close().await.expect("left");
 }
@@ -356,40 +369,42 @@ async fn a_pattern_finds_topics_that_come_later_and_topics_that_grow() {
 #[tokio::test(start_paused = true)]
 async fn a_subscription_may_change() {
     let subject = Subject::start().await;
-    let (first, second) = (subject.topic(1).await, subject.topic(2).await);
+    let first = subject.topic(1).await;
+    let second = subject.topic(2).await;
     let mut consumer = member(config(&subject, &unique("group")), &[&first]);
-    settle("the first topic", &mut [&mut consumer], |assigned| sizes(assigned) == [1]).await;
+    poll_until("the first topic", &mut [&mut consumer], |assigned| sizes(assigned) == [1]).await;
     consumer.subscribe([first.as_str(), second.as_str()]).expect("it has a group");
-    settle("both topics", &mut [&mut consumer], |assigned| sizes(assigned) == [3]).await;
+    poll_until("both topics", &mut [&mut consumer], |assigned| sizes(assigned) == [3]).await;
     consumer.subscribe([second.as_str()]).expect("it has a group");
-    settle("the second topic", &mut [&mut consumer], |assigned| sizes(assigned) == [2]).await;
+    poll_until("the second topic", &mut [&mut consumer], |assigned| sizes(assigned) == [2]).await;
     consumer.unsubscribe().await.expect("left");
     assert!(consumer.assignment().is_empty());
     consumer.assign([TopicPartition::new(first.as_str(), 0)]).expect("no subscription any more");
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_has_lost_its_place_does_not_rewind_an_empty_group() {
+async fn fenced_member_cannot_commit_to_an_empty_group() {
     let subject = Subject::start().await;
-    let (topic, group) = (subject.topic(1).await, unique("group"));
-    let mut lazy = member(config(&subject, &group).max_poll_interval(Duration::from_secs(2)), &[&topic]);
-    settle("it has all", &mut [&mut lazy], |assigned| sizes(assigned) == [1]).await;
-    let mut heir = member(config(&subject, &group), &[&topic]);
-    settle("another has all", &mut [&mut heir], |assigned| sizes(assigned) == [1]).await;
-    heir.close().await.expect("left");
-    let late = lazy.commit_offsets([(TopicPartition::new(topic.as_str(), 0), CommittedOffset::new(0))]).await;
+    let topic = subject.topic(1).await;
+    let group = unique("group");
+    let mut slow = member(config(&subject, &group).max_poll_interval(Duration::from_secs(2)), &[&topic]);
+    poll_until("the member has all partitions", &mut [&mut slow], |assigned| sizes(assigned) == [1]).await;
+    let mut successor = member(config(&subject, &group), &[&topic]);
+    poll_until("the successor has all partitions", &mut [&mut successor], |assigned| sizes(assigned) == [1]).await;
+    successor.close().await.expect("left");
+    let late = slow.commit_offsets([(TopicPartition::new(topic.as_str(), 0), CommittedOffset::new(0))]).await;
     assert!(matches!(late, Err(CommitError::Fenced(_))), "{late:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn commits_that_wait_are_made_before_a_member_leaves() {
+async fn pending_commits_complete_before_a_member_leaves() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
     let partition = TopicPartition::new(topic.as_str(), 0);
     let mut one = member(config(&subject, &unique("group")).auto_commit(false), &[&topic]);
-    settle("it has all", &mut [&mut one], |assigned| sizes(assigned) == [1]).await;
+    poll_until("the member has all partitions", &mut [&mut one], |assigned| sizes(assigned) == [1]).await;
     for offset in 1..=50 {
-        one.seek(&partition, offset).expect("its own");
+        one.seek(&partition, offset).expect("assigned");
         drop(one.commit_async().expect("queued"));
     }
     one.unsubscribe().await.expect("left");
@@ -399,18 +414,19 @@ async fn commits_that_wait_are_made_before_a_member_leaves() {
 #[tokio::test(start_paused = true)]
 async fn the_leader_notices_that_a_topic_of_another_member_grows() {
     let subject = Subject::start().await;
-    let (own, other) = (subject.topic(1).await, subject.topic(1).await);
+    let own = subject.topic(1).await;
+    let other = subject.topic(1).await;
     let mut config = config(&subject, &unique("group"));
     config.client = config.client.metadata_max_age(Duration::from_millis(300));
     let mut leader = member(config.clone(), &[&own]);
-    settle("it leads", &mut [&mut leader], |assigned| sizes(assigned) == [1]).await;
+    poll_until("it leads", &mut [&mut leader], |assigned| sizes(assigned) == [1]).await;
     let mut follower = member(config, &[&other]);
-    settle("each has its own", &mut [&mut leader, &mut follower], |assigned| sizes(assigned) == [1, 1]).await;
-    // Nobody polls for so long that the leader forgets the topic.
+    poll_until("each has its own", &mut [&mut leader, &mut follower], |assigned| sizes(assigned) == [1, 1]).await;
+    // No member polls until the leader's metadata for the topic has expired.
     tokio::time::sleep(Duration::from_millis(1_500)).await;
     let grow = BTreeMap::from([(other, NewPartitions { total: 3, assignments: None })]);
     assert!(subject.admin().create_partitions(grow, Execution::Apply).await.values().all(Result::is_ok));
-    settle("the new partitions", &mut [&mut leader, &mut follower], |assigned| sizes(assigned) == [1, 3]).await;
+    poll_until("the new partitions", &mut [&mut leader, &mut follower], |assigned| sizes(assigned) == [1, 3]).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -418,12 +434,13 @@ async fn a_commit_does_not_wait_behind_a_delayed_fetch() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
     write(&subject.servers, &topic, 0, ["a".to_owned()]).await;
-    let mut config = config(&subject, &unique("group")).auto_commit(false).fetch_max_wait(PATIENCE * 4);
-    config.client.request_timeout = PATIENCE * 5;
+    let mut config = config(&subject, &unique("group")).auto_commit(false).fetch_max_wait(WAIT_TIMEOUT * 4);
+    config.client.request_timeout = WAIT_TIMEOUT * 5;
     let mut consumer = member(config, &[&topic]);
     poll_records(&mut consumer, 1).await;
-    assert!(consumer.poll(POLL).await.expect("polled").is_empty(), "the next fetch is delayed by the broker");
-    let committed = tokio::time::timeout(PATIENCE / 2, consumer.commit_sync()).await;
+    assert!(consumer.poll(POLL_TIMEOUT).await.expect("polled").is_empty(), "the next fetch is delayed by the broker");
+
+    let committed = tokio::time::timeout(WAIT_TIMEOUT / 2, consumer.commit_sync()).await;
     assert_eq!(committed, Ok(Ok(())));
 }
 
@@ -431,15 +448,19 @@ async fn a_commit_does_not_wait_behind_a_delayed_fetch() {
 async fn offsets_that_exceed_one_batch_are_committed_and_deleted() {
     let subject = Subject::start().await;
     // Each offset record contains the group id, so 60 of them exceed 1 MiB.
-    let (topic, group, admin) = (subject.topic(60).await, unique(&"g".repeat(20_000)), subject.admin());
+    let topic = subject.topic(60).await;
+    let group = unique(&"g".repeat(20_000));
+    let admin = subject.admin();
     let keys: Vec<TopicPartition> = (0..60).map(|number| TopicPartition::new(topic.as_str(), number)).collect();
     let offsets = |offset| keys.iter().map(move |key| (key.clone(), CommittedOffset::new(offset)));
     let altered = admin.alter_group_offsets(&group, offsets(1)).await.expect("committed");
     assert_eq!(altered.values().flatten().count(), 60);
+
     let mut consumer = Consumer::new(config(&subject, &group)).expect("a valid configuration");
     consumer.commit_offsets(offsets(2)).await.expect("committed");
     let listed = admin.list_group_offsets(&group, None).await.expect("listed");
     assert_eq!(listed.values().flatten().flatten().filter(|it| it.offset == 2).count(), 60);
+
     let deleted = admin.delete_group_offsets(&group, keys.clone()).await.expect("deleted");
     assert_eq!(deleted.values().flatten().count(), 60);
 }

@@ -1,5 +1,5 @@
-//! The client against a broker: one in this process, or with `BOOTSTRAP=host:port` the one that runs there. Everything here must
-//! hold against Apache Kafka as well (`interop/run --against kafka vltava-client`).
+//! Tests the client against an in-process broker or, with `BOOTSTRAP=host:port`, an external one. All tests must also
+//! pass against Apache Kafka (`interop/run --against kafka vltava-client`).
 
 mod admin;
 mod bearer;

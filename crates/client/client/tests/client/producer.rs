@@ -1,4 +1,4 @@
-//! What producers write is in the log: once, in order, as it was.
+//! The producer writes each record to the log once, in order and unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -31,7 +31,7 @@ async fn write_eventually(producer: &Producer, topic: &str, value: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn records_come_back_as_they_were_with_every_codec() {
+async fn records_round_trip_with_every_codec() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
     let codecs = [
@@ -42,17 +42,18 @@ async fn records_come_back_as_they_were_with_every_codec() {
         CompressionType::Zstd,
     ];
     let mut expected = Vec::new();
-    for (place, codec) in codecs.into_iter().enumerate() {
+    for (index, codec) in codecs.into_iter().enumerate() {
         let producer = producer(config(&subject).compression(codec));
-        let (full, doubled) = ("value ".repeat(200), [("a", Some(&b"1"[..])), ("a", None), ("", Some(b""))]);
-        let time = 1_700_000_000_000 + place as i64;
+        let full = "value ".repeat(200);
+        let doubled = [("a", Some(&b"1"[..])), ("a", None), ("", Some(b""))];
+        let time = 1_700_000_000_000 + index as i64;
         let records = [
             ProducerRecord::to(&topic).key("k").value(&full).headers(&doubled).timestamp_ms(time),
             ProducerRecord::to(&topic).key("").value("").timestamp_ms(time - 7),
             ProducerRecord::to(&topic).timestamp_ms(time + 7),
         ];
         for record in records {
-            let delivered = producer.send(record).await.expect("taken").await.expect("written");
+            let delivered = producer.send(record).await.expect("accepted").await.expect("written");
             assert_eq!(delivered.offset, Some(expected.len() as i64));
             let headers: Vec<_> =
                 record.headers.iter().map(|(key, value)| (key.to_string(), value.map(<[u8]>::to_vec))).collect();
@@ -80,7 +81,7 @@ async fn many_small_batches_keep_their_order() {
     let mut deliveries = Vec::new();
     for number in 0..5_000 {
         let value = number.to_string();
-        deliveries.push(producer.send(ProducerRecord::to(&topic).value(&value)).await.expect("taken"));
+        deliveries.push(producer.send(ProducerRecord::to(&topic).value(&value)).await.expect("accepted"));
     }
     producer.flush().await;
     for (number, delivery) in deliveries.into_iter().enumerate() {
@@ -100,8 +101,8 @@ async fn keys_decide_the_partition_and_records_without_one_are_spread() {
     let long = "value ".repeat(50);
     for number in 0..400 {
         let key = format!("key {}", number % 10);
-        let keyed = producer.send(ProducerRecord::to(&topic).key(&key).value("x")).await.expect("taken");
-        let plain = producer.send(ProducerRecord::to(&topic).value(&long)).await.expect("taken");
+        let keyed = producer.send(ProducerRecord::to(&topic).key(&key).value("x")).await.expect("accepted");
+        let plain = producer.send(ProducerRecord::to(&topic).value(&long)).await.expect("accepted");
         by_key.entry(key).or_default().insert(keyed.await.expect("written").partition.partition);
         without.insert(plain.await.expect("written").partition.partition);
     }
@@ -109,30 +110,31 @@ async fn keys_decide_the_partition_and_records_without_one_are_spread() {
         assert_eq!(partitions, BTreeSet::from([vltava_client::partition_for_key(key.as_bytes(), 4)]));
     }
     assert_eq!(without.len(), 4);
-    let chosen = producer.send(ProducerRecord::to(&topic).key("key 1").partition(2)).await.expect("taken");
+
+    let chosen = producer.send(ProducerRecord::to(&topic).key("key 1").partition(2)).await.expect("accepted");
     assert_eq!(chosen.await.expect("written").partition.partition, 2);
 }
 
 #[tokio::test(start_paused = true)]
-async fn partitions_take_turns_where_that_is_asked_for() {
+async fn round_robin_partitioner_cycles_through_partitions() {
     let subject = Subject::start().await;
     let topic = subject.topic(3).await;
     let producer = producer(config(&subject).partitioner(Partitioner::RoundRobin));
     let mut partitions = Vec::new();
     for _ in 0..6 {
-        let delivery = producer.send(ProducerRecord::to(&topic).key("one key")).await.expect("taken");
+        let delivery = producer.send(ProducerRecord::to(&topic).key("one key")).await.expect("accepted");
         partitions.push(delivery.await.expect("written").partition.partition);
     }
     assert_eq!(partitions, [0, 1, 2, 0, 1, 2]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn fewer_acknowledgements_write_as_well() {
+async fn records_are_written_with_acks_1_and_0() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
     for (acks, offset) in [(Acks::Leader, Some(0)), (Acks::None, None)] {
         let producer = producer(config(&subject).acks(acks).idempotence(false));
-        let delivery = producer.send(ProducerRecord::to(&topic).value("x")).await.expect("taken");
+        let delivery = producer.send(ProducerRecord::to(&topic).value("x")).await.expect("accepted");
         assert_eq!(delivery.await.expect("sent").offset, offset);
     }
     eventually_eq(
@@ -144,7 +146,7 @@ async fn fewer_acknowledgements_write_as_well() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_cannot_be_written_is_said() {
+async fn invalid_sends_return_errors() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
     let producer = producer(config(&subject).max_block(Duration::from_secs(1)).max_request_size(10_000usize));
@@ -152,23 +154,26 @@ async fn what_cannot_be_written_is_said() {
     eventually("the producer knows the topic", async || producer.send(ProducerRecord::to(&topic)).await.is_ok()).await;
     producer.flush().await;
     let large = vec![0; 10_001];
-    let refused = producer.send(ProducerRecord::to(&topic).value(&large)).await.expect_err("too large");
-    assert!(matches!(refused, SendError::TooLarge { limit: 10_000, key: "max.request.size", .. }), "{refused}");
-    let refused = producer.send(ProducerRecord::to(&topic).partition(7)).await.expect_err("no such partition");
-    assert!(matches!(refused, SendError::NoPartition(_)), "{refused}");
-    let refused = producer.send(ProducerRecord::to("not a name")).await.expect_err("no such name");
-    assert_eq!(refused.code(), Some(ErrorCode::InvalidTopicException), "{refused}");
-    let refused = producer.send(ProducerRecord::to(&unique("missing"))).await.expect_err("no such topic");
-    assert_eq!(refused.code(), Some(ErrorCode::UnknownTopicOrPartition), "{refused}");
+    let rejection = producer.send(ProducerRecord::to(&topic).value(&large)).await.expect_err("too large");
+    assert!(matches!(rejection, SendError::TooLarge { limit: 10_000, key: "max.request.size", .. }), "{rejection}");
+
+    let rejection = producer.send(ProducerRecord::to(&topic).partition(7)).await.expect_err("no such partition");
+    assert!(matches!(rejection, SendError::NoPartition(_)), "{rejection}");
+
+    let rejection = producer.send(ProducerRecord::to("not a name")).await.expect_err("no such name");
+    assert_eq!(rejection.code(), Some(ErrorCode::InvalidTopicException), "{rejection}");
+
+    let rejection = producer.send(ProducerRecord::to(&unique("missing"))).await.expect_err("no such topic");
+    assert_eq!(rejection.code(), Some(ErrorCode::UnknownTopicOrPartition), "{rejection}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn record_above_max_request_size_is_rejected_although_an_open_batch_has_room() {
+async fn record_above_max_request_size_is_rejected_although_it_fits_an_open_batch() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
     let lingering = config(&subject).linger(Duration::from_secs(600)).delivery_timeout(Duration::from_secs(900));
     let producer = producer(lingering.batch_size(100_000usize).max_request_size(10_000usize));
-    let first = producer.send(ProducerRecord::to(&topic).value("x")).await.expect("taken");
+    let first = producer.send(ProducerRecord::to(&topic).value("x")).await.expect("accepted");
     let large = vec![0; 10_001];
     let rejected = producer.send(ProducerRecord::to(&topic).value(&large)).await.expect_err("too large");
     assert!(matches!(rejected, SendError::TooLarge { limit: 10_000, key: "max.request.size", .. }), "{rejected}");
@@ -177,7 +182,7 @@ async fn record_above_max_request_size_is_rejected_although_an_open_batch_has_ro
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_batch_that_is_too_large_for_the_topic_is_cut() {
+async fn batch_that_is_too_large_for_the_topic_is_split() {
     let subject = Subject::start().await;
     let topic = unique("topic");
     subject.create(vltava_client::NewTopic::new(&topic, 1, 1).config("max.message.bytes", "1000")).await;
@@ -186,7 +191,7 @@ async fn a_batch_that_is_too_large_for_the_topic_is_cut() {
     let mut deliveries = Vec::new();
     for number in 0..60 {
         let value = format!("{number:0100}");
-        deliveries.push(producer.send(ProducerRecord::to(&topic).value(&value)).await.expect("taken"));
+        deliveries.push(producer.send(ProducerRecord::to(&topic).value(&value)).await.expect("accepted"));
     }
     producer.flush().await;
     for (number, delivery) in deliveries.into_iter().enumerate() {
@@ -195,17 +200,19 @@ async fn a_batch_that_is_too_large_for_the_topic_is_cut() {
     let found: Vec<usize> =
         values(&subject.servers, &topic, 0).await.iter().map(|value| value.parse().expect("a number")).collect();
     assert_eq!(found, (0..60).collect::<Vec<_>>());
+
     let value = "x".repeat(2_000);
-    let alone = producer.send(ProducerRecord::to(&topic).value(&value)).await.expect("taken");
+    let alone = producer.send(ProducerRecord::to(&topic).value(&value)).await.expect("accepted");
     producer.flush().await;
     assert_eq!(alone.await.expect_err("too large").code(), Some(ErrorCode::MessageTooLarge));
-    let after = producer.send(ProducerRecord::to(&topic).value("after")).await.expect("taken");
+
+    let after = producer.send(ProducerRecord::to(&topic).value("after")).await.expect("accepted");
     producer.flush().await;
-    assert_eq!(after.await.expect("a failed batch does not keep the next one back").offset, Some(60));
+    assert_eq!(after.await.expect("a failed batch does not block the next one").offset, Some(60));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_broker_that_is_gone_fills_the_memory_and_then_the_time_is_over() {
+async fn buffer_fills_and_records_expire_while_the_broker_is_unreachable() {
     testkit::simulate();
     let topic = unique("topic");
     let proxy = Proxy::to("127.0.0.1:1").await;
@@ -217,42 +224,44 @@ async fn a_broker_that_is_gone_fills_the_memory_and_then_the_time_is_over() {
         .buffer_memory(20_000usize);
     let advertised = format!("PLAINTEXT://{}", proxy.address());
     let broker = TestBroker::in_memory_with(&[("advertised.listeners", &advertised)]).await;
-    proxy.turn_to(&broker.address().to_string());
+    proxy.forward_to(&broker.address().to_string());
     let admin = vltava_client::Admin::new(vltava_client::AdminConfig::new(proxy.address())).expect("valid");
     let created = admin.create_topics([vltava_client::NewTopic::new(&topic, 1, 1)], Execution::Apply).await;
     assert!(created.values().all(Result::is_ok), "{created:?}");
+
     let producer = producer(config);
     write_eventually(&producer, &topic, "x").await;
-    proxy.refuse();
+    proxy.disconnect();
     let value = vec![b'x'; 8_000];
     let mut waiting = Vec::new();
-    let refused = loop {
+    let rejection = loop {
         match producer.send(ProducerRecord::to(&topic).value(&value)).await {
             Ok(delivery) => waiting.push(delivery),
             Err(error) => break error,
         }
         assert!(waiting.len() < 10, "20,000 bytes cannot hold so much");
     };
-    assert!(matches!(refused, SendError::BufferFull(_)), "{refused}");
+    assert!(matches!(rejection, SendError::BufferFull(_)), "{rejection}");
     for delivery in waiting {
-        let failed = delivery.await.expect_err("nobody is there");
+        let failed = delivery.await.expect_err("the broker is unreachable");
         assert_eq!(failed.code(), Some(ErrorCode::RequestTimedOut), "{failed}");
     }
-    proxy.turn_to(&broker.address().to_string());
+    proxy.forward_to(&broker.address().to_string());
     write_eventually(&producer, &topic, "back").await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_lost_doubled_or_out_of_order_when_connections_break() {
+async fn no_record_is_lost_duplicated_or_reordered_when_connections_break() {
     testkit::simulate();
     let proxy = Proxy::to("127.0.0.1:1").await;
     let advertised = format!("PLAINTEXT://{}", proxy.address());
     let broker = TestBroker::in_memory_with(&[("advertised.listeners", &advertised)]).await;
     let own = broker.address().to_string();
-    proxy.turn_to(&own);
+    proxy.forward_to(&own);
     let admin = vltava_client::Admin::new(vltava_client::AdminConfig::new(proxy.address())).expect("valid");
     let created = admin.create_topics([vltava_client::NewTopic::new("t", 2, 1)], Execution::Apply).await;
     assert!(created.values().all(Result::is_ok), "{created:?}");
+
     let client = ClientConfig::new(&proxy.address()).retry_backoff(Duration::from_millis(2));
     let producer = producer(ProducerConfig::new(client).batch_size(150usize).linger(Duration::ZERO));
     proxy.break_after(1_500);
@@ -260,7 +269,7 @@ async fn nothing_is_lost_doubled_or_out_of_order_when_connections_break() {
     for number in 0..10_000 {
         let value = number.to_string();
         let record = ProducerRecord::to("t").partition(number % 2).value(&value);
-        deliveries.push(producer.send(record).await.expect("taken"));
+        deliveries.push(producer.send(record).await.expect("accepted"));
     }
     producer.flush().await;
     for delivery in deliveries {
@@ -274,8 +283,8 @@ async fn nothing_is_lost_doubled_or_out_of_order_when_connections_break() {
     }
 }
 
-/// CVE-2026-35554: Java's producer gave the memory of a batch that had run out of time to the next one while it was still being sent, and records came
-/// into other topics.
+/// CVE-2026-35554: Java's producer reused the buffer of an expired batch while that batch was still in flight, so
+/// records were written to other topics.
 #[tokio::test(start_paused = true)]
 async fn batches_that_run_out_of_time_on_their_way_leave_nothing_in_others() {
     testkit::simulate();
@@ -284,11 +293,12 @@ async fn batches_that_run_out_of_time_on_their_way_leave_nothing_in_others() {
     let advertised = format!("PLAINTEXT://{}", proxy.address());
     let broker = TestBroker::in_memory_with(&[("advertised.listeners", &advertised)]).await;
     let own = broker.address().to_string();
-    proxy.turn_to(&own);
+    proxy.forward_to(&own);
     let admin = vltava_client::Admin::new(vltava_client::AdminConfig::new(proxy.address())).expect("valid");
     let topics = TOPICS.map(|topic| vltava_client::NewTopic::new(topic, 1, 1));
     let created = admin.create_topics(topics, Execution::Apply).await;
     assert!(created.values().all(Result::is_ok), "{created:?}");
+
     let client = ClientConfig::new(&proxy.address()).request_timeout(Duration::from_millis(300));
     let config = ProducerConfig::new(client).linger(Duration::ZERO).delivery_timeout(Duration::from_millis(300));
     let producer = producer(config.batch_size(2_000usize));
@@ -302,17 +312,17 @@ async fn batches_that_run_out_of_time_on_their_way_leave_nothing_in_others() {
         for number in 0..400 {
             let topic = TOPICS[number % 2];
             let value = value(topic, round * 400 + number);
-            waiting.push(producer.send(ProducerRecord::to(topic).value(&value)).await.expect("taken"));
-            // The first is written by then, unless the machine stalls, and those behind it are on their way.
+            waiting.push(producer.send(ProducerRecord::to(topic).value(&value)).await.expect("accepted"));
+            // By now the first record is written, unless the machine stalls, and the later ones are in flight.
             if number == 200 {
                 written += usize::from(waiting.remove(0).await.is_ok());
-                proxy.refuse();
+                proxy.disconnect();
             }
         }
         for delivery in waiting {
             late += usize::from(delivery.await.is_err());
         }
-        proxy.turn_to(&own);
+        proxy.forward_to(&own);
     }
     assert!(written > 0 && late > 0, "{written} first records were written, and {late} others timed out");
     for topic in TOPICS {
@@ -329,11 +339,12 @@ async fn records_of_a_dropped_producer_fail_and_those_of_a_closed_one_do_not() {
     let topic = subject.topic(1).await;
     let slow = || config(&subject).linger(Duration::from_secs(60)).delivery_timeout(Duration::from_secs(100));
     let dropped = producer(slow());
-    let lost = dropped.send(ProducerRecord::to(&topic).value("lost")).await.expect("taken");
+    let lost = dropped.send(ProducerRecord::to(&topic).value("lost")).await.expect("accepted");
     drop(dropped);
     assert_eq!(lost.await, Err(SendError::Closed));
+
     let closed = producer(slow());
-    let kept = closed.send(ProducerRecord::to(&topic).value("kept")).await.expect("taken");
+    let kept = closed.send(ProducerRecord::to(&topic).value("kept")).await.expect("accepted");
     closed.close().await;
     assert_eq!(kept.await.expect("written").offset, Some(0));
 }
@@ -347,7 +358,7 @@ async fn send_all_keeps_the_order_across_batches_and_partitions() {
         ProducerRecord::to(&topic).partition(number / 200).value(text).timestamp_ms(1_700_000_000_000)
     });
     let producer = producer(config(&subject).batch_size(500usize));
-    let deliveries = producer.send_all(&records.collect::<Vec<_>>()).await.expect("taken");
+    let deliveries = producer.send_all(&records.collect::<Vec<_>>()).await.expect("accepted");
     assert_eq!(deliveries.written().await.expect("written").and_then(|last| last.offset), Some(99));
     assert_eq!(values(&subject.servers, &topic, 0).await, texts[..200]);
     assert_eq!(values(&subject.servers, &topic, 1).await, texts[200..]);
@@ -370,7 +381,7 @@ async fn try_send_each_fills_open_batches_and_gives_each_record_its_position() {
     let mut deliveries = Vec::new();
     let mut taken = 0;
     while let Some(next) = records.get(deliveries.len()) {
-        deliveries.push(producer.send(*next).await.expect("taken"));
+        deliveries.push(producer.send(*next).await.expect("accepted"));
         taken += producer.try_send_each(records[deliveries.len()..].iter().copied(), |it| deliveries.push(it));
     }
     assert!(taken > 0);

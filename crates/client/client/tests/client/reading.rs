@@ -1,17 +1,18 @@
-//! Reads partitions with requests of the test's own, so that producers are not checked by the consumer of the same client.
+//! Reads partitions with raw Fetch requests, so that producer tests do not depend on this crate's consumer.
 
 use bytes::Bytes;
 use testkit::Client;
 use wire::FetchRequest;
 use wire::fetch_request::{Partition, Topic};
 
-/// All records of a partition. Isolation level 1 leaves out nothing by itself: aborted records are named beside them.
+/// Fetches all records of a partition. Isolation level 1 does not filter out aborted records: the response only lists
+/// the aborted transactions.
 pub(crate) async fn read(servers: &str, topic: &str, partition: i32, isolation_level: i8) -> Vec<batch::Record> {
     let mut client = Client::connect(servers.parse().expect("an address")).await;
     let mut records: Vec<batch::Record> = Vec::new();
     loop {
         let next = records.last().map_or(0, |record| record.offset + 1);
-        let asked = Partition {
+        let requested = Partition {
             partition,
             fetch_offset: next,
             partition_max_bytes: 1 << 20,
@@ -22,16 +23,16 @@ pub(crate) async fn read(servers: &str, topic: &str, partition: i32, isolation_l
             max_bytes: 1 << 20,
             session_epoch: -1,
             isolation_level,
-            topics: vec![Topic { topic: topic.into(), partitions: vec![asked], ..Topic::default() }],
+            topics: vec![Topic { topic: topic.into(), partitions: vec![requested], ..Topic::default() }],
             ..FetchRequest::default()
         };
-        let answer = client.ask(11, &request).await;
-        let found = answer.responses.into_iter().flat_map(|topic| topic.partitions).next().expect("one partition");
+        let response = client.ask(11, &request).await;
+        let found = response.responses.into_iter().flat_map(|topic| topic.partitions).next().expect("one partition");
         assert_eq!(found.error_code, 0);
         let bytes = found.records.and_then(|records| records.as_bytes().cloned()).unwrap_or_else(Bytes::new);
-        let some = testkit::records_of(&bytes);
+        let fetched = testkit::records_of(&bytes);
         let before = records.len();
-        records.extend(some.into_iter().filter(|record| record.offset >= next));
+        records.extend(fetched.into_iter().filter(|record| record.offset >= next));
         if records.len() == before {
             return records;
         }

@@ -1,4 +1,4 @@
-//! Who can log in, and how much he may take: credentials, quotas, delegation tokens.
+//! SCRAM credentials, quotas and delegation tokens.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use vltava_client::{
 use crate::subject::{Subject, eventually_eq, unique};
 
 #[tokio::test(start_paused = true)]
-async fn credentials_come_change_and_go() {
+async fn scram_credentials_are_created_and_deleted() {
     let subject = Subject::start().await;
     let admin = subject.admin();
     let user = unique("user");
@@ -21,21 +21,23 @@ async fn credentials_come_change_and_go() {
         (user.clone(), ScramChange::Set { mechanism, password: password.into(), iterations: Some(4_096) })
     };
     let both = [set(ScramMechanism::Sha256, "one"), set(ScramMechanism::Sha512, "two")];
-    admin.alter_scram_credentials(both).await[&user].as_ref().expect("made");
+    admin.alter_scram_credentials(both).await[&user].as_ref().expect("created");
     let mechanisms = async || {
         let described = admin.describe_scram_credentials([user.as_str()]).await.expect("described");
         described[&user].as_ref().map(BTreeMap::len).map_err(|error| error.code())
     };
-    eventually_eq("both are there", async || mechanisms().await, Ok(2)).await;
+    eventually_eq("both credentials exist", async || mechanisms().await, Ok(2)).await;
     let gone = ScramMechanism::ALL.map(|mechanism| (user.clone(), ScramChange::Delete(mechanism)));
     admin.alter_scram_credentials(gone).await[&user].as_ref().expect("gone");
-    eventually_eq("none is there", async || mechanisms().await, Err(Some(ErrorCode::ResourceNotFound))).await;
+    eventually_eq("no credential exists", async || mechanisms().await, Err(Some(ErrorCode::ResourceNotFound))).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_producer_over_its_quota_delivers_everything_in_the_end() {
     let subject = Subject::start().await;
-    let (admin, topic, id) = (subject.admin(), subject.topic(1).await, unique("client"));
+    let admin = subject.admin();
+    let topic = subject.topic(1).await;
+    let id = unique("client");
     let entity = QuotaEntity(BTreeMap::from([(QuotaEntityKind::ClientId, Some(id.clone()))]));
     let key = "producer_byte_rate".to_owned();
     let changes = [(entity.clone(), vec![(key.clone(), Some(2_000.0))])];
@@ -45,7 +47,7 @@ async fn a_producer_over_its_quota_delivers_everything_in_the_end() {
         is_strict: true,
     };
     eventually_eq(
-        "the quota is there",
+        "the quota is visible",
         async || {
             let known = admin.describe_client_quotas(&filter).await.expect("described");
             known.get(&entity).and_then(|quotas| quotas.get(&key)).copied()
@@ -60,17 +62,17 @@ async fn a_producer_over_its_quota_delivers_everything_in_the_end() {
     );
     config.batch_size = 1;
     let producer = vltava_client::Producer::new(config).expect("valid");
-    // Some 25,000 bytes, of which 20,000 may come at once: the pauses are longer than an answer may take.
+    // About 25,000 bytes exceed the burst of 20,000, so the throttle times are longer than the request timeout.
     let value = "x".repeat(2_000);
     for number in 0..12 {
         let record = ProducerRecord::to(&topic).value(&value);
-        let delivered = producer.send(record).await.expect("taken").await.expect("delivered");
+        let delivered = producer.send(record).await.expect("accepted").await.expect("delivered");
         assert_eq!(delivered.offset, Some(number), "once, and in order");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_token_logs_in_for_its_owner() {
+async fn delegation_token_authenticates_as_its_owner() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[("delegation.token.secret.key", "the-key-of-the-nodes")]).await;
     let connect = |mechanism: &str, module: &str, options: &str| {
@@ -82,11 +84,12 @@ async fn a_token_logs_in_for_its_owner() {
             ("sasl.mechanism", mechanism),
             ("sasl.jaas.config", &jaas),
         ];
-        Admin::new(AdminConfig::from_properties(pairs).expect("it fits").0).expect("valid")
+        Admin::new(AdminConfig::from_properties(pairs).expect("a valid configuration").0).expect("valid")
     };
     let admin = connect("PLAIN", "plain.PlainLoginModule", "username=\"admin\" password=\"admin-secret\"");
-    let token = admin.create_delegation_token(NewDelegationToken::default()).await.expect("made");
+    let token = admin.create_delegation_token(NewDelegationToken::default()).await.expect("created");
     assert!(!format!("{token:?}").contains(&token.password()));
+
     let options = format!("username=\"{}\" password=\"{}\" tokenauth=\"true\"", token.id, token.password());
     let by_token = connect("SCRAM-SHA-512", "scram.ScramLoginModule", &options);
     let acl = Acl {
@@ -98,8 +101,12 @@ async fn a_token_logs_in_for_its_owner() {
         operation: Granted::One(AclOperation::Read),
         permission: AclPermission::Allow,
     };
-    by_token.create_acls([acl.clone()]).await[&acl].as_ref().expect("a super user may");
+    by_token.create_acls([acl.clone()]).await[&acl].as_ref().expect("a super user is authorized");
     assert_eq!(by_token.describe_acls(&AclFilter::default()).await.expect("described"), [acl]);
-    let refused = by_token.create_delegation_token(NewDelegationToken::default()).await.expect_err("not by a token");
-    assert_eq!(refused.code(), Some(ErrorCode::DelegationTokenRequestNotAllowed));
+
+    let rejection = by_token
+        .create_delegation_token(NewDelegationToken::default())
+        .await
+        .expect_err("a token cannot create tokens");
+    assert_eq!(rejection.code(), Some(ErrorCode::DelegationTokenRequestNotAllowed));
 }

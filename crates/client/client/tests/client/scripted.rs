@@ -1,5 +1,5 @@
-//! A broker that keeps the rules of idempotent producers and breaks down where a test says so. What readers find there is in
-//! `scripted_log.rs`.
+//! A mock broker that checks the sequence numbers of idempotent producers and fails as a test's script specifies.
+//! `scripted_log.rs` has the log that it serves to consumers.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -21,8 +21,8 @@ use wire::{
 
 use crate::scripted_log::Log;
 
-/// The versions that it speaks.
-const SPOKEN: [(ApiKey, i16); 13] = [
+/// The supported APIs, each with its highest version.
+const SUPPORTED_APIS: [(ApiKey, i16); 13] = [
     (ApiKey::AddRaftVoter, 0),
     (ApiKey::RemoveRaftVoter, 0),
     (ApiKey::FindCoordinator, 2),
@@ -37,19 +37,19 @@ const SPOKEN: [(ApiKey, i16); 13] = [
     (ApiKey::InitProducerId, 3),
     (ApiKey::OffsetForLeaderEpoch, 3),
 ];
-/// A fetch that finds nothing is held for so long.
-const HELD: Duration = Duration::from_millis(5);
+/// The delay of a fetch response without records.
+const EMPTY_FETCH_DELAY: Duration = Duration::from_millis(5);
 
-/// What happens to a batch.
+/// How the broker handles a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
-    /// It is checked and written.
+pub(crate) enum BatchAction {
+    /// Validates and appends the batch.
     Written,
-    /// It is refused with this code and not written.
-    Refused(ErrorCode),
-    /// It is written, and the answer says this.
+    /// Rejects the batch with this code.
+    Rejected(ErrorCode),
+    /// Appends the batch, but responds with this code.
     WrittenBut(ErrorCode),
-    /// The broker has forgotten the producer, and says so.
+    /// Drops the producer's state and responds with UNKNOWN_PRODUCER_ID.
     Forgotten,
 }
 
@@ -62,37 +62,37 @@ pub(crate) struct ScriptedBroker {
 #[derive(Default)]
 struct State {
     port: u16,
-    script: VecDeque<Fate>,
-    /// What all batches meet after the script.
-    rest: Option<Fate>,
-    producers: HashMap<i64, Known>,
+    script: VecDeque<BatchAction>,
+    /// The action for all batches after the end of the script.
+    default_action: Option<BatchAction>,
+    producers: HashMap<i64, ProducerState>,
     values: Vec<String>,
     epochs: Vec<i16>,
     next_producer: i64,
     log: Log,
-    /// Is there a partition 1, which nobody leads?
+    /// Whether the topic also has a partition 1 without a leader.
     has_leaderless: bool,
     heartbeat_errors: VecDeque<ErrorCode>,
     voter_errors: VecDeque<ErrorCode>,
 }
 
-/// What the broker knows of a producer.
-struct Known {
+/// The broker's state for one producer.
+struct ProducerState {
     epoch: i16,
     next_sequence: i32,
-    /// The last batches: first sequence number and offset.
+    /// The base sequence and offset of the last five batches.
     batches: VecDeque<(i32, i64)>,
 }
 
-impl Known {
-    fn new(epoch: i16) -> Known {
-        Known { epoch, next_sequence: 0, batches: VecDeque::new() }
+impl ProducerState {
+    fn new(epoch: i16) -> ProducerState {
+        ProducerState { epoch, next_sequence: 0, batches: VecDeque::new() }
     }
 }
 
 impl ScriptedBroker {
-    /// The first batches meet these fates, all others are written.
-    pub(crate) async fn start(script: &[Fate]) -> ScriptedBroker {
+    /// Starts a broker that applies the script to the first batches, and appends all later ones.
+    pub(crate) async fn start(script: &[BatchAction]) -> ScriptedBroker {
         let mut listener = Listener::bind().await;
         let address = listener.address();
         let state = State { port: address.port(), script: script.iter().copied().collect(), ..State::default() };
@@ -106,17 +106,17 @@ impl ScriptedBroker {
         ScriptedBroker { address: address.to_string(), state }
     }
 
-    /// From now on all batches meet this fate; `None` is to be written.
-    pub(crate) fn rest(&self, fate: Option<Fate>) {
-        self.state.lock().rest = fate;
+    /// Sets the action for batches after the end of the script. With `None`, the broker appends them.
+    pub(crate) fn set_default_action(&self, action: Option<BatchAction>) {
+        self.state.lock().default_action = action;
     }
 
-    /// Looks at what readers find, or changes it.
+    /// Gives access to the log that consumers fetch.
     pub(crate) fn with_log<T>(&self, act: impl FnOnce(&mut Log) -> T) -> T {
         act(&mut self.state.lock().log)
     }
 
-    /// From now on there is a partition 1, which nobody leads.
+    /// Adds a partition 1 without a leader.
     pub(crate) fn add_leaderless_partition(&self) {
         self.state.lock().has_leaderless = true;
     }
@@ -131,7 +131,7 @@ impl ScriptedBroker {
         self.state.lock().voter_errors.extend(codes);
     }
 
-    /// What has been written.
+    /// The values of the appended records.
     pub(crate) fn values(&self) -> Vec<String> {
         self.state.lock().values.clone()
     }
@@ -150,23 +150,24 @@ async fn serve(mut stream: Socket, state: Arc<Mutex<State>>) {
         if stream.read_exact(&mut frame).await.is_err() {
             return;
         }
-        let answer = answer(frame.freeze(), &mut state.lock());
-        if state.lock().log.is_read() {
-            tokio::time::sleep(HELD).await;
+        let response = respond(frame.freeze(), &mut state.lock());
+        if state.lock().log.was_fetch_empty() {
+            tokio::time::sleep(EMPTY_FETCH_DELAY).await;
         }
-        if stream.write_all(&answer).await.is_err() {
+        if stream.write_all(&response).await.is_err() {
             return;
         }
     }
 }
 
-fn answer(frame: Bytes, state: &mut State) -> Bytes {
+fn respond(frame: Bytes, state: &mut State) -> Bytes {
     let (api, header, mut body) = decode_request_header(frame).expect("a header");
-    let (correlation, version) = (header.correlation_id, header.request_api_version);
+    let correlation = header.correlation_id;
+    let version = header.request_api_version;
     let encoded = match api {
         ApiKey::ApiVersions => {
             let newer = version > 2;
-            let rows = SPOKEN.iter().map(|(api, last)| wire::api_versions_response::ApiKey {
+            let rows = SUPPORTED_APIS.iter().map(|(api, last)| wire::api_versions_response::ApiKey {
                 api_key: api.code(),
                 min_version: 0,
                 max_version: *last,
@@ -191,22 +192,25 @@ fn answer(frame: Bytes, state: &mut State) -> Bytes {
             response_frame(correlation, api, version, &state.log.fetch(&request))
         }
         ApiKey::ListOffsets => {
-            let request = ListOffsetsRequest::decode(&mut body, version).expect("a question for offsets");
+            let request = ListOffsetsRequest::decode(&mut body, version).expect("a ListOffsets request");
             response_frame(correlation, api, version, &state.log.list_offsets(&request))
         }
         ApiKey::OffsetForLeaderEpoch => {
-            let request = OffsetForLeaderEpochRequest::decode(&mut body, version).expect("a question for an epoch");
+            let request =
+                OffsetForLeaderEpochRequest::decode(&mut body, version).expect("an OffsetForLeaderEpoch request");
             response_frame(correlation, api, version, &state.log.end_of_epoch(&request))
         }
         ApiKey::FindCoordinator => {
-            let (host, port) = ("127.0.0.1".into(), state.port.into());
+            let host = "127.0.0.1".into();
+            let port = state.port.into();
             let response = wire::FindCoordinatorResponse { node_id: 1, host, port, ..Default::default() };
             response_frame(correlation, api, version, &response)
         }
         // Every member is a follower without partitions.
         ApiKey::JoinGroup => {
             let request = wire::JoinGroupRequest::decode(&mut body, version).expect("a join request");
-            let (member_id, protocol_name) = ("follower".into(), Some(request.protocols[0].name.clone()));
+            let member_id = "follower".into();
+            let protocol_name = Some(request.protocols[0].name.clone());
             let response = wire::JoinGroupResponse { generation_id: 1, member_id, protocol_name, ..Default::default() };
             response_frame(correlation, api, version, &response)
         }
@@ -224,7 +228,7 @@ fn answer(frame: Bytes, state: &mut State) -> Bytes {
             let response = wire::RemoveRaftVoterResponse { error_code, ..Default::default() };
             response_frame(correlation, api, version, &response)
         }
-        other => panic!("{other} is not spoken"),
+        other => panic!("{other} is not supported"),
     };
     encoded.and_then(wire::Encoded::into_bytes).expect("encoded")
 }
@@ -251,43 +255,44 @@ impl State {
 
     /// Kafka's checks of a batch of an idempotent producer.
     fn batch(&mut self, bytes: &Bytes) -> (ErrorCode, i64) {
-        let fate = self.script.pop_front().or(self.rest).unwrap_or(Fate::Written);
+        let action = self.script.pop_front().or(self.default_action).unwrap_or(BatchAction::Written);
         let view = BatchView::parse(bytes).expect("a batch");
         view.check_crc().expect("intact");
-        match fate {
-            Fate::Refused(code) => return (code, -1),
-            Fate::Forgotten => {
+        match action {
+            BatchAction::Rejected(code) => return (code, -1),
+            BatchAction::Forgotten => {
                 self.producers.remove(&view.producer_id());
                 return (ErrorCode::UnknownProducerId, -1);
             }
-            Fate::Written | Fate::WrittenBut(_) => {}
+            BatchAction::Written | BatchAction::WrittenBut(_) => {}
         }
-        let (epoch, sequence) = (view.producer_epoch(), view.base_sequence());
-        let known = self.producers.entry(view.producer_id()).or_insert(Known::new(epoch));
-        if epoch < known.epoch {
+        let epoch = view.producer_epoch();
+        let sequence = view.base_sequence();
+        let producer = self.producers.entry(view.producer_id()).or_insert(ProducerState::new(epoch));
+        if epoch < producer.epoch {
             return (ErrorCode::InvalidProducerEpoch, -1);
         }
-        if epoch > known.epoch {
-            *known = Known::new(epoch);
+        if epoch > producer.epoch {
+            *producer = ProducerState::new(epoch);
         }
-        if let Some((_, offset)) = known.batches.iter().find(|(first, _)| *first == sequence) {
+        if let Some((_, offset)) = producer.batches.iter().find(|(first, _)| *first == sequence) {
             return (ErrorCode::None, *offset);
         }
-        if sequence != known.next_sequence {
+        if sequence != producer.next_sequence {
             return (ErrorCode::OutOfOrderSequenceNumber, -1);
         }
         let offset = self.values.len() as i64;
-        known.next_sequence = sequence + view.count();
-        known.batches.push_back((sequence, offset));
-        if known.batches.len() > 5 {
-            known.batches.pop_front();
+        producer.next_sequence = sequence + view.count();
+        producer.batches.push_back((sequence, offset));
+        if producer.batches.len() > 5 {
+            producer.batches.pop_front();
         }
         self.epochs.push(epoch);
         let values = testkit::records_of(bytes).into_iter();
         self.values
             .extend(values.map(|record| String::from_utf8_lossy(&record.value.unwrap_or_default()).into_owned()));
-        match fate {
-            Fate::WrittenBut(code) => (code, -1),
+        match action {
+            BatchAction::WrittenBut(code) => (code, -1),
             _ => (ErrorCode::None, offset),
         }
     }

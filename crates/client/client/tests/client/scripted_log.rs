@@ -1,4 +1,4 @@
-//! The log that readers find at the scripted broker. Each new leader may lack the last records of the one before it, and have others.
+//! The log that the scripted broker serves to consumers. A leader change can truncate it and append other records.
 
 use batch::BatchBuilder;
 use vltava_client::ErrorCode;
@@ -7,41 +7,41 @@ use wire::{
     OffsetForLeaderEpochResponse, fetch_response, list_offsets_response, offset_for_leader_epoch_response,
 };
 
-/// In ListOffsets, the end of a log.
+/// The ListOffsets timestamp that requests the end offset.
 const LATEST: i64 = -1;
 
-/// Partition 0 as its leader has it.
+/// The leader's log of partition 0.
 pub(crate) struct Log {
-    /// Epoch and value of each record; its place is its offset.
+    /// The leader epoch and value of each record, indexed by offset.
     records: Vec<(i32, String)>,
     epoch: i32,
-    /// So many fetches are refused first.
-    refused: usize,
-    /// The last fetch has found nothing.
-    is_read: bool,
+    /// The number of fetches that are still to be rejected.
+    fetches_to_reject: usize,
+    /// Whether the last fetch returned no records.
+    was_fetch_empty: bool,
     /// The leader epoch in the last ListOffsets request.
     pub(crate) listed_in: Option<i32>,
 }
 
-/// One record, which is there for those who ask twice.
+/// A log with one record, which rejects the first fetch.
 impl Default for Log {
     fn default() -> Log {
-        Log { refused: 1, ..Log::new(0, &["v"]) }
+        Log { fetches_to_reject: 1, ..Log::new(0, &["v"]) }
     }
 }
 
 impl Log {
-    /// What the leader of this epoch has written.
+    /// A log whose records were all written in this epoch.
     pub(crate) fn new(epoch: i32, values: &[&str]) -> Log {
         let records = values.iter().map(|value| (epoch, (*value).to_owned())).collect();
-        Log { records, epoch, refused: 0, is_read: false, listed_in: None }
+        Log { records, epoch, fetches_to_reject: 0, was_fetch_empty: false, listed_in: None }
     }
 
-    /// A new leader has the first so many records, and writes these behind them.
-    pub(crate) fn change_leader(&mut self, has: usize, writes: &[&str]) {
+    /// Starts a new leader epoch, which keeps the first `kept` records and appends `writes`.
+    pub(crate) fn change_leader(&mut self, kept: usize, writes: &[&str]) {
         let epoch = self.epoch + 1;
         self.epoch = epoch;
-        self.records.truncate(has);
+        self.records.truncate(kept);
         self.records.extend(writes.iter().map(|value| (epoch, (*value).to_owned())));
     }
 
@@ -50,18 +50,18 @@ impl Log {
         self.epoch
     }
 
-    /// Has the last fetch found nothing? Its answer is held for a moment then.
-    pub(crate) fn is_read(&mut self) -> bool {
-        std::mem::take(&mut self.is_read)
+    /// Returns and clears the flag for an empty fetch, whose response the broker delays.
+    pub(crate) fn was_fetch_empty(&mut self) -> bool {
+        std::mem::take(&mut self.was_fetch_empty)
     }
 
     pub(crate) fn fetch(&mut self, request: &FetchRequest) -> FetchResponse {
-        let asked = &request.topics[0].partitions[0];
-        let (code, records) = match self.read(asked.current_leader_epoch, asked.fetch_offset as usize) {
+        let requested = &request.topics[0].partitions[0];
+        let (code, records) = match self.read(requested.current_leader_epoch, requested.fetch_offset as usize) {
             Ok(records) => (ErrorCode::None, records),
             Err(code) => (code, Vec::new()),
         };
-        self.is_read = records.is_empty();
+        self.was_fetch_empty = records.is_empty();
         let partition = fetch_response::Partition {
             error_code: code.code(),
             high_watermark: self.records.len() as i64,
@@ -74,8 +74,8 @@ impl Log {
 
     /// The batches from an offset on, one for each record.
     fn read(&mut self, leader_epoch: i32, offset: usize) -> Result<Vec<u8>, ErrorCode> {
-        if self.refused > 0 || leader_epoch < self.epoch {
-            self.refused = self.refused.saturating_sub(1);
+        if self.fetches_to_reject > 0 || leader_epoch < self.epoch {
+            self.fetches_to_reject = self.fetches_to_reject.saturating_sub(1);
             return Err(ErrorCode::FencedLeaderEpoch);
         }
         if offset > self.records.len() {
@@ -99,13 +99,14 @@ impl Log {
         ListOffsetsResponse { topics: vec![topic], ..ListOffsetsResponse::default() }
     }
 
-    /// The last epoch up to that which is asked for, and the offset after its last record.
+    /// Returns the latest epoch up to the requested one, with its end offset.
     pub(crate) fn end_of_epoch(&self, request: &OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
-        let asked = request.topics[0].partitions[0].leader_epoch;
-        let end = self.records.iter().take_while(|(epoch, _)| *epoch <= asked).count();
+        let requested = request.topics[0].partitions[0].leader_epoch;
+        let end = self.records.iter().take_while(|(epoch, _)| *epoch <= requested).count();
         let mut partition = offset_for_leader_epoch_response::Partition::default();
         if let Some((epoch, _)) = self.records[..end].last() {
-            (partition.leader_epoch, partition.end_offset) = (*epoch, end as i64);
+            partition.leader_epoch = *epoch;
+            partition.end_offset = end as i64;
         }
         let topic = offset_for_leader_epoch_response::Topic {
             topic: "t".into(),

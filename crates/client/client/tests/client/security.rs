@@ -1,4 +1,4 @@
-//! TLS and SASL: each security protocol, what a wrong password and a wrong authority are told, sessions that end.
+//! TLS and SASL: each security protocol, the errors for a wrong password or an untrusted CA, and session expiry.
 
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ fn admin(broker: &TestBroker, protocol: &str, set: &[(&str, &str)]) -> Admin {
     let servers = broker.address_of(protocol).to_string();
     let mut all = vec![("bootstrap.servers", servers.as_str()), ("security.protocol", protocol)];
     all.extend(set);
-    let (config, warnings) = AdminConfig::from_properties(all).expect("it fits");
+    let (config, warnings) = AdminConfig::from_properties(all).expect("a valid configuration");
     assert!(warnings.is_empty(), "{warnings:?}");
     Admin::new(config).expect("valid")
 }
@@ -54,20 +54,22 @@ async fn failure(admin: &Admin) -> ConnectFailure {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_forgets_to_log_in_is_told_so() {
+async fn error_suggests_sasl_to_a_client_without_it() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     let config = AdminConfig::new(broker.sasl_address().to_string().as_str()).api_timeout(Duration::from_secs(3));
-    let refused = Admin::new(config).expect("valid").list_topics().await.expect_err("nobody is let in without a login");
-    assert!(refused.to_string().contains("the listener may require SASL"), "{refused}");
+    let rejection =
+        Admin::new(config).expect("valid").list_topics().await.expect_err("the listener requires authentication");
+    assert!(rejection.to_string().contains("the listener may require SASL"), "{rejection}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_security_protocol_lets_in_who_may() {
+async fn valid_credentials_work_with_every_security_protocol() {
     let authority = Authority::default();
     let broker = broker(&authority, &[]).await;
     let (key, chain) = authority.issue("admin");
-    let (roots, login) = (authority.certificate(), login("admin", "admin-secret"));
+    let roots = authority.certificate();
+    let login = login("admin", "admin-secret");
     let trust = ("ssl.truststore.certificates", roots.as_str());
     let own = [("ssl.keystore.key", key.as_str()), ("ssl.keystore.certificate.chain", chain.as_str())];
     let sasl = [("sasl.mechanism", "PLAIN"), ("sasl.jaas.config", login.as_str())];
@@ -76,44 +78,47 @@ async fn every_security_protocol_lets_in_who_may() {
         ("SASL_SSL", [&sasl[..], &[trust]].concat()),
         ("SASL_PLAINTEXT", sasl.to_vec()),
     ] {
-        let nodes = admin(&broker, protocol, &set).describe_cluster(false).await.expect("let in").nodes;
+        let nodes = admin(&broker, protocol, &set).describe_cluster(false).await.expect("authenticated").nodes;
         assert_eq!(nodes.len(), 1, "{protocol}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_is_not_believed_hears_why() {
+async fn authentication_and_tls_failures_report_their_cause() {
     let authority = Authority::default();
     let broker = broker(&authority, &[]).await;
-    let (roots, others) = (authority.certificate(), Authority::default().certificate());
-    let (right, wrong) = (login("admin", "admin-secret"), login("admin", "x"));
+    let roots = authority.certificate();
+    let others = Authority::default().certificate();
+    let right = login("admin", "admin-secret");
+    let wrong = login("admin", "x");
     let with = |protocol: &str, set: &[(&str, &str)]| admin(&broker, protocol, set);
     let plain = ("sasl.mechanism", "PLAIN");
-    let refused = failure(&with("SASL_PLAINTEXT", &[plain, ("sasl.jaas.config", &wrong)])).await;
+    let rejection = failure(&with("SASL_PLAINTEXT", &[plain, ("sasl.jaas.config", &wrong)])).await;
     assert!(
-        matches!(&refused, ConnectFailure::Authentication(told) if told.contains("Invalid username or password")),
-        "{refused:?}"
+        matches!(&rejection, ConnectFailure::Authentication(message) if message.contains("Invalid username or password")),
+        "{rejection:?}"
     );
     let scram = ("sasl.mechanism", "SCRAM-SHA-256");
-    let refused = failure(&with("SASL_PLAINTEXT", &[scram, ("sasl.jaas.config", &right)])).await;
+    let rejection = failure(&with("SASL_PLAINTEXT", &[scram, ("sasl.jaas.config", &right)])).await;
     assert!(
-        matches!(&refused, ConnectFailure::Authentication(told) if told.contains("invalid credentials")),
-        "{refused:?}"
+        matches!(&rejection, ConnectFailure::Authentication(message) if message.contains("invalid credentials")),
+        "{rejection:?}"
     );
     let sasl = [plain, ("sasl.jaas.config", right.as_str())];
-    let refused = failure(&with("SASL_SSL", &[&sasl[..], &[("ssl.truststore.certificates", &others)]].concat())).await;
-    assert!(matches!(refused, ConnectFailure::TlsHandshake(_)), "{refused:?}");
-    // A port that speaks something else.
+    let rejection =
+        failure(&with("SASL_SSL", &[&sasl[..], &[("ssl.truststore.certificates", &others)]].concat())).await;
+    assert!(matches!(rejection, ConnectFailure::TlsHandshake(_)), "{rejection:?}");
+    // A TLS client connects to a plaintext listener.
     let trust = ("ssl.truststore.certificates", roots.as_str());
     let servers = broker.address_of("PLAINTEXT").to_string();
     let pairs = [("bootstrap.servers", servers.as_str()), ("security.protocol", "SSL"), trust, FAIL_FAST];
-    let (config, _) = AdminConfig::from_properties(pairs).expect("it fits");
-    let refused = failure(&Admin::new(config).expect("valid")).await;
-    assert!(matches!(refused, ConnectFailure::NoTls | ConnectFailure::ClosedInTlsHandshake), "{refused:?}");
+    let (config, _) = AdminConfig::from_properties(pairs).expect("a valid configuration");
+    let rejection = failure(&Admin::new(config).expect("valid")).await;
+    assert!(matches!(rejection, ConnectFailure::NoTls | ConnectFailure::ClosedInTlsHandshake), "{rejection:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_shows_a_certificate_that_has_expired_is_refused() {
+async fn expired_certificates_are_rejected() {
     let authority = Authority::default();
     let roots = authority.certificate();
     let trust = ("ssl.truststore.certificates", roots.as_str());
@@ -122,17 +127,17 @@ async fn who_shows_a_certificate_that_has_expired_is_refused() {
     let old = broker(&authority, &[("ssl.keystore.key", &key), ("ssl.keystore.certificate.chain", &chain)]).await;
     let login = login("admin", "admin-secret");
     let sasl = [("sasl.mechanism", "PLAIN"), ("sasl.jaas.config", login.as_str()), trust];
-    let refused = failure(&admin(&old, "SASL_SSL", &sasl)).await;
+    let rejection = failure(&admin(&old, "SASL_SSL", &sasl)).await;
     assert!(
-        matches!(&refused, ConnectFailure::TlsHandshake(told) if told == "the certificate expired on 2020-01-01"),
-        "{refused:?}"
+        matches!(&rejection, ConnectFailure::TlsHandshake(message) if message == "the certificate expired on 2020-01-01"),
+        "{rejection:?}"
     );
     let subject = broker(&authority, &[]).await;
     let (key, chain) = authority.issue_until("admin", 1_577_836_800);
     let own = [("ssl.keystore.key", key.as_str()), ("ssl.keystore.certificate.chain", chain.as_str()), trust];
-    let refused = failure(&admin(&subject, "SSL", &[&own[..], &[FAIL_FAST]].concat())).await;
-    // The reason may be lost where the server closes the connection before it is read.
-    assert!(matches!(refused, ConnectFailure::TlsHandshake(_) | ConnectFailure::ClosedAtOnce), "{refused:?}");
+    let rejection = failure(&admin(&subject, "SSL", &[&own[..], &[FAIL_FAST]].concat())).await;
+    // The TLS alert may be lost if the server closes the connection before the client reads it.
+    assert!(matches!(rejection, ConnectFailure::TlsHandshake(_) | ConnectFailure::ClosedAtOnce), "{rejection:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -212,21 +217,24 @@ async fn awaited_secret_keeps_its_connection_after_a_session_of_under_a_second()
 }
 
 #[test]
-fn what_does_not_fit_is_named_and_secrets_are_not() {
-    let refused = |set: &[(&str, &str)]| {
+fn configuration_errors_name_the_key_and_hide_secrets() {
+    let rejection = |set: &[(&str, &str)]| {
         let all = [&[("bootstrap.servers", "a:1")], set].concat();
-        AdminConfig::from_properties(all).expect_err("it does not fit").to_string()
+        AdminConfig::from_properties(all).expect_err("an invalid configuration").to_string()
     };
     assert!(
-        refused(&[("security.protocol", "SSL"), ("ssl.ca.location", "/absent")]).contains("ssl.truststore.location")
+        rejection(&[("security.protocol", "SSL"), ("ssl.ca.location", "/absent")]).contains("ssl.truststore.location")
     );
-    assert!(refused(&[("security.protocol", "SASL_PLAINTEXT")]).contains("GSSAPI"));
+    assert!(rejection(&[("security.protocol", "SASL_PLAINTEXT")]).contains("GSSAPI"));
+
     let plain = [("security.protocol", "SASL_PLAINTEXT"), ("sasl.mechanism", "PLAIN")];
-    assert!(refused(&plain).contains("sasl.jaas.config"));
+    assert!(rejection(&plain).contains("sasl.jaas.config"));
+
     let broken = [&plain[..], &[("sasl.jaas.config", "x required password=\"my-secret\"")]].concat();
-    assert!(!refused(&broken).contains("my-secret"));
+    assert!(!rejection(&broken).contains("my-secret"));
+
     let login = login("a", "my-secret");
     let all = [&[("bootstrap.servers", "a:1")], &plain[..], &[("sasl.jaas.config", login.as_str())]].concat();
-    let (config, _) = AdminConfig::from_properties(all).expect("it fits");
+    let (config, _) = AdminConfig::from_properties(all).expect("a valid configuration");
     assert!(!format!("{config:?}").contains("my-secret"));
 }

@@ -22,7 +22,8 @@ struct Queue {
 impl Queue {
     async fn new(records: usize) -> Queue {
         let subject = Subject::start().await;
-        let (topic, group) = (subject.topic(1).await, unique("workers"));
+        let topic = subject.topic(1).await;
+        let group = unique("workers");
         let producer = Producer::new(ProducerConfig::new(subject.servers.as_str())).unwrap();
         for number in 0..records {
             drop(producer.send(ProducerRecord::to(&topic).value(&number.to_string())).await.unwrap());
@@ -59,14 +60,17 @@ async fn take(consumer: &mut ShareConsumer, limit: usize) -> Vec<ShareRecord> {
 
 #[tokio::test(start_paused = true)]
 async fn a_record_returns_with_the_next_count_until_it_is_finished() {
-    let (queue, random) = (Queue::new(300).await, Random::seeded(1));
+    let queue = Queue::new(300).await;
+    let random = Random::seeded(1);
     let mut consumer = queue.join(queue.config());
     let mut open: BTreeMap<i64, i16> = (0..300).map(|offset| (offset, 1)).collect();
     while !open.is_empty() {
         let mut records = take(&mut consumer, 1 + random.next_u64() as usize % 30).await;
         records.sort_by_cached_key(|_| random.next_u64());
         for record in records {
-            let (offset, count, choice) = (record.offset, record.delivery_count(), random.next_u64() % 5);
+            let offset = record.offset;
+            let count = record.delivery_count();
+            let choice = random.next_u64() % 5;
             assert_eq!(open.remove(&offset), Some(count), "offset {offset}");
             assert_eq!(record.value.as_deref(), Some(offset.to_string().as_bytes()));
             if random.next_u64().is_multiple_of(20) {
@@ -108,7 +112,8 @@ async fn an_acknowledgement_fails_after_the_connection_has_closed() {
 #[tokio::test(start_paused = true)]
 async fn offsets_change_only_while_the_share_group_is_empty() {
     let queue = Queue::new(10).await;
-    let (admin, group) = (queue.subject.admin(), &queue.group);
+    let admin = queue.subject.admin();
+    let group = &queue.group;
     let mut consumer = queue.join(queue.config());
     take(&mut consumer, 1).await.into_iter().for_each(ShareRecord::accept);
     let described = admin.describe_groups([group]).await.remove(group).unwrap().unwrap();
@@ -119,6 +124,7 @@ async fn offsets_change_only_while_the_share_group_is_empty() {
     let targets = [(queue.partition.clone(), OffsetTarget::ShiftBy(-2))].into();
     let planned = admin.plan_share_group_offsets(group, targets).await.unwrap();
     assert_eq!(planned[&queue.partition].as_ref().unwrap().offset, 5);
+
     let deleted = admin.delete_share_group_offsets(group, &[queue.partition.topic.to_string()]).await.unwrap();
     assert_eq!(Vec::from_iter(deleted.into_values()), [Ok(())]);
     assert!(admin.list_share_group_offsets(group).await.unwrap().is_empty());

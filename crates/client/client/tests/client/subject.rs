@@ -1,4 +1,4 @@
-//! What the tests run against, and the names they use there.
+//! The broker under test, and helpers that create topics on it.
 
 use testkit::TestBroker;
 pub(crate) use testkit::{eventually, eventually_eq, unique};
@@ -6,14 +6,14 @@ use vltava_client::{
     Admin, AdminConfig, Execution, IsolationLevel, NewTopic, OffsetSpec, TopicDescription, TopicPartition,
 };
 
-/// A broker that the tests talk to.
+/// The broker that a test connects to.
 pub(crate) struct Subject {
     pub(crate) servers: String,
     _broker: Option<TestBroker>,
 }
 
 impl Subject {
-    /// The broker that `BOOTSTRAP` names, or else one of this test's own, in virtual time.
+    /// Uses the broker at `BOOTSTRAP` if that is set. Otherwise starts an in-process broker in virtual time.
     pub(crate) async fn start() -> Subject {
         if let Some(servers) = testkit::external_cluster() {
             return Subject { servers, _broker: None };
@@ -28,14 +28,14 @@ impl Subject {
         Admin::new(AdminConfig::new(self.servers.as_str())).expect("a valid configuration")
     }
 
-    /// Does the server have transactions?
+    /// Returns whether the broker supports transactions.
     pub(crate) async fn has_transactions(&self) -> bool {
         let add_partitions = wire::ApiKey::AddPartitionsToTxn.code();
-        let spoken = self.admin().api_versions().await.expect("nodes are known");
-        spoken.values().flatten().any(|node| node.usable(add_partitions).is_some())
+        let versions = self.admin().api_versions().await.expect("nodes are known");
+        versions.values().flatten().any(|node| node.usable(add_partitions).is_some())
     }
 
-    /// A topic that nobody else uses, on which writing and reading work.
+    /// Creates a topic with a unique name, and waits until its leaders serve it.
     pub(crate) async fn topic(&self, partitions: i32) -> String {
         let name = unique("topic");
         self.create(NewTopic::new(&name, partitions, 1)).await;
@@ -44,7 +44,8 @@ impl Subject {
 
     /// Creates a topic, and waits until its leaders serve it.
     pub(crate) async fn create(&self, topic: NewTopic) {
-        let (admin, name) = (self.admin(), topic.name.clone());
+        let admin = self.admin();
+        let name = topic.name.clone();
         admin.create_topics([topic], Execution::Apply).await[&name].as_ref().expect("created");
         self.wait_for_leaders(&name, |_| true).await;
     }

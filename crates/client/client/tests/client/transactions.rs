@@ -1,5 +1,4 @@
-//! Transactions: all or nothing, one producer per transactional id, offsets together with records. They run where the server has
-//! transactions.
+//! Transactions: atomicity, fencing, and transactional offset commits. The broker must support transactions.
 
 use std::time::Duration;
 
@@ -19,8 +18,8 @@ fn producer(subject: &Subject, id: &str) -> Producer {
 /// The offset up to which committed records can be read.
 async fn last_stable(subject: &Subject, topic: &str) -> i64 {
     let partition = TopicPartition::new(topic, 0);
-    let asked = [(partition.clone(), OffsetSpec::Latest)];
-    let listed = subject.admin().list_offsets(asked, IsolationLevel::ReadCommitted).await;
+    let requested = [(partition.clone(), OffsetSpec::Latest)];
+    let listed = subject.admin().list_offsets(requested, IsolationLevel::ReadCommitted).await;
     listed[&partition].as_ref().expect("listed").offset.expect("every log has an end")
 }
 
@@ -33,15 +32,15 @@ async fn a_transaction_is_seen_as_a_whole_after_its_commit() {
     let topic = subject.topic(2).await;
     let producer = producer(&subject, &unique("id"));
     assert!(matches!(producer.begin_transaction(), Err(TransactionError::WrongState { .. })));
-    producer.init_transactions().await.expect("nobody else has the id");
+    producer.init_transactions().await.expect("the transactional id is unused");
     let outside = producer.send(ProducerRecord::to(&topic).value("x")).await;
     assert!(matches!(outside, Err(SendError::Transaction(TransactionError::WrongState { .. }))));
     for round in 0..3 {
         producer.begin_transaction().expect("ready");
         for partition in 0..2 {
             let record = ProducerRecord::to(&topic).partition(partition).value("x");
-            let delivery = producer.send(record).await.expect("taken");
-            // A record and the marker of the transaction before it.
+            let delivery = producer.send(record).await.expect("accepted");
+            // Each earlier transaction has written one record and one marker.
             assert_eq!(delivery.await.expect("written").offset, Some(2 * round));
         }
         assert_eq!(last_stable(&subject, &topic).await, 2 * round);
@@ -49,34 +48,34 @@ async fn a_transaction_is_seen_as_a_whole_after_its_commit() {
         eventually_eq("the commit is seen", async || last_stable(&subject, &topic).await, 2 * round + 2).await;
     }
     producer.begin_transaction().expect("ready");
-    producer.commit_transaction().await.expect("an empty transaction is one as well");
+    producer.commit_transaction().await.expect("an empty transaction commits");
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_aborted_transaction_leaves_nothing_and_the_next_one_goes_on() {
+async fn transaction_commits_after_an_aborted_one() {
     let subject = Subject::start().await;
     if !subject.has_transactions().await {
         return;
     }
     let topic = subject.topic(1).await;
     let producer = producer(&subject, &unique("id"));
-    producer.init_transactions().await.expect("nobody else has the id");
+    producer.init_transactions().await.expect("the transactional id is unused");
     for _ in 0..3 {
         producer.begin_transaction().expect("ready");
-        let sent = producer.send(ProducerRecord::to(&topic).value("no")).await.expect("taken");
+        let sent = producer.send(ProducerRecord::to(&topic).value("no")).await.expect("accepted");
         sent.await.expect("written");
-        let waiting = producer.send(ProducerRecord::to(&topic).value("not sent")).await.expect("taken");
+        let waiting = producer.send(ProducerRecord::to(&topic).value("not sent")).await.expect("accepted");
         producer.abort_transaction().await.expect("aborted");
-        // Whether it was sent before the abort is a matter of time; a record that was not fails.
+        // The record may or may not have been sent before the abort. If it was not, it fails.
         if let Err(error) = waiting.await {
             assert_eq!(error, SendError::Aborted);
         }
         producer.begin_transaction().expect("ready");
-        let sent = producer.send(ProducerRecord::to(&topic).value("yes")).await.expect("taken");
+        let sent = producer.send(ProducerRecord::to(&topic).value("yes")).await.expect("accepted");
         producer.commit_transaction().await.expect("committed");
         sent.await.expect("written");
     }
-    // Apache Kafka acknowledges an end before its markers are written.
+    // Apache Kafka responds to EndTxn before it has written the markers.
     eventually("all that was committed can be read", async || {
         let records = read(&subject.servers, &topic, 0, 1).await;
         records.iter().filter(|record| record.value.as_deref() == Some(b"yes")).count() == 3
@@ -93,17 +92,17 @@ async fn the_newer_producer_with_an_id_fences_the_older_one() {
     let topic = subject.topic(1).await;
     let id = unique("id");
     let old = producer(&subject, &id);
-    old.init_transactions().await.expect("nobody else has the id");
+    old.init_transactions().await.expect("the transactional id is unused");
     old.begin_transaction().expect("ready");
-    old.send(ProducerRecord::to(&topic).value("old")).await.expect("taken").await.expect("written");
+    old.send(ProducerRecord::to(&topic).value("old")).await.expect("accepted").await.expect("written");
     let new = producer(&subject, &id);
     new.init_transactions().await.expect("it takes the id over");
-    let refused = old.commit_transaction().await.expect_err("fenced");
-    assert_eq!(refused.code(), Some(ErrorCode::ProducerFenced), "{refused}");
+    let rejection = old.commit_transaction().await.expect_err("fenced");
+    assert_eq!(rejection.code(), Some(ErrorCode::ProducerFenced), "{rejection}");
     assert!(old.send(ProducerRecord::to(&topic).value("old")).await.is_err());
     assert!(old.abort_transaction().await.is_err());
     new.begin_transaction().expect("ready");
-    let sent = new.send(ProducerRecord::to(&topic).value("new")).await.expect("taken");
+    let sent = new.send(ProducerRecord::to(&topic).value("new")).await.expect("accepted");
     new.commit_transaction().await.expect("committed");
     sent.await.expect("written");
 }
@@ -117,7 +116,7 @@ async fn offsets_are_committed_with_the_transaction_or_not_at_all() {
     let topic = subject.topic(1).await;
     let group = unique("group");
     let producer = producer(&subject, &unique("id"));
-    producer.init_transactions().await.expect("nobody else has the id");
+    producer.init_transactions().await.expect("the transactional id is unused");
     let partition = TopicPartition::new(topic.as_str(), 0);
     let admin = subject.admin();
     let committed = async || {
@@ -128,7 +127,7 @@ async fn offsets_are_committed_with_the_transaction_or_not_at_all() {
         producer.begin_transaction().expect("ready");
         let offsets = [(partition.clone(), CommittedOffset::new(offset))];
         let group = ConsumerGroupMetadata::new(&group);
-        producer.send_offsets_to_transaction(offsets, &group).await.expect("taken");
+        producer.send_offsets_to_transaction(offsets, &group).await.expect("accepted");
     };
     send(5).await;
     producer.abort_transaction().await.expect("aborted");
@@ -141,14 +140,14 @@ async fn offsets_are_committed_with_the_transaction_or_not_at_all() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stream_goes_on_after_an_answer_with_nothing_but_a_marker() {
+async fn stream_continues_after_a_response_with_only_a_marker() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
     let producer = producer(&subject, &unique("id"));
-    producer.init_transactions().await.expect("nobody else has the id");
+    producer.init_transactions().await.expect("the transactional id is unused");
     for _ in 0..3 {
         producer.begin_transaction().expect("ready");
-        drop(producer.send(ProducerRecord::to(&topic).value("x")).await.expect("taken"));
+        drop(producer.send(ProducerRecord::to(&topic).value("x")).await.expect("accepted"));
         producer.commit_transaction().await.expect("committed");
     }
     let batch_by_batch = [("max.partition.fetch.bytes", "1"), ("auto.offset.reset", "earliest")];
@@ -156,7 +155,7 @@ async fn a_stream_goes_on_after_an_answer_with_nothing_but_a_marker() {
     let (config, _) = ConsumerConfig::from_properties(pairs).expect("known keys");
     let mut consumer = Consumer::new(config).expect("a valid configuration");
     consumer.assign([TopicPartition::new(topic.as_str(), 0)]).expect("no group");
-    // In a task of its own, which the end of the patience does not wake.
+    // The reader has its own task, so that the timers of `eventually` do not wake it.
     let reader = tokio::spawn(async move {
         let mut stream = consumer.stream();
         for offset in [0, 2, 4] {
@@ -172,9 +171,9 @@ async fn an_abort_that_was_not_waited_for_cannot_become_a_commit() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
     let producer = producer(&subject, &unique("id"));
-    producer.init_transactions().await.expect("nobody else has the id");
+    producer.init_transactions().await.expect("the transactional id is unused");
     producer.begin_transaction().expect("ready");
-    producer.send(ProducerRecord::to(&topic).value("half")).await.expect("taken").await.expect("written");
+    producer.send(ProducerRecord::to(&topic).value("half")).await.expect("accepted").await.expect("written");
     tokio::select! {
         biased;
         _ = producer.abort_transaction() => return,
@@ -189,11 +188,11 @@ async fn a_record_that_the_sender_has_not_seen_yet_is_aborted_too() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
     let producer = producer(&subject, &unique("id"));
-    producer.init_transactions().await.expect("nobody else has the id");
+    producer.init_transactions().await.expect("the transactional id is unused");
     producer.begin_transaction().expect("ready");
-    // On the sender's own thread, so that it cannot come in between.
+    // This task runs on the sender's thread, so the sender cannot run between the send and the abort.
     let aborted = tokio::spawn(async move {
-        let waiting = producer.send(ProducerRecord::to(&topic).value("no")).await.expect("taken");
+        let waiting = producer.send(ProducerRecord::to(&topic).value("no")).await.expect("accepted");
         producer.abort_transaction().await.expect("aborted");
         waiting.await
     });

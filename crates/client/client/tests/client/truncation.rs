@@ -1,4 +1,4 @@
-//! New leaders that lack what a consumer has read (KIP-320).
+//! Log truncation: a new leader lacks records that the consumer has already read (KIP-320).
 
 use std::time::Duration;
 
@@ -8,8 +8,8 @@ use crate::consumer::{poll_records, value};
 use crate::scripted::ScriptedBroker;
 use crate::scripted_log::Log;
 
-/// How long a consumer may take to notice.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// How long a test waits for the consumer to detect the truncation.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn partition() -> TopicPartition {
     TopicPartition::new("t", 0)
@@ -21,7 +21,7 @@ async fn reader(reset: OffsetReset) -> (ScriptedBroker, Consumer) {
     broker.with_log(|log| *log = Log::new(3, &["a", "b", "c"]));
     let config = ConsumerConfig::new(broker.address.as_str()).offset_reset(reset);
     let mut consumer = Consumer::new(config).expect("a valid configuration");
-    consumer.assign([partition()]).expect("it reads nothing else");
+    consumer.assign([partition()]).expect("no subscription");
     consumer.seek(&partition(), 0).expect("it is assigned");
     assert_eq!(read(&mut consumer, 3).await, ["0 a", "1 b", "2 c"]);
     (broker, consumer)
@@ -33,29 +33,29 @@ async fn read(consumer: &mut Consumer, count: usize) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reading_goes_on_where_the_log_parts_from_what_was_read() {
+async fn consumer_resumes_where_the_logs_diverge() {
     testkit::simulate();
     let (broker, mut consumer) = reader(OffsetReset::Latest).await;
     broker.with_log(|log| log.change_leader(3, &["d"]));
-    assert_eq!(read(&mut consumer, 1).await, ["3 d"], "a leader that has everything changes nothing");
+    assert_eq!(read(&mut consumer, 1).await, ["3 d"], "a leader change without truncation keeps the position");
     broker.with_log(|log| log.change_leader(2, &["C", "D", "E"]));
     assert_eq!(read(&mut consumer, 3).await, ["2 C", "3 D", "4 E"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_wants_no_rule_is_told_and_decides() {
+async fn truncation_is_reported_without_a_reset_policy() {
     testkit::simulate();
     let (broker, mut consumer) = reader(OffsetReset::None).await;
     broker.with_log(|log| log.change_leader(1, &["B", "C", "D"]));
-    let told = tokio::time::timeout(PATIENCE, async {
+    let failure = tokio::time::timeout(WAIT_TIMEOUT, async {
         loop {
-            if let Err(error) = consumer.poll(PATIENCE).await {
+            if let Err(error) = consumer.poll(WAIT_TIMEOUT).await {
                 return error;
             }
         }
     });
     let truncated = ConsumerError::Truncated { partition: partition(), position: 3, end: Some(1) };
-    assert_eq!(told.await.expect("it is noticed"), truncated);
+    assert_eq!(failure.await.expect("it is noticed"), truncated);
     consumer.seek(&partition(), 1).expect("it is assigned");
     assert_eq!(read(&mut consumer, 3).await, ["1 B", "2 C", "3 D"]);
 }

@@ -17,10 +17,10 @@ pub(crate) struct Proxy {
 #[derive(Default)]
 struct Rules {
     target: Mutex<Option<String>>,
-    /// An answer that goes beyond so many bytes on a connection is cut, and the connection with it; 0 is never.
+    /// A connection is closed when its responses exceed this many bytes; 0 means no limit.
     break_after: AtomicUsize,
     broken: AtomicUsize,
-    refused: Notify,
+    disconnected: Notify,
 }
 
 impl Proxy {
@@ -29,10 +29,10 @@ impl Proxy {
         let mut listener = Listener::bind().await;
         let address = listener.address().to_string();
         let rules = Arc::new(Rules { target: Mutex::new(Some(target.to_owned())), ..Rules::default() });
-        let of_task = rules.clone();
+        let task_rules = rules.clone();
         tokio::spawn(async move {
             while let Ok(client) = listener.accept().await {
-                tokio::spawn(forward(client, of_task.clone()));
+                tokio::spawn(forward(client, task_rules.clone()));
             }
         });
         Proxy { address, rules }
@@ -42,18 +42,18 @@ impl Proxy {
         self.address.clone()
     }
 
-    /// From now on connections lead there.
-    pub(crate) fn turn_to(&self, target: &str) {
+    /// Forwards new connections to this address.
+    pub(crate) fn forward_to(&self, target: &str) {
         *self.rules.target.lock() = Some(target.to_owned());
     }
 
-    /// Closes all connections and takes no new ones.
-    pub(crate) fn refuse(&self) {
+    /// Closes all connections, and closes new ones immediately.
+    pub(crate) fn disconnect(&self) {
         *self.rules.target.lock() = None;
-        self.rules.refused.notify_waiters();
+        self.rules.disconnected.notify_waiters();
     }
 
-    /// Breaks each connection after so many bytes of answers.
+    /// Breaks each connection after this many response bytes.
     pub(crate) fn break_after(&self, bytes: usize) {
         self.rules.break_after.store(bytes, Ordering::SeqCst);
     }
@@ -68,19 +68,20 @@ async fn forward(mut client: Socket, rules: Arc<Rules>) {
     let target = rules.target.lock().clone();
     let Some(target) = target else { return };
     let Ok(mut broker) = connect(target.parse().expect("an IP address and a port")).await else { return };
-    let refused = rules.refused.notified();
-    tokio::pin!(refused);
-    let (mut asked, mut told) = (vec![0; 16 * 1024], vec![0; 1024]);
+    let disconnected = rules.disconnected.notified();
+    tokio::pin!(disconnected);
+    let mut request = vec![0; 16 * 1024];
+    let mut response = vec![0; 1024];
     let mut total = 0;
     loop {
         tokio::select! {
             biased;
-            () = &mut refused => return,
-            read = client.read(&mut asked) => match read {
-                Ok(count @ 1..) if broker.write_all(&asked[..count]).await.is_ok() => {}
+            () = &mut disconnected => return,
+            read = client.read(&mut request) => match read {
+                Ok(count @ 1..) if broker.write_all(&request[..count]).await.is_ok() => {}
                 _ => return,
             },
-            read = broker.read(&mut told) => match read {
+            read = broker.read(&mut response) => match read {
                 Ok(count @ 1..) => {
                     total += count;
                     let limit = rules.break_after.load(Ordering::SeqCst);
@@ -88,7 +89,7 @@ async fn forward(mut client: Socket, rules: Arc<Rules>) {
                         rules.broken.fetch_add(1, Ordering::SeqCst);
                         return;
                     }
-                    if client.write_all(&told[..count]).await.is_err() {
+                    if client.write_all(&response[..count]).await.is_err() {
                         return;
                     }
                 }
