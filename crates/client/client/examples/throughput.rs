@@ -1,14 +1,13 @@
-//! Produces or consumes records as fast as possible, and prints the elapsed time.
+//! Writes records as fast as this client can, or reads them, and says how long it took.
 //!
 //! ```text
 //! cargo run --profile dist -p vltava-client --example throughput -- write localhost:9092 orders 1000000 100 [key=value …]
 //! cargo run --profile dist -p vltava-client --example throughput -- read localhost:9092 orders 1000000 100 [key=value …]
 //! ```
 //!
-//! The topic must exist. `read` consumes partition 0 from the beginning. The arguments after the record count and the
-//! record size are client configuration keys. Timing starts when the first record is acknowledged or received.
-//! `interop/run client-speed` compares this program with the same one on librdkafka
-//! (`interop/rust/src/bin/throughput.rs`).
+//! The topic must be there; its partition 0 is read, from the beginning. What follows the number of records and the bytes of each are
+//! keys of the client's configuration. The clock begins when the first record has found its way. `interop/run client-speed` runs this
+//! beside the same program on librdkafka (`interop/rust/src/bin/throughput.rs`).
 
 use std::collections::VecDeque;
 use std::error::Error;
@@ -17,33 +16,32 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vltava_client::{Consumer, ConsumerConfig, Producer, ProducerConfig, ProducerRecord, TopicPartition};
 
-/// The maximum number of deliveries that are not awaited yet. It equals the size of librdkafka's queue.
-const MAX_PENDING: usize = 100_000;
-/// The run fails if no record arrives within this time.
-const POLL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Records whose fate is not yet looked at: as many as librdkafka's queue takes.
+const AHEAD: usize = 100_000;
+/// A record that has not come by then does not come.
+const PATIENCE: Duration = Duration::from_secs(30);
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [mode, servers, topic, records, bytes, settings @ ..] = &arguments[..] else {
-        return Err("usage: throughput write|read HOST:PORT TOPIC RECORDS BYTES [KEY=VALUE ...]".into());
+    let [verb, servers, topic, records, bytes, settings @ ..] = &arguments[..] else {
+        return Err("needed: write or read, HOST:PORT, TOPIC, RECORDS, BYTES, and any KEY=VALUE".into());
     };
-    let records: usize = records.parse()?;
-    let bytes: usize = bytes.parse()?;
+    let (records, bytes): (usize, usize) = (records.parse()?, bytes.parse()?);
     let mut properties = vec![("bootstrap.servers", servers.as_str())];
     for setting in settings {
-        properties.push(setting.split_once('=').ok_or("a setting must be KEY=VALUE")?);
+        properties.push(setting.split_once('=').ok_or("a setting is KEY=VALUE")?);
     }
-    let elapsed = match mode.as_str() {
+    let took = match verb.as_str() {
         "write" => write(&properties, topic, records, bytes).await?,
         "read" => read(&properties, topic, records, bytes).await?,
-        _ => return Err("the first argument must be write or read".into()),
+        _ => return Err("the first argument is write or read".into()),
     };
-    println!("{records} records of {bytes} bytes in {:.6} s", elapsed.as_secs_f64());
+    println!("{records} records of {bytes} bytes in {:.6} s", took.as_secs_f64());
     Ok(())
 }
 
-/// Produces the records and checks that each one is acknowledged.
+/// Writes the records and sees to it that each was acknowledged.
 async fn write(
     properties: &[(&str, &str)],
     topic: &str,
@@ -55,10 +53,10 @@ async fn write(
     let producer = Producer::new(config)?;
     let value = vec![b'v'; bytes];
     producer.send(ProducerRecord::to(topic).value(&value)).await?.await?;
-    let start = Instant::now();
-    let mut deliveries = VecDeque::with_capacity(MAX_PENDING);
+    let begun = Instant::now();
+    let mut deliveries = VecDeque::with_capacity(AHEAD);
     for _ in 1..records {
-        if deliveries.len() == MAX_PENDING
+        if deliveries.len() == AHEAD
             && let Some(oldest) = deliveries.pop_front()
         {
             oldest.await?;
@@ -69,10 +67,10 @@ async fn write(
     for delivery in deliveries {
         delivery.await?;
     }
-    Ok(start.elapsed())
+    Ok(begun.elapsed())
 }
 
-/// Consumes the records and checks the size of each one.
+/// Reads the records and sees to it that each has its length.
 async fn read(
     properties: &[(&str, &str)],
     topic: &str,
@@ -84,18 +82,18 @@ async fn read(
     warnings.iter().for_each(|warning| eprintln!("{warning}"));
     let mut consumer = Consumer::new(config)?;
     consumer.assign([TopicPartition::new(topic, 0)])?;
-    let mut start = None;
+    let mut begun = None;
     let mut seen = 0;
     while seen < records {
-        let polled = consumer.poll(POLL_TIMEOUT).await?;
-        start.get_or_insert_with(Instant::now);
-        if polled.is_empty() {
-            return Err(format!("{seen} of {records} records arrived").into());
+        let came = consumer.poll(PATIENCE).await?;
+        begun.get_or_insert_with(Instant::now);
+        if came.is_empty() {
+            return Err(format!("{seen} of {records} records came").into());
         }
-        if polled.iter().any(|record| record.value.as_ref().map(|value| value.len()) != Some(bytes)) {
-            return Err(format!("a record does not have {bytes} bytes").into());
+        if came.iter().any(|record| record.value.as_ref().map(|value| value.len()) != Some(bytes)) {
+            return Err(format!("a record has not {bytes} bytes").into());
         }
-        seen += polled.len();
+        seen += came.len();
     }
-    Ok(start.map_or(Duration::ZERO, |start: Instant| start.elapsed()))
+    Ok(begun.map_or(Duration::ZERO, |begun: Instant| begun.elapsed()))
 }
