@@ -1,7 +1,8 @@
 //! A member of a classic group (Kafka's `AbstractCoordinator`), for the consumer, Connect and Streams.
 //!
-//! It sends JoinGroup, SyncGroup, Heartbeat and LeaveGroup, keeps the member id and the generation, and classifies errors.
-//! The caller supplies subscriptions and assignments as bytes, and decides when to join and to send a heartbeat.
+//! It sends JoinGroup, SyncGroup, Heartbeat and LeaveGroup, keeps the member id and the generation, and classifies
+//! errors. The caller supplies subscriptions and assignments as bytes, and decides when to join and to send a
+//! heartbeat.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -86,7 +87,8 @@ impl CoordinatorLink {
         session_timeout: Duration,
         rebalance_timeout: Duration,
     ) -> ClassicMember {
-        let (link, identity) = (self.clone(), Arc::new(Mutex::new(ConsumerGroupMetadata::new(&*self.group))));
+        let link = self.clone();
+        let identity = Arc::new(Mutex::new(ConsumerGroupMetadata::new(&*self.group)));
         ClassicMember {
             link,
             protocol_type,
@@ -125,10 +127,12 @@ impl ClassicMember {
             protocols: protocols.into_iter().map(protocol).collect(),
             ..Default::default()
         };
+
         let response = self.link.send(&request, i16::MAX, self.join_timeout()).await?;
         if matches!(ErrorCode::from_code(response.error_code), ErrorCode::None | ErrorCode::MemberIdRequired) {
             let mut member = self.identity.lock();
-            (member.member_id, member.generation_id) = (response.member_id.to_string(), response.generation_id);
+            member.member_id = response.member_id.to_string();
+            member.generation_id = response.generation_id;
         }
         self.check(response.error_code).map(|()| response)
     }
@@ -152,6 +156,7 @@ impl ClassicMember {
             assignments: assignments.into_iter().map(entry).collect(),
             ..Default::default()
         };
+
         let response = self.link.send(&request, i16::MAX, self.join_timeout()).await?;
         self.check(response.error_code).map(|()| response.assignment)
     }
@@ -179,6 +184,7 @@ impl ClassicMember {
         if member.member_id.is_empty() && member.group_instance_id.is_none() {
             return Ok(());
         }
+
         let mut request = LeaveGroupRequest { group_id: member.group_id.into(), ..Default::default() };
         let version = self.link.version::<LeaveGroupRequest>(i16::MAX).await?;
         if version < LEAVE_LIST_VERSION {
@@ -192,6 +198,7 @@ impl ClassicMember {
                 ..Default::default()
             });
         }
+
         // A delayed JoinGroup may block the usual connection.
         let response = self.link.send_on(Purpose::Data, &request, version, self.link.request_timeout()).await?;
         self.check(response.error_code).map(|()| self.reset(true))

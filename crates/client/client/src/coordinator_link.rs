@@ -31,8 +31,9 @@ pub enum CoordinatorError {
 
 /// A connection to the coordinator of one group. Clones share it.
 ///
-/// It finds the coordinator with the first request, and again after a request has failed. It does not retry, and it does
-/// not read responses: call [`forget`](CoordinatorLink::forget) after `NOT_COORDINATOR` or `COORDINATOR_NOT_AVAILABLE`.
+/// It finds the coordinator with the first request, and again after a request has failed. It does not retry, and it
+/// does not read responses: call [`forget`](CoordinatorLink::forget) after `NOT_COORDINATOR` or
+/// `COORDINATOR_NOT_AVAILABLE`.
 #[derive(Clone, Debug)]
 pub struct CoordinatorLink {
     pub(crate) cluster: Cluster,
@@ -81,7 +82,7 @@ impl CoordinatorLink {
         self.cluster.refresh();
     }
 
-    /// What passes through its connections.
+    /// The traffic counters of this link's connections.
     #[doc(hidden)]
     pub fn traffic(&self) -> Arc<Traffic> {
         self.cluster.traffic()

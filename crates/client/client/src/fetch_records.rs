@@ -30,7 +30,7 @@ pub struct FetchedRecords {
     batches: Bytes,
 }
 
-/// What the header of a fetched batch says.
+/// The header fields of a fetched batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchedBatch {
     /// The offsets that the batch had when it was written.
@@ -139,6 +139,7 @@ impl Admin {
             });
             Ok(FetchRequest { isolation_level: isolation as i8, topics: topics.collect(), ..FetchRequest::default() })
         };
+
         // A corrupt batch stays corrupt, although Kafka counts its code as retriable.
         let call = Call::new("fetch_records", |code| code != ErrorCode::CorruptMessage && whatever_passes(code));
         let call = call.at_most(LAST_VERSION_WITH_NAMES);
@@ -162,6 +163,7 @@ fn read(
             partitions.insert(key(&topic.topic, partition.partition_index), partition);
         }
     }
+
     let mut results = Vec::new();
     for partition in keys {
         let offset = offsets[partition];

@@ -1,4 +1,4 @@
-//! What producers and consumers tell each other about a group.
+//! Consumer group types that both the producer and the consumer use.
 
 use types::{Offset, TopicPartition};
 
@@ -13,53 +13,58 @@ pub(crate) fn commit_parts<'a, T>(
     items: &'a [T],
     describe: impl Fn(&T) -> (&TopicPartition, usize),
 ) -> Vec<&'a [T]> {
-    let (mut parts, mut start, mut bytes) = (Vec::new(), 0, 0);
+    let mut parts = Vec::new();
+    let mut start = 0;
+    let mut bytes = 0;
     for (index, item) in items.iter().enumerate() {
         let (partition, metadata_bytes) = describe(item);
         let size = OFFSET_RECORD_BYTES + group.len() + partition.topic.len() + metadata_bytes;
         if bytes + size > MAX_COMMIT_BYTES && index > start {
             parts.push(&items[start..index]);
-            (start, bytes) = (index, 0);
+            start = index;
+            bytes = 0;
         }
         bytes += size;
     }
+
     parts.push(&items[start..]);
     parts
 }
 
-/// How far a group has read a partition, with what it wants to remember beside it.
+/// A group's committed position in a partition. Java's client calls it `OffsetAndMetadata`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedOffset {
     /// The offset of the next record to read.
     pub offset: Offset,
-    /// The epoch of the leader that wrote the last record read, where it is known.
+    /// The leader epoch of the last record that was read, if known.
     pub leader_epoch: Option<i32>,
-    /// Words of the consumer's own.
+    /// A string of the application's choice, stored with the offset.
     pub metadata: String,
 }
 
 impl CommittedOffset {
-    /// This offset, without epoch and words.
+    /// Creates a committed offset with no leader epoch and empty metadata.
     pub fn new(offset: Offset) -> CommittedOffset {
         CommittedOffset { offset, leader_epoch: None, metadata: String::new() }
     }
 }
 
-/// A consumer as a member of its group: for transactions that contain its offsets (KIP-447).
+/// A consumer's group membership. A transactional producer sends it with the consumer's offsets, so that the
+/// coordinator can fence a stale member (KIP-447).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerGroupMetadata {
-    /// The group.
+    /// The group id.
     pub group_id: String,
-    /// The generation it is in; −1 where it is no member.
+    /// The member's generation, or -1 if the consumer is not a member.
     pub generation_id: i32,
-    /// Its id in the group; empty where it is no member.
+    /// The member id, or an empty string if the consumer is not a member.
     pub member_id: String,
-    /// The id that it gave itself, if it is a static member.
+    /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<String>,
 }
 
 impl ConsumerGroupMetadata {
-    /// The group alone, without membership.
+    /// Creates metadata with only a group id, for a consumer that is not a member.
     pub fn new(group_id: impl Into<String>) -> ConsumerGroupMetadata {
         ConsumerGroupMetadata {
             group_id: group_id.into(),

@@ -1,12 +1,13 @@
-//! Which records of transactions are seen.
+//! The isolation level of reads.
 
-/// Which records of transactions are seen: `isolation.level`. The numbers are Kafka's.
+/// Controls which transactional records a read returns (`isolation.level`). The discriminants are the protocol's
+/// values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 #[repr(i8)]
 pub enum IsolationLevel {
-    /// All of them.
+    /// Returns all records, including those of open and aborted transactions.
     #[default]
     ReadUncommitted = 0,
-    /// Those of committed transactions, up to the first one that is still open.
+    /// Returns non-transactional and committed records, up to the first open transaction (the last stable offset).
     ReadCommitted = 1,
 }

@@ -1,6 +1,7 @@
-//! A Kafka client: [`Producer`], [`Consumer`], [`ShareConsumer`] and [`Admin`], with the names and defaults of Kafka's own.
+//! A Kafka client: [`Producer`], [`Consumer`], [`ShareConsumer`] and [`Admin`], with the configuration keys and
+//! defaults of Kafka's Java client.
 //!
-//! Everything runs on tokio: a client is made and used within a runtime, and its tasks end when it is dropped.
+//! The clients run on tokio. Create and use them within a runtime. Dropping a client stops its background tasks.
 //!
 //! ```
 //! # use testkit::TestBroker;
@@ -42,8 +43,8 @@
 //!
 //! # Configuration
 //!
-//! Each client can be configured in two ways with the same outcome: by the fields of its configuration, and by a map of
-//! Kafka's keys ([`ProducerConfig::from_properties`]), where keys that are not known are named together with the nearest one.
+//! Configure a client either through its typed configuration or with a map of Kafka's keys
+//! ([`ProducerConfig::from_properties`]). An unknown key produces a warning that suggests the closest known key.
 //!
 //! ```
 //! use std::time::Duration;
@@ -67,28 +68,30 @@
 //!
 //! # Errors
 //!
-//! Each kind of operation has one small enum: [`SendError`] and [`TransactionError`], [`ConsumerError`] and [`CommitError`],
-//! [`AdminError`]; below them [`RequestError`] and [`ConnectError`]. Where Kafka has a code for it, `code()` gives it. A message
-//! says what happened, on what, and what to do: an address where nobody listens, a port of something that is not Kafka, of a
-//! controller, or one that expects TLS are each recognised.
+//! Each kind of operation has its own error enum: [`SendError`], [`TransactionError`], [`ConsumerError`],
+//! [`CommitError`] and [`AdminError`]. Network errors are [`RequestError`] and [`ConnectError`]. `code()` returns the
+//! Kafka error code, if there is one.
 //!
-//! # What is not there
+//! Messages name the cause, the affected resource and the remedy. The client recognizes common mistakes: a closed port,
+//! a service that is not Kafka, a controller listener and a listener that expects TLS.
 //!
-//! Interceptors and serializers: keys and values are bytes.
+//! # Not supported
 //!
-//! # Where to look
+//! There are no interceptors or serializers. Keys and values are bytes.
+//!
+//! # Source layout
 //!
 //! | question | file |
 //! |---|---|
-//! | Which keys are there? | `config/` |
-//! | How does a connection work? | `connection/`, its pictures in `mod.rs` and `task.rs` |
-//! | How is a broker found, and found again? | `cluster/` |
-//! | What happens to a record between `send` and the broker? | `producer/`, its table in `mod.rs` |
-//! | How does a consumer read, and share with others? | `consumer/`, its tables in `mod.rs` |
+//! | Which configuration keys are supported? | `config/` |
+//! | How does a connection work? | `connection/`, with a diagram in `task.rs` |
+//! | How are brokers discovered and reconnected? | `cluster/` |
+//! | What happens to a record between `send` and the broker? | `producer/`, starting at `mod.rs` |
+//! | How does a consumer fetch and take part in a group? | `consumer/`, starting at `mod.rs` |
 //! | How does a share consumer fetch and acknowledge? | `share/` |
 //! | How does a member of a classic group join, and handle errors? | `classic_member.rs` |
 //! | How does the client run in a simulation? | `environment.rs` |
-//! | How does a call of the admin find its brokers? | `admin/rounds.rs` |
+//! | How is an admin call routed to brokers? | `admin/rounds.rs` |
 
 mod admin;
 mod classic_member;

@@ -1,6 +1,6 @@
 //! Logs a retry loop that has failed for a long time: once with its cause, and once when it succeeds again.
 //!
-//! A command line has no log and a person who waits, so it can install a reporter that gets the causes sooner.
+//! A command-line tool has no log and its user is waiting, so it can install a reporter that gets the causes sooner.
 
 use std::fmt::Display;
 use std::sync::OnceLock;

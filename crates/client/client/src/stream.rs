@@ -1,4 +1,4 @@
-//! `Stream`: what a connection runs on.
+//! The transport of a connection.
 
 use tokio::io::{AsyncRead, AsyncWrite};
 

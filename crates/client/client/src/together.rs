@@ -1,12 +1,12 @@
-//! Runs several futures at the same time on the caller's task: requests to a handful of brokers, whose answers all are needed.
+//! Runs a few futures concurrently on the caller's task, such as requests to several brokers.
 
 use std::pin::Pin;
 use std::task::Poll;
 
-/// A future of any kind.
+/// A boxed future.
 pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// The outcomes of all futures, in their order.
+/// Waits for all futures and returns their outputs in the same order.
 pub(crate) async fn together<T>(futures: Vec<Boxed<'_, T>>) -> Vec<T> {
     let mut running: Vec<Result<T, Boxed<'_, T>>> = futures.into_iter().map(Err).collect();
     std::future::poll_fn(|context| {

@@ -149,7 +149,8 @@ mod tests {
         let (sender, receiver) = channel(0);
         let (report, mut reports) = mpsc::unbounded_channel();
         for waiter in 0..20 {
-            let (mut receiver, report) = (receiver.clone(), report.clone());
+            let mut receiver = receiver.clone();
+            let report = report.clone();
             tokio::spawn(async move {
                 while receiver.changed().await.is_ok() {
                     report.send(waiter).unwrap();

@@ -1,14 +1,14 @@
-//! A node that this client may talk to: its address, and at most one connection per purpose, made when it is needed.
+//! A node's address and its connection for one purpose, which is opened on demand.
 //!
 //! ```text
-//!            ask                 connected               ended
+//!          request                connected               closed
 //!   Idle ─────────▶ Connecting ─────────────▶ Ready ─────────────▶ Idle
 //!    ▲                  │ failed
-//!    └── pause over ── Failed
+//!    └─── backoff ──── Failed
 //! ```
 //!
-//! Whoever asks while an attempt is under way waits for its outcome; one attempt answers all of them. After a failure the
-//! next attempt waits for the pause of the backoff.
+//! Concurrent callers share one connection attempt and its result. After a failure, the next attempt waits for the
+//! reconnect backoff.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,17 +66,17 @@ impl Broker {
         *self.0.setup_time.lock()
     }
 
-    /// The same handle?
+    /// Whether both handles refer to the same state.
     pub(crate) fn is(&self, other: &Broker) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
-    /// Who it is, for messages.
+    /// The node's id and address.
     pub(crate) fn peer(&self) -> Peer {
         self.0.peer.lock().clone()
     }
 
-    /// The node has moved: the next connection goes there, and the present one is let go.
+    /// Updates the node's address. If it has changed, the current connection is released.
     pub(crate) fn move_to(&self, address: &str) {
         let mut peer = self.0.peer.lock();
         if peer.address != address {
@@ -94,7 +94,7 @@ impl Broker {
         }
     }
 
-    /// Did the last attempt fail, with the pause after it not yet over?
+    /// The end of the reconnect backoff, if one is in progress.
     pub(crate) fn pauses_until(&self) -> Option<Instant> {
         match &*self.0.state.borrow() {
             State::Failed { until, .. } if *until > Instant::now() => Some(*until),
@@ -102,8 +102,8 @@ impl Broker {
         }
     }
 
-    /// The connection; makes one if there is none. One attempt: its failure is this call's. A pause that an earlier failure
-    /// has begun is waited for first.
+    /// Returns the connection, and opens it if needed. Waits for any reconnect backoff, then makes a single attempt and
+    /// returns its error if it fails.
     pub(crate) async fn connection(&self) -> Result<Connection, ConnectError> {
         let mut states = self.0.state.subscribe();
         let mut waits_for_attempt = false;
@@ -119,6 +119,7 @@ impl Broker {
                 State::Connecting => {}
                 State::Idle | State::Ready(_) | State::Failed { .. } => self.attempt(),
             }
+
             waits_for_attempt = true;
             // The sender lives as long as this handle.
             if states.changed().await.is_err() {
@@ -127,9 +128,9 @@ impl Broker {
         }
     }
 
-    /// Starts an attempt unless one is under way.
+    /// Starts a connection attempt unless one is in progress or the connection is open.
     fn attempt(&self) {
-        let mut mine = false;
+        let mut starts_attempt = false;
         self.0.state.send_if_modified(|state| {
             let usable = match state {
                 State::Connecting => true,
@@ -138,11 +139,12 @@ impl Broker {
             };
             if !usable {
                 *state = State::Connecting;
-                mine = true;
+                starts_attempt = true;
             }
-            mine
+            starts_attempt
         });
-        if mine {
+
+        if starts_attempt {
             let broker = self.clone();
             tokio::spawn(async move { broker.connect().await });
         }
@@ -156,6 +158,7 @@ impl Broker {
         let setup = Backoff::new(config.connection_setup_timeout, config.connection_setup_timeout_max);
         let began = Instant::now();
         let outcome = shared.dialer.connect(peer.clone(), setup.delay(failures + 1, shared.random.next_u64())).await;
+
         let next = match outcome {
             Ok(connection) => {
                 *shared.failures.lock() = 0;
@@ -169,16 +172,17 @@ impl Broker {
                     *failures
                 };
                 tracing::debug!(%peer, %error, failures, "could not connect");
-                let pause = Backoff::new(config.reconnect_backoff, config.reconnect_backoff_max);
-                State::Failed { error, until: Instant::now() + pause.delay(failures, shared.random.next_u64()) }
+                let backoff = Backoff::new(config.reconnect_backoff, config.reconnect_backoff_max);
+                State::Failed { error, until: Instant::now() + backoff.delay(failures, shared.random.next_u64()) }
             }
         };
-        // Where the node has moved meanwhile, this is no connection to it.
+
+        // Discard the result if the node's address changed during the attempt.
         let moved = self.peer().address != peer.address;
         shared.state.send_replace(if moved { State::Idle } else { next });
     }
 
-    /// Load for the choice of a node: requests under way; a node without a connection comes after those with one.
+    /// The rank for least-loaded selection: connected nodes first, then by in-flight requests.
     pub(crate) fn load(&self) -> (bool, usize) {
         match self.ready() {
             Some(connection) => (false, connection.in_flight()),

@@ -1,4 +1,4 @@
-//! Who coordinates a group or a transaction: asked once, kept until a broker says that it is another one.
+//! Coordinator lookup for groups and transactions. A result is cached until a request to that coordinator fails.
 
 use types::{ErrorCode, NodeId, Str};
 use wire::FindCoordinatorRequest;
@@ -9,14 +9,14 @@ use tokio::time::Instant;
 use super::{Cluster, Node};
 use crate::connection::RequestError;
 
-/// Coordinators that are remembered; one more begins a new list.
+/// The limit on cached coordinators. The cache is cleared when it is full.
 const MAX_REMEMBERED: usize = 10_000;
 /// The most keys in one FindCoordinator request.
 const MAX_PREFETCHED: usize = 1_000;
-/// The first version that asks for many keys at once.
+/// The first version of FindCoordinator that accepts several keys.
 const MANY_KEYS_SINCE: i16 = 4;
 
-/// What is coordinated. The numbers are those of the request.
+/// The key type of FindCoordinator. The discriminants are the protocol's values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum CoordinatorKind {
     /// A group and its offsets.
@@ -25,10 +25,10 @@ pub(crate) enum CoordinatorKind {
     Transaction = 1,
 }
 
-/// Why there is no coordinator: the request failed, or a broker refused.
+/// Why a lookup failed: `Ok` has a request error, and `Err` has the broker's error code and message.
 pub(crate) type NoCoordinator = Result<RequestError, (ErrorCode, Option<String>)>;
 
-/// Kafka's code and words in an answer, or nothing where it is a success.
+/// The error code and message of a response, or `None` on success.
 pub(crate) fn refusal_of(code: i16, message: Option<&Str>) -> Option<(ErrorCode, Option<String>)> {
     match ErrorCode::from_code(code) {
         ErrorCode::None => None,
@@ -37,7 +37,7 @@ pub(crate) fn refusal_of(code: i16, message: Option<&Str>) -> Option<(ErrorCode,
 }
 
 impl Cluster {
-    /// The coordinator's id; `Err(Ok(_))` is a request that failed, `Err(Err(_))` a refusal with Kafka's code.
+    /// Returns the coordinator's node id, from the cache or with FindCoordinator.
     pub(crate) async fn coordinator(
         &self,
         kind: CoordinatorKind,
@@ -61,6 +61,7 @@ impl Cluster {
                 coordinator_keys.push(key.as_str().into());
             }
         }
+
         if coordinator_keys.len() < 2 {
             return;
         }
@@ -69,10 +70,12 @@ impl Cluster {
         if version < MANY_KEYS_SINCE {
             return;
         }
+
         let request =
             FindCoordinatorRequest { key_type: kind as i8, coordinator_keys, ..FindCoordinatorRequest::default() };
         let timeout = self.config().request_timeout.min(deadline.saturating_duration_since(Instant::now()));
         let Ok(response) = connection.ask_version(version, &request, timeout).await else { return };
+
         for found in response.coordinators.iter().filter(|found| found.error_code == 0) {
             let host = found.host.as_str().to_owned();
             self.learn_node(Node { id: found.node_id, host, port: found.port, rack: None });
@@ -88,12 +91,12 @@ impl Cluster {
         remembered.insert((kind, key.to_owned()), node);
     }
 
-    /// The coordinator as far as it is remembered.
+    /// The cached coordinator, if there is one.
     pub(crate) fn known_coordinator(&self, kind: CoordinatorKind, key: &str) -> Option<NodeId> {
         self.shared().coordinators.lock().get(&(kind, key.to_owned())).copied()
     }
 
-    /// The remembered coordinator is not one any more.
+    /// Removes a coordinator from the cache.
     pub(crate) fn forget_coordinator(&self, kind: CoordinatorKind, key: &str) {
         self.shared().coordinators.lock().remove(&(kind, key.to_owned()));
     }
@@ -108,42 +111,44 @@ impl Cluster {
         let connection = self.connect_any(deadline).await.map_err(Ok)?;
         let version = connection.version::<FindCoordinatorRequest>(i16::MAX).map_err(Ok)?;
         let many = version >= MANY_KEYS_SINCE;
+
         let request = FindCoordinatorRequest {
             key_type: kind as i8,
             key: if many { Default::default() } else { key.into() },
             coordinator_keys: if many { vec![key.into()] } else { Vec::new() },
             ..FindCoordinatorRequest::default()
         };
+
         let timeout = self.config().request_timeout;
-        let answer = connection.ask_version(version, &request, timeout).await.map_err(Ok)?;
-        let node = read(answer)?;
+        let response = connection.ask_version(version, &request, timeout).await.map_err(Ok)?;
+        let node = read(response)?;
         let id = node.id;
         self.learn_node(node);
         Ok(id)
     }
 
-    /// A node that an answer has named; it is kept until the next metadata.
+    /// Adds a node from a FindCoordinator response. It is kept until the next metadata update.
     fn learn_node(&self, node: Node) {
         self.shared().metadata.send_if_modified(|metadata| {
-            let news = metadata.nodes.get(&node.id) != Some(&node) && !metadata.nodes.contains_key(&node.id);
-            if news {
+            let is_new = metadata.nodes.get(&node.id) != Some(&node) && !metadata.nodes.contains_key(&node.id);
+            if is_new {
                 let mut changed = (**metadata).clone();
                 changed.nodes.insert(node.id, node.clone());
                 *metadata = std::sync::Arc::new(changed);
             }
-            news
+            is_new
         });
     }
 }
 
-fn read(answer: FindCoordinatorResponse) -> Result<Node, NoCoordinator> {
-    let first = answer.coordinators.into_iter().next();
+fn read(response: FindCoordinatorResponse) -> Result<Node, NoCoordinator> {
+    let first = response.coordinators.into_iter().next();
     let (code, message, id, host, port) = match first {
         Some(it) => (it.error_code, it.error_message, it.node_id, it.host, it.port),
-        None => (answer.error_code, answer.error_message, answer.node_id, answer.host, answer.port),
+        None => (response.error_code, response.error_message, response.node_id, response.host, response.port),
     };
     match refusal_of(code, message.as_ref()) {
-        Some(refusal) => Err(Err(refusal)),
+        Some(error) => Err(Err(error)),
         None => Ok(Node { id, host: host.as_str().to_owned(), port, rack: None }),
     }
 }

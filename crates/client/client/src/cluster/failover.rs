@@ -1,13 +1,13 @@
 //! Leaves a silent node as soon as the cluster has replaced it, long before `request.timeout.ms`.
 //!
-//! While a response is late, the node gets an ApiVersions probe on another connection, and other brokers get Metadata and
-//! FindCoordinator requests. The connection is closed in two cases:
+//! While a response is late, the node gets an ApiVersions probe on another connection, and other brokers get Metadata
+//! and FindCoordinator requests. The connection is closed in two cases:
 //!
 //! - The metadata no longer lists the node.
 //! - The node does not respond to the probe, and it has lost a leadership or a coordinator role that this client uses.
 //!
-//! Its requests then fail as after any disconnect, so the usual rules for retries and sequence numbers apply. A node that is
-//! only slow keeps its connections.
+//! Its requests then fail as after any disconnect, so the usual rules for retries and sequence numbers apply. A node
+//! that is only slow keeps its connections.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
@@ -102,6 +102,7 @@ impl NodeCheck {
             sleep(LATE_AFTER).await;
             return false;
         }
+
         let suspicions = &cluster.shared().suspicions;
         let is_silent = !is_connected || !self.responds(cluster).await;
         // Brokers delay fetches and heartbeats on purpose. Another late response may come from an isolated leader.
@@ -109,10 +110,12 @@ impl NodeCheck {
             suspicions.lock().late.insert(self.node, Instant::now());
             cluster.refresh();
         }
+
         if !is_silent {
             sleep(LATE_AFTER).await;
             return false;
         }
+
         let interval = (since.elapsed() / 20).clamp(MIN_INTERVAL, MAX_INTERVAL);
         tokio::join!(self.look_up_coordinators(cluster), sleep(interval));
         suspicions.lock().deposed.get(&self.node).is_some_and(|&at| at >= since)

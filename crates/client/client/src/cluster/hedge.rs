@@ -43,6 +43,7 @@ impl Shared {
             })
             .await
         };
+
         tokio::select! {
             biased;
             result = request(first.clone()) => result,

@@ -1,4 +1,4 @@
-//! What the client knows about the cluster: brokers, topics, leaders. A value, published whole at each change.
+//! The client's view of brokers, topics and leaders. Each change publishes a new snapshot.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,21 +6,21 @@ use std::sync::Arc;
 use types::{ErrorCode, NO_EPOCH, NO_NODE, NodeId, Uuid};
 use wire::metadata_response::{MetadataResponse, Topic};
 
-/// A node of the cluster, as clients reach it.
+/// A broker or controller, with its advertised address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
     /// The node's id.
     pub id: NodeId,
-    /// Host name or address.
+    /// The host name or IP address.
     pub host: String,
-    /// Port.
+    /// The port.
     pub port: i32,
-    /// The rack it stands in.
+    /// The node's rack (`broker.rack`), if it has one.
     pub rack: Option<String>,
 }
 
 impl Node {
-    /// `host:port`, an IPv6 address in brackets.
+    /// Returns `host:port`, with an IPv6 address in brackets.
     pub fn address(&self) -> String {
         if self.host.contains(':') && !self.host.starts_with('[') {
             format!("[{}]:{}", self.host, self.port)
@@ -33,11 +33,11 @@ impl Node {
 /// A partition of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PartitionInfo {
-    /// Why it cannot be used now.
+    /// The partition's error code in the metadata.
     pub(crate) error: ErrorCode,
-    /// The leader's id; −1 where there is none.
+    /// The leader's id, or -1 if there is none.
     pub(crate) leader: NodeId,
-    /// The leader's epoch; −1 where it is not known.
+    /// The leader epoch, or -1 if it is unknown.
     pub(crate) leader_epoch: i32,
     pub(crate) replicas: Vec<NodeId>,
     pub(crate) isr: Vec<NodeId>,
@@ -57,20 +57,20 @@ impl Default for PartitionInfo {
     }
 }
 
-/// A topic, or why there is none.
+/// A topic's metadata, or its error code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TopicInfo {
     pub(crate) error: ErrorCode,
     pub(crate) id: Uuid,
     pub(crate) is_internal: bool,
-    /// By number.
+    /// Indexed by partition number.
     pub(crate) partitions: Vec<PartitionInfo>,
 }
 
-/// The cluster at a moment.
+/// A snapshot of the cluster metadata.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Metadata {
-    /// Rises with every answer.
+    /// Increases with each metadata response and each leader update.
     pub(crate) version: u64,
     pub(crate) cluster_id: Option<Arc<str>>,
     pub(crate) controller: NodeId,
@@ -79,14 +79,15 @@ pub(crate) struct Metadata {
 }
 
 impl Metadata {
-    /// What an answer says, on top of what is known: a leader with an older epoch is not taken back.
-    pub(crate) fn of_answer(&self, answer: &MetadataResponse) -> Metadata {
-        let nodes = answer.brokers.iter().map(|broker| {
+    /// Builds the next snapshot from a response. A leader with an older epoch than the known one is ignored.
+    pub(crate) fn of_answer(&self, response: &MetadataResponse) -> Metadata {
+        let nodes = response.brokers.iter().map(|broker| {
             let rack = broker.rack.as_ref().map(|rack| rack.as_str().to_owned());
             let host = broker.host.as_str().to_owned();
             (broker.node_id, Node { id: broker.node_id, host, port: broker.port, rack })
         });
-        let topics = answer.topics.iter().filter_map(|topic| {
+
+        let topics = response.topics.iter().filter_map(|topic| {
             let name = topic.name.as_ref()?.as_str();
             let (name, known) = match self.topics.get_key_value(name) {
                 Some((name, known)) => (name.clone(), Some(known)),
@@ -94,10 +95,11 @@ impl Metadata {
             };
             Some((name, Arc::new(topic_info(topic, known.map(|known| &**known)))))
         });
+
         Metadata {
             version: self.version + 1,
-            cluster_id: answer.cluster_id.as_ref().map(|id| id.as_str().into()),
-            controller: answer.controller_id,
+            cluster_id: response.cluster_id.as_ref().map(|id| id.as_str().into()),
+            controller: response.controller_id,
             nodes: nodes.collect(),
             topics: topics.collect(),
         }
@@ -116,8 +118,8 @@ impl Metadata {
     }
 
     /// True if the response names a leader that was ignored for its old epoch, and no newer leader is known.
-    pub(crate) fn lacks_leader_of(&self, answer: &MetadataResponse) -> bool {
-        answer.topics.iter().any(|topic| {
+    pub(crate) fn lacks_leader_of(&self, response: &MetadataResponse) -> bool {
+        response.topics.iter().any(|topic| {
             let Some(name) = &topic.name else { return false };
             let mut led = topic.partitions.iter().filter(|partition| partition.leader_id >= 0);
             led.any(|partition| self.leader(name, partition.partition_index).is_none())
@@ -140,7 +142,8 @@ impl Metadata {
         (partition.leader >= 0).then_some((partition.leader, partition.leader_epoch))
     }
 
-    /// A new leader that an answer to another request has told (KIP-951): `None` where it is not newer than what is known.
+    /// Applies a leader from a Produce or Fetch response (KIP-951). Returns `None` unless its epoch is newer and its
+    /// node is known.
     pub(crate) fn with_leader(&self, topic: &str, partition: i32, leader: NodeId, epoch: i32) -> Option<Metadata> {
         let known = self.partition(topic, partition)?;
         if leader < 0 || epoch <= known.leader_epoch || !self.nodes.contains_key(&leader) {
@@ -148,20 +151,21 @@ impl Metadata {
         }
         let mut changed = self.clone();
         let info = changed.topics.get_mut(topic)?;
-        let place = Arc::make_mut(info).partitions.get_mut(usize::try_from(partition).ok()?)?;
-        place.leader = leader;
-        place.leader_epoch = epoch;
-        place.error = ErrorCode::None;
+        let entry = Arc::make_mut(info).partitions.get_mut(usize::try_from(partition).ok()?)?;
+        entry.leader = leader;
+        entry.leader_epoch = epoch;
+        entry.error = ErrorCode::None;
         changed.version += 1;
         Some(changed)
     }
 }
 
 fn topic_info(topic: &Topic, known: Option<&TopicInfo>) -> TopicInfo {
-    // Epochs of a topic that was deleted and made again say nothing about the new one.
+    // The epochs of a deleted topic do not apply to a new topic with the same name.
     let known = known.filter(|known| known.id == topic.topic_id);
     let count = topic.partitions.len();
     let mut partitions = vec![PartitionInfo::default(); count];
+
     for partition in &topic.partitions {
         let Some(index) = usize::try_from(partition.partition_index).ok().filter(|index| *index < count) else {
             continue;
@@ -181,6 +185,7 @@ fn topic_info(topic: &Topic, known: Option<&TopicInfo>) -> TopicInfo {
             },
         };
     }
+
     TopicInfo {
         error: ErrorCode::from_code(topic.error_code),
         id: topic.topic_id,
@@ -194,7 +199,7 @@ mod tests {
     use super::*;
     use wire::metadata_response::{Broker, Partition};
 
-    fn answer(leader: NodeId, epoch: i32) -> MetadataResponse {
+    fn response_with(leader: NodeId, epoch: i32) -> MetadataResponse {
         let broker = |node_id| Broker { node_id, host: "h".into(), port: 1, ..Broker::default() };
         let partition =
             Partition { leader_id: leader, leader_epoch: epoch, partition_index: 0, ..Partition::default() };
@@ -204,9 +209,9 @@ mod tests {
 
     #[test]
     fn an_older_leader_does_not_come_back() {
-        let first = Metadata::default().of_answer(&answer(1, 5));
-        assert_eq!(first.of_answer(&answer(2, 4)).leader("t", 0), Some((1, 5)));
-        assert_eq!(first.of_answer(&answer(2, 6)).leader("t", 0), Some((2, 6)));
+        let first = Metadata::default().of_answer(&response_with(1, 5));
+        assert_eq!(first.of_answer(&response_with(2, 4)).leader("t", 0), Some((1, 5)));
+        assert_eq!(first.of_answer(&response_with(2, 6)).leader("t", 0), Some((2, 6)));
         assert!(first.with_leader("t", 0, 2, 5).is_none());
         assert_eq!(first.with_leader("t", 0, 2, 6).expect("newer").leader("t", 0), Some((2, 6)));
         assert!(first.with_leader("t", 0, 9, 6).is_none(), "a node without an address is no use");
@@ -215,7 +220,7 @@ mod tests {
     #[test]
     fn leader_epochs_outlast_a_new_bootstrap_of_the_same_cluster() {
         let of_topic = |id: u8, leader, epoch| {
-            let mut response = answer(leader, epoch);
+            let mut response = response_with(leader, epoch);
             response.topics[0].topic_id = Uuid::from_bytes([id; 16]);
             response
         };
@@ -229,8 +234,8 @@ mod tests {
     }
 
     #[test]
-    fn partition_numbers_beyond_the_count_are_passed_over() {
-        let mut strange = answer(1, 0);
+    fn out_of_range_partition_indices_are_ignored() {
+        let mut strange = response_with(1, 0);
         strange.topics[0].partitions[0].partition_index = 70_000;
         let metadata = Metadata::default().of_answer(&strange);
         assert_eq!(metadata.leader("t", 0), None);

@@ -1,4 +1,4 @@
-//! The cluster as a client sees it: its nodes, its metadata, who coordinates what.
+//! The client's view of the cluster: its nodes, metadata and coordinators.
 //!
 //! ```text
 //!  producer, consumer, admin ──▶ Cluster ──▶ Broker ──▶ Connection
@@ -6,8 +6,8 @@
 //!                 refresh.rs: one task keeps the metadata fresh ──▶ watch::Sender<Arc<Metadata>>
 //! ```
 //!
-//! Each client has a [`Cluster`] of its own. Bootstrap addresses are only used to get the first metadata, and again when no
-//! known node answers any more (KIP-899).
+//! Each client has its own [`Cluster`]. The bootstrap addresses are used only for the first metadata, and again when no
+//! known node responds (KIP-899).
 
 mod broker;
 mod coordinator;
@@ -38,13 +38,13 @@ use crate::connection::{Connection, Dialer, Peer, RequestError, ServerKind, Traf
 use crate::watch;
 use failover::{NodeCheck, Suspicions};
 
-/// What a connection to a node is for. Requests that wait long have a connection of their own, so that others need not wait
-/// behind them.
+/// The purpose of a connection. Requests that the broker may delay use separate connections, so that they do not block
+/// other requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Purpose {
     /// Everything else.
     Data,
-    /// Group membership: a join waits for the others.
+    /// Group membership. JoinGroup waits for the other members.
     Coordination,
     /// Heartbeats that must not wait behind a join.
     Heartbeat,
@@ -57,7 +57,7 @@ pub(crate) enum Purpose {
 /// Topics whose metadata is kept.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Interest {
-    /// These, with the moment at which each is forgotten unless it is used again; `None` keeps it.
+    /// These topics, each with the time at which it expires unless it is used again. `None` never expires.
     Topics(BTreeMap<Arc<str>, Option<Instant>>),
     /// Every topic: for a subscription by pattern.
     All,
@@ -67,7 +67,7 @@ pub(crate) enum Interest {
 #[derive(Clone, Debug)]
 struct NoMetadata {
     error: RequestError,
-    /// Will trying again not help?
+    /// Whether the error is not retried.
     is_final: bool,
     /// No broker has responded yet, and every bootstrap address has failed.
     is_unreachable: bool,
@@ -104,14 +104,14 @@ struct Shared {
     dialer: Dialer,
     random: Random,
     bootstrap: Vec<String>,
-    /// May a metadata request create a topic that is missing?
+    /// Whether a metadata request may create a missing topic.
     creates_topics: bool,
     nodes: Mutex<BTreeMap<(NodeId, Purpose), Broker>>,
     bootstrap_nodes: Mutex<Vec<Broker>>,
     interest: Mutex<Interest>,
     metadata: watch::Sender<Arc<Metadata>>,
-    /// What the last attempt to get metadata ended with.
-    trouble: watch::Sender<Option<NoMetadata>>,
+    /// The error of the last metadata request, if it failed.
+    last_failure: watch::Sender<Option<NoMetadata>>,
     wanted: Notify,
     /// The last metadata was older than a leader epoch that the client has seen.
     is_stale: AtomicBool,
@@ -120,7 +120,7 @@ struct Shared {
 }
 
 impl Cluster {
-    /// A cluster that is reached over these addresses. Connects when something is asked for.
+    /// Creates a cluster handle with these bootstrap addresses. It connects on first use.
     pub(crate) fn new(config: &ClientConfig, bootstrap: &[String], kind: ServerKind, creates_topics: bool) -> Cluster {
         let dialer = Dialer::new(Arc::new(config.clone()), kind);
         Cluster(Arc::new_cyclic(|handle| {
@@ -134,7 +134,7 @@ impl Cluster {
                 bootstrap_nodes: Mutex::default(),
                 interest: Mutex::new(Interest::Topics(BTreeMap::new())),
                 metadata: watch::Sender::new(Arc::default()),
-                trouble: watch::Sender::new(None),
+                last_failure: watch::Sender::new(None),
                 wanted: Notify::new(),
                 is_stale: AtomicBool::new(false),
                 coordinators: Mutex::default(),
@@ -155,45 +155,45 @@ impl Cluster {
         &self.shared().dialer.config
     }
 
-    /// What passes through its connections.
+    /// The traffic counters of all connections.
     pub(crate) fn traffic(&self) -> Arc<Traffic> {
         self.shared().dialer.traffic.clone()
     }
 
-    /// Which kind of server it talks to.
+    /// Whether the nodes are brokers or controllers.
     pub(crate) fn kind(&self) -> ServerKind {
         self.shared().dialer.kind
     }
 
-    /// Random numbers for pauses and choices.
+    /// The source of jitter and random choices.
     pub(crate) fn random(&self) -> &Random {
         &self.shared().random
     }
 
-    /// The pause before a request is tried again, after so many failures.
+    /// The retry backoff after `failures` failed attempts.
     pub(crate) fn retry_pause(&self, failures: u32) -> Duration {
         let config = self.config();
         Backoff::new(config.retry_backoff, config.retry_backoff_max).delay(failures, self.random().next_u64())
     }
 
-    /// What is known now.
+    /// The current metadata snapshot.
     pub(crate) fn metadata(&self) -> Arc<Metadata> {
         self.shared().metadata.borrow().clone()
     }
 
-    /// What a test wants to be known.
+    /// Replaces the metadata in a test.
     #[cfg(test)]
     pub(crate) fn learn(&self, metadata: Metadata) {
         self.shared().metadata.send_replace(Arc::new(metadata));
     }
 
-    /// Hears of every change of the metadata.
+    /// Subscribes to metadata changes.
     pub(crate) fn metadata_changes(&self) -> watch::Receiver<Arc<Metadata>> {
         self.shared().metadata.subscribe()
     }
 
-    /// Keeps the metadata of these topics from now on, in addition to what is kept; `keep` counts from now, `None` is for good. What is
-    /// kept for longer than that stays so: clients share a cluster, and a consumer's own topics must outlive a question about them.
+    /// Adds topics to the metadata requests for the duration `keep`, or indefinitely with `None`. It never shortens an
+    /// earlier duration: clients share a cluster, and a one-off lookup must not expire a consumer's topics.
     pub(crate) fn want_topics<'a>(&self, topics: impl IntoIterator<Item = &'a Arc<str>>, keep: Option<Duration>) {
         let until = keep.map(|keep| Instant::now() + keep);
         let metadata = self.metadata();
@@ -210,7 +210,7 @@ impl Cluster {
         }
     }
 
-    /// Keeps the metadata of exactly this from now on.
+    /// Replaces the set of topics whose metadata is kept.
     pub(crate) fn set_interest(&self, interest: Interest) {
         let changed = {
             let mut present = self.shared().interest.lock();
@@ -223,7 +223,7 @@ impl Cluster {
         }
     }
 
-    /// Asks for fresh metadata, without waiting.
+    /// Requests a metadata refresh without waiting for it.
     pub(crate) fn refresh(&self) {
         self.shared().wanted.notify_one();
     }
@@ -234,40 +234,42 @@ impl Cluster {
         self.refresh();
     }
 
-    /// Fresh metadata: one that was asked for after this call. Fails when the deadline passes, or at once where the addresses
-    /// turn out to be those of something else.
+    /// Waits for metadata that is newer than the current snapshot. Fails at the deadline, or as soon as all bootstrap
+    /// addresses have failed with non-retriable errors.
     pub(crate) async fn fresh_metadata(&self, deadline: Instant) -> Result<Arc<Metadata>, RequestError> {
         let mut changes = self.metadata_changes();
         let known = changes.borrow_and_update().version;
         self.metadata_after(known, deadline).await
     }
 
-    /// Metadata with a higher version than this; asks for it if need be.
+    /// Waits for metadata with a version above `version`, and requests a refresh if needed.
     pub(crate) async fn metadata_after(&self, version: u64, deadline: Instant) -> Result<Arc<Metadata>, RequestError> {
         let mut changes = self.metadata_changes();
-        let mut trouble = self.shared().trouble.subscribe();
-        trouble.mark_unchanged();
-        let mut asked = false;
+        let mut last_failure = self.shared().last_failure.subscribe();
+        last_failure.mark_unchanged();
+        let mut has_requested = false;
+
         loop {
             let now = changes.borrow_and_update().clone();
             if now.version > version {
                 return Ok(now);
             }
-            if !std::mem::replace(&mut asked, true) {
+
+            if !std::mem::replace(&mut has_requested, true) {
                 self.refresh();
             }
             tokio::select! {
                 biased;
                 changed = changes.changed() => changed.map_err(|_| RequestError::Closed)?,
-                changed = trouble.changed() => {
+                changed = last_failure.changed() => {
                     changed.map_err(|_| RequestError::Closed)?;
-                    let last = trouble.borrow_and_update().clone();
+                    let last = last_failure.borrow_and_update().clone();
                     if let Some(NoMetadata { error, is_final: true, .. }) = last {
                         return Err(error);
                     }
                 }
                 () = tokio::time::sleep_until(deadline) => {
-                    let last = trouble.borrow().clone();
+                    let last = last_failure.borrow().clone();
                     return Err(last.map_or(RequestError::Metadata(ErrorCode::RequestTimedOut), |last| last.error));
                 }
             }
@@ -277,16 +279,16 @@ impl Cluster {
     /// The error of the last metadata request, if all bootstrap addresses have rejected the login for
     /// `request.timeout.ms`. A shorter rejection may come from a broker that lacks a new signing key or password.
     pub(crate) fn rejected_login(&self) -> Option<RequestError> {
-        self.shared().trouble.borrow().as_ref().filter(|it| it.is_lasting)?.rejected_login().cloned()
+        self.shared().last_failure.borrow().as_ref().filter(|it| it.is_lasting)?.rejected_login().cloned()
     }
 
-    /// Calls `notify` whenever all bootstrap addresses have rejected the login. The next attempt needs a new request for
-    /// metadata, so this does not wait until the rejection has lasted.
+    /// Calls `notify` whenever all bootstrap addresses have rejected the login. The next attempt needs a new request
+    /// for metadata, so this does not wait until the rejection has lasted.
     pub(crate) fn on_rejected_login<F: Fn()>(&self, notify: F) -> impl Future<Output = ()> + use<F> {
-        let mut trouble = self.shared().trouble.subscribe();
+        let mut last_failure = self.shared().last_failure.subscribe();
         async move {
-            while trouble.changed().await.is_ok() {
-                if trouble.borrow_and_update().as_ref().and_then(NoMetadata::rejected_login).is_some() {
+            while last_failure.changed().await.is_ok() {
+                if last_failure.borrow_and_update().as_ref().and_then(NoMetadata::rejected_login).is_some() {
                     notify();
                 }
             }
@@ -295,14 +297,15 @@ impl Cluster {
 
     /// See [`crate::Admin::bootstrap_failure`].
     pub(crate) fn bootstrap_failure(&self) -> impl Future<Output = Option<RequestError>> + use<> {
-        let mut trouble = self.shared().trouble.subscribe();
+        let mut last_failure = self.shared().last_failure.subscribe();
         async move {
-            let last = trouble.wait_for(|last| last.as_ref().is_some_and(|it| it.is_unreachable && !it.is_final)).await;
+            let last =
+                last_failure.wait_for(|last| last.as_ref().is_some_and(|it| it.is_unreachable && !it.is_final)).await;
             last.ok()?.map(|last| last.error)
         }
     }
 
-    /// The metadata as it is, or the first one.
+    /// Returns the current metadata, or waits for the first response.
     pub(crate) async fn known_metadata(&self, deadline: Instant) -> Result<Arc<Metadata>, RequestError> {
         self.metadata_after(0, deadline).await
     }
@@ -312,12 +315,12 @@ impl Cluster {
         self.shared().broker(id, purpose)
     }
 
-    /// The node with the least to do, those with a connection first; those whose connection failed a moment ago last.
+    /// The least-loaded node. Connected nodes come first, and nodes in reconnect backoff last.
     pub(crate) fn any_broker(&self) -> Broker {
         self.shared().any_broker()
     }
 
-    /// A connection to a node, by the deadline.
+    /// Connects to a node, or fails at the deadline.
     pub(crate) async fn connect(&self, broker: &Broker, deadline: Instant) -> Result<Connection, RequestError> {
         let began = Instant::now();
         match tokio::time::timeout_at(deadline, broker.connection()).await {
@@ -326,8 +329,8 @@ impl Cluster {
         }
     }
 
-    /// A partition's leader as told by the answer to a produce or fetch request (KIP-951). `endpoints` are nodes that came
-    /// with it. Returns whether it was news.
+    /// Applies a partition leader from a Produce or Fetch response (KIP-951). `endpoints` are the nodes in that
+    /// response. Returns true if the metadata changed.
     pub(crate) fn leader_moved(
         &self,
         topic: &str,
@@ -337,20 +340,21 @@ impl Cluster {
         endpoints: impl IntoIterator<Item = Node>,
     ) -> bool {
         let endpoints: Vec<Node> = endpoints.into_iter().filter(|node| node.id == leader).collect();
-        let mut news = false;
+        let mut is_updated = false;
         self.shared().metadata.send_if_modified(|metadata| {
             let mut with_nodes = (**metadata).clone();
             with_nodes.nodes.extend(endpoints.iter().map(|node| (node.id, node.clone())));
             if let Some(changed) = with_nodes.with_leader(topic, partition, leader, epoch) {
                 *metadata = Arc::new(changed);
-                news = true;
+                is_updated = true;
             }
-            news
+            is_updated
         });
-        if news {
-            self.shared().take_addresses();
+
+        if is_updated {
+            self.shared().update_addresses();
         }
-        news
+        is_updated
     }
 }
 
@@ -360,8 +364,8 @@ fn connect_timeout(broker: &Broker, began: Instant) -> RequestError {
 }
 
 impl Shared {
-    /// The addresses of the metadata become those of the nodes; nodes that are gone are let go.
-    fn take_addresses(&self) {
+    /// Updates the nodes' addresses from the metadata, and drops the nodes that it no longer lists.
+    fn update_addresses(&self) {
         let metadata = self.metadata.borrow().clone();
         self.coordinators.lock().retain(|_, id| metadata.nodes.contains_key(id));
         let mut nodes = self.nodes.lock();
@@ -407,16 +411,16 @@ impl Shared {
         if known.is_empty() { self.bootstrap_nodes.lock().clone() } else { known }
     }
 
-    /// The broker with the lowest rank. Among equals the choice is left to chance, so that many clients spread.
+    /// The broker with the lowest rank. Ties are broken randomly, to spread clients over the brokers.
     fn least<R: Ord>(&self, rank: impl Fn(&Broker) -> R) -> Broker {
         let best = self.candidates().into_iter().min_by_key(|broker| {
             let chance = self.random.next_u64();
             (broker.pauses_until(), self.suspicions.lock().avoids(broker), rank(broker), chance)
         });
-        best.expect("a configuration without addresses is refused when the client is made")
+        best.expect("a configuration without addresses is rejected when the client is created")
     }
 
-    /// Fresh handles for the bootstrap addresses.
+    /// Creates new handles for the bootstrap addresses.
     fn fill_bootstrap_nodes(&self) {
         let broker = |address: &String| {
             let peer = Peer { node: None, address: address.clone() };
@@ -425,7 +429,7 @@ impl Shared {
         *self.bootstrap_nodes.lock() = self.bootstrap.iter().map(broker).collect();
     }
 
-    /// Forgets all nodes and begins again with the bootstrap addresses.
+    /// Forgets all nodes and returns to the bootstrap addresses.
     fn rebootstrap(&self) {
         tracing::info!(bootstrap = ?self.bootstrap, "no known broker is reachable; rebootstrapping");
         self.nodes.lock().clear();
@@ -440,17 +444,17 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_question_about_a_topic_does_not_end_the_interest_in_it() {
+    async fn topic_lookup_does_not_shorten_an_existing_interest() {
         let config = ClientConfig::new("127.0.0.1:1");
         let cluster = Cluster::new(&config, &config.bootstrap_servers, ServerKind::Broker, false);
-        let [read, asked]: [Arc<str>; 2] = ["read".into(), "asked".into()];
+        let [read, looked_up]: [Arc<str>; 2] = ["read".into(), "looked-up".into()];
         cluster.set_interest(Interest::Topics([(read.clone(), None)].into()));
         let minute = Duration::from_secs(60);
-        cluster.want_topics([&read, &asked], Some(minute));
-        cluster.want_topics([&asked], Some(minute / 2));
+        cluster.want_topics([&read, &looked_up], Some(minute));
+        cluster.want_topics([&looked_up], Some(minute / 2));
         tokio::time::advance(minute - Duration::from_secs(1)).await;
-        assert_eq!(cluster.shared().topics_to_ask_for(), Some(vec![asked, read.clone()]));
+        assert_eq!(cluster.shared().topics_to_request(), Some(vec![looked_up, read.clone()]));
         tokio::time::advance(minute).await;
-        assert_eq!(cluster.shared().topics_to_ask_for(), Some(vec![read]));
+        assert_eq!(cluster.shared().topics_to_request(), Some(vec![read]));
     }
 }

@@ -1,8 +1,8 @@
-//! The task that keeps a cluster's metadata fresh: on request, and when it has become old.
+//! The task that refreshes the metadata, on demand and after `metadata.max.age.ms`.
 //!
-//! A request that fails is tried again on another node after a pause. When every known node has failed, or nothing was
-//! answered for `metadata.recovery.rebootstrap.trigger.ms`, or a broker says REBOOTSTRAP_REQUIRED, the client begins again with
-//! its bootstrap addresses (KIP-899, KIP-1102).
+//! A failed request is retried on another node after a backoff. The client returns to its bootstrap addresses when all
+//! known nodes have failed, when no response arrived for `metadata.recovery.rebootstrap.trigger.ms`, or when a broker
+//! returns REBOOTSTRAP_REQUIRED (KIP-899, KIP-1102).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,39 +22,42 @@ use crate::connection::{ConnectError, ConnectFailure, RequestError, ServerKind};
 use crate::long_wait::LongWait;
 use crate::together::Boxed;
 
-/// In DescribeCluster, the nodes that are asked for: controllers.
+/// The endpoint type for controllers in DescribeCluster.
 const CONTROLLERS: i8 = 2;
 
-/// Between two answers there is so much time at least.
-const LEAST_DISTANCE: Duration = Duration::from_millis(10);
+/// The initial delay between two refreshes.
+const MIN_REFRESH_DELAY: Duration = Duration::from_millis(10);
 
 /// Runs until it is aborted.
 pub(super) async fn keep_fresh(shared: Arc<Shared>) {
     let config = shared.dialer.config.clone();
-    let pauses = Backoff::new(config.retry_backoff, config.retry_backoff_max);
-    let (mut progress, mut distance) = (Progress::new(), Distance::new(config.retry_backoff));
+    let backoff = Backoff::new(config.retry_backoff, config.retry_backoff_max);
+    let mut progress = Progress::new();
+    let mut refresh_delay = RefreshDelay::new(config.retry_backoff);
     let mut first_attempt = None;
     let mut rejected_since: Option<Instant> = None;
     let mut wait = LongWait::default();
+
     loop {
         let age = tokio::time::sleep(config.metadata_max_age);
         let idle_since = Instant::now();
         tokio::select! {
             biased;
             () = shared.wanted.notified() => {}
-            () = age, if progress.answered_once => {}
+            () = age, if progress.has_responded => {}
         }
+
         let idle = idle_since.elapsed();
         let mut failures = 0_u32;
         let first_attempt = *first_attempt.get_or_insert_with(Instant::now);
-        let is_news = loop {
+        let has_changed = loop {
             let broker = progress.untried(&shared).unwrap_or_else(|| shared.metadata_broker());
-            match ask_hedged(&shared, &broker).await {
-                Ok(answer) => {
-                    progress.answered(&answer);
+            match fetch_hedged(&shared, &broker).await {
+                Ok(response) => {
+                    progress.succeeded(&response);
                     wait.succeeded();
                     rejected_since = None;
-                    break shared.take_answer(&answer);
+                    break shared.apply_response(&response);
                 }
                 Err(error) => {
                     failures += 1;
@@ -73,7 +76,7 @@ pub(super) async fn keep_fresh(shared: Arc<Shared>) {
                     if broker.node().is_none() {
                         rejected_since = error.is_rejected_login().then(|| rejected_since.unwrap_or_else(Instant::now));
                     }
-                    shared.trouble.send_replace(Some(NoMetadata {
+                    shared.last_failure.send_replace(Some(NoMetadata {
                         error: last.unwrap_or(error),
                         is_final,
                         is_unreachable,
@@ -88,43 +91,45 @@ pub(super) async fn keep_fresh(shared: Arc<Shared>) {
             if progress.untried(&shared).is_none() {
                 // The first pass over the bootstrap addresses counts as one failure.
                 let skipped = progress.tried.len().saturating_sub(1) as u32;
-                let pause = pauses.delay(failures.saturating_sub(skipped), shared.random.next_u64());
+                let pause = backoff.delay(failures.saturating_sub(skipped), shared.random.next_u64());
                 // One attempt falls on the end of `bootstrap.connect.timeout.ms`.
                 let left = config.bootstrap_connect_timeout.saturating_sub(first_attempt.elapsed());
                 tokio::time::sleep(if left.is_zero() { pause } else { pause.min(left) }).await;
             }
         };
-        let next = distance.after_answer(is_news, idle, &shared.random);
+
+        let next = refresh_delay.after_response(has_changed, idle, &shared.random);
         tokio::time::sleep(if failures == 0 { next } else { config.retry_backoff }).await;
     }
 }
 
-/// The pause between two answers: what is asked for meanwhile shares the next one. Whoever waits for a leader asks without end, and
-/// must not make the cluster answer without end: the pause doubles with each answer that tells nothing new.
-struct Distance {
-    pauses: Backoff,
+/// The delay between two refreshes. Refresh calls during the delay share the next request. A caller that waits for a
+/// leader calls repeatedly, so the delay doubles with each unchanged response to limit the load on the cluster.
+struct RefreshDelay {
+    backoff: Backoff,
     longest: Duration,
     unchanged: u32,
 }
 
-impl Distance {
-    fn new(longest: Duration) -> Distance {
-        Distance { pauses: Backoff::new(LEAST_DISTANCE, longest), longest, unchanged: 0 }
+impl RefreshDelay {
+    fn new(longest: Duration) -> RefreshDelay {
+        RefreshDelay { backoff: Backoff::new(MIN_REFRESH_DELAY, longest), longest, unchanged: 0 }
     }
 
-    /// `idle`: for so long nobody had asked. What is asked then has another reason.
-    fn after_answer(&mut self, is_news: bool, idle: Duration, random: &Random) -> Duration {
-        self.unchanged = if is_news || idle > self.longest { 0 } else { self.unchanged.saturating_add(1) };
-        self.pauses.delay(self.unchanged, random.next_u64())
+    /// Returns the next delay. `idle` is the time for which no refresh was requested. After a long idle time the
+    /// refresh has a new cause, so the backoff restarts.
+    fn after_response(&mut self, has_changed: bool, idle: Duration, random: &Random) -> Duration {
+        self.unchanged = if has_changed || idle > self.longest { 0 } else { self.unchanged.saturating_add(1) };
+        self.backoff.delay(self.unchanged, random.next_u64())
     }
 }
 
-/// What has been tried since the last answer.
+/// The failed attempts since the last response.
 struct Progress {
-    answered_once: bool,
-    last_answer: Instant,
+    has_responded: bool,
+    last_response: Instant,
     failed_nodes: BTreeSet<NodeId>,
-    /// Addresses that turned out to be those of something else, and what was found there.
+    /// The bootstrap addresses that failed with a non-retriable error, each with its error.
     wrong_addresses: Vec<(String, RequestError)>,
     /// The bootstrap addresses that have failed before the first response, and whether nothing is there to connect to.
     tried: BTreeMap<String, bool>,
@@ -133,20 +138,20 @@ struct Progress {
 impl Progress {
     fn new() -> Progress {
         Progress {
-            answered_once: false,
-            last_answer: Instant::now(),
+            has_responded: false,
+            last_response: Instant::now(),
             failed_nodes: BTreeSet::new(),
             wrong_addresses: Vec::new(),
             tried: BTreeMap::new(),
         }
     }
 
-    fn answered(&mut self, _: &MetadataResponse) {
-        *self = Progress { answered_once: true, ..Progress::new() };
+    fn succeeded(&mut self, _: &MetadataResponse) {
+        *self = Progress { has_responded: true, ..Progress::new() };
     }
 
     fn begin_again(&mut self) {
-        *self = Progress { answered_once: self.answered_once, ..Progress::new() };
+        *self = Progress { has_responded: self.has_responded, ..Progress::new() };
     }
 
     fn failed(&mut self, broker: &Broker, error: &RequestError) {
@@ -154,7 +159,7 @@ impl Progress {
         match broker.node() {
             Some(node) => drop(self.failed_nodes.insert(node)),
             None => {
-                if !self.answered_once {
+                if !self.has_responded {
                     self.tried.insert(address.clone(), is_absent(error));
                 }
                 self.wrong_addresses.retain(|(known, _)| *known != address);
@@ -182,10 +187,10 @@ impl Progress {
         }
         *error == RequestError::Metadata(ErrorCode::RebootstrapRequired)
             || metadata.nodes.keys().all(|node| self.failed_nodes.contains(node))
-            || self.last_answer.elapsed() >= shared.dialer.config.metadata_rebootstrap_trigger
+            || self.last_response.elapsed() >= shared.dialer.config.metadata_rebootstrap_trigger
     }
 
-    /// When every bootstrap address is that of something else, trying again will not help.
+    /// Returns an error if all bootstrap addresses have failed with non-retriable errors.
     fn final_failure(&self, shared: &Shared) -> Option<RequestError> {
         let all_wrong = self.wrong_addresses.len() >= shared.bootstrap.len();
         self.wrong_addresses.first().filter(|_| all_wrong).map(|(_, error)| error.clone())
@@ -205,59 +210,63 @@ fn is_absent(error: &RequestError) -> bool {
 }
 
 /// One attempt on this node, and on others if it is silent.
-async fn ask_hedged<'a>(shared: &'a Shared, first: &Broker) -> Result<MetadataResponse, RequestError> {
-    let request = |broker: Broker| -> Boxed<'a, _> { Box::pin(async move { ask(shared, &broker).await }) };
+async fn fetch_hedged<'a>(shared: &'a Shared, first: &Broker) -> Result<MetadataResponse, RequestError> {
+    let request = |broker: Broker| -> Boxed<'a, _> { Box::pin(async move { fetch_from(shared, &broker).await }) };
     shared.hedged(first, request).await
 }
 
 /// One attempt on one node.
-async fn ask(shared: &Shared, broker: &Broker) -> Result<MetadataResponse, RequestError> {
+async fn fetch_from(shared: &Shared, broker: &Broker) -> Result<MetadataResponse, RequestError> {
     let connection = broker.connection().await?;
     if shared.dialer.kind == ServerKind::Controller {
-        return ask_controller(&connection).await;
+        return describe_controllers(&connection).await;
     }
-    let topics = shared.topics_to_ask_for();
-    // In version 0 a null list is not known and the empty one means all; brokers since 0.10 have version 1.
+
+    let topics = shared.topics_to_request();
+    // Version 0 has no null list, and its empty list means all topics. Brokers since 0.10 support version 1.
     let request = MetadataRequest {
         topics: topics
             .map(|names| names.into_iter().map(|name| Topic { name: Some(name.into()), ..Topic::default() }).collect()),
         allow_auto_topic_creation: shared.creates_topics,
         ..MetadataRequest::default()
     };
-    let answer = connection.ask(&request).await?;
-    match ErrorCode::from_code(answer.error_code) {
-        ErrorCode::None if answer.brokers.is_empty() => Err(RequestError::Metadata(ErrorCode::BrokerNotAvailable)),
-        ErrorCode::None => Ok(answer),
+
+    let response = connection.ask(&request).await?;
+    match ErrorCode::from_code(response.error_code) {
+        ErrorCode::None if response.brokers.is_empty() => Err(RequestError::Metadata(ErrorCode::BrokerNotAvailable)),
+        ErrorCode::None => Ok(response),
         code => Err(RequestError::Metadata(code)),
     }
 }
 
-/// Controllers answer DescribeCluster with the controllers' addresses and the active one (KIP-919).
-async fn ask_controller(connection: &crate::connection::Connection) -> Result<MetadataResponse, RequestError> {
+/// Gets the controllers' addresses and the active controller with DescribeCluster (KIP-919).
+async fn describe_controllers(connection: &crate::connection::Connection) -> Result<MetadataResponse, RequestError> {
     let request = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..DescribeClusterRequest::default() };
-    let answer = connection.ask(&request).await?;
-    match ErrorCode::from_code(answer.error_code) {
+    let response = connection.ask(&request).await?;
+    match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => {}
         code => return Err(RequestError::Metadata(code)),
     }
-    let brokers = answer.brokers.into_iter().map(|node| WireBroker {
+
+    let brokers = response.brokers.into_iter().map(|node| WireBroker {
         node_id: node.broker_id,
         host: node.host,
         port: node.port,
         rack: node.rack,
         ..WireBroker::default()
     });
+
     Ok(MetadataResponse {
         brokers: brokers.collect(),
-        cluster_id: Some(answer.cluster_id),
-        controller_id: answer.controller_id,
+        cluster_id: Some(response.cluster_id),
+        controller_id: response.controller_id,
         ..MetadataResponse::default()
     })
 }
 
 impl Shared {
-    /// The topics of interest now; `None` is all. What has not been used for long is forgotten here.
-    pub(super) fn topics_to_ask_for(&self) -> Option<Vec<Arc<str>>> {
+    /// The topics to request, or `None` for all topics. Removes the topics that have expired.
+    pub(super) fn topics_to_request(&self) -> Option<Vec<Arc<str>>> {
         let now = Instant::now();
         match &mut *self.interest.lock() {
             Interest::All => None,
@@ -268,19 +277,19 @@ impl Shared {
         }
     }
 
-    /// Was anything in it new?
-    fn take_answer(&self, answer: &MetadataResponse) -> bool {
-        let mut is_news = false;
+    /// Publishes the metadata of a response. Returns true if the nodes or topics changed.
+    fn apply_response(&self, response: &MetadataResponse) -> bool {
+        let mut has_changed = false;
         self.metadata.send_modify(|known| {
-            let told = known.of_answer(answer);
-            is_news = told.nodes != known.nodes || told.topics != known.topics;
-            self.is_stale.fetch_or(told.lacks_leader_of(answer), Ordering::Relaxed);
-            self.suspicions.lock().observe(known, &told, self.dialer.kind);
-            *known = Arc::new(told);
+            let updated = known.of_answer(response);
+            has_changed = updated.nodes != known.nodes || updated.topics != known.topics;
+            self.is_stale.fetch_or(updated.lacks_leader_of(response), Ordering::Relaxed);
+            self.suspicions.lock().observe(known, &updated, self.dialer.kind);
+            *known = Arc::new(updated);
         });
-        self.trouble.send_replace(None);
-        self.take_addresses();
-        is_news
+        self.last_failure.send_replace(None);
+        self.update_addresses();
+        has_changed
     }
 }
 
@@ -289,14 +298,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_asks_without_end_is_answered_less_often_until_there_is_news() {
-        let (mut distance, random) = (Distance::new(Duration::from_millis(100)), Random::seeded(1));
-        let mut after = |is_news, idle_ms| distance.after_answer(is_news, Duration::from_millis(idle_ms), &random);
-        let (least, most) = (Duration::from_millis(12), Duration::from_millis(80));
-        for (is_news, idle_ms) in [(true, 0), (false, 101)] {
-            assert!(after(is_news, idle_ms) <= least);
-            let pauses: Vec<Duration> = (0..10).map(|_| after(false, 0)).collect();
-            assert!(pauses[0] <= least && pauses[9] >= most, "{pauses:?}");
+    fn refreshes_back_off_until_the_metadata_changes() {
+        let mut refresh_delay = RefreshDelay::new(Duration::from_millis(100));
+        let random = Random::seeded(1);
+        let mut after =
+            |has_changed, idle_ms| refresh_delay.after_response(has_changed, Duration::from_millis(idle_ms), &random);
+        let least = Duration::from_millis(12);
+        let most = Duration::from_millis(80);
+        for (has_changed, idle_ms) in [(true, 0), (false, 101)] {
+            assert!(after(has_changed, idle_ms) <= least);
+            let delays: Vec<Duration> = (0..10).map(|_| after(false, 0)).collect();
+            assert!(delays[0] <= least && delays[9] >= most, "{delays:?}");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! SASL: SaslHandshake, then tokens in SaslAuthenticate until both sides are content (KIP-43, KIP-152). On a fresh connection, and again on one that is in
-//! use (`renewal.rs`).
+//! SASL authentication: SaslHandshake, then SaslAuthenticate until the exchange completes (KIP-43, KIP-152). It runs on
+//! a new connection, and again for re-authentication (`renewal.rs`).
 
 use std::io;
 use std::time::Duration;
@@ -15,14 +15,14 @@ use super::error::ConnectFailure;
 use super::exchange::Exchange;
 use super::versions::Versions;
 
-/// A longer answer is none.
-const MAX_ANSWER_BYTES: usize = 1 << 20;
-/// The first correlation id: those before were the handshake's.
+/// The maximum size of a SASL response.
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
+/// The first correlation id. The ApiVersions handshake uses the lower ones.
 const FIRST_CORRELATION: i32 = 2;
 
-/// Whoever sends a request of an authentication and gets its answer.
-pub(super) trait Ask {
-    /// The answer to a request.
+/// The transport for SASL requests.
+pub(super) trait SaslTransport {
+    /// Sends a request and waits for its response.
     fn ask<R: Request>(
         &mut self,
         version: i16,
@@ -32,7 +32,7 @@ pub(super) trait Ask {
 
 /// Authenticates the connection. If the session expires (KIP-368), returns its remaining time, which may be zero.
 pub(super) async fn authenticate(
-    asker: &mut impl Ask,
+    transport: &mut impl SaslTransport,
     versions: &Versions,
     mut exchange: Exchange,
 ) -> Result<Option<Duration>, ConnectFailure> {
@@ -42,12 +42,13 @@ pub(super) async fn authenticate(
             "the server is too old: it does not support SaslAuthenticate".to_owned(),
         ));
     }
+
     let request = SaslHandshakeRequest { mechanism: exchange.mechanism.name().into() };
-    let answer = asker.ask(version, &request).await?;
-    match ErrorCode::from_code(answer.error_code) {
+    let response = transport.ask(version, &request).await?;
+    match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => {}
         ErrorCode::UnsupportedSaslMechanism => {
-            let enabled = answer.mechanisms.iter().map(|name| name.as_str()).collect::<Vec<_>>().join(", ");
+            let enabled = response.mechanisms.iter().map(|name| name.as_str()).collect::<Vec<_>>().join(", ");
             let mechanism = exchange.mechanism;
             return Err(ConnectFailure::Authentication(format!(
                 "{mechanism} is not enabled on the server; the enabled mechanisms are {enabled}"
@@ -58,21 +59,23 @@ pub(super) async fn authenticate(
         }
         code => return Err(ConnectFailure::Handshake(code)),
     }
+
     let version = pick::<SaslAuthenticateRequest>(versions)?;
     let mut token = exchange.first.clone();
     loop {
         let request = SaslAuthenticateRequest { auth_bytes: token, ..SaslAuthenticateRequest::default() };
         let sent = Instant::now();
-        let answer = asker.ask(version, &request).await?;
-        let code = ErrorCode::from_code(answer.error_code);
+        let response = transport.ask(version, &request).await?;
+        let code = ErrorCode::from_code(response.error_code);
         if !code.is_none() {
-            let told = answer.error_message.map_or_else(|| code.name().to_owned(), |message| message.to_string());
-            return Err(exchange.rejected(told));
+            let reason = response.error_message.map_or_else(|| code.name().to_owned(), |message| message.to_string());
+            return Err(exchange.rejected(reason));
         }
-        match exchange.next(&answer.auth_bytes).await? {
+
+        match exchange.next(&response.auth_bytes).await? {
             Some(next) => token = next,
             None => {
-                let lifetime = u64::try_from(answer.session_lifetime_ms).unwrap_or(0);
+                let lifetime = u64::try_from(response.session_lifetime_ms).unwrap_or(0);
                 // The server's session may have begun as soon as the request was sent.
                 let remaining = Duration::from_millis(lifetime).saturating_sub(sent.elapsed());
                 return Ok((lifetime > 0).then_some(remaining));
@@ -86,20 +89,20 @@ fn pick<R: Request>(versions: &Versions) -> Result<i16, ConnectFailure> {
     versions.pick::<R>(i16::MAX).ok_or_else(missing)
 }
 
-/// Asks on a connection that nobody else has.
-pub(super) struct Newcomer<'a, S> {
+/// Sends SASL requests directly on a new connection, before its task starts.
+pub(super) struct DirectTransport<'a, S> {
     stream: &'a mut S,
     client_id: &'a str,
     correlation: i32,
 }
 
-impl<'a, S> Newcomer<'a, S> {
-    pub(super) fn new(stream: &'a mut S, client_id: &'a str) -> Newcomer<'a, S> {
-        Newcomer { stream, client_id, correlation: FIRST_CORRELATION }
+impl<'a, S> DirectTransport<'a, S> {
+    pub(super) fn new(stream: &'a mut S, client_id: &'a str) -> DirectTransport<'a, S> {
+        DirectTransport { stream, client_id, correlation: FIRST_CORRELATION }
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin + Send> Ask for Newcomer<'_, S> {
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> SaslTransport for DirectTransport<'_, S> {
     async fn ask<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response, ConnectFailure> {
         let correlation = self.correlation;
         self.correlation += 1;
@@ -113,20 +116,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Ask for Newcomer<'_, S> {
             }
             _ => ConnectFailure::Unreachable(error.to_string()),
         })?;
+
         match decode_response::<R::Response>(frame, R::API, version) {
-            Ok((got, answer)) if got == correlation => Ok(answer),
+            Ok((got, response)) if got == correlation => Ok(response),
             _ => Err(ConnectFailure::NotKafka("a malformed response".to_owned())),
         }
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Newcomer<'_, S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> DirectTransport<'_, S> {
     async fn exchange(&mut self, bytes: &[u8]) -> io::Result<Bytes> {
         self.stream.write_all(bytes).await?;
         self.stream.flush().await?;
         let mut prefix = [0u8; LENGTH_SIZE];
         self.stream.read_exact(&mut prefix).await?;
-        let length = frame_length(prefix).ok().filter(|length| *length <= MAX_ANSWER_BYTES);
+        let length = frame_length(prefix).ok().filter(|length| *length <= MAX_RESPONSE_BYTES);
         let length =
             length.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "a response with an invalid length"))?;
         let mut frame = BytesMut::zeroed(length);
@@ -140,11 +144,11 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_connection_that_ends_is_no_refusal() {
+    async fn disconnect_during_authentication_is_retriable() {
         let (mut ours, theirs) = tokio::io::duplex(64);
         drop(theirs);
         let request = SaslHandshakeRequest { mechanism: "PLAIN".into() };
-        let asked = Newcomer::new(&mut ours, "test").ask(1, &request).await;
-        assert!(asked.is_err_and(|failure| !failure.is_final()));
+        let result = DirectTransport::new(&mut ours, "test").ask(1, &request).await;
+        assert!(result.is_err_and(|failure| !failure.is_final()));
     }
 }

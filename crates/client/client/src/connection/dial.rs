@@ -1,11 +1,11 @@
-//! From an address to a connection that is ready: TCP, then the first request.
+//! Connection setup: name resolution, TCP, TLS, ApiVersions and SASL.
 //!
 //! ```text
 //! [token] ── address ──lookup──▶ IPs ──TCP──▶ stream ──[TLS]──▶ transport ──ApiVersions──▶ versions ──[SASL]──▶ Connection
 //! ```
 //!
-//! Everything after TCP works on any stream of bytes (`raw::Stream`): TLS wraps the stream before [`open`], and the
-//! authentication is a further exchange at the end of it, before anybody else gets the connection.
+//! All steps after TCP work on any byte stream (`raw::Stream`). TLS wraps the stream before [`open`], which
+//! authenticates before it returns the connection.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsConnector;
 
-use super::authenticate::{Newcomer, authenticate};
+use super::authenticate::{DirectTransport, authenticate};
 use super::error::{ConnectError, ConnectFailure, rounded};
 use super::exchange::{Exchange, host_of};
 use super::handshake::{SOFTWARE_NAME, handshake};
@@ -30,7 +30,7 @@ use super::{Connection, Peer, Traffic};
 use crate::config::{ClientConfig, Login, Security};
 use crate::environment::{self, Network};
 
-/// What a connection is for: which server must be at the other end.
+/// The kind of server that a connection must reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ServerKind {
     /// A broker.
@@ -39,13 +39,13 @@ pub(crate) enum ServerKind {
     Controller,
 }
 
-/// How to connect.
+/// Opens connections with one configuration.
 #[derive(Clone, Debug)]
 pub(crate) struct Dialer {
     pub(crate) config: Arc<ClientConfig>,
     pub(crate) kind: ServerKind,
     pub(crate) traffic: Arc<Traffic>,
-    /// Made ready at the first connection.
+    /// Loaded on the first connection attempt.
     security: Arc<OnceLock<Result<Security, String>>>,
     software_name: &'static str,
     failover: Option<Arc<dyn FailoverCheck>>,
@@ -85,16 +85,19 @@ impl Dialer {
     pub(crate) async fn connect(&self, peer: Peer, setup_timeout: Duration) -> Result<Connection, ConnectError> {
         let address = peer.address.clone();
         let replaced = async {
-            let (check, since) = (self.failover.as_ref()?, Instant::now());
+            let check = self.failover.as_ref()?;
+            let since = Instant::now();
             sleep(LATE_AFTER).await;
             check.replaced(since, false).await;
             Some(ConnectFailure::Unreachable(REPLACED.to_owned()))
         };
+
         let outcome = tokio::select! {
             biased;
             outcome = self.reach(peer, setup_timeout) => outcome,
             Some(failure) = replaced => Err(failure),
         };
+
         if let Err(ConnectFailure::Authentication(_) | ConnectFailure::TlsHandshake(_)) = outcome {
             self.traffic.failed_authentications.add(1);
         }
@@ -118,7 +121,7 @@ impl Dialer {
             .map_or(Ok(()), |limit| runtime::socket::fail_when_half_open(&stream, limit))
             .and_then(|()| stream.set_zero_linger())
             .map_err(|error| ConnectFailure::Unreachable(error.to_string()))?;
-        greet(self.secure(stream, address).await?, self.kind, &self.config, self.software_name, exchange).await
+        negotiate(self.secure(stream, address).await?, self.kind, &self.config, self.software_name, exchange).await
     }
 
     /// Fetches a token if the mechanism needs one. This comes first, so that no server waits for it.
@@ -131,7 +134,8 @@ impl Dialer {
 
     async fn secure(&self, stream: TcpStream, address: &str) -> Result<Box<dyn Stream>, ConnectFailure> {
         let Some(config) = &self.security()?.tls else { return Ok(Box::new(stream)) };
-        let (name, stream) = (server_name(address)?, BufferedReads::new(stream));
+        let name = server_name(address)?;
+        let stream = BufferedReads::new(stream);
         match timeout(self.config.request_timeout, TlsConnector::from(config.clone()).connect(name, stream)).await {
             Err(_) => Err(ConnectFailure::Silent(self.config.request_timeout)),
             Ok(Err(error)) if is_closed(&error) => Err(ConnectFailure::ClosedInTlsHandshake),
@@ -163,12 +167,14 @@ impl Dialer {
                 return Err(ConnectFailure::UnknownHost(format!("no response within {:?}", rounded(&setup_timeout))));
             }
         };
+
         let mut failure = ConnectFailure::UnknownHost("the host name does not resolve".to_owned());
         for socket_address in found {
             match within(setup_timeout, TcpStream::connect(socket_address)).await {
                 Err(error) => failure = error,
                 Ok(stream) => {
-                    let (send, receive) = (self.config.send_buffer, self.config.receive_buffer);
+                    let send = self.config.send_buffer;
+                    let receive = self.config.receive_buffer;
                     let prepared = runtime::socket::prepare(&stream, send, receive);
                     return prepared.map(|()| stream).map_err(|error| ConnectFailure::Unreachable(error.to_string()));
                 }
@@ -188,7 +194,7 @@ async fn within<S>(setup_timeout: Duration, attempt: impl Future<Output = io::Re
     }
 }
 
-/// Makes a stream of bytes a connection: asks what the server speaks, and starts the task that serves it.
+/// Performs the handshake and the authentication on a stream, and starts the connection's task.
 pub(super) async fn open(
     stream: Box<dyn Stream>,
     peer: Peer,
@@ -199,7 +205,7 @@ pub(super) async fn open(
     traffic: Arc<Traffic>,
 ) -> Result<Connection, ConnectFailure> {
     let (login, exchange) = login.unzip();
-    let raw = greet(stream, kind, config, SOFTWARE_NAME, exchange).await?;
+    let raw = negotiate(stream, kind, config, SOFTWARE_NAME, exchange).await?;
     let versions = Versions::new(&raw.api_versions);
     let renewal = login
         .zip(raw.session_lifetime)
@@ -208,7 +214,7 @@ pub(super) async fn open(
 }
 
 /// Sends ApiVersions, checks the kind of the server, and authenticates.
-async fn greet(
+async fn negotiate(
     mut stream: Box<dyn Stream>,
     kind: ServerKind,
     config: &ClientConfig,
@@ -220,13 +226,16 @@ async fn greet(
     let api_versions = timeout(config.request_timeout, first).await.map_err(silent)??;
     let versions = Versions::new(&api_versions);
     let is_broker = versions.served(wire::ApiKey::Metadata).is_some();
+
     let session_lifetime = match (kind, exchange) {
         (ServerKind::Broker, _) if !is_broker => return Err(ConnectFailure::ControllerPort),
         (ServerKind::Controller, _) if is_broker => return Err(ConnectFailure::BrokerPort),
         (_, None) => None,
         (_, Some(exchange)) => {
-            let mut asker = Newcomer::new(&mut stream, &config.client_id);
-            timeout(config.request_timeout, authenticate(&mut asker, &versions, exchange)).await.map_err(silent)??
+            let mut transport = DirectTransport::new(&mut stream, &config.client_id);
+            timeout(config.request_timeout, authenticate(&mut transport, &versions, exchange))
+                .await
+                .map_err(silent)??
         }
     };
     Ok(RawConnection { stream, api_versions, session_lifetime })
@@ -236,7 +245,7 @@ fn is_closed(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe)
 }
 
-/// What does not speak TLS is told apart from what speaks it and is not believed.
+/// Distinguishes a peer that does not use TLS from a failed TLS handshake.
 pub(super) fn tls_failure(error: &io::Error) -> ConnectFailure {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<tls::rustls::Error>()) {
         Some(tls::rustls::Error::InvalidMessage(_)) => ConnectFailure::NoTls,

@@ -1,4 +1,4 @@
-//! Why there is no connection, and why a request has no answer: what happened, with whom, and what to do about it.
+//! Connection and request errors. Their messages name the peer, the cause and the remedy.
 
 use std::fmt;
 use std::time::Duration;
@@ -6,56 +6,58 @@ use std::time::Duration;
 use types::ErrorCode;
 use wire::ApiKey;
 
-/// No connection could be made to an address.
+/// A connection attempt failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectError {
     /// The address, `host:port`.
     pub address: String,
-    /// What went wrong.
+    /// The cause.
     pub reason: ConnectFailure,
 }
 
-/// What went wrong while connecting.
+/// The cause of a failed connection attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConnectFailure {
-    /// The host's name has no address.
+    /// The host name could not be resolved.
     UnknownHost(String),
-    /// Nobody listens there.
+    /// The TCP connection was refused: no process listens on the port.
     Refused,
-    /// The system says why it cannot be reached.
+    /// The server is unreachable for another reason, such as an operating system error.
     Unreachable(String),
-    /// No connection within this time.
+    /// The TCP connection was not established within this time.
     ConnectTimeout(Duration),
-    /// A connection, but no answer to the first request within this time.
+    /// The server accepted the connection, but did not respond to the TLS handshake, ApiVersions or SASL within this
+    /// time.
     Silent(Duration),
-    /// The connection was closed instead of an answer to the first request.
+    /// The server closed the connection instead of responding to the first request.
     ClosedAtOnce,
     /// The connection was closed during the TLS handshake, as a listener without TLS does.
     ClosedInTlsHandshake,
-    /// The port expects TLS.
+    /// The listener expects TLS, but the client does not use it.
     Tls,
-    /// The port does not speak TLS.
+    /// The client uses TLS, but the listener does not.
     NoTls,
-    /// The TLS handshake failed: one side does not believe the other.
+    /// The TLS handshake failed, for example because one side does not trust the other's certificate.
     TlsHandshake(String),
-    /// The server did not accept who this is, or could not show who it is.
+    /// SASL authentication failed: the server rejected the credentials or the mechanism, or could not prove its
+    /// identity.
     Authentication(String),
     /// The identity provider, the KDC or AWS has supplied no usable credentials. A retry may succeed.
     NoToken(String),
-    /// Keys or files of the configuration do not fit.
+    /// The security configuration, or a file that it names, is invalid.
     Configuration(String),
-    /// What answers does not speak Kafka; the bytes it sent, as text.
+    /// The peer does not use the Kafka protocol. The string shows the first bytes that it sent.
     NotKafka(String),
-    /// A controller's port where a broker's is needed.
+    /// The address is a controller listener, but a broker listener is required.
     ControllerPort,
-    /// A broker's port where a controller's is needed.
+    /// The address is a broker listener, but a controller listener is required.
     BrokerPort,
-    /// The server refused the first request with this code.
+    /// The server rejected ApiVersions or SaslHandshake with this error code.
     Handshake(ErrorCode),
 }
 
 impl ConnectFailure {
-    /// Will trying again not help, because the address is that of something else?
+    /// Returns true if a retry will not help, because the address, the security settings or the credentials are wrong.
     pub fn is_final(&self) -> bool {
         use ConnectFailure::*;
         matches!(
@@ -154,66 +156,66 @@ pub(super) fn rounded(duration: &Duration) -> Duration {
     Duration::from_millis(millis.saturating_add(step / 2) / step * step)
 }
 
-/// A request that has no answer.
+/// A request failed without a usable response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// There is no connection.
+    /// The client could not connect.
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    /// The connection ended before the answer came; whether the request was carried out is not known.
+    /// The connection closed before the response arrived. The server may have executed the request.
     #[error("{api} to {peer}: the connection closed before the response arrived ({reason})")]
     Disconnected {
-        /// The request.
+        /// The request's API.
         api: ApiKey,
-        /// Whom it was for.
+        /// The server that the request was for.
         peer: String,
-        /// Why the connection ended.
+        /// Why the connection closed.
         reason: String,
     },
-    /// No answer in time; whether the request was carried out is not known.
+    /// No response arrived in time. The server may have executed the request.
     #[error("{api} to {peer} timed out after {:?}", rounded(after))]
     TimedOut {
-        /// The request.
+        /// The request's API.
         api: ApiKey,
-        /// Whom it was for.
+        /// The server that the request was for.
         peer: String,
-        /// How long it was waited for.
+        /// How long the client waited.
         after: Duration,
     },
-    /// The server has no version of the request that this client has.
+    /// The client and the server have no version of this API in common.
     #[error("{peer} does not support {api} in any version that this client supports ({served}): use a newer server")]
     Unsupported {
-        /// The request.
+        /// The request's API.
         api: ApiKey,
-        /// Whom it was for.
+        /// The server that the request was for.
         peer: String,
-        /// What the server has.
+        /// A description of the versions that the server supports.
         served: String,
     },
-    /// The request cannot be said in the version that the server has.
+    /// The request cannot be encoded in the version that the server supports.
     #[error("{api} cannot be sent to {peer}: {reason}")]
     Inexpressible {
-        /// The request.
+        /// The request's API.
         api: ApiKey,
-        /// Whom it was for.
+        /// The server that the request was for.
         peer: String,
-        /// What does not fit.
+        /// The encoding error.
         reason: String,
     },
-    /// The answer is not what the protocol says.
+    /// The response cannot be decoded, or violates the protocol.
     #[error("cannot decode the {api} response from {peer}: {reason}")]
     Malformed {
-        /// The request.
+        /// The request's API.
         api: ApiKey,
-        /// Who answered.
+        /// The server that sent the response.
         peer: String,
-        /// What is wrong with it.
+        /// What is wrong with the response.
         reason: String,
     },
-    /// The cluster's metadata names no such node.
+    /// The node with this id is not in the cluster metadata.
     #[error("node {0} is not in the cluster metadata: check that it is running")]
     UnknownNode(i32),
-    /// Metadata was refused with this code.
+    /// The metadata request failed with this error code.
     #[error("the metadata request failed with {0}")]
     Metadata(ErrorCode),
     /// The client was closed.
@@ -224,14 +226,14 @@ pub enum RequestError {
 impl RequestError {
     /// True if the server closed an unauthenticated connection on its first request after ApiVersions.
     pub(crate) fn suggests_sasl(&self) -> bool {
-        matches!(self, RequestError::Disconnected { reason, .. } if reason.ends_with(super::task::EXPECTS_LOGIN))
+        matches!(self, RequestError::Disconnected { reason, .. } if reason.ends_with(super::task::SASL_HINT))
     }
 
     pub(crate) fn is_rejected_login(&self) -> bool {
         matches!(self, RequestError::Connect(ConnectError { reason: ConnectFailure::Authentication(_), .. }))
     }
 
-    /// May the same request succeed later without anybody changing it?
+    /// Returns true if a retry of the same request may succeed.
     pub fn is_retriable(&self) -> bool {
         match self {
             RequestError::Connect(error) => !error.reason.is_final(),
@@ -241,7 +243,7 @@ impl RequestError {
         }
     }
 
-    /// Kafka's code for it, where there is one.
+    /// Returns the corresponding Kafka error code, if there is one.
     pub fn code(&self) -> Option<ErrorCode> {
         Some(match self {
             RequestError::Disconnected { .. } => ErrorCode::NetworkException,

@@ -77,7 +77,7 @@ fn aws_failure(error: aws::Error) -> ConnectFailure {
     failure(error.message, error.is_retriable)
 }
 
-/// One exchange: what to say first, and what to each answer.
+/// The state of one SASL exchange: the first token, and the response to each server token.
 pub(super) struct Exchange {
     pub(super) mechanism: Mechanism,
     /// The first token.
@@ -89,15 +89,15 @@ pub(super) struct Exchange {
 
 /// What the server's next token must be.
 enum Expected {
-    /// Anything: the mechanism has only one.
+    /// Any token: the mechanism has only one round trip.
     Nothing,
     /// SCRAM's challenge.
     Challenge(Box<ScramClient>),
     /// SCRAM's signature.
     Signature(Box<ScramClient>),
-    /// Empty: with OAUTHBEARER anything else is a refusal.
+    /// An empty token. With OAUTHBEARER, any other token is a rejection.
     Acceptance,
-    /// The failure that was announced.
+    /// The final failure, after the server has sent this error message.
     Failure(String),
     Kerberos(kerberos::ClientExchange),
     /// The JSON with which MSK accepts a client.
@@ -124,25 +124,27 @@ impl Exchange {
     }
 
     /// The next token, or none when the exchange is over.
-    pub(super) async fn next(&mut self, heard: &[u8]) -> Result<Option<Bytes>, ConnectFailure> {
+    pub(super) async fn next(&mut self, server_token: &[u8]) -> Result<Option<Bytes>, ConnectFailure> {
         let wrong = |error: ScramError| ConnectFailure::Authentication(error.to_string());
         let (next, expected) = match std::mem::replace(&mut self.expected, Expected::Nothing) {
             Expected::Challenge(mut scram) => {
-                let proof = scram.prove(heard).map_err(wrong)?;
+                let proof = scram.prove(server_token).map_err(wrong)?;
                 (proof.into(), Expected::Signature(scram))
             }
-            Expected::Signature(scram) => return scram.check(heard).map(|()| None).map_err(wrong),
-            Expected::Acceptance if !heard.is_empty() => {
-                (Bytes::from_static(BEARER_NOTED), Expected::Failure(String::from_utf8_lossy(heard).into_owned()))
-            }
-            Expected::Failure(told) => return Err(self.rejected(told)),
-            Expected::Kerberos(mut exchange) => match exchange.respond(heard).await.map_err(kerberos_failure)? {
+            Expected::Signature(scram) => return scram.check(server_token).map(|()| None).map_err(wrong),
+            Expected::Acceptance if !server_token.is_empty() => (
+                Bytes::from_static(BEARER_NOTED),
+                Expected::Failure(String::from_utf8_lossy(server_token).into_owned()),
+            ),
+            Expected::Failure(message) => return Err(self.rejected(message)),
+            Expected::Kerberos(mut exchange) => match exchange.respond(server_token).await.map_err(kerberos_failure)? {
                 Some(token) => (token.into(), Expected::Kerberos(exchange)),
                 None => return Ok(None),
             },
-            Expected::MskResponse => return aws::check_response(heard).map(|()| None).map_err(aws_failure),
+            Expected::MskResponse => return aws::check_response(server_token).map(|()| None).map_err(aws_failure),
             Expected::Nothing | Expected::Acceptance => return Ok(None),
         };
+
         self.expected = expected;
         Ok(Some(next))
     }

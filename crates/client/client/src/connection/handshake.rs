@@ -1,7 +1,8 @@
-//! The first request on a connection: ApiVersions, in the newest version first, in the server's own where it is older.
+//! The ApiVersions handshake. The client tries its newest version first, and falls back to the version of an older
+//! server.
 //!
-//! A server that does not know the version answers UNSUPPORTED_VERSION in version 0 and says which it has. What comes from
-//! something that is no Kafka server is told apart by its first bytes.
+//! A server that does not support the version responds in version 0, with UNSUPPORTED_VERSION and its supported range.
+//! A peer that is not a Kafka server is recognized by its first bytes.
 
 use std::io;
 
@@ -14,38 +15,38 @@ use wire::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
 use super::dial::tls_failure;
 use super::error::ConnectFailure;
 
-/// How this client calls itself (KIP-511).
+/// The client software name (KIP-511).
 pub(super) const SOFTWARE_NAME: &str = "vltava-client";
 /// Version 5 adds only fields that this client does not send, and would cost a round trip with older servers.
 const NEWEST_VERSION: i16 = 4;
-/// A longer answer to ApiVersions is none.
-const MAX_ANSWER_BYTES: usize = 1 << 20;
-/// So much of what something else sent is shown.
+/// A larger frame is not accepted as an ApiVersions response.
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
+/// The number of bytes from a non-Kafka peer that an error message shows.
 const SHOWN_BYTES: usize = 32;
 
-/// Asks what the server speaks.
+/// Requests the API versions that the server supports.
 pub(super) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     client_id: &str,
     software_name: &'static str,
 ) -> Result<ApiVersionsResponse, ConnectFailure> {
     let newest = NEWEST_VERSION;
-    let frame = ask(stream, client_id, software_name, newest, 0).await?;
-    let version = if refused_version(&frame) { 0 } else { newest };
-    let mut answer = read(frame, version, 0)?;
-    if answer.error_code == ErrorCode::UnsupportedVersion.code() {
-        let served = answer.api_keys.iter().find(|row| row.api_key == ApiKey::ApiVersions.code());
+    let frame = request_versions(stream, client_id, software_name, newest, 0).await?;
+    let version = if is_unsupported_version(&frame) { 0 } else { newest };
+    let mut response = read(frame, version, 0)?;
+    if response.error_code == ErrorCode::UnsupportedVersion.code() {
+        let served = response.api_keys.iter().find(|row| row.api_key == ApiKey::ApiVersions.code());
         let version = served.map_or(0, |row| row.max_version.min(newest));
-        let frame = ask(stream, client_id, software_name, version, 1).await?;
-        answer = read(frame, version, 1)?;
+        let frame = request_versions(stream, client_id, software_name, version, 1).await?;
+        response = read(frame, version, 1)?;
     }
-    match ErrorCode::from_code(answer.error_code) {
-        ErrorCode::None => Ok(answer),
+    match ErrorCode::from_code(response.error_code) {
+        ErrorCode::None => Ok(response),
         code => Err(ConnectFailure::Handshake(code)),
     }
 }
 
-/// The question what a server speaks.
+/// An ApiVersions request with this client's software name and version.
 pub(crate) fn api_versions_request() -> ApiVersionsRequest {
     ApiVersionsRequest {
         client_software_name: SOFTWARE_NAME.into(),
@@ -54,7 +55,7 @@ pub(crate) fn api_versions_request() -> ApiVersionsRequest {
     }
 }
 
-async fn ask<S: AsyncRead + AsyncWrite + Unpin>(
+async fn request_versions<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     client_id: &str,
     software_name: &'static str,
@@ -68,7 +69,7 @@ async fn ask<S: AsyncRead + AsyncWrite + Unpin>(
         io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => {
             ConnectFailure::ClosedAtOnce
         }
-        // In TLS 1.3 a server refuses a certificate after the client believes that all is well.
+        // In TLS 1.3, the server rejects a client certificate only after the client has finished its handshake.
         _ => tls_failure(&error),
     };
     stream.write_all(&bytes).await.map_err(failed)?;
@@ -76,51 +77,55 @@ async fn ask<S: AsyncRead + AsyncWrite + Unpin>(
     receive(stream).await.map_err(failed)?
 }
 
-/// The answer's frame, or what was recognised instead of one.
+/// Reads the response frame, or identifies what the peer sent instead.
 async fn receive<S: AsyncRead + Unpin>(stream: &mut S) -> io::Result<Result<Bytes, ConnectFailure>> {
     let mut prefix = [0u8; LENGTH_SIZE];
     let mut have = 0;
     while have < LENGTH_SIZE {
         match stream.read(&mut prefix[have..]).await? {
             0 if have == 0 => return Ok(Err(ConnectFailure::ClosedAtOnce)),
-            0 => return Ok(Err(something_else(&prefix[..have]))),
+            0 => return Ok(Err(not_kafka(&prefix[..have]))),
             read => have += read,
         }
     }
+
     // A TLS record: alert (21) or handshake (22), then the major version 3.
     if matches!(prefix, [21 | 22, 3, ..]) {
         return Ok(Err(ConnectFailure::Tls));
     }
+
     let length = match frame_length(prefix) {
-        Ok(length @ 4..=MAX_ANSWER_BYTES) => length,
+        Ok(length @ 4..=MAX_RESPONSE_BYTES) => length,
         _ => {
             let mut seen = BytesMut::from(&prefix[..]);
             let mut more = [0u8; SHOWN_BYTES];
             let read = stream.read(&mut more).await.unwrap_or(0);
             seen.extend_from_slice(&more[..read]);
-            return Ok(Err(something_else(&seen)));
+            return Ok(Err(not_kafka(&seen)));
         }
     };
+
     let mut frame = BytesMut::zeroed(length);
     stream.read_exact(&mut frame).await?;
     Ok(Ok(frame.freeze()))
 }
 
-fn something_else(seen: &[u8]) -> ConnectFailure {
+fn not_kafka(seen: &[u8]) -> ConnectFailure {
     let shown = &seen[..seen.len().min(SHOWN_BYTES)];
     ConnectFailure::NotKafka(format!("\"{}\"", shown.escape_ascii()))
 }
 
-/// Does the answer say that the version is not known? Its body then has version 0; an error code comes first in all.
-fn refused_version(frame: &Bytes) -> bool {
+/// Whether the response is UNSUPPORTED_VERSION, and so encoded in version 0. The error code comes first in all
+/// versions.
+fn is_unsupported_version(frame: &Bytes) -> bool {
     frame.get(4..6) == Some(&ErrorCode::UnsupportedVersion.code().to_be_bytes())
 }
 
 fn read(frame: Bytes, version: i16, correlation: i32) -> Result<ApiVersionsResponse, ConnectFailure> {
     let decoded = decode_response::<ApiVersionsResponse>(frame.clone(), ApiKey::ApiVersions, version);
     match decoded {
-        Ok((got, answer)) if got == correlation => Ok(answer),
-        _ => Err(something_else(&frame)),
+        Ok((got, response)) if got == correlation => Ok(response),
+        _ => Err(not_kafka(&frame)),
     }
 }
 
@@ -131,8 +136,8 @@ mod tests {
     use wire::api_versions_response::ApiKey as Row;
     use wire::frame::{decode_request_header, response_frame};
 
-    /// A server that answers what a function says to each request; `None` closes.
-    async fn against(mut answer: impl FnMut(i16) -> Option<Bytes>) -> Result<Versions, ConnectFailure> {
+    /// Runs the handshake against a mock server that responds with the function's result. `None` closes the connection.
+    async fn handshake_with(mut respond: impl FnMut(i16) -> Option<Bytes>) -> Result<Versions, ConnectFailure> {
         let (mut ours, mut theirs) = tokio::io::duplex(1 << 16);
         let server = async move {
             while let Ok(length) = theirs.read_i32().await {
@@ -140,15 +145,17 @@ mod tests {
                 theirs.read_exact(&mut frame).await.expect("a whole frame");
                 let (api, header, _) = decode_request_header(frame.freeze()).expect("a header");
                 assert_eq!(api, ApiKey::ApiVersions);
-                match answer(header.request_api_version) {
+                match respond(header.request_api_version) {
                     Some(bytes) => theirs.write_all(&bytes).await.expect("open"),
                     None => return,
                 }
             }
         };
+
         let (versions, ()) = tokio::join!(
             async {
-                let versions = handshake(&mut ours, "test", SOFTWARE_NAME).await.map(|answer| Versions::new(&answer));
+                let versions =
+                    handshake(&mut ours, "test", SOFTWARE_NAME).await.map(|response| Versions::new(&response));
                 drop(ours);
                 versions
             },
@@ -157,7 +164,7 @@ mod tests {
         versions
     }
 
-    fn answer(correlation: i32, version: i16, code: ErrorCode) -> Bytes {
+    fn encoded_response(correlation: i32, version: i16, code: ErrorCode) -> Bytes {
         let row = Row { api_key: ApiKey::ApiVersions.code(), min_version: 0, max_version: 2, ..Row::default() };
         let response =
             ApiVersionsResponse { error_code: code.code(), api_keys: vec![row], ..ApiVersionsResponse::default() };
@@ -166,29 +173,30 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_version_of_an_older_server_is_taken_at_the_second_attempt() {
-        let mut asked = Vec::new();
-        let versions = against(|version| {
-            asked.push(version);
+    async fn handshake_falls_back_to_the_version_of_an_older_server() {
+        let mut requested = Vec::new();
+        let versions = handshake_with(|version| {
+            requested.push(version);
             Some(match version {
-                2 => answer(1, 2, ErrorCode::None),
-                _ => answer(0, 0, ErrorCode::UnsupportedVersion),
+                2 => encoded_response(1, 2, ErrorCode::None),
+                _ => encoded_response(0, 0, ErrorCode::UnsupportedVersion),
             })
         });
         assert_eq!(versions.await.expect("agreed").served(ApiKey::ApiVersions), Some((0, 2)));
-        assert_eq!(asked, [NEWEST_VERSION, 2]);
+        assert_eq!(requested, [NEWEST_VERSION, 2]);
     }
 
     #[tokio::test]
-    async fn what_is_no_kafka_server_is_recognised() {
-        let http = against(|_| Some(Bytes::from_static(b"HTTP/1.1 400 Bad Request\r\n\r\n"))).await;
+    async fn non_kafka_peers_are_recognized() {
+        let http = handshake_with(|_| Some(Bytes::from_static(b"HTTP/1.1 400 Bad Request\r\n\r\n"))).await;
         assert!(matches!(http, Err(ConnectFailure::NotKafka(seen)) if seen.starts_with("\"HTTP/1.1 400")));
-        let alert = against(|_| Some(Bytes::from_static(&[21, 3, 3, 0, 2, 2, 80]))).await;
+        let alert = handshake_with(|_| Some(Bytes::from_static(&[21, 3, 3, 0, 2, 2, 80]))).await;
         assert!(matches!(alert, Err(ConnectFailure::Tls)));
-        assert!(matches!(against(|_| None).await, Err(ConnectFailure::ClosedAtOnce)));
-        let echo = against(|_| Some(Bytes::from_static(b"\0\0\0\x08\0\0\0\x63\0\0\0\0"))).await;
+        assert!(matches!(handshake_with(|_| None).await, Err(ConnectFailure::ClosedAtOnce)));
+        let echo = handshake_with(|_| Some(Bytes::from_static(b"\0\0\0\x08\0\0\0\x63\0\0\0\0"))).await;
         assert!(matches!(echo, Err(ConnectFailure::NotKafka(_))));
-        let refused = against(|version| Some(answer(0, version, ErrorCode::ClusterAuthorizationFailed))).await;
+        let refused =
+            handshake_with(|version| Some(encoded_response(0, version, ErrorCode::ClusterAuthorizationFailed))).await;
         assert!(matches!(refused, Err(ConnectFailure::Handshake(ErrorCode::ClusterAuthorizationFailed))));
     }
 }

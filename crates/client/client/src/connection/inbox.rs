@@ -1,4 +1,4 @@
-//! Bytes from the socket, cut into frames that share the buffer they were read into.
+//! The receive buffer of a connection. It is split into frames without copying.
 
 use std::io;
 use std::sync::Arc;
@@ -9,51 +9,53 @@ use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use wire::frame::{LENGTH_SIZE, frame_length};
 
-/// Room that a read is given at least.
+/// The minimum size by which the buffer grows.
 const READ_BYTES: usize = 64 * 1024;
-/// For a frame that is announced, so much room is made before its bytes have come; beyond that it grows as they do.
+/// Up to this size, a frame's declared length is allocated in advance. Beyond it, the buffer grows as bytes arrive.
 const TRUSTED_FRAME_BYTES: usize = 4 * 1024 * 1024;
-/// A buffer that is longer does not wait until it can be used again.
+/// A larger buffer is not kept for reuse.
 const KEPT_BYTES: usize = 4 * 1024 * 1024;
-/// The longest frame that is taken. Kafka's own limit on what a broker may send is that of the length field.
+/// The maximum frame size. Kafka limits a response only by the range of its length field.
 pub(super) const MAX_FRAME_BYTES: usize = 1 << 30;
 
-/// Why the bytes are no frames.
+/// An invalid frame length.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct BadFrame(pub(super) String);
 
-/// What has been received and not yet been given out.
+/// The received bytes that have not been returned as frames yet.
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
     buffer: BytesMut,
-    /// What the buffer could hold before frames were taken from it.
-    room: usize,
-    /// The buffer before it: it is used again when nobody has its frames any more. Two that take turns spare a reader the pages of a
-    /// new one for every answer.
+    /// The buffer's capacity before frames were split off.
+    full_capacity: usize,
+    /// The previous buffer, which is reused once its frames are dropped. Alternating between two buffers avoids the
+    /// page faults of a new allocation for each response.
     previous: BytesMut,
     /// Once set, a buffer above [`READ_BYTES`] is freed with its frames instead of being used again.
     pub(super) frees_buffers: Arc<AtomicBool>,
 }
 
 impl Inbox {
-    /// Reads what has arrived; 0 is the end of the stream.
+    /// Reads the available bytes. Returns 0 at the end of the stream.
     pub(super) fn poll_fill<S: AsyncRead + Unpin>(
         &mut self,
         stream: &mut S,
         context: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
-        self.make_room();
+        self.reserve_for_read();
         // `poll_read_buf` of tokio-util in safe code: the stream's future lives for this poll only.
         let read = std::pin::pin!(stream.read_buf(&mut self.buffer));
         read.poll(context)
     }
 
-    /// Makes room for the rest of the frame that has begun, as far as what has come justifies it.
-    fn make_room(&mut self) {
-        if self.buffer.is_empty() && self.room > self.kept_bytes() {
-            // One long answer must not cost a quiet connection its size for good.
-            (self.buffer, self.room) = (BytesMut::new(), 0);
+    /// Reserves capacity for the rest of the current frame, limited by `TRUSTED_FRAME_BYTES` and the bytes received.
+    fn reserve_for_read(&mut self) {
+        if self.buffer.is_empty() && self.full_capacity > self.kept_bytes() {
+            // Release a large buffer, so that an idle connection does not keep it after one large response.
+            self.buffer = BytesMut::new();
+            self.full_capacity = 0;
         }
+
         let announced = self.announced().unwrap_or(0);
         let trusted = announced.min(TRUSTED_FRAME_BYTES.max(2 * self.buffer.len()));
         let wanted = trusted.saturating_sub(self.buffer.len()).max(READ_BYTES / 2);
@@ -61,20 +63,21 @@ impl Inbox {
         if self.buffer.capacity() - self.buffer.len() >= wanted || self.buffer.try_reclaim(more) {
             return;
         }
-        // As long as nobody else has a part of it, it can grow where it is.
-        if self.buffer.capacity() == self.room {
+
+        // If no frame was split off, the buffer can grow in place.
+        if self.buffer.capacity() == self.full_capacity {
             self.buffer.reserve(more);
         } else {
             self.change_buffers(more);
         }
-        self.room = self.buffer.capacity();
+        self.full_capacity = self.buffer.capacity();
     }
 
     fn kept_bytes(&self) -> usize {
         if self.frees_buffers.load(Ordering::Relaxed) { READ_BYTES } else { KEPT_BYTES }
     }
 
-    /// Goes on in the buffer before this one, or in a new one where that is still in use.
+    /// Switches to the previous buffer, or to a new one if that is still in use.
     fn change_buffers(&mut self, more: usize) {
         let needed = self.buffer.len() + more;
         let mut next = std::mem::take(&mut self.previous);
@@ -83,19 +86,19 @@ impl Inbox {
         }
         next.extend_from_slice(&self.buffer);
         let mut full = std::mem::replace(&mut self.buffer, next);
-        if self.room <= self.kept_bytes() {
+        if self.full_capacity <= self.kept_bytes() {
             full.clear();
             self.previous = full;
         }
     }
 
-    /// Bytes of the frame at the front, its length included.
+    /// The declared size of the first frame, including its length prefix.
     fn announced(&self) -> Option<usize> {
         let prefix = self.buffer.first_chunk::<LENGTH_SIZE>()?;
         frame_length(*prefix).ok().map(|length| length.saturating_add(LENGTH_SIZE))
     }
 
-    /// The next whole frame, without its length.
+    /// Returns the next complete frame, without its length prefix.
     pub(super) fn next_frame(&mut self) -> Result<Option<Bytes>, BadFrame> {
         let Some(prefix) = self.buffer.first_chunk::<LENGTH_SIZE>() else {
             return Ok(None);
@@ -132,41 +135,41 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn two_buffers_take_turns_while_frames_are_in_use() {
+    async fn two_buffers_alternate_while_frames_are_in_use() {
         let mut inbox = Inbox::default();
         let mut before = receive(&mut inbox, LENGTH).await;
         let mut last = receive(&mut inbox, LENGTH).await;
         let mut others = Vec::new();
         for _ in 0..10 {
-            let place = before.as_ptr();
+            let address = before.as_ptr();
             drop(before);
-            // Whatever was given back to the allocator goes to others first.
+            // Claim any freed memory, so that the same address proves reuse by the inbox.
             others.push(vec![0u8; LENGTH + LENGTH_SIZE]);
             let next = receive(&mut inbox, LENGTH).await;
-            assert_eq!(next.as_ptr(), place);
+            assert_eq!(next.as_ptr(), address);
             assert!(last.iter().chain(&next).all(|byte| *byte == 7));
             before = std::mem::replace(&mut last, next);
         }
     }
 
     #[tokio::test]
-    async fn inbox_that_frees_buffers_has_no_part_in_a_large_frame() {
+    async fn inbox_that_frees_buffers_keeps_no_reference_to_a_large_frame() {
         let mut inbox = Inbox::default();
         inbox.frees_buffers.store(true, Ordering::Relaxed);
         for _ in 0..3 {
             let frame = receive(&mut inbox, LENGTH).await;
-            inbox.make_room();
+            inbox.reserve_for_read();
             assert!(frame.is_unique());
         }
     }
 
     #[tokio::test]
-    async fn the_buffer_of_a_long_answer_goes_with_it() {
+    async fn buffer_of_a_large_response_is_released() {
         let mut inbox = Inbox::default();
         for length in [2 * KEPT_BYTES, LENGTH] {
             drop(receive(&mut inbox, length).await);
-            // It waits for what comes next.
-            inbox.make_room();
+            // Prepare for the next read, as an idle connection does.
+            inbox.reserve_for_read();
             let kept = inbox.buffer.capacity() + inbox.previous.capacity();
             assert!((READ_BYTES / 2..KEPT_BYTES).contains(&kept), "{kept} bytes after {length}");
         }

@@ -1,7 +1,7 @@
-//! One connection: requests go in, answers come out in the same order, many at once.
+//! One connection with pipelined requests. Responses arrive in request order.
 //!
-//! [`Connection`] is the handle: cheap to clone, encodes in the caller's task. `task.rs` is the one task that owns the
-//! socket. A connection ends with its first error; whoever waits then hears why, and `cluster/broker.rs` makes a new one.
+//! [`Connection`] is a cheaply cloned handle that encodes requests in the caller's task. The task in `task.rs` owns the
+//! socket. The first error closes the connection and fails all pending requests; `cluster/broker.rs` then reconnects.
 
 mod authenticate;
 mod dial;
@@ -38,19 +38,19 @@ pub use versions::Features;
 pub(crate) use versions::Versions;
 
 use crate::config::ClientConfig;
-use patience::Patience;
+use patience::Throttle;
 use renewal::Renewal;
 use silence::Silence;
 use task::{Command, Limits, Task};
 use traffic::OpenConnection;
 
-/// Requests that may wait for the task; senders wait beyond that.
+/// The capacity of the request queue. Callers wait when it is full.
 const QUEUE: usize = 256;
 
-/// Who is at the other end.
+/// The server at the other end of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Peer {
-    /// The node's id; `None` for an address of which no more is known yet.
+    /// The node id, or `None` for a bootstrap address.
     pub(crate) node: Option<i32>,
     /// `host:port`.
     pub(crate) address: String,
@@ -65,23 +65,23 @@ impl fmt::Display for Peer {
     }
 }
 
-/// An answer's frame, or why there is none.
+/// A response frame, or the request's error.
 pub(crate) type Outcome = Result<Bytes, RequestError>;
 
-/// Where an answer goes.
+/// The destination of a response.
 #[derive(Debug)]
 pub(crate) enum Reply {
-    /// To the one who waits for it.
+    /// A caller that waits for this one response.
     One(oneshot::Sender<Outcome>),
-    /// To somebody who waits for many and told them apart by a number.
+    /// A channel that receives many responses, each identified by its tag.
     Tagged(u64, mpsc::UnboundedSender<(u64, Outcome)>),
-    /// There is none: a produce request without acknowledgement. The channel hears when it has been sent.
+    /// No response is expected (Produce with `acks=0`). The channel is notified when the request has been written.
     Unanswered(u64, mpsc::UnboundedSender<(u64, Outcome)>),
 }
 
 impl Reply {
     fn send(self, outcome: Outcome) {
-        // Whoever has stopped waiting does not need the answer.
+        // The caller may have stopped waiting.
         match self {
             Reply::One(sender) => drop(sender.send(outcome)),
             Reply::Tagged(tag, sender) | Reply::Unanswered(tag, sender) => drop(sender.send((tag, outcome))),
@@ -89,7 +89,7 @@ impl Reply {
     }
 }
 
-/// A connection to a server that has said what it speaks.
+/// A connection that has completed the ApiVersions handshake.
 #[derive(Clone, Debug)]
 pub(crate) struct Connection(Arc<Shared>);
 
@@ -102,7 +102,7 @@ struct Shared {
     commands: mpsc::Sender<Command>,
     next_correlation: AtomicI32,
     in_flight: Arc<AtomicUsize>,
-    patience: Arc<Patience>,
+    throttle: Arc<Throttle>,
     frees_buffers: Arc<AtomicBool>,
 }
 
@@ -118,15 +118,16 @@ impl Connection {
     ) -> Connection {
         let (commands, received) = mpsc::channel(QUEUE);
         let in_flight = Arc::new(AtomicUsize::new(0));
-        let patience = Arc::new(Patience::new());
+        let throttle = Arc::new(Throttle::new());
         let limits = Limits {
             idle: config.connections_max_idle,
             renewal,
-            has_login: config.security_protocol.has_sasl(),
+            has_sasl: config.security_protocol.has_sasl(),
             silence: failover.map(Silence::new),
         };
+
         let open = OpenConnection::new(traffic);
-        let task = Task::new(stream, peer.clone(), received, in_flight.clone(), patience.clone(), limits, open);
+        let task = Task::new(stream, peer.clone(), received, in_flight.clone(), throttle.clone(), limits, open);
         let frees_buffers = task.frees_buffers();
         tokio::spawn(task.run());
         Connection(Arc::new(Shared {
@@ -135,10 +136,10 @@ impl Connection {
             client_id: config.client_id.clone(),
             request_timeout: config.request_timeout,
             commands,
-            // 0 and 1 were the handshake's; those of an authentication were all answered.
+            // The handshake used ids 0 and 1. SASL's ids can be reused, because its responses have all arrived.
             next_correlation: AtomicI32::new(2),
             in_flight,
-            patience,
+            throttle,
             frees_buffers,
         }))
     }
@@ -148,27 +149,27 @@ impl Connection {
         self.0.frees_buffers.store(true, Ordering::Relaxed);
     }
 
-    /// Who is at the other end.
+    /// The server at the other end.
     pub(crate) fn peer(&self) -> &Peer {
         &self.0.peer
     }
 
-    /// What the server speaks.
+    /// The API versions that the server supports.
     pub(crate) fn versions(&self) -> &Versions {
         &self.0.versions
     }
 
-    /// Has it ended?
+    /// Whether the connection has stopped accepting requests.
     pub(crate) fn is_closed(&self) -> bool {
         self.0.commands.is_closed()
     }
 
-    /// How many requests wait for their answers.
+    /// The number of requests that await a response.
     pub(crate) fn in_flight(&self) -> usize {
         self.0.in_flight.load(Ordering::Relaxed)
     }
 
-    /// The newest version of a request that both sides have.
+    /// The newest version of a request, up to `at_most`, that both sides support.
     pub(crate) fn version<R: Request>(&self, at_most: i16) -> Result<i16, RequestError> {
         self.0.versions.pick::<R>(at_most).ok_or_else(|| RequestError::Unsupported {
             api: R::API,
@@ -180,12 +181,12 @@ impl Connection {
         })
     }
 
-    /// Sends a request in the newest common version and waits for its answer, for the configured time.
+    /// Sends a request in the newest common version, and waits up to `request.timeout.ms` for the response.
     pub(crate) async fn ask<R: Request>(&self, request: &R) -> Result<R::Response, RequestError> {
         self.ask_within(request, self.0.request_timeout).await
     }
 
-    /// The same with another limit on the time: some requests are meant to wait.
+    /// Like `ask`, with a custom timeout for requests that the server may delay.
     pub(crate) async fn ask_within<R: Request>(
         &self,
         request: &R,
@@ -195,7 +196,7 @@ impl Connection {
         self.ask_version(version, request, timeout).await
     }
 
-    /// The same in a version that the caller has chosen.
+    /// Like `ask_within`, in a version that the caller has chosen.
     pub(crate) async fn ask_version<R: Request>(
         &self,
         version: i16,
@@ -208,7 +209,7 @@ impl Connection {
         self.read::<R>(version, frame)
     }
 
-    /// Sends a request; the answer goes where `reply` says. Returns when it is in the queue: those before it leave first.
+    /// Queues a request, whose response goes to `reply`. Requests are sent in queue order.
     pub(crate) async fn send<R: Request>(
         &self,
         version: i16,
@@ -220,7 +221,7 @@ impl Connection {
         self.0.commands.send(command).await.map_err(|_| self.disconnected(R::API, "it was closed"))
     }
 
-    /// The same without waiting for room in the queue: for those who have few requests under way.
+    /// Like `send`, but fails if the queue is full. It suits callers with few requests in flight.
     pub(crate) fn try_send<R: Request>(
         &self,
         version: i16,
@@ -251,10 +252,10 @@ impl Connection {
         Ok(Command { api: R::API, correlation, frame, timeout, deadline, reply })
     }
 
-    /// Reads an answer.
+    /// Decodes a response and records its throttle time.
     pub(crate) fn read<R: Request>(&self, version: i16, frame: Bytes) -> Result<R::Response, RequestError> {
         let decoded = wire::frame::decode_response::<R::Response>(frame, R::API, version);
-        let decoded = decoded.inspect(|(_, response)| self.0.patience.told(response.throttle_time_ms()));
+        let decoded = decoded.inspect(|(_, response)| self.0.throttle.record(response.throttle_time_ms()));
         decoded.map(|(_, response)| response).map_err(|error| RequestError::Malformed {
             api: R::API,
             peer: self.peer().to_string(),

@@ -1,4 +1,4 @@
-//! Encoded requests on their way to the socket: many of them leave in one vectored write.
+//! The send queue of a connection. One vectored write sends many encoded requests.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -9,10 +9,10 @@ use bytes::{Buf, Bytes};
 use tokio::io::AsyncWrite;
 use wire::{Encoded, Piece};
 
-/// Slices that go into one write; more wait for the next.
+/// The maximum number of slices in one write.
 const SLICES: usize = 64;
 
-/// What is to be sent, in order.
+/// The unsent bytes, in order.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     pieces: VecDeque<Bytes>,
@@ -27,7 +27,7 @@ impl Outbox {
         }));
     }
 
-    /// Sends until everything is gone or the socket is full.
+    /// Writes until the queue is empty or the socket is full.
     pub(super) fn poll_flush<S: AsyncWrite + Unpin>(
         &mut self,
         stream: &mut S,
@@ -45,7 +45,7 @@ impl Outbox {
             }
             self.advance(written);
         }
-        // TLS takes more than the socket does, and keeps the rest.
+        // TLS buffers the bytes that the socket did not accept.
         Pin::new(stream).poll_flush(context)
     }
 

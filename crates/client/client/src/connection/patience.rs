@@ -1,33 +1,34 @@
-//! `Patience`: a server that has told the client to pause reads nothing until the pause is over, so nothing is late before (KIP-219).
+//! Extends request deadlines by the broker's throttle time (KIP-219).
 //!
-//! What is sent meanwhile waits in the socket: the client needs no pause of its own.
+//! A broker reads nothing from a throttled connection, so no response is late until the throttle time ends. The client
+//! does not delay requests itself: they wait in the socket.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Until when the server of a connection does not listen.
+/// The time until which the server throttles a connection.
 #[derive(Debug)]
-pub(super) struct Patience {
+pub(super) struct Throttle {
     began: Instant,
     until_ms: AtomicU64,
 }
 
-impl Patience {
-    pub(super) fn new() -> Patience {
-        Patience { began: Instant::now(), until_ms: AtomicU64::new(0) }
+impl Throttle {
+    pub(super) fn new() -> Throttle {
+        Throttle { began: Instant::now(), until_ms: AtomicU64::new(0) }
     }
 
-    /// An answer says how long the server will not listen.
-    pub(super) fn told(&self, throttle_time_ms: i32) {
-        if let Ok(pause_ms @ 1..) = u64::try_from(throttle_time_ms) {
+    /// Records the throttle time of a response.
+    pub(super) fn record(&self, throttle_time_ms: i32) {
+        if let Ok(throttle_ms @ 1..) = u64::try_from(throttle_time_ms) {
             let now_ms = self.began.elapsed().as_millis() as u64;
-            self.until_ms.fetch_max(now_ms + pause_ms, Ordering::Relaxed);
+            self.until_ms.fetch_max(now_ms + throttle_ms, Ordering::Relaxed);
         }
     }
 
-    /// When an answer is late that has so much time and was to come by `deadline`.
+    /// Returns `deadline`, or `timeout` after the end of the throttle time if that is later.
     pub(super) fn extend(&self, deadline: Instant, timeout: Duration) -> Instant {
         match self.until_ms.load(Ordering::Relaxed) {
             0 => deadline,

@@ -1,12 +1,13 @@
-//! `Renewal`: before a session ends the client authenticates again, on the same connection (KIP-368).
+//! SASL re-authentication on the same connection, before the session expires (KIP-368).
 //!
 //! ```text
-//!  requests ─▶ 85 % of the session ─▶ a token, where one is needed ─▶ SaslHandshake, SaslAuthenticate ─▶ requests
-//!                                          (requests go on)               (requests wait)
+//!  requests ─▶ 85 % of the session ─▶ fetch a token, if needed ─▶ SaslHandshake, SaslAuthenticate ─▶ requests
+//!                                       (requests continue)              (requests wait)
 //! ```
 //!
-//! Answers to earlier requests come in between: answers keep their order. A connection that nobody has used in a session is let go instead, and so is
-//! one whose renewal fails: whoever comes next makes a new one and hears why.
+//! Responses to earlier requests still arrive in order during the exchange. A connection that was unused for a whole
+//! session is closed instead, and so is one whose re-authentication fails. The next caller then opens a new connection
+//! and gets the error from that attempt.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use tokio::time::{Instant, Sleep};
 use wire::Request;
 use wire::frame::{decode_response, request_frame};
 
-use super::authenticate::{Ask, authenticate};
+use super::authenticate::{SaslTransport, authenticate};
 use super::error::ConnectFailure;
 use super::task::Command;
 use super::{Reply, RequestError, Versions};
@@ -29,7 +30,7 @@ const USED_LIFETIME: f64 = 0.85;
 /// Brokers reject a re-authentication that follows the previous one sooner.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What renews the session of a connection.
+/// Re-authenticates one connection.
 pub(super) struct Renewal {
     login: Arc<Login>,
     address: String,
@@ -46,22 +47,22 @@ pub(super) struct Renewal {
 struct Work {
     exchange: Pin<Box<dyn Future<Output = Result<Option<Duration>, ConnectFailure>> + Send>>,
     requests: mpsc::Receiver<Command>,
-    /// Nothing else may be sent any more.
+    /// Whether the exchange has begun, so that other requests must wait.
     has_begun: bool,
 }
 
 /// What the connection must do.
 pub(super) enum Event {
-    /// Send this.
+    /// Send this SASL request.
     Send(Command),
-    /// The session begins anew; it may have no end now.
+    /// A new session has begun, with this lifetime if it expires.
     Renewed(Option<Duration>),
-    /// Take no more requests.
+    /// Stop accepting requests.
     Retire,
 }
 
 impl Renewal {
-    /// For a session that lasts so long from now on.
+    /// Schedules the re-authentication of a session that expires after `lifetime`.
     pub(super) fn new(
         login: Arc<Login>,
         address: &str,
@@ -82,7 +83,7 @@ impl Renewal {
         }
     }
 
-    /// May nothing but what this sends be sent now?
+    /// Whether only the requests of the SASL exchange may be sent now.
     pub(super) fn is_exchanging(&self) -> bool {
         self.work.as_ref().is_some_and(|work| work.has_begun)
     }
@@ -109,6 +110,7 @@ impl Renewal {
             self.begin();
             return self.poll(context, last_use);
         };
+
         if let Poll::Ready(outcome) = work.exchange.as_mut().poll(context) {
             self.work = None;
             return Poll::Ready(match outcome {
@@ -125,6 +127,7 @@ impl Renewal {
                 }
             });
         }
+
         match work.requests.poll_recv(context) {
             Poll::Ready(Some(command)) => {
                 work.has_begun = true;
@@ -136,45 +139,51 @@ impl Renewal {
 
     fn begin(&mut self) {
         let (sender, requests) = mpsc::channel(1);
-        let (login, versions) = (self.login.clone(), self.versions.clone());
+        let login = self.login.clone();
+        let versions = self.versions.clone();
         let address = self.address.clone();
-        let mut asker = Asker { client_id: self.client_id.clone(), timeout: self.timeout, requests: sender };
+
+        let mut transport =
+            TaskTransport { client_id: self.client_id.clone(), timeout: self.timeout, requests: sender };
         // A token that was about to expire gets a session shorter than `MIN_INTERVAL`. A new connection would lose the
         // share session, so the renewal waits.
         let earliest = self.is_lazy.then(|| self.since + MIN_INTERVAL);
+
         let exchange = Box::pin(async move {
             if let Some(earliest) = earliest {
                 tokio::time::sleep_until(earliest).await;
             }
             let exchange = login.begin(&address).await?;
-            authenticate(&mut asker, &versions, exchange).await
+            authenticate(&mut transport, &versions, exchange).await
         });
         self.work = Some(Work { exchange, requests, has_begun: self.is_lazy });
     }
 }
 
-/// Asks through the task that owns the connection.
-struct Asker {
+/// Sends SASL requests through the task that owns the connection.
+struct TaskTransport {
     client_id: String,
     timeout: Duration,
     requests: mpsc::Sender<Command>,
 }
 
-impl Ask for Asker {
+impl SaslTransport for TaskTransport {
     async fn ask<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response, ConnectFailure> {
-        // Answers are told apart by their order; the number only has to come back.
+        // Responses are matched by their order, so the correlation id need not be unique.
         const CORRELATION: i32 = i32::MAX;
         let failed = |error: RequestError| ConnectFailure::Unreachable(error.to_string());
         let frame = request_frame(CORRELATION, Some(&self.client_id), version, request)
             .map_err(|error| ConnectFailure::Unreachable(error.to_string()))?;
-        let (sender, answer) = oneshot::channel();
-        let (timeout, deadline) = (self.timeout, Instant::now() + self.timeout);
+        let (sender, response) = oneshot::channel();
+        let timeout = self.timeout;
+        let deadline = Instant::now() + self.timeout;
+
         let command =
             Command { api: R::API, correlation: CORRELATION, frame, timeout, deadline, reply: Reply::One(sender) };
-        // An error means that the connection has ended; then there is no answer either.
+        // An error means that the connection has closed, which the next line reports.
         let _ = self.requests.send(command).await;
-        let frame = answer.await.map_err(|_| ConnectFailure::ClosedAtOnce)?.map_err(failed)?;
+        let frame = response.await.map_err(|_| ConnectFailure::ClosedAtOnce)?.map_err(failed)?;
         let decoded = decode_response::<R::Response>(frame, R::API, version);
-        decoded.map(|(_, answer)| answer).map_err(|error| ConnectFailure::NotKafka(error.to_string()))
+        decoded.map(|(_, response)| response).map_err(|error| ConnectFailure::NotKafka(error.to_string()))
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::patience::Patience;
+use super::patience::Throttle;
 use crate::together::Boxed;
 
 /// A response is late after this time. It exceeds the default `fetch.max.wait.ms`, so an idle fetch causes no check.
@@ -16,13 +16,13 @@ pub(crate) const LATE_AFTER: Duration = Duration::from_millis(700);
 /// The reason in the errors of an abandoned connection.
 pub(super) const REPLACED: &str = "it does not respond, and other nodes have taken over";
 
-/// Decides whether waiting for a server is still of use.
+/// Detects that the cluster has replaced an unresponsive server.
 pub(crate) trait FailoverCheck: Debug + Send + Sync {
-    /// Completes if the cluster has replaced the server, which has sent nothing `since` then.
+    /// Completes if the cluster has replaced the server. `since` is the start of the server's silence.
     fn replaced(&self, since: Instant, is_connected: bool) -> Boxed<'static, ()>;
 }
 
-/// The silence of one connection.
+/// Tracks how long a connection has waited without receiving any bytes.
 pub(super) struct Silence {
     check: Arc<dyn FailoverCheck>,
     since: Option<Instant>,
@@ -43,7 +43,7 @@ impl Silence {
     }
 
     /// Polled while requests are in flight. Ready if they should be abandoned. A throttle time is not silence.
-    pub(super) fn poll_replaced(&mut self, context: &mut Context<'_>, throttle: &Patience) -> Poll<()> {
+    pub(super) fn poll_replaced(&mut self, context: &mut Context<'_>, throttle: &Throttle) -> Poll<()> {
         let since = *self.since.get_or_insert_with(Instant::now);
         loop {
             if let Some(running) = &mut self.running {

@@ -4,9 +4,9 @@
 //!  queue ──▶ outbox ──writev──▶ socket ──read──▶ inbox ──▶ in flight (front first) ──▶ reply
 //! ```
 //!
-//! One poll takes everything that is there: all queued requests leave in one write, all whole frames are answered. The timer is
-//! the earliest deadline among the requests in flight and is looked at again only when it rings. An answer in the wrong
-//! order, one that is late, or a closed socket ends the connection: what comes afterwards could not be trusted.
+//! Each poll writes all queued requests together and delivers all complete responses. One timer tracks the earliest
+//! deadline of the in-flight requests, and is recomputed only when it fires. An out-of-order response, a timeout or a
+//! closed socket ends the connection, because later responses could not be trusted.
 
 use std::collections::VecDeque;
 use std::io;
@@ -24,16 +24,16 @@ use wire::{ApiKey, Encoded};
 
 use super::inbox::Inbox;
 use super::outbox::Outbox;
-use super::patience::Patience;
+use super::patience::Throttle;
 use super::renewal::{Event, Renewal};
 use super::silence::{REPLACED, Silence};
 use super::traffic::OpenConnection;
 use super::{Peer, Reply, RequestError};
 
-/// Requests that may wait for their answers on one connection; more stay in the queue.
+/// The limit on in-flight requests per connection. Further requests stay in the queue.
 const MAX_IN_FLIGHT: usize = 1_024;
 
-/// A request on its way.
+/// An encoded request in the queue.
 #[derive(Debug)]
 pub(super) struct Command {
     pub(super) api: ApiKey,
@@ -55,11 +55,11 @@ struct Waiting {
 
 /// Why a connection ended.
 enum Ending {
-    /// Nobody has it any more, or nobody has used it for long.
+    /// All handles were dropped, or the connection was idle for too long.
     Unused,
-    /// The other side closed it, or the system says why it broke.
+    /// The server closed it, or an I/O or protocol error occurred.
     Broken(String),
-    /// A request was not answered in time.
+    /// A request timed out.
     Late,
     /// The server is silent, and the cluster has replaced it.
     Replaced,
@@ -72,36 +72,37 @@ pub(super) struct Task<S> {
     outbox: Outbox,
     inbox: Inbox,
     waiting: VecDeque<Waiting>,
-    /// Requests that get no answer, until the socket has taken them.
+    /// Requests that expect no response, kept until they are written to the socket.
     unsent: Vec<Waiting>,
     in_flight: Arc<AtomicUsize>,
-    patience: Arc<Patience>,
-    /// Rings at the earliest deadline, or when the connection has been idle for long.
+    throttle: Arc<Throttle>,
+    /// Fires at the earliest request deadline, or at the idle timeout.
     timer: Pin<Box<Sleep>>,
     max_idle: Duration,
-    /// Where the session has an end.
+    /// Set if the SASL session expires.
     renewal: Option<Renewal>,
     /// A request that waits for the renewal.
     held: Option<Command>,
     last_use: Instant,
-    /// Has nothing been answered, on a connection without a login? Ports that expect one greet everybody and close it then.
-    is_unheard: bool,
+    /// True until the first response on a connection without SASL. A SASL listener responds to ApiVersions, and closes
+    /// the connection on the next request.
+    may_need_sasl: bool,
     silence: Option<Silence>,
     open: OpenConnection,
 }
 
-/// What is said of such a connection.
-pub(super) const EXPECTS_LOGIN: &str =
+/// The hint that is appended to the error if a connection without SASL closes before its first response.
+pub(super) const SASL_HINT: &str =
     "; the listener may require SASL: set `security.protocol` to SASL_PLAINTEXT or SASL_SSL";
 
-/// What a connection lives by.
+/// The settings that control a connection's lifetime.
 pub(super) struct Limits {
-    /// It lives so long without a request.
+    /// The idle timeout (`connections.max.idle.ms`).
     pub(super) idle: Duration,
-    /// Where the session has an end.
+    /// Set if the SASL session expires.
     pub(super) renewal: Option<Renewal>,
-    /// Somebody has logged in on it.
-    pub(super) has_login: bool,
+    /// Whether the connection uses SASL.
+    pub(super) has_sasl: bool,
     /// Ends it early after a failover.
     pub(super) silence: Option<Silence>,
 }
@@ -112,7 +113,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
         peer: Peer,
         commands: mpsc::Receiver<Command>,
         in_flight: Arc<AtomicUsize>,
-        patience: Arc<Patience>,
+        throttle: Arc<Throttle>,
         limits: Limits,
         open: OpenConnection,
     ) -> Task<S> {
@@ -125,13 +126,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
             waiting: VecDeque::new(),
             unsent: Vec::new(),
             in_flight,
-            patience,
+            throttle,
             timer: Box::pin(tokio::time::sleep(limits.idle)),
             max_idle: limits.idle,
             renewal: limits.renewal,
             held: None,
             last_use: Instant::now(),
-            is_unheard: !limits.has_login,
+            may_need_sasl: !limits.has_sasl,
             silence: limits.silence,
             open,
         }
@@ -177,12 +178,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
                     Poll::Pending => break,
                 }
             }
+
             progress |= self.renew(context);
             match self.outbox.poll_flush(&mut self.stream, context) {
                 Poll::Ready(Ok(())) => self.unsent.drain(..).for_each(|sent| sent.reply.send(Ok(Bytes::new()))),
                 Poll::Ready(Err(error)) => return Poll::Ready(Ending::Broken(error.to_string())),
                 Poll::Pending => {}
             }
+
             if !open && self.waiting.is_empty() && self.unsent.is_empty() {
                 return Poll::Ready(Ending::Unused);
             }
@@ -190,12 +193,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
                 Ok(received) => progress |= received,
                 Err(reason) => return Poll::Ready(Ending::Broken(reason)),
             }
+
             if let Poll::Ready(()) = self.timer.as_mut().poll(context) {
-                if let Some(ending) = self.ring() {
+                if let Some(ending) = self.on_timer() {
                     return Poll::Ready(ending);
                 }
                 progress = true;
             }
+
             if !progress {
                 return self.poll_silence(context);
             }
@@ -208,14 +213,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
             silence.end();
             return Poll::Pending;
         }
-        silence.poll_replaced(context, &self.patience).map(|()| Ending::Replaced)
+        silence.poll_replaced(context, &self.throttle).map(|()| Ending::Replaced)
     }
 
     fn is_renewing(&self) -> bool {
         self.renewal.as_ref().is_some_and(Renewal::is_exchanging)
     }
 
-    /// Does what it takes that the session does not end; was there anything to do?
+    /// Drives re-authentication. Returns true if it made progress.
     fn renew(&mut self, context: &mut Context<'_>) -> bool {
         let Some(renewal) = &mut self.renewal else { return false };
         let Poll::Ready(event) = renewal.poll(context, self.last_use) else { return false };
@@ -224,7 +229,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
             Event::Renewed(Some(_)) => {}
             Event::Renewed(None) => self.renewal = None,
             Event::Retire => {
-                // What is queued is still sent and answered; whoever comes later makes a new connection, and authenticates anew.
+                // Queued requests still complete. Later callers open and authenticate a new connection.
                 self.renewal = None;
                 self.commands.close();
             }
@@ -249,7 +254,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
         self.in_flight.store(self.waiting.len(), Ordering::Relaxed);
     }
 
-    /// Takes what has arrived; was there anything?
+    /// Reads and delivers the available responses. Returns true if there were any.
     fn receive(&mut self, context: &mut Context<'_>) -> Result<bool, String> {
         let mut received = false;
         while let Poll::Ready(read) = self.inbox.poll_fill(&mut self.stream, context) {
@@ -260,15 +265,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
                 silence.end();
             }
             while let Some(frame) = self.inbox.next_frame().map_err(|error| error.0)? {
-                self.answer(frame)?;
+                self.deliver_response(frame)?;
                 received = true;
             }
         }
         Ok(received)
     }
 
-    fn answer(&mut self, frame: Bytes) -> Result<(), String> {
-        self.is_unheard = false;
+    fn deliver_response(&mut self, frame: Bytes) -> Result<(), String> {
+        self.may_need_sasl = false;
         self.open.0.responses.add(1);
         self.open.0.received_bytes.add(size_of::<i32>() + frame.len());
         let correlation = frame.first_chunk::<4>().map(|bytes| i32::from_be_bytes(*bytes));
@@ -284,8 +289,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
         Ok(())
     }
 
-    /// The timer rang: is somebody's time over, or is the connection idle?
-    fn ring(&mut self) -> Option<Ending> {
+    /// Checks for a request timeout or the idle timeout, and otherwise resets the timer.
+    fn on_timer(&mut self) -> Option<Ending> {
         let now = Instant::now();
         let earliest = self.waiting.iter().chain(&self.unsent).map(|waiting| self.late_at(waiting)).min();
         let next = match earliest {
@@ -299,7 +304,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
     }
 
     fn late_at(&self, waiting: &Waiting) -> Instant {
-        self.patience.extend(waiting.deadline, waiting.timeout)
+        self.throttle.extend(waiting.deadline, waiting.timeout)
     }
 
     async fn fail_all(mut self, ending: &Ending) {
@@ -307,11 +312,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
         let peer = self.peer.to_string();
         let reason = match ending {
             Ending::Unused => "it was idle".to_owned(),
-            Ending::Broken(reason) if self.is_unheard => format!("{reason}{EXPECTS_LOGIN}"),
+            Ending::Broken(reason) if self.may_need_sasl => format!("{reason}{SASL_HINT}"),
             Ending::Broken(reason) => reason.clone(),
             Ending::Replaced => REPLACED.to_owned(),
             Ending::Late => "an earlier request timed out".to_owned(),
         };
+
         let disconnected = |api| RequestError::Disconnected { api, peer: peer.clone(), reason: reason.clone() };
         for waiting in std::mem::take(&mut self.waiting).into_iter().chain(std::mem::take(&mut self.unsent)) {
             let late = matches!(ending, Ending::Late) && self.late_at(&waiting) <= now;
@@ -319,9 +325,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
             let timed_out = RequestError::TimedOut { api, peer: peer.clone(), after: timeout };
             reply.send(Err(if late { timed_out } else { disconnected(api) }));
         }
+
         self.in_flight.store(0, Ordering::Relaxed);
         drop(self.stream);
-        // Another thread may hold a place in the closed queue. `recv` waits for its request, and `try_recv` does not.
+        // Another thread may have reserved a slot in the closed queue. `recv` waits for its request; `try_recv` would
+        // not.
         while let Some(command) = self.commands.recv().await {
             command.reply.send(Err(disconnected(command.api)));
         }
@@ -337,7 +345,7 @@ mod tests {
     use wire::frame::{decode_request_header, response_frame};
     use wire::{ApiVersionsResponse, MetadataRequest, MetadataResponse};
 
-    const ASKED: Duration = Duration::from_secs(5);
+    const TIMEOUT: Duration = Duration::from_secs(5);
 
     fn connection(config: &ClientConfig) -> (Connection, DuplexStream) {
         let (ours, theirs) = tokio::io::duplex(1 << 16);
@@ -360,32 +368,35 @@ mod tests {
         decode_request_header(frame.into()).expect("a header").1.correlation_id
     }
 
-    async fn answer(stream: &mut DuplexStream, correlation: i32, controller_id: i32) {
+    async fn respond(stream: &mut DuplexStream, correlation: i32, controller_id: i32) {
         let response = MetadataResponse { controller_id, ..MetadataResponse::default() };
         let frame = response_frame(correlation, ApiKey::Metadata, 12, &response).and_then(Encoded::into_bytes);
         stream.write_all(&frame.expect("encoded")).await.expect("open");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn many_requests_are_under_way_and_each_gets_its_answer() {
+    async fn pipelined_requests_each_get_their_response() {
         let (connection, mut server) = connection(&ClientConfig::default());
-        let asked: Vec<_> = (0..50)
+        let pending: Vec<_> = (0..50)
             .map(|_| {
                 let connection = connection.clone();
                 tokio::spawn(async move { connection.ask(&MetadataRequest::default()).await })
             })
             .collect();
         let mut correlations = Vec::new();
+
         for _ in 0..50 {
             correlations.push(next_correlation(&mut server).await);
         }
         assert_eq!(connection.in_flight(), 50);
+
         for correlation in correlations {
-            answer(&mut server, correlation, correlation).await;
+            respond(&mut server, correlation, correlation).await;
         }
         let mut got = Vec::new();
-        for task in asked {
-            got.push(task.await.expect("no panic").expect("answered").controller_id);
+
+        for task in pending {
+            got.push(task.await.expect("no panic").expect("a response").controller_id);
         }
         got.sort_unstable();
         assert_eq!(got, (2..52).collect::<Vec<_>>());
@@ -393,14 +404,15 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_late_answer_ends_the_connection_and_each_waiter_hears_why() {
+    async fn timeout_closes_the_connection_and_fails_all_requests() {
         let (connection, mut server) = connection(&ClientConfig::default());
-        let patient = connection.clone();
-        let patient = tokio::spawn(async move { patient.ask_within(&MetadataRequest::default(), 4 * ASKED).await });
+        let long_request = connection.clone();
+        let long_request =
+            tokio::spawn(async move { long_request.ask_within(&MetadataRequest::default(), 4 * TIMEOUT).await });
         let correlation = next_correlation(&mut server).await;
-        let late = connection.ask_within(&MetadataRequest::default(), ASKED).await;
-        assert!(matches!(late, Err(RequestError::TimedOut { after: ASKED, .. })), "{late:?}");
-        let other = patient.await.expect("no panic");
+        let late = connection.ask_within(&MetadataRequest::default(), TIMEOUT).await;
+        assert!(matches!(late, Err(RequestError::TimedOut { after: TIMEOUT, .. })), "{late:?}");
+        let other = long_request.await.expect("no panic");
         assert!(matches!(other, Err(RequestError::Disconnected { .. })), "{other:?}");
         assert!(connection.is_closed());
         let after = connection.ask(&MetadataRequest::default()).await;
@@ -409,7 +421,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn nothing_is_late_while_the_server_has_told_to_wait() {
+    async fn throttle_time_extends_request_deadlines() {
         let (connection, mut server) = connection(&ClientConfig::default());
         let throttled = async {
             let correlation = next_correlation(&mut server).await;
@@ -417,42 +429,43 @@ mod tests {
             let frame = response_frame(correlation, ApiKey::Metadata, 12, &response).and_then(Encoded::into_bytes);
             server.write_all(&frame.expect("encoded")).await.expect("open");
             let correlation = next_correlation(&mut server).await;
-            tokio::time::sleep(4 * ASKED).await;
-            answer(&mut server, correlation, 7).await;
+            tokio::time::sleep(4 * TIMEOUT).await;
+            respond(&mut server, correlation, 7).await;
             next_correlation(&mut server).await;
         };
-        let asks = async {
-            connection.ask_within(&MetadataRequest::default(), ASKED).await.expect("answered");
-            let second = connection.ask_within(&MetadataRequest::default(), ASKED).await;
+
+        let requests = async {
+            connection.ask_within(&MetadataRequest::default(), TIMEOUT).await.expect("a response");
+            let second = connection.ask_within(&MetadataRequest::default(), TIMEOUT).await;
             assert_eq!(second.expect("in time").controller_id, 7);
-            let third = connection.ask_within(&MetadataRequest::default(), 2 * ASKED).await;
-            assert!(matches!(third, Err(RequestError::TimedOut { .. })), "the pause is over: {third:?}");
+            let third = connection.ask_within(&MetadataRequest::default(), 2 * TIMEOUT).await;
+            assert!(matches!(third, Err(RequestError::TimedOut { .. })), "the throttle time is over: {third:?}");
         };
-        tokio::join!(throttled, asks);
+        tokio::join!(throttled, requests);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_request_without_an_answer_is_done_when_it_has_left() {
+    async fn request_without_a_response_completes_when_written() {
         let (connection, mut server) = connection(&ClientConfig::default());
         let topic = wire::metadata_request::Topic { name: Some("t".repeat(200).into()), ..Default::default() };
         let long = MetadataRequest { topics: Some(vec![topic; 1_000]), ..MetadataRequest::default() };
         let (sender, mut done) = mpsc::unbounded_channel();
-        connection.send(12, &long, ASKED, Reply::Unanswered(7, sender)).await.expect("queued");
-        assert!(tokio::time::timeout(ASKED / 2, done.recv()).await.is_err(), "the other side has not taken it");
+        connection.send(12, &long, TIMEOUT, Reply::Unanswered(7, sender)).await.expect("queued");
+        assert!(tokio::time::timeout(TIMEOUT / 2, done.recv()).await.is_err(), "the other side has not taken it");
         next_correlation(&mut server).await;
         assert!(matches!(done.recv().await, Some((7, Ok(_)))));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_answer_out_of_order_ends_the_connection() {
+    async fn out_of_order_response_closes_the_connection() {
         let (connection, mut server) = connection(&ClientConfig::default());
-        let asked = tokio::spawn({
+        let pending = tokio::spawn({
             let connection = connection.clone();
             async move { connection.ask(&MetadataRequest::default()).await }
         });
         let correlation = next_correlation(&mut server).await;
-        answer(&mut server, correlation + 1, 0).await;
-        let got = asked.await.expect("no panic").expect_err("not its answer");
+        respond(&mut server, correlation + 1, 0).await;
+        let got = pending.await.expect("no panic").expect_err("wrong correlation id");
         assert!(got.to_string().contains("a response out of order"), "{got}");
     }
 
@@ -460,13 +473,13 @@ mod tests {
     async fn a_request_that_is_queued_while_the_connection_closes_fails() {
         let (connection, server) = connection(&ClientConfig::default());
         let (sender, mut outcomes) = mpsc::unbounded_channel();
-        let command = connection.command(12, &MetadataRequest::default(), ASKED, Reply::Tagged(7, sender));
+        let command = connection.command(12, &MetadataRequest::default(), TIMEOUT, Reply::Tagged(7, sender));
         // These are the two steps of `send`. On another thread, the connection can close between them.
-        let place = connection.0.commands.reserve().await.expect("open");
+        let slot = connection.0.commands.reserve().await.expect("open");
         drop(server);
         connection.0.commands.closed().await;
-        place.send(command.expect("encoded"));
-        let outcome = tokio::time::timeout(ASKED, outcomes.recv()).await;
+        slot.send(command.expect("encoded"));
+        let outcome = tokio::time::timeout(TIMEOUT, outcomes.recv()).await;
         assert!(matches!(outcome, Ok(Some((7, Err(RequestError::Disconnected { .. }))))), "{outcome:?}");
     }
 
@@ -476,15 +489,16 @@ mod tests {
         let (connection, mut server) = connection(&config);
         for _ in 0..4 {
             tokio::time::sleep(Duration::from_secs(6)).await;
-            let ask = MetadataRequest::default();
-            let asked = connection.ask(&ask);
+            let request = MetadataRequest::default();
+            let pending = connection.ask(&request);
             let served = async {
                 let correlation = next_correlation(&mut server).await;
-                answer(&mut server, correlation, 0).await;
+                respond(&mut server, correlation, 0).await;
             };
-            let (answered, ()) = tokio::join!(asked, served);
-            answered.expect("still open");
+            let (result, ()) = tokio::join!(pending, served);
+            result.expect("still open");
         }
+
         tokio::time::sleep(Duration::from_secs(11)).await;
         assert!(connection.is_closed());
     }

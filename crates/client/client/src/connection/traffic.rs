@@ -1,9 +1,9 @@
-//! `Traffic`: what passes through the connections of one client. A Connect worker reports it in its metrics.
+//! Traffic counters for the connections of one client. A Connect worker reports them in its metrics.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A number that several connections change.
+/// A counter that several connections share.
 #[derive(Debug, Default)]
 pub struct Count(AtomicU64);
 

@@ -1,4 +1,4 @@
-//! What a server speaks: the answer to ApiVersions (KIP-35, KIP-511), kept per connection.
+//! The API versions and features that a server supports, from its ApiVersions response (KIP-35, KIP-511).
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -7,7 +7,7 @@ use types::Str;
 use wire::api_versions_response::{ApiKey as Row, ApiVersionsResponse};
 use wire::{Api, ApiKey, Request};
 
-/// The versions that one server speaks.
+/// The API versions that one server supports.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Versions {
     apis: BTreeMap<i16, (i16, i16)>,
@@ -17,21 +17,25 @@ pub(crate) struct Versions {
 /// The features that a cluster has finalized, and what one server supports (KIP-584).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Features {
-    /// By name, the level that is in force.
+    /// The finalized level of each feature, by name.
     pub finalized: BTreeMap<String, i16>,
-    /// The epoch of the finalized levels; `None` where the server knows of none.
+    /// The epoch of the finalized levels, or `None` if the server does not know it.
     pub finalized_epoch: Option<i64>,
-    /// By name, the levels that the server supports.
+    /// The range of levels that the server supports for each feature, by name.
     pub supported: BTreeMap<String, RangeInclusive<i16>>,
 }
 
 impl Versions {
-    pub(crate) fn new(answer: &ApiVersionsResponse) -> Versions {
-        let apis = answer.api_keys.iter().map(|row: &Row| (row.api_key, (row.min_version, row.max_version)));
+    pub(crate) fn new(response: &ApiVersionsResponse) -> Versions {
+        let apis = response.api_keys.iter().map(|row: &Row| (row.api_key, (row.min_version, row.max_version)));
         let features = Features {
-            finalized: answer.finalized_features.iter().map(|row| (owned(&row.name), row.max_version_level)).collect(),
-            finalized_epoch: Some(answer.finalized_features_epoch).filter(|epoch| *epoch >= 0),
-            supported: answer
+            finalized: response
+                .finalized_features
+                .iter()
+                .map(|row| (owned(&row.name), row.max_version_level))
+                .collect(),
+            finalized_epoch: Some(response.finalized_features_epoch).filter(|epoch| *epoch >= 0),
+            supported: response
                 .supported_features
                 .iter()
                 .map(|row| (owned(&row.name), row.min_version..=row.max_version))
@@ -48,7 +52,7 @@ impl Versions {
         (version >= first && ours.contains(&version)).then_some(version)
     }
 
-    /// The lowest and the highest version that the server has.
+    /// The lowest and the highest version that the server supports.
     pub(crate) fn served(&self, api: ApiKey) -> Option<(i16, i16)> {
         self.apis.get(&api.code()).copied()
     }
@@ -58,7 +62,7 @@ impl Versions {
         &self.features
     }
 
-    /// Every API by its number: lowest and highest version.
+    /// The key and the version range of each supported API.
     pub(crate) fn all(&self) -> impl Iterator<Item = (i16, RangeInclusive<i16>)> {
         self.apis.iter().map(|(&api, &(first, last))| (api, first..=last))
     }
@@ -73,7 +77,7 @@ mod tests {
     use super::*;
     use wire::{FetchRequest, MetadataRequest};
 
-    fn speaking(apis: &[(ApiKey, i16, i16)]) -> Versions {
+    fn supporting(apis: &[(ApiKey, i16, i16)]) -> Versions {
         let row = |&(api, min_version, max_version): &(ApiKey, i16, i16)| Row {
             api_key: api.code(),
             min_version,
@@ -86,7 +90,7 @@ mod tests {
     #[test]
     fn the_newest_version_that_both_have_is_taken() {
         let newest = *ApiKey::Metadata.stable_versions().end();
-        let versions = speaking(&[(ApiKey::Metadata, 0, newest + 3), (ApiKey::Fetch, 4, 11)]);
+        let versions = supporting(&[(ApiKey::Metadata, 0, newest + 3), (ApiKey::Fetch, 4, 11)]);
         assert_eq!(versions.pick::<MetadataRequest>(i16::MAX), Some(newest));
         assert_eq!(versions.pick::<FetchRequest>(i16::MAX), Some(11));
         assert_eq!(versions.pick::<FetchRequest>(7), Some(7));
@@ -95,9 +99,9 @@ mod tests {
     #[test]
     fn without_a_common_version_there_is_none() {
         let newest = *ApiKey::Fetch.versions().end();
-        let versions = speaking(&[(ApiKey::Fetch, newest + 1, newest + 2)]);
+        let versions = supporting(&[(ApiKey::Fetch, newest + 1, newest + 2)]);
         assert_eq!(versions.pick::<FetchRequest>(i16::MAX), None);
         assert_eq!(versions.pick::<MetadataRequest>(i16::MAX), None);
-        assert_eq!(speaking(&[(ApiKey::Fetch, 0, 3)]).pick::<FetchRequest>(i16::MAX), None);
+        assert_eq!(supporting(&[(ApiKey::Fetch, 0, 3)]).pick::<FetchRequest>(i16::MAX), None);
     }
 }

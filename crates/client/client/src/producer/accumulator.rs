@@ -1,4 +1,4 @@
-//! Where records wait: a queue of batches per partition, filled in place by those who send, emptied by the sender's task.
+//! The record accumulator: one queue of batches per partition. Callers append in place, and the sender task drains it.
 //!
 //! ```text
 //!  send ──▶ topic ──▶ partition: [full][full][open ← record]      bytes of all batches ≤ buffer.memory
@@ -6,8 +6,8 @@
 //!                        └──▶ awakened ──▶ sender
 //! ```
 //!
-//! The sender is woken when a partition that it had forgotten gets records, and when a batch is full; not while the leader of the
-//! partition takes no more requests, because the next answer wakes it anyway.
+//! The sender is woken when an inactive partition gets records and when a batch is full. It is not woken while the
+//! partition's leader is at its in-flight limit, because the next response wakes it anyway.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use super::partitioner::{Sticky, choose_adaptively};
 use super::record::ProducerRecord;
 use super::spares::Spares;
 
-/// What bounds batches.
+/// The size limits and the format of batches.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     pub(super) batch_size: usize,
@@ -46,11 +46,11 @@ pub(super) struct Accumulator {
     topics: RwLock<HashMap<Arc<str>, Arc<TopicQueue>, FixedState>>,
     awakened: Mutex<Vec<Arc<PartitionQueue>>>,
     wake: Notify,
-    /// Batches that have not ended, by their serial number.
+    /// The incomplete batches, by serial number.
     incomplete: Mutex<BTreeMap<u64, Arc<Completion>>>,
     next_serial: AtomicU64,
-    /// How many wait for room, flush or close: while there are any, no batch waits for more records.
-    hurried: AtomicUsize,
+    /// The number of callers that wait for memory, a flush or a close. While it is not zero, `linger.ms` is ignored.
+    skips_linger: AtomicUsize,
 }
 
 /// One topic.
@@ -59,12 +59,12 @@ pub(super) struct TopicQueue {
     pub(super) name: Arc<str>,
     pub(super) sticky: Sticky,
     partitions: RwLock<Vec<Arc<PartitionQueue>>>,
-    /// How many partitions there are now; less than have been known where the topic was made anew.
+    /// The current partition count. It can be less than the length of `partitions` if the topic was recreated.
     count: AtomicUsize,
-    /// Packed size of a byte, as seen lately; the bits of an `f32`.
+    /// The estimated compression ratio, as the bits of an `f32`.
     ratio: AtomicU32,
-    /// How many records were given to partitions in turn.
-    turns: AtomicU32,
+    /// The round-robin partitioner's counter.
+    round_robin_counter: AtomicU32,
 }
 
 /// One partition.
@@ -72,11 +72,11 @@ pub(super) struct TopicQueue {
 pub(super) struct PartitionQueue {
     pub(super) partition: TopicPartition,
     pub(super) topic: std::sync::Weak<TopicQueue>,
-    /// Has it a leader, as far as is known?
+    /// Whether the metadata lists a leader.
     pub(super) has_leader: AtomicBool,
-    /// Takes its leader no more requests at the moment?
+    /// Whether the leader is at its limit of in-flight requests.
     pub(super) saturated: AtomicBool,
-    /// Has its leader taken nothing for so long that records without a key go elsewhere?
+    /// Whether the leader has exceeded the availability timeout, so that records without a key avoid it.
     pub(super) is_avoided: AtomicBool,
     waiting: AtomicUsize,
     state: Mutex<QueueState>,
@@ -85,13 +85,13 @@ pub(super) struct PartitionQueue {
 #[derive(Debug, Default)]
 struct QueueState {
     batches: VecDeque<OpenBatch>,
-    /// Does the sender know of it?
+    /// Whether the sender has been notified of this queue.
     awake: bool,
-    /// Size of the last batch: the next one will be of that kind.
+    /// The size of the last batch, as an estimate for the next one.
     last_size: usize,
 }
 
-/// A batch that waits.
+/// A batch that has not been sent yet.
 #[derive(Debug)]
 pub(super) struct OpenBatch {
     pub(super) serial: u64,
@@ -102,18 +102,18 @@ pub(super) struct OpenBatch {
     full: bool,
 }
 
-/// What an attempt to append came to.
+/// The result of an append.
 pub(super) enum Appended {
-    /// It is in a batch.
+    /// The record was appended.
     Done {
         delivery: Delivery,
         /// Bytes that it added.
         bytes: usize,
-        /// Is every batch full, so that changing the partition costs nothing?
+        /// Whether a full batch is queued, so that the sticky partitioner may switch.
         between_batches: bool,
     },
-    /// A new batch is needed, and room for so many bytes.
-    NeedsRoom(usize),
+    /// The record needs a new batch, and a memory permit for this many bytes.
+    NeedsMemory(usize),
 }
 
 /// What [`Accumulator::append_run`] has appended.
@@ -125,14 +125,14 @@ pub(super) struct AppendedRun {
     pub(super) is_complete: bool,
 }
 
-/// Is there a batch to send?
+/// Whether a queue has a batch to send.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Readiness {
-    /// Nothing waits; the queue is forgotten until it gets a record.
+    /// The queue is empty. The sender ignores it until it gets a record.
     Empty,
-    /// There is one.
+    /// A batch is ready.
     Ready,
-    /// There will be one then.
+    /// A batch will be ready at this time.
     At(Instant),
 }
 
@@ -147,7 +147,7 @@ impl Accumulator {
             wake: Notify::new(),
             incomplete: Mutex::default(),
             next_serial: AtomicU64::new(0),
-            hurried: AtomicUsize::new(0),
+            skips_linger: AtomicUsize::new(0),
         }
     }
 
@@ -164,7 +164,7 @@ impl Accumulator {
         self.topics.read().get(name).cloned()
     }
 
-    /// The topic, with at least so many partitions.
+    /// Returns the topic's queues, created if needed, and updates its partition count.
     pub(super) fn topic_with(&self, name: &str, partitions: usize) -> Arc<TopicQueue> {
         let topic = {
             let mut topics = self.topics.write();
@@ -177,13 +177,14 @@ impl Accumulator {
                         partitions: RwLock::default(),
                         count: AtomicUsize::new(0),
                         ratio: AtomicU32::new(1f32.to_bits()),
-                        turns: AtomicU32::new(0),
+                        round_robin_counter: AtomicU32::new(0),
                     });
                     topics.insert(topic.name.clone(), topic.clone());
                     topic
                 }
             }
         };
+
         topic.resize(partitions);
         topic
     }
@@ -216,6 +217,7 @@ impl Accumulator {
                 }
             }
         }
+
         let Some(permit) = permit.take() else {
             drop(state);
             if newly_full {
@@ -223,8 +225,9 @@ impl Accumulator {
             }
             let builder = BatchBuilder::new(0);
             let size = size_of(&builder, record, timestamp_ms) + HEADER_LENGTH;
-            return Appended::NeedsRoom(size.max(self.limits.batch_size));
+            return Appended::NeedsMemory(size.max(self.limits.batch_size));
         };
+
         let mut open = self.open_batch(queue, permit, state.last_size);
         let size = size_of(&open.builder, record, timestamp_ms);
         append_record(&mut open.builder, record, timestamp_ms);
@@ -237,14 +240,15 @@ impl Accumulator {
         if !was_awake {
             self.awakened.lock().push(queue.clone());
         }
+
         if !was_awake || newly_full {
             self.wake_for(queue);
         }
         Appended::Done { delivery, bytes: size, between_batches }
     }
 
-    /// Appends leading records to the batch of `last` under one lock, and moves `last` along. `first` is the record that
-    /// `last` belongs to. Stops at a record that does not fit, has another destination or has no valid timestamp.
+    /// Appends leading records to the batch of `last` under one lock, and moves `last` along. `first` is the record
+    /// that `last` belongs to. Stops at a record that does not fit, has another destination or has no valid timestamp.
     /// Returns the number of records that it appended.
     pub(super) fn extend(&self, first: &ProducerRecord<'_>, last: &mut Delivery, more: &[ProducerRecord<'_>]) -> usize {
         let Some(queue) = first.partition.and_then(|number| self.topic(first.topic)?.partition(number)) else {
@@ -252,6 +256,7 @@ impl Accumulator {
         };
         let ratio = self.ratio(&queue);
         let mut state = queue.state.lock();
+
         let Some(open) = state.batches.back_mut().filter(|batch| !batch.full && last.is_in(&batch.completion)) else {
             return 0;
         };
@@ -290,7 +295,7 @@ impl Accumulator {
         AppendedRun { is_complete: true, ..run }
     }
 
-    /// How large a byte will be when its batch is packed.
+    /// The estimated compression ratio for the queue's topic.
     fn ratio(&self, queue: &PartitionQueue) -> f32 {
         match self.limits.compression.codec() {
             Codec::None => 1.0,
@@ -306,16 +311,20 @@ impl Accumulator {
         ratio: f32,
     ) -> Option<(Delivery, usize)> {
         let added = size_of(&open.builder, record, timestamp_ms);
-        let (now, then) = (open.builder.size(), open.builder.size() + added);
-        let packed = (now as f32 * ratio) as usize + added;
-        if packed > self.limits.batch_size || then > self.limits.max_request_size.max(self.limits.batch_size) {
+        let size_before = open.builder.size();
+        let size_after = open.builder.size() + added;
+        let compressed = (size_before as f32 * ratio) as usize + added;
+        if compressed > self.limits.batch_size || size_after > self.limits.max_request_size.max(self.limits.batch_size)
+        {
             return None;
         }
-        // Before it is packed a batch may be larger than what it has room for.
-        if then > open.permit.bytes() {
-            let more = self.budget.try_acquire(then - open.permit.bytes())?;
+
+        // The uncompressed batch may outgrow its memory permit.
+        if size_after > open.permit.bytes() {
+            let more = self.budget.try_acquire(size_after - open.permit.bytes())?;
             open.permit.merge(more);
         }
+
         let index = open.builder.count();
         append_record(&mut open.builder, record, timestamp_ms);
         Some((Delivery::new(open.completion.clone(), index), added))
@@ -339,7 +348,7 @@ impl Accumulator {
         (serial, completion)
     }
 
-    /// Ends a batch.
+    /// Completes a batch.
     pub(super) fn complete(&self, serial: u64, outcome: BatchOutcome) {
         let completion = self.incomplete.lock().remove(&serial);
         if let Some(completion) = completion {
@@ -347,17 +356,17 @@ impl Accumulator {
         }
     }
 
-    /// The bytes of a batch are not needed any more.
+    /// Recycles the buffer of a batch that is no longer needed.
     pub(super) fn reuse(&self, bytes: Bytes) {
         self.spares.give(bytes);
     }
 
-    /// Every batch that has not ended.
+    /// All incomplete batches.
     pub(super) fn incomplete(&self) -> Vec<Arc<Completion>> {
         self.incomplete.lock().values().cloned().collect()
     }
 
-    /// Ends every batch that has not ended.
+    /// Fails all incomplete batches.
     pub(super) fn fail_all(&self, error: &super::SendError) {
         let all = std::mem::take(&mut *self.incomplete.lock());
         all.into_values().for_each(|completion| completion.complete(BatchOutcome::Failed(error.clone())));
@@ -374,7 +383,7 @@ impl Accumulator {
         self.wake.notify_one();
     }
 
-    /// Waits for a reason to look.
+    /// Waits until the sender is woken.
     pub(super) async fn woken(&self) {
         self.wake.notified().await;
     }
@@ -385,27 +394,28 @@ impl Accumulator {
     }
 
     /// While the guard lives, no batch waits for more records.
-    pub(super) fn hurry(self: &Arc<Accumulator>) -> Hurry {
-        self.hurried.fetch_add(1, Ordering::AcqRel);
+    pub(super) fn skip_linger(self: &Arc<Accumulator>) -> SkipLinger {
+        self.skips_linger.fetch_add(1, Ordering::AcqRel);
         self.wake();
-        Hurry(self.clone())
+        SkipLinger(self.clone())
     }
 
-    pub(super) fn is_hurried(&self) -> bool {
-        self.hurried.load(Ordering::Acquire) > 0
+    pub(super) fn is_linger_skipped(&self) -> bool {
+        self.skips_linger.load(Ordering::Acquire) > 0
     }
 }
 
-/// Somebody waits for batches to be sent.
-pub(super) struct Hurry(Arc<Accumulator>);
+/// A guard that disables `linger.ms` while a caller waits for batches to be sent.
+pub(super) struct SkipLinger(Arc<Accumulator>);
 
-impl Drop for Hurry {
+impl Drop for SkipLinger {
     fn drop(&mut self) {
-        self.0.hurried.fetch_sub(1, Ordering::AcqRel);
+        self.0.skips_linger.fetch_sub(1, Ordering::AcqRel);
     }
 }
 
-/// The estimate moves down slowly and up fast, as in Kafka: a batch that turns out too large costs more than a small one.
+/// The estimate moves down slowly and up fast, as in Kafka: a batch that turns out too large costs more than a small
+/// one.
 const RATIO_FALLS: f32 = 0.005;
 const RATIO_RISES: f32 = 0.05;
 
@@ -420,12 +430,14 @@ impl TopicQueue {
         self.count.load(Ordering::Acquire)
     }
 
-    /// The topic has so many partitions now. Metadata with an error names none: keys go where they went meanwhile.
+    /// Sets the partition count. Metadata with an error lists no partitions; it is ignored, so that keys keep their
+    /// partitions.
     pub(super) fn resize(self: &Arc<TopicQueue>, count: usize) {
         if count == 0 || self.count() == count {
             return;
         }
         let mut partitions = self.partitions.write();
+
         for number in partitions.len()..count {
             partitions.push(Arc::new(PartitionQueue {
                 partition: TopicPartition::new(self.name.clone(), number as i32),
@@ -440,8 +452,8 @@ impl TopicQueue {
         self.count.store(count, Ordering::Release);
     }
 
-    /// A partition for records without a key: one with a leader if there is any; where `adaptive`, one whose leader takes records, and
-    /// rather one where little waits.
+    /// Chooses a partition for records without a key, and prefers those with a leader. With `adaptive`, it also prefers
+    /// available leaders and short queues.
     pub(super) fn choose(&self, adaptive: bool, random: u64) -> i32 {
         let partitions = self.partitions.read();
         let partitions = &partitions[..self.count().min(partitions.len())];
@@ -453,20 +465,23 @@ impl TopicQueue {
                 .map(|queue| (queue.partition.partition, waiting(queue)))
                 .collect()
         };
+
         let is_led = |queue: &PartitionQueue| queue.has_leader.load(Ordering::Relaxed);
         let mut chosen = candidates(&|queue| is_led(queue) && !(adaptive && queue.is_avoided.load(Ordering::Relaxed)));
         if chosen.is_empty() {
             chosen = candidates(&is_led);
         }
+
         if chosen.is_empty() {
             chosen = candidates(&|_| true);
         }
         choose_adaptively(&chosen, random).unwrap_or(0)
     }
 
-    /// The partition whose turn it is, of those with a leader; of all where none has one. As Java's `RoundRobinPartitioner`.
-    pub(super) fn next_in_turn(&self) -> i32 {
-        let turn = (self.turns.fetch_add(1, Ordering::Relaxed) & 0x7fff_ffff) as usize;
+    /// The next partition in round-robin order, as in Java's `RoundRobinPartitioner`. Skips partitions without a leader
+    /// unless none has one.
+    pub(super) fn next_round_robin(&self) -> i32 {
+        let turn = (self.round_robin_counter.fetch_add(1, Ordering::Relaxed) & 0x7fff_ffff) as usize;
         let partitions = self.partitions.read();
         let partitions = &partitions[..self.count().min(partitions.len())];
         let led = partitions.iter().filter(|queue| queue.has_leader.load(Ordering::Relaxed));
@@ -481,8 +496,8 @@ impl TopicQueue {
         f32::from_bits(self.ratio.load(Ordering::Relaxed))
     }
 
-    /// Learns how well a batch was packed.
-    pub(super) fn packed(&self, before: usize, after: usize) {
+    /// Updates the compression ratio estimate with a batch's size before and after compression.
+    pub(super) fn record_compression(&self, before: usize, after: usize) {
         let seen = after as f32 / before.max(1) as f32;
         let known = self.ratio();
         let next = if seen > known { (known + RATIO_RISES).max(seen) } else { (known - RATIO_FALLS).max(seen) };
@@ -491,8 +506,8 @@ impl TopicQueue {
 }
 
 impl PartitionQueue {
-    /// Is there a batch to send at this time? `hurried`: without waiting for more records.
-    pub(super) fn readiness(&self, now: Instant, linger: Duration, hurried: bool) -> Readiness {
+    /// Checks whether a batch is ready at `now`. `skips_linger` ignores `linger`.
+    pub(super) fn readiness(&self, now: Instant, linger: Duration, skips_linger: bool) -> Readiness {
         let mut state = self.state.lock();
         let several = state.batches.len() > 1;
         let Some(front) = state.batches.front() else {
@@ -500,20 +515,20 @@ impl PartitionQueue {
             return Readiness::Empty;
         };
         let due = front.created + linger;
-        if several || front.full || hurried || due <= now { Readiness::Ready } else { Readiness::At(due) }
+        if several || front.full || skips_linger || due <= now { Readiness::Ready } else { Readiness::At(due) }
     }
 
-    /// Are there batches that nobody has taken up?
+    /// Whether any batch is queued.
     pub(super) fn has_waiting(&self) -> bool {
         self.waiting.load(Ordering::Relaxed) > 0
     }
 
-    /// When its oldest batch was begun.
+    /// The creation time of the oldest batch.
     pub(super) fn oldest(&self) -> Option<Instant> {
         self.state.lock().batches.front().map(|batch| batch.created)
     }
 
-    /// The batch that is next; nothing is added to it any more.
+    /// Removes the oldest batch, which closes it to appends.
     pub(super) fn take(&self) -> Option<OpenBatch> {
         let mut state = self.state.lock();
         let batch = state.batches.pop_front()?;
@@ -522,7 +537,7 @@ impl PartitionQueue {
         Some(batch)
     }
 
-    /// The batches that were begun before this time.
+    /// Removes the batches that were created at or before this time.
     pub(super) fn take_older(&self, than: Instant) -> Vec<OpenBatch> {
         let mut state = self.state.lock();
         let old = state.batches.iter().take_while(|batch| batch.created <= than).count();

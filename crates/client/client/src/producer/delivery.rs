@@ -1,5 +1,5 @@
-//! How the records of a batch hear what became of them: one completion for all of a batch, and a future per record that costs
-//! a reference and a number.
+//! Delivery results. The records of a batch share one completion, so a record's future is only a reference and an
+//! index.
 
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
@@ -11,18 +11,18 @@ use types::{Offset, TimestampMs, TopicPartition};
 use super::error::SendError;
 use super::record::RecordMetadata;
 
-/// What became of a batch.
+/// The result of a batch.
 #[derive(Clone, Debug)]
 pub(super) enum BatchOutcome {
     /// Written, beginning at this offset.
     Written { base_offset: Option<Offset>, log_append_time_ms: Option<TimestampMs> },
-    /// Not written.
+    /// The batch failed.
     Failed(SendError),
-    /// Cut into smaller batches: each goes up to this index.
+    /// The batch was split. Each entry has the exclusive end index of a part's records, and the part's completion.
     Split(Vec<(i32, Arc<Completion>)>),
 }
 
-/// The end of a batch, waited for by its records. Most of them ask when it is there, and then take no lock.
+/// The result that a batch's records wait for. Most are polled after it is set, and then take no lock.
 #[derive(Debug)]
 pub(super) struct Completion {
     partition: TopicPartition,
@@ -35,16 +35,16 @@ impl Completion {
         Arc::new(Completion { partition, outcome: OnceLock::new(), wakers: Mutex::default() })
     }
 
-    /// Tells everybody.
+    /// Sets the result and wakes all waiters.
     pub(super) fn complete(&self, outcome: BatchOutcome) {
         let is_first = self.outcome.set(outcome).is_ok();
         debug_assert!(is_first, "a batch ends once");
-        // Whoever has not seen it has left a waker, or looks once more when he has the lock.
+        // A waiter that missed the result has either registered a waker or will check again under the lock.
         let wakers = std::mem::take(&mut *self.wakers.lock());
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    /// Waits for the end, whatever it is; for those who flush.
+    /// Waits until the batch and all its parts have succeeded or failed.
     pub(super) async fn ended(self: Arc<Completion>) {
         let mut pending: Vec<Arc<Completion>> = vec![self];
         while let Some(completion) = pending.pop() {
@@ -73,9 +73,10 @@ impl Completion {
         if let Some(outcome) = self.outcome.get() {
             return Poll::Ready(outcome);
         }
-        // A future that is polled again, perhaps by another task, has its place already.
+
+        // A future that is polled again, possibly by another task, reuses its waker slot.
         match *slot {
-            Some(place) => wakers[place].clone_from(context.waker()),
+            Some(position) => wakers[position].clone_from(context.waker()),
             None => {
                 *slot = Some(wakers.len());
                 wakers.push(context.waker().clone());
@@ -85,8 +86,8 @@ impl Completion {
     }
 }
 
-/// What becomes of a record: a future that ends when the record has been written or has failed. It may be dropped, which
-/// changes nothing for the record.
+/// A future that completes when a record has been acknowledged or has failed, like Java's `Future<RecordMetadata>`.
+/// Dropping it does not cancel the send.
 #[derive(Debug)]
 #[must_use = "a failed record is reported only through this value"]
 pub struct Delivery {
@@ -125,7 +126,7 @@ impl Deliveries {
 }
 
 impl Clone for Delivery {
-    /// The clone has no place among those who wait yet: in that of the original it would be woken instead of it.
+    /// The clone gets its own waker slot. With a shared slot, only one of the two would be woken.
     fn clone(&self) -> Delivery {
         Delivery::new(self.completion.clone(), self.index)
     }
@@ -154,11 +155,11 @@ impl Future for Delivery {
     }
 }
 
-/// Where a record of a batch is that was cut.
+/// The delivery of the record at `index` in a batch that was split.
 fn part_of(parts: &[(i32, Arc<Completion>)], index: i32) -> Option<Delivery> {
-    let place = parts.iter().position(|(end, _)| index < *end)?;
-    let begin = if place == 0 { 0 } else { parts[place - 1].0 };
-    Some(Delivery::new(parts[place].1.clone(), index - begin))
+    let position = parts.iter().position(|(end, _)| index < *end)?;
+    let begin = if position == 0 { 0 } else { parts[position - 1].0 };
+    Some(Delivery::new(parts[position].1.clone(), index - begin))
 }
 
 #[cfg(test)]
@@ -184,7 +185,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_clone_of_one_who_waits_is_woken_beside_it() {
+    async fn pending_delivery_and_its_clone_are_both_woken() {
         let completion = Completion::new(partition());
         let mut original = Delivery::new(completion.clone(), 0);
         let waits = std::future::poll_fn(|context| Poll::Ready(Pin::new(&mut original).poll(context).is_pending()));
@@ -193,8 +194,8 @@ mod tests {
         tokio::task::yield_now().await;
         completion.complete(written(7));
         for one in both {
-            let told = tokio::time::timeout(std::time::Duration::from_secs(1), one).await.expect("woken");
-            assert_eq!(told.expect("no panic").expect("written").offset, Some(7));
+            let result = tokio::time::timeout(std::time::Duration::from_secs(1), one).await.expect("woken");
+            assert_eq!(result.expect("no panic").expect("written").offset, Some(7));
         }
     }
 
@@ -210,7 +211,8 @@ mod tests {
     #[tokio::test]
     async fn records_of_a_split_batch_follow_their_part() {
         let whole = Completion::new(partition());
-        let (first, second) = (Completion::new(partition()), Completion::new(partition()));
+        let first = Completion::new(partition());
+        let second = Completion::new(partition());
         let delivery = |index| Delivery::new(whole.clone(), index);
         let waiting = tokio::spawn(delivery(3));
         tokio::task::yield_now().await;

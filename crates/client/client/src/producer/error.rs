@@ -1,4 +1,4 @@
-//! Why a record was not written, and why a transaction could not go on.
+//! The errors of sends and transactions.
 
 use std::time::Duration;
 
@@ -6,25 +6,25 @@ use types::{ErrorCode, TopicPartition};
 
 use crate::connection::RequestError;
 
-/// A record was not written, or it is not known whether it was.
+/// A send failed. After a timeout or a disconnect, the broker may still have written the record.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SendError {
-    /// The topic is not known, or is refused; the cluster was asked until `max.block.ms` was over.
+    /// The topic's metadata has an error that is not retriable, or that lasted for `max.block.ms`.
     #[error("the topic {topic} cannot be written to: {code}{}", if after.is_zero() { String::new() } else { format!(" (retried for {after:?})") })]
     Topic {
         /// The topic.
         topic: String,
-        /// Kafka's code.
+        /// The error code in the topic's metadata.
         code: ErrorCode,
-        /// How long was asked.
+        /// How long the producer retried. It is zero if the error is not retriable.
         after: Duration,
     },
-    /// No metadata could be had.
+    /// The metadata request failed.
     #[error("no metadata for topic {topic}: {error}")]
     Metadata {
         /// The topic.
         topic: String,
-        /// Why.
+        /// The cause.
         error: RequestError,
     },
     /// The topic has no such partition.
@@ -33,56 +33,57 @@ pub enum SendError {
     /// The record's timestamp is negative, and not -1, which stands for no timestamp.
     #[error("the timestamp {0} is negative; use milliseconds since 1970")]
     InvalidTimestamp(i64),
-    /// The record is longer than is allowed.
+    /// The record exceeds `max.request.size` or `buffer.memory`.
     #[error("the record has {size} bytes, which exceeds the limit of {limit} set by `{key}`")]
     TooLarge {
-        /// Its bytes with everything around it.
+        /// The record's uncompressed size in bytes, including the batch header.
         size: usize,
-        /// What is allowed.
+        /// The limit in bytes.
         limit: usize,
-        /// The key that says so.
+        /// The configuration key that sets the limit.
         key: &'static str,
     },
     /// `buffer.memory` was full for `max.block.ms`.
     #[error("`buffer.memory` stayed full for {0:?}: records are produced faster than the brokers accept them")]
     BufferFull(Duration),
-    /// `delivery.timeout.ms` is over.
+    /// The record was not acknowledged within `delivery.timeout.ms`. It may have been written.
     #[error("delivery to {partition} timed out after {after:?}{}", last_failure(last.as_deref()))]
     TimedOut {
         /// The partition.
         partition: TopicPartition,
-        /// The time it had.
+        /// The value of `delivery.timeout.ms`.
         after: Duration,
-        /// What the last attempt failed with.
+        /// The error of the last attempt, if one failed.
         last: Option<Box<SendError>>,
     },
-    /// The broker refused.
-    #[error("{partition} rejected the batch: {code}{}{}", words(message.as_deref()), remedy(*code))]
+    /// The batch failed with an error code that is not retriable, or its retries are exhausted.
+    #[error("{partition} rejected the batch: {code}{}{}", parenthesized(message.as_deref()), remedy(*code))]
     Refused {
         /// The partition.
         partition: TopicPartition,
-        /// Kafka's code.
+        /// The error code.
         code: ErrorCode,
-        /// The broker's words, where it gave some.
+        /// The error message, if there is one.
         message: Option<String>,
     },
-    /// The request has no answer.
+    /// A request that the batch depends on failed without a usable response.
     #[error("{partition}: {error}")]
     Request {
         /// The partition.
         partition: TopicPartition,
-        /// Why.
+        /// The cause.
         error: RequestError,
     },
-    /// The batch could not be made.
+    /// The batch could not be encoded, compressed or split.
     #[error("cannot build the batch for {partition}: {reason}")]
     Batch {
         /// The partition.
         partition: TopicPartition,
-        /// What the codec says.
+        /// The cause.
         reason: String,
     },
-    /// The producer cannot write any more, or not outside a transaction, or not before the present one is aborted.
+    /// The transaction state does not allow the send: no transaction is open, it must be aborted, or the producer had a
+    /// fatal error.
     #[error(transparent)]
     Transaction(#[from] TransactionError),
     /// The transaction was aborted before the record was sent.
@@ -94,7 +95,7 @@ pub enum SendError {
 }
 
 impl SendError {
-    /// Kafka's code, where there is one.
+    /// Returns the corresponding Kafka error code, if there is one.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             SendError::Topic { code, .. } | SendError::Refused { code, .. } => Some(*code),
@@ -108,7 +109,7 @@ impl SendError {
     }
 }
 
-fn words(message: Option<&str>) -> String {
+fn parenthesized(message: Option<&str>) -> String {
     message.map(|message| format!(" ({message})")).unwrap_or_default()
 }
 
@@ -124,42 +125,43 @@ fn last_failure(last: Option<&SendError>) -> String {
     last.map(|last| format!(": {last}")).unwrap_or_default()
 }
 
-/// A transaction cannot go on.
+/// A transactional operation failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransactionError {
-    /// The call does not fit what the producer is doing.
+    /// The call is not allowed in the producer's current state, like Java's `IllegalStateException`.
     #[error("{call} is not allowed in the current state: {state}")]
     WrongState {
-        /// The call.
+        /// The name of the method.
         call: &'static str,
-        /// What the producer is doing.
+        /// A description of the current state.
         state: &'static str,
     },
-    /// Something of the transaction failed: it has to be aborted, then the next one may begin.
+    /// An operation in the transaction failed. Call `abort_transaction`, then begin a new transaction.
     #[error("the transaction must be aborted: {0}")]
     Abortable(String),
-    /// The producer is of no more use: another one with its `transactional.id` is running, or it may not do what it does.
-    #[error("the producer had a fatal error: {code}: close it{}", words(message.as_deref()))]
+    /// The producer is unusable and must be closed. For example, another producer with the same `transactional.id` has
+    /// fenced it, or it is not authorized.
+    #[error("the producer had a fatal error: {code}: close it{}", parenthesized(message.as_deref()))]
     Fatal {
-        /// Kafka's code.
+        /// The error code.
         code: ErrorCode,
-        /// More about it.
+        /// The error message, if there is one.
         message: Option<String>,
     },
-    /// The coordinator could not be asked in time; the call may be made again.
+    /// The coordinator did not complete the request within `max.block.ms`. The same call may be retried.
     #[error("{call} timed out after {after:?}: {last}")]
     TimedOut {
-        /// The call.
+        /// The name of the method.
         call: &'static str,
-        /// The time it had.
+        /// The value of `max.block.ms`.
         after: Duration,
-        /// What the last attempt failed with.
+        /// The error of the last attempt.
         last: String,
     },
 }
 
 impl TransactionError {
-    /// Kafka's code, where there is one.
+    /// Returns the corresponding Kafka error code, if there is one.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             TransactionError::Fatal { code, .. } => Some(*code),
@@ -168,7 +170,7 @@ impl TransactionError {
         }
     }
 
-    /// Can the producer go on after `abort_transaction`?
+    /// Returns true if the producer can continue after `abort_transaction`.
     pub fn is_abortable(&self) -> bool {
         matches!(self, TransactionError::Abortable(_))
     }

@@ -1,4 +1,4 @@
-//! Who a producer is to the brokers: id and epoch, by which they tell a batch that they have already from a new one (KIP-98).
+//! The producer id and epoch, which brokers use with sequence numbers to detect duplicate batches (KIP-98).
 
 use wire::InitProducerIdRequest;
 
@@ -16,18 +16,18 @@ pub(super) struct Identity {
 }
 
 impl Identity {
-    /// Nobody: a producer that is not idempotent.
+    /// The identity of a producer that is not idempotent.
     pub(super) const NONE: Identity = Identity { id: -1, epoch: -1 };
 
-    /// The next epoch of the same producer; `None` where they are used up and a new id is needed.
+    /// The same id with the next epoch, or `None` if the epochs are exhausted and a new id is needed.
     pub(super) fn bumped(self) -> Option<Identity> {
-        // The last epoch is kept by the coordinator, to fence with.
+        // The coordinator reserves the last epoch for fencing.
         let epoch = self.epoch.checked_add(1).filter(|epoch| *epoch < i16::MAX)?;
         Some(Identity { epoch, ..self })
     }
 }
 
-/// Why there is no identity.
+/// Why InitProducerId failed.
 #[derive(Clone, Debug)]
 pub(super) enum NoIdentity {
     Request(RequestError),
@@ -46,7 +46,7 @@ impl NoIdentity {
 /// A fresh identity for an idempotent producer without transactions, from any broker.
 pub(super) async fn fetch(cluster: &Cluster) -> Result<Identity, NoIdentity> {
     let deadline = Instant::now() + cluster.config().request_timeout;
-    let asked = async {
+    let attempt = async {
         cluster.known_metadata(deadline).await?;
         let connection = cluster.connect_any(deadline).await?;
         let request = InitProducerIdRequest {
@@ -58,9 +58,10 @@ pub(super) async fn fetch(cluster: &Cluster) -> Result<Identity, NoIdentity> {
         };
         connection.ask(&request).await
     };
-    let answer = asked.await.map_err(NoIdentity::Request)?;
-    match refusal_of(answer.error_code, None) {
+
+    let response = attempt.await.map_err(NoIdentity::Request)?;
+    match refusal_of(response.error_code, None) {
         Some((code, _)) => Err(NoIdentity::Refused(code)),
-        None => Ok(Identity { id: answer.producer_id, epoch: answer.producer_epoch }),
+        None => Ok(Identity { id: response.producer_id, epoch: response.producer_epoch }),
     }
 }

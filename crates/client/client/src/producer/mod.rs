@@ -1,12 +1,12 @@
-//! The producer: records are collected into batches, batches go to the leaders of their partitions, many at once, in order.
+//! The producer. It collects records into batches and sends them to the partition leaders, pipelined and in order.
 //!
 //! | question | file |
 //! |---|---|
 //! | where do records wait? | `accumulator.rs`, in buffers from `spares.rs` |
 //! | which partition does a record go to? | `partitioner.rs` |
-//! | who sends, and when? | `sender.rs` and its parts, `request.rs` |
+//! | when are batches sent? | `sender.rs` and its submodules, `request.rs` |
 //! | what keeps the order? | `window.rs` |
-//! | what is tried again, and what fails? | `judge.rs` |
+//! | which errors are retried? | `judge.rs` |
 //! | transactions | `transaction.rs` |
 
 mod accumulator;
@@ -45,10 +45,11 @@ use accumulator::{Accumulator, Appended, Limits, PartitionQueue, TopicQueue, siz
 use sender::{Command, Sender};
 use transaction::Transactions;
 
-/// Writes records. Cheap to clone; clones share batches and connections, and any number of tasks may send at the same time.
+/// Writes records to Kafka, like Java's `KafkaProducer`. Clones are cheap and share batches and connections. Any number
+/// of tasks may send concurrently.
 ///
-/// Records of one task to one partition keep their order. When the last clone is dropped, what has not been sent fails: call
-/// [`close`](Producer::close) or [`flush`](Producer::flush) before.
+/// Records that one task sends to one partition keep their order. Dropping the last clone fails all incomplete records
+/// with [`SendError::Closed`], so call [`close`](Producer::close) or [`flush`](Producer::flush) first.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -88,7 +89,11 @@ struct Shared {
 }
 
 impl Producer {
-    /// A producer for the cluster of this configuration. Connects with the first record.
+    /// Creates a producer, or fails if the configuration is invalid. It connects on first use.
+    ///
+    /// # Panics
+    ///
+    /// Panics if called outside a tokio runtime.
     pub fn new(config: ProducerConfig) -> Result<Producer, ConfigError> {
         config.check()?;
         let cluster = Cluster::new(&config.client, &config.client.bootstrap_servers, ServerKind::Broker, true);
@@ -99,10 +104,13 @@ impl Producer {
             compression: config.compression_of_batches(),
             transactional: config.transactional_id.is_some(),
         };
+
         let transactions = config.transactional_id.as_ref().map(|id| {
-            let (timeout, patience) = (config.transaction_timeout, config.max_block);
-            Arc::new(Transactions::new(id, timeout, patience, cluster.clone()))
+            let timeout = config.transaction_timeout;
+            let max_block = config.max_block;
+            Arc::new(Transactions::new(id, timeout, max_block, cluster.clone()))
         });
+
         let accumulator = Arc::new(Accumulator::new(limits, config.buffer_memory));
         let clock = crate::environment::clock();
         let shared = Arc::new(Shared { config, cluster, accumulator, transactions, clock });
@@ -121,13 +129,22 @@ impl Producer {
         &self.0.shared
     }
 
-    /// Puts a record into its batch. Waits, for `max.block.ms` at most, where the topic is not known yet or `buffer.memory` is
-    /// full. The [`Delivery`] says what becomes of the record; dropping it changes nothing.
+    /// Appends a record to a batch, which is sent in the background. Await the returned [`Delivery`] for the broker's
+    /// acknowledgement. Dropping the `Delivery` does not cancel the send.
+    ///
+    /// This call waits up to `max.block.ms` for the topic's metadata, and up to `max.block.ms` for space in
+    /// `buffer.memory`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if either wait times out, if the record is too large or has an invalid partition or timestamp, or if a
+    /// transactional producer has no open transaction. The `Delivery` reports all later errors.
     pub async fn send(&self, record: ProducerRecord<'_>) -> Result<Delivery, SendError> {
         let shared = self.shared();
         if let Some(timestamp_ms) = record.timestamp_ms.filter(|time| *time < types::NO_TIMESTAMP) {
             return Err(SendError::InvalidTimestamp(timestamp_ms));
         }
+
         let transaction = self.open_transaction()?;
         let topic = match shared.accumulator.topic(record.topic) {
             Some(topic) if record.partition.is_none_or(|it| (it as usize) < topic.count()) => topic,
@@ -137,15 +154,17 @@ impl Producer {
                 topic
             }
         };
+
         let timestamp_ms = record.timestamp_ms.unwrap_or_else(|| shared.clock.now_ms());
-        let (queue, sticky) = self.place(&topic, &record)?;
+        let (queue, sticky) = self.queue_for(&topic, &record)?;
         let appended = shared.accumulator.append(&queue, &record, timestamp_ms, &mut None);
         let appended = match appended {
             Appended::Done { .. } => appended,
-            Appended::NeedsRoom(bytes) => {
+            Appended::NeedsMemory(bytes) => {
                 self.append_in_new_batch(&queue, &record, timestamp_ms, bytes, transaction).await?
             }
         };
+
         match appended {
             Appended::Done { delivery, bytes, between_batches } => {
                 if sticky {
@@ -155,14 +174,14 @@ impl Producer {
                 }
                 Ok(delivery)
             }
-            Appended::NeedsRoom(size) => {
+            Appended::NeedsMemory(size) => {
                 Err(SendError::TooLarge { size, limit: shared.config.buffer_memory, key: "buffer.memory" })
             }
         }
     }
 
-    /// Like [`send`](Producer::send) for each record, in order. Consecutive records that name the same partition and have
-    /// a timestamp cost one lock for each batch. After an error, the records before the failed one are still sent.
+    /// Like [`send`](Producer::send) for each record, in order. Consecutive records that name the same partition and
+    /// have a timestamp cost one lock for each batch. After an error, the records before the failed one are still sent.
     pub async fn send_all(&self, mut records: &[ProducerRecord<'_>]) -> Result<Deliveries, SendError> {
         let mut deliveries = Vec::new();
         while let Some((first, more)) = records.split_first() {
@@ -175,7 +194,8 @@ impl Producer {
 
     /// Like [`send`](Producer::send) for the leading records that fit into open batches, with one lock for each run of
     /// records that go to one partition. It never waits. Passes each record's delivery to `accept`, which must not use
-    /// the producer, and returns their number. Pass the next record to `send`, which opens a batch or reports the error.
+    /// the producer, and returns their number. Pass the next record to `send`, which opens a batch or reports the
+    /// error.
     ///
     /// It takes no record without a timestamp, and none in a transactional or round-robin producer.
     pub fn try_send_each<'a>(
@@ -189,13 +209,15 @@ impl Producer {
         let Some(name) = records.peek().map(|first| first.topic).filter(|_| is_supported) else { return 0 };
         let Some(topic) = shared.accumulator.topic(name) else { return 0 };
         let mut count = 0;
+
         while let Some(first) = records.peek().copied().filter(|first| first.topic == name) {
-            let Ok((queue, sticky)) = self.place(&topic, &first) else { break };
+            let Ok((queue, sticky)) = self.queue_for(&topic, &first) else { break };
             let is_in_run = |next: &ProducerRecord<'_>| {
                 next.partition == first.partition
                     && (next.partition.is_some() || next.key == first.key)
                     && (std::ptr::eq(next.topic, name) || next.topic == name)
             };
+
             let run = std::iter::from_fn(|| records.next_if(is_in_run));
             let appended = shared.accumulator.append_run(&queue, run, &mut accept);
             count += appended.records;
@@ -206,6 +228,7 @@ impl Producer {
                     .sticky
                     .wrote(number, appended.bytes, batch_size, appended.between_batches, || self.choose(&topic));
             }
+
             if !appended.is_complete {
                 break;
             }
@@ -213,7 +236,7 @@ impl Producer {
         count
     }
 
-    /// The number of the transaction that takes records; none for a producer without transactions.
+    /// The number of the open transaction, or `None` if the producer is not transactional.
     fn open_transaction(&self) -> Result<Option<u64>, TransactionError> {
         self.shared().transactions.as_ref().map(|transactions| transactions.check_send()).transpose()
     }
@@ -223,8 +246,8 @@ impl Producer {
         if self.open_transaction()? == transaction { Ok(()) } else { Err(SendError::Aborted) }
     }
 
-    /// The queue of the record's partition; was it chosen for a record without a key?
-    fn place(
+    /// Returns the queue of the record's partition, and whether the sticky partitioner chose it.
+    fn queue_for(
         &self,
         topic: &Arc<TopicQueue>,
         record: &ProducerRecord<'_>,
@@ -232,7 +255,7 @@ impl Producer {
         let key = record.key.filter(|_| !self.shared().config.ignore_keys);
         let (number, sticky) = match (record.partition, self.shared().config.partitioner, key) {
             (Some(number), ..) => (number, false),
-            (None, Partitioner::RoundRobin, _) => (topic.next_in_turn(), false),
+            (None, Partitioner::RoundRobin, _) => (topic.next_round_robin(), false),
             (None, Partitioner::ByKey, Some(key)) => (partition_for_key(key, topic.count()), false),
             (None, Partitioner::ByKey, None) => (topic.sticky.current(topic.count(), || self.choose(topic)), true),
         };
@@ -260,19 +283,22 @@ impl Producer {
         if size > shared.config.max_request_size {
             return too_large(shared.config.max_request_size, "max.request.size");
         }
+
         if size > shared.config.buffer_memory {
             return too_large(shared.config.buffer_memory, "buffer.memory");
         }
         let budget = shared.accumulator.budget();
+
         let mut permit = match budget.try_acquire(bytes) {
             Some(permit) => Some(permit),
             None => {
-                // Nothing waits for more records while there is no room for them.
-                let _hurry = shared.accumulator.hurry();
+                // Skip `linger.ms` while the buffer is full, so that memory is freed sooner.
+                let _skip_linger = shared.accumulator.skip_linger();
                 let waited = tokio::time::timeout(shared.config.max_block, budget.acquire(bytes)).await;
                 Some(waited.map_err(|_| SendError::BufferFull(shared.config.max_block))?)
             }
         };
+
         self.check_still_open(transaction)?;
         Ok(shared.accumulator.append(queue, record, timestamp_ms, &mut permit))
     }
@@ -287,6 +313,7 @@ impl Producer {
         if let Some(number) = record.partition.filter(|number| *number < 0) {
             return Err(SendError::NoPartition(TopicPartition::new(name, number)));
         }
+
         shared.cluster.want_topics([&name], Some(shared.config.metadata_max_idle));
         let mut attempts = 0;
         loop {
@@ -302,12 +329,14 @@ impl Producer {
                 Some(topic) => topic.error,
                 None => ErrorCode::UnknownTopicOrPartition,
             };
+
             if metadata.topic(&name).is_some() && !code.is_retriable() {
                 return Err(SendError::Topic { topic: record.topic.to_owned(), code, after: Duration::ZERO });
             }
             if attempts > 1 {
                 tokio::time::sleep(shared.cluster.retry_pause(attempts).min(deadline - Instant::now())).await;
             }
+
             attempts += 1;
             if let Err(error) = shared.cluster.metadata_after(metadata.version, deadline).await {
                 let timed_out = error.code() == Some(ErrorCode::RequestTimedOut);
@@ -323,27 +352,30 @@ impl Producer {
         }
     }
 
-    /// The partitions of a topic, for those who choose one themselves. Waits for `max.block.ms` at most.
+    /// Returns the number of partitions of a topic. Waits up to `max.block.ms` for its metadata.
     pub async fn partitions_for(&self, topic: &str) -> Result<usize, SendError> {
         Ok(self.learn_topic(&ProducerRecord::to(topic)).await?.count())
     }
 
-    /// Sends everything now and waits until all records that were sent before this call have succeeded or failed.
+    /// Sends all buffered records without waiting for `linger.ms`, and waits until every record sent before this call
+    /// has succeeded or failed. Errors are reported only through each record's [`Delivery`].
     pub async fn flush(&self) {
-        let _hurry = self.shared().accumulator.hurry();
+        let _skip_linger = self.shared().accumulator.skip_linger();
         for completion in self.shared().accumulator.incomplete() {
             completion.ended().await;
         }
     }
 
-    /// Sends everything that is waiting, as far as `delivery.timeout.ms` allows, and ends.
+    /// Flushes the buffered records, which `delivery.timeout.ms` limits, and drops this handle. Other clones remain
+    /// usable. The connections close with the last one.
     pub async fn close(self) {
         self.flush().await;
     }
 
-    /// Sends what can be sent within this time, and ends. What is left fails with [`SendError::Closed`].
+    /// Like [`close`](Producer::close), but waits at most `timeout`. If this is the last clone, the remaining records
+    /// fail with [`SendError::Closed`].
     pub async fn close_within(self, timeout: Duration) {
-        // What is over time is failed when the producer is dropped.
+        // Dropping the producer fails the records that remain after the timeout.
         let _ = tokio::time::timeout(timeout, self.flush()).await;
     }
 
@@ -352,21 +384,29 @@ impl Producer {
         self.shared().transactions.as_ref().ok_or(TransactionError::WrongState { call, state })
     }
 
-    /// Prepares for transactions; once, before anything else. Ends what an earlier producer with the same `transactional.id` has
-    /// left open, and fences it. Takes `max.block.ms` at most.
+    /// Initializes a producer that has a `transactional.id`. Call it once, before any other transactional method.
+    ///
+    /// It fences earlier producers with the same id, and the coordinator completes or aborts their open transaction. It
+    /// waits up to `max.block.ms`.
     pub async fn init_transactions(&self) -> Result<(), TransactionError> {
         let (identity, number) = self.transactions("init_transactions")?.init().await?;
         self.command(Command::Identity(identity, number));
         Ok(())
     }
 
-    /// Begins a transaction: what is sent from now on becomes visible together, or not at all.
+    /// Begins a transaction. `read_committed` consumers see either all of its records or none.
+    ///
+    /// Fails if [`init_transactions`](Producer::init_transactions) has not succeeded or the previous transaction has
+    /// not ended.
     pub fn begin_transaction(&self) -> Result<(), TransactionError> {
         self.transactions("begin_transaction")?.begin()
     }
 
-    /// Makes it part of the transaction that a group has read up to these offsets (KIP-447). The consumer must not commit them
-    /// itself.
+    /// Adds a consumer group's offsets to the open transaction, so that they are committed only if it commits
+    /// (KIP-447).
+    ///
+    /// Each offset is that of the next record to read. The consumer must not also commit them, so disable
+    /// `enable.auto.commit`.
     pub async fn send_offsets_to_transaction(
         &self,
         offsets: impl IntoIterator<Item = (TopicPartition, CommittedOffset)>,
@@ -380,7 +420,13 @@ impl Producer {
         transactions.send_offsets(&offsets, group).await
     }
 
-    /// Sends what is waiting, then commits. Fails where a record of the transaction failed: abort it then.
+    /// Flushes the buffered records and commits the transaction.
+    ///
+    /// # Errors
+    ///
+    /// After [`TransactionError::Abortable`], for example because a record failed, call
+    /// [`abort_transaction`](Producer::abort_transaction). After [`TransactionError::TimedOut`], the commit may have
+    /// succeeded: call this method again. After [`TransactionError::Fatal`], close the producer.
     pub async fn commit_transaction(&self) -> Result<(), TransactionError> {
         let transactions = self.transactions("commit_transaction")?;
         transactions.begin_end(true)?;
@@ -393,7 +439,8 @@ impl Producer {
         Ok(())
     }
 
-    /// Aborts: what has been sent never becomes visible to those who read committed records, what is waiting is not sent.
+    /// Aborts the transaction. `read_committed` consumers never see its records, and unsent records fail with
+    /// [`SendError::Aborted`]. After [`TransactionError::TimedOut`], call this method again.
     pub async fn abort_transaction(&self) -> Result<(), TransactionError> {
         let transactions = self.transactions("abort_transaction")?;
         transactions.begin_end(false)?;

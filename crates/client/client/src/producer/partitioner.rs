@@ -1,5 +1,5 @@
-//! Which partition a record goes to, exactly as Kafka's Java client decides: by the key's hash, or for records without a key to
-//! one partition until a batch's worth of bytes has gone there, then to another (KIP-480, KIP-794).
+//! Partition selection, as in Kafka's Java client. A record with a key is assigned by the key's hash. Records without a
+//! key stick to one partition until it has received `batch.size` bytes (KIP-480, KIP-794).
 
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
@@ -10,6 +10,7 @@ pub fn murmur2(key: &[u8]) -> u32 {
     const R: u32 = 24;
     let mut hash = SEED ^ key.len() as u32;
     let mut chunks = key.chunks_exact(4);
+
     for chunk in &mut chunks {
         let mut k = u32::from_le_bytes([chunk[0], chunk[1], chunk[2], chunk[3]]);
         k = k.wrapping_mul(M);
@@ -17,30 +18,33 @@ pub fn murmur2(key: &[u8]) -> u32 {
         k = k.wrapping_mul(M);
         hash = hash.wrapping_mul(M) ^ k;
     }
+
     let rest = chunks.remainder();
     if !rest.is_empty() {
-        for (place, byte) in rest.iter().enumerate() {
-            hash ^= u32::from(*byte) << (8 * place);
+        for (index, byte) in rest.iter().enumerate() {
+            hash ^= u32::from(*byte) << (8 * index);
         }
         hash = hash.wrapping_mul(M);
     }
+
     hash ^= hash >> 13;
     hash = hash.wrapping_mul(M);
     hash ^ (hash >> 15)
 }
 
-/// The partition of a key in a topic with so many partitions.
+/// Returns the partition that the default partitioner chooses for `key`, given the topic's partition count. Java's
+/// client chooses the same one.
 pub fn partition_for_key(key: &[u8], partitions: usize) -> i32 {
     let positive = murmur2(key) & 0x7fff_ffff;
     (positive as usize % partitions.max(1)) as i32
 }
 
-/// The partition that records without a key go to at present.
+/// The sticky partition, which currently receives the records without a key.
 #[derive(Debug)]
 pub(super) struct Sticky {
     /// −1 before the first choice.
     partition: AtomicI64,
-    /// Bytes that have gone there since the choice.
+    /// The bytes appended since the partition was chosen.
     bytes: AtomicUsize,
 }
 
@@ -51,20 +55,20 @@ impl Default for Sticky {
 }
 
 impl Sticky {
-    /// The present partition of a topic with so many; `choose` picks one where there is none, or none any more.
+    /// Returns the sticky partition. Calls `choose` if there is none yet, or if it is not below the partition `count`.
     pub(super) fn current(&self, count: usize, choose: impl FnOnce() -> i32) -> i32 {
         let present = self.partition.load(Ordering::Relaxed);
         if (0..count as i64).contains(&present) {
             return present as i32;
         }
         let chosen = choose();
-        // Who was faster has chosen for both.
+        // If another thread chose first, its choice applies.
         let raced = self.partition.compare_exchange(present, chosen.into(), Ordering::Relaxed, Ordering::Relaxed);
         raced.err().map_or(chosen, |other| other as i32)
     }
 
-    /// A record of so many bytes has gone to the partition. After a batch's worth another one is chosen, but not in the middle
-    /// of a batch that may still grow (`between_batches`), until twice as many have gone there.
+    /// Counts an appended record, and switches partitions after `batch_size` bytes. While the batch can still grow
+    /// (`between_batches` is false), the switch is deferred until twice that size.
     pub(super) fn wrote(
         &self,
         partition: i32,
@@ -84,11 +88,11 @@ impl Sticky {
     }
 }
 
-/// Picks among candidates, `(partition, batches waiting there)`: the fewer are waiting, the more likely (KIP-794). `random` is a
-/// uniform number.
+/// Picks one of the `(partition, queued batches)` candidates, and favors shorter queues (KIP-794). `random` must be
+/// uniformly distributed.
 pub(super) fn choose_adaptively(candidates: &[(i32, usize)], random: u64) -> Option<i32> {
-    let most = candidates.iter().map(|(_, waiting)| *waiting).max()?;
-    let weight = |waiting: usize| (most + 1 - waiting) as u64;
+    let longest_queue = candidates.iter().map(|(_, waiting)| *waiting).max()?;
+    let weight = |waiting: usize| (longest_queue + 1 - waiting) as u64;
     let total: u64 = candidates.iter().map(|(_, waiting)| weight(*waiting)).sum();
     let mut ticket = random % total;
     for (partition, waiting) in candidates {
@@ -148,11 +152,11 @@ mod tests {
         sticky.wrote(3, 1_000, 100, true, || unreachable!("another partition"));
         sticky.wrote(4, 200, 100, false, || 5);
         assert_eq!(sticky.current(8, || 7), 5);
-        assert_eq!(sticky.current(2, || 1), 1, "the topic was made anew with fewer partitions");
+        assert_eq!(sticky.current(2, || 1), 1, "the topic was recreated with fewer partitions");
     }
 
     #[test]
-    fn the_fewer_batches_wait_the_more_likely_a_partition_is() {
+    fn shorter_queues_are_chosen_more_often() {
         let candidates = [(0, 0), (1, 3), (2, 4)];
         let mut chosen = [0; 3];
         for ticket in 0..8 {

@@ -1,8 +1,8 @@
-//! Records on their way in, and what is known of them once they are written.
+//! The records that the producer sends, and the metadata that it returns for them.
 
 use types::{Offset, TimestampMs, TopicPartition};
 
-/// A record to send. It borrows: `send` copies it into its batch.
+/// A record to send. It borrows its data, which [`Producer::send`](super::Producer::send) copies into a batch.
 ///
 /// ```
 /// use vltava_client::ProducerRecord;
@@ -17,9 +17,9 @@ pub struct ProducerRecord<'a> {
     pub topic: &'a str,
     /// The partition; `None` leaves the choice to the partitioner.
     pub partition: Option<i32>,
-    /// Milliseconds since 1970 UTC; `None` is now.
+    /// The timestamp in milliseconds since the Unix epoch. With `None`, the producer uses the current time.
     pub timestamp_ms: Option<TimestampMs>,
-    /// The key. Records with the same key go to the same partition.
+    /// The key. The default partitioner sends records with the same key to the same partition.
     pub key: Option<&'a [u8]>,
     /// The value; `None` is a tombstone.
     pub value: Option<&'a [u8]>,
@@ -28,36 +28,36 @@ pub struct ProducerRecord<'a> {
 }
 
 impl<'a> ProducerRecord<'a> {
-    /// An empty record for this topic.
+    /// Creates a record for `topic` with no key, value or headers.
     pub fn to(topic: &'a str) -> ProducerRecord<'a> {
         ProducerRecord { topic, partition: None, timestamp_ms: None, key: None, value: None, headers: &[] }
     }
 
-    /// Into this partition.
+    /// Sets the partition, which bypasses the partitioner.
     #[must_use]
     pub fn partition(self, partition: i32) -> ProducerRecord<'a> {
         ProducerRecord { partition: Some(partition), ..self }
     }
 
-    /// With this time, in milliseconds since 1970 UTC.
+    /// Sets the timestamp, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn timestamp_ms(self, timestamp_ms: TimestampMs) -> ProducerRecord<'a> {
         ProducerRecord { timestamp_ms: Some(timestamp_ms), ..self }
     }
 
-    /// With this key.
+    /// Sets the key.
     #[must_use]
     pub fn key<K: AsRef<[u8]> + ?Sized>(self, key: &'a K) -> ProducerRecord<'a> {
         ProducerRecord { key: Some(key.as_ref()), ..self }
     }
 
-    /// With this value.
+    /// Sets the value.
     #[must_use]
     pub fn value<V: AsRef<[u8]> + ?Sized>(self, value: &'a V) -> ProducerRecord<'a> {
         ProducerRecord { value: Some(value.as_ref()), ..self }
     }
 
-    /// With these headers.
+    /// Sets the headers. A header's value may be null.
     #[must_use]
     pub fn headers(self, headers: &'a [(&'a str, Option<&'a [u8]>)]) -> ProducerRecord<'a> {
         ProducerRecord { headers, ..self }
@@ -68,13 +68,14 @@ impl<'a> ProducerRecord<'a> {
     }
 }
 
-/// Where a record was written.
+/// The position of a record that was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordMetadata {
-    /// Its partition.
+    /// The topic and partition.
     pub partition: TopicPartition,
-    /// Its offset; `None` where the broker did not tell: with `acks=0`, and for a batch that it had already.
+    /// The record's offset. It is `None` with `acks=0`, and if the broker reported the batch as a duplicate without an
+    /// offset.
     pub offset: Option<Offset>,
-    /// The time it was given by the broker, where the topic has `LogAppendTime`; `None` where its own time was kept.
+    /// The broker's timestamp if the topic uses `LogAppendTime`, or `None` if the record kept its own timestamp.
     pub log_append_time_ms: Option<TimestampMs>,
 }

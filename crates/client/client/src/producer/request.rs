@@ -1,4 +1,4 @@
-//! Produce requests: put together, sent, and their answers taken apart into an answer per batch.
+//! Builds and sends Produce requests, and splits each response into a result per batch.
 
 use foldhash::HashMap;
 use types::{ErrorCode, NodeId, Str, Uuid};
@@ -15,19 +15,19 @@ use crate::config::Acks;
 use crate::connection::{Connection, Outcome, Reply, RequestError};
 
 /// The last version that names topics; later ones use ids.
-const NAMES_UNTIL: i16 = 12;
+const LAST_VERSION_WITH_NAMES: i16 = 12;
 
-/// A request under way.
+/// An in-flight Produce request.
 pub(super) struct InFlight {
     pub(super) node: NodeId,
     pub(super) connection: Connection,
     pub(super) version: i16,
-    /// The batches in it: place of the partition, serial number.
+    /// The window index and the serial number of each batch.
     pub(super) batches: Vec<(usize, u64)>,
 }
 
-/// What a broker says about one batch.
-pub(super) struct BatchAnswer {
+/// The broker's result for one batch.
+pub(super) struct BatchResponse {
     pub(super) code: ErrorCode,
     pub(super) message: Option<String>,
     pub(super) base_offset: i64,
@@ -35,11 +35,11 @@ pub(super) struct BatchAnswer {
     pub(super) log_start_offset: i64,
 }
 
-impl BatchAnswer {
-    /// The answer where the request itself failed.
-    fn of_failure(error: &RequestError) -> BatchAnswer {
+impl BatchResponse {
+    /// The result for a batch whose whole request failed.
+    fn of_failure(error: &RequestError) -> BatchResponse {
         let code = error.code().unwrap_or(ErrorCode::NetworkException);
-        BatchAnswer {
+        BatchResponse {
             code,
             message: Some(error.to_string()),
             base_offset: -1,
@@ -50,19 +50,21 @@ impl BatchAnswer {
 }
 
 impl Sender {
-    /// Sends one request to a broker; `false` where there was nothing to send after all.
+    /// Sends one request to a broker. Returns false if there was no batch to send.
     pub(super) async fn send_request(&mut self, node: NodeId, connection: Connection, now: Instant) -> bool {
         let batches = self.collect(node, now);
         if batches.is_empty() {
             return false;
         }
+
         self.renew(now);
         let metadata = self.shared.cluster.metadata();
         let mut topics: Vec<TopicData> = Vec::new();
         let mut indices: HashMap<std::sync::Arc<str>, usize> = HashMap::default();
         let mut all_have_ids = true;
-        for &(place, serial) in &batches {
-            let window = &mut self.windows[place];
+
+        for &(window_id, serial) in &batches {
+            let window = &mut self.windows[window_id];
             let partition = window.queue.partition.clone();
             let records = window.find(serial).map(|batch| batch.bytes.clone().into());
             let data = PartitionData { index: partition.partition, records, ..PartitionData::default() };
@@ -77,13 +79,15 @@ impl Sender {
                 }
             }
         }
+
         let transactions = self.shared.transactions.as_deref();
         let explicit = transactions.is_some_and(|transactions| !transactions.is_implicit());
         let at_most = match (explicit, all_have_ids) {
             (true, _) => PRODUCE_EXPLICIT,
-            (false, false) => NAMES_UNTIL,
+            (false, false) => LAST_VERSION_WITH_NAMES,
             (false, true) => i16::MAX,
         };
+
         let request = ProduceRequest {
             transactional_id: transactions.map(|transactions| transactions.id().clone()),
             acks: self.shared.config.acks as i16,
@@ -91,6 +95,7 @@ impl Sender {
             topic_data: topics,
             ..ProduceRequest::default()
         };
+
         self.dispatch(node, connection, at_most, request, batches).await;
         true
     }
@@ -106,9 +111,10 @@ impl Sender {
         let tag = self.next_tag;
         self.next_tag += 1;
         let reply = match self.shared.config.acks {
-            Acks::None => Reply::Unanswered(tag, self.answers.clone()),
-            Acks::Leader | Acks::All => Reply::Tagged(tag, self.answers.clone()),
+            Acks::None => Reply::Unanswered(tag, self.response_sender.clone()),
+            Acks::Leader | Acks::All => Reply::Tagged(tag, self.response_sender.clone()),
         };
+
         let timeout = self.shared.cluster.config().request_timeout;
         let picked = connection.version::<ProduceRequest>(at_most);
         let version = picked.as_ref().copied().unwrap_or_default();
@@ -116,66 +122,77 @@ impl Sender {
             Ok(version) => connection.send(version, &request, timeout, reply).await,
             Err(error) => Err(error),
         };
+
         if let Some(leader) = self.leaders.get_mut(&node) {
             leader.in_flight += 1;
         }
         self.requests.insert(tag, InFlight { node, connection, version, batches });
         if let Err(error) = sent {
-            self.answered(tag, Err(error));
+            self.handle_response(tag, Err(error));
         }
     }
 
-    /// An answer has come, or will not come.
-    pub(super) fn answered(&mut self, tag: u64, outcome: Outcome) {
+    /// Handles the response to a request, or its failure.
+    pub(super) fn handle_response(&mut self, tag: u64, outcome: Outcome) {
         let Some(request) = self.requests.remove(&tag) else { return };
         if let Some(leader) = self.leaders.get_mut(&request.node) {
             leader.in_flight = leader.in_flight.saturating_sub(1);
         }
+
         let response = match outcome {
             Ok(_) if self.shared.config.acks == Acks::None => Ok(None),
             Ok(frame) => request.connection.read::<ProduceRequest>(request.version, frame).map(Some),
             Err(error) => Err(error),
         };
+
         match response {
             Ok(None) => {
-                let written = || BatchAnswer {
+                let written = || BatchResponse {
                     code: ErrorCode::None,
                     message: None,
                     base_offset: -1,
                     log_append_time_ms: -1,
                     log_start_offset: -1,
                 };
-                request.batches.iter().for_each(|&(place, serial)| self.judge(place, serial, written()));
+                request
+                    .batches
+                    .iter()
+                    .for_each(|&(window_id, serial)| self.handle_batch_response(window_id, serial, written()));
             }
-            Ok(Some(response)) => self.take_apart(&request, response),
+            Ok(Some(response)) => self.handle_partition_responses(&request, response),
             Err(error) => {
                 self.shared.cluster.refresh();
-                let answer = || BatchAnswer::of_failure(&error);
-                request.batches.iter().for_each(|&(place, serial)| self.judge(place, serial, answer()));
+                let failure = || BatchResponse::of_failure(&error);
+                request
+                    .batches
+                    .iter()
+                    .for_each(|&(window_id, serial)| self.handle_batch_response(window_id, serial, failure()));
             }
         }
-        for &(place, _) in &request.batches {
-            self.list(place);
+
+        for &(window_id, _) in &request.batches {
+            self.list(window_id);
         }
-        self.tell_saturation(request.node);
+        self.publish_saturation(request.node);
     }
 
-    fn take_apart(&mut self, request: &InFlight, response: ProduceResponse) {
+    fn handle_partition_responses(&mut self, request: &InFlight, response: ProduceResponse) {
         let metadata = self.shared.cluster.metadata();
-        let by_id = request.version > NAMES_UNTIL;
+        let by_id = request.version > LAST_VERSION_WITH_NAMES;
         let mut results: HashMap<(Uuid, &str, i32), &PartitionResponse> = HashMap::default();
         for topic in &response.responses {
             let (id, name) = if by_id { (topic.topic_id, "") } else { (Uuid::ZERO, topic.name.as_str()) };
             results.extend(topic.partition_responses.iter().map(|it| ((id, name, it.index), it)));
         }
-        for &(place, serial) in &request.batches {
-            let partition = self.windows[place].queue.partition.clone();
+
+        for &(window_id, serial) in &request.batches {
+            let partition = self.windows[window_id].queue.partition.clone();
             let id = metadata.topic(&partition.topic).map_or(Uuid::ZERO, |topic| topic.id);
             let (id, name) = if by_id { (id, "") } else { (Uuid::ZERO, &*partition.topic) };
             match results.get(&(id, name, partition.partition)).copied() {
                 Some(it) => {
                     self.follow_leader(&partition, it, &response.node_endpoints);
-                    self.judge(place, serial, batch_answer(it));
+                    self.handle_batch_response(window_id, serial, batch_response(it));
                 }
                 None => {
                     let missing = RequestError::Malformed {
@@ -183,13 +200,13 @@ impl Sender {
                         peer: request.connection.peer().to_string(),
                         reason: format!("the response has no result for {partition}"),
                     };
-                    self.judge(place, serial, BatchAnswer::of_failure(&missing));
+                    self.handle_batch_response(window_id, serial, BatchResponse::of_failure(&missing));
                 }
             }
         }
     }
 
-    /// A broker that does not lead the partition any more may say who does (KIP-951).
+    /// Applies the new leader that a former leader may report in its response (KIP-951).
     fn follow_leader(&self, partition: &types::TopicPartition, it: &PartitionResponse, endpoints: &[NodeEndpoint]) {
         let leader = &it.current_leader;
         if it.error_code == 0 || leader.leader_id < 0 {
@@ -201,15 +218,16 @@ impl Sender {
             port: node.port,
             rack: node.rack.as_ref().map(|rack| rack.as_str().to_owned()),
         });
-        let (id, epoch) = (leader.leader_id, leader.leader_epoch);
+        let id = leader.leader_id;
+        let epoch = leader.leader_epoch;
         self.shared.cluster.leader_moved(&partition.topic, partition.partition, id, epoch, nodes);
     }
 }
 
-fn batch_answer(it: &PartitionResponse) -> BatchAnswer {
+fn batch_response(it: &PartitionResponse) -> BatchResponse {
     let record = it.record_errors.first().and_then(|error| error.batch_index_error_message.as_ref());
     let message = it.error_message.as_ref().or(record);
-    BatchAnswer {
+    BatchResponse {
         code: ErrorCode::from_code(it.error_code),
         message: message.map(|text| text.as_str().to_owned()),
         base_offset: it.base_offset,

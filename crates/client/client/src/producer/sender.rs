@@ -1,13 +1,13 @@
-//! The sender: one task that takes full batches to the leaders of their partitions and learns what became of them.
+//! The sender task. It sends ready batches to the partition leaders and handles the responses.
 //!
 //! ```text
 //!  accumulator ──▶ window of a partition ──▶ node: one request, a batch of each partition ──▶ connection
-//!                        ▲                                                                       │ answer
-//!                        └── again, after a pause ◀── judge.rs: written, again, split, failed ◀──┘
+//!                        ▲                                                                       │ response
+//!                        └── retry after backoff ◀── judge.rs: written, retry, split, failed ◀───┘
 //! ```
 //!
-//! The task owns everything about batches under way, so nothing here is locked. It sleeps until a batch is full, an answer
-//! arrives, metadata changes, or the nearest time at which something is due.
+//! The task owns all state of in-flight batches, so that state needs no lock. It sleeps until a batch is full, a
+//! response arrives, the metadata changes or the next deadline passes.
 
 mod availability;
 mod drain;
@@ -38,20 +38,20 @@ use crate::connection::{ConnectError, Connection, Outcome};
 use crate::watch;
 use availability::Availability;
 
-/// Longest sleep without anything being due.
-const LONG: Duration = Duration::from_hours(1);
-/// A topic's metadata is kept again when this part of its time is over.
+/// The longest sleep when there is no deadline.
+const MAX_SLEEP: Duration = Duration::from_hours(1);
+/// The interest in a topic's metadata is renewed this many times per `metadata.max.idle.ms`.
 const RENEWALS: u32 = 5;
 
-/// What others ask of the task.
+/// A command from the producer to the sender task.
 pub(super) enum Command {
-    /// Batches are sent under this identity from now on, in the transaction with this number.
+    /// Sets the producer id and epoch, and the transaction number, for new batches.
     Identity(Identity, u64),
-    /// Batches that have not been sent fail, and those that fail are not sent again; answered when that is so.
+    /// Fails the unsent batches and disables retries, then signals the channel.
     Abort(oneshot::Sender<()>),
 }
 
-/// What the task hears from what it started.
+/// The result of a task that the sender spawned.
 pub(super) enum Event {
     Connected(NodeId, Result<Connection, ConnectError>),
     Identity(Result<Identity, NoIdentity>),
@@ -61,10 +61,10 @@ pub(super) enum Event {
 /// A broker that leads partitions.
 #[derive(Default)]
 pub(super) struct Leader {
-    /// Partitions with something to send, by their place in `windows`.
+    /// The partitions with batches to send, as indices into `windows`.
     pub(super) active: Vec<usize>,
-    /// Where the next request begins, so that none is left behind.
-    pub(super) turn: usize,
+    /// The position in `active` at which the next request starts, so that no partition starves.
+    pub(super) drain_start: usize,
     pub(super) in_flight: usize,
     link: Link,
     availability: Availability,
@@ -81,27 +81,27 @@ enum Link {
 pub(super) struct Sender {
     pub(super) shared: Arc<Shared>,
     pub(super) windows: Vec<Window>,
-    places: HashMap<TopicPartition, usize>,
+    window_ids: HashMap<TopicPartition, usize>,
     pub(super) leaders: BTreeMap<NodeId, Leader>,
-    /// Partitions with something to send and no leader.
-    homeless: Vec<usize>,
+    /// The partitions that have batches to send but no leader.
+    leaderless: Vec<usize>,
     pub(super) requests: BTreeMap<u64, InFlight>,
     pub(super) next_tag: u64,
-    pub(super) answers: mpsc::UnboundedSender<(u64, Outcome)>,
+    pub(super) response_sender: mpsc::UnboundedSender<(u64, Outcome)>,
     events: mpsc::UnboundedSender<Event>,
     metadata: watch::Receiver<Arc<Metadata>>,
     /// The identity of new batches; nothing is sent before there is one.
     pub(super) identity: Option<Identity>,
-    asking_for_identity: bool,
-    /// Partitions whose batches get new numbers with the next epoch (KIP-360).
+    is_requesting_identity: bool,
+    /// The partitions whose batches get new sequence numbers at the next epoch bump (KIP-360).
     pub(super) bump_for: Vec<usize>,
-    /// Partitions that the coordinator is to be told of.
-    to_tell: Vec<usize>,
-    telling: bool,
+    /// The partitions for the next AddPartitionsToTxn request.
+    pending_adds: Vec<usize>,
+    is_adding_partitions: bool,
     pub(super) aborting: bool,
-    /// The number of the transaction that `in_transaction` of the windows is about.
+    /// The number of the transaction that the windows' `in_transaction` flags refer to.
     transaction: u64,
-    /// Partitions with a batch whose fate is not known.
+    /// The partitions with a failed batch that the broker may have written.
     pub(super) unresolved: Vec<usize>,
     timer: Pin<Box<Sleep>>,
     next_expiry: Option<Instant>,
@@ -111,50 +111,54 @@ pub(super) struct Sender {
 impl Sender {
     /// Runs until it is aborted.
     pub(super) async fn run(shared: Arc<Shared>, mut commands: mpsc::UnboundedReceiver<Command>) {
-        let (answers, mut answered) = mpsc::unbounded_channel();
-        let (events, mut happened) = mpsc::unbounded_channel();
+        let (response_sender, mut response_receiver) = mpsc::unbounded_channel();
+        let (events, mut event_receiver) = mpsc::unbounded_channel();
         let metadata = shared.cluster.metadata_changes();
         let idempotent = shared.config.idempotence;
+
         let mut sender = Sender {
             windows: Vec::new(),
-            places: HashMap::default(),
+            window_ids: HashMap::default(),
             leaders: BTreeMap::new(),
-            homeless: Vec::new(),
+            leaderless: Vec::new(),
             requests: BTreeMap::new(),
             next_tag: 0,
-            answers,
+            response_sender,
             events,
             metadata,
             identity: (!idempotent).then_some(Identity::NONE),
-            asking_for_identity: false,
+            is_requesting_identity: false,
             bump_for: Vec::new(),
-            to_tell: Vec::new(),
-            telling: false,
+            pending_adds: Vec::new(),
+            is_adding_partitions: false,
             aborting: false,
             transaction: 0,
             unresolved: Vec::new(),
-            timer: Box::pin(tokio::time::sleep(LONG)),
+            timer: Box::pin(tokio::time::sleep(MAX_SLEEP)),
             next_expiry: None,
             renewed: Instant::now(),
             shared,
         };
+
         let accumulator = sender.shared.accumulator.clone();
         loop {
             while let Ok(command) = commands.try_recv() {
-                sender.obey(command);
+                sender.handle_command(command);
             }
-            while let Ok((tag, outcome)) = answered.try_recv() {
-                sender.answered(tag, outcome);
+            while let Ok((tag, outcome)) = response_receiver.try_recv() {
+                sender.handle_response(tag, outcome);
             }
-            let next = sender.turn().await;
+
+            let next = sender.send_ready().await;
             if sender.timer.deadline() > next || sender.timer.is_elapsed() {
                 sender.timer.as_mut().reset(next);
             }
+
             tokio::select! {
                 biased;
-                Some(command) = commands.recv() => sender.obey(command),
-                Some((tag, outcome)) = answered.recv() => sender.answered(tag, outcome),
-                Some(event) = happened.recv() => sender.happened(event),
+                Some(command) = commands.recv() => sender.handle_command(command),
+                Some((tag, outcome)) = response_receiver.recv() => sender.handle_response(tag, outcome),
+                Some(event) = event_receiver.recv() => sender.handle_event(event),
                 () = accumulator.woken() => {}
                 Ok(()) = sender.metadata.changed() => sender.move_partitions(),
                 () = sender.timer.as_mut() => {}
@@ -162,78 +166,82 @@ impl Sender {
         }
     }
 
-    /// Partitions that have got records get a window, and a place with their leader.
-    fn take_up_awakened(&mut self) {
+    /// Gives each newly active partition a window, and adds it to its leader's list.
+    fn register_awakened(&mut self) {
         for queue in self.shared.accumulator.take_awakened() {
-            let place = self.place(queue);
-            self.list(place);
+            let window_id = self.window_id_of(queue);
+            self.list(window_id);
         }
     }
 
-    /// Sends everything that can be sent; when is the next thing due?
-    async fn turn(&mut self) -> Instant {
+    /// Sends all ready batches and returns the next deadline.
+    async fn send_ready(&mut self) -> Instant {
         let now = Instant::now();
-        self.take_up_awakened();
-        // Once an abort is obeyed, the next transaction may begin at any moment.
+        self.register_awakened();
+        // Once an abort has been handled, the next transaction may begin at any moment.
         if !self.aborting
             && let Some(failure) = self.shared.transactions.as_ref().and_then(|transactions| transactions.failure())
         {
             self.fail_waiting(&|_| failure.clone().into());
         }
+
         self.expire(now);
         self.resolve();
         self.bump();
-        let mut next = self.next_expiry.unwrap_or(now + LONG).min(now + LONG);
+        let mut next = self.next_expiry.unwrap_or(now + MAX_SLEEP).min(now + MAX_SLEEP);
         if self.identity.is_none() {
-            self.ask_for_identity();
+            self.request_identity();
         }
+
         let leaders: Vec<NodeId> = self.leaders.keys().copied().collect();
         for node in leaders {
             let due = self.serve(node, now).await;
             next = next.min(due);
         }
-        self.tell_coordinator();
+
+        self.add_pending_partitions();
         next
     }
 
-    /// The place of a partition; a new one if it has none yet.
-    fn place(&mut self, queue: Arc<PartitionQueue>) -> usize {
-        if let Some(&place) = self.places.get(&queue.partition) {
-            return place;
+    /// Returns the index of a partition's window, and creates the window if needed.
+    fn window_id_of(&mut self, queue: Arc<PartitionQueue>) -> usize {
+        if let Some(&window_id) = self.window_ids.get(&queue.partition) {
+            return window_id;
         }
-        let place = self.windows.len();
-        self.places.insert(queue.partition.clone(), place);
+        let window_id = self.windows.len();
+        self.window_ids.insert(queue.partition.clone(), window_id);
         self.windows.push(Window::new(queue));
-        place
+        window_id
     }
 
     /// Puts a partition on the list of its leader.
-    pub(super) fn list(&mut self, place: usize) {
-        if std::mem::replace(&mut self.windows[place].listed, true) {
+    pub(super) fn list(&mut self, window_id: usize) {
+        if std::mem::replace(&mut self.windows[window_id].listed, true) {
             return;
         }
-        let partition = &self.windows[place].queue.partition;
+        let partition = &self.windows[window_id].queue.partition;
         let leader = self.metadata.borrow().leader(&partition.topic, partition.partition);
+
         match leader {
             Some((node, epoch)) => {
-                self.windows[place].leader_epoch = epoch;
+                self.windows[window_id].leader_epoch = epoch;
                 let leader = self.leaders.entry(node).or_default();
-                leader.active.push(place);
+                leader.active.push(window_id);
                 let full = leader.in_flight >= self.shared.config.max_in_flight;
-                self.windows[place].queue.saturated.store(full, Ordering::Release);
+                self.windows[window_id].queue.saturated.store(full, Ordering::Release);
             }
             None => {
-                let queue = &self.windows[place].queue;
+                let queue = &self.windows[window_id].queue;
                 queue.saturated.store(false, Ordering::SeqCst);
-                // A topic that was not written to for long has been forgotten.
+                // The metadata of an idle topic may have expired.
                 self.shared.cluster.want_topics([&queue.partition.topic], Some(self.shared.config.metadata_max_idle));
                 self.shared.cluster.refresh();
-                self.homeless.push(place);
+                self.leaderless.push(window_id);
             }
         }
     }
 
-    /// The metadata has changed: partitions go to the lists of their leaders of now, topics grow.
+    /// Applies new metadata: updates the partition counts, and moves partitions to the lists of their current leaders.
     fn move_partitions(&mut self) {
         let metadata = self.metadata.borrow_and_update().clone();
         for topic in self.shared.accumulator.all_topics() {
@@ -246,28 +254,33 @@ impl Sender {
                 }
             }
         }
-        let mut listed = std::mem::take(&mut self.homeless);
+
+        let mut listed = std::mem::take(&mut self.leaderless);
         for leader in self.leaders.values_mut() {
             listed.append(&mut leader.active);
         }
-        for place in listed {
-            self.windows[place].listed = false;
-            self.list(place);
+
+        for window_id in listed {
+            self.windows[window_id].listed = false;
+            self.list(window_id);
         }
+
         self.leaders.retain(|_, leader| leader.in_flight > 0 || !leader.active.is_empty());
-        self.tell_availability();
+        self.publish_availability();
     }
 
-    /// Sends what is ready for one broker; when will more be?
+    /// Sends the ready batches of one broker, and returns when to check it again.
     async fn serve(&mut self, node: NodeId, now: Instant) -> Instant {
-        let far = now + LONG;
+        let far = now + MAX_SLEEP;
         let Some(leader) = self.leaders.get(&node) else { return far };
         if leader.active.is_empty() || self.identity.is_none() {
-            self.watch(node, false, true, now);
+            self.update_availability(node, false, true, now);
             return far;
         }
+
         let mut due = far;
-        let (mut sent, mut is_connected) = (false, true);
+        let mut sent = false;
+        let mut is_connected = true;
         while self.leaders.get(&node).is_some_and(|leader| leader.in_flight < self.shared.config.max_in_flight) {
             match self.ready(node, now) {
                 Some(at) if at <= now => {}
@@ -285,62 +298,66 @@ impl Sender {
             }
             sent = true;
         }
-        self.tell_saturation(node);
-        self.watch(node, sent, is_connected, now).map_or(due, |again| due.min(again))
+
+        self.publish_saturation(node);
+        self.update_availability(node, sent, is_connected, now).map_or(due, |again| due.min(again))
     }
 
-    /// When the first batch for this broker is due; partitions without any leave its list.
+    /// Returns when this broker's first batch is due. Removes the partitions without batches from its list.
     fn ready(&mut self, node: NodeId, now: Instant) -> Option<Instant> {
         let active = std::mem::take(&mut self.leaders.get_mut(&node)?.active);
         let mut earliest: Option<Instant> = None;
         let mut kept = Vec::with_capacity(active.len());
-        for place in active {
-            // Before it is looked at: a record that comes in between then wakes this task again.
-            self.windows[place].queue.saturated.store(false, Ordering::SeqCst);
-            let due = match self.due(place, now) {
+        for window_id in active {
+            // Clear the flag before the check, so that a record appended in between wakes this task again.
+            self.windows[window_id].queue.saturated.store(false, Ordering::SeqCst);
+            let due = match self.due(window_id, now) {
                 Due::Nothing => {
-                    self.windows[place].listed = false;
+                    self.windows[window_id].listed = false;
                     continue;
                 }
                 Due::Blocked => None,
                 Due::At(at) => Some(at),
             };
-            kept.push(place);
+            kept.push(window_id);
             if let Some(due) = due {
                 earliest = Some(earliest.map_or(due, |earliest| earliest.min(due)));
             }
         }
+
         self.leaders.get_mut(&node)?.active = kept;
         earliest
     }
 
-    fn due(&mut self, place: usize, now: Instant) -> Due {
+    fn due(&mut self, window_id: usize, now: Instant) -> Due {
         let config = &self.shared.config;
         let Some(identity) = self.identity else { return Due::Blocked };
-        let window = &self.windows[place];
+        let window = &self.windows[window_id];
         match window.next(now, config.max_in_flight, identity) {
             Next::Again => Due::At(now),
             Next::Later(at) => Due::At(at),
             Next::Blocked => Due::Blocked,
-            Next::New => match window.queue.readiness(now, config.linger, self.shared.accumulator.is_hurried()) {
-                Readiness::Empty => Due::Nothing,
-                Readiness::Ready => self.permitted(place, now),
-                Readiness::At(at) => Due::At(at),
-            },
+            Next::New => {
+                match window.queue.readiness(now, config.linger, self.shared.accumulator.is_linger_skipped()) {
+                    Readiness::Empty => Due::Nothing,
+                    Readiness::Ready => self.permitted(window_id, now),
+                    Readiness::At(at) => Due::At(at),
+                }
+            }
         }
     }
 
-    /// May a new batch of this partition be sent, as far as the transaction goes?
-    fn permitted(&mut self, place: usize, now: Instant) -> Due {
+    /// Checks whether the transaction state allows a new batch for this partition.
+    fn permitted(&mut self, window_id: usize, now: Instant) -> Due {
         let Some(transactions) = &self.shared.transactions else { return Due::At(now) };
-        match transactions.permission(self.windows[place].in_transaction, self.transaction) {
+        match transactions.permission(self.windows[window_id].in_transaction, self.transaction) {
             Permission::Send => {
-                self.windows[place].in_transaction = true;
+                self.windows[window_id].in_transaction = true;
                 Due::At(now)
             }
-            Permission::TellFirst => {
-                if !self.to_tell.contains(&place) {
-                    self.to_tell.push(place);
+            Permission::AddPartitionFirst => {
+                if !self.pending_adds.contains(&window_id) {
+                    self.pending_adds.push(window_id);
                 }
                 Due::Blocked
             }
@@ -348,7 +365,7 @@ impl Sender {
         }
     }
 
-    /// The connection to a broker; begins to make it if there is none.
+    /// Returns the connection to a broker, or starts connecting if there is none.
     fn connected(&mut self, node: NodeId) -> Option<Connection> {
         let leader = self.leaders.get_mut(&node)?;
         match &leader.link {
@@ -356,6 +373,7 @@ impl Sender {
             Link::Connecting => return None,
             Link::Up(_) | Link::Down => {}
         }
+
         let broker = match self.shared.cluster.broker(node, Purpose::Data) {
             Ok(broker) => broker,
             Err(_) => {
@@ -363,43 +381,45 @@ impl Sender {
                 return None;
             }
         };
+
         if let Some(connection) = broker.ready() {
             leader.link = Link::Up(connection.clone());
             return Some(connection);
         }
+
         leader.link = Link::Connecting;
         let events = self.events.clone();
         tokio::spawn(async move {
             let connected = broker.connection().await;
-            // A sender that has ended does not need it.
+            // The result is not needed if the sender has stopped.
             let _ = events.send(Event::Connected(node, connected));
         });
         None
     }
 
-    /// Tells those who append whether waking this task is of use.
-    pub(super) fn tell_saturation(&self, node: NodeId) {
+    /// Updates the `saturated` flags, so that appends do not wake this task while it cannot send to the broker.
+    pub(super) fn publish_saturation(&self, node: NodeId) {
         let Some(leader) = self.leaders.get(&node) else { return };
         let full = leader.in_flight >= self.shared.config.max_in_flight;
-        for &place in &leader.active {
-            self.windows[place].queue.saturated.store(full, Ordering::Release);
+        for &window_id in &leader.active {
+            self.windows[window_id].queue.saturated.store(full, Ordering::Release);
         }
     }
 
-    fn tell_coordinator(&mut self) {
-        if self.telling || self.to_tell.is_empty() {
+    fn add_pending_partitions(&mut self) {
+        if self.is_adding_partitions || self.pending_adds.is_empty() {
             return;
         }
         let Some(transactions) = self.shared.transactions.clone() else { return };
-        self.telling = true;
-        let places = std::mem::take(&mut self.to_tell);
+        self.is_adding_partitions = true;
+        let window_ids = std::mem::take(&mut self.pending_adds);
         let partitions: Vec<TopicPartition> =
-            places.iter().map(|&place| self.windows[place].queue.partition.clone()).collect();
+            window_ids.iter().map(|&window_id| self.windows[window_id].queue.partition.clone()).collect();
         let events = self.events.clone();
         tokio::spawn(async move {
             let outcome = transactions.add_partitions(&partitions).await;
-            // A sender that has ended does not need it.
-            let _ = events.send(Event::Added(places, outcome));
+            // The result is not needed if the sender has stopped.
+            let _ = events.send(Event::Added(window_ids, outcome));
         });
     }
 
@@ -412,9 +432,9 @@ impl Sender {
 /// When a partition has something to send.
 #[derive(Debug, PartialEq, Eq)]
 enum Due {
-    /// It has nothing.
+    /// The partition has no batches.
     Nothing,
-    /// When something else has happened.
+    /// The partition waits for an event, such as a response.
     Blocked,
     /// At this time.
     At(Instant),

@@ -1,15 +1,16 @@
-//! Transactions, the client's half (KIP-98, KIP-360, KIP-447, KIP-890): what the producer may do now, and the talks with the
+//! The client side of transactions (KIP-98, KIP-360, KIP-447, KIP-890): the state machine and the requests to the
 //! coordinator.
 //!
 //! ```text
 //!  Uninitialized ─init─▶ Ready ─begin─▶ Open ─commit─▶ Ending ──▶ Ready
 //!                          ▲             ├─abort──▶ Aborting ──▶ Ready
 //!                          │             ▼ something failed
-//!                          └──abort── Abortable            any: fenced, refused ──▶ Fatal
+//!                          └──abort── Abortable            any: fenced, rejected ─▶ Fatal
 //! ```
 //!
-//! With `transaction.version` 2 a partition joins the transaction with the first batch for it, and each transaction ends with a new
-//! epoch. Before that the coordinator is told of each partition first, and the epoch is bumped by this client after an abort.
+//! With `transaction.version` 2, a partition's first batch adds it to the transaction implicitly, and each transaction
+//! ends with a new epoch. With earlier versions, the client first sends AddPartitionsToTxn, and bumps the epoch itself
+//! after an abort.
 
 use std::time::Duration;
 
@@ -28,7 +29,7 @@ use super::identity::Identity;
 use crate::cluster::{Cluster, CoordinatorKind, Purpose};
 use crate::group::{CommittedOffset, ConsumerGroupMetadata};
 
-/// The feature that says which protocol the cluster speaks, and the level from which on partitions join by themselves.
+/// The feature that selects the transaction protocol, and the first level that adds partitions implicitly.
 const FEATURE: &str = "transaction.version";
 const IMPLICIT_SINCE: i16 = 2;
 /// The versions of EndTxn and TxnOffsetCommit before that level, and of AddPartitionsToTxn that clients use.
@@ -37,10 +38,10 @@ const OFFSETS_EXPLICIT: i16 = 4;
 /// The last version of TxnOffsetCommit with topic names.
 const OFFSETS_BY_NAME: i16 = 5;
 const ADD_PARTITIONS: i16 = 3;
-/// The version of Produce up to which partitions are told of first.
+/// The last version of Produce that requires AddPartitionsToTxn first.
 pub(super) const PRODUCE_EXPLICIT: i16 = 11;
 
-/// What the producer does.
+/// The transactional state of the producer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Phase {
     Uninitialized,
@@ -56,11 +57,11 @@ enum Phase {
 struct State {
     phase: Phase,
     identity: Identity,
-    /// Does the coordinator know of the transaction, so that it must be ended?
+    /// Whether the coordinator may know of the transaction, so that EndTxn is required.
     begun: bool,
-    /// Counts transactions: what the sender knows of an earlier one does not hold any more.
+    /// Counts transactions, so that the sender can detect state left from an earlier one.
     number: u64,
-    /// Must the epoch be bumped with the abort?
+    /// Whether an abort must bump the epoch.
     bump: bool,
     implicit: bool,
 }
@@ -70,12 +71,12 @@ struct State {
 pub(super) struct Transactions {
     id: Str,
     timeout: Duration,
-    patience: Duration,
+    max_block: Duration,
     cluster: Cluster,
     state: Mutex<State>,
 }
 
-/// How an answer's code is taken.
+/// How to handle the error code of a response.
 enum Verdict {
     Done,
     Again { find_coordinator: bool, code: ErrorCode },
@@ -86,13 +87,13 @@ enum Verdict {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Permission {
     Send,
-    /// The coordinator has to be told first.
-    TellFirst,
+    /// AddPartitionsToTxn must succeed first.
+    AddPartitionFirst,
     Wait,
 }
 
 impl Transactions {
-    pub(super) fn new(id: &str, timeout: Duration, patience: Duration, cluster: Cluster) -> Transactions {
+    pub(super) fn new(id: &str, timeout: Duration, max_block: Duration, cluster: Cluster) -> Transactions {
         let state = State {
             phase: Phase::Uninitialized,
             identity: Identity::NONE,
@@ -101,7 +102,7 @@ impl Transactions {
             bump: false,
             implicit: false,
         };
-        Transactions { id: id.into(), timeout, patience, cluster, state: Mutex::new(state) }
+        Transactions { id: id.into(), timeout, max_block, cluster, state: Mutex::new(state) }
     }
 
     /// The transactional id.
@@ -113,21 +114,21 @@ impl Transactions {
         self.state.lock().identity
     }
 
-    /// Do partitions join by themselves?
+    /// Whether Produce requests add partitions to the transaction implicitly.
     pub(super) fn is_implicit(&self) -> bool {
         self.state.lock().implicit
     }
 
-    /// May a record be sent? The number of the transaction that it belongs to.
+    /// Returns the number of the open transaction, or an error if no record may be sent.
     pub(super) fn check_send(&self) -> Result<u64, TransactionError> {
         let state = self.state.lock();
         match &state.phase {
             Phase::Open => Ok(state.number),
-            phase => Err(phase.refuse("send")),
+            phase => Err(phase.error_for("send")),
         }
     }
 
-    /// May the batches of a partition be sent, which is in the transaction or not yet?
+    /// Decides whether a partition's batches may be sent. `in_transaction` is true if the partition has been added.
     pub(super) fn permission(&self, in_transaction: bool, number: u64) -> Permission {
         let mut state = self.state.lock();
         if !matches!(state.phase, Phase::Open | Phase::Ending) || state.number != number {
@@ -136,7 +137,7 @@ impl Transactions {
         if state.implicit {
             state.begun = true;
         }
-        if in_transaction || state.implicit { Permission::Send } else { Permission::TellFirst }
+        if in_transaction || state.implicit { Permission::Send } else { Permission::AddPartitionFirst }
     }
 
     /// A batch failed: the transaction has to be aborted.
@@ -145,12 +146,14 @@ impl Transactions {
             ClusterAuthorizationFailed, ProducerFenced, TransactionalIdAuthorizationFailed, UnsupportedVersion,
         };
         let mut state = self.state.lock();
+
         let fatal = code.filter(|code| {
             matches!(
                 code,
                 ProducerFenced | TransactionalIdAuthorizationFailed | ClusterAuthorizationFailed | UnsupportedVersion
             )
         });
+
         match (&state.phase, fatal) {
             (Phase::Fatal(..), _) => {}
             (_, Some(code)) => state.phase = Phase::Fatal(code, None),
@@ -161,7 +164,7 @@ impl Transactions {
         }
     }
 
-    /// Why nothing can be sent, if something has failed.
+    /// The error that prevents sending, if there is one.
     pub(super) fn failure(&self) -> Option<TransactionError> {
         match &self.state.lock().phase {
             Phase::Abortable(reason) => Some(TransactionError::Abortable(reason.clone())),
@@ -170,12 +173,13 @@ impl Transactions {
         }
     }
 
-    /// Makes this the only producer with its transactional id: older ones are fenced, what they left open is ended.
+    /// Gets a producer id and epoch. This fences older producers with the same transactional id and ends their open
+    /// transaction.
     pub(super) async fn init(&self) -> Result<(Identity, u64), TransactionError> {
         const CALL: &str = "init_transactions";
         match &self.state.lock().phase {
             Phase::Uninitialized => {}
-            phase => return Err(phase.refuse(CALL)),
+            phase => return Err(phase.error_for(CALL)),
         }
         let identity = self.init_producer_id(CALL, Identity::NONE).await?;
         let mut state = self.state.lock();
@@ -193,8 +197,9 @@ impl Transactions {
             producer_epoch: old.epoch,
             ..InitProducerIdRequest::default()
         };
-        let answer = self.ask(call, || (request.clone(), i16::MAX), |answer| answer.error_code).await?;
-        Ok(Identity { id: answer.producer_id, epoch: answer.producer_epoch })
+        let response =
+            self.request_coordinator(call, || (request.clone(), i16::MAX), |response| response.error_code).await?;
+        Ok(Identity { id: response.producer_id, epoch: response.producer_epoch })
     }
 
     /// Begins a transaction.
@@ -206,21 +211,22 @@ impl Transactions {
                 state.begun = false;
                 Ok(())
             }
-            phase => Err(phase.refuse("begin_transaction")),
+            phase => Err(phase.error_for("begin_transaction")),
         }
     }
 
-    /// From now on nothing joins the transaction; what is in it is still sent if it is to be committed.
+    /// Closes the transaction to new records. On a commit, its buffered records are still sent.
     pub(super) fn begin_end(&self, commit: bool) -> Result<(), TransactionError> {
         let call = if commit { "commit_transaction" } else { "abort_transaction" };
         let mut state = self.state.lock();
         match &state.phase {
             Phase::Open => {}
-            // A commit that had run out of time is made again. It may have succeeded, so that nothing else is possible.
+            // This retries a commit that timed out. It may have succeeded, so an abort is not allowed.
             Phase::Ending if commit => {}
             Phase::Aborting | Phase::Abortable(_) if !commit => {}
-            phase => return Err(phase.refuse(call)),
+            phase => return Err(phase.error_for(call)),
         }
+
         if commit {
             state.phase = Phase::Ending;
         } else if state.phase == Phase::Open {
@@ -231,13 +237,14 @@ impl Transactions {
         Ok(())
     }
 
-    /// Ends the transaction. The identity for the next one, and its number.
+    /// Ends the transaction. Returns the identity and the number of the next one.
     pub(super) async fn end(&self, committed: bool) -> Result<(Identity, u64), TransactionError> {
         let call = if committed { "commit_transaction" } else { "abort_transaction" };
         let (identity, begun, bump, implicit) = {
             let state = self.state.lock();
             (state.identity, state.begun, state.bump, state.implicit)
         };
+
         let mut next = identity;
         // An abort after a failure goes to the coordinator even if nothing is known to have joined (KIP-890).
         if begun || (implicit && !committed && bump) {
@@ -249,16 +256,19 @@ impl Transactions {
                 ..EndTxnRequest::default()
             };
             let at_most = if implicit { i16::MAX } else { END_EXPLICIT };
-            let answer = self.ask(call, || (request.clone(), at_most), |answer| answer.error_code).await?;
-            if answer.producer_id >= 0 {
-                next = Identity { id: answer.producer_id, epoch: answer.producer_epoch };
+            let response =
+                self.request_coordinator(call, || (request.clone(), at_most), |response| response.error_code).await?;
+            if response.producer_id >= 0 {
+                next = Identity { id: response.producer_id, epoch: response.producer_epoch };
             }
         }
+
         if !committed && bump && !implicit {
-            // It has ended: a second EndTxn could come with an epoch that is over.
+            // The transaction has ended. A retried abort must not send EndTxn again, because its epoch could be stale.
             self.state.lock().begun = false;
             next = self.init_producer_id(call, identity).await?;
         }
+
         let mut state = self.state.lock();
         state.identity = next;
         state.phase = Phase::Ready;
@@ -268,7 +278,7 @@ impl Transactions {
         Ok((next, state.number))
     }
 
-    /// Tells the coordinator of partitions that join.
+    /// Adds partitions to the transaction with AddPartitionsToTxn.
     pub(super) async fn add_partitions(&self, partitions: &[TopicPartition]) -> Result<(), TransactionError> {
         let identity = self.identity();
         let mut topics: Vec<V3AndBelowTopic> = Vec::new();
@@ -282,6 +292,7 @@ impl Transactions {
                 }),
             }
         }
+
         let request = AddPartitionsToTxnRequest {
             v3_and_below_transactional_id: self.id.clone(),
             v3_and_below_producer_id: identity.id,
@@ -289,14 +300,15 @@ impl Transactions {
             v3_and_below_topics: topics,
             ..AddPartitionsToTxnRequest::default()
         };
+
         self.state.lock().begun = true;
-        let worst = |answer: &wire::AddPartitionsToTxnResponse| {
-            let results = answer.results_by_topic_v3_and_below.iter();
+        let first_error = |response: &wire::AddPartitionsToTxnResponse| {
+            let results = response.results_by_topic_v3_and_below.iter();
             let mut codes = results.flat_map(|topic| &topic.results_by_partition).map(|it| it.partition_error_code);
-            // OPERATION_NOT_ATTEMPTED stands beside the code that is to blame.
+            // OPERATION_NOT_ATTEMPTED only means that another partition failed. Report that partition's code.
             codes.find(|code| ![0, ErrorCode::OperationNotAttempted.code()].contains(code)).unwrap_or(0)
         };
-        self.ask("send", || (request.clone(), ADD_PARTITIONS), worst).await.map(drop)
+        self.request_coordinator("send", || (request.clone(), ADD_PARTITIONS), first_error).await.map(drop)
     }
 
     /// Makes offsets of a group part of the transaction.
@@ -310,11 +322,12 @@ impl Transactions {
             let mut state = self.state.lock();
             match &state.phase {
                 Phase::Open => {}
-                phase => return Err(phase.refuse(CALL)),
+                phase => return Err(phase.error_for(CALL)),
             }
             state.begun = true;
             (state.identity, state.implicit)
         };
+
         if !implicit {
             let request = AddOffsetsToTxnRequest {
                 transactional_id: self.id.clone(),
@@ -323,8 +336,9 @@ impl Transactions {
                 group_id: (&group.group_id).into(),
                 ..AddOffsetsToTxnRequest::default()
             };
-            self.ask(CALL, || (request.clone(), i16::MAX), |answer| answer.error_code).await?;
+            self.request_coordinator(CALL, || (request.clone(), i16::MAX), |response| response.error_code).await?;
         }
+
         let request = TxnOffsetCommitRequest {
             transactional_id: self.id.clone(),
             group_id: (&group.group_id).into(),
@@ -336,33 +350,35 @@ impl Transactions {
             topics: offset_topics(offsets),
             ..TxnOffsetCommitRequest::default()
         };
+
         let at_most = if implicit { OFFSETS_BY_NAME } else { OFFSETS_EXPLICIT };
-        let worst = |answer: &wire::TxnOffsetCommitResponse| {
-            let mut codes = answer.topics.iter().flat_map(|topic| &topic.partitions).map(|it| it.error_code);
+        let first_error = |response: &wire::TxnOffsetCommitResponse| {
+            let mut codes = response.topics.iter().flat_map(|topic| &topic.partitions).map(|it| it.error_code);
             codes.find(|code| *code != 0).unwrap_or(0)
         };
-        let place = (CoordinatorKind::Group, group.group_id.as_str());
-        self.ask_at(CALL, place, || (request.clone(), at_most), worst).await.map(drop)
+
+        let coordinator_key = (CoordinatorKind::Group, group.group_id.as_str());
+        self.request_with_retries(CALL, coordinator_key, || (request.clone(), at_most), first_error).await.map(drop)
     }
 
-    async fn ask<R: Request>(
+    async fn request_coordinator<R: Request>(
         &self,
         call: &'static str,
         build: impl Fn() -> (R, i16),
         code: impl Fn(&R::Response) -> i16,
     ) -> Result<R::Response, TransactionError> {
-        self.ask_at(call, (CoordinatorKind::Transaction, self.id.as_str()), build, code).await
+        self.request_with_retries(call, (CoordinatorKind::Transaction, self.id.as_str()), build, code).await
     }
 
-    /// Asks a coordinator until it answers, refuses for good, or the time of the call is over.
-    async fn ask_at<R: Request>(
+    /// Retries a coordinator request until it succeeds, fails with a non-retriable error or exceeds `max.block.ms`.
+    async fn request_with_retries<R: Request>(
         &self,
         call: &'static str,
         (kind, key): (CoordinatorKind, &str),
         build: impl Fn() -> (R, i16),
         code: impl Fn(&R::Response) -> i16,
     ) -> Result<R::Response, TransactionError> {
-        let deadline = Instant::now() + self.patience;
+        let deadline = Instant::now() + self.max_block;
         let mut failures = 0;
         loop {
             let last = match self.attempt(kind, key, deadline, &build).await {
@@ -378,8 +394,8 @@ impl Transactions {
                     return Err(self.fail(TransactionError::Fatal { code, message }));
                 }
                 Err(Err((code, _))) => code.to_string(),
-                Ok(answer) => match judge(ErrorCode::from_code(code(&answer)), call) {
-                    Verdict::Done => return Ok(answer),
+                Ok(response) => match classify(ErrorCode::from_code(code(&response)), call) {
+                    Verdict::Done => return Ok(response),
                     Verdict::Failed(error) => return Err(self.fail(error)),
                     Verdict::Again { find_coordinator, code } => {
                         if find_coordinator {
@@ -389,10 +405,11 @@ impl Transactions {
                     }
                 },
             };
+
             failures += 1;
             let next = Instant::now() + self.cluster.retry_pause(failures);
             if next >= deadline {
-                return Err(TransactionError::TimedOut { call, after: self.patience, last });
+                return Err(TransactionError::TimedOut { call, after: self.max_block, last });
             }
             tokio::time::sleep_until(next).await;
         }
@@ -416,13 +433,14 @@ impl Transactions {
                 state.implicit = level >= IMPLICIT_SINCE;
             }
         }
+
         let (request, at_most) = build();
         let version = connection.version::<R>(at_most).map_err(Ok)?;
         let timeout = self.cluster.config().request_timeout;
         connection.ask_version(version, &request, timeout).await.map_err(Ok)
     }
 
-    /// Remembers a failure.
+    /// Applies an error to the state, and returns it.
     fn fail(&self, error: TransactionError) -> TransactionError {
         let mut state = self.state.lock();
         match &error {
@@ -438,7 +456,7 @@ impl Transactions {
 }
 
 impl Phase {
-    fn refuse(&self, call: &'static str) -> TransactionError {
+    fn error_for(&self, call: &'static str) -> TransactionError {
         let state = match self {
             Phase::Abortable(reason) => return TransactionError::Abortable(reason.clone()),
             Phase::Fatal(code, message) => return TransactionError::Fatal { code: *code, message: message.clone() },
@@ -452,19 +470,20 @@ impl Phase {
     }
 }
 
-fn judge(code: ErrorCode, call: &'static str) -> Verdict {
+fn classify(code: ErrorCode, call: &'static str) -> Verdict {
     use ErrorCode::{
         ConcurrentTransactions, CoordinatorLoadInProgress, CoordinatorNotAvailable, FencedInstanceId,
         GroupAuthorizationFailed, IllegalGeneration, InvalidProducerEpoch, InvalidProducerIdMapping, InvalidTxnState,
         NotCoordinator, OperationNotAttempted, ProducerFenced, TopicAuthorizationFailed, TransactionAbortable,
         TransactionalIdAuthorizationFailed, UnknownMemberId, UnknownProducerId, UnsupportedVersion,
     };
+
     let fatal = |code| Verdict::Failed(TransactionError::Fatal { code, message: None });
     match code {
         ErrorCode::None => Verdict::Done,
         NotCoordinator | CoordinatorNotAvailable => Verdict::Again { find_coordinator: true, code },
         CoordinatorLoadInProgress | ConcurrentTransactions => Verdict::Again { find_coordinator: false, code },
-        // The old name of being fenced.
+        // Older versions report fencing as INVALID_PRODUCER_EPOCH.
         ProducerFenced | InvalidProducerEpoch => fatal(ProducerFenced),
         TransactionalIdAuthorizationFailed | InvalidTxnState | InvalidProducerIdMapping | UnsupportedVersion => {
             fatal(code)

@@ -1,13 +1,13 @@
-//! One partition as the sender sees it: the batches that have been sent or will be sent again, in the order of their sequence
-//! numbers, and the numbers themselves.
+//! The sender's state for one partition: its sequence numbers, and the batches in flight or awaiting a retry, in
+//! sequence order.
 //!
 //! ```text
 //!   acknowledged │ window: [retry][sent][sent] │ queue: [waiting][waiting]
 //!                └─ last_acked                 └─ next_sequence
 //! ```
 //!
-//! Order is kept by two rules. A batch that failed is sent again only when it is at the front, and nothing new is sent while one
-//! waits for that. The brokers check the rest: a sequence number out of order is refused.
+//! Two rules preserve the order. A failed batch is retried only when it is at the front, and no new batch is sent while
+//! one awaits a retry. In addition, brokers reject an out-of-order sequence number.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use super::accumulator::PartitionQueue;
 use super::error::SendError;
 use super::identity::Identity;
 
-/// A batch on its way.
+/// A batch that is in flight or awaits a retry.
 #[derive(Debug)]
 pub(super) struct SentBatch {
     pub(super) serial: u64,
@@ -39,15 +39,15 @@ pub(super) struct SentBatch {
     /// The later batches that were acknowledged before this one. A broken connection can report its failure after a new
     /// one has delivered responses.
     pub(super) overtaken_by: usize,
-    /// What the last attempt failed with.
+    /// The error of the last attempt.
     pub(super) last_error: Option<SendError>,
     pub(super) _permit: Arc<Permit>,
 }
 
-/// Where a batch is.
+/// The state of a batch in the window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BatchState {
-    /// Its answer is waited for.
+    /// The batch awaits its response.
     Sent,
     /// It will be sent again, not before this time.
     Retry(Instant),
@@ -58,17 +58,17 @@ pub(super) enum BatchState {
 pub(super) struct Window {
     pub(super) queue: Arc<PartitionQueue>,
     pub(super) batches: VecDeque<SentBatch>,
-    /// Under which identity the sequence numbers are given.
+    /// The producer id and epoch that the sequence numbers belong to.
     pub(super) identity: Identity,
     pub(super) next_sequence: i32,
     /// The last sequence number and the last offset that were acknowledged.
     pub(super) last_acked_sequence: Option<i32>,
     pub(super) last_acked_offset: Option<i64>,
-    /// A batch was given up whose fate is not known: numbers after it may or may not leave a gap.
+    /// Whether a batch failed that the broker may have written, so that the sequence numbers may have a gap.
     pub(super) unresolved: bool,
-    /// Does the open transaction contain it?
+    /// Whether the partition has been added to the open transaction.
     pub(super) in_transaction: bool,
-    /// Is it on the list of a node, or of those without a leader?
+    /// Whether the partition is on a leader's list or on the list of leaderless partitions.
     pub(super) listed: bool,
     /// The epoch of the leader whose list it was last put on.
     pub(super) leader_epoch: LeaderEpoch,
@@ -83,7 +83,7 @@ pub(super) enum Next {
     New,
     /// Nothing before this time.
     Later(Instant),
-    /// Nothing before an answer has come.
+    /// Nothing until a response arrives.
     Blocked,
 }
 
@@ -103,8 +103,8 @@ impl Window {
         }
     }
 
-    /// What may be sent, with at most so many batches under way.
-    pub(super) fn next(&self, now: Instant, most: usize, identity: Identity) -> Next {
+    /// Decides what may be sent next, given the limit on in-flight batches.
+    pub(super) fn next(&self, now: Instant, max_in_flight: usize, identity: Identity) -> Next {
         if self.batches.iter().any(|batch| matches!(batch.state, BatchState::Retry(_))) {
             return match self.batches.front().map(|batch| (batch.state, batch.leader_epoch)) {
                 // The backoff protects the broker that failed. A new leader gets the batch at once (KIP-951).
@@ -113,16 +113,19 @@ impl Window {
                 _ => Next::Blocked,
             };
         }
-        // A broker that does not know the producer takes any number. So nothing may overtake the first batch of a partition, which is
-        // refused where the topic is so new that its leader does not know of it yet.
-        let most = if identity != Identity::NONE && self.last_acked_offset.is_none() { 1 } else { most };
+
+        // A broker accepts any sequence number from an unknown producer. So no batch may overtake a partition's first
+        // one, which is rejected if the leader does not know the new topic yet.
+        let max_in_flight =
+            if identity != Identity::NONE && self.last_acked_offset.is_none() { 1 } else { max_in_flight };
         let old_numbers = self.identity != identity && !self.batches.is_empty();
+
         // A broker recognizes a retry only among a producer's last five batches, acknowledged ones included.
         let since_front = self.batches.len() + self.batches.front().map_or(0, |batch| batch.overtaken_by);
-        if since_front >= most || self.unresolved || old_numbers { Next::Blocked } else { Next::New }
+        if since_front >= max_in_flight || self.unresolved || old_numbers { Next::Blocked } else { Next::New }
     }
 
-    /// The number for a new batch of so many records under this identity. Numbers begin at 0 under a new one.
+    /// Assigns the base sequence for a new batch of `count` records. Sequences restart at 0 with a new identity.
     pub(super) fn number(&mut self, identity: Identity, count: i32) -> i32 {
         if self.identity != identity {
             self.begin_numbers(identity);
@@ -138,7 +141,7 @@ impl Window {
         self.last_acked_sequence = None;
     }
 
-    /// Gives the batches under way new numbers under this identity, from 0 on (KIP-360).
+    /// Rewrites the batches in the window with this identity and with sequence numbers from 0 (KIP-360).
     pub(super) fn renumber(&mut self, identity: Identity) {
         self.begin_numbers(identity);
         self.unresolved = false;
@@ -147,7 +150,7 @@ impl Window {
             self.next_sequence = increment_sequence(self.next_sequence, batch.count);
             batch.renumbered = true;
             batch.overtaken_by = 0;
-            // The bytes are a batch that this client has built: they can be read.
+            // This client built the batch, so parsing it cannot fail.
             if let Ok(bytes) = batch::with_producer(&batch.bytes, identity.id, identity.epoch, batch.base_sequence) {
                 batch.bytes = bytes;
             }
@@ -159,13 +162,13 @@ impl Window {
         self.batches.iter_mut().find(|batch| batch.serial == serial)
     }
 
-    /// Takes the batch with this serial number out.
+    /// Removes the batch with this serial number.
     pub(super) fn remove(&mut self, serial: u64) -> Option<SentBatch> {
-        let place = self.batches.iter().position(|batch| batch.serial == serial)?;
-        self.batches.remove(place)
+        let index = self.batches.iter().position(|batch| batch.serial == serial)?;
+        self.batches.remove(index)
     }
 
-    /// Takes out a batch that was written.
+    /// Removes a batch that was written, and updates the acknowledged sequence and offset.
     pub(super) fn acknowledge(&mut self, serial: u64, base_offset: Option<i64>) -> Option<SentBatch> {
         let index = self.batches.iter().position(|batch| batch.serial == serial)?;
         let batch = self.batches.remove(index)?;
@@ -178,7 +181,7 @@ impl Window {
         Some(batch)
     }
 
-    /// Follows this number the last acknowledged one?
+    /// Whether `sequence` directly follows the last acknowledged sequence number.
     pub(super) fn is_next_acknowledged(&self, sequence: i32) -> bool {
         match self.last_acked_sequence {
             Some(last) => sequence == increment_sequence(last, 1),
@@ -186,7 +189,7 @@ impl Window {
         }
     }
 
-    /// When its oldest batch, sent or waiting, was begun.
+    /// The creation time of the oldest batch, whether sent or queued.
     pub(super) fn oldest(&self) -> Option<Instant> {
         let sent = self.batches.iter().map(|batch| batch.created).min();
         match (sent, self.queue.oldest()) {
@@ -202,7 +205,7 @@ mod tests {
     use crate::producer::accumulator::{Accumulator, Limits};
     use tokio::time::Duration;
 
-    const US: Identity = Identity { id: 7, epoch: 0 };
+    const PRODUCER: Identity = Identity { id: 7, epoch: 0 };
 
     fn window() -> Window {
         let limits = Limits {
@@ -220,11 +223,12 @@ mod tests {
         for _ in 0..count {
             builder.append(0, None, None, &[]);
         }
-        let base_sequence = window.number(US, count);
+
+        let base_sequence = window.number(PRODUCER, count);
         let permit = runtime::Budget::new(1).try_acquire(1).expect("free");
         window.batches.push_back(SentBatch {
             serial,
-            bytes: builder.producer(US.id, US.epoch, base_sequence).build().expect("records"),
+            bytes: builder.producer(PRODUCER.id, PRODUCER.epoch, base_sequence).build().expect("records"),
             count,
             base_sequence,
             created: Instant::now(),
@@ -239,70 +243,77 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_failed_goes_again_from_the_front_and_nothing_new_before_it() {
+    async fn retries_start_at_the_front_and_block_new_batches() {
         let mut window = window();
         let now = Instant::now();
-        assert_eq!(window.next(now, 5, US), Next::New);
+        assert_eq!(window.next(now, 5, PRODUCER), Next::New);
         send(&mut window, 1, 2, BatchState::Sent);
         send(&mut window, 2, 3, BatchState::Retry(now));
-        assert_eq!(window.next(now, 5, US), Next::Blocked, "the one before it may fail as well");
+        assert_eq!(window.next(now, 5, PRODUCER), Next::Blocked, "the one before it may fail as well");
         let later = now + Duration::from_millis(10);
         window.find(1).expect("there").state = BatchState::Retry(later);
-        assert_eq!(window.next(now, 5, US), Next::Later(later));
-        assert_eq!(window.next(later, 5, US), Next::Again);
+        assert_eq!(window.next(now, 5, PRODUCER), Next::Later(later));
+        assert_eq!(window.next(later, 5, PRODUCER), Next::Again);
         window.acknowledge(1, Some(40)).expect("there");
-        assert_eq!(window.next(later, 5, US), Next::Again);
+        assert_eq!(window.next(later, 5, PRODUCER), Next::Again);
         assert!(window.is_next_acknowledged(2) && !window.is_next_acknowledged(3));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_new_leader_ends_the_retry_backoff() {
-        let (mut window, now) = (window(), Instant::now());
+        let mut window = window();
+        let now = Instant::now();
         let later = now + Duration::from_millis(100);
         window.leader_epoch = 4;
         send(&mut window, 1, 2, BatchState::Retry(later));
-        assert_eq!(window.next(now, 5, US), Next::Later(later));
+        assert_eq!(window.next(now, 5, PRODUCER), Next::Later(later));
         window.leader_epoch = 5;
-        assert_eq!(window.next(now, 5, US), Next::Again);
+        assert_eq!(window.next(now, 5, PRODUCER), Next::Again);
     }
 
     #[tokio::test]
     async fn a_batch_with_a_late_failure_stays_among_the_last_five() {
-        let (mut window, now) = (window(), Instant::now());
+        let mut window = window();
+        let now = Instant::now();
         send(&mut window, 0, 1, BatchState::Sent);
         window.acknowledge(0, Some(0)).expect("there");
         send(&mut window, 1, 1, BatchState::Sent);
         for serial in 2..=5 {
-            assert_eq!(window.next(now, 5, US), Next::New);
+            assert_eq!(window.next(now, 5, PRODUCER), Next::New);
             send(&mut window, serial, 1, BatchState::Sent);
             window.acknowledge(serial, Some(serial as i64)).expect("there");
         }
-        assert_eq!(window.next(now, 5, US), Next::Blocked);
+        assert_eq!(window.next(now, 5, PRODUCER), Next::Blocked);
         window.acknowledge(1, Some(1)).expect("there");
-        assert_eq!(window.next(now, 5, US), Next::New);
+        assert_eq!(window.next(now, 5, PRODUCER), Next::New);
         assert!(window.is_next_acknowledged(6));
     }
 
     #[tokio::test]
     async fn nothing_overtakes_the_first_batch() {
-        let (mut window, now) = (window(), Instant::now());
+        let mut window = window();
+        let now = Instant::now();
         send(&mut window, 1, 2, BatchState::Sent);
-        assert_eq!(window.next(now, 5, US), Next::Blocked);
-        assert_eq!(window.next(now, 5, Identity::NONE), Next::Blocked, "old numbers are under way");
+        assert_eq!(window.next(now, 5, PRODUCER), Next::Blocked);
+        assert_eq!(window.next(now, 5, Identity::NONE), Next::Blocked, "batches with the old identity are in flight");
         window.acknowledge(1, Some(0)).expect("there");
         send(&mut window, 2, 2, BatchState::Sent);
-        assert_eq!(window.next(now, 5, US), Next::New);
+        assert_eq!(window.next(now, 5, PRODUCER), Next::New);
     }
 
     #[tokio::test]
-    async fn numbers_under_a_new_epoch_begin_at_zero_and_the_batches_say_so() {
+    async fn epoch_bump_rewrites_sequences_from_zero() {
         let mut window = window();
         send(&mut window, 1, 2, BatchState::Sent);
         send(&mut window, 2, 3, BatchState::Sent);
         assert_eq!(window.next_sequence, 5);
         window.acknowledge(1, Some(0)).expect("there");
-        let bumped = US.bumped().expect("many are left");
-        assert_eq!(window.next(Instant::now(), 5, bumped), Next::Blocked, "old numbers are under way");
+        let bumped = PRODUCER.bumped().expect("many are left");
+        assert_eq!(
+            window.next(Instant::now(), 5, bumped),
+            Next::Blocked,
+            "batches with the old identity are in flight"
+        );
         window.renumber(bumped);
         assert_eq!((window.next_sequence, window.batches[0].base_sequence), (3, 0));
         let view = batch::BatchView::parse(&window.batches[0].bytes).expect("a batch");

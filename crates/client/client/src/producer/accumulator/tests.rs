@@ -1,4 +1,4 @@
-//! How records become batches, without a sender and without a clock.
+//! Tests of batching, without a sender task.
 
 use std::collections::BTreeSet;
 
@@ -11,14 +11,14 @@ fn accumulator(compression: Compression) -> Accumulator {
     Accumulator::new(limits, 3_500)
 }
 
-/// Appends a value of so many bytes, with a permit if one is needed and to be had. Did it find a place?
+/// Appends a value of `bytes` bytes, and acquires a permit if needed. Returns false if no memory is available.
 fn append(accumulator: &Accumulator, queue: &Arc<PartitionQueue>, bytes: usize) -> bool {
     let value = vec![b'x'; bytes];
     let record = ProducerRecord::to("t").value(&value);
     match accumulator.append(queue, &record, 1, &mut None) {
         Appended::Done { .. } => true,
-        Appended::NeedsRoom(room) => {
-            let mut permit = accumulator.budget().try_acquire(room);
+        Appended::NeedsMemory(needed) => {
+            let mut permit = accumulator.budget().try_acquire(needed);
             permit.is_some() && matches!(accumulator.append(queue, &record, 1, &mut permit), Appended::Done { .. })
         }
     }
@@ -29,7 +29,7 @@ fn queue(accumulator: &Accumulator) -> Arc<PartitionQueue> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_batch_waits_for_more_records_until_it_is_full_or_its_time_has_come() {
+async fn batch_is_ready_when_full_or_after_linger() {
     let accumulator = accumulator(Compression::NONE);
     let queue = queue(&accumulator);
     let begun = Instant::now();
@@ -47,7 +47,7 @@ async fn a_batch_waits_for_more_records_until_it_is_full_or_its_time_has_come() 
 }
 
 #[tokio::test]
-async fn a_partition_is_told_to_the_sender_once_until_it_is_empty_again() {
+async fn sender_is_notified_once_until_the_queue_is_empty() {
     let accumulator = accumulator(Compression::NONE);
     let queue = queue(&accumulator);
     for _ in 0..3 {
@@ -76,23 +76,23 @@ async fn memory_is_bounded_and_comes_back_with_the_batch() {
 }
 
 #[tokio::test]
-async fn a_batch_that_packs_well_takes_more_records() {
+async fn compressible_batch_holds_more_records() {
     let accumulator = accumulator(Compression::new(Codec::Lz4));
     let queue = queue(&accumulator);
     let topic = accumulator.topic("t").expect("known");
     for _ in 0..200 {
-        topic.packed(1_000, 100);
+        topic.record_compression(1_000, 100);
     }
     for _ in 0..30 {
         assert!(append(&accumulator, &queue, 100));
     }
     assert!(queue.take().expect("a batch").builder.count() > 20);
-    topic.packed(1_000, 900);
-    assert!(topic.ratio() >= 0.9, "one bad batch is believed at once");
+    topic.record_compression(1_000, 900);
+    assert!(topic.ratio() >= 0.9, "one poorly compressed batch raises the estimate at once");
 }
 
 #[test]
-fn records_without_a_key_avoid_leaders_that_take_nothing() {
+fn records_without_a_key_avoid_unavailable_leaders() {
     let accumulator = accumulator(Compression::NONE);
     let topic = accumulator.topic_with("t", 3);
     let queue = |number| topic.partition(number).expect("there are three");
@@ -108,10 +108,10 @@ fn records_without_a_key_avoid_leaders_that_take_nothing() {
 }
 
 #[test]
-fn partitions_take_turns() {
+fn round_robin_skips_leaderless_partitions() {
     let accumulator = accumulator(Compression::NONE);
     let topic = accumulator.topic_with("t", 3);
-    let next = |count: usize| (0..count).map(|_| topic.next_in_turn()).collect::<Vec<i32>>();
+    let next = |count: usize| (0..count).map(|_| topic.next_round_robin()).collect::<Vec<i32>>();
     assert_eq!(next(4), [0, 1, 2, 0]);
     topic.partition(1).expect("there are three").has_leader.store(false, Ordering::Relaxed);
     assert_eq!(next(4), [0, 2, 0, 2]);
@@ -127,15 +127,18 @@ async fn many_threads_lose_nothing() {
     let queue = queue(&accumulator);
     let tasks: Vec<_> = (0..4)
         .map(|_| {
-            let (accumulator, queue) = (accumulator.clone(), queue.clone());
+            let accumulator = accumulator.clone();
+            let queue = queue.clone();
             tokio::task::spawn_blocking(move || (0..1_000).filter(|_| append(&accumulator, &queue, 30)).count())
         })
         .collect();
     let mut appended = 0;
+
     for task in tasks {
         appended += task.await.expect("no panic");
     }
     let mut taken = 0;
+
     while let Some(batch) = queue.take() {
         assert!(batch.builder.size() <= 1_000);
         taken += batch.builder.count();
@@ -144,7 +147,7 @@ async fn many_threads_lose_nothing() {
 }
 
 #[test]
-fn keys_keep_their_partitions_while_the_metadata_names_none() {
+fn metadata_without_partitions_keeps_the_partition_count() {
     let topic = accumulator(Compression::NONE).topic_with("t", 4);
     topic.resize(0);
     assert_eq!(topic.count(), 4);

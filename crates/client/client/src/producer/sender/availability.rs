@@ -1,4 +1,4 @@
-//! Brokers that take nothing: while something waits for them, records without a key go elsewhere
+//! Steers records without a key away from brokers that accept no requests while batches wait for them
 //! (`partitioner.availability.timeout.ms`, KIP-794).
 
 use std::sync::atomic::Ordering;
@@ -8,18 +8,18 @@ use types::NodeId;
 
 use super::Sender;
 
-/// Whether a broker takes what is there for it.
+/// Tracks whether a broker accepts the batches that are queued for it.
 #[derive(Debug, Default)]
 pub(super) struct Availability {
-    /// Since when something waits and nothing was taken.
+    /// The time since which batches have been waiting and none was sent.
     held_up_since: Option<Instant>,
-    /// Has it had its time?
+    /// Whether the availability timeout has passed.
     is_avoided: bool,
 }
 
 impl Availability {
-    /// What a look at the broker came to: was something sent, and does something wait that it did not take? Gives back when it has had its
-    /// time, if that is to come.
+    /// Records whether a request was `sent` and whether batches are still `held_up`. Returns the time at which the
+    /// availability timeout passes, if that is in the future.
     fn note(&mut self, sent: bool, held_up: bool, now: Instant, timeout: Duration) -> Option<Instant> {
         if sent || !held_up {
             self.held_up_since = None;
@@ -34,9 +34,15 @@ impl Availability {
 }
 
 impl Sender {
-    /// Remembers how long a broker has taken nothing; `is_connected` where requests could be sent if it took them. Gives back when it is to be
-    /// looked at again.
-    pub(super) fn watch(&mut self, node: NodeId, sent: bool, is_connected: bool, now: Instant) -> Option<Instant> {
+    /// Updates a broker's availability, and returns when to check it again. `is_connected` is false if the lack of a
+    /// connection prevented a request.
+    pub(super) fn update_availability(
+        &mut self,
+        node: NodeId,
+        sent: bool,
+        is_connected: bool,
+        now: Instant,
+    ) -> Option<Instant> {
         let config = &self.shared.config;
         let timeout = config.availability_timeout;
         if timeout.is_zero() || !config.adaptive_partitioning {
@@ -44,17 +50,17 @@ impl Sender {
         }
         let leader = self.leaders.get_mut(&node)?;
         let is_full = leader.in_flight >= config.max_in_flight;
-        let waits = leader.active.iter().any(|&place| self.windows[place].queue.has_waiting());
+        let waits = leader.active.iter().any(|&window_id| self.windows[window_id].queue.has_waiting());
         let was_avoided = leader.availability.is_avoided;
         let again = leader.availability.note(sent, waits && (is_full || !is_connected), now, timeout);
         if leader.availability.is_avoided != was_avoided {
-            self.tell_availability();
+            self.publish_availability();
         }
         again
     }
 
-    /// Tells those who choose partitions whose brokers take nothing.
-    pub(super) fn tell_availability(&self) {
+    /// Sets the `is_avoided` flag of each partition for the partitioner.
+    pub(super) fn publish_availability(&self) {
         if self.shared.config.availability_timeout.is_zero() {
             return;
         }
@@ -79,7 +85,7 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_secs(1);
 
     #[tokio::test(start_paused = true)]
-    async fn a_broker_is_avoided_from_its_time_on_until_it_takes_something() {
+    async fn broker_is_avoided_after_the_timeout_until_a_request_is_sent() {
         let begin = Instant::now();
         let at = |ms: u64| begin + Duration::from_millis(ms);
         let mut broker = Availability::default();
@@ -92,12 +98,12 @@ mod tests {
         assert_eq!(
             broker.note(true, true, at(1_200), TIMEOUT),
             Some(at(2_200)),
-            "it has taken something, and more waits"
+            "a request was sent, and more batches wait"
         );
         assert!(!broker.is_avoided);
         broker.note(false, true, at(2_200), TIMEOUT);
         assert!(broker.is_avoided);
         assert_eq!(broker.note(false, false, at(2_300), TIMEOUT), None);
-        assert!(!broker.is_avoided, "what waited has had its time");
+        assert!(!broker.is_avoided, "the waiting batches have expired");
     }
 }

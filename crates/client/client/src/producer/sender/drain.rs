@@ -1,4 +1,4 @@
-//! From the queue of a partition to a batch that can be sent: one of each partition of a broker, numbered, packed, sealed.
+//! Drains the partition queues: takes one batch per partition of a broker, assigns its sequence number and encodes it.
 
 use std::sync::Arc;
 
@@ -17,17 +17,18 @@ impl Sender {
     pub(in crate::producer) fn collect(&mut self, node: NodeId, now: Instant) -> Vec<(usize, u64)> {
         let Some(leader) = self.leaders.get_mut(&node) else { return Vec::new() };
         let active = leader.active.clone();
-        let begin = leader.turn % active.len().max(1);
+        let begin = leader.drain_start % active.len().max(1);
         let mut collected = Vec::new();
         let mut size = 0;
+
         for step in 0..active.len() {
-            let place = active[(begin + step) % active.len()];
-            let Some((serial, bytes)) = self.take(place, now) else { continue };
-            collected.push((place, serial));
+            let window_id = active[(begin + step) % active.len()];
+            let Some((serial, bytes)) = self.take(window_id, now) else { continue };
+            collected.push((window_id, serial));
             size += bytes;
             if size + self.shared.config.batch_size > self.shared.config.max_request_size {
                 if let Some(leader) = self.leaders.get_mut(&node) {
-                    leader.turn = begin + step + 1;
+                    leader.drain_start = begin + step + 1;
                 }
                 break;
             }
@@ -35,13 +36,13 @@ impl Sender {
         collected
     }
 
-    /// The next batch of a partition, marked as sent: its serial number and its bytes.
-    fn take(&mut self, place: usize, now: Instant) -> Option<(u64, usize)> {
+    /// Marks a partition's next batch as sent, and returns its serial number and size.
+    fn take(&mut self, window_id: usize, now: Instant) -> Option<(u64, usize)> {
         let identity = self.identity?;
-        let most = self.shared.config.max_in_flight;
-        match self.windows[place].next(now, most, identity) {
+        let max_in_flight = self.shared.config.max_in_flight;
+        match self.windows[window_id].next(now, max_in_flight, identity) {
             Next::Again => {
-                let window = &mut self.windows[place];
+                let window = &mut self.windows[window_id];
                 let front = window.batches.front_mut()?;
                 front.state = BatchState::Sent;
                 front.leader_epoch = window.leader_epoch;
@@ -51,24 +52,26 @@ impl Sender {
                 Some((front.serial, front.bytes.len()))
             }
             Next::New => {
-                // Whoever shares a request with a batch that is due goes along, before its own time.
-                if self.windows[place].queue.readiness(now, Duration::ZERO, true) != Readiness::Ready
-                    || self.permitted(place, now) != Due::At(now)
+                // A request is being sent anyway, so include this batch even if its `linger.ms` has not passed.
+                if self.windows[window_id].queue.readiness(now, Duration::ZERO, true) != Readiness::Ready
+                    || self.permitted(window_id, now) != Due::At(now)
                 {
                     return None;
                 }
-                let open = self.windows[place].queue.take()?;
-                self.seal(place, open, identity)
+                let open = self.windows[window_id].queue.take()?;
+                self.seal(window_id, open, identity)
             }
             Next::Later(_) | Next::Blocked => None,
         }
     }
 
-    /// Makes a batch ready to be sent: number, checksum, compression.
-    fn seal(&mut self, place: usize, open: OpenBatch, identity: Identity) -> Option<(u64, usize)> {
+    /// Finishes a batch: assigns its sequence number, compresses it and computes its checksum.
+    fn seal(&mut self, window_id: usize, open: OpenBatch, identity: Identity) -> Option<(u64, usize)> {
         let OpenBatch { serial, builder, completion: _, permit, created, .. } = open;
-        let (count, unpacked) = (builder.count(), builder.size());
-        let window = &mut self.windows[place];
+        let count = builder.count();
+        let uncompressed_size = builder.size();
+        let window = &mut self.windows[window_id];
+
         let base_sequence =
             if identity == Identity::NONE { batch::NO_SEQUENCE } else { window.number(identity, count) };
         let built = builder.producer(identity.id, identity.epoch, base_sequence).build();
@@ -77,7 +80,7 @@ impl Sender {
             Err(error) => {
                 let partition = window.queue.partition.clone();
                 if identity != Identity::NONE {
-                    // The number was not used: the next batch gets it.
+                    // The sequence number was not used, so the next batch gets it.
                     window.next_sequence = base_sequence;
                 }
                 let failed = SendError::Batch { partition, reason: error.to_string() };
@@ -85,8 +88,9 @@ impl Sender {
                 return None;
             }
         };
+
         if let Some(topic) = window.queue.topic.upgrade() {
-            topic.packed(unpacked, bytes.len());
+            topic.record_compression(uncompressed_size, bytes.len());
         }
         let expiry = created + self.shared.config.delivery_timeout;
         self.next_expiry = Some(self.next_expiry.map_or(expiry, |known| known.min(expiry)));

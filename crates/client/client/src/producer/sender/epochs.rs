@@ -1,59 +1,65 @@
-//! Who the producer is: its identity, and the next epoch where sequence numbers leave a gap (KIP-360).
+//! Gets the producer id, and bumps the epoch when the sequence numbers have a gap (KIP-360).
 
 use super::{Event, Sender};
 use crate::producer::identity::{self, NoIdentity};
 
 impl Sender {
-    pub(super) fn ask_for_identity(&mut self) {
-        let waits = self.leaders.values().any(|leader| !leader.active.is_empty()) || !self.homeless.is_empty();
-        if self.shared.transactions.is_some() || self.asking_for_identity || !waits {
+    pub(super) fn request_identity(&mut self) {
+        let waits = self.leaders.values().any(|leader| !leader.active.is_empty()) || !self.leaderless.is_empty();
+        if self.shared.transactions.is_some() || self.is_requesting_identity || !waits {
             return;
         }
-        self.asking_for_identity = true;
-        let (cluster, events) = (self.shared.cluster.clone(), self.events.clone());
+
+        self.is_requesting_identity = true;
+        let cluster = self.shared.cluster.clone();
+        let events = self.events.clone();
         tokio::spawn(async move {
             let mut fetched = identity::fetch(&cluster).await;
             if fetched.as_ref().is_err_and(NoIdentity::is_retriable) {
                 tokio::time::sleep(cluster.retry_pause(1)).await;
                 fetched = identity::fetch(&cluster).await;
             }
-            // A sender that has ended does not need it.
+            // The result is not needed if the sender has stopped.
             let _ = events.send(Event::Identity(fetched));
         });
     }
 
-    /// A batch whose fate was unknown has been followed by acknowledged ones, or leaves a gap.
+    /// Resolves the partitions with a batch of unknown outcome, once their windows are empty. Unless later batches were
+    /// acknowledged, the sequence numbers have a gap.
     pub(super) fn resolve(&mut self) {
         let transactional = self.shared.transactions.is_some();
-        for place in std::mem::take(&mut self.unresolved) {
-            let window = &mut self.windows[place];
+        for window_id in std::mem::take(&mut self.unresolved) {
+            let window = &mut self.windows[window_id];
             if window.unresolved && !window.batches.is_empty() {
-                self.unresolved.push(place);
+                self.unresolved.push(window_id);
             } else if std::mem::take(&mut window.unresolved) {
                 if !window.is_next_acknowledged(window.next_sequence) && !transactional {
-                    self.bump_for.push(place);
+                    self.bump_for.push(window_id);
                 }
-                self.list(place);
+                self.list(window_id);
             }
         }
     }
 
-    /// Goes on under the next epoch where numbers leave a gap (KIP-360). Transactions do this when they end.
+    /// Bumps the epoch after a gap in the sequence numbers (KIP-360). A transactional producer does so when the
+    /// transaction ends.
     pub(super) fn bump(&mut self) {
         let Some(identity) = self.identity.filter(|_| !self.bump_for.is_empty()) else { return };
         if self.shared.transactions.is_some() {
             self.bump_for.clear();
             return;
         }
+
         let Some(bumped) = identity.bumped() else {
-            // Epochs are used up: a new id, under which all numbers begin anew.
+            // The epochs are exhausted. Request a new producer id, which restarts all sequence numbers.
             self.identity = None;
             return;
         };
+
         self.identity = Some(bumped);
-        for place in std::mem::take(&mut self.bump_for) {
-            self.windows[place].renumber(bumped);
-            self.list(place);
+        for window_id in std::mem::take(&mut self.bump_for) {
+            self.windows[window_id].renumber(bumped);
+            self.list(window_id);
         }
     }
 }

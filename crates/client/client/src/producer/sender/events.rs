@@ -1,4 +1,4 @@
-//! What the sender hears from what it started, and what others ask of it.
+//! Handles the producer's commands and the results of the tasks that the sender spawned.
 
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -14,7 +14,7 @@ use crate::producer::identity::NoIdentity;
 use crate::producer::window::BatchState;
 
 impl Sender {
-    pub(super) fn happened(&mut self, event: Event) {
+    pub(super) fn handle_event(&mut self, event: Event) {
         match event {
             Event::Connected(node, outcome) => {
                 let link = match outcome {
@@ -32,27 +32,27 @@ impl Sender {
                 }
             }
             Event::Identity(Ok(identity)) => {
-                self.asking_for_identity = false;
+                self.is_requesting_identity = false;
                 self.identity = Some(identity);
             }
             Event::Identity(Err(error)) if error.is_retriable() => {
-                self.asking_for_identity = false;
+                self.is_requesting_identity = false;
                 match &error {
                     NoIdentity::Request(error) => self.report("get a producer id", error),
                     NoIdentity::Refused(code) => self.report("get a producer id", code),
                 }
             }
             Event::Identity(Err(error)) => {
-                self.asking_for_identity = false;
+                self.is_requesting_identity = false;
                 self.fail_waiting(&|partition| match &error {
                     NoIdentity::Request(error) => SendError::Request { partition, error: error.clone() },
                     NoIdentity::Refused(code) => SendError::Refused { partition, code: *code, message: None },
                 });
             }
-            Event::Added(places, outcome) => {
-                self.telling = false;
+            Event::Added(window_ids, outcome) => {
+                self.is_adding_partitions = false;
                 match outcome {
-                    Ok(()) => places.iter().for_each(|&place| self.windows[place].in_transaction = true),
+                    Ok(()) => window_ids.iter().for_each(|&window_id| self.windows[window_id].in_transaction = true),
                     Err(error) => {
                         if let Some(transactions) = &self.shared.transactions {
                             transactions.failed(error.code(), &error.to_string());
@@ -71,11 +71,11 @@ impl Sender {
         }
     }
 
-    /// What a batch that runs out of time will say.
+    /// Stores a connection error, so that a batch that times out can report it.
     fn remember_failure(&mut self, node: NodeId, error: &ConnectError) {
         let Some(leader) = self.leaders.get(&node) else { return };
-        for &place in &leader.active {
-            let window = &mut self.windows[place];
+        for &window_id in &leader.active {
+            let window = &mut self.windows[window_id];
             let partition = window.queue.partition.clone();
             if let Some(front) = window.batches.front_mut() {
                 front.last_error = Some(SendError::Request { partition, error: error.clone().into() });
@@ -83,7 +83,7 @@ impl Sender {
         }
     }
 
-    pub(super) fn obey(&mut self, command: Command) {
+    pub(super) fn handle_command(&mut self, command: Command) {
         match command {
             Command::Identity(identity, number) => {
                 self.identity = Some(identity);
@@ -97,10 +97,10 @@ impl Sender {
             }
             Command::Abort(done) => {
                 self.aborting = true;
-                self.to_tell.clear();
-                self.take_up_awakened();
+                self.pending_adds.clear();
+                self.register_awakened();
                 self.fail_waiting(&|_| SendError::Aborted);
-                // Who asked and has stopped waiting does not need the answer.
+                // The caller may have stopped waiting.
                 let _ = done.send(());
             }
         }

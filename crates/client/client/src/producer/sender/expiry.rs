@@ -1,4 +1,4 @@
-//! What has had its time: batches after `delivery.timeout.ms`, topics after `metadata.max.idle.ms`.
+//! Expiry of batches after `delivery.timeout.ms`, and of topic metadata after `metadata.max.idle.ms`.
 
 use std::sync::Arc;
 
@@ -10,18 +10,19 @@ use crate::producer::error::SendError;
 use crate::producer::identity::Identity;
 
 impl Sender {
-    /// Fails what has had `delivery.timeout.ms`.
+    /// Fails the batches that are older than `delivery.timeout.ms`.
     pub(super) fn expire(&mut self, now: Instant) {
         if self.next_expiry.is_none_or(|at| at > now) {
             self.note_waiting();
             return;
         }
+
         let timeout = self.shared.config.delivery_timeout;
-        let begun_by = now.checked_sub(timeout).unwrap_or(now);
+        let cutoff = now.checked_sub(timeout).unwrap_or(now);
         let mut oldest: Option<Instant> = None;
-        for place in 0..self.windows.len() {
-            self.expire_partition(place, begun_by);
-            let left = self.windows[place].oldest();
+        for window_id in 0..self.windows.len() {
+            self.expire_partition(window_id, cutoff);
+            let left = self.windows[window_id].oldest();
             oldest = match (oldest, left) {
                 (Some(oldest), Some(left)) => Some(oldest.min(left)),
                 (oldest, left) => oldest.or(left),
@@ -30,7 +31,7 @@ impl Sender {
         self.next_expiry = oldest.map(|oldest| oldest + timeout);
     }
 
-    /// Batches that nobody has taken up yet are due as well.
+    /// Sets the next expiry from the queued batches, which can expire before they are sent.
     fn note_waiting(&mut self) {
         if self.next_expiry.is_none() {
             let oldest = self.windows.iter().filter_map(|window| window.queue.oldest()).min();
@@ -38,38 +39,42 @@ impl Sender {
         }
     }
 
-    fn expire_partition(&mut self, place: usize, begun_by: Instant) {
+    fn expire_partition(&mut self, window_id: usize, cutoff: Instant) {
         let timeout = self.shared.config.delivery_timeout;
         let idempotent = self.identity.is_some_and(|identity| identity != Identity::NONE);
-        let window = &mut self.windows[place];
+        let window = &mut self.windows[window_id];
         let partition = window.queue.partition.clone();
+
         let timed_out = |last: Option<SendError>| {
             let last = last.map(Box::new);
             BatchOutcome::Failed(SendError::TimedOut { partition: partition.clone(), after: timeout, last })
         };
+
         let late: Vec<u64> =
-            window.batches.iter().filter(|batch| batch.created <= begun_by).map(|batch| batch.serial).collect();
-        // Before the batches are complete: a commit that waits for them must find that they have failed.
+            window.batches.iter().filter(|batch| batch.created <= cutoff).map(|batch| batch.serial).collect();
+        // Fail the transaction before completing the batches, so that a commit that waits for them sees the failure.
         if let Some(transactions) = &self.shared.transactions
-            && window.oldest().is_some_and(|at| at <= begun_by)
+            && window.oldest().is_some_and(|at| at <= cutoff)
         {
             transactions.failed(None, "records expired before they were delivered");
         }
+
         for serial in late {
             if let Some(batch) = window.remove(serial) {
-                // The broker may have it or not: what follows waits until that is known.
+                // The broker may have written the batch. New batches wait until that is resolved.
                 if idempotent && !std::mem::replace(&mut window.unresolved, true) {
-                    self.unresolved.push(place);
+                    self.unresolved.push(window_id);
                 }
                 self.shared.accumulator.complete(serial, timed_out(batch.last_error));
             }
         }
-        for open in window.queue.take_older(begun_by) {
+
+        for open in window.queue.take_older(cutoff) {
             self.shared.accumulator.complete(open.serial, timed_out(None));
         }
     }
 
-    /// Topics that are written to stay known.
+    /// Keeps the metadata of active topics from expiring.
     pub(in crate::producer) fn renew(&mut self, now: Instant) {
         let keep = self.shared.config.metadata_max_idle;
         if now.duration_since(self.renewed) < keep / RENEWALS {
@@ -80,7 +85,7 @@ impl Sender {
             .leaders
             .values()
             .flat_map(|leader| &leader.active)
-            .map(|&place| self.windows[place].queue.partition.topic.clone())
+            .map(|&window_id| self.windows[window_id].queue.partition.topic.clone())
             .collect();
         self.shared.cluster.want_topics(used.iter(), Some(keep));
     }
