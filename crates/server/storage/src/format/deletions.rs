@@ -5,7 +5,7 @@
 //! <topic> <partition> <topic id> <offset> <leader epoch> <CRC-32C of the words before it, in hexadecimal>
 //! ```
 //!
-//! Other replicas delete records because of a line, so one that fails its check is skipped.
+//! Other replicas delete records based on these lines, so a line with a wrong CRC is skipped.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -16,7 +16,7 @@ use crate::log::Deletion;
 
 const VERSION: &str = "1";
 
-/// Each with the id of its topic.
+/// The topic id and the deletion of each partition.
 pub(crate) type Deletions = BTreeMap<TopicPartition, (Uuid, Deletion)>;
 
 pub(crate) fn encode(deletions: &Deletions) -> Vec<u8> {

@@ -1,4 +1,5 @@
-//! `leader-epoch-checkpoint`: version 0, the number of entries, then `epoch first-offset` line by line, both rising.
+//! `leader-epoch-checkpoint`: version 0, the number of entries, then one `epoch first-offset` line per entry. Both
+//! values increase.
 
 use std::fmt::Write;
 
@@ -31,7 +32,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn file_is_kafkas() {
+    fn file_matches_kafka_format() {
         let entries = [(0, 0), (3, 17), (4, 99)];
         let content = encode(entries.into_iter());
         assert_eq!(content, b"0\n3\n0 0\n3 17\n4 99\n");

@@ -10,7 +10,7 @@ pub(crate) const OFFSET_ENTRY_LENGTH: usize = 8;
 /// Bytes of an entry of a time index.
 pub(crate) const TIME_ENTRY_LENGTH: usize = 12;
 
-/// A batch, and where it lies.
+/// Maps the offset of a batch to its file position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OffsetEntry {
     /// Offset of the batch's last record, relative to the segment.
@@ -36,7 +36,7 @@ pub(crate) trait IndexEntry: Copy {
     fn encode(self, output: &mut Vec<u8>);
     /// The entry in exactly [`IndexEntry::LENGTH`] bytes.
     fn decode(bytes: &[u8]) -> Self;
-    /// May this entry stand behind that one?
+    /// Returns true if this entry is a valid successor of `before`.
     fn follows(self, before: Self) -> bool;
 }
 
@@ -90,8 +90,8 @@ pub(crate) fn encode<E: IndexEntry>(entries: &[E]) -> Vec<u8> {
     output
 }
 
-/// The entries in these bytes, as far as they rise: behind that, nothing can be trusted (zeros that were preallocated, or
-/// pages that did not reach the disk).
+/// Decodes entries up to the first one that is out of order. The rest is invalid: preallocated zeros, or pages that did
+/// not reach the disk.
 pub(crate) fn decode<E: IndexEntry>(content: &[u8]) -> Vec<E> {
     let mut entries: Vec<E> = Vec::with_capacity(content.len() / E::LENGTH);
     for bytes in content.chunks_exact(E::LENGTH) {
@@ -110,7 +110,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn entries_are_kafkas() {
+    fn entries_match_kafka_format() {
         let offset = OffsetEntry { relative_offset: 0x0102, position: 0x0304_0506 };
         assert_eq!(encode(&[offset]), [0, 0, 1, 2, 3, 4, 5, 6]);
         let time = TimeEntry { timestamp: 0x0102_0304_0506_0708, relative_offset: 9 };
@@ -128,8 +128,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn entries_survive(steps in prop::collection::vec((1u32..1000, 1u32..5000), 0..50)) {
-            let (mut offset, mut position, mut offsets, mut times) = (0, 0, Vec::new(), Vec::new());
+        fn entries_round_trip(steps in prop::collection::vec((1u32..1000, 1u32..5000), 0..50)) {
+            let mut offset = 0;
+            let mut position = 0;
+            let mut offsets = Vec::new();
+            let mut times = Vec::new();
             for (a, b) in steps {
                 offset += a;
                 position += b;

@@ -30,7 +30,7 @@ const FIRST_VERSION: u8 = 1;
 const SEGMENT: u8 = 1;
 const BATCHES: u8 = 2;
 const WITHDRAWN: u8 = 3;
-/// A frame shares no sector with an earlier one, so a torn write cannot reach that.
+/// Frames never share a sector, so a torn write cannot corrupt an earlier frame.
 pub(crate) const ALIGNMENT: u64 = 512;
 /// A writer starts another frame instead of growing one beyond this.
 pub(crate) const MAX_FRAME_BYTES: usize = 8 * 1024 * 1024;
@@ -39,9 +39,10 @@ const CRC_AT: usize = 13;
 /// The bytes before an entry's batches, and before a segment entry's name.
 const ENTRY_HEADER: usize = 41;
 const SEGMENT_HEADER: usize = 37;
-/// The search for a frame behind an invalid one reads this much at once.
+/// The read size when searching for a frame after an invalid one.
 const SEARCH_BYTES: usize = 256 * 1024;
-/// Records can look like headers, so the search for the pass of a file with an invalid start tries only this many.
+/// Records can look like frame headers. This limits the candidates tried when searching for the pass of a file whose
+/// first frame is invalid.
 const MAX_CANDIDATES: usize = 256;
 const FREE_PASS: u64 = 0;
 const MARKER_PREFIX: &str = "journal-";
@@ -58,7 +59,7 @@ pub(crate) fn parse_marker(name: &str) -> Option<(Offset, u64)> {
     Some((base_offset, u64::from_str_radix(digits, 16).ok()?))
 }
 
-/// What tells a batch from any other that could stand in its place.
+/// The header fields that distinguish a batch from any other batch at the same position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchId {
     base_offset: Offset,
@@ -79,7 +80,7 @@ impl BatchId {
     }
 }
 
-/// The segment that a token stands for.
+/// The segment that a token identifies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentName {
     pub partition: TopicPartition,
@@ -88,7 +89,7 @@ pub(crate) struct SegmentName {
 }
 
 impl SegmentName {
-    /// What its entry takes in a frame.
+    /// The size of its entry in a frame.
     pub(crate) fn entry_size(&self) -> usize {
         SEGMENT_HEADER + names::partition_directory(&self.partition).len()
     }
@@ -104,14 +105,14 @@ pub(crate) struct Appended<'a> {
 }
 
 impl Appended<'_> {
-    /// Does the segment have these bytes?
+    /// Returns true if the segment contains these bytes at `position`.
     pub(crate) fn is_in(&self, segment: &File) -> bool {
         let mut found = vec![0; self.bytes.len()];
         segment.read_exact_at(&mut found, self.position).is_ok() && found == self.bytes
     }
 }
 
-/// What a frame says about a token.
+/// One journal entry for a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Entry<'a> {
     /// Precedes the token's first batches in each file.
@@ -180,7 +181,7 @@ pub(crate) fn free_sector() -> Vec<u8> {
 pub(crate) struct Frame(Vec<u8>);
 
 impl Frame {
-    /// A frame with room for this many entries, which have this many bytes in all.
+    /// Creates a frame with capacity for `entries` entries that hold `bytes` bytes in total.
     pub(crate) fn with_capacity(entries: usize, bytes: usize) -> Frame {
         let capacity = (FRAME_HEADER + entries * ENTRY_HEADER + bytes).min(MAX_FRAME_BYTES);
         let mut buffer = Vec::with_capacity(capacity + ALIGNMENT as usize);
@@ -188,7 +189,7 @@ impl Frame {
         Frame(buffer)
     }
 
-    /// Does it stay within `limit` with another entry of this length?
+    /// Returns true if the frame stays within `limit` after adding an entry of this length.
     pub(crate) fn has_room(&self, length: usize, limit: usize) -> bool {
         self.0.len() + ENTRY_HEADER + length <= limit.min(MAX_FRAME_BYTES)
     }
@@ -232,7 +233,7 @@ impl Frame {
         self.begin_entry(WITHDRAWN, token);
     }
 
-    /// What it takes in a file.
+    /// The size in the file, including padding.
     pub(crate) fn size(&self) -> u64 {
         (self.0.len() as u64).next_multiple_of(ALIGNMENT)
     }
@@ -291,8 +292,8 @@ pub(crate) struct Frames {
     length: u64,
     position: u64,
     pass: u64,
-    /// The position of the first invalid frame that a valid one followed. Each frame is fsynced before the next is
-    /// written, so no torn write explains that.
+    /// The position of the first invalid frame that is followed by a valid one. Each frame is fsynced before the next
+    /// is written, so this indicates corruption and not a torn write.
     pub hole: Option<u64>,
 }
 
@@ -330,12 +331,12 @@ impl Frames {
         }
         let later = self.pass_of_later_frame()?;
         let Some(first) = first.filter(Header::is_known) else { return Ok(later) };
-        // A torn first frame has an intact header, and the frames behind it belong to the pass before.
+        // A torn first frame has an intact header, and the frames after it belong to the previous pass.
         let has_corrupt_pass = self.frame_at(0, Header { pass: later, ..first })?.is_some();
         Ok(if has_corrupt_pass { later } else { first.pass })
     }
 
-    /// The pass of the first valid frame behind the first sector.
+    /// The pass of the first valid frame after the first sector.
     fn pass_of_later_frame(&self) -> io::Result<u64> {
         let mut position = 0;
         for _ in 0..MAX_CANDIDATES {

@@ -1,5 +1,5 @@
-//! `vltava-logs-checkpoint`: what the partitions' directories hold, written at a clean stop, so that the next start only
-//! lists them and opens none of their files. Kafka ignores it.
+//! `vltava-logs-checkpoint`: a summary of each partition directory, written at a clean shutdown. With it, the next
+//! startup only lists the directories and opens none of their files. Kafka ignores it.
 //!
 //! ```text
 //! 1
@@ -7,8 +7,9 @@
 //! <topic> <partition> <topic id> <log start> <log end> <recovery point> <first open transaction or -1> <last epoch or -1> <base:size,base:size…> <fingerprint, hex>
 //! ```
 //!
-//! It is valid only together with the clean-shutdown mark of the same stop, and each line only while the fingerprint
-//! matches the partition's files. Version 0 has no fingerprints: its lines are used only to detect lost records.
+//! The file is valid only with the clean-shutdown marker of the same shutdown. A line is valid only while its
+//! fingerprint matches the partition's files. Version 0 has no fingerprints: its lines are used only to detect lost
+//! records.
 
 use std::fmt::Write;
 
@@ -17,7 +18,7 @@ use types::{LeaderEpoch, Offset, TopicPartition, Uuid};
 const VERSION: &str = "1";
 const VERSION_WITHOUT_FINGERPRINTS: &str = "0";
 
-/// What there is to know about a log without opening it.
+/// The state of a log that is available without opening it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Summary {
     pub topic_id: Uuid,
@@ -27,7 +28,7 @@ pub(crate) struct Summary {
     /// First offset of the oldest transaction that is neither committed nor aborted.
     pub first_open_transaction: Option<Offset>,
     pub latest_epoch: Option<LeaderEpoch>,
-    /// First offset and bytes, in order.
+    /// The base offset and size of each segment, in order.
     pub segments: Vec<(Offset, u64)>,
 }
 
@@ -36,7 +37,7 @@ pub(crate) struct Summary {
 pub(crate) struct ClosedLog {
     pub partition: TopicPartition,
     pub summary: Summary,
-    /// Of the partition's files at the stop. `None` in version 0.
+    /// The fingerprint of the partition's files at shutdown. `None` in version 0.
     pub fingerprint: Option<u64>,
 }
 
@@ -66,7 +67,7 @@ pub(crate) fn encode(broker_epoch: i64, logs: &[ClosedLog]) -> Vec<u8> {
     format!("{VERSION}\n{broker_epoch} {count} {crc:08x}\n{lines}").into_bytes()
 }
 
-/// The logs, where the file is whole and belongs to this mark.
+/// Returns the logs if the file is intact and was written in `broker_epoch`.
 pub(crate) fn decode(content: &[u8], broker_epoch: i64) -> Option<Vec<ClosedLog>> {
     let text = std::str::from_utf8(content).ok()?;
     let (version, rest) = text.split_once('\n')?;
@@ -91,7 +92,9 @@ fn decode_line(line: &str) -> Option<ClosedLog> {
     let partition = TopicPartition::new(words.next()?, words.next()?.parse().ok()?);
     let topic_id = words.next()?.parse().ok()?;
     let mut number = || words.next()?.parse::<i64>().ok();
-    let (log_start, log_end, recovery_point) = (number()?, number()?, number()?);
+    let log_start = number()?;
+    let log_end = number()?;
+    let recovery_point = number()?;
     let first_open_transaction = Some(number()?).filter(|&offset| offset >= 0);
     let latest_epoch = Some(number()? as LeaderEpoch).filter(|&epoch| epoch >= 0);
     let segments = words
@@ -106,11 +109,11 @@ fn decode_line(line: &str) -> Option<ClosedLog> {
     let summary =
         Summary { topic_id, log_start, log_end, recovery_point, first_open_transaction, latest_epoch, segments };
     let fingerprint = words.next().map(|word| u64::from_str_radix(word, 16)).transpose().ok()?;
-    is_a_log(&summary).then_some(ClosedLog { partition, summary, fingerprint })
+    is_consistent(&summary).then_some(ClosedLog { partition, summary, fingerprint })
 }
 
-/// Can there be such a log? Nothing else looks at the offsets before they are worked with.
-fn is_a_log(log: &Summary) -> bool {
+/// Checks that the offsets are consistent. No other code validates them before use.
+fn is_consistent(log: &Summary) -> bool {
     let first = log.segments.first().map_or(log.log_start, |&(base, _)| base);
     let last = log.segments.last().map_or(log.log_start, |&(base, _)| base);
     first.min(log.log_start) >= 0
@@ -159,31 +162,31 @@ mod tests {
     }
 
     #[test]
-    fn logs_survive_and_damage_is_noticed() {
+    fn logs_round_trip_and_corruption_is_detected() {
         let logs = logs();
         let content = encode(7, &logs);
         assert_eq!(decode(&content, 7), Some(logs));
-        assert_eq!(decode(&content, 8), None, "another stop's mark");
-        for place in 0..content.len() {
-            let mut damaged = content.clone();
-            damaged[place] ^= 1;
-            assert_eq!(decode(&damaged, 7), None, "byte {place}");
-            assert_eq!(decode(&content[..place], 7), None, "cut at {place}");
+        assert_eq!(decode(&content, 8), None, "the marker of another shutdown");
+        for position in 0..content.len() {
+            let mut corrupt = content.clone();
+            corrupt[position] ^= 1;
+            assert_eq!(decode(&corrupt, 7), None, "byte {position}");
+            assert_eq!(decode(&content[..position], 7), None, "cut at {position}");
         }
     }
 
     #[test]
-    fn a_log_that_cannot_be_is_not_believed() {
+    fn inconsistent_summary_is_rejected() {
         let good = logs().remove(0);
         type Change = fn(&mut Summary);
         let changes: [(&str, Change); 7] = [
-            ("start behind the end", |log| log.log_start = 1001),
+            ("start after the end", |log| log.log_start = 1001),
             ("negative start", |log| log.log_start = -1),
             ("negative segment", |log| log.segments[0].0 = -1),
-            ("segment behind the end", |log| log.segments[1].0 = 1001),
+            ("segment after the end", |log| log.segments[1].0 = 1001),
             ("falling segments", |log| log.segments.push((699, 1))),
             ("segment twice", |log| log.segments.push((700, 1))),
-            ("recovery point behind the end", |log| log.recovery_point = 1001),
+            ("recovery point after the end", |log| log.recovery_point = 1001),
         ];
         for (name, change) in changes {
             let mut log = good.clone();

@@ -1,4 +1,4 @@
-//! The two files from which a broker learns of lost records. Each starts with the version, 0, and the number of lines.
+//! The two files that a broker uses to detect lost records. Each starts with the version, 0, and the number of lines.
 //! Kafka ignores them.
 //!
 //! ```text
@@ -19,7 +19,7 @@ const VERSION: &str = "0";
 /// For each log: its topic id, and an epoch that no record below its checkpointed high watermark exceeds.
 pub(crate) type CommittedEpochs = BTreeMap<TopicPartition, (Uuid, LeaderEpoch)>;
 
-/// Committed records that a replica lacked at a start.
+/// Committed records that a replica lacked at startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loss {
     /// The partition.
@@ -37,13 +37,14 @@ pub struct Loss {
 /// What is known about a [`Loss`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LossState {
-    /// The log ended before them, and another replica may have them. None had a later leader epoch than this.
+    /// The log ended before the records, and another replica may have them. The value is their highest possible leader
+    /// epoch.
     Short(LeaderEpoch),
     /// They were missing between two segments of a copy, and another replica may have them.
     Hole,
     /// They were in the first segments, which were removed. Another replica or the bucket may have some.
     Start,
-    /// The partition continues without them, as the broker found at this time.
+    /// The partition continues without the records. The value is the time at which the broker detected this.
     Lost(TimestampMs),
 }
 

@@ -1,5 +1,5 @@
-//! The files' formats: bytes in, values out, and back. Wrong bytes give an error, never a panic, and never an allocation that
-//! the bytes do not justify.
+//! Encoders and decoders for the on-disk formats. Invalid input causes an error, never a panic or an allocation out of
+//! proportion to the input.
 
 pub(crate) mod clean_shutdown;
 pub(crate) mod deletions;
@@ -16,8 +16,8 @@ pub(crate) mod properties;
 pub(crate) mod run_file;
 pub(crate) mod txn_index;
 
-/// The lines of a checkpoint file: a version, a count, then so many lines. Kafka creates these files empty, and reads
-/// a file that ends before the count as having no entries.
+/// Returns the entry lines of a checkpoint file, which holds a version, a count and one line per entry. Kafka creates
+/// these files empty, and treats a file that ends before the count as having no entries.
 pub(crate) fn checkpoint_lines<'a>(content: &'a [u8], version: &str) -> Result<Vec<&'a str>, String> {
     let text = std::str::from_utf8(content).map_err(|_| "it is not text".to_owned())?;
     let mut lines = text.lines();

@@ -1,5 +1,5 @@
-//! `recovery-point-offset-checkpoint`, `replication-offset-checkpoint`, `log-start-offset-checkpoint`: version 0, the number of
-//! entries, then `topic partition offset` line by line.
+//! `recovery-point-offset-checkpoint`, `replication-offset-checkpoint`, `log-start-offset-checkpoint`: version 0, the
+//! number of entries, then one `topic partition offset` line per entry.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -24,7 +24,9 @@ pub(crate) fn decode(content: &[u8]) -> Result<Offsets, String> {
     for line in super::checkpoint_lines(content, VERSION)? {
         let entry = (|| {
             let mut words = line.split_whitespace();
-            let (topic, partition, offset) = (words.next()?, words.next()?, words.next()?);
+            let topic = words.next()?;
+            let partition = words.next()?;
+            let offset = words.next()?;
             let partition = TopicPartition::new(topic, partition.parse().ok()?);
             words.next().is_none().then_some((partition, offset.parse().ok()?))
         })();
@@ -40,7 +42,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn file_is_kafkas() {
+    fn file_matches_kafka_format() {
         let offsets = Offsets::from([(TopicPartition::new("a", 0), 5), (TopicPartition::new("b-c", 12), i64::MAX)]);
         let content = encode(offsets.iter().map(|(partition, offset)| (partition, *offset)));
         assert_eq!(content, b"0\n2\na 0 5\nb-c 12 9223372036854775807\n");
@@ -51,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_files_are_refused() {
+    fn invalid_files_are_rejected() {
         for broken in
             ["\n", "1\n0\n", "1\n", "0\n2\na 0 5\n", "0\n1\na 0\n", "0\n1\na x 5\n", "0\n1\na 0 5 6\n", "0\n0\nx 0 1\n"]
         {

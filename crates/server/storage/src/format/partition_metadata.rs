@@ -1,4 +1,5 @@
-//! `partition.metadata`: `version: 0` and `topic_id: <id>`, so that a directory of an earlier topic of the same name is noticed.
+//! `partition.metadata`: `version: 0` and `topic_id: <id>`. The id detects a directory that belongs to an earlier topic
+//! with the same name.
 
 use types::Uuid;
 
@@ -26,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn file_is_kafkas() {
+    fn file_matches_kafka_format() {
         let content = encode(Uuid::METADATA_TOPIC);
         assert_eq!(content, b"version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAAAQ");
         assert_eq!(decode(&content), Ok(Uuid::METADATA_TOPIC));

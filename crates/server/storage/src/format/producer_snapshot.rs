@@ -1,4 +1,4 @@
-//! `.snapshot`: the producers as of an offset.
+//! `.snapshot`: the producer state at an offset.
 //!
 //! ```text
 //! version 1: int16 | crc-32c of the rest: uint32 | count: int32 | per producer
@@ -10,7 +10,7 @@ const VERSION: i16 = 1;
 const PREFIX_LENGTH: usize = 6;
 const ENTRY_LENGTH: usize = 46;
 
-/// What a snapshot knows of a producer: of its last batches only the very last.
+/// The state of one producer. A snapshot stores only the producer's last batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SnapshotEntry {
     pub producer_id: i64,
@@ -44,32 +44,32 @@ pub(crate) fn encode(entries: impl ExactSizeIterator<Item = SnapshotEntry>) -> V
 }
 
 pub(crate) fn decode(content: &[u8]) -> Result<Vec<SnapshotEntry>, String> {
-    let (entries, wrong) = decode_what_is_there(content);
-    wrong.map_or(Ok(entries), Err)
+    let (entries, error) = decode_what_is_there(content);
+    error.map_or(Ok(entries), Err)
 }
 
-/// The entries that can be made out, and what is wrong with the file: to look at, not to rely on.
+/// Returns the readable entries and the file's error, if any. For inspection only: the entries may be corrupt.
 pub(crate) fn decode_what_is_there(content: &[u8]) -> (Vec<SnapshotEntry>, Option<String>) {
-    let nothing = |reason: String| (Vec::new(), Some(reason));
+    let unreadable = |reason: String| (Vec::new(), Some(reason));
     let (Some(prefix), Some(rest)) = (content.first_chunk::<PREFIX_LENGTH>(), content.get(PREFIX_LENGTH..)) else {
-        return nothing("it is too short".to_owned());
+        return unreadable("it is too short".to_owned());
     };
     let [a, b, crc @ ..] = *prefix;
     let version = i16::from_be_bytes([a, b]);
     if version != VERSION {
-        return nothing(format!("unsupported version {version}"));
+        return unreadable(format!("unsupported version {version}"));
     }
-    let Some((count, entries)) = rest.split_first_chunk::<4>() else { return nothing("it is too short".to_owned()) };
+    let Some((count, entries)) = rest.split_first_chunk::<4>() else { return unreadable("it is too short".to_owned()) };
     let count = i32::from_be_bytes(*count);
     let fits = usize::try_from(count).ok().and_then(|count| count.checked_mul(ENTRY_LENGTH)) == Some(entries.len());
-    let wrong = if u32::from_be_bytes(crc) != crc_fast::crc32_iscsi(rest) {
+    let error = if u32::from_be_bytes(crc) != crc_fast::crc32_iscsi(rest) {
         Some("CRC mismatch".to_owned())
     } else if !fits {
         Some(format!("{count} entries do not match a size of {} bytes", entries.len()))
     } else {
         None
     };
-    (entries.chunks_exact(ENTRY_LENGTH).map(decode_entry).collect(), wrong)
+    (entries.chunks_exact(ENTRY_LENGTH).map(decode_entry).collect(), error)
 }
 
 fn decode_entry(bytes: &[u8]) -> SnapshotEntry {
@@ -112,19 +112,19 @@ mod tests {
     }
 
     #[test]
-    fn snapshot_survives_and_damage_is_noticed() {
+    fn snapshot_round_trips_and_corruption_is_detected() {
         let content = encode(entries().into_iter());
         assert_eq!(content[..2], [0, 1]);
         assert_eq!(content[6..10], [0, 0, 0, 3]);
         assert_eq!(content.len(), 10 + 3 * 46);
         assert_eq!(decode(&content), Ok(entries()));
-        for place in 0..content.len() {
-            let mut damaged = content.clone();
-            damaged[place] ^= 1;
-            assert!(decode(&damaged).is_err(), "byte {place}");
-            let (seen, wrong) = decode_what_is_there(&damaged);
-            assert!(wrong.is_some() && (place < 2 || seen.len() == 3), "byte {place}: {seen:?}");
-            assert!(decode(&content[..place]).is_err(), "cut at {place}");
+        for position in 0..content.len() {
+            let mut corrupt = content.clone();
+            corrupt[position] ^= 1;
+            assert!(decode(&corrupt).is_err(), "byte {position}");
+            let (seen, error) = decode_what_is_there(&corrupt);
+            assert!(error.is_some() && (position < 2 || seen.len() == 3), "byte {position}: {seen:?}");
+            assert!(decode(&content[..position]).is_err(), "cut at {position}");
         }
     }
 

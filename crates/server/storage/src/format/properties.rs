@@ -3,7 +3,7 @@
 use config::Properties;
 use types::{NodeId, Uuid};
 
-/// Who a log directory belongs to.
+/// The identity of a log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct MetaProperties {
     pub cluster_id: String,
@@ -49,9 +49,9 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn kafkas_file_is_read_and_ours_survives() {
-        let kafkas = b"#\n#Tue Nov 24 10:00:00 UTC 2026\nnode.id=7\ndirectory.id=Vkbsb4DlTH2kqCCuGCKZ-w\nversion=1\ncluster.id=abc\n";
-        let meta = decode(kafkas).unwrap();
+    fn kafka_file_is_read_and_round_trips() {
+        let kafka_file = b"#\n#Tue Nov 24 10:00:00 UTC 2026\nnode.id=7\ndirectory.id=Vkbsb4DlTH2kqCCuGCKZ-w\nversion=1\ncluster.id=abc\n";
+        let meta = decode(kafka_file).unwrap();
         assert_eq!((meta.cluster_id.as_str(), meta.node_id), ("abc", 7));
         assert_eq!(meta.directory_id.unwrap().to_string(), "Vkbsb4DlTH2kqCCuGCKZ-w");
         assert_eq!(decode(&encode(&meta)), Ok(meta));
@@ -59,9 +59,9 @@ mod tests {
 
     #[test]
     fn ids_that_java_has_escaped_are_read_and_escaped_again() {
-        let kafkas =
+        let kafka_file =
             b"#\n#Tue Nov 24 10:00:00 UTC 2026\nnode.id=1\nversion=1\ncluster.id=ciWo7IWazngRchmPES6q5A\\=\\=\n";
-        let meta = decode(kafkas).unwrap();
+        let meta = decode(kafka_file).unwrap();
         assert_eq!(meta.cluster_id, "ciWo7IWazngRchmPES6q5A==");
         let written = encode(&meta);
         assert!(String::from_utf8_lossy(&written).contains("cluster.id=ciWo7IWazngRchmPES6q5A\\=\\=\n"));
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_files_are_refused() {
+    fn invalid_files_are_rejected() {
         for broken in [
             "",
             "version=0\ncluster.id=a\nnode.id=1\n",

@@ -1,5 +1,5 @@
-//! `vltava-run`: which broker process uses a log directory, and how far its logs reach at least. A start after an
-//! unclean shutdown checks the logs against it (`directory/run.rs`). Kafka ignores it.
+//! `vltava-run`: the broker process that uses a log directory, and a lower bound for the end of each log. After an
+//! unclean shutdown, startup checks the logs against it (`directory/run.rs`). Kafka ignores it.
 //!
 //! ```text
 //! <version: 1, or 2 if synced>
@@ -23,8 +23,8 @@ use types::{NodeId, Offset, TopicPartition};
 use super::offset_checkpoint::Offsets;
 
 const VERSION: &str = "1";
-/// The same format, written when the logs count as fsynced. They may be so only in the journal, and a program that does
-/// not replay it must not trust them.
+/// The same format, written when the logs count as fsynced. Their records may be durable only in the journal, so a
+/// version that does not replay the journal must not trust the file.
 const SYNCED_VERSION: &str = "2";
 const NO_BOOT_ID: &str = "-";
 const FIRST: &str = "first=";
@@ -40,7 +40,7 @@ pub(crate) struct Header {
     pub covered: Vec<(NodeId, i64)>,
 }
 
-/// What the other lines amount to.
+/// The state that results from applying the remaining lines.
 #[derive(Debug, Default)]
 pub(crate) struct Logs {
     pub ends: Offsets,

@@ -1,5 +1,5 @@
-//! Entries of `.txnindex`, 34 bytes each: version 0, producer id, first and last offset of an aborted transaction (the last is its
-//! marker), and the last stable offset after it.
+//! Entries of `.txnindex`, 34 bytes each: version 0, producer id, first and last offset of an aborted transaction (the
+//! last is its marker), and the last stable offset after it.
 
 /// Bytes of an entry.
 pub(crate) const ENTRY_LENGTH: usize = 34;
@@ -30,8 +30,8 @@ pub(crate) fn encode(aborted: &[AbortedTransaction]) -> Vec<u8> {
     content
 }
 
-/// The entries in a segment's file. An error where an entry cannot be one; a piece of an entry at the end is one that was
-/// being written, and is dropped.
+/// Decodes a segment's transaction index, and fails if an entry is invalid. An incomplete last entry comes from an
+/// interrupted write and is dropped.
 pub(crate) fn decode(content: &[u8], base_offset: i64) -> Result<Vec<AbortedTransaction>, String> {
     let (entries, broken) = decode_until_broken(content, base_offset);
     broken.map_or(Ok(entries), Err)
@@ -47,7 +47,7 @@ pub(crate) fn decode_remote(content: &[u8], mut base_offset: i64) -> Result<Vec<
     Ok(entries)
 }
 
-/// The entries before the first that cannot be one, and what is wrong with that.
+/// Returns the entries before the first invalid one, and the reason why that one is invalid.
 pub(crate) fn decode_until_broken(content: &[u8], base_offset: i64) -> (Vec<AbortedTransaction>, Option<String>) {
     let mut entries: Vec<AbortedTransaction> = Vec::with_capacity(content.len() / ENTRY_LENGTH);
     for bytes in content.chunks_exact(ENTRY_LENGTH) {
@@ -67,7 +67,7 @@ pub(crate) fn decode_until_broken(content: &[u8], base_offset: i64) -> (Vec<Abor
             last_stable_offset: field(26),
         };
         let rises = entries.last().is_none_or(|before| entry.last_offset > before.last_offset);
-        // The marker comes after a record at least; zeros, which a loss of power leaves, are no transaction.
+        // A marker follows at least one record, so the zeros that a power failure leaves are not a valid entry.
         if !rises || entry.last_offset < base_offset || entry.first_offset >= entry.last_offset {
             let reason = format!(
                 "the transaction at offsets {} to {} is out of order or out of range",
@@ -86,7 +86,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn entry_is_kafkas() {
+    fn entry_matches_kafka_format() {
         let entry = AbortedTransaction { producer_id: 1, first_offset: 2, last_offset: 3, last_stable_offset: 4 };
         let mut content = Vec::new();
         entry.encode(&mut content);

@@ -1,7 +1,8 @@
-//! A log on a disk that loses its power, or fails, at any operation.
+//! Tests a log against a power cut or a failure at every disk operation.
 //!
-//! A script of everything that can be done to a log is run once for each operation that it takes, with the power cut there; then once
-//! more with it cut inside the recovery. What was promised must be there, and nothing that nobody wrote. Then the same with failures.
+//! A script of log operations runs once per disk operation, with a power cut at that operation and further cuts during
+//! recovery. All durable records must survive, and no unwritten record may appear. The same is repeated with I/O errors
+//! and a full disk.
 
 mod model;
 mod script;
@@ -17,7 +18,7 @@ use crate::error::StorageError;
 use script::{Step, script, with_journal, with_moves, with_retention};
 use world::World;
 
-/// Runs a test of one seed; where it fails, says which one it was.
+/// Runs a test and prints its seed if it fails.
 fn with_seed(seed: u64, what: &str, test: impl FnOnce()) {
     if let Err(panic) = catch_unwind(AssertUnwindSafe(test)) {
         eprintln!("seed {seed}, {what}");
@@ -25,7 +26,7 @@ fn with_seed(seed: u64, what: &str, test: impl FnOnce()) {
     }
 }
 
-/// Operations that a script takes when nothing happens to it.
+/// The number of disk operations of the setup, and of the script without faults.
 fn operations(seed: u64, steps: &[Step]) -> (u64, u64) {
     let mut world = World::new(seed);
     let before = world.simulated.operations();
@@ -33,7 +34,7 @@ fn operations(seed: u64, steps: &[Step]) -> (u64, u64) {
     (before, world.simulated.operations() - before)
 }
 
-/// Starts after a loss of power, with further losses on the way; what is found is what must be there.
+/// Recovers after a power cut, with further cuts during recovery, and checks the result against the model.
 fn recover(world: &mut World, random: &Random, deep: bool) {
     world.simulated.restore_power();
     let mut inside = if deep { 3 } else { random.next_u64() % 2 };
@@ -53,10 +54,10 @@ fn recover(world: &mut World, random: &Random, deep: bool) {
     let found = world.found();
     world.adopt(&found);
     world.check_derived(&found);
-    // The process is killed, the machine goes on: a second recovery comes to the same end.
+    // After a process kill, a second recovery gives the same result.
     world.start().unwrap();
     assert_eq!(world.found(), found);
-    // The machine goes, too: the recovery's own work may be lost, and nothing else.
+    // Another power cut may lose only the work of the recovery itself.
     world.simulated.restore_power();
     world.start().unwrap();
     let again = world.found();
@@ -71,7 +72,7 @@ fn cut_power_at(seed: u64, steps: &[Step], cut: u64, deep: bool) -> Vec<String> 
     let interrupted = steps.by_ref().find(|&&step| world.step(step).is_err() || !world.simulated.is_powered());
     assert!(interrupted.is_some() && !world.simulated.is_powered());
     recover(&mut world, &random, deep);
-    // It can be worked with as if nothing had been, and loses its power once more.
+    // The recovered log runs the rest of the script, until another power cut.
     world.simulated.fail_after(5 + random.next_u64() % 30, Fault::PowerCut);
     for &step in steps {
         if world.step(step).is_err() || !world.simulated.is_powered() {
@@ -107,7 +108,7 @@ fn synced_records_survive_a_power_cut_at_any_operation_of_many_scripts() {
 }
 
 #[test]
-fn same_seed_does_the_same() {
+fn same_seed_gives_the_same_trace() {
     let steps = script(3, 30);
     let redacted = |trace: Vec<String>| -> Vec<String> {
         // The names of deleted directories are unique.
@@ -117,7 +118,8 @@ fn same_seed_does_the_same() {
     assert_eq!(redacted(cut_power_at(3, &steps, cut, true)), redacted(cut_power_at(3, &steps, cut, true)));
 }
 
-/// Runs a script with a failing operation. A full disk refuses and is forgotten; anything else ends the directory's use.
+/// Runs a script with one failing operation. A full disk fails only that step; any other error takes the directory
+/// offline.
 fn fail_at(seed: u64, steps: &[Step], operation: u64, fault: Fault) {
     let mut world = World::new(seed);
     world.simulated.fail_after(operation, fault);
@@ -129,7 +131,7 @@ fn fail_at(seed: u64, steps: &[Step], operation: u64, fault: Fault) {
             break;
         }
         if world.directory().failure().is_none() && world.has_failed() {
-            // It is the other one that failed: the log goes on where it is, cannot move, and does not end cleanly.
+            // The other directory failed. The log stays usable, but moves and a clean shutdown fail.
             assert!(matches!(step, Step::Move { .. } | Step::Restart), "{step:?}: {error}");
             if matches!(step, Step::Move { .. }) {
                 continue;
@@ -138,7 +140,7 @@ fn fail_at(seed: u64, steps: &[Step], operation: u64, fault: Fault) {
         }
         if world.directory().failure().is_none() {
             assert!(matches!(error, StorageError::DiskFull { .. }) && fault == Fault::Full, "{error}");
-            // Room was made: the same step goes through, and so does everything behind it.
+            // Space is free again, so this step and the following ones succeed.
             world.step(step).unwrap();
             continue;
         }
@@ -148,7 +150,7 @@ fn fail_at(seed: u64, steps: &[Step], operation: u64, fault: Fault) {
     if fault == Fault::Io && world.simulated.faulted() && world.is_running() {
         assert!(world.has_failed(), "the directory goes on after a failure");
         if world.directory().failure().is_some() {
-            nothing_is_written_any_more(&mut world);
+            assert_no_more_writes(&mut world);
         }
     }
     let random = Random::seeded(seed ^ operation);
@@ -159,13 +161,13 @@ fn fail_at(seed: u64, steps: &[Step], operation: u64, fault: Fault) {
     recover(&mut world, &random, false);
 }
 
-fn nothing_is_written_any_more(world: &mut World) {
+fn assert_no_more_writes(world: &mut World) {
     let operations = world.simulated.operations();
     let log = world.log().clone();
     let append = Append::from_client(plain(1, 10, 1000), world.model.epoch);
     assert!(log.append(append).is_err());
     assert!(log.roll().is_err());
-    // There may be nothing to do, and then nothing fails.
+    // A checkpoint with nothing to write succeeds.
     let _ = log.checkpoint();
     assert!(world.directory().write_log_starts(std::slice::from_ref(&log)).is_err());
     assert!(world.directory().close(&[log], 1, 1).is_err());
@@ -196,7 +198,7 @@ fn log_that_moves_is_whole_wherever_the_power_is_cut() {
 }
 
 #[test]
-fn retention_takes_nothing_that_is_not_committed_wherever_the_power_is_cut() {
+fn retention_deletes_only_committed_records_at_any_power_cut() {
     cut_power_everywhere(types::test_size::seeds(500..502).map(|seed| (seed, with_retention(seed, 10))), false);
 }
 
@@ -214,7 +216,7 @@ fn journaled_records_survive_in_many_scripts() {
 }
 
 #[test]
-fn failing_disk_costs_a_log_that_moves_nothing() {
+fn moving_log_loses_nothing_when_any_operation_fails() {
     fail_everywhere(types::test_size::seeds(400..402).map(|seed| (seed, with_moves(seed, 8))));
 }
 

@@ -1,5 +1,5 @@
-//! The log against a model: a list of batches in memory. Whatever is done to both, in whatever order, with whatever kinds of stops in
-//! between, everything that can be asked must be answered alike.
+//! Tests the log against a model, a list of batches in memory. After any sequence of operations, restarts and crashes,
+//! both must return the same results for every query.
 
 mod model;
 
@@ -104,7 +104,7 @@ impl Pair {
         Pair { bench: Bench::new(options), model: Model::default() }
     }
 
-    /// What the producer sends next. Where its records are deleted and only a marker is left, the numbering begins anew.
+    /// The producer's next sequence number. It restarts at 0 if the records are deleted and only a marker is left.
     fn sequence(&self, producer: i64) -> i32 {
         let active = self.bench.log().active_producers().unwrap();
         active.iter().find(|active| active.producer_id == producer).map_or(0, |active| active.last_sequence + 1)
@@ -185,7 +185,8 @@ impl Pair {
     }
 
     fn step_without_append(&mut self, step: &Step) {
-        let (low, high) = (self.model.log_start, self.model.end);
+        let low = self.model.log_start;
+        let high = self.model.end;
         let between = |low: Offset, high: Offset, part: u8| low + (high - low) * i64::from(part) / 255;
         match step {
             Step::Watermark(part) => {
@@ -204,7 +205,7 @@ impl Pair {
                 let offset = between(low, high + 2, *part);
                 let truncated = self.bench.log().truncate_to(offset).unwrap();
                 self.model.truncate(offset);
-                // In a gap, or where a segment begins, the end is where the files say it is.
+                // In a gap or at a segment boundary, the files determine the log end offset.
                 let last = self.model.batches.last().map_or(0, |batch| batch.view().next_offset());
                 assert!((last..=self.model.end).contains(&truncated.log_end), "{truncated:?}");
                 self.model.lower(truncated.log_end);
@@ -251,7 +252,7 @@ impl Pair {
                 self.bench.stop();
                 self.bench.disk.remove_file(Path::new("/logs/vltava-logs-checkpoint")).unwrap();
                 assert!(self.bench.crash().is_empty());
-                self.revive();
+                self.recreate_if_missing();
                 self.model.durable = high;
             }
             Step::Crash { cut, zeros } => self.crash(*cut, *zeros),
@@ -259,7 +260,7 @@ impl Pair {
         }
     }
 
-    /// What a broker does after a truncation.
+    /// Updates the checkpoints as a broker does after a truncation.
     fn after_truncation(&self) {
         let log = self.bench.log.clone().unwrap();
         let directory = self.bench.directory.as_ref().unwrap();
@@ -267,10 +268,10 @@ impl Pair {
         directory.write_log_starts(&[log]).unwrap();
     }
 
-    /// The active segment loses what was not synced, from some byte on, and gets zeros instead.
+    /// Replaces the unflushed part of the active segment with zeros from some byte on, and recovers.
     fn crash(&mut self, cut: u16, zeros: usize) {
         let log = self.bench.log();
-        // Log starts that no file has yet are lost, which a broker tolerates; the model does not, so they are written.
+        // A crash loses a log start offset that is not checkpointed. A broker tolerates that, but the model does not.
         self.bench.directory.as_ref().unwrap().write_log_starts(&[self.bench.log.clone().unwrap()]).unwrap();
         let state = log.state.load();
         if let Some(active) = state.active() {
@@ -290,7 +291,7 @@ impl Pair {
                 let keep = safe + usize::from(cut) % (content.len() - safe + 1);
                 content.truncate(keep);
                 content.resize(keep + zeros, 0);
-                // Zeros that are what was there before lose nothing: the model must know.
+                // Zeros can equal the original bytes. Change the first one, so that the data is really lost.
                 if good.starts_with(&content[..keep]) && content.len() > keep {
                     content[keep] = 0x55;
                 }
@@ -303,15 +304,15 @@ impl Pair {
         }
         let failed = self.bench.crash();
         assert!(failed.is_empty(), "{failed:?}");
-        self.revive();
+        self.recreate_if_missing();
         let end = self.bench.log().log_end_offset();
         assert!(end >= self.model.end.min(self.model.durable), "synced records are lost: {end}");
         self.model.end = end.max(self.model.log_start);
         self.model.high_watermark = self.model.log_start;
     }
 
-    /// A log that was never used is on no disk: whoever knows of the partition makes it again.
-    fn revive(&mut self) {
+    /// An unused log has no files, so the broker creates it again from the metadata.
+    fn recreate_if_missing(&mut self) {
         if self.bench.log.is_none() {
             let id = Uuid::from_bytes([7; 16]);
             let directory = self.bench.directory.as_ref().unwrap();
@@ -341,9 +342,10 @@ impl Pair {
         }
     }
 
-    /// Everything that can be asked.
+    /// Compares the result of every query with the model.
     fn compare(&mut self) {
-        let (log, model) = (self.bench.log(), &mut self.model);
+        let log = self.bench.log();
+        let model = &mut self.model;
         model.high_watermark = log.high_watermark();
         assert_eq!((log.log_start_offset(), log.log_end_offset()), (model.log_start, model.end));
         assert!(model.high_watermark >= model.log_start && model.high_watermark <= model.end);
@@ -373,7 +375,8 @@ impl Pair {
     }
 
     fn compare_transactions(&self) {
-        let (log, model) = (self.bench.log(), &self.model);
+        let log = self.bench.log();
+        let model = &self.model;
         let transactions = model.transactions();
         let reachable = transactions.iter().filter(|transaction| transaction.1 >= model.log_start);
         let open = reachable.filter(|transaction| transaction.2.is_none()).map(|transaction| transaction.1).min();
@@ -387,7 +390,8 @@ impl Pair {
             assert_eq!(stable, model.high_watermark);
         }
         let result = log.read(model.log_start, u32::MAX, true, Isolation::LastStable).unwrap();
-        let (from, to) = (model.log_start, result.next_offset);
+        let from = model.log_start;
+        let to = result.next_offset;
         let mut aborted: Vec<(i64, Offset)> = transactions
             .iter()
             .filter(
@@ -413,7 +417,8 @@ impl Pair {
     }
 
     fn compare_times(&self) {
-        let (log, model) = (self.bench.log(), &self.model);
+        let log = self.bench.log();
+        let model = &self.model;
         let records = || {
             model.batches.iter().flat_map(|batch| {
                 let base = batch.view().base_offset();
@@ -431,7 +436,7 @@ impl Pair {
 
 proptest! {
     #[test]
-    fn log_is_what_the_model_says(steps in steps()) {
+    fn log_matches_the_model(steps in steps()) {
         let mut pair = Pair::new();
         for step in &steps {
             pair.step(step);
@@ -440,7 +445,7 @@ proptest! {
     }
 }
 
-/// The helper of the other tests ends transactions the same way.
+/// Also checks that the shared `end_transaction` function writes the same markers.
 #[test]
 fn marker_without_a_transaction_is_harmless() {
     let pair = Pair::new();

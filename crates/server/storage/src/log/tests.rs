@@ -1,4 +1,4 @@
-//! What a log promises, one promise a test; the bench they all work on is here.
+//! Tests of the log's guarantees, one per test, and the fixture that they share.
 
 mod allocations;
 mod appends;
@@ -37,7 +37,7 @@ use crate::LogDirectory;
 pub(super) const CLUSTER: &str = "cluster";
 pub(super) const EPOCH: i64 = 42;
 
-/// A directory with one log, which is opened again and again.
+/// A log directory with one log, which a test can reopen.
 pub(super) struct Bench {
     pub disk: Disk,
     pub clock: Clock,
@@ -101,14 +101,14 @@ impl Bench {
         self.directory.take().unwrap().close(&logs, EPOCH, 2).unwrap();
     }
 
-    /// Stops without a word and starts again.
+    /// Restarts without a clean shutdown.
     pub(super) fn crash(&mut self) -> Vec<crate::FailedLog> {
         self.log = None;
         self.directory = None;
         self.open()
     }
 
-    /// Changes a file behind the log's back.
+    /// Changes a file directly on disk.
     pub(super) fn tamper(&self, name: &str, change: impl FnOnce(&mut Vec<u8>)) {
         let path = self.path(name);
         let mut content = self.disk.read(&path).unwrap();
@@ -116,7 +116,7 @@ impl Bench {
         self.disk.write_durably(&path, &content).unwrap();
     }
 
-    /// Appends a batch of so many records, each with so many bytes.
+    /// Appends a batch of `count` records with values of `bytes` bytes.
     pub(super) fn append(&self, count: usize, bytes: usize) -> AppendInfo {
         self.log().append(Append::from_client(plain(count, bytes, 1000), 0)).unwrap()
     }
@@ -162,9 +162,9 @@ pub(super) fn end_transaction(log: &Log, id: i64, epoch: i16, committed: bool) -
     log.append(Append { batch, leader_epoch: 0, origin: Origin::Coordinator { transaction_version: 1 }, guard: None })
 }
 
-/// Everything that is visible from this offset on, as base offsets of batches.
-pub(super) fn read_all(log: &Log, from: Offset, isolation: Isolation) -> Vec<Offset> {
-    let (mut offsets, mut from) = (Vec::new(), from);
+/// The base offsets of all visible batches from this offset on.
+pub(super) fn read_all(log: &Log, mut from: Offset, isolation: Isolation) -> Vec<Offset> {
+    let mut offsets = Vec::new();
     loop {
         let read = log.read(from, u32::MAX, true, isolation).unwrap();
         let Some(slice) = read.slice else { return offsets };

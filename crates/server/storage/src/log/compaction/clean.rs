@@ -1,4 +1,4 @@
-//! One run over a log: fill the table, then copy what stays.
+//! One compaction run over a log: build the offset map, then copy the retained records.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,45 +19,48 @@ use crate::names;
 use crate::producers::Producers;
 use crate::segment::{CleanedSegment, Segment, Step, WholeBatches};
 
-/// A run leaves half of the free space to others, and at most this much. So only a disk that has a warning lacks space.
+/// A run leaves half of the free space to other writers, up to this limit. It therefore lacks space only on a disk that
+/// already has a low-space warning.
 const MAX_SPARED_BYTES: u64 = 1 << 30;
 
-/// What a run may use.
+/// The resource limits of a compaction run.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct CleanerOptions {
-    /// Memory for the table of keys: `log.cleaner.dedupe.buffer.size`, divided by the threads.
+    /// Memory for the offset map: `log.cleaner.dedupe.buffer.size`, divided by the number of threads.
     pub dedupe_bytes: usize,
-    /// How full the table gets: `log.cleaner.io.buffer.load.factor`.
+    /// The maximum load of the offset map: `log.cleaner.io.buffer.load.factor`.
     pub load_factor: f64,
     /// Bytes that are read or written at once: half of `log.cleaner.io.buffer.size`, divided by the threads.
     pub io_bytes: usize,
-    /// A record makes way only for one that is on the disk. Without it a loss of power can take both.
+    /// Fsync the log first, so that a record is removed only when its successor is on disk. Otherwise a power failure
+    /// can lose both.
     pub syncs_first: bool,
 }
 
-/// What a run read and wrote.
+/// The statistics of a compaction run.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct CleanStats {
-    /// Bytes that were read for the table.
+    /// Bytes read to build the offset map.
     pub map_bytes_read: u64,
     /// Bytes that were read to be copied.
     pub bytes_read: u64,
-    /// Bytes that stayed.
+    /// Bytes retained.
     pub bytes_written: u64,
     /// Records that were read to be copied.
     pub records_read: u64,
-    /// Records that stayed.
+    /// Records retained.
     pub records_written: u64,
-    /// How full the table got, 0 to 1.
+    /// The utilization of the offset map, 0 to 1.
     pub map_utilization: f64,
 }
 
-/// What a run came to.
+/// The result of a compaction run.
 #[derive(Debug)]
 pub struct Cleaned {
-    /// The log is clean up to here. Below where the run was to go if the table was full, or the disk lacked space.
+    /// The log is clean up to this offset. It is below the planned end if the offset map was full or the disk lacked
+    /// space.
     pub end: Offset,
-    /// What it took.
+    /// The statistics of the run.
     pub stats: CleanStats,
     /// Expired tombstones or markers stayed because another replica may lack them.
     pub awaits_replicas: bool,
@@ -65,7 +68,7 @@ pub struct Cleaned {
     pub lacks_space: bool,
 }
 
-/// What has become of a group of segments.
+/// The result of cleaning a group of segments.
 #[derive(PartialEq, Eq)]
 enum Group {
     Clean,
@@ -98,10 +101,10 @@ impl From<BatchError> for Halt {
 }
 
 impl Log {
-    /// Cleans the log. Waits for the disk. `pace` is told of every so many bytes that were read or written; it may wait, and where it says
-    /// false, the run ends with `None`: what was replaced by then stays so. After an error the log is as it was, too. `None` at once where
-    /// the log is moving to another directory. `replaced` gets the files of segments that were replaced, to be removed when nobody reads
-    /// them any more, as soon as they are.
+    /// Compacts the log, blocking on disk I/O. Calls `pace` regularly with the number of bytes read or written. `pace`
+    /// may block, and if it returns false, the run ends with `None`; completed replacements remain. An error also
+    /// leaves the log's content intact. Returns `None` immediately if the log is moving to another directory.
+    /// `replaced` receives the files of each group as soon as it is replaced, to remove them once no reader uses them.
     pub fn clean(
         &self,
         cleanable: &Cleanable,
@@ -127,7 +130,7 @@ impl Log {
         let is_allowed = || cleanable.first_uncleanable <= self.cleanable_end();
         let Some(_turn) = self.maintenance.try_lock().filter(|_| is_allowed()) else { return Ok(None) };
         match (Run { log: self, cleanable, options, now_ms, pace, replaced, stats: CleanStats::default() })
-            .go(replicated)
+            .execute(replicated)
         {
             Ok(cleaned) => Ok(Some(cleaned)),
             Err(Halt::Interrupted) => Ok(None),
@@ -147,9 +150,9 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    fn go(mut self, replicated: Option<Offset>) -> Result<Cleaned, Halt> {
+    fn execute(mut self, replicated: Option<Offset>) -> Result<Cleaned, Halt> {
         let state = self.log.state.load();
-        // Without its entry in the index, an aborted record would replace the committed ones of its key for good.
+        // Without its index entry, an aborted record would permanently replace the committed records of its key.
         for segment in state.segments.iter() {
             if !segment.aborted_match_checksum()? {
                 self.log.restore_txn_index(segment.base_offset)?;
@@ -159,7 +162,7 @@ impl Run<'_> {
         self.stats.map_utilization = map.utilization();
         let end = map.latest() + 1;
         if self.options.syncs_first {
-            // A full table has some keys of the batch behind its end, too.
+            // A full offset map also contains some keys of the batch after its end.
             self.log.sync_up_to(self.cleanable.first_uncleanable)?;
         }
         let producers = self.log.with_writer(|open| Ok(open.producers.last_records()))?;
@@ -197,7 +200,7 @@ impl Run<'_> {
         Ok(Cleaned { end: clean_end, stats: self.stats, awaits_replicas, lacks_space: rules.has_skipped })
     }
 
-    /// The most that the copy of one group may take. The rest is for the writes that continue meanwhile.
+    /// The maximum size of one group's copy. The remaining space is left for concurrent writes.
     fn space_for_copy(&self) -> u64 {
         let home = &self.log.home;
         let Ok(space) = home.disk.free_space(&home.path()) else { return u64::MAX };
@@ -212,8 +215,8 @@ impl Run<'_> {
             .ok_or(Halt::Interrupted)
     }
 
-    /// Fails if offsets are missing before a batch, or with `None` at the segment's end. After the run, such a loss
-    /// would look like the work of compaction.
+    /// Fails if offsets are missing before `batch`, or at the segment's end if it is `None`. After the run, such a loss
+    /// would be indistinguishable from a compaction gap.
     fn check_gap(
         &self,
         segment: &Segment,
@@ -236,9 +239,10 @@ impl Run<'_> {
         if (self.pace)(bytes) { Ok(()) } else { Err(Halt::Interrupted) }
     }
 
-    /// The last offset of each key in the dirty part, as far as the table takes them.
+    /// Maps each key in the dirty range to its last offset, until the map is full.
     fn fill_map(&mut self, state: &LogState) -> Result<OffsetMap, Halt> {
-        let (start, end) = (self.cleanable.first_dirty, self.cleanable.first_uncleanable);
+        let start = self.cleanable.first_dirty;
+        let end = self.cleanable.first_uncleanable;
         let CleanerOptions { dedupe_bytes, load_factor, .. } = *self.options;
         let mut map = OffsetMap::new(runtime::random_bytes(), dedupe_bytes, load_factor, start..end);
         let mut transactions = SeenTransactions::new(aborted(state, start)?);
@@ -252,13 +256,13 @@ impl Run<'_> {
                 tracing::debug!(partition = %self.log.partition(), up_to = map.latest(), "the offset map is full");
                 return Ok(map);
             }
-            // Where the segment ends in a gap, there is nothing more to know.
+            // The map also covers a gap at the end of the segment.
             map.covers(state.segments.get(index + 1).map_or(end, |next| next.base_offset.min(end)) - 1);
         }
         Ok(map)
     }
 
-    /// False: the table is full.
+    /// Adds the keys of one segment. Returns false if the map is full.
     fn fill_from(
         &mut self,
         segment: &Arc<Segment>,
@@ -297,7 +301,7 @@ impl Run<'_> {
         Ok(true)
     }
 
-    /// Puts neighbours together as long as the result fits one segment, its indexes, and its relative offsets.
+    /// Groups adjacent segments while the result fits the limits for segment size, index size and relative offsets.
     fn groups(&self, state: &LogState, end: Offset) -> Result<Vec<Vec<Arc<Segment>>>, StorageError> {
         let options = self.log.options();
         let size_limit = self.space_for_copy().min(options.segment_bytes.into());
@@ -350,7 +354,7 @@ impl Run<'_> {
                 return Err(halt);
             }
         };
-        // What would be replaced by its like may as well stay.
+        // Keep the original if the copy is identical.
         if !changed && (group.len() == 1 || !is_complete) {
             output.discard()?;
             return Ok(Group::Clean);
@@ -360,10 +364,10 @@ impl Run<'_> {
             output.discard()?;
             return Ok(Group::TooLarge);
         }
-        let noted = self.log.update_purged(|purged| purged.offset = purged.offset.max(rules.purged.get()));
+        let recorded = self.log.update_purged(|purged| purged.offset = purged.offset.max(rules.purged.get()));
         let limits = GapLimits { known: if changed { end } else { 0 }, inherited: 0 };
-        let noted = noted.and_then(|()| self.log.allow_gaps(limits));
-        let finished = match noted.and_then(|()| output.finish(aborted)) {
+        let recorded = recorded.and_then(|()| self.log.allow_gaps(limits));
+        let finished = match recorded.and_then(|()| output.finish(aborted)) {
             Ok(finished) => finished,
             Err(error) => {
                 CleanedSegment::remove(&self.log.home, group[0].base_offset)?;
@@ -457,7 +461,7 @@ pub(super) fn map_keys(
         scratch.probes.extend(key.map(|key| map.probe(key, record.offset)));
     })?;
     if let Err(full) = map.put_all(&scratch.probes) {
-        // A batch with more keys than the table takes would never be passed: this run ends inside it.
+        // A batch with more keys than the map can hold would block compaction forever, so this run ends inside it.
         if let Some(last) = scratch.probes[..full].last().filter(|_| map.latest() < start) {
             map.covers(last.offset);
         }
@@ -467,7 +471,7 @@ pub(super) fn map_keys(
     Ok(true)
 }
 
-/// A batch that is not what was written must not be copied, and the one that is must not go for it.
+/// Checks the offsets and the CRC. A corrupt batch must not be copied, and must not supersede an intact record.
 fn check(
     segment: &Segment,
     position: u64,

@@ -1,6 +1,6 @@
-//! A hash of a key that stands for the key: SipHash-2-4 with 128 bits (Aumasson and Bernstein, 2012), under a secret that is new in each
-//! process. Nobody who does not know the secret can make two keys that collide, and by chance it does not happen: at a billion keys the
-//! odds are below one in 10^20.
+//! The hash that represents a key in the offset map: 128-bit SipHash-2-4 (Aumasson and Bernstein, 2012) with a random
+//! secret. A client cannot construct colliding keys without the secret. With a billion keys, the probability of an
+//! accidental collision is below one in 10^20.
 
 use siphasher::sip128::SipHasher24;
 
@@ -25,7 +25,7 @@ mod tests {
 
     /// The first vectors that the authors publish for 128 bits: key 00..0f, message 00, 01, 02…
     #[test]
-    fn hash_is_the_published_one() {
+    fn hash_matches_published_test_vectors() {
         let mut secret = [0; 16];
         (0..16).for_each(|index| secret[index] = index as u8);
         let hash = KeyHash::new(secret);

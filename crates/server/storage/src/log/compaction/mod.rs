@@ -1,18 +1,19 @@
-//! Log compaction: of each key only the last record stays.
+//! Log compaction: retains only the last record of each key.
 //!
 //! ```text
 //!  first segment        first dirty            first uncleanable       log end
 //!  ─────┼────────────────────┼──────────────────────────┼─────────────────┼
 //!       │ cleaned before     │ keys go into the map     │ never touched
-//!       └────── read once more, without what the map knows better ──┘
+//!       └────── copied, without the records that are superseded ────┘
 //! ```
 //!
-//! A run (`clean`) fills a table of fixed size with the last offset of each key in the dirty part (`offset_map`), then copies all segments
-//! up to there, group by group, into new ones without the records that the table knows a later one of. What decides about a batch is
-//! in `retain`, about transactions in `transactions`. A finished group takes the place of its segments in one step (`replace`), which the
-//! next start completes or undoes. A record makes way only for one that is on the disk. Nothing at or above the last stable offset, and
-//! never the active segment, is touched. Offsets, batches' first and last offsets, and their codecs stay. Kafka's LogCleaner and KIP-534 are
-//! the measure of all rules.
+//! A run (`clean`) fills a fixed-size map with the last offset of each key in the dirty range (`offset_map`). It then
+//! copies all segments up to the end of that range, group by group, and drops superseded records. `retain` has the
+//! rules for batches, and `transactions` those for transactions. A cleaned segment replaces its group atomically
+//! (`replace`); after a crash, startup completes or undoes the replacement. A record is removed only when its successor
+//! is on disk. Compaction never changes the active segment or records at or above the last stable offset. It preserves
+//! record offsets, and the first offset, last offset and codec of each batch. The rules follow Kafka's LogCleaner and
+//! KIP-534.
 
 mod clean;
 mod key_hash;

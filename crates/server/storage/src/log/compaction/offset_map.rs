@@ -1,6 +1,7 @@
-//! The last offset of each key, in memory of a fixed size: a table with linear probing, 24 bytes a key.
+//! Maps each key to its last offset in a fixed amount of memory: a hash table with linear probing, 24 bytes per key.
 //!
-//! It begins in a small part of that memory and doubles in place. Few keys in all of it would touch every page, and miss every cache.
+//! The table starts small and doubles in place. At full size, even a few keys would touch every page and cause cache
+//! misses.
 
 use std::ops::Range;
 
@@ -9,75 +10,78 @@ use types::Offset;
 use super::key_hash::KeyHash;
 use super::superseded::Superseded;
 
-/// One part in so many of the memory may go to [`Superseded`]: six offsets for each entry.
+/// [`Superseded`] may use 1/`SUPERSEDED_PART` of the memory, which is six offsets per entry.
 const SUPERSEDED_PART: usize = 32;
-/// A table begins with at least so many entries, where it may have them.
+/// The minimum initial number of slots, if the memory limit allows it.
 const FIRST_SLOTS: usize = 64;
 /// Bytes of an entry: the key's hash and the offset.
 pub(super) const ENTRY_BYTES: usize = 24;
 
-/// Two halves of the key's hash, and one more than the offset: 0 where the place is free.
+/// The two halves of the key's hash, and the offset plus one. The last word is 0 in an empty slot.
 type Entry = [u64; 3];
 
-/// A key, on its way into the table or through it.
+/// A hashed key to insert or look up.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Probe {
     hash: [u64; 2],
-    /// Where the record is.
+    /// The offset of the record.
     pub(super) offset: Offset,
 }
 
-/// From key to the last offset that it had.
+/// Maps a key to its last offset.
 pub(super) struct OffsetMap {
     hash: KeyHash,
     entries: Vec<Entry>,
     superseded: Superseded,
-    /// Entries that it may have; it has half of them so many times over.
+    /// The maximum number of slots. The current number is `slots >> halvings`.
     slots: usize,
     halvings: u32,
     count: usize,
-    most: usize,
+    max_count: usize,
     latest: Offset,
 }
 
 impl OffsetMap {
-    /// A table that takes as many keys as fit `bytes`, filled up to the load factor, and no more than the dirty offsets ask for.
+    /// Creates a map with as many slots as fit in `bytes`, but no more than the dirty range needs. It accepts keys up
+    /// to the load factor.
     pub(super) fn new(secret: [u8; 16], bytes: usize, load_factor: f64, dirty: Range<Offset>) -> OffsetMap {
         let superseded = Superseded::new(&dirty, bytes / SUPERSEDED_PART);
         let load_factor = load_factor.clamp(0.01, 0.99);
         let wanted = ((dirty.end - dirty.start) as f64 / load_factor) as usize + 2;
         let slots = ((bytes - superseded.bytes()) / ENTRY_BYTES).min(wanted).max(2);
-        let most = ((slots as f64 * load_factor) as usize).clamp(1, slots - 1);
+        let max_count = ((slots as f64 * load_factor) as usize).clamp(1, slots - 1);
         let halvings = (slots / FIRST_SLOTS).checked_ilog2().unwrap_or(0);
         let mut entries = Vec::with_capacity(slots);
         entries.resize(slots >> halvings, [0; 3]);
-        OffsetMap { hash: KeyHash::new(secret), entries, slots, halvings, superseded, count: 0, most, latest: -1 }
+        OffsetMap { hash: KeyHash::new(secret), entries, slots, halvings, superseded, count: 0, max_count, latest: -1 }
     }
 
     pub(super) fn probe(&self, key: &[u8], offset: Offset) -> Probe {
         Probe { hash: self.hash.of(key), offset }
     }
 
-    /// Brings the places of these keys into the processor's cache. The table is larger than that, and one miss after the other would take
-    /// most of the time; these do not wait for each other.
-    fn warm(&self, probes: &[Probe]) {
-        let touched = probes.iter().fold(0, |touched, probe| touched ^ self.entries[self.place(probe.hash)][2]);
+    /// Prefetches the slots of these keys into the CPU cache. The table is larger than the cache, and sequential misses
+    /// would dominate the run time. These loads are independent, so they overlap.
+    fn prefetch(&self, probes: &[Probe]) {
+        let touched = probes.iter().fold(0, |touched, probe| touched ^ self.entries[self.home_slot(probe.hash)][2]);
         std::hint::black_box(touched);
     }
 
-    /// The keys were seen at these offsets, which are above all before. An error: the table is full; those before this one are in it.
+    /// Inserts keys whose offsets are above all earlier ones. If the map is full, returns the index of the first probe
+    /// that was not inserted.
     pub(super) fn put_all(&mut self, probes: &[Probe]) -> Result<(), usize> {
         while self.halvings > 0 && self.count + probes.len() > self.entries.len() / 2 {
             self.grow();
         }
-        self.warm(probes);
+        self.prefetch(probes);
         match probes.iter().position(|probe| !self.put(probe)) {
             None => Ok(()),
             Some(first) => Err(first),
         }
     }
 
-    /// Places keep their order when the table doubles, so from the top down nearly every entry moves into what is rearranged already.
+    /// Doubles the table. Slots keep their order, so rehashing from the top moves nearly every entry into the part that
+    /// is already rehashed.
     fn grow(&mut self) {
         let before = self.entries.len();
         self.halvings -= 1;
@@ -85,8 +89,8 @@ impl OffsetMap {
         let mut left_over = Vec::new();
         for index in (0..before).rev() {
             let entry @ [high, low, 1..=u64::MAX] = std::mem::take(&mut self.entries[index]) else { continue };
-            let place = self.place([high, low]);
-            match self.entries[place..].iter_mut().find(|entry| entry[2] == 0).filter(|_| place >= index) {
+            let home_slot = self.home_slot([high, low]);
+            match self.entries[home_slot..].iter_mut().find(|entry| entry[2] == 0).filter(|_| home_slot >= index) {
                 Some(free) => *free = entry,
                 None => left_over.push(Probe { hash: [high, low], offset: (entry[2] - 1) as Offset }),
             }
@@ -98,11 +102,11 @@ impl OffsetMap {
     fn put(&mut self, probe: &Probe) -> bool {
         let [high, low] = probe.hash;
         let next = probe.offset as u64 + 1;
-        let mut index = self.place(probe.hash);
+        let mut index = self.home_slot(probe.hash);
         loop {
             let entry = &mut self.entries[index];
             if entry[2] == 0 {
-                if self.count == self.most {
+                if self.count == self.max_count {
                     return false;
                 }
                 *entry = [high, low, next];
@@ -120,21 +124,21 @@ impl OffsetMap {
         }
     }
 
-    /// The offsets that were in the table and have made way.
+    /// The offsets that a later record with the same key has superseded.
     pub(super) fn superseded(&self) -> &Superseded {
         &self.superseded
     }
 
-    /// For each key, whether it was never seen behind this offset.
+    /// Sets `last[i]` to true if the map has no later offset for the key of `probes[i]`.
     pub(super) fn are_last(&self, probes: &[Probe], last: &mut Vec<bool>) {
-        self.warm(probes);
+        self.prefetch(probes);
         last.clear();
         last.extend(probes.iter().map(|probe| self.get(probe).is_none_or(|seen| probe.offset >= seen)));
     }
 
     fn get(&self, probe: &Probe) -> Option<Offset> {
         let [high, low] = probe.hash;
-        let mut index = self.place(probe.hash);
+        let mut index = self.home_slot(probe.hash);
         loop {
             match self.entries[index] {
                 [_, _, 0] => return None,
@@ -144,17 +148,17 @@ impl OffsetMap {
         }
     }
 
-    /// The hash, brought into the table's range without a division.
-    fn place(&self, hash: [u64; 2]) -> usize {
+    /// Maps the hash to a slot index without a division.
+    fn home_slot(&self, hash: [u64; 2]) -> usize {
         ((u128::from(hash[0]) * self.entries.len() as u128) >> 64) as usize
     }
 
-    /// Everything up to this offset is in the table.
+    /// Records that the map covers all offsets up to `latest`.
     pub(super) fn covers(&mut self, latest: Offset) {
         self.latest = self.latest.max(latest);
     }
 
-    /// The last offset that is in the table, -1 where it is empty.
+    /// The last offset that the map covers, or -1 if it is empty.
     pub(super) fn latest(&self) -> Offset {
         self.latest
     }
@@ -194,7 +198,7 @@ mod tests {
         assert_eq!(get(&map, b"900"), None);
         assert!((0..2000).filter(|&offset| map.superseded().contains(offset)).eq(0..1100));
         assert!(!put(&mut map, b"one more", 2000), "full at the load factor");
-        assert!(put(&mut map, b"7", 2001), "a key that is there finds room");
+        assert!(put(&mut map, b"7", 2001), "an existing key can be updated");
         assert_eq!(map.utilization(), 0.9);
         let mut last = Vec::new();
         map.are_last(&[map.probe(b"7", 2000), map.probe(b"7", 2001), map.probe(b"900", 0)], &mut last);

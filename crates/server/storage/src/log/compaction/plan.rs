@@ -12,20 +12,20 @@ use crate::error::StorageError;
 use crate::options::LogOptions;
 use crate::segment::Segment;
 
-/// A log as its cleaner sees it.
+/// The cleanable range of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cleanable {
     /// Below this offset the log was cleaned before.
     pub first_dirty: Offset,
-    /// A run goes up to here, where a segment begins.
+    /// The segment boundary at which a run ends.
     pub first_uncleanable: Offset,
     /// Bytes of the segments below the first dirty offset.
     pub clean_bytes: u64,
     /// Bytes of the segments that a run would clean.
     pub dirty_bytes: u64,
-    /// For so many milliseconds the log has had records that are older than `max.compaction.lag.ms`.
+    /// How long the log has had records older than `max.compaction.lag.ms`, in milliseconds.
     pub overdue_ms: i64,
-    /// The offset of the last run does not fit the log: this one should take its place.
+    /// The checkpointed offset is outside the log, and the caller should replace it with `first_dirty`.
     pub is_reset: bool,
 }
 
@@ -38,14 +38,15 @@ impl Cleanable {
         }
     }
 
-    /// Should it be cleaned now? `min.cleanable.dirty.ratio` decides, unless a record has waited for too long.
+    /// Returns true if the dirty ratio exceeds `min.cleanable.dirty.ratio` or a record is overdue.
     pub fn is_due(&self, min_dirty_ratio: f64) -> bool {
         (self.overdue_ms > 0 && self.dirty_bytes > 0) || self.dirty_ratio() > min_dirty_ratio
     }
 }
 
 impl Log {
-    /// What there is to clean; `None` where compaction is off or the log is empty. `cleaned_to` is where the last run ended.
+    /// Returns the cleanable range, or `None` if compaction is off or the log is empty. `cleaned_to` is the offset at
+    /// which the last run ended.
     pub fn cleanable(
         &self,
         cleaned_to: Option<Offset>,
@@ -92,7 +93,7 @@ fn dirty_segments(state: &LogState, first_dirty: Offset) -> &[Arc<Segment>] {
     &closed[state.floor(first_dirty).unwrap_or(0).min(closed.len())..]
 }
 
-/// Where the first segment begins that has a record younger than `min.compaction.lag.ms`.
+/// The base offset of the first segment with a record younger than `min.compaction.lag.ms`.
 fn first_young(
     dirty: &[Arc<Segment>],
     options: &LogOptions,
@@ -111,7 +112,7 @@ fn first_young(
 }
 
 fn overdue(dirty: &[Arc<Segment>], options: &LogOptions, now_ms: TimestampMs) -> Result<i64, StorageError> {
-    // Nothing can be that old, and no file needs to be opened for it.
+    // No record can be that old, so there is no need to open a file.
     if options.max_compaction_lag_ms >= now_ms {
         return Ok(0);
     }

@@ -13,7 +13,7 @@ use super::super::Log;
 use crate::error::StorageError;
 use crate::names;
 
-/// What a log may lack.
+/// The range in which a log may lack tombstones and markers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Purged {
     /// The log has every tombstone and marker from this offset on.
@@ -52,7 +52,7 @@ pub(in crate::log) struct PurgedFile {
     content: Mutex<Option<Purged>>,
     /// A copy for fetches; -1 until the file is read.
     offset: AtomicI64,
-    /// Where the last compaction ended, as far as the cleaner has looked at this log.
+    /// The end offset of the last compaction, as of the cleaner's last check of this log.
     pub(in crate::log) cleaned_end: AtomicI64,
 }
 

@@ -1,4 +1,4 @@
-//! What stays of a batch.
+//! Decides which records of a batch compaction retains.
 
 use std::cell::Cell;
 
@@ -10,49 +10,49 @@ use super::transactions::SeenTransactions;
 use crate::error::StorageError;
 use crate::producers::LastRecords;
 
-/// Everything that a decision about a batch depends on.
+/// The inputs of that decision.
 pub(super) struct Rules<'a> {
     pub map: &'a OffsetMap,
     pub producers: &'a LastRecords,
-    /// Where the run ends: the last batch before it stays, so that the log's gap has an end.
+    /// The end of the run. The last batch before it is retained, so that the log does not end in a gap.
     pub first_uncleanable: Offset,
     pub now_ms: TimestampMs,
-    /// `delete.retention.ms`: how long tombstones and markers stay once nothing else holds them.
+    /// `delete.retention.ms`: how long tombstones and markers are retained after they become removable.
     pub delete_retention_ms: i64,
     /// Tombstones and markers from this offset on stay even after that time.
     pub keeps_from: Offset,
-    /// An earlier segment has kept its old values, so the time of later tombstones must not start yet.
+    /// An earlier segment still has its old values, so later tombstones must not get a delete horizon yet.
     pub has_skipped: bool,
     /// The offset after the last tombstone or marker that has been removed.
     pub purged: Cell<Offset>,
-    /// The last one that stayed because of `keeps_from`.
+    /// The offset of the last tombstone or marker that was retained because of `keeps_from`.
     pub last_kept: Cell<Option<Offset>>,
 }
 
-/// Memory that batches use one after the other.
+/// Buffers that are reused for each batch.
 #[derive(Default)]
 pub(super) struct Scratch {
     pub unpacked: UnpackedRecords,
     pub probes: Vec<Probe>,
-    /// What stays of a batch, where that is not all.
+    /// The rewritten batch, if it changed.
     pub output: Vec<u8>,
     last: Vec<bool>,
     retained: Retained,
 }
 
-/// What was done with a batch.
+/// The result of filtering a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kept {
-    /// It stays as it is, byte for byte.
+    /// The batch is retained byte for byte.
     Untouched,
-    /// It was written anew with so many records, perhaps none.
+    /// The batch was rewritten with this number of records, which can be 0.
     Rewritten(i32),
-    /// It is gone.
+    /// The batch is removed.
     Nothing,
 }
 
 impl Rules<'_> {
-    /// Decides about a batch. What stays of it is in the scratch's output, where that is not all.
+    /// Filters a batch. A rewritten batch is left in `scratch.output`.
     pub(super) fn apply(
         &self,
         batch: &BatchView<'_>,
@@ -62,12 +62,12 @@ impl Rules<'_> {
         scratch.output.clear();
         let discardable = transactions.meet(batch)?;
         let horizon = batch.delete_horizon_ms();
-        // A marker whose transaction is gone waits for its horizon, as a tombstone does.
+        // A marker whose records are all removed is retained until its delete horizon, like a tombstone.
         let drops_all = match batch.is_control() {
             true => discardable && batch.count() > 0 && self.purges(batch.last_offset(), horizon),
             false => discardable,
         };
-        let is_needed = self.ends_a_producer(batch) || batch.next_offset() == self.first_uncleanable;
+        let is_needed = self.is_last_of_producer(batch) || batch.next_offset() == self.first_uncleanable;
         if drops_all || batch.count() == 0 {
             return self.empty(batch, is_needed, &mut scratch.output);
         }
@@ -95,10 +95,10 @@ impl Rules<'_> {
         if retained.kept == 0 {
             return self.empty(batch, is_needed, output);
         }
-        // Behind the end of a full table, what a tombstone deletes is still there to be read.
+        // Beyond the end of a full offset map, the values that a tombstone deletes are still readable.
         let has_deleted = retained.has_tombstones && batch.last_offset() <= self.map.latest();
-        let is_spent = has_deleted || (discardable && batch.is_control());
-        let sets_horizon = horizon.is_none() && is_spent && !self.has_skipped;
+        let is_expirable = has_deleted || (discardable && batch.is_control());
+        let sets_horizon = horizon.is_none() && is_expirable && !self.has_skipped;
         if retained.dropped == 0 && !sets_horizon {
             return Ok(Kept::Untouched);
         }
@@ -115,8 +115,8 @@ impl Rules<'_> {
         Ok(Kept::Rewritten(0))
     }
 
-    /// Does the numbering or the epoch of a producer hang on this batch?
-    fn ends_a_producer(&self, batch: &BatchView<'_>) -> bool {
+    /// Returns true if this batch carries the last sequence number or the epoch of an active producer.
+    fn is_last_of_producer(&self, batch: &BatchView<'_>) -> bool {
         batch.has_producer_id()
             && match self.producers.get(&batch.producer_id()) {
                 Some((Some(last_offset), _)) => batch.last_offset() == *last_offset,
@@ -125,7 +125,8 @@ impl Rules<'_> {
             }
     }
 
-    /// A record without a key should not be in a compacted log, and nothing could ever replace it: it is never the last.
+    /// A record without a key is invalid in a compacted log and could never be superseded, so `is_last` is false for
+    /// it.
     fn keeps(&self, record: &KeyedRecord<'_>, is_last: bool, horizon: Option<TimestampMs>) -> bool {
         let is_last = is_last && !canary::planted("compaction-drops-last-value");
         let horizon = if canary::planted("tombstone-gone-early") { Some(TimestampMs::MIN) } else { horizon };

@@ -27,7 +27,7 @@ pub struct StreamCleaner {
     keeps_from: Offset,
 }
 
-/// How far the filtering has come. A clone repeats it from there, with the same result.
+/// The progress of filtering. Filtering again from a clone gives the same result.
 #[derive(Clone, Debug)]
 pub struct CleanerPosition(SeenTransactions);
 
@@ -76,7 +76,7 @@ impl StreamCleaner {
         Ok(!self.is_full)
     }
 
-    /// Follows the last dirty batch. Returns the offset up to which the run cleans.
+    /// Call this after the last dirty batch. Returns the offset up to which the run cleans.
     pub fn finish_map(&mut self) -> Offset {
         if !self.is_full {
             self.map.covers(self.dirty.end - 1);
@@ -84,7 +84,8 @@ impl StreamCleaner {
         self.map.latest() + 1
     }
 
-    /// Returns what stays of the next batches. The batch that ends at `segment_end` stays at least as an empty one.
+    /// Returns the retained part of the next batches. The batch that ends at `segment_end` is always retained, if
+    /// necessary as an empty batch.
     pub fn filter(
         &self,
         batches: &[u8],
@@ -102,7 +103,8 @@ impl StreamCleaner {
             purged: 0.into(),
             last_kept: None.into(),
         };
-        let (mut scratch, mut output) = (Scratch::default(), Vec::new());
+        let mut scratch = Scratch::default();
+        let mut output = Vec::new();
         for batch in Batches::stored(batches) {
             let batch = batch?;
             let upgraded = upgrade(&batch)?;

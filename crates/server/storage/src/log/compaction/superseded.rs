@@ -1,6 +1,6 @@
 //! `Superseded`: a bit for each offset, set where a later record has the same key.
 //!
-//! The table of keys learns that while it is filled. Asking it again would take a hash and a miss of the processor's cache for each record.
+//! The offset map sets the bits while it is filled. That saves a hash and a CPU cache miss per record during the copy.
 
 use std::ops::Range;
 
@@ -13,7 +13,7 @@ pub(super) struct Superseded {
 }
 
 impl Superseded {
-    /// For as many of the first of these offsets as fit so many bytes.
+    /// Covers as many offsets from the start of the range as fit in `bytes`.
     pub(super) fn new(offsets: &Range<Offset>, bytes: usize) -> Superseded {
         let wanted = usize::try_from(offsets.end - offsets.start).unwrap_or(0).div_ceil(64);
         Superseded { first: offsets.start, words: vec![0; wanted.min(bytes / size_of::<u64>())] }
@@ -23,24 +23,24 @@ impl Superseded {
         size_of_val(&self.words[..])
     }
 
-    fn place(&self, offset: Offset) -> Option<(usize, u64)> {
+    fn locate(&self, offset: Offset) -> Option<(usize, u64)> {
         let bit = usize::try_from(offset - self.first).ok()?;
         (bit / 64 < self.words.len()).then(|| (bit / 64, 1 << (bit % 64)))
     }
 
     pub(super) fn insert(&mut self, offset: Offset) {
-        if let Some((word, bit)) = self.place(offset) {
+        if let Some((word, bit)) = self.locate(offset) {
             self.words[word] |= bit;
         }
     }
 
-    /// Has it a bit for this offset?
+    /// Returns true if the bitmap covers this offset.
     pub(super) fn knows(&self, offset: Offset) -> bool {
-        self.place(offset).is_some()
+        self.locate(offset).is_some()
     }
 
     pub(super) fn contains(&self, offset: Offset) -> bool {
-        self.place(offset).is_some_and(|(word, bit)| self.words[word] & bit != 0)
+        self.locate(offset).is_some_and(|(word, bit)| self.words[word] & bit != 0)
     }
 }
 

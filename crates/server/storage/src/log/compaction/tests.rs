@@ -1,4 +1,5 @@
-//! Compaction against a model: whoever reads the log from its start comes to the same values, and all that is left is where it was.
+//! Compaction against a model: a consumer that reads from the log start gets the same values, and retained records keep
+//! their offsets.
 
 mod failures;
 mod lookups;
@@ -54,7 +55,7 @@ fn end_transaction(bench: &Bench, producer: i64, committed: bool) {
     bench.log().append(Append { batch, leader_epoch: 0, origin, guard: None }).unwrap();
 }
 
-/// One run, and what it removed is gone.
+/// Runs compaction once and removes the replaced files.
 fn clean(bench: &Bench, cleaned_to: Option<Offset>, now_ms: i64, options: &CleanerOptions) -> Option<Cleaned> {
     bench.log().advance_high_watermark(i64::MAX);
     let cleanable = bench.log().cleanable(cleaned_to, now_ms).unwrap()?;
@@ -63,7 +64,7 @@ fn clean(bench: &Bench, cleaned_to: Option<Offset>, now_ms: i64, options: &Clean
     Some(cleaned)
 }
 
-/// Nobody reads what was replaced.
+/// Removes replaced files immediately, because these tests have no concurrent readers.
 fn gone(removal: Removal) {
     removal.run().unwrap();
 }
@@ -71,7 +72,8 @@ fn gone(removal: Removal) {
 /// All batches that are in the log.
 fn batches(bench: &Bench) -> Vec<Bytes> {
     let log = bench.log();
-    let (mut all, mut from) = (Vec::new(), log.log_start_offset());
+    let mut all = Vec::new();
+    let mut from = log.log_start_offset();
     while let Some(slice) = log
         .read(from, 700, true, Isolation::LogEnd)
         .map(|read| {
@@ -88,11 +90,12 @@ fn batches(bench: &Bench) -> Vec<Bytes> {
 
 type Values = BTreeMap<Vec<u8>, Option<Bytes>>;
 
-/// What a consumer with read_committed has in the end: the last value of each key, without tombstones.
+/// The final state of a `read_committed` consumer: the last value of each key, without tombstones.
 fn values(bench: &Bench) -> Values {
     let log = bench.log();
     log.advance_high_watermark(i64::MAX);
-    let (mut values, mut from) = (Values::new(), log.log_start_offset());
+    let mut values = Values::new();
+    let mut from = log.log_start_offset();
     loop {
         let read = log.read(from, 700, true, Isolation::LastStable).unwrap();
         let Some(slice) = read.slice else { break };
@@ -125,12 +128,13 @@ fn values(bench: &Bench) -> Values {
 }
 
 #[test]
-fn only_the_last_record_of_each_key_stays_where_it_was() {
+fn last_record_of_each_key_keeps_its_offset() {
     let bench = Bench::new(options());
     for round in 0..30 {
         append(&bench, trusted(keyed(&[(round % 3, Some(100)), (round, Some(200))], Codec::None)));
     }
-    let (before, size) = (values(&bench), bench.log().size());
+    let before = values(&bench);
+    let size = bench.log().size();
     let tail = batches(&bench).last().unwrap().clone();
     let cleaned = clean(&bench, None, 0, &OPTIONS).unwrap();
     assert!(bench.log().size() < size && cleaned.stats.records_written < cleaned.stats.records_read);
@@ -145,7 +149,7 @@ fn only_the_last_record_of_each_key_stays_where_it_was() {
 }
 
 #[test]
-fn tombstones_stay_for_their_time_and_then_go() {
+fn tombstones_are_removed_after_delete_retention() {
     let bench = Bench::new(LogOptions { delete_retention_ms: DAY, ..options() });
     append(&bench, trusted(keyed(&[(1, Some(10)), (2, Some(10))], Codec::Lz4)));
     append(&bench, trusted(keyed(&[(1, None), (3, Some(10))], Codec::Lz4)));
@@ -162,13 +166,13 @@ fn tombstones_stay_for_their_time_and_then_go() {
     let end = clean(&bench, None, 5000, &OPTIONS).unwrap().end;
     assert_eq!((tombstones(&bench), horizons(&bench)), (1, vec![5000 + DAY]));
     let end = clean_again(&bench, end, 5000 + DAY - 1);
-    assert_eq!((tombstones(&bench), horizons(&bench)), (1, vec![5000 + DAY]), "the time that was set stays");
+    assert_eq!((tombstones(&bench), horizons(&bench)), (1, vec![5000 + DAY]), "the delete horizon is unchanged");
     clean_again(&bench, end, 5000 + DAY);
     assert_eq!(tombstones(&bench), 0);
     assert_eq!(values(&bench), before);
 }
 
-/// A log is cleaned only when something is dirty.
+/// Appends dirty records and compacts again. A log without dirty records is not cleaned.
 fn clean_again(bench: &Bench, cleaned_to: Offset, now_ms: i64) -> Offset {
     append(bench, trusted(keyed(&[(9, Some(10))], Codec::None)));
     bench.log().roll().unwrap();
@@ -177,7 +181,7 @@ fn clean_again(bench: &Bench, cleaned_to: Offset, now_ms: i64) -> Offset {
 }
 
 #[test]
-fn aborted_records_go_at_once_and_markers_after_them() {
+fn aborted_records_are_removed_before_their_markers() {
     let bench = Bench::new(LogOptions { delete_retention_ms: DAY, ..options() });
     let transactional = |producer, sequence, key| {
         trusted(keyed(&[(key, Some(50))], Codec::None).producer(producer, 0, sequence).transactional())
@@ -193,7 +197,8 @@ fn aborted_records_go_at_once_and_markers_after_them() {
     end_transaction(&bench, 11, true);
     bench.log().roll().unwrap();
     append(&bench, trusted(keyed(&[(9, Some(10))], Codec::None)));
-    let (before, producers) = (values(&bench), bench.log().active_producers().unwrap());
+    let before = values(&bench);
+    let producers = bench.log().active_producers().unwrap();
     let counts = |bench: &Bench| -> Vec<(Offset, i32)> {
         let view = |bytes: &Bytes| {
             let batch = batch::BatchView::parse(bytes).unwrap();
@@ -202,26 +207,27 @@ fn aborted_records_go_at_once_and_markers_after_them() {
         batches(bench).iter().map(view).collect()
     };
     let mut end = clean(&bench, None, 0, &OPTIONS).unwrap().end;
-    // The aborted record is gone. Its producer has written since, so nothing of the batch is needed; the marker still is.
+    // The aborted record is removed with its batch, because its producer has written since. The marker is retained.
     assert_eq!(counts(&bench), [(1, 1), (2, 1), (3, 1), (4, 0), (5, 1), (6, 1), (7, 1), (8, 1)]);
     for now in [1, DAY + 1, 2 * DAY + 2, 3 * DAY + 3] {
         end = clean_again(&bench, end, now);
         assert_eq!(values(&bench), before);
     }
-    // As long as the emptied batch stays for its producer's sake, so does the marker of its transaction.
+    // The empty batch is retained for the producer state, and so is the marker of its transaction.
     assert_eq!(counts(&bench), [(1, 1), (3, 1), (4, 0), (5, 1), (6, 1), (7, 1), (15, 1), (16, 1)]);
     assert_eq!(bench.log().active_producers().unwrap(), producers);
 }
 
 #[test]
-fn full_table_takes_several_runs() {
+fn full_offset_map_needs_several_runs() {
     let bench = Bench::new(options());
     for round in 0..200u16 {
         append(&bench, trusted(keyed(&[((round % 100) as u8, Some(20))], Codec::None)));
     }
     let before = values(&bench);
     let small = CleanerOptions { dedupe_bytes: 24 * 30, ..OPTIONS };
-    let (mut cleaned_to, mut runs) = (None, 0);
+    let mut cleaned_to = None;
+    let mut runs = 0;
     let limit = bench.log().state.load().active().unwrap().base_offset;
     while cleaned_to != Some(limit) {
         cleaned_to = Some(clean(&bench, cleaned_to, 0, &small).unwrap().end);
@@ -240,7 +246,8 @@ fn interrupted_run_leaves_the_log_as_it_was() {
         append(&bench, trusted(keyed(&[(round % 3, Some(100)), (round, Some(200))], Codec::None)));
     }
     bench.log().advance_high_watermark(i64::MAX);
-    let (before, names) = (batches(&bench), bench.names());
+    let before = batches(&bench);
+    let names = bench.names();
     let cleanable = bench.log().cleanable(None, 0).unwrap().unwrap();
     let left = Cell::new(3000i64);
     let pace = |bytes: u64| {
@@ -253,7 +260,7 @@ fn interrupted_run_leaves_the_log_as_it_was() {
 }
 
 #[test]
-fn truncation_during_a_run_makes_it_void() {
+fn truncation_aborts_a_run() {
     let bench = Bench::new(options());
     for round in 0..30 {
         append(&bench, trusted(keyed(&[(round % 3, Some(100)), (round, Some(200))], Codec::None)));
@@ -274,7 +281,7 @@ fn truncation_during_a_run_makes_it_void() {
 }
 
 #[test]
-fn readers_in_flight_keep_what_they_were_given() {
+fn in_flight_reads_survive_segment_replacement() {
     let bench = Bench::new(options());
     for round in 0..30 {
         append(&bench, trusted(keyed(&[(round % 3, Some(100)), (round, Some(200))], Codec::None)));
@@ -285,14 +292,14 @@ fn readers_in_flight_keep_what_they_were_given() {
     let old = bench.log().state.load();
     clean(&bench, None, 0, &OPTIONS).unwrap();
     assert_eq!(batch::Batches::new(&slice.read().unwrap()).next().unwrap().unwrap().base_offset(), 0);
-    // Whoever opens a replaced segment only now, after its files were removed, is refused; the directory goes on.
+    // Opening a replaced segment after its files were removed fails, but the directory stays online.
     old.segments[0].release();
     assert!(old.segments[0].file().is_err());
     assert!(bench.directory.as_ref().unwrap().failure().is_none());
 }
 
 #[test]
-fn lag_and_ratio_decide_when() {
+fn lag_and_dirty_ratio_decide_when_to_clean() {
     let bench = Bench::new(LogOptions { min_compaction_lag_ms: 500, max_compaction_lag_ms: 10_000, ..options() });
     for key in 0..10 {
         append(&bench, trusted(keyed(&[(key, Some(300))], Codec::None)));
@@ -311,14 +318,15 @@ fn lag_and_ratio_decide_when() {
 }
 
 #[test]
-fn small_segments_are_put_together_as_far_as_they_fit() {
+fn small_segments_are_merged_up_to_the_segment_size() {
     let bench = Bench::new(options());
     for key in 0..20 {
         append(&bench, trusted(keyed(&[(key, Some(300))], Codec::None)));
         bench.log().roll().unwrap();
     }
     append(&bench, trusted(keyed(&[(0, Some(10))], Codec::None)));
-    let (before, count) = (values(&bench), bench.log().segment_count());
+    let before = values(&bench);
+    let count = bench.log().segment_count();
     clean(&bench, None, 0, &OPTIONS).unwrap();
     let sizes: Vec<u64> = bench.log().state.load().segments.iter().map(|segment| segment.size()).collect();
     assert!(count == 21 && (4..8).contains(&sizes.len()), "{count} became {sizes:?}");
@@ -345,7 +353,7 @@ fn log_that_is_compacted_and_deleted_keeps_the_last_values_until_they_are_too_ol
 }
 
 #[test]
-fn a_segment_of_which_nothing_is_left_does_not_keep_those_behind_it() {
+fn empty_segment_does_not_block_retention() {
     let bench = Bench::new(LogOptions { delete: true, retention_ms: 10_000, ..options() });
     // Two records fill a segment, and each makes the one before it superfluous.
     (0..6).for_each(|_| append(&bench, trusted(keyed(&[(1, Some(900))], Codec::None))));
@@ -367,7 +375,7 @@ fn nothing_above_the_last_stable_offset_is_cleaned() {
     assert!(cleanable.first_uncleanable <= 5 && cleanable.first_uncleanable > 0, "{cleanable:?}");
 }
 
-/// What is known of the producers. Which coordinator ended a transaction is forgotten with the marker.
+/// The producer state, without the coordinator epoch, which is lost with the marker.
 fn known(bench: &Bench) -> Vec<(i64, i16, i32, Option<Offset>)> {
     let active = bench.log().active_producers().unwrap();
     active.iter().map(|it| (it.producer_id, it.epoch, it.last_sequence, it.transaction_start)).collect()
@@ -406,11 +414,12 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn whoever_reads_from_the_start_comes_to_the_same_values(steps in steps()) {
+    fn compaction_preserves_the_last_value_of_each_key(steps in steps()) {
         let mut bench = Bench::new(LogOptions { delete_retention_ms: DAY, ..options() });
         let mut written: BTreeMap<Offset, (Vec<u8>, Option<Bytes>, i64)> = BTreeMap::new();
         let mut sequences: BTreeMap<i64, i32> = BTreeMap::new();
-        let (mut cleaned_to, mut now) = (None, 0);
+        let mut cleaned_to = None;
+        let mut now = 0;
         for step in &steps {
             let end = bench.log().log_end_offset();
             let mut next = |producer: i64| { let next = sequences.entry(producer).or_insert(0); *next += 1; *next - 1 };
@@ -445,7 +454,8 @@ proptest! {
                     prop_assert_eq!(bench.log().active_producers().unwrap(), producers);
                 }
                 Step::Crash => {
-                    let (before, producers) = (values(&bench), known(&bench));
+                    let before = values(&bench);
+                    let producers = known(&bench);
                     prop_assert!(bench.crash().is_empty());
                     if bench.log.is_none() { return Ok(()); }
                     bench.log().advance_high_watermark(i64::MAX);
@@ -489,21 +499,21 @@ fn old_snapshot_does_not_reopen_a_transaction() {
 }
 
 #[test]
-fn batch_that_was_packed_tighter_is_cleaned() {
+fn highly_compressed_batch_is_cleaned() {
     let bench = Bench::new(LogOptions { segment_bytes: 1 << 20, ..options() });
     append(&bench, trusted(keyed(&[(1, Some(65 << 20))], Codec::Zstd)));
     assert_eq!(clean_again(&bench, 0, 0), 2);
 }
 
 #[test]
-fn the_time_of_a_tombstone_does_not_run_while_its_value_is_there() {
+fn delete_horizon_is_not_set_while_the_value_remains() {
     let bench = Bench::new(LogOptions { segment_bytes: 1 << 20, delete_retention_ms: DAY, ..options() });
     (0..100).for_each(|key| append(&bench, trusted(keyed(&[(key, Some(10))], Codec::None))));
     append(&bench, trusted(keyed(&[(0, None)], Codec::None)));
     bench.log().roll().unwrap();
     let end = clean(&bench, None, 0, &CleanerOptions { dedupe_bytes: 24 * 30, ..OPTIONS }).unwrap().end;
-    assert!(end < 100, "the table was full");
+    assert!(end < 100, "the offset map was full");
     clean_again(&bench, end, 2 * DAY);
     let mut records = batches(&bench).into_iter().flat_map(|batch| Records::new(&batch).unwrap().map(Result::unwrap));
-    assert!(records.any(|record| record.value.is_none()), "somebody may have read the value a moment ago");
+    assert!(records.any(|record| record.value.is_none()), "a consumer may have read the value a moment ago");
 }

@@ -1,5 +1,5 @@
-//! Which transactions were aborted, while a cleaner walks over a log: their records go, and a marker goes only after all of the records
-//! that it decided about.
+//! Tracks transactions while the cleaner scans a log. Aborted records are removed, and a marker is removed only after
+//! all records of its transaction.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -10,34 +10,34 @@ use crate::error::StorageError;
 use crate::format::txn_index::AbortedTransaction;
 use crate::producers::Producers;
 
-/// The state of transactions at one place of a log.
+/// The transaction state at one offset of a log.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SeenTransactions {
-    /// Not yet begun, by first offset.
+    /// Aborted transactions that the scan has not reached, sorted by first offset.
     ahead: VecDeque<AbortedTransaction>,
-    /// Begun, by producer; true where a batch of it was seen.
+    /// Ongoing aborted transactions by producer id. The flag is true once one of their batches was seen.
     aborted: HashMap<i64, (AbortedTransaction, bool)>,
-    /// Producers of which a batch of another transaction was seen.
+    /// Producers with a batch in an ongoing transaction that is not aborted.
     committed: HashSet<i64>,
-    /// Aborted transactions of which something is left: the new index.
+    /// Aborted transactions that still have batches. They form the new transaction index.
     left: Vec<AbortedTransaction>,
-    /// Producers whose next marker stays.
+    /// Producers whose next marker must be retained.
     held: HashSet<i64>,
 }
 
 impl SeenTransactions {
-    /// A walk that will meet these aborted transactions.
+    /// Starts a scan over a range with these aborted transactions.
     pub(super) fn new(mut aborted: Vec<AbortedTransaction>) -> SeenTransactions {
         aborted.shared_sort_by_key(|transaction| transaction.first_offset);
         SeenTransactions { ahead: aborted.into(), ..SeenTransactions::default() }
     }
 
-    /// The walk has come to a snapshot that stays. A recovery from there needs the markers of what is open in it.
+    /// Handles a retained producer snapshot. Recovery from it needs the markers of its open transactions.
     pub(super) fn meet_snapshot(&mut self, producers: &Producers) {
         self.held.extend(producers.open_transactions().map(|(_, id)| id));
     }
 
-    /// The walk has come to this batch. True: as far as transactions are concerned, all of it may go.
+    /// Handles the next batch. Returns true if the transaction state allows removing the whole batch.
     pub(super) fn meet(&mut self, batch: &BatchView<'_>) -> Result<bool, StorageError> {
         self.begin_up_to(batch);
         // A transaction that a `GapFiller` aborts may have no marker.
@@ -60,7 +60,7 @@ impl SeenTransactions {
     }
 
     fn meet_control(&mut self, batch: &BatchView<'_>) -> Result<bool, StorageError> {
-        // It was emptied before.
+        // An earlier run emptied this batch.
         if batch.count() == 0 {
             return Ok(true);
         }
@@ -87,7 +87,7 @@ impl SeenTransactions {
         }
     }
 
-    /// The aborted transactions that ended since the last call and of which something is left.
+    /// Takes the aborted transactions that ended since the last call and still have batches.
     pub(super) fn take_left(&mut self) -> Vec<AbortedTransaction> {
         std::mem::take(&mut self.left)
     }

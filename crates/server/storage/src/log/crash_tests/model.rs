@@ -1,4 +1,4 @@
-//! What a crash may leave of a log, and what it must.
+//! Models which batches may survive a crash and which must.
 
 use std::fmt;
 use std::ops::Range;
@@ -16,30 +16,32 @@ pub(super) fn view(batch: &Bytes) -> BatchView<'_> {
 
 #[derive(Clone, Default)]
 pub(super) struct Model {
-    /// Every batch of the log, also those that are deleted by now: producers remember them.
+    /// Every batch of the log, including deleted ones, which still determine the producer state.
     pub batches: Vec<Bytes>,
-    /// Batches that the log does not hold and that a crash may bring (back): appends that failed, truncations that are not durable.
+    /// Batches that are not in the log but can appear after a crash: from failed appends, and from truncations that are
+    /// not durable.
     pub ghosts: Vec<Bytes>,
-    /// The log before it was begun anew.
+    /// The batches before the last full truncation.
     pub former: Vec<Bytes>,
     pub end: Offset,
-    /// Records before this offset survive everything.
+    /// Records before this offset survive any crash.
     pub durable: Offset,
-    /// The log starts here or after it, as far as that is durable.
+    /// The durable lower bound of the log start offset.
     pub least_start: Offset,
-    /// The highest log start that was ever asked for.
+    /// The highest log start offset that was requested.
     pub most_start: Offset,
     /// The lowest offset of a truncation that no sync has covered yet.
     pub cut: Option<Offset>,
     pub epoch: i32,
-    /// Of `batches`: those that are deleted and were not synced before.
+    /// The indexes in `batches` of those that were deleted before they were fsynced.
     pub unsure: Range<usize>,
 }
 
 impl fmt::Debug for Model {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Model { end, durable, least_start, most_start, cut, epoch, .. } = self;
-        let (batches, ghosts) = (shortly(&self.batches), shortly(&self.ghosts));
+        let batches = summarize(&self.batches);
+        let ghosts = summarize(&self.ghosts);
         write!(
             formatter,
             "{batches:?} ghosts {ghosts:?} end {end} durable {durable} start {least_start} to {most_start} cut {cut:?} epoch {epoch}"
@@ -48,7 +50,7 @@ impl fmt::Debug for Model {
 }
 
 /// First and last offset and epoch of each batch.
-pub(super) fn shortly(batches: &[Bytes]) -> Vec<(Offset, Offset, i32)> {
+pub(super) fn summarize(batches: &[Bytes]) -> Vec<(Offset, Offset, i32)> {
     batches.iter().map(view).map(|batch| (batch.base_offset(), batch.last_offset(), batch.leader_epoch())).collect()
 }
 
@@ -58,17 +60,17 @@ impl Model {
         self.ghosts.push(batch.clone());
     }
 
-    /// It is in the log.
+    /// Records a successful append.
     pub(super) fn appended(&mut self, batch: Bytes) {
         self.ghosts.retain(|ghost| *ghost != batch);
         self.end = view(&batch).next_offset();
         self.batches.push(batch);
     }
 
-    /// A sync has returned: everything up to here is promised.
+    /// Records an fsync: all records before `offset` are durable.
     pub(super) fn synced(&mut self, offset: Offset) {
         self.durable = self.durable.max(offset);
-        // The sync of a file covers its length, and that of the names what was removed.
+        // An fsync of a file covers its length, and an fsync of the directory covers removed files.
         if self.cut.is_some_and(|cut| offset >= cut && offset > 0) {
             self.ghosts.clear();
             self.cut = None;
@@ -89,15 +91,16 @@ impl Model {
         self.end = end;
     }
 
-    /// Everything goes, and the log begins anew at this offset. Old batches may come back as long as that is not durable.
+    /// Records a full truncation to this offset. Old batches can reappear until it is durable.
     pub(super) fn restarted(&mut self, offset: Offset) {
         self.former.clone_from(&self.batches);
         self.ghosts.append(&mut self.batches);
-        (self.end, self.durable) = (offset, 0);
+        self.end = offset;
+        self.durable = 0;
         self.most_start = self.most_start.max(offset);
     }
 
-    /// What the producers and the aborted transactions must be.
+    /// The expected producers, aborted transactions and first open transaction.
     pub(super) fn producers(&self) -> (Vec<ActiveProducer>, Vec<(Offset, Offset)>, Option<Offset>) {
         let mut producers = Producers::new(0, 1000);
         let mut aborted = Vec::new();
@@ -114,7 +117,7 @@ impl Model {
         (producers.active(), aborted, open)
     }
 
-    /// The number that the producer's next batch must have.
+    /// The producer's next sequence number.
     pub(super) fn sequence(&self, producer: i64) -> i32 {
         let of = |batch: &&Bytes| view(batch).producer_id() == producer && !view(batch).is_control();
         self.batches.iter().rev().find(of).map_or(0, |batch| view(batch).last_sequence() + 1)

@@ -1,4 +1,4 @@
-//! Scripts: what is done to a log, drawn under a seed.
+//! Seeded random sequences of log operations.
 
 use runtime::Random;
 
@@ -31,9 +31,9 @@ pub(super) enum Step {
     Wait,
     Checkpoint,
     Roll,
-    /// Deletes a part of what may be deleted, in 256ths.
+    /// Deletes a fraction of the log's records, in 256ths.
     DeleteRecords(u8),
-    /// Keeps so many bytes, when at least this part of the log is committed, in 256ths.
+    /// Applies `retention.bytes` after committing at least the given fraction of the log, in 256ths.
     Retain {
         bytes: i64,
         committed: u8,
@@ -43,7 +43,7 @@ pub(super) enum Step {
     TruncateFully {
         ahead: i64,
     },
-    /// To the other directory; so many things are done meanwhile.
+    /// Moves the log to the other directory, and runs `beside` other steps during the copy.
     Move {
         seed: u64,
         beside: usize,
@@ -52,7 +52,7 @@ pub(super) enum Step {
     Delete,
 }
 
-/// The same with a move to the other directory after every few steps.
+/// A script with a move to the other directory after every few steps.
 pub(super) fn with_moves(seed: u64, length: usize) -> Vec<Step> {
     let random = Random::seeded(seed ^ 0x30fe);
     let moves = |step| {
@@ -62,7 +62,7 @@ pub(super) fn with_moves(seed: u64, length: usize) -> Vec<Step> {
     script(seed, length).into_iter().flat_map(moves).collect()
 }
 
-/// The same with retention after every few steps, when more is too much than is committed.
+/// A script with retention after every few steps. The size limit would also delete uncommitted records.
 pub(super) fn with_retention(seed: u64, length: usize) -> Vec<Step> {
     let random = Random::seeded(seed ^ 0x4e7a);
     let below = |limit: u64| random.next_u64() % limit;
@@ -73,12 +73,12 @@ pub(super) fn with_retention(seed: u64, length: usize) -> Vec<Step> {
         let retain = Step::Retain { bytes: below(1000) as i64, committed: below(256) as u8 };
         vec![step, Step::Append { count: 2, bytes: 300 }, Step::Roll, retain]
     };
-    // Whatever the seed, once nothing is committed and everything is too much.
+    // Every script starts with a case in which nothing is committed and all records exceed the limit.
     let first = [Step::Append { count: 2, bytes: 300 }, Step::Roll, Step::Retain { bytes: 0, committed: 0 }];
     first.into_iter().chain(script(seed, length).into_iter().flat_map(retains)).collect()
 }
 
-/// The same with rounds of the journal after most steps.
+/// A script with journal rounds between most steps.
 pub(super) fn with_journal(seed: u64, length: usize) -> Vec<Step> {
     let random = Random::seeded(seed ^ 0x10a1);
     let below = |limit: u64| random.next_u64() % limit;

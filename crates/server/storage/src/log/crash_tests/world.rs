@@ -13,7 +13,7 @@ use types::{Offset, Uuid};
 
 use super::super::tests::{CLUSTER, EPOCH, from_producer, plain, trusted};
 use super::super::{Append, Isolation, Log, Move, MoveProgress, Origin, Pace};
-use super::model::{Model, partition, shortly, view};
+use super::model::{Model, partition, summarize, view};
 use super::script::{Step, script};
 use crate::error::{DirectoryError, StorageError};
 use crate::options::LogOptions;
@@ -28,7 +28,7 @@ pub(super) struct World {
     clock: Clock,
     options: Arc<LogOptions>,
     directories: Vec<Arc<LogDirectory>>,
-    /// In which of them the log is.
+    /// The index of the directory that holds the log.
     at: usize,
     log: Option<Arc<Log>>,
     pub model: Model,
@@ -37,7 +37,7 @@ pub(super) struct World {
 }
 
 impl Drop for World {
-    /// A failure shows how it came about.
+    /// Prints the last disk operations if the test fails.
     fn drop(&mut self) {
         if std::thread::panicking() {
             let trace = self.simulated.trace();
@@ -46,7 +46,7 @@ impl Drop for World {
     }
 }
 
-/// Everything that a start finds.
+/// The state of the log after startup.
 #[derive(PartialEq)]
 pub(super) struct Found {
     start: Offset,
@@ -60,12 +60,12 @@ pub(super) struct Found {
 impl fmt::Debug for Found {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Found { start, end, producers, epochs, aborted, .. } = self;
-        let batches = shortly(&self.batches);
+        let batches = summarize(&self.batches);
         write!(formatter, "{start} to {end}: {batches:?} {producers:?} {epochs:?} {aborted:?}")
     }
 }
 
-fn no_start(error: &StorageError) -> DirectoryError {
+fn startup_error(error: &StorageError) -> DirectoryError {
     let source = Arc::new(std::io::Error::other(error.to_string()));
     DirectoryError::Io { operation: "load", path: ROOTS[0].into(), source }
 }
@@ -117,12 +117,12 @@ impl World {
         !self.directories.is_empty()
     }
 
-    /// Has any of the directories failed?
+    /// Returns true if any directory has failed.
     pub(super) fn has_failed(&self) -> bool {
         self.directories.iter().any(|directory| directory.failure().is_some())
     }
 
-    /// The process starts: recovery, where the last one did not end well.
+    /// Starts the process, with recovery after an unclean shutdown.
     pub(super) fn start(&mut self) -> Result<(), DirectoryError> {
         self.log = None;
         self.directories.clear();
@@ -135,19 +135,19 @@ impl World {
             let is_unplaced = |stray: &crate::Stray| stray.truncation == Some(crate::Truncation::Unplaced);
             assert!(!directory.strays().is_ok_and(|it| it.iter().any(is_unplaced)), "an entry has no place");
             if let Some(failed) = found.failed.first() {
-                // Only the device can be at fault: nothing that was promised is damaged by a loss of power.
+                // Only a disk failure can cause this, because a power cut never corrupts durable records.
                 assert!(directory.failure().is_some(), "the log is out of use: {}", failed.error);
-                return Err(no_start(&failed.error));
+                return Err(startup_error(&failed.error));
             }
             // A few rounds fill a file.
             directory.enable_journal(4096);
             loaded.push((Arc::new(directory), found));
         }
-        settle_duplicates(&mut loaded).map_err(|error| no_start(&error))?;
+        settle_duplicates(&mut loaded).map_err(|error| startup_error(&error))?;
         for (directory, _) in &loaded {
-            // As a node does in the background.
+            // A broker does this in the background.
             let leftovers = directory.leftovers()?;
-            leftovers.removal.map_or(Ok(()), |removal| removal.run()).map_err(|error| no_start(&error))?;
+            leftovers.removal.map_or(Ok(()), |removal| removal.run()).map_err(|error| startup_error(&error))?;
         }
         let found = loaded.iter_mut().enumerate().find_map(|(at, (_, found))| Some((at, found.logs.pop()?)));
         let found = found.map(|(at, log)| {
@@ -155,7 +155,7 @@ impl World {
             log
         });
         self.directories = loaded.into_iter().map(|(directory, _)| directory).collect();
-        // A log whose directory never became durable is made again, and so is a topic's after the former one of its name.
+        // Create the log again if its directory never became durable, or if the topic was recreated.
         let id = Uuid::from_bytes([self.topics; 16]);
         self.log = match found {
             Some(log) if log.topic_id() == id => Some(log),
@@ -170,20 +170,22 @@ impl World {
         Ok(())
     }
 
-    /// The log moves to the other directory. Beside the copy other things are done to it.
+    /// Moves the log to the other directory, and runs other steps during the copy.
     fn relocate(&mut self, seed: u64, beside: usize) -> Result<(), StorageError> {
-        let (from, target) = (self.at, 1 - self.at);
+        let from = self.at;
+        let target = 1 - self.at;
         let directories = self.directories.clone();
         let log = self.log().clone();
         let mut steps = script(seed, beside);
         steps.retain(|step| !matches!(step, Step::Move { .. } | Step::Restart | Step::Delete));
-        let (steps, world) = (RefCell::new(steps.into_iter()), RefCell::new(&mut *self));
+        let steps = RefCell::new(steps.into_iter());
+        let world = RefCell::new(&mut *self);
         let failed = Cell::new(None);
         let pace = |_| {
             let step = steps.borrow_mut().next();
             let mut world = world.borrow_mut();
             let done = step.map_or(Ok(()), |step| match world.step(step) {
-                // Room is made, and it is done again.
+                // Space is free again, so retry.
                 Err(StorageError::DiskFull { .. }) if !world.has_failed() => world.step(step),
                 done => done,
             });
@@ -203,17 +205,17 @@ impl World {
             return Err(error);
         }
         match moved? {
-            // Both are still there: which of them goes further after a loss of power is the older one's luck.
+            // Both copies still exist, and after the power cut the older one may be the longer one.
             Ok(_) if !self.simulated.is_powered() => Ok(()),
             Ok(removal) => {
                 assert_eq!(self.at, target);
                 self.model.synced(self.model.end);
                 self.starts_are_durable();
-                // Whoever removes files tells of an error and goes on.
+                // A broker logs a failed removal and continues.
                 let _ = removal.map(crate::Removal::run);
                 Ok(())
             }
-            Err(pace) => panic!("nobody said {pace:?}"),
+            Err(pace) => panic!("unexpected {pace:?}"),
         }
     }
 
@@ -240,7 +242,7 @@ impl World {
             .collect();
         log.write_queued();
         let mut failure = Ok(());
-        // Offsets of a write that failed are free again: what was queued behind it may have got them.
+        // A failed write frees its offsets, and batches queued after it may have taken them.
         for (queued, batch) in queued.into_iter().zip(batches) {
             match queued.and_then(super::super::Queued::written) {
                 Ok(info) => {
@@ -251,12 +253,12 @@ impl World {
             }
         }
         if self.directory().failure().is_none() {
-            assert_eq!(log.log_end_offset(), self.model.end, "what is not written is not there");
+            assert_eq!(log.log_end_offset(), self.model.end, "a failed write must not move the log end");
         }
         failure
     }
 
-    /// Does one step. After an error the model allows what it may have left behind.
+    /// Runs one step. After an error, the model allows any partial effect of the step.
     pub(super) fn step(&mut self, step: Step) -> Result<(), StorageError> {
         match step {
             Step::Append { count, bytes } => self.append(&[plain(count, bytes, 1000)], Origin::Client),
@@ -308,10 +310,11 @@ impl World {
         }
     }
 
-    /// The steps after which something is gone.
+    /// Runs the steps that remove data.
     fn remove(&mut self, step: Step) -> Result<(), StorageError> {
         let log = self.log().clone();
-        let (start, end) = (log.log_start_offset(), self.model.end);
+        let start = log.log_start_offset();
+        let end = self.model.end;
         let part = |of: u8| start + (end - start) * i64::from(of) / 255;
         match step {
             Step::DeleteRecords(of) => {
@@ -331,17 +334,17 @@ impl World {
                 let start = log.log_start_offset();
                 assert!(start <= committed, "the log begins at {start}, and is committed up to {committed}");
                 if let Some(removal) = retained? {
-                    // Whoever removes files tells of an error and goes on.
+                    // A broker logs a failed removal and continues.
                     let _ = removal.run();
                 }
             }
             Step::Truncate(of) => {
-                // A batch goes as a whole.
+                // Truncation removes whole batches.
                 let holds = |batch: &Bytes| (view(batch).base_offset()..view(batch).next_offset()).contains(&part(of));
                 let first = self.model.batches.iter().find(|batch| holds(batch)).map(|batch| view(batch).base_offset());
                 self.model.lower(first.unwrap_or(part(of)));
                 let truncated = log.truncate_to(part(of));
-                // The leader that this one follows now, and the truncation with it, came with a new epoch.
+                // A truncation follows a leader change, which increases the epoch.
                 self.model.epoch += 1;
                 let truncated = truncated?;
                 self.model.lower(truncated.log_end);
@@ -372,10 +375,11 @@ impl World {
                 self.start().map_err(|error| StorageError::Offline { reason: error.to_string().into() })?;
             }
             Step::Delete => {
-                // From the first moment on all of it may be gone; what it promised, it promised as long as it was there.
+                // Once the deletion starts, no record needs to survive.
                 let epoch = self.model.epoch;
                 self.model.lower(0);
-                (self.model.durable, self.model.least_start) = (0, 0);
+                self.model.durable = 0;
+                self.model.least_start = 0;
                 if let Some(removal) = log.delete()? {
                     let _ = removal.run();
                 }
@@ -401,7 +405,8 @@ impl World {
     pub(super) fn found(&self) -> Found {
         let log = self.log();
         log.advance_high_watermark(i64::MAX);
-        let (start, end) = (log.log_start_offset(), log.log_end_offset());
+        let start = log.log_start_offset();
+        let end = log.log_end_offset();
         let state = log.state.load();
         let mut batches = Vec::new();
         for (index, segment) in state.segments.iter().enumerate() {
@@ -421,7 +426,7 @@ impl World {
         }
     }
 
-    /// Compares what a start found with what may be there, and goes on from it.
+    /// Checks the recovered state against the model, and updates the model to it.
     pub(super) fn adopt(&mut self, found: &Found) {
         let state = self.log().state.load();
         let segments: Vec<_> = state.segments.iter().map(|segment| segment.base_offset).collect();
@@ -431,34 +436,36 @@ impl World {
             (model.least_start..=model.most_start.max(model.least_start)).contains(start),
             "log start {start}: {model:?}"
         );
-        assert!(*end >= model.durable, "the log ends at {end}, {} was promised", model.durable);
+        assert!(*end >= model.durable, "the log ends at {end}, {} was durable", model.durable);
         let known = |batch: &Bytes| model.batches.contains(batch) || model.ghosts.contains(batch);
         let mut end_of_last = None;
         let mut epoch = 0;
         for batch in batches {
-            assert!(known(batch), "a batch that nobody wrote: {:?}", view(batch).header());
+            assert!(known(batch), "a batch that was never written: {:?}", view(batch).header());
             let batch = view(batch);
-            // Each segment's file has its own fate as long as it is not synced. What is deleted may have gaps, and nothing else.
+            // Unflushed segments survive or are lost independently. Gaps are allowed only below the log start offset.
             let next = end_of_last.unwrap_or(batch.base_offset().min(*start));
             let gap = batch.base_offset() > next && segments.contains(&batch.base_offset());
             let is_deleted = batch.base_offset() <= *start;
             assert!(batch.base_offset() == next || (gap && is_deleted), "a gap before {}", batch.base_offset());
             assert!(batch.leader_epoch() >= epoch, "epoch {} after {epoch}", batch.leader_epoch());
-            (end_of_last, epoch) = (Some(batch.next_offset()), batch.leader_epoch());
+            end_of_last = Some(batch.next_offset());
+            epoch = batch.leader_epoch();
         }
         let last = end_of_last.unwrap_or(*end).max(*start);
-        assert_eq!(last, *end, "the log ends behind its last record");
+        assert_eq!(last, *end, "the log ends after its last record");
         for batch in &model.batches {
-            let (first, last) = (view(batch).base_offset(), view(batch).last_offset());
+            let first = view(batch).base_offset();
+            let last = view(batch).last_offset();
             assert!(
                 last < *start || last >= model.durable || batches.contains(batch),
-                "{first} to {last} was promised: {model:?} {found:?}"
+                "{first} to {last} was durable: {model:?} {found:?}"
             );
         }
-        // What lies before the log's start is known to the producers alone.
+        // Batches before the log start offset affect only the producer state.
         let first = batches.first().map_or(*start, |batch| view(batch).base_offset().min(*start));
         if segments.first().is_none_or(|&first| first > model.end) {
-            // It began anew.
+            // The log was fully truncated.
             model.batches.clear();
         }
         if batches.first().is_some_and(|first| !model.batches.contains(first) && model.former.contains(first)) {
@@ -468,15 +475,17 @@ impl World {
         model.unsure =
             model.batches.partition_point(|batch| view(batch).last_offset() < model.durable)..model.batches.len();
         model.batches.extend(batches.iter().cloned());
-        // All of it was on the platter when the machine started.
-        (model.end, model.durable, model.least_start) = (*end, *end, *start);
+        // Everything that recovery found is on disk.
+        model.end = *end;
+        model.durable = *end;
+        model.least_start = *start;
         model.most_start = model.most_start.max(*start);
         model.epoch += 1;
     }
 
-    /// Whatever can be derived from the batches agrees with them.
+    /// Checks that the producers, transactions, epochs and reads agree with the batches.
     pub(super) fn check_derived(&mut self, found: &Found) {
-        // Of what was deleted without ever having been synced, not even the producers are certain.
+        // The producer state of batches that were deleted before an fsync may be lost.
         while self.model.producers().0 != found.producers
             && let Some(last) = self.model.unsure.next_back()
         {

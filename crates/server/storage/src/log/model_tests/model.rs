@@ -1,4 +1,4 @@
-//! The model: what a log holds, as a list of batches.
+//! Models a log as a list of batches.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +6,12 @@ use batch::BatchView;
 use bytes::Bytes;
 use types::Offset;
 
-/// A batch of the model: its bytes as they must lie in the file.
+/// A batch of the model, with the bytes that the segment must contain.
 #[derive(Clone, Debug)]
 pub(super) struct Stored {
     pub bytes: Bytes,
     pub times: Vec<i64>,
-    /// For a batch of a transaction: what became of it is in the markers.
+    /// The producer id of a transactional batch. A later marker commits or aborts it.
     pub transaction: Option<i64>,
     pub marker: Option<(i64, bool)>,
 }
@@ -22,7 +22,7 @@ impl Stored {
     }
 }
 
-/// Producer, first offset, and the marker's offset and verdict where there is one.
+/// Producer id, first offset and, if there is a marker, its offset and whether it commits.
 pub(super) type Transaction = (i64, Offset, Option<(Offset, bool)>);
 
 /// The log as a list.
@@ -32,7 +32,7 @@ pub(super) struct Model {
     pub log_start: Offset,
     pub end: Offset,
     pub high_watermark: Offset,
-    /// A crash may take nothing before this offset.
+    /// Records before this offset survive any crash.
     pub durable: Offset,
     pub epoch: i32,
 }
@@ -50,7 +50,7 @@ impl Model {
         self.batches.push(stored);
     }
 
-    /// Transactions by producer: first offset, and the marker's offset and verdict.
+    /// All transactions in the log.
     pub(super) fn transactions(&self) -> Vec<Transaction> {
         let mut open: BTreeMap<i64, Offset> = BTreeMap::new();
         let mut all = Vec::new();

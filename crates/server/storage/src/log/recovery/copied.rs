@@ -1,6 +1,6 @@
-//! Makes one log of segments that were copied at different moments. A segment can be older than the next one, and then
-//! ends early or inside a batch. It can also be newer, and then overlaps the segments that compaction has merged into it.
-//! Apache Kafka serves the whole batches of such files, so none of this may end the log.
+//! Recovers one log from segments that were copied at different times. A segment can be older than the next one, and
+//! then ends early or inside a batch. It can also be newer, and then overlaps the segments that compaction has merged
+//! into it. Apache Kafka serves the whole batches of such files, so recovery must not truncate the log here.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,7 +16,8 @@ use crate::log::gaps::GapLimits;
 use crate::names;
 use crate::segment::{Headers, Home, Segment, Step};
 
-/// Has the directory a segment that the log did not have at its clean shutdown? A second `rsync` leaves those behind.
+/// Returns true if the directory has a segment that the log did not have at its clean shutdown. A second `rsync` leaves
+/// such segments behind.
 pub(super) fn has_added_segment(home: &Arc<Home>, files: &[Entry], closed: &[(Offset, u64)]) -> bool {
     let is_added = |segment: &Arc<Segment>| closed.binary_search_by_key(&segment.base_offset, |it| it.0).is_err();
     !closed.is_empty() && find_segments(home, files).0.iter().any(is_added)
@@ -49,7 +50,7 @@ pub(super) fn join_segments(
         let (mut position, mut end) = whole_batches(segment, Offset::MAX)?;
         let is_incomplete = position < segment.size();
         if is_incomplete && intact_batches(home, segment, position)?.is_some() {
-            // No copy explains that. The scan reports it.
+            // Copying cannot cause this. The recovery scan reports the corruption.
             index += 1;
             continue;
         }

@@ -1,4 +1,4 @@
-//! What recovery does about the header fields that the CRC does not cover. A corrupt base offset would move the log end
+//! Recovery checks for the header fields that the CRC does not cover. A corrupt base offset would move the log end
 //! offset, and a corrupt leader epoch would rewrite the log's history.
 
 use std::io::IoSlice;
@@ -11,12 +11,12 @@ use crate::error::StorageError;
 use crate::segment::{Headers, Segment, Step};
 
 impl Recovery<'_> {
-    /// May the offsets just before this one be absent?
+    /// Returns true if the offsets just before this one may be absent.
     pub(super) fn allows_gap_before(&self, offset: Offset) -> bool {
         self.gap_limits.is_none_or(|limits| offset <= limits.end().max(self.hints.log_start))
     }
 
-    /// Says what is wrong with a batch that starts after the expected offset, if the gap is not legitimate.
+    /// Returns an error message if the batch starts after the expected offset and the gap is not legitimate.
     pub(super) fn check_gap(
         &self,
         (segment, position): (&Segment, u64),
@@ -60,8 +60,8 @@ impl Recovery<'_> {
         Ok(true)
     }
 
-    /// Is the leader epoch of a batch wrong, rather than the history that disagrees with it? The history then stays as
-    /// it is, and a read of the batch reports the corruption.
+    /// Returns true if the batch's leader epoch is corrupt, rather than the epoch history that disagrees with it. The
+    /// history then stays unchanged, and a read of the batch reports the corruption.
     pub(super) fn has_corrupt_epoch(
         &self,
         (segment, position): (&Segment, u64),

@@ -1,5 +1,5 @@
-//! Tells a segment that compaction has merged with later ones from a segment with a corrupt header. The CRC does not
-//! cover a batch's base offset, so one batch alone does not prove an overlap.
+//! Distinguishes a segment that compaction has merged with later ones from a segment with a corrupt header. The CRC
+//! does not cover a batch's base offset, so one batch alone does not prove an overlap.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ const FIRST_HIGH_BIT: u32 = 10;
 pub(super) enum Overlap {
     /// Compaction has merged them.
     Merged,
-    /// Only one header says so. The segments that it replaces need a copy.
+    /// Only one header indicates a merge. The replaced segments must be copied before they are removed.
     Unconfirmed,
     /// A batch is corrupt, which the scan must handle.
     Corrupt,

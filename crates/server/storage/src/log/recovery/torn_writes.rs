@@ -1,5 +1,5 @@
-//! Tells a corrupt batch above the recovery point from a torn write. Only a torn write may be truncated: a corrupt batch
-//! and those behind it may have been acknowledged.
+//! Distinguishes a corrupt batch above the recovery point from a torn write. Only a torn write may be truncated: a
+//! corrupt batch and those after it may have been acknowledged.
 
 use std::io::IoSlice;
 
@@ -60,10 +60,10 @@ impl Recovery<'_> {
         Ok(false)
     }
 
-    /// Is it certain that no interrupted write explains the bytes from this position of a segment on? A killed process
-    /// leaves the first part of its last write, followed by the end of the file or by padding.
+    /// Returns true if no interrupted write can explain the bytes from this position on. A killed process leaves the
+    /// first part of its last write, followed by the end of the file or by padding.
     pub(super) fn is_corrupt(&self, index: usize, position: u64) -> Result<bool, StorageError> {
-        // The quorum supplies what a voter has truncated.
+        // A voter fetches truncated records from the quorum again.
         if !self.hints.is_same_boot || *self.home.partition.topic == *CLUSTER_METADATA {
             return Ok(false);
         }
@@ -92,7 +92,7 @@ fn header_at(segment: &Segment, position: u64) -> Result<Option<Header>, Storage
     Ok(read(segment, position, HEADER_LENGTH)?.first_chunk().copied().map(Header::from_bytes))
 }
 
-/// Fewer bytes at the end of the segment.
+/// Reads `length` bytes, or fewer at the end of the segment.
 fn read(segment: &Segment, position: u64, length: usize) -> Result<Vec<u8>, StorageError> {
     let mut window = Window::new(segment.file()?, segment.size(), length);
     window.at(position, length).map(<[u8]>::to_vec).map_err(|error| segment.failed("read", error))

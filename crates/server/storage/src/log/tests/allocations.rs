@@ -20,7 +20,7 @@ struct Counting;
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATIONS.set(ALLOCATIONS.get() + 1);
-        // SAFETY: the caller's promises are those that the system allocator needs.
+        // SAFETY: the caller upholds the `GlobalAlloc` contract, which is all that the system allocator requires.
         unsafe { System.alloc(layout) }
     }
 

@@ -1,9 +1,9 @@
-//! What an append promises: offsets, refusals, new segments, followers.
+//! Appends: offset assignment, rejected batches, segment rolls and follower appends.
 
 use super::*;
 
 #[test]
-fn unused_log_makes_nothing_on_disk() {
+fn unused_log_creates_no_files() {
     let mut bench = Bench::new(LogOptions::default());
     assert!(!bench.disk.exists(Path::new("/logs/orders-3")));
     assert_eq!(bench.log().active_producers().unwrap(), []);
@@ -45,7 +45,7 @@ fn remembered_producers_are_counted() {
 }
 
 #[test]
-fn refused_batch_does_not_keep_the_others_out() {
+fn rejected_batch_does_not_affect_the_others() {
     let bench = Bench::new(LogOptions { segment_bytes: 2000, ..unverified() });
     let batches = [
         plain(2, 10, 1),
@@ -75,7 +75,7 @@ fn refused_batch_does_not_keep_the_others_out() {
 }
 
 #[test]
-fn group_that_fills_a_segment_goes_on_in_the_next() {
+fn write_batch_continues_in_the_next_segment() {
     let bench = Bench::new(LogOptions { segment_bytes: 1000, ..LogOptions::default() });
     let appends: Vec<_> = (0..10).map(|_| Append::from_client(plain(1, 300, 1), 0)).collect();
     let offsets: Vec<_> =
@@ -121,7 +121,7 @@ fn open_transaction_survives_every_kind_of_restart() {
 }
 
 #[test]
-fn duplicate_is_answered_with_its_offsets_even_after_a_restart() {
+fn duplicate_returns_its_original_offsets_after_a_restart() {
     let mut bench = Bench::new(LogOptions::default());
     for sequence in 0..3 {
         bench.log().append(Append::from_client(from_producer(5, 1, sequence * 2, 2, false), 0)).unwrap();
@@ -151,7 +151,7 @@ fn transaction_needs_verification_unless_it_is_switched_off() {
 }
 
 #[test]
-fn segments_are_closed_by_age_in_the_records_time() {
+fn segments_roll_by_record_timestamps() {
     let bench = Bench::new(LogOptions { segment_ms: 1000, ..LogOptions::default() });
     let append = |timestamp| bench.log().append(Append::from_client(plain(1, 10, timestamp), 0)).unwrap();
     append(5000);
@@ -165,7 +165,7 @@ fn segments_are_closed_by_age_in_the_records_time() {
 }
 
 #[test]
-fn segment_is_closed_when_its_index_is_full() {
+fn segment_rolls_when_its_index_is_full() {
     let options = LogOptions { segment_index_bytes: 32, index_interval_bytes: 1, ..LogOptions::default() };
     let bench = Bench::new(options);
     for timestamp in 0..20 {
@@ -195,11 +195,15 @@ fn follower_takes_batches_as_they_are() {
     assert_eq!(appended(&[], 0).unwrap(), None);
     let cut = batch(9, 1)[..100].to_vec();
     assert_eq!(appended(&[batch(0, 0), batch(4, 0), batch(8, 1), cut], 1).unwrap(), Some(8), "compaction left gaps");
-    assert_eq!(appended(&[batch(9, 1), batch(10, 2)], 1).unwrap(), Some(9), "the next leader is not met yet");
+    assert_eq!(
+        appended(&[batch(9, 1), batch(10, 2)], 1).unwrap(),
+        Some(9),
+        "batches of a later leader epoch are not appended"
+    );
     assert_eq!(appended(&[batch(9, 1)], 1).unwrap_err().code(), ErrorCode::UnknownServerError);
-    let mut damaged = batch(10, 1);
-    damaged[70] ^= 1;
-    assert_eq!(appended(&[damaged], 1).unwrap_err().code(), ErrorCode::CorruptMessage);
+    let mut corrupt = batch(10, 1);
+    corrupt[70] ^= 1;
+    assert_eq!(appended(&[corrupt], 1).unwrap_err().code(), ErrorCode::CorruptMessage);
     assert_eq!(appended(&[batch(1 << 33, 1)], 1).unwrap(), Some(1 << 33), "an offset that needs a new segment");
     assert_eq!(read_all(log, 0, Isolation::LogEnd), [0, 4, 8, 9, 1 << 33]);
     assert_eq!(read_all(log, 1, Isolation::LogEnd), [4, 8, 9, 1 << 33]);
@@ -225,7 +229,7 @@ fn metadata_log_has_no_gaps_and_one_epoch_a_time() {
 }
 
 #[test]
-fn unfinished_append_behind_the_end_is_cut_off_at_the_next_use() {
+fn incomplete_batch_is_truncated_at_the_next_append() {
     let mut bench = Bench::new(LogOptions::default());
     bench.append(1, 10);
     bench.restart();
@@ -237,7 +241,7 @@ fn unfinished_append_behind_the_end_is_cut_off_at_the_next_use() {
 }
 
 #[test]
-fn queued_batches_have_their_offsets_and_come_into_the_log_together() {
+fn queued_batches_become_visible_together() {
     let bench = Bench::new(unverified());
     let log = bench.log();
     let queue = |batch| log.queue(&Append::from_client(batch, 0)).unwrap();
@@ -254,25 +258,25 @@ fn queued_batches_have_their_offsets_and_come_into_the_log_together() {
 }
 
 #[test]
-fn whatever_else_is_done_to_a_log_finds_the_queue_written() {
-    type Deed = fn(&Log);
-    let deeds: [(&str, Deed); 5] = [
+fn other_operations_write_the_queue_first() {
+    type Operation = fn(&Log);
+    let operations: [(&str, Operation); 5] = [
         ("append", |log| assert_eq!(log.append(Append::from_client(plain(1, 10, 1), 0)).unwrap().base_offset, 2)),
         ("roll", |log| log.roll().unwrap()),
-        ("truncate", |log| assert_eq!(log.truncate_to(1).unwrap().log_end, 0, "a batch goes whole")),
+        ("truncate", |log| assert_eq!(log.truncate_to(1).unwrap().log_end, 0, "truncation removes whole batches")),
         ("producers", |log| assert_eq!(log.active_producers().unwrap().len(), 1)),
         ("close", |log| drop(log.close().unwrap())),
     ];
-    for (name, deed) in deeds {
+    for (name, run) in operations {
         let bench = Bench::new(unverified());
         let queued = bench.log().queue(&Append::from_client(from_producer(1, 0, 0, 2, false), 0)).unwrap();
-        deed(bench.log());
+        run(bench.log());
         assert_eq!(queued.written().unwrap().last_offset, 1, "{name}");
     }
 }
 
 #[test]
-fn queue_that_fills_a_segment_goes_on_in_the_next() {
+fn queue_continues_in_the_next_segment() {
     let bench = Bench::new(LogOptions { segment_bytes: 1000, ..LogOptions::default() });
     let log = bench.log();
     let queued: Vec<_> = (0..10).map(|_| log.queue(&Append::from_client(plain(1, 300, 1), 0)).unwrap()).collect();
@@ -283,7 +287,7 @@ fn queue_that_fills_a_segment_goes_on_in_the_next() {
 }
 
 #[test]
-fn long_queue_is_written_before_anybody_asks() {
+fn full_queue_is_written_automatically() {
     let bench = Bench::new(LogOptions::default());
     let log = bench.log();
     let mut queued = Vec::new();
@@ -313,7 +317,7 @@ fn new_options_apply_to_the_next_append() {
 }
 
 #[test]
-fn queue_of_a_deleted_log_is_refused() {
+fn queued_append_fails_when_the_log_is_deleted() {
     let bench = Bench::new(LogOptions::default());
     let queued = bench.log().queue(&Append::from_client(plain(1, 10, 1), 0)).unwrap();
     drop(bench.log().delete().unwrap());
@@ -321,20 +325,20 @@ fn queue_of_a_deleted_log_is_refused() {
 }
 
 #[test]
-fn batch_of_a_former_leadership_is_refused() {
+fn batch_with_a_stale_leader_epoch_is_rejected() {
     let bench = Bench::new(LogOptions::default());
     let log = bench.log();
     let queue = |epoch| log.queue(&Append::from_client(plain(1, 10, 1), epoch));
     let first = queue(5).unwrap();
-    assert_eq!(queue(4).unwrap_err().code(), ErrorCode::NotLeaderOrFollower, "behind one that is queued");
+    assert_eq!(queue(4).unwrap_err().code(), ErrorCode::NotLeaderOrFollower, "after one that is queued");
     log.write_queued();
     assert_eq!(first.written().unwrap().base_offset, 0);
-    assert_eq!(queue(4).unwrap_err().code(), ErrorCode::NotLeaderOrFollower, "behind one that is written");
+    assert_eq!(queue(4).unwrap_err().code(), ErrorCode::NotLeaderOrFollower, "after one that is written");
     assert_eq!(log.log_end_offset(), 1);
 }
 
 #[test]
-fn queue_of_a_directory_that_went_offline_is_refused() {
+fn queued_append_fails_when_the_directory_goes_offline() {
     let bench = Bench::new(unverified());
     let log = bench.log();
     let queued = log.queue(&Append::from_client(from_producer(1, 0, 0, 2, false), 0)).unwrap();
@@ -345,7 +349,7 @@ fn queue_of_a_directory_that_went_offline_is_refused() {
 }
 
 #[test]
-fn no_batch_overtakes_one_that_was_refused_for_want_of_memory() {
+fn no_batch_overtakes_one_rejected_at_the_memory_limit() {
     let memory = LogMemory::new(1, usize::MAX);
     let bench = Bench::new(LogOptions { memory: memory.clone(), ..LogOptions::default() });
     let send = |id, sequence| {
@@ -374,7 +378,7 @@ fn flood_on_one_partition_rejects_new_producers_of_its_topic_only() {
 }
 
 #[test]
-fn markers_bring_no_new_producers_when_memory_is_full_unless_nothing_else_would_fence_them() {
+fn markers_add_producers_at_the_memory_limit_only_without_verification() {
     for (transaction_verification, remembered) in [(true, 1), (false, 3)] {
         let memory = LogMemory::new(1, usize::MAX);
         let bench = Bench::new(LogOptions { memory, transaction_verification, ..LogOptions::default() });
@@ -401,7 +405,7 @@ fn follower_remembers_the_epoch_of_a_marker_although_its_memory_is_full() {
 }
 
 #[test]
-fn small_segments_are_not_closed_while_there_are_too_many() {
+fn small_segments_do_not_roll_at_the_segment_limit() {
     let memory = LogMemory::new(usize::MAX, 5);
     let bench = Bench::new(LogOptions { memory: memory.clone(), segment_ms: 1, ..LogOptions::default() });
     for number in 1..=20 {
@@ -411,7 +415,7 @@ fn small_segments_are_not_closed_while_there_are_too_many() {
 }
 
 #[test]
-fn a_log_that_has_rested_goes_on_where_it_was() {
+fn closed_idle_log_resumes_with_its_state() {
     let mut bench = Bench::new(unverified());
     let send =
         |log: &Log, sequence| log.append(Append::from_client(from_producer(1, 0, sequence, 1, true), 0)).unwrap();
@@ -430,7 +434,7 @@ fn a_log_that_has_rested_goes_on_where_it_was() {
 }
 
 #[test]
-fn a_log_that_has_rested_still_knows_that_it_has_just_refused_a_batch() {
+fn closed_idle_log_remembers_a_recent_rejection() {
     let bench = Bench::new(LogOptions { memory: LogMemory::new(1, usize::MAX), ..LogOptions::default() });
     let send = |id, sequence| bench.log().append(Append::from_client(from_producer(id, 0, sequence, 1, false), 0));
     assert!(send(1, 0).is_ok() && send(2, 0).is_err());
@@ -439,27 +443,27 @@ fn a_log_that_has_rested_still_knows_that_it_has_just_refused_a_batch() {
     assert!(bench.log().rest().unwrap());
     assert!(matches!(send(2, 1), Err(StorageError::MayOvertake { .. })));
     bench.clock.advance(Duration::from_secs(10));
-    assert!(send(2, 1).is_ok(), "nothing is on its way for so long");
+    assert!(send(2, 1).is_ok(), "no batch is in flight for that long");
 }
 
 #[test]
-fn a_refusal_holds_up_its_own_producer_and_all_only_where_there_were_many() {
-    for (refused, is_held_up) in [(16, false), (17, true)] {
+fn rejection_blocks_other_producers_only_after_many_rejections() {
+    for (rejected_count, is_blocked) in [(16, false), (17, true)] {
         let bench = Bench::new(LogOptions { memory: LogMemory::new(1, usize::MAX), ..LogOptions::default() });
         let send = |id, sequence| bench.log().append(Append::from_client(from_producer(id, 0, sequence, 1, false), 0));
-        assert!(send(0, 0).is_ok() && (1..=refused).all(|id| send(id, 50).is_err()));
+        assert!(send(0, 0).is_ok() && (1..=rejected_count).all(|id| send(id, 50).is_err()));
         bench.log().expire_producers_after(0);
-        assert!(send(refused, 51).is_err());
+        assert!(send(rejected_count, 51).is_err());
         assert!(bench.log().begin_verification(98, 0, batch::NO_SEQUENCE, false).is_ok(), "offsets have no order");
         bench.log().expire_producers_after(0);
-        assert_eq!(send(99, 7).is_err(), is_held_up, "{refused}");
+        assert_eq!(send(99, 7).is_err(), is_blocked, "{rejected_count}");
         bench.log().expire_producers_after(0);
         assert!(send(1, 50).is_ok() && send(1, 51).is_ok());
     }
 }
 
 #[test]
-fn the_producers_of_a_log_that_rests_take_memory_until_they_expire() {
+fn producers_of_a_closed_idle_log_use_memory_until_they_expire() {
     let memory = LogMemory::default();
     let bench = Bench::new(LogOptions { memory: memory.clone(), ..LogOptions::default() });
     bench.log().append(Append::from_client(from_producer(1, 0, 0, 1, false), 0)).unwrap();
@@ -473,8 +477,8 @@ fn the_producers_of_a_log_that_rests_take_memory_until_they_expire() {
 }
 
 #[test]
-fn a_log_that_could_not_come_to_rest_still_keeps_its_index() {
-    // Whichever step finds the disk full.
+fn failed_close_of_an_idle_log_keeps_the_index() {
+    // The disk is full at each operation in turn.
     for operation in 0.. {
         let simulated = SimulatedDisk::new(1);
         let bench = Bench::on(simulated.disk(), LogOptions::default());

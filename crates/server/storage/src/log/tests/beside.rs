@@ -1,4 +1,4 @@
-//! The files beside the batches: what is lost of them, or damaged, takes nothing else with it.
+//! Indexes and checkpoint files: losing or corrupting one of them loses no other data.
 
 use runtime::SimulatedDisk;
 
@@ -25,7 +25,7 @@ fn segment_that_ends_at_a_checkpoint_keeps_its_times() {
 }
 
 #[test]
-fn index_that_leads_nowhere_takes_no_aborted_transaction() {
+fn invalid_offset_index_loses_no_aborted_transaction() {
     let mut bench = Bench::new(unverified());
     bench.log().append(Append::from_client(from_producer(1, 0, 0, 2, true), 0)).unwrap();
     end_transaction(bench.log(), 1, 0, false).unwrap();
@@ -38,7 +38,7 @@ fn index_that_leads_nowhere_takes_no_aborted_transaction() {
 }
 
 #[test]
-fn damaged_checkpoint_of_the_cleaner_is_written_anew() {
+fn corrupt_cleaner_checkpoint_is_rewritten() {
     let bench = Bench::new(unverified());
     bench.disk.write_durably(Path::new("/logs/cleaner-offset-checkpoint"), b"garbage").unwrap();
     let directory = bench.directory.as_ref().unwrap();

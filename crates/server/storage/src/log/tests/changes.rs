@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn truncation_drops_whole_batches_and_everything_about_them() {
+fn truncation_removes_whole_batches_with_their_epochs_and_producers() {
     let options = LogOptions { segment_bytes: 1000, index_interval_bytes: 100, ..unverified() };
     for target in 0..=40 {
         let bench = Bench::new(options.clone());
@@ -31,7 +31,7 @@ fn truncation_drops_whole_batches_and_everything_about_them() {
 }
 
 #[test]
-fn log_begins_anew_at_its_leaders_start() {
+fn full_truncation_restarts_the_log_at_the_given_offset() {
     let mut bench = Bench::new(LogOptions { segment_bytes: 1000, ..LogOptions::default() });
     for _ in 0..10 {
         bench.append(1, 300);
@@ -69,7 +69,7 @@ fn old_segments_are_deleted_and_the_rest_stays() {
     }
     let log = bench.log();
     log.sync().unwrap();
-    assert!(log.retain(7_500).unwrap().is_none(), "nothing goes above the high watermark");
+    assert!(log.retain(7_500).unwrap().is_none(), "nothing is deleted above the high watermark");
     log.advance_high_watermark(10);
     assert!(log.retain(5_000).unwrap().is_none(), "exactly as old as allowed");
     let removal = log.retain(7_500).unwrap().unwrap();
@@ -104,7 +104,8 @@ fn old_segments_are_deleted_and_the_rest_stays() {
 fn records_without_a_time_are_as_old_as_their_file() {
     const HOUR: i64 = 3_600_000;
     let root = tempfile::tempdir().unwrap();
-    let (disk, clock) = (Disk::os(), Clock::system());
+    let disk = Disk::os();
+    let clock = Clock::system();
     LogDirectory::format(&disk, root.path(), CLUSTER, 1).unwrap();
     let directory = LogDirectory::open(&disk, root.path(), CLUSTER, 1, clock.clone()).unwrap();
     let options = LogOptions { retention_ms: HOUR, ..LogOptions::default() };
@@ -120,7 +121,8 @@ fn records_without_a_time_are_as_old_as_their_file() {
 fn min_compaction_lag_counts_from_the_file_for_records_without_timestamps() {
     const HOUR: i64 = 3_600_000;
     let root = tempfile::tempdir().unwrap();
-    let (disk, clock) = (Disk::os(), Clock::system());
+    let disk = Disk::os();
+    let clock = Clock::system();
     LogDirectory::format(&disk, root.path(), CLUSTER, 1).unwrap();
     let directory = LogDirectory::open(&disk, root.path(), CLUSTER, 1, clock.clone()).unwrap();
     let options = LogOptions { compact: true, min_compaction_lag_ms: HOUR, ..LogOptions::default() };
@@ -142,7 +144,7 @@ fn records_are_deleted_up_to_the_high_watermark_only() {
     assert_eq!(bench.log().delete_records_before(5).unwrap(), 5);
     assert_eq!(bench.log().delete_records_before(2).unwrap(), 5, "it never goes back");
     assert_eq!(bench.log().read(4, 1, true, Isolation::LogEnd).unwrap_err().code(), ErrorCode::OffsetOutOfRange);
-    assert_eq!(read_all(bench.log(), 5, Isolation::LogEnd), [0], "the batch that holds it comes whole");
+    assert_eq!(read_all(bench.log(), 5, Isolation::LogEnd), [0], "the read returns the whole batch");
     bench.restart();
     assert_eq!(bench.log().log_start_offset(), 5);
     assert!(bench.crash().is_empty());
@@ -150,15 +152,15 @@ fn records_are_deleted_up_to_the_high_watermark_only() {
 }
 
 #[test]
-fn deleted_log_is_out_of_the_way_at_once() {
+fn deleted_log_frees_its_directory_name_immediately() {
     let bench = Bench::new(LogOptions::default());
     bench.append(1, 10);
     let slice = bench.log().read(0, 1000, true, Isolation::LogEnd).unwrap().slice.unwrap();
     let removal = bench.log().delete().unwrap().unwrap();
     assert!(!bench.disk.exists(Path::new("/logs/orders-3")));
-    assert!(slice.read().is_ok(), "a read in flight goes on");
-    let refused = bench.log().append(Append::from_client(plain(1, 1, 1), 0)).unwrap_err();
-    assert_eq!(refused.code(), ErrorCode::NotLeaderOrFollower);
+    assert!(slice.read().is_ok(), "a read in flight continues");
+    let rejected = bench.log().append(Append::from_client(plain(1, 1, 1), 0)).unwrap_err();
+    assert_eq!(rejected.code(), ErrorCode::NotLeaderOrFollower);
     let directory = bench.directory.as_ref().unwrap();
     assert_eq!(directory.log_count(), 0);
     let again = directory.create_log(partition(), Uuid::from_bytes([8; 16]), bench.options.clone());
@@ -169,7 +171,7 @@ fn deleted_log_is_out_of_the_way_at_once() {
 }
 
 #[test]
-fn syncs_are_remembered() {
+fn flushed_offset_and_flush_intervals_are_tracked() {
     let bench = Bench::new(LogOptions { flush_messages: 5, flush_ms: 1000, ..LogOptions::default() });
     let log = bench.log();
     bench.append(3, 10);
@@ -183,7 +185,7 @@ fn syncs_are_remembered() {
     assert!(!log.needs_sync(i64::MAX));
     assert_eq!(log.checkpoint().unwrap().recovery_point, 5);
     log.truncate_to(3).unwrap();
-    assert_eq!((log.synced_offset(), log.recovery_point()), (2, 2), "that it ends at 3 is not on disk yet");
+    assert_eq!((log.synced_offset(), log.recovery_point()), (2, 2), "the truncation is not durable yet");
 }
 
 #[test]

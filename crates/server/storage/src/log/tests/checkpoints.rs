@@ -42,17 +42,21 @@ fn clean_stop_after_a_recovery_leaves_a_snapshot_at_the_log_end() {
     assert!(crate::producers::Producers::from_snapshot(&snapshot, 2, 10).unwrap().has_open_transaction(1, 0));
 }
 
-/// The rule: no checkpointed record is lost, and a search by time finds what a scan would find.
+/// Checks that no checkpointed record is lost, and that a lookup by timestamp agrees with a scan.
 fn check_indexes_under_power_cuts(seed: u64) {
-    let (simulated, random) = (SimulatedDisk::new(seed), Random::seeded(seed));
+    let simulated = SimulatedDisk::new(seed);
+    let random = Random::seeded(seed);
     let below = |limit: usize| (random.next_u64() % limit as u64) as usize;
     let mut bench = Bench::on(simulated.disk(), LogOptions { index_interval_bytes: 0, ..unverified() });
-    let (mut times, mut durable) = (vec![1000], 1);
+    let mut times = vec![1000];
+    let mut durable = 1;
     bench.append(1, 10);
     bench.checkpoint();
     for step in 0..40 {
-        let (log, action) = (bench.log.clone().unwrap(), below(12));
-        let (directory, logs) = (bench.directory.as_ref().unwrap(), std::slice::from_ref(&log));
+        let log = bench.log.clone().unwrap();
+        let action = below(12);
+        let directory = bench.directory.as_ref().unwrap();
+        let logs = std::slice::from_ref(&log);
         let cuts_power = action < 8 && below(3) == 0;
         if cuts_power {
             simulated.fail_after(below(16) as u64, Fault::PowerCut);

@@ -1,4 +1,4 @@
-//! Leader epochs that fall, as in a partition that was copied into a recreated topic.
+//! Decreasing leader epochs, as in a partition that was copied into a recreated topic.
 
 use super::*;
 

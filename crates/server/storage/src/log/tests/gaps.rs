@@ -31,7 +31,7 @@ fn flip(bench: &Bench, size: usize, batch: usize, bit: usize) {
     bench.disk.open(&path, Open::ReadWrite).unwrap().write_all_at(&[IoSlice::new(&[byte])], position as u64).unwrap();
 }
 
-/// What a consumer gets from an offset on, and whether it then gets CORRUPT_MESSAGE.
+/// Returns the bytes that a consumer reads from an offset on, and whether it then gets CORRUPT_MESSAGE.
 fn consume(log: &Log, mut from: Offset, max_bytes: usize) -> (Vec<u8>, bool) {
     let mut bytes = Vec::new();
     loop {
@@ -117,7 +117,8 @@ fn recovery_does_not_fit_an_intact_batch_to_the_flipped_one_at_which_it_starts()
         (0..12).for_each(|_| _ = bench.append(2, 20));
         bench.restart();
         bench.append(2, 20);
-        let (name, size) = (names::file_name(0, names::LOG), plain(2, 20, 1000).size());
+        let name = names::file_name(0, names::LOG);
+        let size = plain(2, 20, 1000).size();
         let intact = bench.disk.read(&bench.path(&name)).unwrap();
         bench.tamper(&name, |bytes| bytes[11 * size + 7] ^= 1 << bit);
         assert!(bench.crash().is_empty(), "bit {bit}");

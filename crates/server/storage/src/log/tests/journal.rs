@@ -1,4 +1,4 @@
-//! The journal: what a round costs, what it survives, and what takes a log out of it.
+//! The journal: fsyncs per round, crash recovery, and the events that remove a log from it.
 
 mod copies;
 mod leftovers;
@@ -195,7 +195,8 @@ fn journal_is_replayed_if_the_page_cache_was_lost_without_a_restart_of_the_machi
 #[test]
 fn offline_readers_can_tell_that_a_log_relies_on_the_journal() {
     let root = tempfile::tempdir().unwrap();
-    let (disk, clock) = (Disk::os(), Clock::manual(1_000_000));
+    let disk = Disk::os();
+    let clock = Clock::manual(1_000_000);
     LogDirectory::format(&disk, root.path(), CLUSTER, 1).unwrap();
     let directory = LogDirectory::open(&disk, root.path(), CLUSTER, 1, clock).unwrap();
     directory.enable_journal(1 << 20);
@@ -494,8 +495,8 @@ fn journal_of_an_earlier_copy_is_not_replayed_over_a_clean_shutdown() {
     assert_eq!((node.ends(), node.unplaced()), (vec![2], vec![2]));
 }
 
-/// A build of commit 7cd5b681 acknowledged `value-0` to `value-7` in four partitions, and then lost its power. The segment of
-/// `t-0` had three records.
+/// An earlier build wrote these files. It acknowledged `value-0` to `value-7` in four partitions before a power cut.
+/// The segment of `t-0` had three records.
 #[test]
 fn journal_of_format_version_1_is_replayed_unless_it_would_leave_a_hole() {
     let segment = include_bytes!("data/journal-version-1-segment.bin");
@@ -527,7 +528,7 @@ fn journal_of_format_version_1_is_replayed_unless_it_would_leave_a_hole() {
 }
 
 #[test]
-fn corrupt_journal_makes_the_start_doubt_its_logs() {
+fn corrupt_journal_marks_the_previous_run_as_not_intact() {
     for is_corrupt in [false, true] {
         let mut node = Node::new(1, 1, 1 << 20);
         node.directory().record_run(&crate::Run::new(5, true, Vec::new()), &|| node.logs.clone()).unwrap();
@@ -542,7 +543,7 @@ fn corrupt_journal_makes_the_start_doubt_its_logs() {
 }
 
 #[test]
-fn corrupt_journal_is_kept_and_doubted_wherever_the_start_is_interrupted() {
+fn corrupt_journal_is_kept_and_reported_wherever_startup_is_interrupted() {
     for cut in 0.. {
         let mut node = Node::new(cut, 1, 1 << 20);
         node.directory().record_run(&crate::Run::new(5, true, Vec::new()), &|| node.logs.clone()).unwrap();

@@ -24,7 +24,7 @@ fn fill(bench: &Bench, batches: usize) {
     }
 }
 
-/// Moves the log, and does something each time before more is copied.
+/// Moves the log, and calls `beside` before each chunk is copied.
 fn take_over(
     log: &Log,
     from: &LogDirectory,
@@ -32,21 +32,24 @@ fn take_over(
     beside: impl Fn() -> Pace,
 ) -> Result<Result<Option<Removal>, Pace>, StorageError> {
     let progress = MoveProgress::default();
-    let (pace, settled) = (|_| beside(), || {});
+    let pace = |_| beside();
+    let settled = || {};
     to.take_over(log, from, Move { chunk_bytes: 500, rest_bytes: 300, ..Move::new(&progress, &pace, &settled) })
 }
 
 /// Moves the log there and back.
 pub(in crate::log) fn there_and_back(bench: &Bench) {
-    let (here, there) = (bench.directory.as_ref().unwrap(), other(bench));
-    for (from, to) in [(here, &there), (&there, here)] {
+    let source = bench.directory.as_ref().unwrap();
+    let target = other(bench);
+    for (from, to) in [(source, &target), (&target, source)] {
         let removal = take_over(bench.log(), from, to, || Pace::GoOn).unwrap().unwrap();
         removal.map_or(Ok(()), Removal::run).unwrap();
     }
 }
 
 fn read_all(log: &Log) -> Vec<u8> {
-    let (mut read, mut from) = (Vec::new(), log.log_start_offset());
+    let mut read = Vec::new();
+    let mut from = log.log_start_offset();
     while let Some(slice) = log.read(from, 700, true, Isolation::LogEnd).unwrap().slice {
         let bytes = slice.read().unwrap();
         from = Batches::new(&Bytes::from(bytes.to_vec())).last().unwrap().unwrap().next_offset();
@@ -64,22 +67,24 @@ fn content(bench: &Bench, path: &str) -> String {
 }
 
 #[test]
-fn moved_log_is_what_it_was_and_goes_on_elsewhere() {
+fn moved_log_is_unchanged_and_accepts_appends() {
     let bench = Bench::new(small());
-    let (here, there) = (bench.directory.as_ref().unwrap(), other(&bench));
+    let source = bench.directory.as_ref().unwrap();
+    let target = other(&bench);
     fill(&bench, 20);
     bench.log().advance_high_watermark(50);
     bench.log().delete_records_before(10).unwrap();
-    here.set_cleaned_to(bench.log(), 7).unwrap();
-    let (before, reading) = (read_all(bench.log()), bench.log().read(12, 700, true, Isolation::LogEnd).unwrap());
-    let removal = take_over(bench.log(), here, &there, || Pace::GoOn).unwrap().unwrap().unwrap();
+    source.set_cleaned_to(bench.log(), 7).unwrap();
+    let before = read_all(bench.log());
+    let reading = bench.log().read(12, 700, true, Isolation::LogEnd).unwrap();
+    let removal = take_over(bench.log(), source, &target, || Pace::GoOn).unwrap().unwrap().unwrap();
     assert!(read_all(bench.log()) == before);
-    assert!(!reading.slice.unwrap().read().unwrap().is_empty(), "whoever reads keeps the files");
+    assert!(!reading.slice.unwrap().read().unwrap().is_empty(), "an in-flight read keeps its files open");
     assert_eq!(
         (names(&bench, "/others"), bench.log().path()),
         (vec!["orders-3".to_owned()], "/others/orders-3".into())
     );
-    assert_eq!((here.log_count(), there.log_count()), (0, 1));
+    assert_eq!((source.log_count(), target.log_count()), (0, 1));
     assert_eq!((bench.log().recovery_point(), bench.log().synced_offset()), (60, 60));
     for (file, line) in [
         ("recovery-point-offset-checkpoint", "60"),
@@ -93,28 +98,28 @@ fn moved_log_is_what_it_was_and_goes_on_elsewhere() {
     removal.run().unwrap();
     assert!(names(&bench, "/logs").is_empty());
     assert_eq!(bench.append(1, 10).base_offset, 60);
-    // A checkpoint of somebody who has not heard of it takes nothing from either.
+    // A checkpoint of the old directory that still lists the log does not corrupt either directory's files.
     let log = bench.log.clone().unwrap();
-    here.checkpoint(std::slice::from_ref(&log)).unwrap();
-    there.write_log_starts(&[]).unwrap();
+    source.checkpoint(std::slice::from_ref(&log)).unwrap();
+    target.write_log_starts(&[]).unwrap();
     assert!(!bench.disk.read(Path::new("/logs/recovery-point-offset-checkpoint")).is_ok_and(|file| file.len() > 4));
     assert_eq!(content(&bench, "/others/log-start-offset-checkpoint"), "0\n1\norders 3 10\n");
-    there.checkpoint(&[log]).unwrap();
+    target.checkpoint(&[log]).unwrap();
     assert_eq!(content(&bench, "/others/recovery-point-offset-checkpoint"), "0\n1\norders 3 61\n");
 }
 
 #[test]
 fn log_without_files_moves_in_memory_alone() {
     let bench = Bench::new(small());
-    let there = other(&bench);
-    let moved = take_over(bench.log(), bench.directory.as_ref().unwrap(), &there, || Pace::GoOn).unwrap();
+    let target = other(&bench);
+    let moved = take_over(bench.log(), bench.directory.as_ref().unwrap(), &target, || Pace::GoOn).unwrap();
     assert!(moved.unwrap().is_none() && names(&bench, "/others").is_empty());
     bench.append(1, 10);
     assert_eq!((names(&bench, "/others"), names(&bench, "/logs")), (vec!["orders-3".to_owned()], vec![]));
 }
 
 #[test]
-fn what_happens_beside_a_copy_is_in_it() {
+fn changes_during_a_move_reach_the_copy() {
     for truncates in [false, true] {
         let bench = Bench::new(small());
         fill(&bench, 10);
@@ -139,15 +144,17 @@ fn what_happens_beside_a_copy_is_in_it() {
             }
             Pace::GoOn
         };
-        let (here, there) = (bench.directory.as_ref().unwrap(), other(&bench));
-        let removal = take_over(bench.log(), here, &there, beside).unwrap().unwrap().unwrap();
+        let source = bench.directory.as_ref().unwrap();
+        let target = other(&bench);
+        let removal = take_over(bench.log(), source, &target, beside).unwrap().unwrap().unwrap();
         assert!(*round.borrow() >= 5, "all of it happened");
         let end = bench.log().log_end_offset();
-        let (read, start) = (read_all(bench.log()), bench.log().log_start_offset());
+        let read = read_all(bench.log());
+        let start = bench.log().log_start_offset();
         drop((bench.log(), removal));
-        // Another process finds the same.
+        // A restart finds the same log.
         let options = bench.options.clone();
-        drop(there);
+        drop(target);
         let loaded = other(&bench).load(&|_| options.clone(), 1).unwrap();
         let log = &loaded.logs[0];
         assert_eq!((log.log_start_offset(), log.log_end_offset()), (start, end));
@@ -156,18 +163,19 @@ fn what_happens_beside_a_copy_is_in_it() {
 }
 
 #[test]
-fn move_that_is_given_up_leaves_nothing_and_one_that_stops_begins_anew() {
+fn cancelled_move_leaves_no_files_and_stopped_move_leaves_a_removable_copy() {
     let bench = Bench::new(small());
     fill(&bench, 10);
-    let (here, there) = (bench.directory.as_ref().unwrap(), other(&bench));
-    assert_eq!(take_over(bench.log(), here, &there, || Pace::GiveUp).unwrap().unwrap_err(), Pace::GiveUp);
+    let source = bench.directory.as_ref().unwrap();
+    let target = other(&bench);
+    assert_eq!(take_over(bench.log(), source, &target, || Pace::GiveUp).unwrap().unwrap_err(), Pace::GiveUp);
     assert!(names(&bench, "/others").is_empty() && bench.log().path() == Path::new("/logs/orders-3"));
     let looked = || {
-        assert!(there.leftovers().unwrap().removal.is_none(), "a copy that is made now is no leftover");
+        assert!(target.leftovers().unwrap().removal.is_none(), "a copy that is made now is no leftover");
         Pace::Stop
     };
-    assert_eq!(take_over(bench.log(), here, &there, looked).unwrap().unwrap_err(), Pace::Stop);
-    let left = there.leftovers().unwrap();
+    assert_eq!(take_over(bench.log(), source, &target, looked).unwrap().unwrap_err(), Pace::Stop);
+    let left = target.leftovers().unwrap();
     assert_eq!(left.moving, [partition()]);
     left.removal.unwrap().run().unwrap();
     assert!(names(&bench, "/others").is_empty());
@@ -178,25 +186,25 @@ fn move_that_is_given_up_leaves_nothing_and_one_that_stops_begins_anew() {
 fn deletion_ends_a_move() {
     let bench = Bench::new(small());
     fill(&bench, 10);
-    let there = other(&bench);
+    let target = other(&bench);
     let delete = || {
         let _ = bench.log().delete().unwrap();
         Pace::GoOn
     };
-    let error = take_over(bench.log(), bench.directory.as_ref().unwrap(), &there, delete).unwrap_err();
+    let error = take_over(bench.log(), bench.directory.as_ref().unwrap(), &target, delete).unwrap_err();
     assert!(matches!(error, StorageError::Deleted { .. }), "{error}");
-    assert!(names(&bench, "/others").is_empty() && there.failure().is_none());
+    assert!(names(&bench, "/others").is_empty() && target.failure().is_none());
 }
 
 #[test]
-fn move_to_where_the_name_is_taken_is_refused() {
+fn move_fails_if_the_target_directory_exists() {
     let bench = Bench::new(small());
     bench.append(1, 10);
-    let there = other(&bench);
+    let target = other(&bench);
     bench.disk.create_dir_all(Path::new("/others/orders-3")).unwrap();
-    let error = take_over(bench.log(), bench.directory.as_ref().unwrap(), &there, || Pace::GoOn).unwrap_err();
+    let error = take_over(bench.log(), bench.directory.as_ref().unwrap(), &target, || Pace::GoOn).unwrap_err();
     assert!(matches!(error, StorageError::Occupied { .. }) && error.code() == ErrorCode::KafkaStorageError);
-    assert!(there.failure().is_none() && bench.directory.as_ref().unwrap().failure().is_none());
+    assert!(target.failure().is_none() && bench.directory.as_ref().unwrap().failure().is_none());
     bench.append(1, 10);
 }
 
@@ -220,7 +228,7 @@ fn compaction_waits_while_a_log_moves() {
 }
 
 #[test]
-fn of_two_copies_the_one_that_goes_further_is_used_and_none_is_lost() {
+fn longer_of_two_copies_is_used_and_the_other_is_kept() {
     for ahead in ["/logs", "/others"] {
         let bench = Bench::new(small());
         drop(other(&bench));
@@ -253,7 +261,7 @@ fn of_two_copies_the_one_that_goes_further_is_used_and_none_is_lost() {
     }
 }
 
-/// Says that a thread has ended, however it has.
+/// Sets a flag when a thread ends, also after a panic.
 struct Ended<'a>(&'a AtomicBool);
 
 impl Drop for Ended<'_> {
@@ -265,7 +273,8 @@ impl Drop for Ended<'_> {
 #[test]
 fn writers_and_readers_do_not_notice_moves() {
     let bench = Bench::new(LogOptions { segment_bytes: 20_000, ..small() });
-    let (here, there) = (bench.directory.as_ref().unwrap(), other(&bench));
+    let source = bench.directory.as_ref().unwrap();
+    let target = other(&bench);
     let log = bench.log();
     let done = AtomicBool::new(false);
     bench.append(1, 10);
@@ -299,12 +308,12 @@ fn writers_and_readers_do_not_notice_moves() {
         });
         let mut moves = 0;
         while !done.load(Ordering::Acquire) || moves < 4 {
-            let (from, to) = if moves % 2 == 0 { (here, &there) } else { (&there, here) };
+            let (from, to) = if moves % 2 == 0 { (source, &target) } else { (&target, source) };
             take_over(log, from, to, || Pace::GoOn).unwrap().unwrap().unwrap().run().unwrap();
             moves += 1;
         }
         reader.join().unwrap();
     });
     assert_eq!(log.log_end_offset(), 3000);
-    assert!(here.failure().is_none() && there.failure().is_none());
+    assert!(source.failure().is_none() && target.failure().is_none());
 }

@@ -1,4 +1,4 @@
-//! Zeros behind the last batch of a busy log: when they come, and that they are gone whenever it matters.
+//! Zero padding after the last batch of a busy log: when it is written and when it is removed.
 
 use super::*;
 
@@ -10,14 +10,14 @@ fn busy(disk: Disk) -> Bench {
     bench
 }
 
-/// Behind the batches of the first segment, the last of which ends with a zero of its own.
+/// The number of padding bytes in the first segment. The last batch itself ends in one zero.
 fn zeros(bench: &Bench) -> usize {
     let content = bench.disk.read(&bench.path("00000000000000000000.log")).unwrap();
     content.iter().rev().take_while(|&&byte| byte == 0).count() - 1
 }
 
 #[test]
-fn padding_goes_when_the_log_calms_down_and_stays_away() {
+fn padding_is_removed_when_the_write_rate_drops() {
     let bench = busy(Disk::memory());
     let is_due = || bench.directory.as_ref().unwrap().take_note_of_padding();
     assert_eq!(read_all(bench.log(), 0, Isolation::LogEnd), [0, 1, 2]);
@@ -34,7 +34,7 @@ fn padding_goes_when_the_log_calms_down_and_stays_away() {
 }
 
 #[test]
-fn padding_that_a_kill_leaves_is_cut_off() {
+fn padding_is_truncated_after_a_kill() {
     let mut bench = busy(Disk::memory());
     assert!(bench.crash().is_empty());
     assert_eq!((zeros(&bench), bench.append(1, 100).base_offset), (0, 3));
@@ -49,7 +49,7 @@ fn zeros_below_the_recovery_point_are_no_padding() {
     assert_eq!(bench.crash().len(), 1);
 }
 
-/// Does this to a log whose padding is on the disk, and cuts the power. So many batches must be there, and no padding.
+/// Runs `work` on a log with flushed padding and cuts the power. Expects `batches` batches and no padding.
 fn survives_power_cut(batches: usize, work: impl Fn(&mut Bench)) {
     for seed in 0..20 {
         let simulated = SimulatedDisk::new(seed);

@@ -1,4 +1,4 @@
-//! What readers see, and find by time.
+//! Reads, isolation levels and lookups by timestamp.
 
 use super::*;
 
@@ -135,16 +135,16 @@ fn batch_is_never_altered_between_append_and_read() {
     assert_eq!((record.offset, record.value.as_deref()), (4, Some(&b"value"[..])));
 }
 
-/// Nothing protects a batch's first offset, and what was synced is not scanned at a start.
+/// The CRC does not cover a batch's base offset, and startup does not scan flushed data.
 #[test]
-fn damaged_offsets_never_lead_a_reader_back() {
+fn corrupt_base_offset_never_moves_a_reader_backwards() {
     let mut bench = Bench::new(LogOptions::default());
     for _ in 0..4 {
         bench.append(2, 10);
     }
     let size = bench.log().size() as u32 / 4;
     bench.stop();
-    // In place, as bit rot is: the start does not see a changed file.
+    // Write in place, like bit rot, so that startup does not detect a changed file.
     let file = bench.disk.open(&bench.path("00000000000000000000.log"), Open::ReadWrite).unwrap();
     file.write_all_at(&[IoSlice::new(&(1i64 << 40).to_be_bytes())], 0).unwrap();
     bench.open();
@@ -155,7 +155,7 @@ fn damaged_offsets_never_lead_a_reader_back() {
 }
 
 #[test]
-fn an_aborted_transaction_does_not_hide_that_another_was_open_when_their_markers_were_written_together() {
+fn aborts_written_together_are_both_reported() {
     let bench = Bench::new(unverified());
     let log = bench.log();
     for (id, sequence) in [(1, 0), (2, 0), (2, 1), (2, 2)] {
@@ -172,7 +172,7 @@ fn an_aborted_transaction_does_not_hide_that_another_was_open_when_their_markers
     log.write_queued();
     queued.into_iter().for_each(|queued| assert!(queued.written().is_ok()));
     log.advance_high_watermark(log.log_end_offset());
-    // Only the first records, of both: the reader must be told that both were aborted.
+    // The read covers only the first records of both transactions, and must report both as aborted.
     let size = log.read(0, u32::MAX, true, Isolation::LastStable).unwrap().slice.unwrap().length;
     let some = size / 2;
     let mut aborted = log.read(0, some, true, Isolation::LastStable).unwrap().aborted;
@@ -180,8 +180,8 @@ fn an_aborted_transaction_does_not_hide_that_another_was_open_when_their_markers
     assert_eq!(aborted, [(1, 0), (2, 1)]);
 }
 
-/// Ten batches with an entry in the index for each, one byte of the sixth changed; and the size of a batch.
-fn rotten_at(byte: usize) -> (Bench, u32) {
+/// Ten indexed batches, with one corrupt byte in the sixth. Also returns the size of a batch.
+fn corrupt_at(byte: usize) -> (Bench, u32) {
     let mut bench = Bench::new(LogOptions { index_interval_bytes: 1, ..LogOptions::default() });
     (0..10).for_each(|_| _ = bench.append(1, 100));
     let size = bench.log().size() as usize / 10;
@@ -191,17 +191,17 @@ fn rotten_at(byte: usize) -> (Bench, u32) {
 }
 
 #[test]
-fn broken_header_at_the_far_end_of_a_read_does_not_hide_what_lies_before_it() {
+fn read_returns_the_batches_before_a_corrupt_header() {
     const MAGIC: usize = 16;
-    let (bench, size) = rotten_at(MAGIC);
+    let (bench, size) = corrupt_at(MAGIC);
     let read = |from| bench.log().read(from, 5 * size + 1, true, Isolation::LogEnd);
     assert_eq!(read(0).unwrap().next_offset, 5);
     assert_eq!(read(5).unwrap_err().code(), ErrorCode::CorruptMessage);
 }
 
 #[test]
-fn wrong_checksum_is_told_to_who_begins_there_or_asks_again() {
-    let (bench, size) = rotten_at(100);
+fn crc_mismatch_is_reported_on_a_first_or_repeated_read() {
+    let (bench, size) = corrupt_at(100);
     let read = |from| bench.log().read(from, size, true, Isolation::LogEnd).map(drop).map_err(|error| error.code());
     let corrupt = Err(ErrorCode::CorruptMessage);
     assert_eq!([5, 4, 5, 5, 6].map(read), [corrupt, Ok(()), Ok(()), corrupt, Ok(())]);

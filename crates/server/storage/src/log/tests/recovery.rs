@@ -1,11 +1,11 @@
-//! What a crash, a torn write, Kafka, or bit rot leave, and what becomes of it.
+//! Recovery after a crash, a torn write, a run of Kafka, or bit rot.
 
 use super::*;
 
 const ACTIVE: &str = "00000000000000000000.log";
 
-/// A log in segments of about three batches, all of them with a producer, epochs that rise, and transactions that are aborted.
-fn used() -> Bench {
+/// A log with small segments, producers, increasing leader epochs, and committed and aborted transactions.
+fn populated_log() -> Bench {
     let options = LogOptions { segment_bytes: 1200, index_interval_bytes: 300, ..unverified() };
     let bench = Bench::new(options);
     fill(&bench, 0..30);
@@ -25,8 +25,8 @@ fn fill(bench: &Bench, rounds: std::ops::Range<i32>) {
     }
 }
 
-/// Everything that can be asked of a log.
-fn everything(log: &Log) -> impl PartialEq + std::fmt::Debug {
+/// The results of all queries on a log.
+fn query_all(log: &Log) -> impl PartialEq + std::fmt::Debug {
     log.advance_high_watermark(i64::MAX);
     let aborted: Vec<_> = (log.log_start_offset()..log.log_end_offset())
         .map(|offset| log.read(offset, u32::MAX, true, Isolation::LastStable).unwrap().aborted)
@@ -44,8 +44,9 @@ fn everything(log: &Log) -> impl PartialEq + std::fmt::Debug {
 
 #[test]
 fn segment_whose_swap_was_not_completed_is_not_missing() {
-    let mut bench = used();
-    let (run, logs) = (crate::Run::new(EPOCH, false, Vec::new()), || bench.log.iter().cloned().collect());
+    let mut bench = populated_log();
+    let run = crate::Run::new(EPOCH, false, Vec::new());
+    let logs = || bench.log.iter().cloned().collect();
     bench.directory.as_ref().unwrap().record_run(&run, &logs).unwrap();
     bench.disk.rename(&bench.path(ACTIVE), &bench.path(&format!("{ACTIVE}.swap"))).unwrap();
     assert!(bench.crash().is_empty());
@@ -55,8 +56,9 @@ fn segment_whose_swap_was_not_completed_is_not_missing() {
 
 #[test]
 fn corrupt_closed_segment_above_the_recovery_point_is_not_truncated_after_a_kill() {
-    let mut bench = used();
-    let (run, logs) = (crate::Run::new(EPOCH, false, Vec::new()), || bench.log.iter().cloned().collect());
+    let mut bench = populated_log();
+    let run = crate::Run::new(EPOCH, false, Vec::new());
+    let logs = || bench.log.iter().cloned().collect();
     bench.directory.as_ref().unwrap().record_run(&run, &logs).unwrap();
     bench.tamper(ACTIVE, |bytes| bytes[30] ^= 1);
     let segments = |bench: &Bench| bench.names().iter().filter(|name| name.ends_with(".log")).count();
@@ -69,7 +71,7 @@ fn corrupt_closed_segment_above_the_recovery_point_is_not_truncated_after_a_kill
 
 #[test]
 fn epochs_cover_the_log_when_a_crash_takes_back_its_start_offset() {
-    let mut bench = used();
+    let mut bench = populated_log();
     let before = bench.log().epoch_starts().unwrap();
     bench.checkpoint();
     bench.log().advance_high_watermark(i64::MAX);
@@ -81,29 +83,29 @@ fn epochs_cover_the_log_when_a_crash_takes_back_its_start_offset() {
 
 #[test]
 fn every_kind_of_restart_gives_the_same_log() {
-    let mut bench = used();
-    let before = format!("{:?}", everything(bench.log()));
+    let mut bench = populated_log();
+    let before = format!("{:?}", query_all(bench.log()));
     bench.restart();
-    assert_eq!(format!("{:?}", everything(bench.log())), before, "clean");
+    assert_eq!(format!("{:?}", query_all(bench.log())), before, "clean");
     bench.stop();
     bench.disk.remove_file(Path::new("/logs/vltava-logs-checkpoint")).unwrap();
     bench.open();
-    assert_eq!(format!("{:?}", everything(bench.log())), before, "clean, by somebody else");
+    assert_eq!(format!("{:?}", query_all(bench.log())), before, "clean shutdown by Kafka");
     assert!(bench.crash().is_empty());
-    assert_eq!(format!("{:?}", everything(bench.log())), before, "crashed");
+    assert_eq!(format!("{:?}", query_all(bench.log())), before, "crashed");
     assert!(bench.crash().is_empty());
-    assert_eq!(format!("{:?}", everything(bench.log())), before, "crashed again");
+    assert_eq!(format!("{:?}", query_all(bench.log())), before, "crashed again");
     fill(&bench, 30..40);
     bench.checkpoint();
     fill(&bench, 40..50);
-    let before = format!("{:?}", everything(bench.log()));
+    let before = format!("{:?}", query_all(bench.log()));
     assert!(bench.crash().is_empty());
-    assert_eq!(format!("{:?}", everything(bench.log())), before, "crashed after a checkpoint");
+    assert_eq!(format!("{:?}", query_all(bench.log())), before, "crashed after a checkpoint");
 }
 
 #[test]
 fn clean_start_reads_no_file_of_an_unchanged_partition() {
-    let mut bench = used();
+    let mut bench = populated_log();
     let end = bench.log().log_end_offset();
     bench.stop();
     // A disk in memory has no modification times, so the start sees this only if it reads the files.
@@ -114,16 +116,16 @@ fn clean_start_reads_no_file_of_an_unchanged_partition() {
     assert!(bench.open().is_empty());
     assert_eq!(bench.log().log_end_offset(), end);
     assert_eq!(bench.log().latest_epoch(), Some(2));
-    assert!(!bench.disk.exists(Path::new("/logs/.kafka_cleanshutdown")), "the start removes the mark");
+    assert!(!bench.disk.exists(Path::new("/logs/.kafka_cleanshutdown")), "startup removes the marker");
 }
 
 #[test]
-fn our_checkpoint_is_not_believed_with_another_mark() {
-    let mut bench = used();
+fn logs_checkpoint_is_ignored_with_another_shutdown_marker() {
+    let mut bench = populated_log();
     bench.stop();
     let mark = Path::new("/logs/.kafka_cleanshutdown");
     bench.disk.write_durably(mark, br#"{"version":0,"brokerEpoch":43}"#).unwrap();
-    // What Kafka appended in the meantime.
+    // Kafka appends a batch in the meantime.
     let mut builder = BatchBuilder::new(150).leader_epoch(2);
     builder.append(1, None, Some(b"x"), &[]);
     let last = bench.names().into_iter().rfind(|name| name.ends_with(".log")).unwrap();
@@ -133,7 +135,7 @@ fn our_checkpoint_is_not_believed_with_another_mark() {
 }
 
 #[test]
-fn every_torn_tail_is_cut_back_to_the_last_whole_batch() {
+fn torn_tail_is_truncated_to_the_last_whole_batch() {
     let build = || {
         let bench = Bench::new(LogOptions::default());
         let ends: Vec<usize> = (0..4)
@@ -154,7 +156,7 @@ fn every_torn_tail_is_cut_back_to_the_last_whole_batch() {
             let (mut bench, _) = build();
             let mut torn = good[..cut].to_vec();
             torn.resize(cut + zeros, 0);
-            // A batch may end in zeros: then these bring it back.
+            // A batch may end in zeros, in which case the added zeros complete it.
             let whole = ends.iter().filter(|&&end| torn.starts_with(&good[..end])).count() as i64;
             bench.tamper(ACTIVE, |content| *content = torn);
             assert!(bench.crash().is_empty());
@@ -168,7 +170,7 @@ fn every_torn_tail_is_cut_back_to_the_last_whole_batch() {
 }
 
 #[test]
-fn every_flipped_bit_behind_the_recovery_point_ends_the_log_there() {
+fn flipped_bit_above_the_recovery_point_truncates_the_log() {
     let build = || {
         let bench = Bench::new(LogOptions::default());
         bench.append(2, 30);
@@ -184,12 +186,13 @@ fn every_flipped_bit_behind_the_recovery_point_ends_the_log_there() {
         let (mut bench, ..) = build();
         bench.tamper(ACTIVE, |content| content[at] ^= 0x40);
         assert!(bench.crash().is_empty());
-        // Offsets and the epoch are not covered by the CRC; a higher offset or epoch alone is a log that Kafka would accept, too.
+        // The CRC does not cover the base offset or the epoch. Kafka also accepts a log in which one of them is too
+        // high.
         let log_end = bench.log().log_end_offset();
         let uncovered = at < start + 8 || (start + 12..start + 16).contains(&at);
         let is_restored = (start + 8..start + 12).contains(&at) || at == start + 16;
         assert!(log_end == if is_restored { 6 } else { 2 } || uncovered, "byte {}: {log_end}", at - start);
-        assert!(log_end >= 2, "what was synced stays");
+        assert!(log_end >= 2, "flushed records survive");
     }
 }
 
@@ -223,7 +226,7 @@ fn corrupt_batch_is_not_truncated_after_a_kill_or_a_later_reboot() {
         bench.disk.remove_file(Path::new("/logs/vltava-boot")).unwrap();
         assert_eq!(bench.crash().len(), 1, "batch {batch}, byte {at}");
         assert_eq!(bench.disk.read(&bench.path(ACTIVE)).unwrap().len(), 3 * size);
-        // The operator gives the records up.
+        // The operator discards the records.
         bench.tamper(ACTIVE, |bytes| bytes.truncate(batch * size));
         assert!(bench.crash().is_empty());
         assert_eq!(bench.append(1, 10).base_offset, 2 * batch as i64);
@@ -245,7 +248,7 @@ fn write_that_a_kill_interrupts_is_truncated_also_if_its_records_are_batches() {
 }
 
 #[test]
-fn damage_below_the_recovery_point_is_reported_and_nothing_is_cut() {
+fn corruption_below_the_recovery_point_is_reported_and_not_truncated() {
     let options = LogOptions { segment_bytes: 1200, ..LogOptions::default() };
     let mut bench = Bench::new(options);
     for _ in 0..6 {
@@ -266,11 +269,11 @@ fn damage_below_the_recovery_point_is_reported_and_nothing_is_cut() {
     assert_eq!(bench.disk.read(&bench.path("00000000000000000003.log")).unwrap().len(), before.len());
     bench.tamper("00000000000000000003.log", |content| content[100] ^= 1);
     assert!(bench.crash().is_empty());
-    assert_eq!(bench.log().log_end_offset(), 7, "repaired, everything is there");
+    assert_eq!(bench.log().log_end_offset(), 7, "all records are readable after the repair");
 }
 
 #[test]
-fn damage_that_shows_between_two_segments_is_reported_at_every_start() {
+fn corruption_at_a_segment_boundary_is_reported_at_every_start() {
     let mut bench = Bench::new(LogOptions { segment_bytes: 500, ..LogOptions::default() });
     for _ in 0..2 {
         bench.append(3, 100);
@@ -296,23 +299,24 @@ fn recovery_reads_only_what_was_written_since_the_checkpoint() {
     bench.log().checkpoint().unwrap();
     bench.checkpoint();
     bench.append(1, 300);
-    // A flipped bit far below is not looked at: CRCs are checked only where something may be torn.
+    // Recovery does not see a flipped bit below the checkpoint: it checks CRCs only where a write may be torn.
     bench.tamper(ACTIVE, |content| content[100] ^= 1);
     assert!(bench.crash().is_empty());
     assert_eq!(bench.log().log_end_offset(), 21);
 }
 
 #[test]
-fn lost_or_damaged_files_beside_the_log_are_made_again() {
+fn lost_or_corrupt_indexes_snapshots_and_epochs_are_rebuilt() {
     for kind in ["index", "timeindex", "txnindex", "snapshot", "leader-epoch-checkpoint"] {
         for how in ["lost", "empty", "garbage", "zeros"] {
-            let mut bench = used();
+            let mut bench = populated_log();
             bench.checkpoint();
             fill(&bench, 30..33);
-            let before = format!("{:?}", everything(bench.log()));
+            let before = format!("{:?}", query_all(bench.log()));
             let active = bench.names().into_iter().rfind(|name| name.ends_with(".log")).unwrap();
             for name in bench.names() {
-                // Where no transaction was aborted there is no such file: of a closed segment, nobody can miss it.
+                // A segment without aborted transactions has no such file, so its loss in a closed segment is not
+                // tested here.
                 let rebuilt = kind != "txnindex" || name.starts_with(&active[..20]);
                 if name.rsplit('.').next() == Some(kind) && rebuilt {
                     match how {
@@ -325,8 +329,8 @@ fn lost_or_damaged_files_beside_the_log_are_made_again() {
             }
             let failed = bench.crash();
             assert!(failed.is_empty(), "{kind} {how}: {failed:?}");
-            // An index that does not rise leads nowhere, and the records are found all the same.
-            let after = format!("{:?}", everything(bench.log()));
+            // An index whose entries do not increase is unusable, but reads still find the records.
+            let after = format!("{:?}", query_all(bench.log()));
             let exact = kind != "timeindex";
             assert!(!exact || after == before, "{kind} {how}");
             assert_eq!(bench.log().log_end_offset(), 165, "{kind} {how}");
@@ -336,7 +340,7 @@ fn lost_or_damaged_files_beside_the_log_are_made_again() {
 
 #[test]
 fn interrupted_removals_and_compactions_are_finished_or_undone() {
-    let mut bench = used();
+    let mut bench = populated_log();
     bench.log().allow_gaps(GapLimits { known: 150, inherited: 0 }).unwrap();
     bench.stop();
     let first = bench.disk.read(&bench.path(ACTIVE)).unwrap();
@@ -347,7 +351,7 @@ fn interrupted_removals_and_compactions_are_finished_or_undone() {
     put(&bench, "leader-epoch-checkpoint.tmp", b"x");
     put(&bench, "00000000000000000777.index", b"x");
     put(&bench, "00000000000000000000-0000000001.checkpoint.deleted", b"x");
-    // A compaction that had finished: its result for the first segment waits for its name.
+    // A finished compaction whose first segment has not been renamed yet.
     let kept = Batches::new(&first).last().unwrap().unwrap();
     put(&bench, "00000000000000000000.log.swap", kept.bytes());
     put(&bench, "00000000000000000000.index.swap", b"");
@@ -365,19 +369,19 @@ fn interrupted_removals_and_compactions_are_finished_or_undone() {
 }
 
 #[test]
-fn clean_mark_beside_a_torn_tail_is_noticed() {
-    let mut bench = used();
+fn torn_tail_after_a_clean_shutdown_is_reported() {
+    let mut bench = populated_log();
     bench.stop();
     bench.disk.remove_file(Path::new("/logs/vltava-logs-checkpoint")).unwrap();
     let last = bench.names().into_iter().rfind(|name| name.ends_with(".log")).unwrap();
     bench.tamper(&last, |content| content.truncate(content.len() - 1));
     let failed = bench.open();
-    assert_eq!(failed.len(), 1, "it was synced: another replica has it");
+    assert_eq!(failed.len(), 1, "the truncated batch was flushed, so this is corruption");
 }
 
 #[test]
-fn log_that_ends_before_its_start_begins_anew() {
-    let mut bench = used();
+fn log_that_ends_before_its_start_offset_is_reset() {
+    let mut bench = populated_log();
     bench.log().advance_high_watermark(i64::MAX);
     bench.log().delete_records_before(140).unwrap();
     bench.stop();
@@ -395,7 +399,7 @@ fn log_that_ends_before_its_start_begins_anew() {
 
 #[test]
 fn snapshots_beyond_the_end_are_removed() {
-    let mut bench = used();
+    let mut bench = populated_log();
     bench.checkpoint();
     let content = bench.disk.read(&bench.path("00000000000000000150.snapshot")).unwrap();
     bench.disk.write_durably(&bench.path("00000000000000009999.snapshot"), &content).unwrap();
@@ -412,7 +416,7 @@ fn producers_of_deleted_segments_are_known_after_a_crash() {
         bench.log().append(Append::from_client(plain(1, 600, n), 0)).unwrap();
     }
     bench.log().advance_high_watermark(13);
-    // No checkpoint since the log was made: its recovery point is behind its start.
+    // There was no checkpoint yet, so the recovery point is below the log start offset.
     bench.log().retain(0).unwrap().unwrap().run().unwrap();
     assert!(bench.log().log_start_offset() > 3);
     let before = bench.log().active_producers().unwrap();
@@ -422,13 +426,13 @@ fn producers_of_deleted_segments_are_known_after_a_crash() {
 }
 
 #[test]
-fn torn_entry_of_an_aborted_transaction_takes_none_of_those_that_were_synced() {
+fn torn_txn_index_entry_loses_no_flushed_entry() {
     let mut bench = Bench::new(unverified());
     bench.log().append(Append::from_client(from_producer(1, 0, 0, 2, true), 0)).unwrap();
     end_transaction(bench.log(), 1, 0, false).unwrap();
     bench.checkpoint();
     bench.append(1, 10);
-    // The next entry had a length on the disk, and no content yet.
+    // The file length includes the next entry, but its content did not reach the disk.
     bench.tamper("00000000000000000000.txnindex", |content| content.resize(2 * content.len(), 0));
     assert!(bench.crash().is_empty());
     bench.log().advance_high_watermark(4);
@@ -436,9 +440,9 @@ fn torn_entry_of_an_aborted_transaction_takes_none_of_those_that_were_synced() {
     assert_eq!(read.aborted, [(1, 0)]);
 }
 
-/// Three batches were written and not answered when the node went: the producer sends all of them again.
+/// The broker stopped before it acknowledged the last batches, so the producer retries all of them.
 #[test]
-fn batches_that_were_on_their_way_are_recognized_after_a_start() {
+fn retried_batches_are_duplicates_after_a_restart() {
     let mut bench = Bench::new(LogOptions { segment_bytes: 400, ..unverified() });
     let batch = |sequence| Append::from_client(from_producer(1, 0, sequence, 1, false), 0);
     let offsets: Vec<_> = (0..7).map(|sequence| bench.log().append(batch(sequence)).unwrap().base_offset).collect();
@@ -459,9 +463,10 @@ fn batches_that_were_on_their_way_are_recognized_after_a_start() {
     assert_eq!(read_all(bench.log(), 0, Isolation::LogEnd), offsets);
 }
 
-/// What a killed process has written is in the system's memory only: the next one must not promise it before it is on the disk.
+/// The writes of a killed process are only in the page cache. The next process must fsync them before it reports them
+/// as durable.
 #[test]
-fn what_a_killed_process_did_not_sync_is_synced_by_the_next() {
+fn writes_of_a_killed_process_are_fsynced_by_the_next() {
     for seed in 0..16 {
         let simulated = SimulatedDisk::new(seed);
         let mut bench = Bench::on(simulated.disk(), unverified());
@@ -482,9 +487,9 @@ fn what_a_killed_process_did_not_sync_is_synced_by_the_next() {
     }
 }
 
-/// A recovery that is itself cut short leaves what was synced before it: here the transaction that was aborted.
+/// An interrupted recovery keeps all flushed data, here an aborted transaction.
 #[test]
-fn recovery_that_loses_its_power_takes_nothing_that_was_synced() {
+fn power_cut_during_recovery_loses_no_flushed_data() {
     for (seed, cut) in (0..8).flat_map(|seed| (0..16).map(move |cut| (seed, cut))) {
         let simulated = SimulatedDisk::new(seed);
         let mut bench = Bench::on(simulated.disk(), unverified());
@@ -492,9 +497,10 @@ fn recovery_that_loses_its_power_takes_nothing_that_was_synced() {
         end_transaction(bench.log(), 1, 0, false).unwrap();
         bench.checkpoint();
         bench.log().append(Append::from_client(plain(1, 10, 3000), 0)).unwrap();
-        (bench.log, bench.directory) = (None, None);
+        bench.log = None;
+        bench.directory = None;
         simulated.fail_after(cut, Fault::PowerCut);
-        // It may be over before.
+        // Recovery may finish before the power cut.
         let _ = bench.try_open();
         simulated.clear_faults();
         simulated.restore_power();
@@ -505,23 +511,27 @@ fn recovery_that_loses_its_power_takes_nothing_that_was_synced() {
     }
 }
 
-/// The end of a segment is gone and the next one is whole: each file has its own fate as long as it is not synced. Compaction leaves the same
-/// gap in a log that was synced.
+/// A segment has lost its end, but the next one is intact: unflushed files survive independently. Compaction leaves the
+/// same gap in a flushed log.
 #[test]
-fn gap_that_a_loss_of_power_left_ends_the_log_and_one_of_a_compaction_does_not() {
-    let is_mark = |name: &String| name.ends_with(".unsynced.deleted");
+fn power_cut_gap_truncates_the_log_but_compaction_gap_does_not() {
+    let is_marker = |name: &String| name.ends_with(".unsynced.deleted");
     for (how, left) in [("lost", vec![0]), ("synced", vec![0, 2, 3, 4, 5]), ("opened by Kafka", vec![0, 2, 3, 4, 5])] {
         let mut bench = Bench::new(LogOptions { segment_bytes: 1000, ..LogOptions::default() });
         for _ in 0..6 {
             bench.append(1, 300);
         }
-        assert_eq!(bench.names().iter().filter(|name| is_mark(name)).count(), 2, "one for each segment but the first");
+        assert_eq!(
+            bench.names().iter().filter(|name| is_marker(name)).count(),
+            2,
+            "one for each segment but the first"
+        );
         match how {
             "synced" => {
                 bench.log().sync().unwrap();
                 bench.log().allow_gaps(GapLimits { known: 2, inherited: 0 }).unwrap();
             }
-            // Whatever ends like that goes when Kafka opens a log; its compaction comes later.
+            // Kafka removes all `.deleted` files when it opens a log, before it compacts.
             "opened by Kafka" => {
                 for name in bench.names().iter().filter(|name| name.ends_with(".deleted")) {
                     bench.disk.remove_file(&bench.path(name)).unwrap();
@@ -534,7 +544,7 @@ fn gap_that_a_loss_of_power_left_ends_the_log_and_one_of_a_compaction_does_not()
             assert!(bench.crash().is_empty());
             assert_eq!(read_all(bench.log(), 0, Isolation::LogEnd), left, "{how}");
             assert_eq!(bench.log().log_end_offset(), left.last().unwrap() + 1, "{how}");
-            assert!(!bench.names().iter().any(is_mark), "{how}: they have done their work");
+            assert!(!bench.names().iter().any(is_marker), "{how}: recovery removes the markers");
         }
     }
 }
@@ -553,7 +563,7 @@ fn gap_of_the_leaders_log_between_two_segments_is_no_loss() {
     assert_eq!(read_all(bench.log(), 0, Isolation::LogEnd), offsets);
 }
 
-/// Ten thousand logs that each wait for the disk make a long start.
+/// One fsync per log would make a startup with ten thousand logs slow.
 #[test]
 fn recovery_of_a_whole_log_syncs_none_of_its_files() {
     for checkpoint_after in [None, Some(1), Some(8), Some(9), Some(10)] {
@@ -565,17 +575,18 @@ fn recovery_of_a_whole_log_syncs_none_of_its_files() {
                 bench.checkpoint();
             }
         }
-        let (before, operations) = (format!("{:?}", everything(bench.log())), simulated.trace().len());
+        let before = format!("{:?}", query_all(bench.log()));
+        let operations = simulated.trace().len();
         assert!(bench.crash().is_empty());
         let recovery = simulated.trace().split_off(operations);
         let syncs_a_file = |line: &String| line.contains("sync ") && !line.ends_with('/');
         assert!(!recovery.iter().any(syncs_a_file), "{checkpoint_after:?}: {recovery:#?}");
-        assert_eq!(format!("{:?}", everything(bench.log())), before);
+        assert_eq!(format!("{:?}", query_all(bench.log())), before);
     }
 }
 
 #[test]
-fn five_large_batches_that_come_again_after_a_crash_are_known() {
+fn five_large_retried_batches_are_duplicates_after_a_crash() {
     let mut bench = Bench::new(LogOptions { segment_bytes: 1 << 24, ..unverified() });
     let send = |bench: &Bench, sequence| {
         let mut builder = BatchBuilder::new(0).producer(7, 0, sequence);

@@ -12,7 +12,8 @@ fn segment_that_is_removed_just_after_a_compaction_is_missed_after_a_kill() {
             bench.log().append(Append::from_client(trusted(builder), 0)).unwrap();
         }
         bench.log().advance_high_watermark(Offset::MAX);
-        let (run, logs) = (crate::Run::new(EPOCH, false, Vec::new()), || bench.log.iter().cloned().collect());
+        let run = crate::Run::new(EPOCH, false, Vec::new());
+        let logs = || bench.log.iter().cloned().collect();
         bench.directory.as_ref().unwrap().record_run(&run, &logs).unwrap();
         let size = bench.log().size();
         bench.compact();

@@ -11,7 +11,8 @@ const CLEANER: CleanerOptions =
 /// A flushed log with several epochs and segments. The seed decides its batches.
 fn filled(disk: Disk, seed: u64) -> Bench {
     let options = LogOptions { segment_bytes: 1500, index_interval_bytes: 300, ..LogOptions::default() };
-    let (bench, random) = (Bench::on(disk, options), Random::seeded(seed));
+    let bench = Bench::on(disk, options);
+    let random = Random::seeded(seed);
     for number in 0..30 {
         let batch = plain(1 + random.next_u64() as usize % 3, random.next_u64() as usize % 80, 1000);
         bench.log().append(Append::from_client(batch, number / 7)).unwrap();
@@ -32,7 +33,8 @@ fn bytes_of(bench: &Bench) -> Vec<u8> {
 /// Changes the first segment in place.
 fn corrupt(bench: &Bench, change: impl FnOnce(&mut Vec<u8>)) {
     let path = bench.path(&names::file_name(0, names::LOG));
-    let (mut bytes, file) = (bench.disk.read(&path).unwrap(), bench.disk.open(&path, Open::ReadWrite).unwrap());
+    let mut bytes = bench.disk.read(&path).unwrap();
+    let file = bench.disk.open(&path, Open::ReadWrite).unwrap();
     change(&mut bytes);
     file.write_all_at(&[IoSlice::new(&bytes)], 0).unwrap();
     file.set_len(bytes.len() as u64).unwrap();
@@ -41,7 +43,8 @@ fn corrupt(bench: &Bench, change: impl FnOnce(&mut Vec<u8>)) {
 
 /// The patches for the first segment; `None` if the other log lacks one.
 fn patches(log: &Log, other: &Log, gaps: Gaps) -> Option<Patches> {
-    let (mut range, mut patches) = (log.segment_range(0).unwrap(), Patches::new());
+    let mut range = log.segment_range(0).unwrap();
+    let mut patches = Patches::new();
     while !range.is_empty() {
         let checked = log.check_batches(range.clone(), 400, gaps).unwrap();
         range.start = match log.read_verified(range.clone(), 400, gaps).unwrap() {
@@ -76,8 +79,10 @@ fn repair(bench: &Bench, other: &Bench, gaps: Gaps) -> Result<(), StorageError> 
 
 #[test]
 fn every_flipped_bit_of_a_segment_is_found_and_repaired() {
-    let (bench, other) = (filled(Disk::memory(), 1), filled(Disk::memory(), 1));
-    let (intact, mut position) = (bytes_of(&other), 0);
+    let bench = filled(Disk::memory(), 1);
+    let other = filled(Disk::memory(), 1);
+    let intact = bytes_of(&other);
+    let mut position = 0;
     assert_eq!(patches(bench.log(), other.log(), Gaps::Rejected), Some(Patches::new()));
     let end = bench.log().segment_range(0).unwrap().end;
     for batch in Batches::new(&intact).map(Result::unwrap).take_while(|it| it.base_offset() < end) {
@@ -116,9 +121,11 @@ fn two_corrupt_replicas_are_restored_exactly_or_left_unchanged() {
 
 #[test]
 fn patch_that_lacks_a_batch_or_has_another_epoch_is_rejected() {
-    let (bench, other) = (filled(Disk::memory(), 2), filled(Disk::memory(), 2));
+    let bench = filled(Disk::memory(), 2);
+    let other = filled(Disk::memory(), 2);
     corrupt(&bench, |bytes| bytes[30] ^= 1);
-    let (before, mut foreign) = (bytes_of(&bench), patches(bench.log(), other.log(), Gaps::Allowed).unwrap());
+    let before = bytes_of(&bench);
+    let mut foreign = patches(bench.log(), other.log(), Gaps::Allowed).unwrap();
     batch::set_leader_epoch(foreign.get_mut(&0).unwrap(), 9);
     for patches in [Patches::new(), Patches::from([(0, Vec::new())]), foreign] {
         for gaps in [Gaps::Allowed, Gaps::Rejected] {
@@ -152,7 +159,8 @@ fn cut_power_everywhere(
             prepare(&bench);
             simulated.fail_after(operation, Fault::PowerCut);
             let is_done = work(&bench, seed).is_ok();
-            (bench.log, bench.directory) = (None, None);
+            bench.log = None;
+            bench.directory = None;
             simulated.clear_faults();
             simulated.restore_power();
             assert!(bench.open().is_empty());
@@ -176,7 +184,8 @@ fn repair_survives_a_power_cut_at_any_operation() {
         |bench, seed| bench.log().repair(0, &patch(seed), Gaps::Rejected).map(drop),
         |bench, seed, is_done| {
             let other = &others[seed as usize];
-            let (mut found, intact) = (bytes_of(bench), bytes_of(other));
+            let mut found = bytes_of(bench);
+            let intact = bytes_of(other);
             if !is_done {
                 found[62] = intact[62];
             }
@@ -189,7 +198,8 @@ fn repair_survives_a_power_cut_at_any_operation() {
 #[test]
 fn truncated_records_are_in_the_log_or_in_a_copy_after_a_power_cut_at_any_operation() {
     let truncate = |bench: &Bench, seed: u64| {
-        let (directory, offset) = (bench.directory.as_ref().unwrap(), seed as Offset * 7);
+        let directory = bench.directory.as_ref().unwrap();
+        let offset = seed as Offset * 7;
         directory.limit_copies(1 << 20);
         directory.keep_copy(bench.log(), offset, Truncation::Committed)?;
         bench.log().truncate_to(offset).map(drop)
@@ -213,7 +223,8 @@ fn truncated_records_are_in_the_log_or_in_a_copy_after_a_power_cut_at_any_operat
 #[test]
 fn copies_keep_to_their_limit_and_leave_a_note_beyond_it() {
     let bench = filled(Disk::memory(), 3);
-    let (directory, all) = (bench.directory.as_ref().unwrap(), bytes_of(&bench));
+    let directory = bench.directory.as_ref().unwrap();
+    let all = bytes_of(&bench);
     directory.limit_copies(2000);
     let (path, omitted) = directory.keep_copy(bench.log(), 0, Truncation::Committed).unwrap();
     let kept = bytes_in(&bench.disk, &path);

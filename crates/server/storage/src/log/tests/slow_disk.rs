@@ -15,7 +15,8 @@ fn append(log: &Log) {
     log.append(Append::from_client(plain(1, 10, 1000), 0)).unwrap();
 }
 
-/// Runs `blocked` on the only worker until the disk holds it. Does a task with `other` finish meanwhile?
+/// Runs `blocked` on the only worker until the disk blocks it. Returns true if a task that runs `other` finishes
+/// meanwhile.
 fn runs_beside(simulated: &SimulatedDisk, bench: &Bench, blocked: fn(&Log), other: fn(&Log)) -> bool {
     let workers = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
     let log = bench.log.clone().unwrap();

@@ -33,11 +33,13 @@ fn append_is_one_write_and_readers_at_the_tail_do_not_use_the_file() {
 #[test]
 fn cached_bytes_equal_the_file_and_stay_within_the_limit() {
     for seed in 0..20 {
-        let (random, limit) = (Random::seeded(seed), (seed as usize % 2) << 20);
+        let random = Random::seeded(seed);
+        let limit = (seed as usize % 2) << 20;
         let below = |limit: u64| (random.next_u64() % limit) as i64;
         let bench = Bench::new(LogOptions { segment_bytes: 200_000, ..unverified() });
         bench.options.memory.limit_tails(limit);
-        let (log, mut hits) = (bench.log(), 0);
+        let log = bench.log();
+        let mut hits = 0;
         for time in 0..400 {
             let near_end = || (log.log_end_offset() - below(5)).max(0);
             match below(20) {
@@ -49,12 +51,14 @@ fn cached_bytes_equal_the_file_and_stay_within_the_limit() {
                     assert!(log.append_all(&Vec::from_iter((0..=below(2)).map(batch))).iter().all(Result::is_ok));
                 }
             }
-            let (from, isolation) = (near_end(), [Isolation::LogEnd, Isolation::LastStable][below(2) as usize]);
+            let from = near_end();
+            let isolation = [Isolation::LogEnd, Isolation::LastStable][below(2) as usize];
             let read = log.read(from, below(40_000) as u32, true, isolation).unwrap();
             let end = if isolation == Isolation::LogEnd { read.log_end_offset } else { read.high_watermark };
             assert_eq!(read.slice.is_some(), from < end, "seed {seed}");
             let Some(mut slice) = read.slice else { continue };
-            let (cached, stored) = (slice.bytes.take(), slice.read().unwrap());
+            let cached = slice.bytes.take();
+            let stored = slice.read().unwrap();
             assert!(
                 Batches::new(&stored).map(|it| it.unwrap().base_offset()).eq(from..read.next_offset),
                 "seed {seed}"

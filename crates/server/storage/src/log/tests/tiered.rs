@@ -16,19 +16,22 @@ fn filled(disk: Disk) -> Bench {
 
 /// Returns whether the last stop counts as clean.
 fn reopen(bench: &mut Bench) -> bool {
-    (bench.log, bench.directory) = (None, None);
+    bench.log = None;
+    bench.directory = None;
     let directory = LogDirectory::open(&bench.disk, Path::new("/logs"), CLUSTER, 1, bench.clock.clone()).unwrap();
     directory.expect_tiered_logs();
     let loaded = directory.load(&|_| bench.options.clone(), 1).unwrap();
     assert!(loaded.failed.is_empty() && directory.missing_segments().unwrap().is_empty());
-    (bench.log, bench.directory) = (loaded.logs.first().cloned(), Some(directory));
+    bench.log = loaded.logs.first().cloned();
+    bench.directory = Some(directory);
     bench.log().set_tiering(Tiering::Copying);
     loaded.clean_broker_epoch.is_some()
 }
 
 /// The log has no gap, and knows the epoch and the producer of every offset.
 fn check(log: &Log) {
-    let (start, end) = (log.local_start_offset(), log.log_end_offset());
+    let start = log.local_start_offset();
+    let end = log.log_end_offset();
     assert_eq!(read_all(log, start, Isolation::LogEnd), Vec::from_iter(start..end));
     assert_eq!((log.log_start_offset(), log.active_producers().unwrap().len()), (0, end as usize));
     assert!((0..end).all(|offset| log.epoch_of(offset).unwrap() == Some(offset as i32)));
@@ -76,7 +79,8 @@ fn power_cut_at_any_step_leaves_a_consistent_log() {
             } else {
                 bench.log().delete_local_before(4, 0).map(drop)
             };
-            (bench.log, bench.directory) = (None, None);
+            bench.log = None;
+            bench.directory = None;
             disk.clear_faults();
             disk.restore_power();
             reopen(&mut bench);
@@ -98,7 +102,8 @@ fn epochs_of_remote_records_survive_a_power_cut_after_an_election() {
         bench.log().append(Append::from_client(from_producer(5, 0, 0, 1, false), 5)).unwrap();
         bench.log().roll().unwrap();
         bench.log().sync().unwrap();
-        (bench.log, bench.directory) = (None, None);
+        bench.log = None;
+        bench.directory = None;
         disk.restore_power();
         reopen(&mut bench);
         check(bench.log());

@@ -1,4 +1,4 @@
-//! Runs on a disk that loses its power, fails or is full at every operation.
+//! Compaction with a power cut, an I/O error or a full disk at each disk operation.
 
 use std::cell::Cell;
 
@@ -6,7 +6,7 @@ use runtime::{Fault, SimulatedDisk};
 
 use super::*;
 
-/// A log with everything in it, on a disk that can lose its power; all of it is synced.
+/// A flushed log with plain, committed and aborted records on a simulated disk.
 fn on_simulated_disk(seed: u64) -> (SimulatedDisk, Bench) {
     let simulated = SimulatedDisk::new(seed);
     let bench = Bench::on(simulated.disk(), options());
@@ -26,7 +26,9 @@ fn power_cut_at_any_operation_of_a_run_loses_nothing() {
     for seed in 0..3 {
         for cut in 0.. {
             let (simulated, mut bench) = on_simulated_disk(seed);
-            let (before, producers, end) = (values(&bench), known(&bench), bench.log().log_end_offset());
+            let before = values(&bench);
+            let producers = known(&bench);
+            let end = bench.log().log_end_offset();
             let cleanable = bench.log().cleanable(None, 0).unwrap().unwrap();
             simulated.fail_after(cut, Fault::PowerCut);
             let replaced = Cell::new(0);
@@ -38,9 +40,10 @@ fn power_cut_at_any_operation_of_a_run_loses_nothing() {
             }
             cuts += 1;
             simulated.restore_power();
-            // Once more on the way.
+            // Cut the power again during recovery.
             simulated.fail_after(cut % 7, Fault::PowerCut);
-            (bench.log, bench.directory) = (None, None);
+            bench.log = None;
+            bench.directory = None;
             let _ = bench.try_open();
             simulated.clear_faults();
             simulated.restore_power();
@@ -72,7 +75,8 @@ fn power_cut_after_a_merge_leaves_no_segment_missing() {
         }
         bench.checkpoint();
         clean(&bench, None, 0, &OPTIONS).unwrap();
-        let (run, logs) = (crate::Run::new(1, false, Vec::new()), || bench.log.iter().cloned().collect());
+        let run = crate::Run::new(1, false, Vec::new());
+        let logs = || bench.log.iter().cloned().collect();
         bench.directory.as_ref().unwrap().record_run(&run, &logs).unwrap();
         simulated.restore_power();
         assert!(bench.crash().is_empty());
@@ -99,7 +103,7 @@ fn failure_at_any_operation_of_a_run_loses_nothing() {
 }
 
 #[test]
-fn full_disk_at_any_operation_of_a_run_costs_nothing_but_the_run() {
+fn full_disk_at_any_operation_only_aborts_the_run() {
     let mut ended_early = 0;
     for operation in 0.. {
         let (simulated, mut bench) = on_simulated_disk(operation);
@@ -115,14 +119,14 @@ fn full_disk_at_any_operation_of_a_run_costs_nothing_but_the_run() {
         assert_eq!(values(&bench), before, "{operation}");
         assert!(bench.directory.as_ref().unwrap().failure().is_none(), "{operation}");
         if operation % 2 == 0 {
-            // The next start believes what the clean stop says of the files.
+            // The next startup trusts the file list of the clean shutdown.
             bench.restart();
             assert_eq!(values(&bench), before, "{operation}");
             let left = |name: &String| [".deleted", ".cleaned", ".swap"].iter().any(|end| name.ends_with(end));
             let stays = |name: &String| crate::log::is_gap_marker(name) || name.ends_with(crate::names::TXN_CHECKSUM);
             assert_eq!(bench.names().into_iter().filter(|it| !stays(it)).find(left), None, "{operation}");
         }
-        // Room was made: the next run does it.
+        // With free space, the next run succeeds.
         clean(&bench, None, 0, &OPTIONS).unwrap();
         assert_eq!(values(&bench), before, "{operation}");
         assert!(bench.crash().is_empty());
@@ -132,7 +136,7 @@ fn full_disk_at_any_operation_of_a_run_costs_nothing_but_the_run() {
 }
 
 #[test]
-fn segment_whose_copy_does_not_fit_waits_until_the_others_have_made_room() {
+fn segment_whose_copy_does_not_fit_is_skipped_until_space_is_free() {
     let simulated = SimulatedDisk::new(1);
     let bench = Bench::on(simulated.disk(), LogOptions { segment_bytes: 100_000, delete_retention_ms: 0, ..options() });
     // The first segment loses only the value of key 0, and the others lose nearly all.
@@ -163,9 +167,9 @@ fn segment_whose_copy_does_not_fit_waits_until_the_others_have_made_room() {
     assert_eq!(bench.log().purged_offset().unwrap(), 0, "the tombstone outlives its value");
 }
 
-/// Nothing is synced when the run begins: older records must not make way for what a loss of power can take.
+/// The log is unflushed when the run begins. Older records must not be removed for records that a power cut can lose.
 #[test]
-fn power_cut_at_any_operation_of_a_run_takes_the_end_of_the_log_and_no_key_before_it() {
+fn power_cut_during_a_run_loses_only_the_unflushed_tail() {
     let written: Vec<(u8, usize)> = (0..24).map(|round| (round % 5, 300 + usize::from(round))).collect();
     for seed in types::test_size::seeds(0..4) {
         for cut in 0.. {

@@ -9,7 +9,8 @@ fn remaining(bench: &Bench) -> Vec<(Offset, i64)> {
 }
 
 fn check_lookups(bench: &Bench) {
-    let (log, records) = (bench.log(), remaining(bench));
+    let log = bench.log();
+    let records = remaining(bench);
     let first_from = |timestamp: i64| records.iter().copied().find(|record| record.1 >= timestamp);
     for timestamp in 0..31 {
         let found = log.offset_for_timestamp(timestamp, u64::MAX).unwrap();

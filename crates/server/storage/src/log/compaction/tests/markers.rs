@@ -1,4 +1,4 @@
-//! What a new replica learns about producers from a compacted log.
+//! The producer state that a new replica derives from a compacted log.
 
 use super::*;
 use crate::RESET_PRODUCER_ID;

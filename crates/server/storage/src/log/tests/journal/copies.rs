@@ -105,7 +105,7 @@ fn copy(moments: &[Files], random: &Random) -> Files {
         files.insert(path.clone(), content);
     }
 
-    // A disk in memory has no file identities, so the file names another one.
+    // A disk in memory has no file identities, so write a different identity to mark the directory as a copy.
     files.insert("/logs/vltava-boot".into(), b"memory 1 1\n".to_vec());
     files
 }

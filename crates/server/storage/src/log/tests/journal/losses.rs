@@ -1,4 +1,4 @@
-//! What a start lists as lost, what decides it, and when the copy of a torn log goes.
+//! Which records startup reports as lost, and when the copy of a torn log is removed.
 
 use super::*;
 use crate::{GapLimits, Loss, LossState, Run};
@@ -91,13 +91,13 @@ fn removed_partition_is_listed_and_a_deleted_one_is_not() {
 }
 
 #[test]
-fn copy_of_a_torn_log_goes_only_when_the_log_has_committed_the_same_batches() {
+fn copy_of_a_torn_log_is_removed_only_when_the_same_batches_are_committed() {
     for (values, is_removed) in [(&[1, 2, 3, 4][..], true), (&[1, 2, 3], false), (&[1, 2, 9, 4], false)] {
         let (mut node, size) = committed();
         node.edit(SEGMENT, |segment| segment[size..size + 100].fill(0));
         node.start();
         values.iter().for_each(|value| append(&node.logs[0], *value, 3));
-        // That compaction could have removed a batch is no proof that the log had it.
+        // A gap that compaction could explain does not prove that the log had the batch.
         node.logs[0].allow_gaps(GapLimits { known: 5, inherited: 0 }).unwrap();
 
         let [copy] = &node.directory().strays().unwrap()[..] else { panic!("the intact batches have no copy") };
