@@ -6,31 +6,33 @@ use super::client::check_addresses;
 use super::{ClientConfig, ConfigError, KeyWarning, fill, settings};
 
 settings! {
-    /// How an [`Admin`](crate::Admin) works.
+    /// The settings of an [`Admin`](crate::Admin) client.
     pub struct AdminConfig {
         nested client: ClientConfig = ClientConfig::default().connections_max_idle(Duration::from_mins(5));
-        /// Addresses of controllers, to talk to them instead of brokers (KIP-919).
+        /// Controller addresses, to connect to the controllers instead of the brokers (KIP-919).
         "bootstrap.controllers" bootstrap_controllers: Vec<String> = Vec::new();
         /// How long a call may take, retries included.
         "default.api.timeout.ms" api_timeout: Duration = Duration::from_secs(60);
-        /// How often a call is tried again; the timeout ends it before.
+        /// The maximum number of retries of a call. `default.api.timeout.ms` also limits them.
         "retries" retries: usize = i32::MAX as usize;
     }
 }
 
 impl AdminConfig {
-    /// The defaults, for this cluster.
+    /// Creates the default configuration from bootstrap servers or a [`ClientConfig`].
     pub fn new(client: impl Into<ClientConfig>) -> AdminConfig {
         AdminConfig { client: client.into(), ..AdminConfig::default() }
     }
 
-    /// For the controllers at these addresses, separated by commas: calls go to the active one, without a broker (KIP-919).
+    /// Creates a configuration that sends calls directly to the active controller (KIP-919). `controllers` is a
+    /// comma-separated list of addresses.
     pub fn for_controllers(controllers: &str) -> AdminConfig {
         let servers = ClientConfig::new(controllers).bootstrap_servers;
         AdminConfig { bootstrap_controllers: servers, ..AdminConfig::default() }
     }
 
-    /// From Kafka's keys and their texts, on top of the defaults; keys that are passed over are named.
+    /// Parses Kafka properties on top of the defaults and validates the result. Also returns a warning for each ignored
+    /// key.
     pub fn from_properties<K: AsRef<str>, V: AsRef<str>>(
         pairs: impl IntoIterator<Item = (K, V)>,
     ) -> Result<(AdminConfig, Vec<KeyWarning>), ConfigError> {
@@ -49,6 +51,6 @@ impl AdminConfig {
             return Err(ConfigError::Conflict(both.to_owned()));
         }
         check_addresses("bootstrap.controllers", &self.bootstrap_controllers)?;
-        self.client.check_words()
+        self.client.check_security_and_dns()
     }
 }

@@ -6,17 +6,17 @@ use super::setting::Setting;
 use super::{ClientConfig, ConfigError, KeyWarning, fill, settings};
 use crate::IsolationLevel;
 
-/// Where reading begins in a partition without a committed offset, or whose offset is gone.
+/// Where to start in a partition that has no committed offset, or whose offset is out of range (`auto.offset.reset`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum OffsetReset {
-    /// With the first record.
+    /// Start at the log start offset.
     Earliest,
-    /// With the next record that is written.
+    /// Start at the end of the log.
     #[default]
     Latest,
-    /// Nowhere: polling fails.
+    /// Do not reset: the poll returns an error.
     None,
-    /// With the first record that is not older than this (KIP-1106).
+    /// Start at the first record that is not older than this duration (KIP-1106).
     ByDuration(Duration),
 }
 
@@ -43,7 +43,7 @@ impl Setting for IsolationLevel {
     }
 }
 
-/// A duration as ISO 8601 says it, in lower case and without a sign: `p1dt2h3m4.5s`.
+/// Parses an unsigned, lower-case ISO 8601 duration, such as `p1dt2h3m4.5s`.
 fn iso_duration(text: &str) -> Option<Duration> {
     let (days, time) = match text.strip_prefix('p')?.split_once('t') {
         Some((days, time)) if !time.is_empty() => (days, time),
@@ -69,16 +69,17 @@ fn iso_duration(text: &str) -> Option<Duration> {
     any.then_some(total)
 }
 
-/// Who divides the partitions among the members of a group.
+/// A client-side partition assignor of the classic group protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum AssignmentStrategy {
-    /// Each topic for itself, in ranges.
+    /// Assigns each member a contiguous range of each topic. Java's `RangeAssignor`.
     Range,
-    /// All partitions in turn.
+    /// Assigns the partitions of all topics round-robin. Java's `RoundRobinAssignor`.
     RoundRobin,
-    /// Evenly, and as little as possible changes hands.
+    /// Balances the partitions and moves as few as possible. Java's `StickyAssignor`.
     Sticky,
-    /// The same, and members keep reading what they keep (KIP-429).
+    /// Like `Sticky`, but members continue to consume the partitions that they keep during a rebalance (KIP-429).
+    /// Java's `CooperativeStickyAssignor`.
     CooperativeSticky,
 }
 
@@ -129,13 +130,14 @@ impl Setting for Vec<AssignmentStrategy> {
     }
 }
 
-/// How the members of a group agree on who reads what.
+/// The rebalance protocol of a consumer group (`group.protocol`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum GroupProtocol {
-    /// One of the members divides the partitions.
+    /// The group leader, one of the members, computes the assignment.
     #[default]
     Classic,
-    /// The coordinator does, and members read on while single partitions change hands (KIP-848). Needs Kafka 4.0 or Vltava.
+    /// The coordinator computes the assignment, and partitions move incrementally while the members consume (KIP-848).
+    /// Requires Kafka 4.0 or Vltava.
     Consumer,
 }
 
@@ -158,7 +160,7 @@ impl GroupProtocol {
         }
     }
 
-    /// The keys that only the other protocol has. Java's client refuses them as well.
+    /// The keys that belong to the other protocol. The Java client rejects them too.
     fn foreign_keys(self) -> &'static [&'static str] {
         match self {
             GroupProtocol::Classic => &["group.remote.assignor"],
@@ -170,73 +172,75 @@ impl GroupProtocol {
 }
 
 settings! {
-    /// How a [`Consumer`](crate::Consumer) works.
+    /// The settings of a [`Consumer`](crate::Consumer).
     pub struct ConsumerConfig {
         nested client: ClientConfig = ClientConfig::default();
-        /// The group; without one, offsets are neither stored nor partitions shared.
+        /// The consumer group. It is required to subscribe and to commit offsets.
         "group.id" group_id: Option<String> = None;
-        /// A name for this member that survives a restart (KIP-345): its partitions wait for it.
+        /// The id for static membership (KIP-345). A static member keeps its partitions if it restarts within the
+        /// session timeout.
         "group.instance.id" group_instance_id: Option<String> = None;
-        /// How the group shares partitions.
+        /// The rebalance protocol.
         "group.protocol" group_protocol: GroupProtocol = GroupProtocol::Classic;
-        /// Who divides the partitions at the coordinator: `uniform` or `range`; without it the coordinator chooses. Only in the
-        /// consumer protocol.
+        /// The server-side assignor: `uniform` or `range`. If unset, the coordinator chooses. Consumer protocol only.
         "group.remote.assignor" group_remote_assignor: Option<String> = None;
-        /// The rack it stands in: replicas there are read from where the brokers allow it (KIP-392).
+        /// The client's rack. The consumer fetches from a replica in this rack if the brokers allow it (KIP-392).
         "client.rack" client_rack: String = String::new();
-        /// A member that is not heard of for so long has left. Only in the classic protocol: in the other the coordinator says.
+        /// The coordinator removes a member that sends no heartbeat for this long. Classic protocol only: in the
+        /// consumer protocol, the coordinator sets the timeout.
         "session.timeout.ms" session_timeout: Duration = Duration::from_secs(45);
-        /// How often the coordinator hears of a member. Only in the classic protocol, too.
+        /// The interval between heartbeats. Classic protocol only.
         "heartbeat.interval.ms" heartbeat_interval: Duration = Duration::from_secs(3);
-        /// A member that does not poll for so long leaves.
+        /// The maximum time between polls. A member that exceeds it leaves the group.
         "max.poll.interval.ms" max_poll_interval: Duration = Duration::from_mins(5);
-        /// Records that one poll returns at most.
+        /// The maximum number of records that one poll returns.
         "max.poll.records" max_poll_records: usize = 500;
-        /// Who divides the partitions: the first one that all members know. Members keep reading while they change hands only
-        /// where all strategies of the list allow it. Only in the classic protocol.
+        /// The assignors in order of preference. The group uses one that all members support. Rebalances are
+        /// cooperative only if every listed assignor is. Classic protocol only.
         "partition.assignment.strategy" assignment_strategies: Vec<AssignmentStrategy> =
             vec![AssignmentStrategy::Range, AssignmentStrategy::CooperativeSticky];
-        /// Where reading begins without a committed offset.
+        /// Where to start if there is no committed offset or the offset is out of range.
         "auto.offset.reset" offset_reset: OffsetReset = OffsetReset::Latest;
-        /// Are offsets committed by themselves? A record counts as read when the poll after it begins.
+        /// Whether polls commit offsets periodically. A record counts as consumed when the next poll begins.
         "enable.auto.commit" auto_commit: bool = true;
-        /// How often that happens.
+        /// The interval between automatic commits.
         "auto.commit.interval.ms" auto_commit_interval: Duration = Duration::from_secs(5);
-        /// Which records of transactions are seen.
+        /// Whether records of open and aborted transactions are returned.
         "isolation.level" isolation_level: IsolationLevel = IsolationLevel::ReadUncommitted;
-        /// Bytes that a broker waits for.
+        /// The number of bytes that a broker waits for before it responds to a fetch.
         "fetch.min.bytes" fetch_min_bytes: usize = 1;
-        /// Bytes of one answer, roughly.
+        /// The approximate size limit of a fetch response.
         "fetch.max.bytes" fetch_max_bytes: usize = 50 * 1024 * 1024;
         /// How long a broker waits for `fetch.min.bytes`.
         "fetch.max.wait.ms" fetch_max_wait: Duration = Duration::from_millis(500);
-        /// Bytes of one partition in one answer, roughly.
+        /// The approximate size limit of one partition's records in a fetch response.
         "max.partition.fetch.bytes" max_partition_fetch_bytes: usize = 1024 * 1024;
-        /// Are the checksums of batches checked?
+        /// Whether batch checksums are verified.
         "check.crcs" check_crcs: bool = true;
-        /// Does subscribing to a topic that is missing create it, where the broker allows it?
+        /// Whether subscribing creates a missing topic, if the broker allows it.
         "allow.auto.create.topics" allow_auto_create_topics: bool = true;
-        /// Are the broker's own topics left out when a pattern matches them?
+        /// Whether pattern subscriptions exclude internal topics.
         "exclude.internal.topics" exclude_internal_topics: bool = true;
-        /// How long calls may take that have no limit of their own.
+        /// The timeout of calls that take no timeout argument.
         "default.api.timeout.ms" api_timeout: Duration = Duration::from_mins(1);
     }
 }
 
 impl ConsumerConfig {
-    /// The defaults, for this cluster.
+    /// Creates the default configuration from bootstrap servers or a [`ClientConfig`].
     pub fn new(client: impl Into<ClientConfig>) -> ConsumerConfig {
         ConsumerConfig { client: client.into(), ..ConsumerConfig::default() }
     }
 
-    /// A member of this group.
+    /// Sets `group.id`.
     #[must_use]
     pub fn in_group(mut self, group_id: impl Into<String>) -> ConsumerConfig {
         self.group_id = Some(group_id.into());
         self
     }
 
-    /// From Kafka's keys and their texts, on top of the defaults; keys that are passed over are named.
+    /// Parses Kafka properties on top of the defaults and validates the result. Also returns a warning for each ignored
+    /// key.
     pub fn from_properties<K: AsRef<str>, V: AsRef<str>>(
         pairs: impl IntoIterator<Item = (K, V)>,
     ) -> Result<(ConsumerConfig, Vec<KeyWarning>), ConfigError> {
@@ -245,12 +249,12 @@ impl ConsumerConfig {
         let given: Vec<String> = given.map(|(key, _)| key.as_ref().to_owned()).collect();
         let mut config = ConsumerConfig::default();
         let warnings = fill(&mut config, pairs)?;
-        config.refuse_foreign_keys(|key| given.iter().any(|it| it == key))?;
+        config.reject_foreign_keys(|key| given.iter().any(|it| it == key))?;
         config.check()?;
         Ok((config, warnings))
     }
 
-    fn refuse_foreign_keys(&self, is_set: impl Fn(&str) -> bool) -> Result<(), ConfigError> {
+    fn reject_foreign_keys(&self, is_set: impl Fn(&str) -> bool) -> Result<(), ConfigError> {
         let protocol = self.group_protocol;
         match protocol.foreign_keys().iter().find(|key| is_set(key)) {
             None => Ok(()),
@@ -260,7 +264,7 @@ impl ConsumerConfig {
         }
     }
 
-    /// Is this key of one protocol something else than by default?
+    /// Whether this protocol-specific key differs from its default.
     fn has_changed(&self, key: &str) -> bool {
         let default = ConsumerConfig::default();
         match key {
@@ -274,7 +278,7 @@ impl ConsumerConfig {
 
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         self.client.check()?;
-        self.refuse_foreign_keys(|key| self.has_changed(key))?;
+        self.reject_foreign_keys(|key| self.has_changed(key))?;
         let conflict = |text: &str| Err(ConfigError::Conflict(text.to_owned()));
         if self.heartbeat_interval >= self.session_timeout {
             return conflict("`heartbeat.interval.ms` must be less than `session.timeout.ms`");
@@ -316,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn each_group_protocol_refuses_the_keys_of_the_other() {
+    fn each_group_protocol_rejects_the_keys_of_the_other() {
         let read = |protocol, key, value| {
             let pairs = [("bootstrap.servers", "a:1"), ("group.protocol", protocol), (key, value)];
             ConsumerConfig::from_properties(pairs).map(|(config, _)| config)
@@ -328,14 +332,14 @@ mod tests {
         );
         assert!(read("classic", "session.timeout.ms", "45000").is_ok());
         for (protocol, key, value) in [
-            // The default values are refused as well: whoever sets them expects something of them.
+            // Default values are rejected too: a user who sets a key expects it to have an effect.
             ("consumer", "session.timeout.ms", "45000"),
             ("consumer", "heartbeat.interval.ms", "3000"),
             ("consumer", "partition.assignment.strategy", "range"),
             ("classic", "group.remote.assignor", "range"),
         ] {
-            let refused = read(protocol, key, value).expect_err("they exclude each other").to_string();
-            assert_eq!(refused, format!("`{key}` cannot be set with `group.protocol={protocol}`"));
+            let message = read(protocol, key, value).expect_err("they exclude each other").to_string();
+            assert_eq!(message, format!("`{key}` cannot be set with `group.protocol={protocol}`"));
         }
         assert!(matches!(read("streams", "group.id", "g"), Err(ConfigError::Invalid { .. })));
         let by_fields = ConsumerConfig::new("a:1").group_protocol(GroupProtocol::Consumer);

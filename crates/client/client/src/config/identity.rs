@@ -70,7 +70,7 @@ pub fn kerberos_file<'a>(name: &str, value: &'a str) -> Option<&'a str> {
     kerberos::option_file(if name.ends_with("sasl.kerberos.keytab") { "keyTab" } else { name }, value)
 }
 
-/// AWS's library needs this key, and it says nothing that the mechanism does not.
+/// True for the handler key that AWS's library requires. The mechanism already implies it, so it gets no warning.
 pub(super) fn is_aws_handler(key: &str, value: &str) -> bool {
     key == "sasl.client.callback.handler.class" && value.starts_with(AWS_PACKAGE)
 }

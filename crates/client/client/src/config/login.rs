@@ -1,4 +1,4 @@
-//! `Login`: who the client is, from the `sasl.*` keys.
+//! `Login`: the client's SASL mechanism and credentials, from the `sasl.*` keys.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,12 +16,12 @@ use super::{ClientConfig, Secret, identity};
 /// Kafka's class that writes unsigned tokens.
 const UNSECURED: &str =
     "org.apache.kafka.common.security.oauthbearer.internals.unsecured.OAuthBearerUnsecuredLoginCallbackHandler";
-/// Kafka's class that asks an identity provider.
+/// Kafka's class that requests tokens from an identity provider.
 const SECURED: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginCallbackHandler";
-/// Where tokens come from.
+/// The key of the token endpoint.
 const TOKENS: &str = "sasl.oauthbearer.token.endpoint.url";
 
-/// Who the client is.
+/// The client's SASL mechanism and credentials.
 pub(crate) struct Login {
     pub(crate) mechanism: Mechanism,
     pub(crate) credential: Credential,
@@ -64,7 +64,7 @@ impl Login {
         secret.generation().map(|generation| (secret.clone(), generation))
     }
 
-    /// The error says which key does not fit.
+    /// Builds the login from the configuration. An error names the invalid key.
     pub(super) fn of(config: &ClientConfig) -> Result<Login, String> {
         let name = config.sasl_mechanism.as_str();
         let mechanism = Mechanism::parse_for_client(name).ok_or_else(|| {

@@ -1,8 +1,8 @@
-//! Configuration: Kafka's keys, names and defaults, typed, and read from a map of texts.
+//! Typed client configuration with Kafka's keys and defaults. Build it with setters, or parse it from properties.
 //!
-//! Each struct is a table, declared once by `settings!`: a row gives the key, the field, its type and Kafka's default. The
-//! fields are public, and each has a setter of the same name. [`ClientConfig`] is what all clients share; the others carry it
-//! in their field `client`. A struct that is not `non_exhaustive` cannot gain a field, so further keys are in [`LoginConfig`].
+//! Each setting is a public field with a setter of the same name, and its documentation names the Kafka key.
+//! [`ClientConfig`] has the settings common to all clients, and the other structs contain it in their field `client`. A
+//! struct that is not `non_exhaustive` cannot gain a field, so further keys are in [`LoginConfig`].
 
 mod admin;
 mod assertion;
@@ -34,46 +34,46 @@ pub use share::{AcquireMode, ShareConsumerConfig};
 use std::fmt;
 use std::sync::LazyLock;
 
-/// A configuration that cannot work.
+/// The configuration is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
-    /// A key without which nothing can be done.
+    /// A required key is not set.
     #[error("`{0}` is not set")]
     Missing(&'static str),
-    /// A text that is no value of its key.
+    /// A value cannot be parsed.
     #[error("`{key}` cannot be `{value}`: expected {expected}")]
     Invalid {
         /// The key.
         key: String,
-        /// The text.
+        /// The rejected value.
         value: String,
-        /// What would have been right.
+        /// A description of the valid values.
         expected: String,
     },
-    /// Values that exclude each other.
+    /// Settings conflict, are out of range or cannot be loaded. The message names the keys.
     #[error("{0}")]
     Conflict(String),
-    /// Something that Kafka's clients can do and this one cannot.
+    /// The Java client supports this value, but this client does not.
     #[error("`{key}={value}` is not supported by this client")]
     Unsupported {
         /// The key.
         key: &'static str,
-        /// The text.
+        /// The rejected value.
         value: String,
     },
 }
 
-/// A key that was passed over.
+/// A property that `from_properties` ignored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyWarning {
-    /// No client has this key.
+    /// The key is unknown to this kind of client.
     Unknown {
         /// The key.
         key: String,
         /// The key that was probably meant.
         nearest: Option<String>,
     },
-    /// A key of Kafka's Java client that means nothing here.
+    /// A key of the Java client or librdkafka that has no effect in this client.
     WithoutEffect(String),
 }
 
@@ -89,7 +89,7 @@ impl fmt::Display for KeyWarning {
     }
 }
 
-/// Keys of Kafka's Java client that stand in many files and mean nothing in this one.
+/// Common keys of the Java client that have no effect in this client.
 const WITHOUT_EFFECT: &[&str] = &[
     "auto.include.jmx.reporter",
     "config.providers",
@@ -117,7 +117,7 @@ const KERBEROS_RENEWAL: [&str; 4] = [
     "sasl.kerberos.ticket.renew.window.factor",
 ];
 
-/// Prefixes of keys of Java's TLS and SASL; those that mean something here have rows.
+/// The prefixes of Java's TLS and SASL keys. The supported keys are declared in the settings tables.
 const WITHOUT_EFFECT_PREFIXES: &[&str] = &["ssl.", "sasl."];
 
 /// The keys that configure a producer, a consumer or an admin client, by their Java and librdkafka names.
@@ -135,15 +135,15 @@ pub fn is_known_key(key: &str) -> bool {
     known_keys().any(|known| known == key)
 }
 
-/// A table of settings that can be filled from texts.
+/// A table of settings that can be filled from properties.
 pub(crate) trait Table {
     /// Every key.
     fn keys(&self) -> Vec<&'static str>;
-    /// Sets the key; `false` where the table has none of this name.
+    /// Sets the key. Returns false if the table has no such key.
     fn set(&mut self, key: &str, value: &str) -> Result<bool, ConfigError>;
 }
 
-/// Fills a table from pairs of key and value; what it has no row for is named.
+/// Fills a table from properties, and returns a warning for each ignored key.
 pub(crate) fn fill<K: AsRef<str>, V: AsRef<str>>(
     table: &mut impl Table,
     pairs: impl IntoIterator<Item = (K, V)>,
@@ -185,7 +185,7 @@ macro_rules! settings {
         #[derive(Clone, Debug)]
         pub struct $name {
             $(
-                /// What all clients share.
+                /// The settings common to all clients.
                 pub $nested: $nested_type,
             )?
             $($(#[$field_doc])* #[doc = concat!("\n\nKey: `", $key, "`.")] pub $field: $type,)*
@@ -235,7 +235,7 @@ macro_rules! settings {
 }
 use settings;
 
-/// The value that a text stands for.
+/// Parses the value of a key.
 fn read<T: Setting>(key: &str, text: &str) -> Result<T, ConfigError> {
     T::parse(text).ok_or_else(|| ConfigError::Invalid {
         key: key.to_owned(),
@@ -281,7 +281,9 @@ mod tests {
         let default = format!("{:?}", T::default());
         let rows = JAVA.lines().skip(1).map(|line| line.split('\t').collect::<Vec<_>>());
         for row in rows.filter(|row| row[column] != ".") {
-            let (key, text, mut table) = (row[0], row[column], T::default());
+            let key = row[0];
+            let text = row[column];
+            let mut table = T::default();
             if !table.keys().contains(&key) {
                 assert!(matches!(warning(&table, key), KeyWarning::WithoutEffect(_)), "{key} is not known");
             } else if !matches!(text, "null" | "(required)") && !BUFFERS.contains(&key) {
@@ -299,13 +301,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_value_is_refused_with_the_key() {
-        let refused = |key, value| AdminConfig::from_properties([("bootstrap.servers", "a:1"), (key, value)]);
-        let error = refused("request.timeout.ms", "soon").expect_err("no number");
+    fn invalid_value_is_rejected_with_its_key() {
+        let parse = |key, value| AdminConfig::from_properties([("bootstrap.servers", "a:1"), (key, value)]);
+        let error = parse("request.timeout.ms", "soon").expect_err("no number");
         assert_eq!(error.to_string(), "`request.timeout.ms` cannot be `soon`: expected a number of milliseconds");
-        assert!(matches!(refused("security.protocol", "SASL_SSL"), Err(ConfigError::Conflict(_))));
-        assert!(matches!(refused("security.protocol", "TLS"), Err(ConfigError::Invalid { .. })));
-        assert!(refused("security.protocol", "plaintext").is_ok());
+        assert!(matches!(parse("security.protocol", "SASL_SSL"), Err(ConfigError::Conflict(_))));
+        assert!(matches!(parse("security.protocol", "TLS"), Err(ConfigError::Invalid { .. })));
+        assert!(parse("security.protocol", "plaintext").is_ok());
         assert!(matches!(
             AdminConfig::from_properties([("client.id", "x")]),
             Err(ConfigError::Missing("bootstrap.servers"))

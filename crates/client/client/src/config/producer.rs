@@ -7,15 +7,15 @@ use batch::{Codec, Compression};
 use super::setting::Setting;
 use super::{ClientConfig, ConfigError, KeyWarning, fill, settings};
 
-/// Whose acknowledgement a record needs. The numbers are Kafka's.
+/// The acknowledgements that the producer waits for (`acks`). The discriminants are Kafka's values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 #[repr(i16)]
 pub enum Acks {
-    /// Nobody's: records may be lost without notice.
+    /// `acks=0`: do not wait for the broker. Records may be lost without an error.
     None = 0,
-    /// The leader's.
+    /// `acks=1`: wait until the leader has appended the records.
     Leader = 1,
-    /// That of all replicas in sync.
+    /// `acks=all`: wait until all in-sync replicas have the records.
     #[default]
     All = -1,
 }
@@ -64,13 +64,14 @@ impl Setting for CompressionType {
     }
 }
 
-/// Who chooses the partition of a record that names none.
+/// How the producer chooses the partition of a record that has no explicit partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum Partitioner {
-    /// The key; records without one stay with a partition for a batch's worth of bytes, then go to another (KIP-480, KIP-794).
+    /// Hashes the key, like Java's default partitioner. Records without a key stick to one partition for about one
+    /// batch, then move to another (KIP-480, KIP-794).
     #[default]
     ByKey,
-    /// Nobody: the partitions that have a leader take turns, whatever the key is. Java's `RoundRobinPartitioner`.
+    /// Cycles through the partitions that have a leader, ignoring the key. Java's `RoundRobinPartitioner`.
     RoundRobin,
 }
 
@@ -86,80 +87,84 @@ impl Setting for Partitioner {
 }
 
 settings! {
-    /// How a [`Producer`](crate::Producer) works.
+    /// The settings of a [`Producer`](crate::Producer).
     pub struct ProducerConfig {
         nested client: ClientConfig = ClientConfig::default();
-        /// Whose acknowledgement a record needs.
+        /// The acknowledgements that the producer waits for.
         "acks" acks: Acks = Acks::All;
-        /// Are records written once and in order, whatever is tried again (KIP-98)? Needs `acks=all`.
+        /// Whether records are written once and in order despite retries (KIP-98). Requires `acks=all`.
         "enable.idempotence" idempotence: bool = true;
-        /// A name by which a producer that is started again continues; allows transactions.
+        /// Enables transactions. The id identifies the producer across restarts and fences its earlier instances.
         "transactional.id" transactional_id: Option<String> = None;
-        /// After so long the coordinator aborts a transaction that is left open.
+        /// The coordinator aborts a transaction that stays open for this long.
         "transaction.timeout.ms" transaction_timeout: Duration = Duration::from_mins(1);
-        /// Transactions that wait for somebody else's decision (KIP-939). Not supported: true is refused.
+        /// Two-phase commit with an external coordinator (KIP-939). Not supported: `true` is rejected.
         "transaction.two.phase.commit.enable" two_phase_commit: bool = false;
-        /// Bytes of a batch: it is sent when the next record would not fit.
+        /// The batch size in bytes. A batch is sent when the next record would not fit.
         "batch.size" batch_size: usize = 16 * 1024;
         /// How long a batch waits for more records.
         "linger.ms" linger: Duration = Duration::from_millis(5);
-        /// Bytes of records that may wait to be acknowledged; `send` waits beyond that.
+        /// The limit on the bytes of unacknowledged records. At the limit, `send` waits.
         "buffer.memory" buffer_memory: usize = 32 * 1024 * 1024;
-        /// How long `send` may wait for room or for the topic's metadata.
+        /// How long `send` may wait for buffer memory or for the topic's metadata.
         "max.block.ms" max_block: Duration = Duration::from_mins(1);
-        /// Longest request, and longest record before compression.
+        /// The maximum size in bytes of a request, and of a record before compression.
         "max.request.size" max_request_size: usize = 1024 * 1024;
-        /// Requests under way to one broker at the same time. With idempotence no more than 5.
+        /// The maximum number of requests in flight to one broker. With idempotence it must be at most 5.
         "max.in.flight.requests.per.connection" max_in_flight: usize = 5;
-        /// How long after `send` a record has succeeded or failed at the latest.
+        /// The maximum time from `send` until a record succeeds or fails, including retries.
         "delivery.timeout.ms" delivery_timeout: Duration = Duration::from_mins(2);
-        /// How often a batch is sent again; the delivery timeout ends it before.
+        /// The maximum number of retries of a batch. `delivery.timeout.ms` also limits them.
         "retries" retries: usize = i32::MAX as usize;
         /// How batches are compressed.
         "compression.type" compression: CompressionType = CompressionType::None;
         /// gzip's level, 1 to 9; −1 is gzip's own default.
         "compression.gzip.level" gzip_level: i32 = -1;
-        /// lz4's level; its encoder here has one only.
+        /// The lz4 level. It has no effect, because this client's encoder has only one level.
         "compression.lz4.level" lz4_level: i32 = 9;
         /// zstd's level, −131072 to 22.
         "compression.zstd.level" zstd_level: i32 = 3;
-        /// Who chooses the partition of a record that names none. Other classes of Java are refused: records would go elsewhere.
+        /// The partitioner for records without an explicit partition. Java classes other than `RoundRobinPartitioner`
+        /// are rejected, because ignoring one would send records to different partitions.
         "partitioner.class" partitioner: Partitioner = Partitioner::ByKey;
-        /// Is the partition of a record with a key chosen as if it had none?
+        /// Whether records with a key are partitioned as if they had none.
         "partitioner.ignore.keys" ignore_keys: bool = false;
-        /// Do records without a key go less often where more is waiting (KIP-794)?
+        /// Whether partitions with longer queues get fewer of the records without a key (KIP-794).
         "partitioner.adaptive.partitioning.enable" adaptive_partitioning: bool = true;
-        /// A broker that takes nothing for so long gets no records without a key; 0 turns it off.
+        /// A broker that accepts no request for this long gets no records without a key. 0 disables the check.
         "partitioner.availability.timeout.ms" availability_timeout: Duration = Duration::ZERO;
-        /// A topic that has not been written to for so long is forgotten.
+        /// The metadata of a topic is dropped after this long without a send to it.
         "metadata.max.idle.ms" metadata_max_idle: Duration = Duration::from_mins(5);
     }
 }
 
 impl ProducerConfig {
-    /// The defaults, for this cluster.
+    /// Creates the default configuration from bootstrap servers or a [`ClientConfig`].
     pub fn new(client: impl Into<ClientConfig>) -> ProducerConfig {
         ProducerConfig { client: client.into(), ..ProducerConfig::default() }
     }
 
-    /// From Kafka's keys and their texts, on top of the defaults; keys that are passed over are named. As in Kafka, `acks` other
-    /// than `all` turns idempotence off unless it is asked for.
+    /// Parses Kafka properties on top of the defaults and validates the result. Also returns a warning for each ignored
+    /// key.
+    ///
+    /// As in Java, `acks` other than `all` or `retries=0` disables idempotence, unless `enable.idempotence` or
+    /// `transactional.id` is set.
     pub fn from_properties<K: AsRef<str>, V: AsRef<str>>(
         pairs: impl IntoIterator<Item = (K, V)>,
     ) -> Result<(ProducerConfig, Vec<KeyWarning>), ConfigError> {
         let pairs: Vec<(K, V)> = pairs.into_iter().collect();
-        let asked_for = pairs.iter().any(|(key, _)| key.as_ref() == "enable.idempotence");
+        let is_explicit = pairs.iter().any(|(key, _)| key.as_ref() == "enable.idempotence");
         let mut config = ProducerConfig::default();
         let warnings = fill(&mut config, pairs)?;
         let fits = config.acks == Acks::All && config.retries > 0;
-        if !asked_for && config.transactional_id.is_none() && !fits {
+        if !is_explicit && config.transactional_id.is_none() && !fits {
             config.idempotence = false;
         }
         config.check()?;
         Ok((config, warnings))
     }
 
-    /// Refuses what cannot work, with Kafka's rules.
+    /// Validates the configuration by Kafka's rules.
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         self.client.check()?;
         let conflict = |text: &str| Err(ConfigError::Conflict(text.to_owned()));
@@ -201,7 +206,7 @@ impl ProducerConfig {
     }
 }
 
-/// So many batches of a producer a broker can put back into order.
+/// A broker keeps the sequence numbers of this many batches per producer and partition.
 const MAX_IN_FLIGHT_IDEMPOTENT: usize = 5;
 
 #[cfg(test)]
@@ -214,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn idempotence_follows_acks_unless_it_is_asked_for() {
+    fn idempotence_follows_acks_unless_it_is_set_explicitly() {
         assert!(properties(&[]).expect("valid").idempotence);
         assert!(!properties(&[("acks", "1")]).expect("valid").idempotence);
         assert!(properties(&[("acks", "1"), ("enable.idempotence", "true")]).is_err());
@@ -233,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn times_that_cannot_be_kept_are_refused() {
+    fn delivery_timeout_must_cover_linger_and_request_timeout() {
         assert!(properties(&[("delivery.timeout.ms", "1000")]).is_err());
         assert!(properties(&[("delivery.timeout.ms", "30005")]).is_ok());
     }

@@ -1,4 +1,4 @@
-//! TLS and SASL of a client, made ready once from its configuration.
+//! A client's TLS and SASL state, built once from its configuration.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use tls::{Choice, ClientKeys};
 use super::login::Login;
 use super::{ClientConfig, Secret};
 
-/// What a connection needs before anybody gets it.
+/// The TLS configuration and credentials that a connection needs before it can be used.
 #[derive(Debug, Default)]
 pub(crate) struct Security {
     pub(crate) tls: Option<Arc<rustls::ClientConfig>>,
@@ -18,7 +18,7 @@ pub(crate) struct Security {
 }
 
 impl Security {
-    /// Reads keys and files; the error says which key does not fit.
+    /// Reads the security settings and their files. An error names the invalid key.
     pub(crate) fn of(config: &ClientConfig) -> Result<Security, String> {
         let protocol = config.security_protocol;
         Ok(Security {

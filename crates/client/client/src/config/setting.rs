@@ -1,4 +1,4 @@
-//! How the text of a setting is read, type by type.
+//! Parsers for property values, by type.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,9 +10,9 @@ use super::LoginConfig;
 
 /// A type that a setting can have.
 pub(super) trait Setting: Sized {
-    /// What a text must be, for the message about one that is not.
+    /// Describes the valid values, for error messages.
     const EXPECTED: &str;
-    /// The value of a text.
+    /// Parses a property value.
     fn parse(text: &str) -> Option<Self>;
     /// Replaces the value of a field.
     fn assign(&mut self, value: Self) {
@@ -27,7 +27,7 @@ impl Setting for String {
     }
 }
 
-/// A text that is not shown: a password, a private key.
+/// A string that `Debug` output hides, such as a password or a private key.
 #[derive(Clone)]
 pub struct Secret {
     /// `None` if this exists only to store `login`.
@@ -136,7 +136,7 @@ impl From<&str> for Secret {
     }
 }
 
-/// The empty text is no secret.
+/// An empty value means unset.
 impl Setting for Option<Secret> {
     const EXPECTED: &str = "a string";
     fn parse(text: &str) -> Option<Option<Secret>> {
@@ -149,7 +149,7 @@ impl Setting for Option<Secret> {
     }
 }
 
-/// The empty text is no text.
+/// An empty value means unset.
 impl Setting for Option<String> {
     const EXPECTED: &str = "a string";
     fn parse(text: &str) -> Option<Option<String>> {

@@ -1,5 +1,5 @@
-//! Membership of a classic group: one task that joins, hears of the assignment, and sends heartbeats while the program works on
-//! its records.
+//! Membership in a classic group: one task joins, receives the assignment, and sends heartbeats while the application
+//! processes records.
 //!
 //! ```text
 //!            Join                       assignment
@@ -9,8 +9,8 @@
 //!    └──── left, fenced, or not polled for max.poll.interval.ms
 //! ```
 //!
-//! The task never joins by itself: partitions are given up while the program polls, and only then does the consumer say `Join`. In
-//! between the heartbeats go on, so that the coordinator waits (for `max.poll.interval.ms`, which is the rebalance timeout).
+//! The task never rejoins on its own. The consumer revokes partitions during a poll, and only then sends `Join`.
+//! Heartbeats continue meanwhile, so the coordinator waits for up to the rebalance timeout, `max.poll.interval.ms`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,22 +20,22 @@ use tokio::time::Instant;
 use types::{ErrorCode, TopicPartition};
 
 use super::assignor::PartitionCounts;
-use super::membership::{LEAVE_TIMEOUT, Membership, Notice, Order};
+use super::membership::{Command, LEAVE_TIMEOUT, Membership, Notice};
 use crate::classic_member::{ClassicMember, MemberError};
 use crate::cluster::Purpose;
 use crate::connection::RequestError;
 
-/// The task.
+/// The membership task of the classic protocol.
 pub(super) struct ClassicTask {
     pub(super) membership: Membership,
     pub(super) member: ClassicMember,
-    /// What this member had last, and since which generation: for the assignors' words.
+    /// The last assignment and its generation, for the assignors' user data.
     pub(super) last: (Vec<TopicPartition>, i32),
 }
 
-/// How a stay in the group ended.
-enum Stay {
-    Ordered(Order),
+/// Why the heartbeat loop ended.
+enum LoopExit {
+    Command(Command),
     Left,
 }
 
@@ -44,51 +44,52 @@ impl ClassicTask {
         let config = &membership.config;
         let mut member = membership.link().classic_member("consumer", config.session_timeout, config.max_poll_interval);
         // Commits read the identity. The task sends no heartbeat during a join, so one connection is enough.
-        (member.identity, member.heartbeats) = (membership.shared.member.clone(), Purpose::Coordination);
+        member.identity = membership.shared.member.clone();
+        member.heartbeats = Purpose::Coordination;
         ClassicTask { membership, member, last: (Vec::new(), -1) }
     }
 
     /// Runs until the consumer is dropped.
-    pub(super) async fn run(mut self, mut orders: mpsc::UnboundedReceiver<Order>) {
+    pub(super) async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
         let mut is_member = false;
         loop {
-            let order = if is_member {
-                match self.stay(&mut orders).await {
-                    Some(Stay::Ordered(order)) => order,
-                    Some(Stay::Left) => {
+            let command = if is_member {
+                match self.heartbeat_loop(&mut commands).await {
+                    Some(LoopExit::Command(command)) => command,
+                    Some(LoopExit::Left) => {
                         is_member = false;
                         continue;
                     }
                     None => return,
                 }
             } else {
-                match orders.recv().await {
-                    Some(order) => order,
+                match commands.recv().await {
+                    Some(command) => command,
                     None => return,
                 }
             };
-            let mut next = Some(order);
-            while let Some(order) = next.take() {
-                match order {
-                    Order::Leave(done) => {
+            let mut next = Some(command);
+            while let Some(command) = next.take() {
+                match command {
+                    Command::Leave(done) => {
                         self.leave("the consumer is being closed").await;
                         is_member = false;
-                        // Who asked and has stopped waiting does not need the answer.
+                        // The caller may have stopped waiting.
                         let _ = done.send(());
                     }
-                    // It was the leader of the group that assigned: the coordinator need not know.
-                    Order::Settled(_) => {}
-                    Order::Join(mut wish) => {
+                    // The classic protocol does not acknowledge assignments.
+                    Command::Settled(_) => {}
+                    Command::Join(mut spec) => {
                         if !is_member {
-                            // It was ordered before the consumer heard that it has lost everything.
-                            wish.owned.clear();
+                            // The consumer may have sent this before it learned that it lost its partitions.
+                            spec.owned.clear();
                         }
                         tokio::select! {
                             biased;
-                            joined = self.join(wish) => is_member = joined,
-                            // A newer wish takes the place of this one; to leave need not wait for the others.
-                            order = orders.recv() => match order {
-                                Some(order) => next = Some(order),
+                            joined = self.join(spec) => is_member = joined,
+                            // A newer command cancels this join, so leaving does not wait for the other members.
+                            command = commands.recv() => match command {
+                                Some(command) => next = Some(command),
                                 None => return,
                             },
                         }
@@ -98,49 +99,50 @@ impl ClassicTask {
         }
     }
 
-    /// Sends heartbeats until there is something else to do; `None` where the consumer was dropped.
-    async fn stay(&mut self, orders: &mut mpsc::UnboundedReceiver<Order>) -> Option<Stay> {
-        let mut told = false;
-        // The first one goes out at once: a coordinator that keeps its answer back can say at any moment that the group changes.
+    /// Sends heartbeats until a command arrives or the membership ends. Returns `None` if the consumer was dropped.
+    async fn heartbeat_loop(&mut self, commands: &mut mpsc::UnboundedReceiver<Command>) -> Option<LoopExit> {
+        let mut notified = false;
+        // Send the first heartbeat at once: a coordinator that delays its response can then report a rebalance
+        // immediately.
         let mut next = Instant::now();
         loop {
             tokio::select! {
                 biased;
-                order = orders.recv() => return order.map(Stay::Ordered),
+                command = commands.recv() => return command.map(LoopExit::Command),
                 () = tokio::time::sleep_until(next) => {}
             }
-            if self.membership.is_neglected() {
+            if self.membership.poll_interval_exceeded() {
                 self.leave("the consumer was not polled within max.poll.interval.ms").await;
                 self.membership
-                    .tell(Notice::Lost("the consumer was not polled within `max.poll.interval.ms`".to_owned()));
-                return Some(Stay::Left);
+                    .notify(Notice::Lost("the consumer was not polled within `max.poll.interval.ms`".to_owned()));
+                return Some(LoopExit::Left);
             }
             next = Instant::now() + self.membership.config.heartbeat_interval;
             let result = tokio::select! {
                 biased;
-                order = orders.recv() => return order.map(Stay::Ordered),
+                command = commands.recv() => return command.map(LoopExit::Command),
                 result = self.member.heartbeat() => result,
             };
             match result {
                 Ok(()) => {}
                 Err(MemberError::Rebalance) => {
-                    if !std::mem::replace(&mut told, true) {
-                        self.membership.tell(Notice::Rebalance);
+                    if !std::mem::replace(&mut notified, true) {
+                        self.membership.notify(Notice::Rebalance);
                     }
                 }
                 Err(MemberError::Lost(code)) => {
                     self.forget_membership(false);
-                    self.membership.tell(Notice::Lost(code.to_string()));
-                    return Some(Stay::Left);
+                    self.membership.notify(Notice::Lost(code.to_string()));
+                    return Some(LoopExit::Left);
                 }
                 Err(MemberError::Rejected(
                     code @ (ErrorCode::FencedInstanceId | ErrorCode::GroupAuthorizationFailed),
                 )) => {
                     self.forget_membership(true);
-                    self.membership.tell(Notice::Failed(self.membership.refused(code, None)));
-                    return Some(Stay::Left);
+                    self.membership.notify(Notice::Failed(self.membership.group_error(code, None)));
+                    return Some(LoopExit::Left);
                 }
-                // The coordinator has moved, loads, or cannot be reached: it is found again and asked soon.
+                // The coordinator has moved, is loading or is unreachable. Rediscover it and retry soon.
                 Err(error) => {
                     if matches!(error, MemberError::Rejected(_)) {
                         self.membership.forget_coordinator();
@@ -152,14 +154,14 @@ impl ClassicTask {
         }
     }
 
-    /// Is no member any more; `id_too`: the coordinator does not know the id either.
-    pub(super) fn forget_membership(&mut self, id_too: bool) {
-        self.member.reset(id_too);
-        *self.membership.shared.divided.lock() = None;
+    /// Clears the membership state, and the member id too if `reset_id` is set.
+    pub(super) fn forget_membership(&mut self, reset_id: bool) {
+        self.member.reset(reset_id);
+        *self.membership.shared.leader_counts.lock() = None;
         self.last.0.clear();
     }
 
-    /// Leaves the group, if it is a member that others should not wait for. A static one keeps its place (KIP-345).
+    /// Leaves the group. A static member sends no LeaveGroup, so that it keeps its assignment (KIP-345).
     async fn leave(&mut self, reason: &str) {
         let is_dynamic = self.membership.config.group_instance_id.is_none();
         if is_dynamic {
@@ -168,7 +170,7 @@ impl ClassicTask {
         self.forget_membership(is_dynamic);
     }
 
-    /// The partition counts of topics, as fresh as need be for those that are not known.
+    /// Returns the partition counts of the topics, refreshing the metadata if a topic is unknown.
     pub(super) async fn counts(&self, topics: &[Arc<str>]) -> Result<PartitionCounts, RequestError> {
         let deadline = Instant::now() + self.membership.cluster.config().request_timeout;
         self.membership.cluster.want_topics(topics, Some(self.membership.cluster.config().metadata_max_age * 2));
@@ -176,6 +178,7 @@ impl ClassicTask {
         if topics.iter().any(|topic| metadata.topic(topic).is_none()) {
             metadata = self.membership.cluster.metadata_after(metadata.version, deadline).await?;
         }
+
         let mut counts = BTreeMap::new();
         for topic in topics {
             if let Some(info) = metadata.topic(topic).filter(|info| info.error == ErrorCode::None) {

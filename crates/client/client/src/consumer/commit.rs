@@ -1,4 +1,4 @@
-//! Offsets of the group: committed, and looked up.
+//! Commits and fetches the group's offsets (OffsetCommit and OffsetFetch).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::group::{CommittedOffset, ConsumerGroupMetadata, commit_parts};
 
 /// The last versions of both requests that name topics; later ones use ids.
 const NAMES_UNTIL: i16 = 9;
-/// The first version of OffsetFetch that can ask for settled offsets only, and the first for several groups.
+/// The first OffsetFetch versions with `require_stable` and with several groups.
 const STABLE_SINCE: i16 = 7;
 const GROUPS_SINCE: i16 = 8;
 
@@ -33,45 +33,46 @@ pub(super) type TopicIds = BTreeMap<TopicPartition, Uuid>;
 #[derive(Clone, Debug)]
 pub(super) struct Committer {
     pub(super) cluster: Cluster,
-    /// Who the consumer is in its group at this moment.
+    /// The member's current id and generation.
     pub(super) member: Arc<Mutex<ConsumerGroupMetadata>>,
     pub(super) departures: Arc<AtomicI32>,
     pub(super) protocol: GroupProtocol,
 }
 
-/// A topic that is missing may have been created a moment ago on another broker: so often it is tried. Members of a group wait for
-/// the commits of those who give partitions up, so that one for a topic that was deleted must not take its whole time.
+/// The number of attempts for an unknown topic, which may just have been created on another broker. It is low because a
+/// rebalance waits for the commits of revoked partitions, and a deleted topic must not use up the timeout.
 const MISSING_TOPIC_ATTEMPTS: u32 = 4;
 
-/// How an attempt ended that was no success.
+/// Why an attempt failed.
 enum Failed {
-    Again(String),
+    Retriable(String),
     /// The broker does not know a topic.
     Missing(ErrorCode),
-    Lasting(CommitError),
+    Fatal(CommitError),
 }
 
-/// How long something is tried.
-struct Patience {
+/// The retry state of one operation.
+struct Retries {
     timeout: Duration,
     deadline: Instant,
     failures: u32,
 }
 
-impl Patience {
-    fn new(timeout: Duration) -> Patience {
-        Patience { timeout, deadline: Instant::now() + timeout, failures: 0 }
+impl Retries {
+    fn new(timeout: Duration) -> Retries {
+        Retries { timeout, deadline: Instant::now() + timeout, failures: 0 }
     }
 
-    /// Waits before the next attempt; an error where there is none.
+    /// Waits for the retry backoff, or returns an error if no attempt is left.
     async fn pause(&mut self, cluster: &Cluster, failed: Failed) -> Result<(), CommitError> {
         self.failures += 1;
         let last = match failed {
-            Failed::Lasting(error) => return Err(error),
+            Failed::Fatal(error) => return Err(error),
             Failed::Missing(code) if self.failures >= MISSING_TOPIC_ATTEMPTS => return Err(CommitError::Refused(code)),
             Failed::Missing(code) => code.to_string(),
-            Failed::Again(last) => last,
+            Failed::Retriable(last) => last,
         };
+
         let next = Instant::now() + cluster.retry_pause(self.failures);
         if next >= self.deadline {
             return Err(CommitError::TimedOut { after: self.timeout, last });
@@ -82,8 +83,8 @@ impl Patience {
 }
 
 impl Committer {
-    /// A number that changes whenever the member's partitions may have been another's; `None` for who is no member. In the consumer
-    /// protocol a member keeps them from epoch to epoch.
+    /// A number that changes whenever another member may have owned this member's partitions, or `None` for a
+    /// non-member. In the consumer protocol, a member keeps its partitions across epochs.
     pub(super) fn tenure(&self) -> Option<i32> {
         let member = self.member.lock();
         (member.generation_id >= 0).then(|| match self.protocol {
@@ -92,16 +93,17 @@ impl Committer {
         })
     }
 
-    /// Commits, within this time. Only what may pass by itself is tried again. `tenure` is that in which it was asked for.
+    /// Commits the offsets, retrying retriable errors until the timeout. `tenure` is the value of [`Self::tenure`] when
+    /// the commit was requested.
     pub(super) async fn commit(
         &self,
         (offsets, ids): (&Offsets, &TopicIds),
         tenure: Option<i32>,
         timeout: Duration,
     ) -> Result<(), CommitError> {
-        let mut patience = Patience::new(timeout);
+        let mut retries = Retries::new(timeout);
         while !offsets.is_empty() {
-            // Who has joined again meanwhile may have got other partitions, and must not speak for those who have these now.
+            // A member that has rejoined may have other partitions now, and must not overwrite the new owners' offsets.
             let was_member = tenure.is_some() || self.departures.load(Ordering::SeqCst) > 0;
             if was_member && self.tenure() != tenure {
                 return Err(CommitError::Fenced(match self.protocol {
@@ -109,25 +111,25 @@ impl Committer {
                     GroupProtocol::Consumer => ErrorCode::StaleMemberEpoch,
                 }));
             }
-            match self.commit_once(offsets, ids, patience.deadline).await {
+            match self.commit_once(offsets, ids, retries.deadline).await {
                 Ok(()) => break,
-                Err(failed) => patience.pause(&self.cluster, failed).await?,
+                Err(failed) => retries.pause(&self.cluster, failed).await?,
             }
         }
         Ok(())
     }
 
-    /// The committed offsets of these partitions; those without one are missing.
+    /// Fetches the committed offsets. Partitions without one are omitted.
     pub(super) async fn committed(
         &self,
         partitions: &[TopicPartition],
         timeout: Duration,
     ) -> Result<Offsets, CommitError> {
-        let mut patience = Patience::new(timeout);
+        let mut retries = Retries::new(timeout);
         loop {
-            match self.fetch_once(partitions, patience.deadline).await {
+            match self.fetch_once(partitions, retries.deadline).await {
                 Ok(offsets) => return Ok(offsets),
-                Err(failed) => patience.pause(&self.cluster, failed).await?,
+                Err(failed) => retries.pause(&self.cluster, failed).await?,
             }
         }
     }
@@ -140,17 +142,17 @@ impl Committer {
         };
         connected.await.map_err(|error: NoCoordinator| match error {
             Ok(error) => self.request_failed(group, error),
-            Err((code, _)) if code.is_retriable() => Failed::Again(code.to_string()),
-            Err((code, _)) => Failed::Lasting(CommitError::Refused(code)),
+            Err((code, _)) if code.is_retriable() => Failed::Retriable(code.to_string()),
+            Err((code, _)) => Failed::Fatal(CommitError::Refused(code)),
         })
     }
 
     fn request_failed(&self, group: &str, error: RequestError) -> Failed {
         if !error.is_retriable() {
-            return Failed::Lasting(error.into());
+            return Failed::Fatal(error.into());
         }
         self.cluster.forget_coordinator(CoordinatorKind::Group, group);
-        Failed::Again(error.to_string())
+        Failed::Retriable(error.to_string())
     }
 
     async fn commit_once(&self, offsets: &Offsets, ids: &TopicIds, deadline: Instant) -> Result<(), Failed> {
@@ -179,19 +181,20 @@ impl Committer {
             topics,
             ..OffsetCommitRequest::default()
         };
-        let asked = async {
+
+        let exchange = async {
             let version = connection.version::<OffsetCommitRequest>(at_most)?;
             connection.ask_version(version, &request, self.cluster.config().request_timeout).await
         };
-        let answer = asked.await.map_err(|error| self.request_failed(&member.group_id, error))?;
-        let codes = answer.topics.iter().flat_map(|topic| &topic.partitions).map(|it| it.error_code);
+        let response = exchange.await.map_err(|error| self.request_failed(&member.group_id, error))?;
+        let codes = response.topics.iter().flat_map(|topic| &topic.partitions).map(|it| it.error_code);
         for code in codes.map(ErrorCode::from_code) {
-            self.judge(&member.group_id, code)?;
+            self.check_code(&member.group_id, code)?;
         }
         Ok(())
     }
 
-    fn judge(&self, group: &str, code: ErrorCode) -> Result<(), Failed> {
+    fn check_code(&self, group: &str, code: ErrorCode) -> Result<(), Failed> {
         use ErrorCode::{
             CoordinatorLoadInProgress, CoordinatorNotAvailable, FencedInstanceId, IllegalGeneration, NotCoordinator,
             RebalanceInProgress, RequestTimedOut, StaleMemberEpoch, UnknownMemberId, UnknownTopicOrPartition,
@@ -201,17 +204,17 @@ impl Committer {
             ErrorCode::None => Ok(()),
             NotCoordinator | CoordinatorNotAvailable | RequestTimedOut => {
                 self.cluster.forget_coordinator(CoordinatorKind::Group, group);
-                Err(Failed::Again(code.to_string()))
+                Err(Failed::Retriable(code.to_string()))
             }
-            CoordinatorLoadInProgress | UnstableOffsetCommit => Err(Failed::Again(code.to_string())),
+            CoordinatorLoadInProgress | UnstableOffsetCommit => Err(Failed::Retriable(code.to_string())),
             UnknownTopicOrPartition | ErrorCode::UnknownTopicId => Err(Failed::Missing(UnknownTopicOrPartition)),
-            // The next attempt says the epoch that a heartbeat has told meanwhile, or will tell soon.
-            StaleMemberEpoch if self.member.lock().generation_id >= 0 => Err(Failed::Again(code.to_string())),
-            RebalanceInProgress => Err(Failed::Lasting(CommitError::Rebalancing)),
+            // The retry uses the new epoch, which a heartbeat has returned or will return soon.
+            StaleMemberEpoch if self.member.lock().generation_id >= 0 => Err(Failed::Retriable(code.to_string())),
+            RebalanceInProgress => Err(Failed::Fatal(CommitError::Rebalancing)),
             UnknownMemberId | IllegalGeneration | FencedInstanceId | StaleMemberEpoch => {
-                Err(Failed::Lasting(CommitError::Fenced(code)))
+                Err(Failed::Fatal(CommitError::Fenced(code)))
             }
-            code => Err(Failed::Lasting(CommitError::Refused(code))),
+            code => Err(Failed::Fatal(CommitError::Refused(code))),
         }
     }
 
@@ -219,21 +222,24 @@ impl Committer {
         let member = self.member.lock().clone();
         let group = &member.group_id;
         let connection = self.coordinator(group, deadline).await?;
-        // A coordinator that assigns answers its members only in their present epoch: what others commit may still change.
-        let asks_as_member = self.protocol == GroupProtocol::Consumer && member.generation_id >= 0;
-        let asked = async {
+        // In the consumer protocol, the coordinator requires the member's current epoch, because other members' commits
+        // may still change the offsets.
+        let as_member = self.protocol == GroupProtocol::Consumer && member.generation_id >= 0;
+        let exchange = async {
             let version = connection.version::<OffsetFetchRequest>(NAMES_UNTIL)?;
-            let request = fetch_request(&member, asks_as_member, partitions, version);
+            let request = fetch_request(&member, as_member, partitions, version);
             connection.ask_version(version, &request, self.cluster.config().request_timeout).await
         };
-        let answer = asked.await.map_err(|error| self.request_failed(group, error))?;
-        let (codes, offsets) = read_offsets(&answer);
+
+        let response = exchange.await.map_err(|error| self.request_failed(group, error))?;
+        let (codes, offsets) = read_offsets(&response);
         for code in codes {
-            // The group has gone on without this member. The next heartbeat tells, and then it asks as anybody.
-            if asks_as_member && code == ErrorCode::UnknownMemberId {
-                return Err(Failed::Again(code.to_string()));
+            // The group has removed this member. After the next heartbeat detects that, the retry is sent as a
+            // non-member.
+            if as_member && code == ErrorCode::UnknownMemberId {
+                return Err(Failed::Retriable(code.to_string()));
             }
-            self.judge(group, code)?;
+            self.check_code(group, code)?;
         }
         Ok(offsets)
     }
@@ -257,7 +263,7 @@ fn commit_topics(offsets: &[(&TopicPartition, &CommittedOffset)], ids: &TopicIds
 
 fn fetch_request(
     member: &ConsumerGroupMetadata,
-    asks_as_member: bool,
+    as_member: bool,
     partitions: &[TopicPartition],
     version: i16,
 ) -> OffsetFetchRequest {
@@ -265,7 +271,8 @@ fn fetch_request(
     for partition in partitions {
         topics.entry(Str::from(&partition.topic)).or_default().push(partition.partition);
     }
-    // Offsets of an open transaction may still be taken back: whoever begins to read waits for its end.
+
+    // Offsets of an open transaction may still be aborted, so wait until it ends.
     let require_stable = version >= STABLE_SINCE;
     if version >= GROUPS_SINCE {
         let topics = topics.into_iter().map(|(name, partition_indexes)| GroupTopic {
@@ -273,14 +280,16 @@ fn fetch_request(
             partition_indexes,
             ..GroupTopic::default()
         });
+
         let mut group =
             Group { group_id: (&member.group_id).into(), topics: Some(topics.collect()), ..Group::default() };
-        if asks_as_member {
+        if as_member {
             group.member_id = Some((&member.member_id).into());
             group.member_epoch = member.generation_id;
         }
         return OffsetFetchRequest { groups: vec![group], require_stable, ..OffsetFetchRequest::default() };
     }
+
     let topics = topics.into_iter().map(|(name, partition_indexes)| OffsetFetchRequestTopic {
         name,
         partition_indexes,
@@ -294,9 +303,9 @@ fn fetch_request(
     }
 }
 
-/// Every code in an answer, and the offsets.
-fn read_offsets(answer: &OffsetFetchResponse) -> (Vec<ErrorCode>, Offsets) {
-    let mut codes = vec![ErrorCode::from_code(answer.error_code)];
+/// Returns all error codes of a response, and its offsets.
+fn read_offsets(response: &OffsetFetchResponse) -> (Vec<ErrorCode>, Offsets) {
+    let mut codes = vec![ErrorCode::from_code(response.error_code)];
     let mut offsets = Offsets::new();
     let mut add = |topic: &Str, partition, code, offset, epoch: i32, metadata: Option<&Str>| {
         codes.push(ErrorCode::from_code(code));
@@ -309,19 +318,23 @@ fn read_offsets(answer: &OffsetFetchResponse) -> (Vec<ErrorCode>, Offsets) {
             offsets.insert(TopicPartition::new(topic.as_str(), partition), committed);
         }
     };
-    for topic in &answer.topics {
+
+    for topic in &response.topics {
         for it in &topic.partitions {
-            let (offset, epoch) = (it.committed_offset, it.committed_leader_epoch);
+            let offset = it.committed_offset;
+            let epoch = it.committed_leader_epoch;
             add(&topic.name, it.partition_index, it.error_code, offset, epoch, it.metadata.as_ref());
         }
     }
-    for topic in answer.groups.iter().flat_map(|group| &group.topics) {
+
+    for topic in response.groups.iter().flat_map(|group| &group.topics) {
         for it in &topic.partitions {
-            let (offset, epoch) = (it.committed_offset, it.committed_leader_epoch);
+            let offset = it.committed_offset;
+            let epoch = it.committed_leader_epoch;
             add(&topic.name, it.partition_index, it.error_code, offset, epoch, it.metadata.as_ref());
         }
     }
-    codes.extend(answer.groups.iter().map(|group| ErrorCode::from_code(group.error_code)));
+    codes.extend(response.groups.iter().map(|group| ErrorCode::from_code(group.error_code)));
     (codes, offsets)
 }
 
@@ -332,16 +345,16 @@ mod tests {
     use crate::connection::ServerKind;
 
     #[tokio::test]
-    async fn a_commit_is_not_made_in_the_name_of_who_has_joined_again_since() {
+    async fn commit_requested_before_a_rejoin_is_fenced() {
         let config = ClientConfig::new("127.0.0.1:1");
         for protocol in [GroupProtocol::Classic, GroupProtocol::Consumer] {
             let cluster = Cluster::new(&config, &config.bootstrap_servers, ServerKind::Broker, false);
             let member =
                 Arc::new(Mutex::new(ConsumerGroupMetadata { generation_id: 3, ..ConsumerGroupMetadata::new("g") }));
             let committer = Committer { cluster, member, departures: Arc::default(), protocol };
-            let (offsets, tenure) =
-                (Offsets::from([(TopicPartition::new("t", 0), CommittedOffset::new(7))]), committer.tenure());
-            // Nobody is there to ask, so that one in time fails in another way.
+            let offsets = Offsets::from([(TopicPartition::new("t", 0), CommittedOffset::new(7))]);
+            let tenure = committer.tenure();
+            // There is no broker, so a commit that is not fenced fails with another error.
             let is_fenced = async || {
                 matches!(
                     committer.commit((&offsets, &TopicIds::new()), tenure, Duration::ZERO).await,
@@ -353,8 +366,8 @@ mod tests {
             assert_eq!(is_fenced().await, protocol == GroupProtocol::Classic);
             committer.departures.fetch_add(1, Ordering::SeqCst);
             assert!(is_fenced().await);
-            let asked_while_fenced = committer.commit((&offsets, &TopicIds::new()), None, Duration::ZERO).await;
-            assert!(matches!(asked_while_fenced, Err(CommitError::Fenced(_))));
+            let requested_while_fenced = committer.commit((&offsets, &TopicIds::new()), None, Duration::ZERO).await;
+            assert!(matches!(requested_while_fenced, Err(CommitError::Fenced(_))));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Commits one after the other, in the order in which they were asked for: a later one must not be overwritten by an earlier one.
+//! The commit queue. Commits run one at a time, in order, so that an earlier one never overwrites a later one.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::commit::{Committer, Offsets, TopicIds};
 use super::error::CommitError;
 
-/// Commits that may wait for those before them.
+/// The maximum number of queued commits.
 const MAX_WAITING: usize = 1_000;
 
 #[derive(Debug)]
@@ -21,7 +21,7 @@ struct Job {
     done: oneshot::Sender<Result<(), CommitError>>,
 }
 
-/// The queue of commits. Its task ends with it.
+/// The queue of commits. Dropping it ends its task once the queue is empty.
 #[derive(Debug)]
 pub(super) struct Commits(mpsc::Sender<Job>);
 
@@ -30,14 +30,14 @@ impl Commits {
         let (sender, mut jobs) = mpsc::channel::<Job>(MAX_WAITING);
         tokio::spawn(async move {
             while let Some(Job { offsets, ids, tenure, timeout, done }) = jobs.recv().await {
-                // Who asked may have stopped waiting.
+                // The caller may have stopped waiting.
                 let _ = done.send(committer.commit((&offsets, &ids), tenure, timeout).await);
             }
         });
         Commits(sender)
     }
 
-    /// Puts a commit into the queue, for the tenure of now.
+    /// Queues a commit. `tenure` is the current value of `Committer::tenure`.
     pub(super) fn push(
         &self,
         offsets: Offsets,
@@ -55,7 +55,7 @@ impl Commits {
     }
 }
 
-/// A commit under way. Dropping it changes nothing for the commit.
+/// A commit in progress. Await it for the result. Dropping it does not cancel the commit.
 #[derive(Debug)]
 pub struct PendingCommit(oneshot::Receiver<Result<(), CommitError>>);
 

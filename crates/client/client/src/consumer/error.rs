@@ -1,4 +1,4 @@
-//! Why a consumer cannot go on, or could not do what it was asked.
+//! The errors of the consumer.
 
 use std::time::Duration;
 
@@ -7,27 +7,29 @@ use types::{ErrorCode, Offset, TopicPartition};
 use crate::admin::AdminError;
 use crate::connection::RequestError;
 
-/// Something a consumer was to do failed. Polling may go on unless [`ConsumerError::is_fatal`] says otherwise.
+/// A consumer operation failed. Polling can continue unless [`ConsumerError::is_fatal`] is true.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConsumerError {
-    /// The call does not fit how the consumer is used.
+    /// An argument is invalid, or the call is not allowed in the consumer's state, such as a poll without a
+    /// subscription.
     #[error("{0}")]
     WrongUse(String),
-    /// `auto.offset.reset` is none, and nothing says where to begin.
+    /// The partition has no committed offset and `auto.offset.reset` is `none`. Seek to a start offset.
     #[error("{partition} has no committed offset and `auto.offset.reset` is none: seek to a start offset")]
     NoOffset {
         /// The partition.
         partition: TopicPartition,
     },
-    /// `auto.offset.reset` is none, and the offset is not in the log any more, or not yet.
+    /// The position is outside the log and `auto.offset.reset` is `none`. Seek to a valid offset.
     #[error("offset {offset} is out of range for {partition}, and `auto.offset.reset` is none: seek to a valid offset")]
     OffsetOutOfRange {
         /// The partition.
         partition: TopicPartition,
-        /// The offset that was asked for.
+        /// The requested offset.
         offset: Offset,
     },
-    /// `auto.offset.reset` is none, and a new leader does not have all records that were read (KIP-320).
+    /// A new leader lacks records that were already consumed (KIP-320), and `auto.offset.reset` is `none`. Seek to a
+    /// valid offset. Java's `LogTruncationException`.
     #[error(
         "{partition} was truncated: the consumer read up to offset {position}, but the leader's log diverges {}; seek \
          to a valid offset",
@@ -38,15 +40,15 @@ pub enum ConsumerError {
         partition: TopicPartition,
         /// The offset of the next record that would have been read.
         position: Offset,
-        /// Where the leader's log parts from what was read; `None` where it does not say.
+        /// The offset at which the leader's log diverges, if the leader reported it.
         end: Option<Offset>,
     },
-    /// A batch is damaged. Seeking beyond it goes on.
+    /// A record batch is corrupt. Seek past it to continue.
     #[error("the batch of {partition} at offset {offset} is corrupt: {reason}")]
     Corrupt {
         /// The partition.
         partition: TopicPartition,
-        /// Where the batch begins.
+        /// The offset at which reading failed.
         offset: Offset,
         /// What is wrong with it.
         reason: String,
@@ -56,7 +58,7 @@ pub enum ConsumerError {
     Partition {
         /// The partition.
         partition: TopicPartition,
-        /// Kafka's code.
+        /// The Kafka error code.
         code: ErrorCode,
     },
     /// A topic cannot be subscribed to.
@@ -64,40 +66,40 @@ pub enum ConsumerError {
     Topic {
         /// The topic.
         topic: String,
-        /// Kafka's code.
+        /// The Kafka error code.
         code: ErrorCode,
     },
-    /// The group does not take this member.
-    #[error("the coordinator of group {group} returned an error: {code}{}", words(message.as_deref()))]
+    /// The coordinator rejected this member. The error is fatal.
+    #[error("the coordinator of group {group} returned an error: {code}{}", message_suffix(message.as_deref()))]
     Group {
         /// The group.
         group: String,
-        /// Kafka's code.
+        /// The Kafka error code.
         code: ErrorCode,
-        /// The coordinator's words, where it gave some.
+        /// The coordinator's error message, if any.
         message: Option<String>,
     },
     /// Offsets were not committed.
     #[error(transparent)]
     Commit(#[from] CommitError),
-    /// A question to the cluster failed.
+    /// An offset lookup or another admin request failed.
     #[error(transparent)]
     Admin(#[from] AdminError),
-    /// A request has no answer.
+    /// A request got no response.
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// The time for the call is over.
+    /// The call timed out.
     #[error("{call} timed out after {after:?}")]
     TimedOut {
-        /// The call.
+        /// The name of the method.
         call: &'static str,
-        /// The time it had.
+        /// The timeout that expired.
         after: Duration,
     },
 }
 
 impl ConsumerError {
-    /// Kafka's code, where there is one.
+    /// Returns the Kafka error code, if there is one.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             ConsumerError::Partition { code, .. }
@@ -115,7 +117,7 @@ impl ConsumerError {
         }
     }
 
-    /// The partition that it is about, where it is about one.
+    /// Returns the partition that the error concerns, if any.
     pub fn partition(&self) -> Option<&TopicPartition> {
         match self {
             ConsumerError::NoOffset { partition }
@@ -127,52 +129,52 @@ impl ConsumerError {
         }
     }
 
-    /// Is the consumer of no more use as a member of its group?
+    /// Returns true if the coordinator has rejected this member, so that further polls fail too.
     pub fn is_fatal(&self) -> bool {
         matches!(self, ConsumerError::Group { .. })
     }
 }
 
-fn words(message: Option<&str>) -> String {
+fn message_suffix(message: Option<&str>) -> String {
     message.map(|message| format!(" ({message})")).unwrap_or_default()
 }
 
 /// Offsets were not committed, or it is not known whether they were.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CommitError {
-    /// The consumer has no group.
+    /// `group.id` is not set.
     #[error("committing offsets requires a group: set `group.id`")]
     NoGroup,
-    /// The group has gone on without this member: its partitions belong to others now.
+    /// The group has removed this member or reassigned its partitions. Java's `CommitFailedException`.
     #[error(
         "the group has reassigned the partitions to other members ({0}): poll more often, raise \
          `max.poll.interval.ms` or lower `max.poll.records`"
     )]
     Fenced(ErrorCode),
-    /// The group is dividing its partitions anew: poll, then commit what is still this member's.
+    /// The group is rebalancing. Poll, then commit the partitions that are still assigned.
     #[error("the group is rebalancing: poll, then commit again")]
     Rebalancing,
-    /// The coordinator refused.
+    /// The coordinator rejected the commit with this error code.
     #[error("the coordinator rejected the commit: {0}")]
     Refused(ErrorCode),
-    /// The request has no answer.
+    /// The request got no response.
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// The time for the commit is over.
+    /// The commit did not succeed within `default.api.timeout.ms`, or too many commits are already pending.
     #[error("the commit timed out after {after:?}: {last}")]
     TimedOut {
-        /// The time it had.
+        /// The timeout that expired.
         after: Duration,
-        /// What the last attempt failed with.
+        /// The error of the last attempt.
         last: String,
     },
-    /// The consumer was dropped before.
+    /// The consumer was dropped before the commit completed.
     #[error("the consumer was dropped before the commit completed")]
     Dropped,
 }
 
 impl CommitError {
-    /// Kafka's code, where there is one.
+    /// Returns the Kafka error code, if there is one.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             CommitError::Fenced(code) | CommitError::Refused(code) => Some(*code),

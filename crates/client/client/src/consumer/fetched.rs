@@ -1,8 +1,7 @@
-//! What one fetch brought of one partition: batches, from which records are taken one after the other, as the isolation level
-//! allows.
+//! The fetched batches of one partition, decoded record by record and filtered by the isolation level.
 //!
-//! With `read_committed` the broker sends no further than the last stable offset and names the aborted transactions with the
-//! offset at which each begins. From there on the producer's transactional batches are passed over, up to its abort marker.
+//! With `read_committed`, the broker returns data up to the last stable offset and lists the aborted transactions with
+//! their first offsets. From such an offset, the producer's transactional batches are skipped up to its abort marker.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -14,21 +13,21 @@ use super::error::ConsumerError;
 use super::records::{ConsumerRecord, TimestampType, header};
 use crate::IsolationLevel;
 
-/// The records that a fetch has brought.
+/// One partition's records from a fetch response.
 #[derive(Debug)]
 pub(crate) struct Fetched {
     pub(super) partition: TopicPartition,
-    /// Batches that have not been begun.
+    /// The batches that have not been decoded yet.
     rest: Bytes,
     /// The batch that is being read, and the epoch in which it was written.
     current: Option<(Records, Option<i32>)>,
-    /// The offset of the next record that is handed out.
+    /// The offset of the next record to return.
     next_offset: Offset,
-    /// The epoch of what is before that.
+    /// The leader epoch of the batch that precedes `next_offset`.
     leader_epoch: Option<i32>,
     /// Aborted transactions that have not begun yet: first offset, producer.
     aborted: VecDeque<(Offset, i64)>,
-    /// Producers whose present transaction was aborted.
+    /// The producers whose current transaction is aborted.
     aborting: BTreeSet<i64>,
     isolation: IsolationLevel,
     check_crcs: bool,
@@ -73,17 +72,17 @@ impl Fetched {
         }
     }
 
-    /// The size of the batches that have not been begun.
+    /// The size of the batches that have not been decoded yet.
     pub(super) fn unread_bytes(&self) -> usize {
         self.rest.len()
     }
 
-    /// The offset after the last record that was handed out, or after what was passed over since.
+    /// The offset after the last record that was returned or skipped.
     pub(crate) fn next_offset(&self) -> Offset {
         self.next_offset
     }
 
-    /// The epoch in which that was written, whether it was handed out or passed over.
+    /// The leader epoch of the last record that was returned or skipped.
     pub(super) fn leader_epoch(&self) -> Option<i32> {
         self.leader_epoch
     }
@@ -104,9 +103,9 @@ impl Fetched {
                 None => {
                     let epoch = *epoch;
                     self.current = None;
-                    self.pass_over(after, epoch);
+                    self.skip_to(after, epoch);
                 }
-                // Batches are sent whole: what is before the offset asked for is passed over.
+                // Brokers return whole batches, so skip the records before the fetch offset.
                 Some(Ok(record)) if record.offset < self.next_offset => {}
                 Some(Ok(record)) => {
                     self.next_offset = record.offset.saturating_add(1);
@@ -123,7 +122,7 @@ impl Fetched {
                     }));
                 }
                 Some(Err(error)) => {
-                    // It would be found again and again: nothing more comes from here.
+                    // Stop reading this response, or every call would return the same error.
                     self.current = None;
                     self.rest.clear();
                     self.failed_batch_end = Some(after);
@@ -133,20 +132,20 @@ impl Fetched {
         }
     }
 
-    /// Begins the next batch with records for the reader; `false` at the end.
+    /// Opens the next batch that has records to return. Returns false at the end.
     fn next_batch(&mut self) -> Result<bool, String> {
         while !self.rest.is_empty() {
             let view = match BatchView::parse_stored(&self.rest) {
                 Ok(view) => view,
-                // Brokers cut the last batch off where the bytes that were asked for end.
+                // Brokers truncate the last batch at the fetch size limit.
                 Err(batch::BatchError::Incomplete { .. }) => return Ok(false),
-                Err(error) => return Err(self.give_up(&error)),
+                Err(error) => return Err(self.abandon(&error)),
             };
             let size = view.bytes().len();
             if self.check_crcs
                 && let Err(error) = view.check_crc()
             {
-                return Err(self.give_up(&error));
+                return Err(self.abandon(&error));
             }
             let header = *view.header();
             let whole = self.rest.slice(..size);
@@ -154,13 +153,13 @@ impl Fetched {
             self.rest.advance(size);
             let epoch = Some(header.leader_epoch()).filter(|epoch| *epoch >= 0);
             if hidden || header.next_offset() <= self.next_offset {
-                self.pass_over(header.next_offset(), epoch);
+                self.skip_to(header.next_offset(), epoch);
                 continue;
             }
             let limit = self.decompression_limit.unwrap_or_else(|| DecompressionLimit::for_stored(size));
             let records = Records::with_limit(&whole, limit).map_err(|error| {
                 self.failed_batch_end = Some(header.next_offset());
-                self.give_up(&error)
+                self.abandon(&error)
             })?;
             self.decompressed_bytes = if records.unread_bytes() > size { records.unread_bytes() } else { 0 };
             self.current = Some((records.limit_headers(self.max_headers), epoch));
@@ -169,19 +168,20 @@ impl Fetched {
         Ok(false)
     }
 
-    /// Nothing before this offset is handed out any more.
-    fn pass_over(&mut self, until: Offset, epoch: Option<i32>) {
+    /// Skips all offsets before `until`.
+    fn skip_to(&mut self, until: Offset, epoch: Option<i32>) {
         if until > self.next_offset {
-            (self.next_offset, self.leader_epoch) = (until, epoch);
+            self.next_offset = until;
+            self.leader_epoch = epoch;
         }
     }
 
-    fn give_up(&mut self, error: &batch::BatchError) -> String {
+    fn abandon(&mut self, error: &batch::BatchError) -> String {
         self.rest.clear();
         error.to_string()
     }
 
-    /// Is it none of the reader's business: a control batch, or part of an aborted transaction?
+    /// Whether the batch is skipped: a control batch, or part of an aborted transaction.
     fn is_hidden(&mut self, header: &batch::Header, whole: &Bytes) -> bool {
         if self.isolation == IsolationLevel::ReadCommitted && header.has_producer_id() {
             while let Some((_, producer)) = self.aborted.front().filter(|(first, _)| *first <= header.last_offset()) {
@@ -204,7 +204,7 @@ impl Fetched {
     }
 }
 
-/// Does the control batch end a transaction with an abort?
+/// Whether the control batch is an abort marker.
 fn is_abort(whole: &Bytes) -> bool {
     let record = Records::new(whole).ok().and_then(|mut records| records.next()).and_then(Result::ok);
     let marker = record
@@ -217,7 +217,7 @@ mod tests {
     use super::*;
     use batch::BatchBuilder;
 
-    /// A batch of values at an offset, of a transaction where a producer is given.
+    /// Builds a batch at an offset. It is transactional if a producer is given.
     fn values(offset: Offset, producer: Option<i64>, values: &[&str]) -> Bytes {
         let mut builder = BatchBuilder::new(offset).leader_epoch(4);
         if let Some(id) = producer {
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn records_before_the_offset_are_passed_over_and_markers_move_the_position() {
+    fn records_before_the_offset_are_skipped_and_markers_move_the_position() {
         let batches = [values(10, None, &["a", "b", "c"]), values(13, Some(1), &["d"]), marker(14, 1, true)];
         let expected = (["b", "c", "d"].map(str::to_owned).to_vec(), 15);
         assert_eq!(read(&batches, 11, Vec::new(), IsolationLevel::ReadUncommitted), expected);
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn aborted_transactions_are_seen_by_nobody_who_reads_committed_records() {
+    fn read_committed_skips_aborted_transactions() {
         let batches = [
             values(0, Some(1), &["no 1"]),
             values(1, Some(2), &["yes 2"]),
@@ -293,11 +293,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_passed_over_has_an_epoch_as_well() {
+    fn skipped_batch_updates_the_leader_epoch() {
         let mut marker = marker(1, 1, true).to_vec();
         batch::set_leader_epoch(&mut marker, 6);
         for (batches, expected) in [(marker, (2, Some(6))), (Vec::new(), (1, None))] {
-            let (partition, isolation) = (TopicPartition::new("t", 0), IsolationLevel::ReadCommitted);
+            let partition = TopicPartition::new("t", 0);
+            let isolation = IsolationLevel::ReadCommitted;
             let mut fetched = Fetched::new(partition, batches.into(), 1, Vec::new(), isolation, true);
             assert!(fetched.next().is_none());
             assert_eq!((fetched.next_offset(), fetched.leader_epoch()), expected);
@@ -305,27 +306,29 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_that_was_cut_off_comes_with_the_next_fetch() {
-        let (whole, mut cut) = (values(0, None, &["a"]), values(1, None, &["b"]));
+    fn incomplete_batch_is_left_for_the_next_fetch() {
+        let whole = values(0, None, &["a"]);
+        let mut cut = values(1, None, &["b"]);
         cut.truncate(cut.len() - 1);
         assert_eq!(read(&[whole, cut], 0, Vec::new(), IsolationLevel::ReadUncommitted), (vec!["a".to_owned()], 1));
     }
 
     #[test]
-    fn a_damaged_batch_is_named_unless_nobody_wants_to_know() {
+    fn corrupt_batch_is_reported_unless_crc_checks_are_off() {
         let mut bytes = [values(0, None, &["a"]), values(1, None, &["b"])].concat();
         let last = bytes.len() - 2;
         bytes[last] ^= 1;
         let fetched = |check_crcs| {
-            let (partition, isolation) = (TopicPartition::new("t", 0), IsolationLevel::ReadUncommitted);
+            let partition = TopicPartition::new("t", 0);
+            let isolation = IsolationLevel::ReadUncommitted;
             Fetched::new(partition, bytes.clone().into(), 0, Vec::new(), isolation, check_crcs)
         };
         let mut checked = fetched(true);
         assert!(checked.next().expect("the first batch").is_ok());
-        let damaged = checked.next().expect("the second batch").expect_err("damaged");
-        assert!(matches!(damaged, ConsumerError::Corrupt { offset: 1, .. }), "{damaged}");
+        let corrupt = checked.next().expect("the second batch").expect_err("corrupt");
+        assert!(matches!(corrupt, ConsumerError::Corrupt { offset: 1, .. }), "{corrupt}");
         assert!(checked.next().is_none());
-        assert_eq!(checked.next_offset(), 1, "it is found again, or sought over");
+        assert_eq!(checked.next_offset(), 1, "the position stays at the corrupt batch");
         let mut unchecked = fetched(false);
         assert!(unchecked.next().is_some_and(|record| record.is_ok()));
         assert!(unchecked.next().is_some_and(|record| record.is_ok()));

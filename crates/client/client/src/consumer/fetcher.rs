@@ -1,7 +1,7 @@
-//! Fetches: one request under way per broker, for the partitions whose records have all been handed out.
+//! The fetcher: at most one request in flight per broker, for the partitions that have no buffered records.
 //!
-//! Requests leave when the program polls, and what arrives waits here until it polls again: the next records are on their way
-//! while the program works on the last ones. What waits is bounded by one answer per broker.
+//! A poll sends the requests, and the responses are buffered until later polls. So the next records are fetched while
+//! the application processes the previous ones. Each partition buffers at most one response.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -11,14 +11,14 @@ use tokio::time::{Duration, Instant};
 use types::{ErrorCode, NodeId, Offset, Str, TopicPartition, Uuid};
 use wire::FetchRequest;
 use wire::fetch_request::{ForgottenTopicsData, Partition, Topic};
-use wire::fetch_response::{FetchResponse, NodeEndpoint, Partition as PartitionAnswer};
+use wire::fetch_response::{FetchResponse, NodeEndpoint, Partition as PartitionResponse};
 
 use super::Event;
 use super::error::ConsumerError;
 use super::fetched::Fetched;
-use super::position::{Position, Reading};
-use super::session::{Asked, Session, SessionRequest};
-use super::truncation::Doubt;
+use super::position::{PartitionState, Position};
+use super::session::{FetchParams, Session, SessionRequest};
+use super::truncation::Validation;
 use crate::admin::OffsetSpec;
 use crate::cluster::{Cluster, Node, Purpose};
 use crate::config::{ConsumerConfig, OffsetReset};
@@ -28,8 +28,8 @@ use crate::long_wait::LongWait;
 /// The last version that names topics; later ones use ids.
 const NAMES_UNTIL: i16 = 12;
 
-/// Partitions and how far they have been read.
-pub(super) type Readings = BTreeMap<TopicPartition, Reading>;
+/// The state of each assigned partition.
+pub(super) type PartitionStates = BTreeMap<TopicPartition, PartitionState>;
 
 /// Fetches from all brokers.
 #[derive(Debug)]
@@ -37,13 +37,13 @@ pub(super) struct Fetcher {
     cluster: Cluster,
     config: Arc<ConsumerConfig>,
     brokers: BTreeMap<NodeId, BrokerFetch>,
-    requests: BTreeMap<u64, UnderWay>,
+    requests: BTreeMap<u64, InFlight>,
     next_tag: u64,
-    answers: mpsc::UnboundedSender<(u64, Outcome)>,
+    responses: mpsc::UnboundedSender<(u64, Outcome)>,
     events: mpsc::UnboundedSender<Event>,
-    /// What has arrived and not been handed out.
+    /// The fetched records that no poll has returned yet.
     pub(super) ready: VecDeque<Fetched>,
-    /// Has something changed since brokers were asked last?
+    /// Whether anything has changed since the last call of `fetch`.
     pub(super) due: bool,
     /// Whether new connections free their large receive buffers.
     pub(super) frees_buffers: bool,
@@ -69,24 +69,26 @@ struct Rejection {
 }
 
 #[derive(Debug)]
-struct UnderWay {
+struct InFlight {
     node: NodeId,
     connection: Connection,
     version: i16,
-    /// With which serial numbers of the readings it was asked.
+    /// The partitions' serial numbers at the time of the request.
     serials: BTreeMap<TopicPartition, u64>,
 }
 
-/// Brokers have room for few sessions and keep them for minutes: whoever goes ends its own.
+/// Closes the fetch sessions, because a broker caches only a limited number and keeps them for minutes.
 impl Drop for Fetcher {
     fn drop(&mut self) {
         for broker in self.brokers.values() {
-            let (Some(connection), Some(goodbye)) = (&broker.connection, broker.session.goodbye()) else { continue };
+            let (Some(connection), Some(close_request)) = (&broker.connection, broker.session.close_request()) else {
+                continue;
+            };
             let Ok(version) = connection.version::<FetchRequest>(i16::MAX) else { continue };
-            let request = FetchRequest { max_wait_ms: 0, ..request(&self.config, goodbye, version) };
-            let (nobody, _) = oneshot::channel();
-            // Where it cannot be sent, the session ends by itself.
-            let _ = connection.try_send(version, &request, self.cluster.config().request_timeout, Reply::One(nobody));
+            let request = FetchRequest { max_wait_ms: 0, ..request(&self.config, close_request, version) };
+            let (ignored, _) = oneshot::channel();
+            // If the request cannot be sent, the broker evicts the session later.
+            let _ = connection.try_send(version, &request, self.cluster.config().request_timeout, Reply::One(ignored));
         }
     }
 }
@@ -95,7 +97,7 @@ impl Fetcher {
     pub(super) fn new(
         cluster: Cluster,
         config: Arc<ConsumerConfig>,
-        answers: mpsc::UnboundedSender<(u64, Outcome)>,
+        responses: mpsc::UnboundedSender<(u64, Outcome)>,
         events: mpsc::UnboundedSender<Event>,
     ) -> Fetcher {
         Fetcher {
@@ -104,7 +106,7 @@ impl Fetcher {
             brokers: BTreeMap::new(),
             requests: BTreeMap::new(),
             next_tag: 0,
-            answers,
+            responses,
             events,
             ready: VecDeque::new(),
             due: true,
@@ -112,23 +114,26 @@ impl Fetcher {
         }
     }
 
-    /// Asks every broker that is not busy for what is to be read from it, if anything has changed. Returns the positions that have
-    /// to be checked first. `is_revoking` means that some buffered records may never be returned.
-    pub(super) fn fetch(&mut self, readings: &mut Readings, is_revoking: bool) -> Vec<Doubt> {
-        let mut doubts = Vec::new();
+    /// Sends a fetch to each idle broker, if anything has changed. Returns the positions that must be validated first.
+    /// `is_revoking` means that some buffered records may never be returned.
+    pub(super) fn fetch(&mut self, states: &mut PartitionStates, is_revoking: bool) -> Vec<Validation> {
+        let mut validations = Vec::new();
         if !std::mem::take(&mut self.due) {
-            return doubts;
+            return validations;
         }
+
         let now = Instant::now();
         let metadata = self.cluster.metadata();
-        let mut wanted: BTreeMap<NodeId, BTreeMap<TopicPartition, Asked>> = BTreeMap::new();
+        let mut wanted: BTreeMap<NodeId, BTreeMap<TopicPartition, FetchParams>> = BTreeMap::new();
         let waiting: BTreeSet<&TopicPartition> = self.ready.iter().map(|fetched| &fetched.partition).collect();
         let mut leaderless = false;
         // The brokers of partitions with buffered records, and of other partitions that are known to have more.
-        let (mut draining, mut lagging) = (BTreeSet::new(), BTreeSet::new());
-        for (partition, reading) in readings.iter_mut() {
-            let Position::At { offset, .. } = reading.position else { continue };
-            if reading.paused || reading.not_before.is_some_and(|at| at > now) {
+        let mut draining = BTreeSet::new();
+        let mut lagging = BTreeSet::new();
+
+        for (partition, state) in states.iter_mut() {
+            let Position::At { offset, .. } = state.position else { continue };
+            if state.paused || state.not_before.is_some_and(|at| at > now) {
                 continue;
             }
             let Some((leader, leader_epoch)) = metadata.leader(&partition.topic, partition.partition) else {
@@ -136,69 +141,74 @@ impl Fetcher {
                 continue;
             };
             if waiting.contains(partition) {
-                draining.insert(reading.preferred.map_or(leader, |(node, _)| node));
+                draining.insert(state.preferred.map_or(leader, |(node, _)| node));
                 continue;
             }
+
             let topic_id = metadata.topic(&partition.topic).map_or(Uuid::ZERO, |topic| topic.id);
-            let is_recreated = reading.observe_topic(metadata.cluster_id.as_ref(), topic_id);
+            let is_recreated = state.observe_topic(metadata.cluster_id.as_ref(), topic_id);
             // The new topic may have passed the old offset already, and then no OFFSET_OUT_OF_RANGE causes a reset.
             if is_recreated && matches!(self.config.offset_reset, OffsetReset::Earliest) {
                 tracing::warn!(%partition, offset, "the topic was recreated; reading it from its start");
-                reading.position = Position::ToReset(OffsetSpec::Earliest);
+                state.position = Position::ToReset(OffsetSpec::Earliest);
                 self.due = true;
                 continue;
             }
-            if reading.is_ahead_of(leader_epoch) {
+
+            if state.is_ahead_of(leader_epoch) {
                 // A deposed leader would return OFFSET_OUT_OF_RANGE, and the reset would rewind the group.
                 tracing::debug!(%partition, leader, leader_epoch, "the leader epoch in the metadata is older than that of the fetch position");
                 let cause = format_args!(
                     "the position in {partition} is from a later epoch than the leader's {leader_epoch}; if it is from \
                      an earlier topic with this name, reset the group's offsets"
                 );
-                reading.ahead.failed("fetch", &cause);
+                state.ahead.failed("fetch", &cause);
                 self.cluster.refresh_stale();
                 continue;
             }
-            reading.ahead.succeeded();
-            if let Some(epoch) = reading.doubtful_epoch(leader_epoch) {
-                if !std::mem::replace(&mut reading.is_in_doubt, true) {
-                    let (partition, serial) = (partition.clone(), reading.serial);
-                    doubts.push(Doubt { partition, serial, epoch, leader, leader_epoch });
+            state.ahead.succeeded();
+
+            if let Some(epoch) = state.epoch_to_validate(leader_epoch) {
+                if !std::mem::replace(&mut state.is_validating, true) {
+                    let partition = partition.clone();
+                    let serial = state.serial;
+                    validations.push(Validation { partition, serial, epoch, leader, leader_epoch });
                 }
                 continue;
             }
-            reading.preferred =
-                reading.preferred.filter(|(node, until)| *until > now && metadata.nodes.contains_key(node));
-            let node = reading.preferred.map_or(leader, |(node, _)| node);
-            if reading.last_stable.or(reading.high_watermark).is_some_and(|end| end > offset) {
+            state.preferred = state.preferred.filter(|(node, until)| *until > now && metadata.nodes.contains_key(node));
+            let node = state.preferred.map_or(leader, |(node, _)| node);
+            if state.last_stable.or(state.high_watermark).is_some_and(|end| end > offset) {
                 lagging.insert(node);
             }
             let max_bytes = limit(self.config.max_partition_fetch_bytes);
             wanted
                 .entry(node)
                 .or_default()
-                .insert(partition.clone(), Asked { topic_id, offset, leader_epoch, max_bytes });
+                .insert(partition.clone(), FetchParams { topic_id, offset, leader_epoch, max_bytes });
         }
+
         if leaderless {
             self.cluster.refresh();
         }
-        // A rejection says nothing about the time when the broker is needed again.
+        // Forget the rejections of a broker that is not needed now: they may be stale when it is needed again.
         for (node, broker) in &mut self.brokers {
             broker.rejection.take_if(|_| !wanted.contains_key(node));
         }
+
         // With many lagging partitions, responses would otherwise arrive faster than polls empty them.
         let is_full = self.ready.iter().map(Fetched::unread_bytes).sum::<usize>() >= self.config.fetch_max_bytes;
         for (node, wanted) in wanted {
             // The broker would park a fetch of idle partitions for `fetch.max.wait.ms`, and the busy partitions would
             // have to wait for it. So the fetch is sent when their buffered records are gone.
             if is_revoking || (lagging.contains(&node) && !is_full) || !draining.contains(&node) {
-                self.ask(node, wanted, readings);
+                self.send_fetch(node, wanted, states);
             }
         }
-        doubts
+        validations
     }
 
-    fn ask(&mut self, node: NodeId, wanted: BTreeMap<TopicPartition, Asked>, readings: &Readings) {
+    fn send_fetch(&mut self, node: NodeId, wanted: BTreeMap<TopicPartition, FetchParams>, states: &PartitionStates) {
         let broker = self.brokers.entry(node).or_default();
         if broker.busy || broker.connecting {
             return;
@@ -210,26 +220,28 @@ impl Fetcher {
                 return self.connect(node);
             }
         };
-        let all_have_ids = wanted.values().all(|asked| !asked.topic_id.is_zero());
+
+        let all_have_ids = wanted.values().all(|requested| !requested.topic_id.is_zero());
         let at_most = if all_have_ids { i16::MAX } else { NAMES_UNTIL };
         let version = match connection.version::<FetchRequest>(at_most) {
             Ok(version) => version,
             Err(error) => return self.fail(error),
         };
         // The broker omits an unchanged partition of the session. One that was assigned again would never learn its end.
-        let lacks_end = |partition| readings.get(partition).is_some_and(|reading| reading.high_watermark.is_none());
-        if wanted.keys().any(|partition| lacks_end(partition) && broker.session.asked(partition).is_some()) {
+        let lacks_end = |partition| states.get(partition).is_some_and(|state| state.high_watermark.is_none());
+        if wanted.keys().any(|partition| lacks_end(partition) && broker.session.requested(partition).is_some()) {
             broker.session.renew();
         }
-        let serials = wanted.keys().filter_map(|it| Some((it.clone(), readings.get(it)?.serial))).collect();
+
+        let serials = wanted.keys().filter_map(|it| Some((it.clone(), states.get(it)?.serial))).collect();
         let request = request(&self.config, broker.session.request(wanted), version);
         let tag = self.next_tag;
         self.next_tag += 1;
         let timeout = self.cluster.config().request_timeout + self.config.fetch_max_wait;
-        match connection.try_send(version, &request, timeout, Reply::Tagged(tag, self.answers.clone())) {
+        match connection.try_send(version, &request, timeout, Reply::Tagged(tag, self.responses.clone())) {
             Ok(()) => {
                 broker.busy = true;
-                self.requests.insert(tag, UnderWay { node, connection, version, serials });
+                self.requests.insert(tag, InFlight { node, connection, version, serials });
             }
             Err(error) => {
                 broker.session.end();
@@ -255,20 +267,21 @@ impl Fetcher {
                 rejection.last_attempt = Instant::now();
             }
         }
+
         let events = self.events.clone();
         tokio::spawn(async move {
             let connected = broker.connection().await;
-            // A consumer that was dropped does not need it.
+            // The consumer may have been dropped.
             let _ = events.send(Event::Connected(node, connected));
         });
     }
 
-    /// A connection was made, or not.
+    /// Handles the result of a connection attempt.
     pub(super) fn connected(
         &mut self,
         node: NodeId,
         outcome: Result<Connection, crate::connection::ConnectError>,
-        readings: &mut Readings,
+        states: &mut PartitionStates,
     ) {
         let broker = self.brokers.entry(node).or_default();
         broker.connecting = false;
@@ -284,9 +297,9 @@ impl Fetcher {
             Err(error) => {
                 tracing::debug!(node, %error, "cannot reach a partition leader");
                 broker.wait.failed("connect to a partition leader", &error);
-                // Partitions that were sent to this replica go back to their leaders.
-                for reading in readings.values_mut() {
-                    reading.preferred.take_if(|(preferred, _)| *preferred == node);
+                // Partitions that prefer this replica fall back to their leaders.
+                for state in states.values_mut() {
+                    state.preferred.take_if(|(preferred, _)| *preferred == node);
                 }
                 self.cluster.refresh();
                 // Older connections may still work, so no other request need report this.
@@ -303,38 +316,45 @@ impl Fetcher {
         }
     }
 
-    /// An answer has come, or will not come.
-    pub(super) fn answered(&mut self, tag: u64, outcome: Outcome, readings: &mut Readings) -> Vec<ConsumerError> {
-        let Some(under_way) = self.requests.remove(&tag) else { return Vec::new() };
-        let Some(broker) = self.brokers.get_mut(&under_way.node) else { return Vec::new() };
+    /// Handles a fetch response, or the failure of its request.
+    pub(super) fn handle_response(
+        &mut self,
+        tag: u64,
+        outcome: Outcome,
+        states: &mut PartitionStates,
+    ) -> Vec<ConsumerError> {
+        let Some(in_flight) = self.requests.remove(&tag) else { return Vec::new() };
+        let Some(broker) = self.brokers.get_mut(&in_flight.node) else { return Vec::new() };
         broker.busy = false;
         let response_bytes = outcome.as_ref().map_or(0, |frame| frame.len());
-        let read = outcome.and_then(|frame| under_way.connection.read::<FetchRequest>(under_way.version, frame));
+        let read = outcome.and_then(|frame| in_flight.connection.read::<FetchRequest>(in_flight.version, frame));
         let response = match read {
             Ok(response) => response,
             Err(error) => {
                 broker.session.end();
                 broker.connection = None;
                 self.cluster.refresh();
-                // Whoever was sent to this replica goes back to the leader.
-                for partition in under_way.serials.keys() {
-                    if let Some(reading) = readings.get_mut(partition) {
-                        reading.preferred = None;
+                // Partitions that prefer this replica fall back to their leaders.
+                for partition in in_flight.serials.keys() {
+                    if let Some(state) = states.get_mut(partition) {
+                        state.preferred = None;
                     }
                 }
                 return if error.is_retriable() { Vec::new() } else { vec![error.into()] };
             }
         };
+
         let code = ErrorCode::from_code(response.error_code);
-        broker.session.answered(code, response.session_id);
+        broker.session.handle_response(code, response.session_id);
         if code != ErrorCode::None {
             if code.refreshes_metadata() || code == ErrorCode::FetchSessionTopicIdError {
                 self.cluster.refresh();
             }
             return Vec::new();
         }
+
         let earlier = self.ready.len();
-        let errors = self.take_apart(&under_way, response, readings);
+        let errors = self.handle_topics(&in_flight, response, states);
         self.ready.range_mut(earlier..).for_each(|fetched| fetched.response = (tag, response_bytes));
         errors
     }
@@ -350,30 +370,30 @@ impl Fetcher {
         responses.values().sum::<usize>() + self.ready.iter().map(|fetched| fetched.decompressed_bytes).sum::<usize>()
     }
 
-    fn take_apart(
+    fn handle_topics(
         &mut self,
-        under_way: &UnderWay,
+        in_flight: &InFlight,
         response: FetchResponse,
-        readings: &mut Readings,
+        states: &mut PartitionStates,
     ) -> Vec<ConsumerError> {
         let mut errors = Vec::new();
-        let names = self.brokers.get(&under_way.node).map(|broker| broker.session.topic_names()).unwrap_or_default();
+        let names = self.brokers.get(&in_flight.node).map(|broker| broker.session.topic_names()).unwrap_or_default();
         for topic in response.responses {
-            let name = if under_way.version > NAMES_UNTIL {
+            let name = if in_flight.version > NAMES_UNTIL {
                 names.get(&topic.topic_id).cloned()
             } else {
                 Some(Arc::from(&*topic.topic))
             };
             let Some(name) = name else { continue };
-            for answer in topic.partitions {
-                let partition = TopicPartition::new(name.clone(), answer.partition_index);
-                let session = self.brokers.get(&under_way.node).map(|broker| &broker.session);
-                let asked = session.and_then(|session| session.asked(&partition)).copied();
-                let (Some(reading), Some(asked)) = (readings.get_mut(&partition), asked) else { continue };
-                // It was sought elsewhere meanwhile, or given up and got again.
-                let current = under_way.serials.get(&partition) == Some(&reading.serial);
-                if current && reading.offset() == Some(asked.offset) {
-                    let taken = self.take(partition, asked, answer, &response.node_endpoints, reading);
+            for data in topic.partitions {
+                let partition = TopicPartition::new(name.clone(), data.partition_index);
+                let session = self.brokers.get(&in_flight.node).map(|broker| &broker.session);
+                let requested = session.and_then(|session| session.requested(&partition)).copied();
+                let (Some(state), Some(requested)) = (states.get_mut(&partition), requested) else { continue };
+                // Ignore the data if a seek or a reassignment happened since the request.
+                let current = in_flight.serials.get(&partition) == Some(&state.serial);
+                if current && state.offset() == Some(requested.offset) {
+                    let taken = self.take(partition, requested, data, &response.node_endpoints, state);
                     errors.extend(taken);
                 }
             }
@@ -381,47 +401,49 @@ impl Fetcher {
         errors
     }
 
-    /// The answer for one partition.
+    /// Handles the response for one partition.
     fn take(
         &mut self,
         partition: TopicPartition,
-        asked: Asked,
-        answer: PartitionAnswer,
+        requested: FetchParams,
+        response: PartitionResponse,
         endpoints: &[NodeEndpoint],
-        reading: &mut Reading,
+        state: &mut PartitionState,
     ) -> Option<ConsumerError> {
         let leader = self.cluster.metadata().leader(&partition.topic, partition.partition);
-        if leader.is_some_and(|(_, epoch)| epoch > asked.leader_epoch) {
-            // Somebody else leads meanwhile, in whose log these records need not be. That one is asked, from the same place on.
+        if leader.is_some_and(|(_, epoch)| epoch > requested.leader_epoch) {
+            // The leader has changed, and the new one may lack these records. Fetch the same offset from it.
             return None;
         }
-        match ErrorCode::from_code(answer.error_code) {
-            ErrorCode::None => self.take_records(partition, asked, answer, reading),
+
+        match ErrorCode::from_code(response.error_code) {
+            ErrorCode::None => self.take_records(partition, requested, response, state),
             ErrorCode::OffsetOutOfRange => {
-                if reading.preferred.take().is_some() {
-                    // A follower may be behind: the leader knows.
+                if state.preferred.take().is_some() {
+                    // The follower may be lagging. Retry at the leader.
                     return None;
                 }
                 match reset_spec(self.config.offset_reset) {
                     Some(spec) => {
-                        (reading.position, reading.reset_from) = (Position::ToReset(spec), Some(asked.offset))
+                        state.position = Position::ToReset(spec);
+                        state.reset_from = Some(requested.offset);
                     }
                     None => {
-                        reading.not_before = Some(Instant::now() + self.cluster.retry_pause(1));
-                        return Some(ConsumerError::OffsetOutOfRange { partition, offset: asked.offset });
+                        state.not_before = Some(Instant::now() + self.cluster.retry_pause(1));
+                        return Some(ConsumerError::OffsetOutOfRange { partition, offset: requested.offset });
                     }
                 }
                 None
             }
             code @ (ErrorCode::TopicAuthorizationFailed | ErrorCode::CorruptMessage) => {
-                reading.not_before = Some(Instant::now() + self.cluster.retry_pause(1));
+                state.not_before = Some(Instant::now() + self.cluster.retry_pause(1));
                 Some(ConsumerError::Partition { partition, code })
             }
             code => {
                 tracing::debug!(%partition, %code, "fetch failed for a partition");
-                reading.preferred = None;
-                if !self.follow_leader(&partition, &answer, endpoints) {
-                    reading.not_before = Some(Instant::now() + self.cluster.retry_pause(1));
+                state.preferred = None;
+                if !self.follow_leader(&partition, &response, endpoints) {
+                    state.not_before = Some(Instant::now() + self.cluster.retry_pause(1));
                     self.cluster.refresh();
                 }
                 None
@@ -432,49 +454,57 @@ impl Fetcher {
     fn take_records(
         &mut self,
         partition: TopicPartition,
-        asked: Asked,
-        answer: PartitionAnswer,
-        reading: &mut Reading,
+        requested: FetchParams,
+        response: PartitionResponse,
+        state: &mut PartitionState,
     ) -> Option<ConsumerError> {
-        reading.valid_in = reading.valid_in.max(asked.leader_epoch);
+        state.valid_in = state.valid_in.max(requested.leader_epoch);
         let known = |offset: Offset| Some(offset).filter(|offset| *offset >= 0);
-        reading.high_watermark = known(answer.high_watermark).or(reading.high_watermark);
-        reading.last_stable = known(answer.last_stable_offset).or(reading.last_stable);
-        reading.log_start = known(answer.log_start_offset).or(reading.log_start);
-        if answer.preferred_read_replica >= 0 {
+        state.high_watermark = known(response.high_watermark).or(state.high_watermark);
+        state.last_stable = known(response.last_stable_offset).or(state.last_stable);
+        state.log_start = known(response.log_start_offset).or(state.log_start);
+        if response.preferred_read_replica >= 0 {
             let until = Instant::now() + self.cluster.config().metadata_max_age;
-            reading.preferred = Some((answer.preferred_read_replica, until));
+            state.preferred = Some((response.preferred_read_replica, until));
         }
-        let bytes = answer.records.and_then(|records| records.as_bytes().cloned()).unwrap_or_default();
+
+        let bytes = response.records.and_then(|records| records.as_bytes().cloned()).unwrap_or_default();
         if !bytes.is_empty() {
-            let aborted = answer.aborted_transactions.unwrap_or_default();
+            let aborted = response.aborted_transactions.unwrap_or_default();
             let aborted = aborted.iter().map(|it| (it.first_offset, it.producer_id)).collect();
-            let (isolation, check) = (self.config.isolation_level, self.config.check_crcs);
-            self.ready.push_back(Fetched::new(partition, bytes, asked.offset, aborted, isolation, check));
+            let isolation = self.config.isolation_level;
+            let check = self.config.check_crcs;
+            self.ready.push_back(Fetched::new(partition, bytes, requested.offset, aborted, isolation, check));
         }
         None
     }
 
-    /// A broker that does not lead the partition any more may say who does (KIP-951).
-    fn follow_leader(&self, partition: &TopicPartition, answer: &PartitionAnswer, endpoints: &[NodeEndpoint]) -> bool {
-        let leader = &answer.current_leader;
+    /// Applies the new leader that the response reports, if any (KIP-951).
+    fn follow_leader(
+        &self,
+        partition: &TopicPartition,
+        response: &PartitionResponse,
+        endpoints: &[NodeEndpoint],
+    ) -> bool {
+        let leader = &response.current_leader;
         let nodes = endpoints.iter().map(|node| Node {
             id: node.node_id,
             host: node.host.as_str().to_owned(),
             port: node.port,
             rack: node.rack.as_ref().map(|rack| rack.as_str().to_owned()),
         });
-        let (id, epoch) = (leader.leader_id, leader.leader_epoch);
+        let id = leader.leader_id;
+        let epoch = leader.leader_epoch;
         id >= 0 && self.cluster.leader_moved(&partition.topic, partition.partition, id, epoch, nodes)
     }
 
-    /// When the next partition may be asked again that may not be asked now.
-    pub(super) fn next_retry(readings: &Readings, now: Instant) -> Option<Instant> {
-        readings.values().filter_map(|reading| reading.not_before).filter(|at| *at > now).min()
+    /// The earliest time at which a partition's retry backoff ends.
+    pub(super) fn next_retry(states: &PartitionStates, now: Instant) -> Option<Instant> {
+        states.values().filter_map(|state| state.not_before).filter(|at| *at > now).min()
     }
 }
 
-/// Where reading begins without an offset; `None` is nowhere.
+/// The offset to look up for a reset policy, or `None` if the policy is `none`.
 pub(super) fn reset_spec(reset: OffsetReset) -> Option<OffsetSpec> {
     match reset {
         OffsetReset::Earliest => Some(OffsetSpec::Earliest),
@@ -498,24 +528,27 @@ fn limit(bytes: usize) -> i32 {
 fn request(config: &ConsumerConfig, session: SessionRequest, version: i16) -> FetchRequest {
     let by_id = version > NAMES_UNTIL;
     let mut topics: Vec<Topic> = Vec::new();
-    for (partition, asked) in session.asked {
+    for (partition, requested) in session.requested {
         let data = Partition {
             partition: partition.partition,
-            current_leader_epoch: asked.leader_epoch,
-            fetch_offset: asked.offset,
-            partition_max_bytes: asked.max_bytes,
+            current_leader_epoch: requested.leader_epoch,
+            fetch_offset: requested.offset,
+            partition_max_bytes: requested.max_bytes,
             ..Partition::default()
         };
-        match topics.last_mut().filter(|topic| *topic.topic == *partition.topic && topic.topic_id == asked.topic_id) {
+
+        match topics.last_mut().filter(|topic| *topic.topic == *partition.topic && topic.topic_id == requested.topic_id)
+        {
             Some(topic) => topic.partitions.push(data),
             None => topics.push(Topic {
                 topic: Str::from(&partition.topic),
-                topic_id: asked.topic_id,
+                topic_id: requested.topic_id,
                 partitions: vec![data],
                 ..Topic::default()
             }),
         }
     }
+
     let forgotten = session.forgotten.into_iter().map(|(partition, topic_id)| ForgottenTopicsData {
         topic: Str::from(&partition.topic),
         topic_id: if by_id { topic_id } else { Uuid::ZERO },
@@ -545,7 +578,7 @@ mod tests {
     use crate::cluster::Metadata;
     use crate::connection::ServerKind;
 
-    /// A cluster in which somebody leads partition 0 of `t` in this epoch.
+    /// Metadata in which partition 0 of `t` has a leader with this epoch.
     fn led_in(leader_epoch: i32) -> Metadata {
         with_topic_id(Uuid::ZERO, leader_epoch)
     }
@@ -554,8 +587,8 @@ mod tests {
         let broker = Broker { node_id: 1, host: "h".into(), port: 1, ..Broker::default() };
         let partition = Led { leader_id: 1, leader_epoch, ..Led::default() };
         let topic = Named { name: Some("t".into()), topic_id, partitions: vec![partition], ..Named::default() };
-        let answer = MetadataResponse { brokers: vec![broker], topics: vec![topic], ..MetadataResponse::default() };
-        Metadata::default().of_answer(&answer)
+        let response = MetadataResponse { brokers: vec![broker], topics: vec![topic], ..MetadataResponse::default() };
+        Metadata::default().of_answer(&response)
     }
 
     #[tokio::test]
@@ -568,18 +601,18 @@ mod tests {
         ] {
             let config = Arc::new(ConsumerConfig { offset_reset, ..ConsumerConfig::new("127.0.0.1:1") });
             let cluster = Cluster::new(&config.client, &config.client.bootstrap_servers, ServerKind::Broker, false);
-            let (answers, _answered) = mpsc::unbounded_channel();
-            let (events, _happened) = mpsc::unbounded_channel();
-            let mut fetcher = Fetcher::new(cluster.clone(), config, answers, events);
+            let (responses, _response_receiver) = mpsc::unbounded_channel();
+            let (events, _event_receiver) = mpsc::unbounded_channel();
+            let mut fetcher = Fetcher::new(cluster.clone(), config, responses, events);
             let partition = TopicPartition::new("t", 0);
-            let mut readings = Readings::from([(partition.clone(), Reading::new(at, 0))]);
+            let mut states = PartitionStates::from([(partition.clone(), PartitionState::new(at, 0))]);
             for (cluster_id, topic_id) in [("first", 1), (cluster_id, 2)] {
                 let metadata = with_topic_id(Uuid::from_bytes([topic_id; 16]), 0);
                 cluster.learn(Metadata { cluster_id: Some(cluster_id.into()), ..metadata });
                 fetcher.due = true;
-                fetcher.fetch(&mut readings, false);
+                fetcher.fetch(&mut states, false);
             }
-            assert_eq!(readings[&partition].position, expected, "{offset_reset:?} in {cluster_id}");
+            assert_eq!(states[&partition].position, expected, "{offset_reset:?} in {cluster_id}");
         }
     }
 
@@ -589,33 +622,35 @@ mod tests {
         let config = Arc::new(ConsumerConfig::new("127.0.0.1:1"));
         for (topic_id, epoch, fetches) in [(first, 3, true), (recreated, 0, true), (first, 1, false)] {
             let cluster = Cluster::new(&config.client, &config.client.bootstrap_servers, ServerKind::Broker, false);
-            let ((answers, _answered), (events, _happened)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
-            let mut fetcher = Fetcher::new(cluster.clone(), config.clone(), answers, events);
-            let reading = Reading::new(Position::At { offset: 150, epoch: Some(3) }, 0);
-            let mut readings = Readings::from([(TopicPartition::new("t", 0), reading)]);
+            let (responses, _response_receiver) = mpsc::unbounded_channel();
+            let (events, _event_receiver) = mpsc::unbounded_channel();
+            let mut fetcher = Fetcher::new(cluster.clone(), config.clone(), responses, events);
+            let state = PartitionState::new(Position::At { offset: 150, epoch: Some(3) }, 0);
+            let mut states = PartitionStates::from([(TopicPartition::new("t", 0), state)]);
             cluster.learn(with_topic_id(first, 2));
-            fetcher.fetch(&mut readings, false);
+            fetcher.fetch(&mut states, false);
             assert!(fetcher.brokers.is_empty(), "the leader of epoch 2 is deposed");
             cluster.learn(with_topic_id(topic_id, epoch));
             fetcher.due = true;
-            fetcher.fetch(&mut readings, false);
+            fetcher.fetch(&mut states, false);
             assert_eq!(fetcher.brokers.contains_key(&1), fetches, "topic {topic_id}, epoch {epoch}");
         }
     }
 
     #[tokio::test]
-    async fn what_a_leader_says_after_its_time_does_not_count() {
+    async fn response_from_a_deposed_leader_is_ignored() {
         let config = Arc::new(ConsumerConfig::new("127.0.0.1:1"));
         let cluster = Cluster::new(&config.client, &config.client.bootstrap_servers, ServerKind::Broker, false);
-        let ((answers, _answered), (events, _happened)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
-        let mut fetcher = Fetcher::new(cluster.clone(), config, answers, events);
-        let mut reading = Reading::new(Position::At { offset: 7, epoch: Some(3) }, 0);
+        let (responses, _response_receiver) = mpsc::unbounded_channel();
+        let (events, _event_receiver) = mpsc::unbounded_channel();
+        let mut fetcher = Fetcher::new(cluster.clone(), config, responses, events);
+        let mut state = PartitionState::new(Position::At { offset: 7, epoch: Some(3) }, 0);
         for (epoch, taken) in [(4, 0), (3, 1)] {
             cluster.learn(led_in(epoch));
-            let asked = Asked { topic_id: Uuid::ZERO, offset: 7, leader_epoch: 3, max_bytes: 1 };
+            let requested = FetchParams { topic_id: Uuid::ZERO, offset: 7, leader_epoch: 3, max_bytes: 1 };
             let records = wire::Records::Bytes(bytes::Bytes::from_static(b"records"));
-            let answer = PartitionAnswer { records: Some(records), ..PartitionAnswer::default() };
-            assert_eq!(fetcher.take(TopicPartition::new("t", 0), asked, answer, &[], &mut reading), None);
+            let response = PartitionResponse { records: Some(records), ..PartitionResponse::default() };
+            assert_eq!(fetcher.take(TopicPartition::new("t", 0), requested, response, &[], &mut state), None);
             assert_eq!(fetcher.ready.len(), taken, "leader of epoch {epoch}");
         }
     }

@@ -1,4 +1,4 @@
-//! Joining: JoinGroup, for the leader the division of the partitions, SyncGroup.
+//! Joining a classic group: JoinGroup, the leader's assignment, then SyncGroup.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,23 +9,23 @@ use wire::JoinGroupResponse;
 
 use super::assignor::Member;
 use super::classic::ClassicTask;
-use super::membership::{Notice, Wish};
+use super::membership::{JoinSpec, Notice};
 use super::protocol::{Subscription, assignment_from_bytes, assignment_to_bytes};
 use crate::classic_member::MemberError;
 use crate::config::AssignmentStrategy;
 use crate::coordinator_link::CoordinatorError;
 use crate::long_wait::LongWait;
 
-/// Another member's data is not that of a consumer.
+/// The error for group data that is not in the consumer protocol's format.
 const MALFORMED: MemberError = MemberError::Rejected(ErrorCode::InconsistentGroupProtocol);
 
 impl ClassicTask {
-    /// Joins, whatever it takes; `false` where the group does not take this member.
-    pub(super) async fn join(&mut self, mut wish: Wish) -> bool {
+    /// Joins the group, retrying as needed. Returns false if the coordinator rejects this member.
+    pub(super) async fn join(&mut self, mut spec: JoinSpec) -> bool {
         let mut failures = 0;
         let mut wait = LongWait::default();
         let (code, message) = loop {
-            match self.attempt(&wish).await {
+            match self.attempt(&spec).await {
                 Ok(()) => {
                     wait.succeeded();
                     return true;
@@ -33,9 +33,9 @@ impl ClassicTask {
                 Err(MemberError::Rebalance) => {}
                 Err(MemberError::Lost(code)) => {
                     self.forget_membership(false);
-                    if !std::mem::take(&mut wish.owned).is_empty() {
-                        // What it kept belongs to others now.
-                        self.membership.tell(Notice::Lost(code.to_string()));
+                    if !std::mem::take(&mut spec.owned).is_empty() {
+                        // Other members own the partitions that this member kept.
+                        self.membership.notify(Notice::Lost(code.to_string()));
                     }
                 }
                 Err(MemberError::Retriable(error)) => {
@@ -52,27 +52,27 @@ impl ClassicTask {
             }
         };
         self.forget_membership(true);
-        self.membership.tell(Notice::Failed(self.membership.refused(code, message)));
+        self.membership.notify(Notice::Failed(self.membership.group_error(code, message)));
         false
     }
 
-    async fn attempt(&mut self, wish: &Wish) -> Result<(), MemberError> {
+    async fn attempt(&mut self, spec: &JoinSpec) -> Result<(), MemberError> {
         let protocols =
-            self.membership.config.assignment_strategies.iter().map(|it| self.protocol(*it, wish)).collect();
+            self.membership.config.assignment_strategies.iter().map(|it| self.protocol(*it, spec)).collect();
         let joined = self.member.join(protocols).await?;
         let strategy = joined.protocol_name.as_ref().and_then(|name| AssignmentStrategy::from_name(name));
-        let assignments = self.divide(&joined, strategy.ok_or(MALFORMED)?).await?;
+        let assignments = self.compute_assignment(&joined, strategy.ok_or(MALFORMED)?).await?;
         let partitions = assignment_from_bytes(&self.member.sync(&joined, assignments).await?).ok_or(MALFORMED)?;
         self.last = (partitions.clone(), joined.generation_id);
-        self.membership.tell(Notice::Assigned { number: 0, partitions });
+        self.membership.notify(Notice::Assigned { number: 0, partitions });
         Ok(())
     }
 
-    fn protocol(&self, strategy: AssignmentStrategy, wish: &Wish) -> (&'static str, Bytes) {
+    fn protocol(&self, strategy: AssignmentStrategy, spec: &JoinSpec) -> (&'static str, Bytes) {
         let (had, generation) = &self.last;
         let subscription = Subscription {
-            topics: wish.topics.clone(),
-            owned: wish.owned.clone(),
+            topics: spec.topics.clone(),
+            owned: spec.owned.clone(),
             generation: *generation,
             user_data: strategy.user_data(had, *generation),
             rack: Some(self.membership.config.client_rack.clone()).filter(|rack| !rack.is_empty()),
@@ -80,16 +80,17 @@ impl ClassicTask {
         (strategy.name(), subscription.to_bytes())
     }
 
-    /// The leader's work: who gets what. Everybody else has nothing to say.
-    async fn divide(
+    /// Computes the assignment if this member is the group leader. Other members return an empty list.
+    async fn compute_assignment(
         &mut self,
         joined: &JoinGroupResponse,
         strategy: AssignmentStrategy,
     ) -> Result<Vec<(String, Bytes)>, MemberError> {
-        *self.membership.shared.divided.lock() = None;
+        *self.membership.shared.leader_counts.lock() = None;
         if joined.leader != joined.member_id {
             return Ok(Vec::new());
         }
+
         let mut members = Vec::with_capacity(joined.members.len());
         for member in &joined.members {
             members.push(Member {
@@ -98,13 +99,14 @@ impl ClassicTask {
                 subscription: Subscription::from_bytes(&member.metadata).ok_or(MALFORMED)?,
             });
         }
+
         let topics: BTreeSet<&str> =
             members.iter().flat_map(|member| &member.subscription.topics).map(String::as_str).collect();
         let topics: Vec<Arc<str>> = topics.into_iter().map(Arc::from).collect();
         let counts = self.counts(&topics).await.map_err(CoordinatorError::Request)?;
         let assigned = if joined.skip_assignment { Default::default() } else { strategy.assign(&members, &counts) };
         let watched = topics.iter().map(|topic| (topic.clone(), counts.get(topic).copied().unwrap_or(0)));
-        *self.membership.shared.divided.lock() = Some(watched.collect());
+        *self.membership.shared.leader_counts.lock() = Some(watched.collect());
         Ok(assigned.into_iter().map(|(member, partitions)| (member, assignment_to_bytes(&partitions))).collect())
     }
 }

@@ -1,4 +1,4 @@
-//! What a program may want to do when partitions come and go.
+//! Callbacks for rebalances.
 
 use std::collections::BTreeMap;
 
@@ -6,15 +6,21 @@ use types::{Offset, TopicPartition};
 
 use crate::group::CommittedOffset;
 
-/// Hears of partitions that come and go. All calls are made while the consumer is polled.
+/// Callbacks for changes of the assignment, like Java's `ConsumerRebalanceListener`.
+///
+/// Set it with [`Consumer::on_rebalance`](crate::Consumer::on_rebalance). The callbacks run synchronously inside calls
+/// on the consumer, such as `poll` and `close`, never on a background task.
 pub trait RebalanceListener: Send {
-    /// These partitions are this consumer's from now on.
+    /// Called after a rebalance with the newly assigned partitions, which may be none (`onPartitionsAssigned`).
     fn assigned(&mut self, partitions: &[TopicPartition]) {
         let _ = partitions;
     }
 
-    /// These partitions are given up. `positions` says how far each has been handed out. The offsets that are returned are
-    /// committed before anybody else gets the partitions, in addition to those that are committed by themselves.
+    /// Called before partitions are revoked (`onPartitionsRevoked`). `positions` has the next offset to read for each
+    /// of them whose position is known.
+    ///
+    /// The consumer commits the returned offsets, in addition to the automatically committed ones, before another
+    /// member gets the partitions.
     fn revoked(
         &mut self,
         partitions: &[TopicPartition],
@@ -24,14 +30,15 @@ pub trait RebalanceListener: Send {
         BTreeMap::new()
     }
 
-    /// Whether the group waits after [`revoked`](RebalanceListener::revoked) until the program calls
-    /// [`Consumer::complete_revocation`](crate::Consumer::complete_revocation). The program can flush and commit
+    /// Whether the group waits after [`revoked`](RebalanceListener::revoked) until the application calls
+    /// [`Consumer::complete_revocation`](crate::Consumer::complete_revocation). The application can flush and commit
     /// asynchronously in between. It must do so within `max.poll.interval.ms`.
     fn defers_revocation(&self) -> bool {
         false
     }
 
-    /// These partitions are somebody else's already: the group went on without this consumer.
+    /// Called when the consumer has lost its membership (`onPartitionsLost`). Other members may already own these
+    /// partitions, so it is too late to commit their offsets.
     fn lost(&mut self, partitions: &[TopicPartition]) {
         let _ = partitions;
     }

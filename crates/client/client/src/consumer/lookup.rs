@@ -1,4 +1,4 @@
-//! Where reading begins: the committed offset, else what `auto.offset.reset` says; and commits that happen by themselves.
+//! Initial positions (the committed offset, or else `auto.offset.reset`) and automatic commits.
 
 use std::collections::BTreeMap;
 
@@ -8,26 +8,28 @@ use types::{NodeId, TopicPartition};
 use super::commit::Offsets;
 use super::error::{CommitError, ConsumerError};
 use super::fetcher::reset_spec;
-use super::position::{Position, Reading};
+use super::position::{PartitionState, Position};
 use super::{Consumer, Event, Subscribed};
 use crate::admin::{Each, ListedOffset, OffsetSpec};
 
-/// Partitions with the serial numbers of their readings.
-type Asked = Vec<(TopicPartition, u64)>;
+/// Partitions with their serial numbers at the time of the request.
+type Requested = Vec<(TopicPartition, u64)>;
 
 impl Consumer {
-    /// Starts to look up what is not known.
+    /// Starts lookups for the positions that are unknown or need a reset.
     pub(super) fn look_up(&mut self) {
         let now = Instant::now();
-        let due = |reading: &Reading| reading.not_before.is_none_or(|at| at <= now);
-        let unknown = self.readings.iter().filter(|(_, reading)| reading.position == Position::Unknown && due(reading));
-        let unknown: Asked = unknown.map(|(partition, reading)| (partition.clone(), reading.serial)).collect();
+        let due = |state: &PartitionState| state.not_before.is_none_or(|at| at <= now);
+        let unknown = self.states.iter().filter(|(_, state)| state.position == Position::Unknown && due(state));
+        let unknown: Requested = unknown.map(|(partition, state)| (partition.clone(), state.serial)).collect();
         if !unknown.is_empty() {
             self.look_up_committed(unknown);
         }
-        // After that: without a group there is no committed offset, and nothing else would wake the consumer to go on.
-        let to_reset = self.readings.iter().filter_map(|(partition, reading)| match reading.position {
-            Position::ToReset(spec) if due(reading) => Some((partition.clone(), reading.serial, spec)),
+
+        // This must come second. Without a group, the step above requests a reset, and nothing else would wake the
+        // consumer to perform it.
+        let to_reset = self.states.iter().filter_map(|(partition, state)| match state.position {
+            Position::ToReset(spec) if due(state) => Some((partition.clone(), state.serial, spec)),
             _ => None,
         });
         let to_reset: Vec<_> = to_reset.collect();
@@ -36,127 +38,135 @@ impl Consumer {
         }
     }
 
-    /// Each leader is asked by itself: one that does not answer must not keep back what the others say.
-    fn look_up_ends(&mut self, asked: Vec<(TopicPartition, u64, OffsetSpec)>) {
+    /// Sends a separate ListOffsets request to each leader, so that an unresponsive one does not delay the others.
+    fn look_up_ends(&mut self, requested: Vec<(TopicPartition, u64, OffsetSpec)>) {
         let metadata = self.cluster.metadata();
-        let mut of_leaders: BTreeMap<Option<NodeId>, Vec<_>> = BTreeMap::new();
-        for asked in asked {
-            let partition = &asked.0;
+        let mut by_leader: BTreeMap<Option<NodeId>, Vec<_>> = BTreeMap::new();
+        for requested in requested {
+            let partition = &requested.0;
             let leader = metadata.leader(&partition.topic, partition.partition).map(|(leader, _)| leader);
             let topic = metadata.topic(&partition.topic);
             if leader.is_none() && topic.is_none_or(|topic| topic.error.is_none() || topic.error.is_retriable()) {
-                // Once it has one, the metadata says so.
+                // A metadata update wakes the consumer once the partition has a leader.
                 self.cluster.refresh();
                 continue;
             }
-            of_leaders.entry(leader).or_default().push(asked);
+            by_leader.entry(leader).or_default().push(requested);
         }
-        of_leaders.into_values().for_each(|asked| self.ask_for_ends(asked));
+        by_leader.into_values().for_each(|requested| self.request_offsets(requested));
     }
 
-    fn look_up_committed(&mut self, asked: Asked) {
+    fn look_up_committed(&mut self, requested: Requested) {
         let Some(group) = &self.group else {
-            return asked.iter().for_each(|(partition, _)| self.reset(partition));
+            return requested.iter().for_each(|(partition, _)| self.reset(partition));
         };
-        for (partition, _) in &asked {
-            if let Some(reading) = self.readings.get_mut(partition) {
-                reading.position = Position::LookingUp;
+        for (partition, _) in &requested {
+            if let Some(state) = self.states.get_mut(partition) {
+                state.position = Position::LookingUp;
             }
         }
-        let (committer, events, timeout) = (group.committer.clone(), self.sender.clone(), self.config.api_timeout);
+
+        let committer = group.committer.clone();
+        let events = self.sender.clone();
+        let timeout = self.config.api_timeout;
         tokio::spawn(async move {
-            let partitions: Vec<TopicPartition> = asked.iter().map(|(partition, _)| partition.clone()).collect();
+            let partitions: Vec<TopicPartition> = requested.iter().map(|(partition, _)| partition.clone()).collect();
             let outcome = committer.committed(&partitions, timeout).await;
-            // A consumer that was dropped does not need it.
-            let _ = events.send(Event::Committed(asked, outcome));
+            // The consumer may have been dropped.
+            let _ = events.send(Event::Committed(requested, outcome));
         });
     }
 
-    fn ask_for_ends(&mut self, asked: Vec<(TopicPartition, u64, OffsetSpec)>) {
-        for (partition, _, spec) in &asked {
-            if let Some(reading) = self.readings.get_mut(partition) {
-                reading.position = Position::Resetting(*spec);
+    fn request_offsets(&mut self, requested: Vec<(TopicPartition, u64, OffsetSpec)>) {
+        for (partition, _, spec) in &requested {
+            if let Some(state) = self.states.get_mut(partition) {
+                state.position = Position::Resetting(*spec);
             }
         }
-        let (admin, events, isolation) = (self.admin.clone(), self.sender.clone(), self.config.isolation_level);
+
+        let admin = self.admin.clone();
+        let events = self.sender.clone();
+        let isolation = self.config.isolation_level;
         tokio::spawn(async move {
-            let specs = asked.iter().map(|(partition, _, spec)| (partition.clone(), *spec));
+            let specs = requested.iter().map(|(partition, _, spec)| (partition.clone(), *spec));
             let listed = admin.list_offsets(specs, isolation).await;
-            let asked = asked.into_iter().map(|(partition, serial, _)| (partition, serial)).collect();
-            // A consumer that was dropped does not need it.
-            let _ = events.send(Event::Listed(asked, listed));
+            let requested = requested.into_iter().map(|(partition, serial, _)| (partition, serial)).collect();
+            // The consumer may have been dropped.
+            let _ = events.send(Event::Listed(requested, listed));
         });
     }
 
-    /// There is no offset: begins where the configuration says.
+    /// Applies `auto.offset.reset` to a partition without a committed offset.
     fn reset(&mut self, partition: &TopicPartition) {
         let pause = Instant::now() + self.cluster.retry_pause(1);
-        let Some(reading) = self.readings.get_mut(partition) else { return };
+        let Some(state) = self.states.get_mut(partition) else { return };
         match reset_spec(self.config.offset_reset) {
-            Some(spec) => reading.position = Position::ToReset(spec),
+            Some(spec) => state.position = Position::ToReset(spec),
             None => {
-                reading.position = Position::Unknown;
-                reading.not_before = Some(pause);
-                self.untold.add(ConsumerError::NoOffset { partition: partition.clone() });
+                state.position = Position::Unknown;
+                state.not_before = Some(pause);
+                self.pending_errors.add(ConsumerError::NoOffset { partition: partition.clone() });
             }
         }
     }
 
-    pub(super) fn take_committed(&mut self, asked: &Asked, outcome: Result<Offsets, CommitError>) {
+    pub(super) fn take_committed(&mut self, requested: &Requested, outcome: Result<Offsets, CommitError>) {
         let pause = Instant::now() + self.cluster.retry_pause(1);
         let mut failed = false;
-        for (partition, serial) in asked {
-            let Some(reading) = self.readings.get_mut(partition) else { continue };
-            if reading.serial != *serial || reading.position != Position::LookingUp {
+        for (partition, serial) in requested {
+            let Some(state) = self.states.get_mut(partition) else { continue };
+            if state.serial != *serial || state.position != Position::LookingUp {
                 continue;
             }
             match &outcome {
                 Ok(offsets) => match offsets.get(partition) {
                     Some(committed) => {
-                        let (offset, epoch) = (committed.offset, committed.leader_epoch);
-                        reading.position = Position::At { offset, epoch };
-                        reading.committed = Some(offset);
+                        let offset = committed.offset;
+                        let epoch = committed.leader_epoch;
+                        state.position = Position::At { offset, epoch };
+                        state.committed = Some(offset);
                     }
                     None => self.reset(partition),
                 },
                 Err(_) => {
-                    reading.position = Position::Unknown;
-                    reading.not_before = Some(pause);
+                    state.position = Position::Unknown;
+                    state.not_before = Some(pause);
                     failed = true;
                 }
             }
         }
-        // What may pass by itself is tried again without a word.
+
+        // A timeout is retried without being reported.
         if let Err(error) = outcome
             && failed
             && !matches!(error, CommitError::TimedOut { .. })
         {
-            self.untold.add(error.into());
+            self.pending_errors.add(error.into());
         }
     }
 
-    pub(super) fn take_listed(&mut self, asked: &Asked, mut outcomes: Each<TopicPartition, ListedOffset>) {
+    pub(super) fn take_listed(&mut self, requested: &Requested, mut outcomes: Each<TopicPartition, ListedOffset>) {
         let pause = Instant::now() + self.cluster.retry_pause(1);
-        for (partition, serial) in asked {
-            let Some(reading) = self.readings.get_mut(partition) else { continue };
-            let Position::Resetting(spec) = reading.position else { continue };
-            if reading.serial != *serial {
+        for (partition, serial) in requested {
+            let Some(state) = self.states.get_mut(partition) else { continue };
+            let Position::Resetting(spec) = state.position else { continue };
+            if state.serial != *serial {
                 continue;
             }
             match outcomes.remove(partition) {
                 Some(Ok(ListedOffset { offset: Some(offset), leader_epoch, .. })) => {
-                    reading.reset_to(offset, leader_epoch);
+                    state.reset_to(offset, leader_epoch);
                 }
-                // Nothing is as young as that: it begins with what comes.
-                Some(Ok(_)) => reading.position = Position::ToReset(OffsetSpec::Latest),
+                // No record is that recent, so start at the end of the log.
+                Some(Ok(_)) => state.position = Position::ToReset(OffsetSpec::Latest),
                 failed => {
-                    reading.position = Position::ToReset(spec);
-                    reading.not_before = Some(pause);
+                    state.position = Position::ToReset(spec);
+                    state.not_before = Some(pause);
                     if let Some(Err(error)) = failed {
-                        let passes = error.code().is_none_or(types::ErrorCode::is_retriable);
+                        let is_retriable = error.code().is_none_or(types::ErrorCode::is_retriable);
                         tracing::debug!(%partition, %error, "cannot look up a log end offset");
-                        if !passes {
-                            self.untold.add(error.into());
+                        if !is_retriable {
+                            self.pending_errors.add(error.into());
                         }
                     }
                 }
@@ -164,31 +174,33 @@ impl Consumer {
         }
     }
 
-    /// Are offsets committed without being asked to?
-    pub(super) fn commits_by_itself(&self) -> bool {
-        self.config.auto_commit && self.group.is_some() && !self.readings.is_empty()
+    /// Whether automatic commits are enabled and there are partitions to commit.
+    pub(super) fn auto_commits(&self) -> bool {
+        self.config.auto_commit && self.group.is_some() && !self.states.is_empty()
     }
 
-    /// The positions that have moved since they were committed by themselves.
+    /// The positions that have changed since the last automatic commit.
     pub(super) fn uncommitted(&self) -> Offsets {
         let mut positions = self.positions();
         positions.retain(|partition, position| {
-            self.readings.get(partition).is_some_and(|reading| reading.committed != Some(position.offset))
+            self.states.get(partition).is_some_and(|state| state.committed != Some(position.offset))
         });
         positions
     }
 
     /// When the next automatic commit is due. It waits for the previous one, so that a slow coordinator builds no queue.
     pub(super) fn auto_commit_time(&self) -> Option<Instant> {
-        (self.commits_by_itself() && !self.is_auto_commit_pending).then_some(self.next_auto_commit)
+        (self.auto_commits() && !self.is_auto_commit_pending).then_some(self.next_auto_commit)
     }
 
-    /// Commits when it is time. What has been handed out counts as read, because the program polls again.
-    pub(super) fn commit_by_itself(&mut self) {
+    /// Starts an automatic commit if one is due. The returned records count as consumed, because the application polls
+    /// again.
+    pub(super) fn maybe_auto_commit(&mut self) {
         let now = Instant::now();
         if self.auto_commit_time().is_none_or(|due| now < due) {
             return;
         }
+
         // With an interval of zero, the next commit would be due again before any time has passed.
         self.next_auto_commit = now + self.config.auto_commit_interval.max(Duration::from_millis(1));
         let offsets = self.uncommitted();
@@ -200,18 +212,18 @@ impl Consumer {
         let events = self.sender.clone();
         tokio::spawn(async move {
             let outcome = pending.await;
-            // A consumer that was dropped does not need it.
+            // The consumer may have been dropped.
             let _ = events.send(Event::AutoCommitted(offsets, outcome));
         });
     }
 
-    pub(super) fn committed_by_itself(&mut self, offsets: &Offsets, outcome: Result<(), CommitError>) {
+    pub(super) fn finish_auto_commit(&mut self, offsets: &Offsets, outcome: Result<(), CommitError>) {
         self.is_auto_commit_pending = false;
         match outcome {
             Ok(()) => {
                 for (partition, committed) in offsets {
-                    if let Some(reading) = self.readings.get_mut(partition) {
-                        reading.committed = Some(committed.offset);
+                    if let Some(state) = self.states.get_mut(partition) {
+                        state.committed = Some(committed.offset);
                     }
                 }
             }

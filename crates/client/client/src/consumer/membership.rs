@@ -1,8 +1,8 @@
-//! What both group protocols have in common: what a consumer and the task of its group say to each other, and how the task
-//! reaches the coordinator.
+//! The parts common to both group protocols: the messages between a consumer and its membership task, and the task's
+//! access to the coordinator.
 //!
-//! The task is that of `classic.rs` or of `reconciler.rs`. It sends heartbeats while the program works on its records, and never
-//! changes what is read: that happens only while the program polls.
+//! The task is in `classic.rs` or `reconciler.rs`. It sends heartbeats while the application processes records. It
+//! never changes the assignment: only a poll does.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
@@ -21,58 +21,58 @@ use crate::config::ConsumerConfig;
 use crate::coordinator_link::CoordinatorLink;
 use crate::group::ConsumerGroupMetadata;
 
-/// How long leaving may take: the session ends by itself afterwards.
+/// The timeout for leaving the group. After it, the session expires at the coordinator.
 pub(super) const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What the consumer asks of the task.
+/// A command from the consumer to the membership task.
 #[derive(Debug)]
-pub(super) enum Order {
-    /// Become a member, or one with another wish.
-    Join(Wish),
-    /// The consumer has what it was assigned with this number, and nothing else. Only the consumer protocol needs to know.
+pub(super) enum Command {
+    /// Join the group, or update the subscription.
+    Join(JoinSpec),
+    /// The consumer has applied the assignment with this number. Only the consumer protocol uses this.
     Settled(u64),
-    /// Leave; answered when that is done or given up.
+    /// Leave the group. The sender completes when the request has finished or timed out.
     Leave(oneshot::Sender<()>),
 }
 
-/// With what a consumer joins.
+/// The subscription with which a consumer joins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Wish {
-    /// The topics it wants.
+pub(super) struct JoinSpec {
+    /// The subscribed topics.
     pub(super) topics: Vec<String>,
-    /// The pattern that stands for them, where the coordinator may look for them itself.
+    /// The subscription pattern, if the coordinator may resolve it.
     pub(super) pattern: Option<String>,
-    /// The partitions it keeps meanwhile; a coordinator that assigns knows them.
+    /// The partitions that the member keeps during the rebalance. Classic protocol only.
     pub(super) owned: Vec<TopicPartition>,
 }
 
-/// What changes the assignment at the consumer's next poll. All but the first are told by the task.
+/// An event that changes the assignment at the next poll. All but the first come from the membership task.
 #[derive(Debug)]
 pub(super) enum Notice {
-    /// The offsets of partitions that are given up were committed, or could not be, in the turn with this serial number.
-    GivenUp(u64, Result<(), CommitError>),
-    /// The group divides its partitions anew: prepare, then join.
+    /// The commit for the revocation with this serial number has finished.
+    Revoked(u64, Result<(), CommitError>),
+    /// The group is rebalancing: revoke partitions, then rejoin.
     Rebalance,
-    /// These partitions are this member's. With the number the consumer says that it has them.
+    /// A new assignment. The consumer acknowledges it with `number`.
     Assigned { number: u64, partitions: Vec<TopicPartition> },
-    /// The group has gone on without this member.
+    /// The group has removed this member.
     Lost(String),
-    /// The group does not take this member.
+    /// The coordinator has rejected this member.
     Failed(ConsumerError),
 }
 
-/// What task and consumer both know.
+/// The state that the consumer and its membership task share.
 #[derive(Debug)]
 pub(super) struct Shared {
-    /// Who this is in the group.
+    /// The member's id and generation.
     pub(super) member: Arc<Mutex<ConsumerGroupMetadata>>,
-    /// How often it has ceased to be a member of a group of the consumer protocol.
+    /// How often the membership has ended. Consumer protocol only.
     pub(super) departures: Arc<AtomicI32>,
-    /// When the program polled last.
+    /// When the last poll ended.
     last_poll: Mutex<Instant>,
     polling: AtomicBool,
-    /// Where this member leads the group: what it divided. Changes of it are a reason to do so again.
-    pub(super) divided: Mutex<Option<PartitionCounts>>,
+    /// On the group leader, the partition counts that the assignment used. A change triggers a rebalance.
+    pub(super) leader_counts: Mutex<Option<PartitionCounts>>,
 }
 
 impl Shared {
@@ -84,11 +84,11 @@ impl Shared {
             departures: Arc::default(),
             last_poll: Mutex::new(Instant::now()),
             polling: AtomicBool::new(false),
-            divided: Mutex::new(None),
+            leader_counts: Mutex::new(None),
         }
     }
 
-    /// The program polls, until the guard is dropped.
+    /// Marks the application as polling until the guard is dropped.
     pub(super) fn polls(self: &Arc<Shared>) -> Polling {
         self.polling.store(true, Ordering::Release);
         Polling(self.clone())
@@ -99,7 +99,7 @@ impl Shared {
     }
 }
 
-/// The program is within a poll.
+/// A guard that exists while the application polls.
 pub(super) struct Polling(Arc<Shared>);
 
 impl Drop for Polling {
@@ -109,7 +109,7 @@ impl Drop for Polling {
     }
 }
 
-/// A consumer's way to its coordinator and back. Cheap to clone.
+/// The membership task's access to the coordinator and to the consumer. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct Membership {
     pub(super) cluster: Cluster,
@@ -120,18 +120,18 @@ pub(super) struct Membership {
 }
 
 impl Membership {
-    pub(super) fn tell(&self, notice: Notice) {
-        // A consumer that was dropped does not need it.
+    pub(super) fn notify(&self, notice: Notice) {
+        // The consumer may have been dropped.
         let _ = self.events.send(Event::Group(notice));
     }
 
-    /// Who this is in the group now.
+    /// The member's current id and generation.
     pub(super) fn member(&self) -> ConsumerGroupMetadata {
         self.shared.member.lock().clone()
     }
 
-    /// Has the program not polled for `max.poll.interval.ms`?
-    pub(super) fn is_neglected(&self) -> bool {
+    /// Whether the application has not polled for `max.poll.interval.ms`.
+    pub(super) fn poll_interval_exceeded(&self) -> bool {
         self.shared.idle() > self.config.max_poll_interval
     }
 
@@ -143,7 +143,7 @@ impl Membership {
         self.cluster.forget_coordinator(CoordinatorKind::Group, &self.group);
     }
 
-    pub(super) fn refused(&self, code: ErrorCode, message: Option<String>) -> ConsumerError {
+    pub(super) fn group_error(&self, code: ErrorCode, message: Option<String>) -> ConsumerError {
         ConsumerError::Group { group: (*self.group).to_owned(), code, message }
     }
 }

@@ -14,7 +14,7 @@ impl Consumer {
         self.fetcher.buffered_bytes()
     }
 
-    /// Drops those records. The positions stay, so later polls fetch them again.
+    /// Drops the fetched records that no poll has returned. The positions stay, so later polls fetch them again.
     pub fn discard_buffered(&mut self) {
         self.fetcher.due |= !self.fetcher.ready.is_empty();
         self.fetcher.ready.clear();
@@ -27,9 +27,9 @@ impl Consumer {
             return false;
         }
         // The fetcher holds a sender, so the channel stays open.
-        let Some((tag, outcome)) = self.answers.recv().await else { return false };
-        let errors = self.fetcher.answered(tag, outcome, &mut self.readings);
-        errors.into_iter().for_each(|error| self.untold.add(error));
+        let Some((tag, outcome)) = self.responses.recv().await else { return false };
+        let errors = self.fetcher.handle_response(tag, outcome, &mut self.states);
+        errors.into_iter().for_each(|error| self.pending_errors.add(error));
         self.fetcher.due = true;
         true
     }

@@ -1,28 +1,28 @@
 //! The consumer: reads partitions, alone or as a member of a group.
 //!
 //! ```text
-//!  program ──poll──▶ Consumer ──▶ fetcher.rs ──▶ brokers          (records)
+//!      app ──poll──▶ Consumer ──▶ fetcher.rs ──▶ brokers          (records)
 //!                       │  ▲
-//!                       │  └── events: answers, assignments, offsets that were looked up
+//!                       │  └── events: responses, assignments, offsets that were looked up
 //!                       ├──▶ classic.rs or reconciler.rs: a task   (the group)
 //!                       └──▶ commits.rs, commit.rs: a task         (offsets)
 //! ```
 //!
-//! Everything that takes time runs in a task or on a connection and comes back as an event, so that polling never blocks, may be
-//! given up at any moment, and changes of the assignment happen only while the program polls.
+//! Slow work runs in a task or on a connection and reports its result as an event. So a poll never blocks and is cancel
+//! safe, and the assignment changes only while the application polls.
 //!
-//! | question | file |
+//! | topic | file |
 //! |---|---|
-//! | what happens in a poll? | `polling.rs` |
-//! | what is said of what went wrong? | `error.rs`, `untold.rs` |
-//! | where does reading begin? | `position.rs`, `lookup.rs` |
-//! | what if a new leader lacks what was read? | `truncation.rs` |
-//! | seeking, committing, ends of partitions | `offsets.rs` |
-//! | what becomes of an answer? | `fetcher.rs`, `fetched.rs` |
-//! | how does a member of a classic group join? | `classic.rs`, `join.rs` |
-//! | who gets which partition there? | `assignor/` |
-//! | how does one follow a coordinator that assigns (KIP-848)? | `reconciler.rs` |
-//! | what happens when partitions change hands? | `rebalance.rs` |
+//! | the poll loop | `polling.rs` |
+//! | errors and their queue | `error.rs`, `untold.rs` |
+//! | initial positions | `position.rs`, `lookup.rs` |
+//! | log truncation | `truncation.rs` |
+//! | seeking, committing, end offsets | `offsets.rs` |
+//! | fetch requests and responses | `fetcher.rs`, `fetched.rs` |
+//! | the classic group protocol | `classic.rs`, `join.rs` |
+//! | client-side assignors | `assignor/` |
+//! | the consumer group protocol (KIP-848) | `reconciler.rs` |
+//! | revoking and assigning partitions | `rebalance.rs` |
 
 mod assignor;
 mod classic;
@@ -74,55 +74,62 @@ use crate::group::ConsumerGroupMetadata;
 use classic::ClassicTask;
 use commit::{Committer, Offsets};
 use commits::Commits;
-use fetcher::{Fetcher, Readings};
-use membership::{Membership, Notice, Order};
-use position::{Position, Reading};
+use fetcher::{Fetcher, PartitionStates};
+use membership::{Command, Membership, Notice};
+use position::{PartitionState, Position};
 use rebalance::Phase;
 use reconciler::Reconciler;
-use truncation::Doubt;
-use untold::Untold;
+use truncation::Validation;
+use untold::PendingErrors;
 
-/// Longest sleep without anything being due.
-const LONG: Duration = Duration::from_hours(1);
-/// How long closing may take.
-const CLOSE_PATIENCE: Duration = Duration::from_secs(30);
+/// The timer's duration when nothing is scheduled.
+const IDLE_SLEEP: Duration = Duration::from_hours(1);
+/// The timeout of `close`.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What comes back to the consumer.
+/// A result that a background task sends to the consumer.
 #[derive(Debug)]
 enum Event {
     /// The assignment may change.
     Group(Notice),
-    /// A connection was made, or not.
+    /// A connection attempt has finished.
     Connected(NodeId, Result<Connection, ConnectError>),
-    /// The program has to know.
+    /// An error to report to the application.
     Failed(ConsumerError),
     /// Committed offsets were looked up, for these partitions with these serial numbers.
     Committed(Vec<(TopicPartition, u64)>, Result<Offsets, CommitError>),
     /// The ends of logs were looked up.
     Listed(Vec<(TopicPartition, u64)>, Each<TopicPartition, ListedOffset>),
-    /// Leaders were asked where epochs ended.
-    EpochEnds(Vec<Doubt>, Each<TopicPartition, Option<EpochEnd>>),
-    /// Offsets were committed by themselves.
+    /// The result of OffsetsForLeaderEpoch requests.
+    EpochEnds(Vec<Validation>, Each<TopicPartition, Option<EpochEnd>>),
+    /// An automatic commit has finished.
     AutoCommitted(Offsets, Result<(), CommitError>),
 }
 
-/// What is read.
+/// The subscription or manual assignment.
 #[derive(Debug)]
 enum Subscribed {
     Nothing,
-    /// The program says which partitions.
+    /// The application assigns the partitions.
     Assigned,
     Topics(BTreeSet<String>),
     Pattern {
         regex: Regex,
-        /// The pattern as it was given, where the coordinator of a group may look for the topics itself.
+        /// The original pattern, if the group coordinator may resolve it.
         for_coordinator: Option<String>,
-        /// `None` before the first look at the topics.
+        /// The matching topics; `None` until the pattern is first matched against metadata.
         matched: Option<BTreeSet<String>>,
     },
 }
 
-/// Reads records. Not to be shared: whoever polls owns it.
+/// Reads records from topics, like Java's `KafkaConsumer`.
+///
+/// Call [`subscribe`](Self::subscribe) to join a consumer group or [`assign`](Self::assign) to choose the partitions,
+/// then call [`poll`](Self::poll) in a loop. One task owns and polls the consumer. Keys and values are bytes: there are
+/// no deserializers.
+///
+/// Call [`close`](Self::close) at the end. A consumer that is only dropped does not commit or leave its group, so its
+/// partitions are reassigned only after the session timeout.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -145,29 +152,29 @@ pub struct Consumer {
     admin: Admin,
     group: Option<Group>,
     subscribed: Subscribed,
-    readings: Readings,
+    states: PartitionStates,
     fetcher: Fetcher,
-    answers: mpsc::UnboundedReceiver<(u64, Outcome)>,
+    responses: mpsc::UnboundedReceiver<(u64, Outcome)>,
     events: mpsc::UnboundedReceiver<Event>,
     sender: mpsc::UnboundedSender<Event>,
     /// The metadata has changed.
-    news: mpsc::Receiver<()>,
+    metadata_changed: mpsc::Receiver<()>,
     listener: Option<Box<dyn RebalanceListener>>,
     phase: Phase,
-    /// What the next poll does about the assignment.
+    /// Group notices for the next poll to handle.
     notices: VecDeque<Notice>,
-    /// Something has changed while the group was dividing: it has to do so once more.
+    /// The subscription or the metadata changed during a rebalance, so another rebalance is needed.
     rejoin: bool,
-    /// The group does not take this member.
+    /// The fatal group error, which every poll returns until the next subscription.
     failed: Option<ConsumerError>,
-    untold: Untold,
+    pending_errors: PendingErrors,
     serial: u64,
     metadata_seen: u64,
     next_auto_commit: Instant,
     is_auto_commit_pending: bool,
-    handed_out: usize,
-    /// How many records were handed out the last time.
-    usual: usize,
+    returned_records: usize,
+    /// The size of the last non-empty poll, used to preallocate the next.
+    last_poll_size: usize,
     timer: Pin<Box<Sleep>>,
     watcher: AbortHandle,
 }
@@ -175,7 +182,7 @@ pub struct Consumer {
 /// The consumer's group.
 struct Group {
     shared: Arc<membership::Shared>,
-    orders: mpsc::UnboundedSender<Order>,
+    commands: mpsc::UnboundedSender<Command>,
     committer: Committer,
     commits: Commits,
     task: AbortHandle,
@@ -195,13 +202,15 @@ impl std::fmt::Debug for Consumer {
         f.debug_struct("Consumer")
             .field("group", &self.config.group_id)
             .field("subscribed", &self.subscribed)
-            .field("assignment", &self.readings.keys())
+            .field("assignment", &self.states.keys())
             .finish_non_exhaustive()
     }
 }
 
 impl Consumer {
-    /// A consumer for the cluster of this configuration. Connects with the first poll. Must be made within a tokio runtime.
+    /// Creates a consumer. It connects on first use. Call this within a tokio runtime.
+    ///
+    /// Returns an error if the configuration is invalid.
     pub fn new(config: ConsumerConfig) -> Result<Consumer, ConfigError> {
         config.check()?;
         let config = Arc::new(config);
@@ -209,14 +218,14 @@ impl Consumer {
         let cluster = Cluster::new(&config.client, servers, ServerKind::Broker, config.allow_auto_create_topics);
         let admin_config = AdminConfig::new(config.client.clone()).api_timeout(config.api_timeout);
         let admin = Admin::over(cluster.clone(), admin_config);
-        let (answered, answers) = mpsc::unbounded_channel();
+        let (response_sender, responses) = mpsc::unbounded_channel();
         let (sender, events) = mpsc::unbounded_channel();
         let group = config.group_id.as_ref().map(|id| Group::new(&config, &cluster, id, &sender));
-        // One word waits, however often that happens while nobody polls.
-        let (changed, news) = mpsc::channel(1);
+        // At most one notification is queued, however often the metadata changes between polls.
+        let (changed, metadata_changed) = mpsc::channel(1);
         let watcher = tokio::spawn(watch(&cluster, changed)).abort_handle();
         Ok(Consumer {
-            fetcher: Fetcher::new(cluster.clone(), config.clone(), answered, sender.clone()),
+            fetcher: Fetcher::new(cluster.clone(), config.clone(), response_sender, sender.clone()),
             next_auto_commit: Instant::now() + config.auto_commit_interval,
             is_auto_commit_pending: false,
             config,
@@ -224,49 +233,56 @@ impl Consumer {
             admin,
             group,
             subscribed: Subscribed::Nothing,
-            readings: Readings::new(),
-            answers,
+            states: PartitionStates::new(),
+            responses,
             events,
             sender,
-            news,
+            metadata_changed,
             listener: None,
             phase: Phase::Settled,
             notices: VecDeque::new(),
             rejoin: false,
             failed: None,
-            untold: Untold::default(),
+            pending_errors: PendingErrors::default(),
             serial: 0,
             metadata_seen: 0,
-            handed_out: 0,
-            usual: 0,
-            timer: Box::pin(tokio::time::sleep(LONG)),
+            returned_records: 0,
+            last_poll_size: 0,
+            timer: Box::pin(tokio::time::sleep(IDLE_SLEEP)),
             watcher,
         })
     }
 
-    /// Who hears of partitions that come and go.
+    /// Sets the listener that is called when partitions are assigned, revoked or lost. In Java, the listener is an
+    /// argument of `subscribe`.
     pub fn on_rebalance(&mut self, listener: impl RebalanceListener + 'static) {
         self.listener = Some(Box::new(listener));
     }
 
-    /// Reads these topics as a member of the group; takes the place of what was read before. Partitions come with the next polls.
+    /// Subscribes to topics as a member of the group, replacing the previous subscription or manual assignment.
+    /// Partitions are assigned during later polls.
+    ///
+    /// Fails with [`ConsumerError::WrongUse`] if `group.id` is not set.
     pub fn subscribe<T: Into<String>>(&mut self, topics: impl IntoIterator<Item = T>) -> Result<(), ConsumerError> {
         let topics: BTreeSet<String> = topics.into_iter().map(Into::into).collect();
         let interest = topics.iter().map(|topic| (Arc::from(topic.as_str()), None)).collect();
         self.subscribe_to(Subscribed::Topics(topics), Interest::Topics(interest))
     }
 
-    /// Reads all topics whose names match the pattern as a whole, also those that come later.
+    /// Subscribes to all topics whose whole name matches the regular expression, including topics created later.
+    ///
+    /// Fails with [`ConsumerError::WrongUse`] if the pattern is invalid or `group.id` is not set.
     pub fn subscribe_pattern(&mut self, pattern: &str) -> Result<(), ConsumerError> {
-        // Checked alone first: what is put around it must not close a group that it has left open.
+        // Validate the pattern alone first: unbalanced parentheses in it must not pair with those added here.
         let regex = Regex::new(pattern).and_then(|_| Regex::new(&format!("^(?:{pattern})$")));
         let regex =
             regex.map_err(|error| ConsumerError::WrongUse(format!("the subscription pattern is invalid: {error}")))?;
-        // A coordinator leaves nothing out.
+        // The coordinator does not exclude internal topics, so the client resolves a pattern that matches one.
         let internal =
             [types::CONSUMER_OFFSETS, types::TRANSACTION_STATE, types::SHARE_GROUP_STATE, types::CHANGE_HISTORY];
-        let finds_too_much = self.config.exclude_internal_topics && internal.iter().any(|topic| regex.is_match(topic));
-        let for_coordinator = (!finds_too_much).then(|| pattern.to_owned());
+        let matches_internal =
+            self.config.exclude_internal_topics && internal.iter().any(|topic| regex.is_match(topic));
+        let for_coordinator = (!matches_internal).then(|| pattern.to_owned());
         self.subscribe_to(Subscribed::Pattern { regex, for_coordinator, matched: None }, Interest::All)
     }
 
@@ -276,8 +292,9 @@ impl Consumer {
             return Err(ConsumerError::WrongUse(text.to_owned()));
         }
         if matches!(self.subscribed, Subscribed::Assigned) {
-            self.readings.clear();
+            self.states.clear();
         }
+
         self.subscribed = subscribed;
         self.failed = None;
         self.metadata_seen = 0;
@@ -288,48 +305,55 @@ impl Consumer {
         Ok(())
     }
 
-    /// Reads exactly these partitions, without sharing them. Where a group is configured, its offsets are used.
+    /// Assigns partitions manually, without group membership, replacing the previous assignment. If `group.id` is set,
+    /// the consumer still reads and commits that group's offsets.
+    ///
+    /// Fails with [`ConsumerError::WrongUse`] if the consumer has a subscription.
     pub fn assign(&mut self, partitions: impl IntoIterator<Item = TopicPartition>) -> Result<(), ConsumerError> {
         if self.is_subscribed() {
             let text = "cannot assign partitions to a consumer that has a subscription: unsubscribe first";
             return Err(ConsumerError::WrongUse(text.to_owned()));
         }
+
         let partitions: BTreeSet<TopicPartition> = partitions.into_iter().collect();
         self.subscribed = Subscribed::Assigned;
         self.fetcher.due = true;
-        self.readings.retain(|partition, _| partitions.contains(partition));
+        self.states.retain(|partition, _| partitions.contains(partition));
         let topics = partitions.iter().map(|partition| (partition.topic.clone(), None)).collect();
         self.cluster.set_interest(Interest::Topics(topics));
         for partition in partitions {
             self.serial += 1;
             let serial = self.serial;
-            self.readings.entry(partition).or_insert_with(|| Reading::new(Position::Unknown, serial));
+            self.states.entry(partition).or_insert_with(|| PartitionState::new(Position::Unknown, serial));
         }
         Ok(())
     }
 
-    /// Reads nothing any more; leaves the group.
+    /// Clears the subscription or manual assignment and leaves the group. With `enable.auto.commit`, it commits the
+    /// positions first.
+    ///
+    /// If that commit fails, the consumer is still unsubscribed and the error is returned.
     pub async fn unsubscribe(&mut self) -> Result<(), ConsumerError> {
         let was_member = self.is_subscribed();
-        let committed = self.give_up_all().await;
+        let committed = self.revoke_all().await;
         self.subscribed = Subscribed::Nothing;
         if was_member {
             self.leave_group().await;
-            // What the group has told until now is about a membership that is over: nothing is read, so it is passed over.
+            // Discard the queued group notices: they belong to the membership that has just ended.
             while let Ok(event) = self.events.try_recv() {
-                self.happened(event);
+                self.handle_event(event);
             }
             self.notices.clear();
         }
         Ok(committed?)
     }
 
-    /// The partitions that are read now.
+    /// Returns the partitions that are currently assigned.
     pub fn assignment(&self) -> BTreeSet<TopicPartition> {
-        self.readings.keys().cloned().collect()
+        self.states.keys().cloned().collect()
     }
 
-    /// The topics that are subscribed to: for a pattern, those that match it now.
+    /// Returns the subscribed topics. For a pattern, these are the topics that currently match.
     pub fn subscription(&self) -> BTreeSet<String> {
         match &self.subscribed {
             Subscribed::Nothing | Subscribed::Assigned => BTreeSet::new(),
@@ -338,41 +362,47 @@ impl Consumer {
         }
     }
 
-    /// Who this consumer is in its group, for transactions that contain its offsets.
+    /// Returns the group metadata that a transactional producer needs to commit this consumer's offsets, or `None` if
+    /// `group.id` is not set.
     pub fn group_metadata(&self) -> Option<ConsumerGroupMetadata> {
         self.group.as_ref().map(|group| group.shared.member.lock().clone())
     }
 
-    fn reading(&mut self, partition: &TopicPartition) -> Result<&mut Reading, ConsumerError> {
+    fn partition_state(&mut self, partition: &TopicPartition) -> Result<&mut PartitionState, ConsumerError> {
         self.fetcher.due = true;
         let text = || ConsumerError::WrongUse(format!("{partition} is not assigned to this consumer"));
-        self.readings.get_mut(partition).ok_or_else(text)
+        self.states.get_mut(partition).ok_or_else(text)
     }
 
-    /// Hands out nothing of these partitions until they are resumed. They stay assigned.
+    /// Stops returning records from these partitions until [`resume`](Self::resume). They stay assigned.
+    ///
+    /// Fails at the first partition that is not assigned.
     pub fn pause(&mut self, partitions: &[TopicPartition]) -> Result<(), ConsumerError> {
-        partitions.iter().try_for_each(|partition| self.reading(partition).map(|reading| reading.paused = true))
+        partitions.iter().try_for_each(|partition| self.partition_state(partition).map(|state| state.paused = true))
     }
 
-    /// Goes on with these partitions.
+    /// Resumes paused partitions. Fails at the first partition that is not assigned.
     pub fn resume(&mut self, partitions: &[TopicPartition]) -> Result<(), ConsumerError> {
-        partitions.iter().try_for_each(|partition| self.reading(partition).map(|reading| reading.paused = false))
+        partitions.iter().try_for_each(|partition| self.partition_state(partition).map(|state| state.paused = false))
     }
 
     /// The partitions that are paused.
     pub fn paused(&self) -> BTreeSet<TopicPartition> {
-        self.readings.iter().filter(|(_, reading)| reading.paused).map(|(partition, _)| partition.clone()).collect()
+        self.states.iter().filter(|(_, state)| state.paused).map(|(partition, _)| partition.clone()).collect()
     }
 
-    /// An admin that shares this consumer's connections: topics, partitions, offsets of other groups.
+    /// Returns an admin client that shares this consumer's connections. Use it in place of Java's `listTopics` and
+    /// `partitionsFor`, or to read the offsets of other groups.
     pub fn admin(&self) -> &Admin {
         &self.admin
     }
 
-    /// Commits if that happens by itself, gives its partitions up, leaves the group.
+    /// Commits the positions if `enable.auto.commit` is set, revokes the partitions and leaves the group.
+    ///
+    /// Fails with [`ConsumerError::TimedOut`] after 30 seconds.
     pub async fn close(mut self) -> Result<(), ConsumerError> {
-        let closed = tokio::time::timeout(CLOSE_PATIENCE, self.unsubscribe()).await;
-        closed.unwrap_or(Err(ConsumerError::TimedOut { call: "close", after: CLOSE_PATIENCE }))
+        let closed = tokio::time::timeout(CLOSE_TIMEOUT, self.unsubscribe()).await;
+        closed.unwrap_or(Err(ConsumerError::TimedOut { call: "close", after: CLOSE_TIMEOUT }))
     }
 }
 
@@ -386,7 +416,8 @@ impl Group {
             departures: shared.departures.clone(),
             protocol,
         };
-        let (orders, received) = mpsc::unbounded_channel();
+
+        let (commands, received) = mpsc::unbounded_channel();
         let membership = Membership {
             cluster: cluster.clone(),
             config: config.clone(),
@@ -394,16 +425,19 @@ impl Group {
             shared: shared.clone(),
             events: events.clone(),
         };
+
         let task = match protocol {
             GroupProtocol::Classic => tokio::spawn(ClassicTask::new(membership).run(received)),
             GroupProtocol::Consumer => tokio::spawn(Reconciler::new(membership).run(received)),
         };
-        let (commits, task) = (Commits::start(committer.clone()), task.abort_handle());
-        Group { shared, orders, commits, committer, task }
+
+        let commits = Commits::start(committer.clone());
+        let task = task.abort_handle();
+        Group { shared, commands, commits, committer, task }
     }
 }
 
-/// Tells the consumer of each change of the metadata, and of a login that the cluster rejects.
+/// Wakes the consumer when the metadata changes or the cluster rejects its credentials.
 fn watch(cluster: &Cluster, changed: mpsc::Sender<()>) -> impl Future<Output = ()> + use<> {
     // The first metadata can arrive before the task runs. A consumer without a group has no other reason to wake up.
     let mut changes = cluster.metadata_changes();
@@ -434,16 +468,16 @@ mod tests {
         let consumer = Consumer::new(ConsumerConfig::new(address)).expect("a valid configuration");
         consumer.cluster.learn(Metadata::default());
         tokio::task::yield_now().await;
-        assert_eq!(consumer.news.len(), 1);
+        assert_eq!(consumer.metadata_changed.len(), 1);
     }
 
     #[tokio::test]
-    async fn changes_of_the_metadata_do_not_pile_up_while_nobody_polls() {
+    async fn metadata_notifications_do_not_accumulate_between_polls() {
         let consumer = Consumer::new(ConsumerConfig::new("127.0.0.1:1")).expect("a valid configuration");
         for _ in 0..10 {
             consumer.cluster.learn(Metadata::default());
             tokio::task::yield_now().await;
         }
-        assert_eq!((consumer.news.len(), consumer.events.len()), (1, 0));
+        assert_eq!((consumer.metadata_changed.len(), consumer.events.len()), (1, 0));
     }
 }

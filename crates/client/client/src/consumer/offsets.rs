@@ -1,4 +1,4 @@
-//! Where the consumer stands, and where it could: positions, ends of partitions, commits.
+//! The consumer's offset API: seeks, positions, offset lookups and commits.
 
 use std::collections::BTreeMap;
 use std::task::Poll;
@@ -15,7 +15,9 @@ use crate::group::CommittedOffset;
 use crate::isolation::IsolationLevel;
 
 impl Consumer {
-    /// Goes on at this offset.
+    /// Sets the offset of the next record that a poll returns from this partition.
+    ///
+    /// Fails with [`ConsumerError::WrongUse`] if the offset is negative or the partition is not assigned.
     pub fn seek(&mut self, partition: &TopicPartition, offset: Offset) -> Result<(), ConsumerError> {
         if offset < 0 {
             return Err(ConsumerError::WrongUse(format!("{offset} is not a valid offset")));
@@ -32,18 +34,20 @@ impl Consumer {
         leader_epoch: Option<i32>,
     ) -> Result<(), ConsumerError> {
         self.seek(partition, offset)?;
-        let reading = self.reading(partition)?;
-        reading.position = Position::At { offset, epoch: leader_epoch };
-        reading.valid_in = types::NO_EPOCH;
+        let state = self.partition_state(partition)?;
+        state.position = Position::At { offset, epoch: leader_epoch };
+        state.valid_in = types::NO_EPOCH;
         Ok(())
     }
 
-    /// Goes on at the beginning of these partitions.
+    /// Seeks to the log start offset of these assigned partitions. The next poll or [`position`](Self::position) call
+    /// looks the offsets up. Unlike in Java, an empty list selects no partition.
     pub fn seek_to_beginning(&mut self, partitions: &[TopicPartition]) -> Result<(), ConsumerError> {
         partitions.iter().try_for_each(|it| self.move_to(it, Position::ToReset(OffsetSpec::Earliest)))
     }
 
-    /// Goes on at the end of these partitions.
+    /// Seeks to the end of these assigned partitions. The next poll or [`position`](Self::position) call looks the
+    /// offsets up. Unlike in Java, an empty list selects no partition.
     pub fn seek_to_end(&mut self, partitions: &[TopicPartition]) -> Result<(), ConsumerError> {
         partitions.iter().try_for_each(|it| self.move_to(it, Position::ToReset(OffsetSpec::Latest)))
     }
@@ -51,19 +55,22 @@ impl Consumer {
     fn move_to(&mut self, partition: &TopicPartition, position: Position) -> Result<(), ConsumerError> {
         self.serial += 1;
         let serial = self.serial;
-        let reading = self.reading(partition)?;
-        (reading.position, reading.serial, reading.not_before) = (position, serial, None);
-        reading.reset_from = None;
-        self.untold.forget(partition);
+        let state = self.partition_state(partition)?;
+        state.position = position;
+        state.serial = serial;
+        state.not_before = None;
+        state.reset_from = None;
+        self.pending_errors.forget(partition);
         Ok(())
     }
 
-    /// The offset of the next record that will be handed out; looks it up if need be, for `default.api.timeout.ms` at most.
+    /// Returns the offset of the next record to read from an assigned partition. If the position is not known yet, this
+    /// waits up to `default.api.timeout.ms` for the lookup.
     pub async fn position(&mut self, partition: &TopicPartition) -> Result<Offset, ConsumerError> {
         let after = self.config.api_timeout;
         let found = std::future::poll_fn(|context| {
             self.drive_positions(context);
-            match self.reading(partition).map(|reading| reading.offset()) {
+            match self.partition_state(partition).map(|state| state.offset()) {
                 Err(error) => Poll::Ready(Err(error)),
                 Ok(Some(offset)) => Poll::Ready(Ok(offset)),
                 Ok(None) => self.next_error().map_or(Poll::Pending, |error| Poll::Ready(Err(error))),
@@ -73,9 +80,9 @@ impl Consumer {
         found.unwrap_or(Err(ConsumerError::TimedOut { call: "position", after }))
     }
 
-    /// How far each partition has been handed out.
+    /// Returns the position of each assigned partition whose position is known, in the form that a commit takes.
     pub fn positions(&self) -> BTreeMap<TopicPartition, CommittedOffset> {
-        let known = self.readings.iter().filter_map(|(partition, reading)| match reading.position {
+        let known = self.states.iter().filter_map(|(partition, state)| match state.position {
             Position::At { offset, epoch } => {
                 let position = CommittedOffset { offset, leader_epoch: epoch, metadata: String::new() };
                 Some((partition.clone(), position))
@@ -88,23 +95,26 @@ impl Consumer {
     /// Returns what `auto.offset.reset` has skipped since the last call, usually because retention deleted it unread:
     /// the assigned partition, the first skipped offset and the number of offsets.
     pub fn take_skipped(&mut self) -> Vec<(TopicPartition, Offset, u64)> {
-        let skipped = self.readings.iter_mut().filter_map(|(partition, reading)| {
-            reading.skipped.take().map(|(first, count)| (partition.clone(), first, count))
+        let skipped = self.states.iter_mut().filter_map(|(partition, state)| {
+            state.skipped.take().map(|(first, count)| (partition.clone(), first, count))
         });
         skipped.collect()
     }
 
-    /// How many records are to come before the end that this consumer can see, as of the last answer; `None` before the first.
+    /// Returns the number of offsets between the position and the end of the partition, as of the last fetch response.
+    /// The end is the high watermark, or the last stable offset with `read_committed`.
+    ///
+    /// Returns `None` if the partition is not assigned, or if its position or end is not known yet.
     pub fn current_lag(&self, partition: &TopicPartition) -> Option<i64> {
-        let reading = self.readings.get(partition)?;
+        let state = self.states.get(partition)?;
         let end = match self.config.isolation_level {
-            IsolationLevel::ReadUncommitted => reading.high_watermark,
-            IsolationLevel::ReadCommitted => reading.last_stable,
+            IsolationLevel::ReadUncommitted => state.high_watermark,
+            IsolationLevel::ReadCommitted => state.last_stable,
         };
-        Some((end? - reading.offset()?).max(0))
+        Some((end? - state.offset()?).max(0))
     }
 
-    /// The first offsets of partitions.
+    /// Returns the log start offset of each partition. The partitions need not be assigned.
     pub async fn beginning_offsets(
         &self,
         partitions: impl IntoIterator<Item = TopicPartition>,
@@ -112,7 +122,8 @@ impl Consumer {
         self.ends(partitions, OffsetSpec::Earliest).await
     }
 
-    /// The offsets after the last record that this consumer can see.
+    /// Returns the end offset of each partition: the high watermark, or the last stable offset with `read_committed`.
+    /// The partitions need not be assigned.
     pub async fn end_offsets(
         &self,
         partitions: impl IntoIterator<Item = TopicPartition>,
@@ -125,19 +136,20 @@ impl Consumer {
         partitions: impl IntoIterator<Item = TopicPartition>,
         spec: OffsetSpec,
     ) -> Result<BTreeMap<TopicPartition, Offset>, ConsumerError> {
-        let asked = partitions.into_iter().map(|partition| (partition, spec));
-        let listed = self.admin.list_offsets(asked, self.config.isolation_level).await;
+        let specs = partitions.into_iter().map(|partition| (partition, spec));
+        let listed = self.admin.list_offsets(specs, self.config.isolation_level).await;
         let ends = listed.into_iter().map(|(partition, outcome)| Ok((partition, outcome?.offset.unwrap_or(0))));
         ends.collect()
     }
 
-    /// For each partition the first record at or after a time, in milliseconds since 1970 UTC; `None` where there is none.
+    /// Returns, for each partition, the offset of the first record whose timestamp is at or after the given time, or
+    /// `None` if there is no such record. Times are in milliseconds since the Unix epoch.
     pub async fn offsets_for_times(
         &self,
         times: impl IntoIterator<Item = (TopicPartition, i64)>,
     ) -> Result<BTreeMap<TopicPartition, Option<ListedOffset>>, ConsumerError> {
-        let asked = times.into_iter().map(|(partition, time)| (partition, OffsetSpec::Timestamp(time)));
-        let listed = self.admin.list_offsets(asked, self.config.isolation_level).await;
+        let specs = times.into_iter().map(|(partition, time)| (partition, OffsetSpec::Timestamp(time)));
+        let listed = self.admin.list_offsets(specs, self.config.isolation_level).await;
         let found = listed.into_iter().map(|(partition, outcome)| {
             let found = outcome?;
             Ok((partition, found.offset.is_some().then_some(found)))
@@ -149,7 +161,7 @@ impl Consumer {
         self.group.as_ref().map(|group| &group.committer).ok_or(CommitError::NoGroup)
     }
 
-    /// The committed offsets of partitions; those without one are missing.
+    /// Fetches the group's committed offsets from the coordinator. Partitions without one are omitted.
     pub async fn committed(
         &self,
         partitions: &[TopicPartition],
@@ -157,12 +169,14 @@ impl Consumer {
         self.committer()?.committed(partitions, self.config.api_timeout).await
     }
 
-    /// Commits everything that has been handed out, and waits until that is done.
+    /// Commits the positions of all assigned partitions and waits for the result. Retriable errors are retried for up
+    /// to `default.api.timeout.ms`.
     pub async fn commit_sync(&mut self) -> Result<(), CommitError> {
         self.commit_async()?.await
     }
 
-    /// Commits these offsets, each that of the next record to read, and waits until that is done.
+    /// Commits these offsets and waits for the result, like Java's `commitSync(offsets)`. Each offset is that of the
+    /// next record to read: the last processed offset plus one.
     pub async fn commit_offsets(
         &mut self,
         offsets: impl IntoIterator<Item = (TopicPartition, CommittedOffset)>,
@@ -170,8 +184,9 @@ impl Consumer {
         self.commit(offsets.into_iter().collect())?.await
     }
 
-    /// Commits everything that has been handed out without waiting. Commits are carried out in the order of the calls; what is
-    /// returned says how it went, and may be dropped.
+    /// Starts a commit of the positions of all assigned partitions. Commits run in the order of the calls.
+    ///
+    /// Await the returned [`PendingCommit`] for the result, or drop it: the commit proceeds either way.
     pub fn commit_async(&mut self) -> Result<PendingCommit, CommitError> {
         self.commit(self.positions())
     }
@@ -179,13 +194,15 @@ impl Consumer {
     pub(super) fn commit(&self, offsets: Offsets) -> Result<PendingCommit, CommitError> {
         let group = self.group.as_ref().ok_or(CommitError::NoGroup)?;
         let tenure = group.committer.tenure();
-        // An empty group takes commits from anybody, also from one whose partitions others have read on.
+        // An empty group accepts commits from any client, even from a former member whose partitions other members have
+        // consumed further.
         if tenure.is_none() && self.is_subscribed() && !offsets.is_empty() {
             return Err(CommitError::Fenced(ErrorCode::UnknownMemberId));
         }
+
         let metadata = self.cluster.metadata();
         let ids = offsets.keys().filter_map(|partition| {
-            let read = self.readings.get(partition).and_then(|it| it.topic_id_in(metadata.cluster_id.as_ref()));
+            let read = self.states.get(partition).and_then(|it| it.topic_id_in(metadata.cluster_id.as_ref()));
             Some((partition.clone(), read.or_else(|| Some(metadata.topic(&partition.topic)?.id))?))
         });
         let ids = ids.collect();

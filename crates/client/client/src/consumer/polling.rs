@@ -1,4 +1,4 @@
-//! Polling: what has happened is worked on, what is to be done is started, and records are handed out.
+//! The poll loop: handles events, starts lookups and fetches, and returns records.
 
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -10,165 +10,178 @@ use super::fetcher::Fetcher;
 use super::position::Position;
 use super::records::{ConsumerRecord, ConsumerRecords};
 use super::stream::RecordStream;
-use super::{Consumer, Event, LONG, Subscribed};
+use super::{Consumer, Event, IDLE_SLEEP, Subscribed};
 
 impl Consumer {
-    /// The next records, at most `max.poll.records`; none where there are none within this time. May be given up at any moment
-    /// without losing anything.
+    /// Returns up to `max.poll.records` records as soon as any are available, or none after `timeout`.
+    ///
+    /// Rebalances, listener calls and automatic commits happen during this call. A group member must poll at least once
+    /// every `max.poll.interval.ms`, or it loses its partitions.
+    ///
+    /// It is cancel safe: dropping the future loses no records. After an error, polling can continue unless
+    /// [`ConsumerError::is_fatal`] is true.
     pub async fn poll(&mut self, timeout: Duration) -> Result<ConsumerRecords, ConsumerError> {
         let _polling = self.group.as_ref().map(|group| group.shared.polls());
-        let most = self.config.max_poll_records;
-        self.handed_out = usize::MAX;
+        let max_records = self.config.max_poll_records;
+        self.returned_records = usize::MAX;
         let mut records = Vec::new();
-        let polled = std::future::poll_fn(|context| self.poll_records(context, most, &mut records));
-        // When the time is over there are none.
+        let polled = std::future::poll_fn(|context| self.poll_records(context, max_records, &mut records));
+        // A timeout returns no records.
         tokio::time::timeout(timeout, polled).await.unwrap_or(Ok(()))?;
         Ok(ConsumerRecords(records))
     }
 
-    /// The records one by one, for as long as the stream is polled. A record counts as read when the next one is asked for.
+    /// Returns a stream that yields one record at a time. For automatic commits, a record counts as consumed when the
+    /// next one is requested.
     pub fn stream(&mut self) -> RecordStream<'_> {
         RecordStream::new(self)
     }
 
-    /// Puts the next records, at most so many, into an empty vector.
+    /// Moves up to `max_records` records into `records`, which must be empty.
     pub(super) fn poll_records(
         &mut self,
         context: &mut Context<'_>,
-        most: usize,
+        max_records: usize,
         records: &mut Vec<ConsumerRecord>,
     ) -> Poll<Result<(), ConsumerError>> {
         if matches!(self.subscribed, Subscribed::Nothing) {
             let text = "the consumer has no subscription or assignment: subscribe to topics or assign partitions first";
             return Poll::Ready(Err(ConsumerError::WrongUse(text.to_owned())));
         }
-        // One by one, what is at hand is given out without looking at everything else each time. A group must not wait for that.
+
+        // Fast path for streams: return buffered records without running the whole loop. Pending events disable it, so
+        // that a rebalance is not delayed.
         let nothing_new = self.events.is_empty() && self.notices.is_empty();
-        if nothing_new && self.handed_out < self.config.max_poll_records {
-            self.collect(most, records);
+        if nothing_new && self.returned_records < self.config.max_poll_records {
+            self.collect(max_records, records);
             if !records.is_empty() {
-                self.handed_out += records.len();
+                self.returned_records += records.len();
                 return Poll::Ready(Ok(()));
             }
         }
+
         self.drive(context);
         if let Some(error) = self.next_error().or_else(|| self.failed.clone()) {
             return Poll::Ready(Err(error));
         }
-        self.collect(most, records);
+        self.collect(max_records, records);
         if records.is_empty() {
             if self.fetcher.due {
-                // What came held nothing for the program, such as the marker of a transaction: what follows must be asked for.
+                // The response had no records to return, for example only a transaction marker. Fetch what follows.
                 self.fetch();
                 context.waker().wake_by_ref();
             }
             return self.next_error().map_or(Poll::Pending, |error| Poll::Ready(Err(error)));
         }
-        self.handed_out = records.len();
-        // What has been emptied is asked for now, so that more is on its way while the program works.
+
+        self.returned_records = records.len();
+        // Prefetch for the drained partitions while the application processes these records.
         self.fetch();
         Poll::Ready(Ok(()))
     }
 
-    /// What the program has to know next of what went wrong.
+    /// Takes the next error to report to the application.
     pub(super) fn next_error(&mut self) -> Option<ConsumerError> {
-        self.untold.take(|partition| self.readings.contains_key(partition))
+        self.pending_errors.take(|partition| self.states.contains_key(partition))
     }
 
-    /// Takes records that have arrived.
-    fn collect(&mut self, most: usize, records: &mut Vec<ConsumerRecord>) {
+    /// Moves buffered records into `records` and advances the positions.
+    fn collect(&mut self, max_records: usize, records: &mut Vec<ConsumerRecord>) {
         if !self.fetcher.ready.is_empty() {
-            // One poll brings about as many as the one before.
-            records.reserve(self.usual.min(most));
+            // A poll usually returns about as many records as the previous one.
+            records.reserve(self.last_poll_size.min(max_records));
         }
-        let mut place = 0;
-        while records.len() < most {
-            let Some(fetched) = self.fetcher.ready.get_mut(place) else { break };
-            let reading = self.readings.get_mut(&fetched.partition);
-            let Some(reading) = reading.filter(|reading| reading.offset() == Some(fetched.next_offset())) else {
-                // Given up, or sought elsewhere, since it was asked for.
-                self.fetcher.ready.remove(place);
+
+        let mut index = 0;
+        while records.len() < max_records {
+            let Some(fetched) = self.fetcher.ready.get_mut(index) else { break };
+            let state = self.states.get_mut(&fetched.partition);
+            let Some(state) = state.filter(|state| state.offset() == Some(fetched.next_offset())) else {
+                // The partition was revoked or a seek moved its position since the fetch.
+                self.fetcher.ready.remove(index);
                 self.fetcher.due = true;
                 continue;
             };
-            if reading.paused || self.phase.gives_up(&fetched.partition) {
-                place += 1;
+            if state.paused || self.phase.is_revoking(&fetched.partition) {
+                index += 1;
                 continue;
             }
             let mut ended = false;
-            while records.len() < most {
+            while records.len() < max_records {
                 match fetched.next() {
                     Some(Ok(record)) => records.push(record),
-                    Some(Err(error)) => self.untold.add(error),
+                    Some(Err(error)) => self.pending_errors.add(error),
                     None => {
                         ended = true;
                         break;
                     }
                 }
             }
-            if reading.offset() != Some(fetched.next_offset()) {
-                reading.position = Position::At { offset: fetched.next_offset(), epoch: fetched.leader_epoch() };
+            if state.offset() != Some(fetched.next_offset()) {
+                state.position = Position::At { offset: fetched.next_offset(), epoch: fetched.leader_epoch() };
             }
             if ended {
-                self.fetcher.ready.remove(place);
+                self.fetcher.ready.remove(index);
                 self.fetcher.due = true;
             }
         }
         if !records.is_empty() {
-            self.usual = records.len();
+            self.last_poll_size = records.len();
         }
     }
 
-    /// Works on everything that has happened, and starts what is to be done.
+    /// Handles all pending events and starts the requests that are due.
     fn drive(&mut self, context: &mut Context<'_>) {
         loop {
-            self.hear(context);
+            self.receive_events(context);
             while let Some(notice) = self.notices.pop_front() {
-                self.noticed(notice);
+                self.handle_notice(notice);
             }
             self.watch_topics();
-            self.commit_by_itself();
-            if self.go_on(context, self.auto_commit_time()) {
+            self.maybe_auto_commit();
+            if self.start_requests(context, self.auto_commit_time()) {
                 return;
             }
         }
     }
 
-    /// The same for somebody who only wants to know a position. The program may still be at work on the records that it has: nothing
-    /// is committed by itself, and the assignment changes with the next poll.
+    /// Like `drive`, for a position lookup. The application may still be processing its records, so this neither
+    /// commits automatically nor changes the assignment.
     pub(super) fn drive_positions(&mut self, context: &mut Context<'_>) {
         loop {
-            self.hear(context);
-            if self.go_on(context, None) {
+            self.receive_events(context);
+            if self.start_requests(context, None) {
                 return;
             }
         }
     }
 
-    /// Takes in what has come.
-    fn hear(&mut self, context: &mut Context<'_>) {
-        // It may have run out since the last turn, or between two polls: whoever waited for it is asked again.
+    /// Handles received responses, events and metadata changes.
+    fn receive_events(&mut self, context: &mut Context<'_>) {
+        // The timer may have expired since the last iteration or poll. Retry the partitions that waited for it.
         self.fetcher.due |= self.timer.is_elapsed();
-        while let Poll::Ready(Some((tag, outcome))) = self.answers.poll_recv(context) {
-            let errors = self.fetcher.answered(tag, outcome, &mut self.readings);
-            errors.into_iter().for_each(|error| self.untold.add(error));
+        while let Poll::Ready(Some((tag, outcome))) = self.responses.poll_recv(context) {
+            let errors = self.fetcher.handle_response(tag, outcome, &mut self.states);
+            errors.into_iter().for_each(|error| self.pending_errors.add(error));
             self.fetcher.due = true;
         }
+
         while let Poll::Ready(Some(event)) = self.events.poll_recv(context) {
-            self.happened(event);
+            self.handle_event(event);
             self.fetcher.due = true;
         }
-        while let Poll::Ready(Some(())) = self.news.poll_recv(context) {
+        while let Poll::Ready(Some(())) = self.metadata_changed.poll_recv(context) {
             if let Some(error) = self.cluster.rejected_login() {
-                self.untold.add(error.into());
+                self.pending_errors.add(error.into());
             }
             self.fetcher.due = true;
         }
     }
 
-    /// Asks for positions and records, and sleeps until something is due, at this time at the latest. `false` where that is now.
-    fn go_on(&mut self, context: &mut Context<'_>, latest: Option<Instant>) -> bool {
-        // Before it is looked at what may be asked again: what may a moment later is not forgotten.
+    /// Starts lookups and fetches, and sets the timer to the next retry or to `latest`, whichever is earlier. Returns
+    /// false if that time has already come.
+    fn start_requests(&mut self, context: &mut Context<'_>, latest: Option<Instant>) -> bool {
+        // Read the clock first, so that a backoff that ends during these calls still sets the timer.
         let now = Instant::now();
         self.look_up();
         self.fetch();
@@ -176,8 +189,9 @@ impl Consumer {
             // The fetcher has reset a position, and nothing else would wake the consumer to look it up.
             self.look_up();
         }
-        let retry = Fetcher::next_retry(&self.readings, now);
-        let next = [latest, retry].into_iter().flatten().min().unwrap_or(now + LONG);
+
+        let retry = Fetcher::next_retry(&self.states, now);
+        let next = [latest, retry].into_iter().flatten().min().unwrap_or(now + IDLE_SLEEP);
         if self.timer.deadline() > next || self.timer.is_elapsed() {
             self.timer.as_mut().reset(next);
         }
@@ -186,15 +200,15 @@ impl Consumer {
         sleeps
     }
 
-    pub(super) fn happened(&mut self, event: Event) {
+    pub(super) fn handle_event(&mut self, event: Event) {
         match event {
             Event::Group(notice) => self.notices.push_back(notice),
-            Event::Connected(node, outcome) => self.fetcher.connected(node, outcome, &mut self.readings),
-            Event::Failed(error) => self.untold.add(error),
-            Event::Committed(asked, outcome) => self.take_committed(&asked, outcome),
-            Event::Listed(asked, outcomes) => self.take_listed(&asked, outcomes),
-            Event::EpochEnds(doubts, ends) => self.take_epoch_ends(doubts, ends),
-            Event::AutoCommitted(offsets, outcome) => self.committed_by_itself(&offsets, outcome),
+            Event::Connected(node, outcome) => self.fetcher.connected(node, outcome, &mut self.states),
+            Event::Failed(error) => self.pending_errors.add(error),
+            Event::Committed(requested, outcome) => self.take_committed(&requested, outcome),
+            Event::Listed(requested, outcomes) => self.take_listed(&requested, outcomes),
+            Event::EpochEnds(validations, ends) => self.take_epoch_ends(validations, ends),
+            Event::AutoCommitted(offsets, outcome) => self.finish_auto_commit(&offsets, outcome),
         }
     }
 }

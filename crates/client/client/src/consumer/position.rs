@@ -1,4 +1,4 @@
-//! What a consumer knows of a partition that is its own: how far it has read, and how to find out where to begin.
+//! The state of an assigned partition: its position, and the lookups that determine it.
 //!
 //! ```text
 //!   Unknown ──▶ LookingUp (committed offset) ──▶ At ◀── seek
@@ -15,16 +15,16 @@ use types::{LeaderEpoch, NO_EPOCH, NodeId, Offset, Uuid};
 use crate::admin::OffsetSpec;
 use crate::long_wait::LongWait;
 
-/// Where a partition is read next.
+/// The fetch position of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Position {
     /// The committed offset is to be looked up.
     Unknown,
-    /// That is under way.
+    /// The committed offset is being fetched.
     LookingUp,
-    /// It begins at one end of the log, or at a time; that is to be looked up.
+    /// The position must be reset to the start or end of the log, or to a timestamp.
     ToReset(OffsetSpec),
-    /// That is under way.
+    /// The offset for the reset is being looked up.
     Resetting(OffsetSpec),
     /// The next record has this offset.
     At {
@@ -34,17 +34,17 @@ pub(super) enum Position {
     },
 }
 
-/// A partition that is read.
+/// The state of an assigned partition.
 #[derive(Debug)]
-pub(super) struct Reading {
+pub(super) struct PartitionState {
     pub(super) position: Position,
-    /// Changes with every seek: what was asked for before is not an answer any more.
+    /// Changes with every seek, which invalidates the responses to earlier requests.
     pub(super) serial: u64,
     pub(super) paused: bool,
     pub(super) high_watermark: Option<Offset>,
     pub(super) last_stable: Option<Offset>,
     pub(super) log_start: Option<Offset>,
-    /// A replica that the leader has sent us to, and until when (KIP-392).
+    /// The preferred read replica, and when that preference expires (KIP-392).
     pub(super) preferred: Option<(NodeId, Instant)>,
     /// The epoch of the last leader that is known to have everything before the position.
     pub(super) valid_in: LeaderEpoch,
@@ -52,13 +52,13 @@ pub(super) struct Reading {
     topic_id: Uuid,
     /// The cluster that has the topic with that id.
     cluster_id: Option<Arc<str>>,
-    /// A later one is being asked.
-    pub(super) is_in_doubt: bool,
+    /// Whether the position is being validated against a newer leader.
+    pub(super) is_validating: bool,
     /// How long the position has been ahead of the leader's epoch.
     pub(super) ahead: LongWait,
-    /// Not asked again before this time.
+    /// The end of the retry backoff.
     pub(super) not_before: Option<Instant>,
-    /// The last position that was committed by itself.
+    /// The offset that was last committed automatically or fetched from the coordinator.
     pub(super) committed: Option<Offset>,
     /// The position before a reset by `auto.offset.reset` that is in progress.
     pub(super) reset_from: Option<Offset>,
@@ -66,9 +66,9 @@ pub(super) struct Reading {
     pub(super) skipped: Option<(Offset, u64)>,
 }
 
-impl Reading {
-    pub(super) fn new(position: Position, serial: u64) -> Reading {
-        Reading {
+impl PartitionState {
+    pub(super) fn new(position: Position, serial: u64) -> PartitionState {
+        PartitionState {
             position,
             serial,
             paused: false,
@@ -79,7 +79,7 @@ impl Reading {
             valid_in: NO_EPOCH,
             topic_id: Uuid::ZERO,
             cluster_id: None,
-            is_in_doubt: false,
+            is_validating: false,
             ahead: LongWait::default(),
             not_before: None,
             committed: None,
@@ -114,6 +114,7 @@ impl Reading {
         if known == topic_id {
             return false;
         }
+
         let known_cluster = std::mem::replace(&mut self.cluster_id, cluster_id.cloned());
         if known.is_zero() {
             return false;
@@ -137,8 +138,8 @@ impl Reading {
         is_comparable && matches!(self.position, Position::At { epoch: Some(epoch), .. } if epoch > leader_epoch)
     }
 
-    /// The epoch of the last record, where it is not certain that a leader of this epoch has that record.
-    pub(super) fn doubtful_epoch(&self, leader_epoch: LeaderEpoch) -> Option<LeaderEpoch> {
+    /// Returns the epoch of the last consumed record if the position must be validated against a leader of this epoch.
+    pub(super) fn epoch_to_validate(&self, leader_epoch: LeaderEpoch) -> Option<LeaderEpoch> {
         match self.position {
             Position::At { epoch, .. } => epoch.filter(|epoch| leader_epoch > self.valid_in.max(*epoch)),
             _ => None,

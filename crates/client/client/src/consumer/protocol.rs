@@ -1,5 +1,5 @@
-//! What consumers tell each other over the coordinator: subscriptions, assignments, and the assignors' own words. Byte for byte
-//! what Kafka's Java client writes, so that both can be members of one group.
+//! The embedded consumer protocol of classic groups: subscriptions, assignments and assignor user data. The encoding is
+//! identical to the Java client's, so both can be members of one group.
 
 use std::collections::BTreeMap;
 
@@ -12,22 +12,22 @@ use wire::{Message, Reader};
 /// The version that is written.
 const VERSION: i16 = 3;
 
-/// A member's wishes.
+/// A member's subscription.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Subscription {
-    /// The topics it wants.
+    /// The subscribed topics.
     pub(crate) topics: Vec<String>,
-    /// The partitions it has.
+    /// The partitions that the member owns.
     pub(crate) owned: Vec<TopicPartition>,
-    /// The generation in which it got them; −1 where it does not say.
+    /// The generation in which they were assigned, or −1 if unknown.
     pub(crate) generation: i32,
-    /// The assignor's own words.
+    /// The assignor's user data.
     pub(crate) user_data: Option<Bytes>,
-    /// The rack it stands in.
+    /// The member's rack.
     pub(crate) rack: Option<String>,
 }
 
-/// The bytes of a message behind its version.
+/// Encodes a message with its version prefix.
 fn versioned<M: Message>(message: &M) -> Bytes {
     let body = message.to_bytes(VERSION).unwrap_or_default();
     let mut bytes = BytesMut::with_capacity(2 + body.len());
@@ -36,7 +36,7 @@ fn versioned<M: Message>(message: &M) -> Bytes {
     bytes.freeze()
 }
 
-/// Reads a message behind its version; of a newer version what is known of it.
+/// Decodes a message with a version prefix. A newer version is read as the latest known one.
 fn read_versioned<M: Message>(bytes: &Bytes) -> Option<M> {
     let (version, _) = bytes.split_first_chunk::<2>()?;
     let version = i16::from_be_bytes(*version);
@@ -62,7 +62,7 @@ impl Subscription {
         })
     }
 
-    /// A member's subscription as it came.
+    /// Decodes a member's subscription.
     pub(crate) fn from_bytes(bytes: &Bytes) -> Option<Subscription> {
         let read: ConsumerProtocolSubscription = read_versioned(bytes)?;
         let owned = read.owned_partitions.iter().flat_map(|topic| {
@@ -87,7 +87,7 @@ pub(crate) fn assignment_to_bytes(partitions: &[TopicPartition]) -> Bytes {
     })
 }
 
-/// An assignment as it came. The empty bytes assign nothing.
+/// Decodes an assignment. Empty bytes are an empty assignment.
 pub(crate) fn assignment_from_bytes(bytes: &Bytes) -> Option<Vec<TopicPartition>> {
     if bytes.is_empty() {
         return Some(Vec::new());
@@ -108,8 +108,8 @@ fn by_topic(partitions: &[TopicPartition]) -> BTreeMap<Str, Vec<i32>> {
     topics
 }
 
-/// What the sticky assignor remembers: the partitions a member had, and since which generation. All lengths are of a fixed
-/// size, as in the protocol's oldest messages.
+/// Encodes the sticky assignor's user data: the member's previous partitions and their generation. Lengths have a fixed
+/// size, as in non-flexible protocol versions.
 pub(crate) fn sticky_to_bytes(owned: &[TopicPartition], generation: i32) -> Bytes {
     let mut bytes = BytesMut::new();
     let topics = by_topic(owned);
@@ -124,7 +124,7 @@ pub(crate) fn sticky_to_bytes(owned: &[TopicPartition], generation: i32) -> Byte
     bytes.freeze()
 }
 
-/// What a member's sticky assignor remembers; the generation is −1 in the oldest form.
+/// Decodes the sticky assignor's user data. The oldest format has no generation, which gives −1.
 pub(crate) fn sticky_from_bytes(bytes: &Bytes) -> Option<(Vec<TopicPartition>, i32)> {
     let mut rest = &bytes[..];
     let mut owned = Vec::new();
@@ -140,12 +140,12 @@ pub(crate) fn sticky_from_bytes(bytes: &Bytes) -> Option<(Vec<TopicPartition>, i
     Some((owned, rest.try_get_i32().unwrap_or(-1)))
 }
 
-/// What the cooperative sticky assignor adds: the generation alone.
+/// Encodes the cooperative sticky assignor's user data, which is only the generation.
 pub(crate) fn cooperative_to_bytes(generation: i32) -> Bytes {
     Bytes::copy_from_slice(&generation.to_be_bytes())
 }
 
-/// The generation in the words of a member's cooperative sticky assignor.
+/// Decodes the cooperative sticky assignor's user data.
 pub(crate) fn cooperative_from_bytes(bytes: &Bytes) -> Option<i32> {
     bytes.first_chunk().map(|chunk| i32::from_be_bytes(*chunk))
 }
@@ -163,8 +163,8 @@ mod tests {
         bytes.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// The expected bytes are what `ConsumerProtocol`, `StickyAssignor` and `CooperativeStickyAssignor` of kafka-clients 4.3.1
-    /// write for the same values.
+    /// The expected bytes are what `ConsumerProtocol`, `StickyAssignor` and `CooperativeStickyAssignor` of
+    /// kafka-clients 4.3.1 write for the same values.
     #[test]
     fn bytes_are_those_of_the_java_client() {
         let subscription = Subscription {
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_read() {
+    fn encodings_round_trip() {
         let subscription =
             Subscription { topics: vec!["a".to_owned()], owned: partitions(), ..Subscription::default() };
         assert_eq!(Subscription::from_bytes(&subscription.to_bytes()), Some(subscription));
@@ -201,7 +201,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn strange_bytes_are_nothing_and_no_harm(bytes: Vec<u8>) {
+        fn arbitrary_bytes_do_not_panic(bytes: Vec<u8>) {
             let bytes = Bytes::from(bytes);
             let _ = Subscription::from_bytes(&bytes);
             let _ = assignment_from_bytes(&bytes);

@@ -1,12 +1,13 @@
-//! When partitions change hands: what is given up, in which order, and what comes.
+//! The consumer's side of a rebalance: revoking partitions and applying the new assignment.
 //!
 //! ```text
-//!  Settled ──rebalance──▶ GivingUp (listener, commit) ──▶ Joining ──assigned──▶ [GivingUp] ──▶ Settled
+//!  Settled ──rebalance──▶ Revoking (listener, commit) ──▶ Joining ──assigned──▶ [Revoking] ──▶ Settled
 //! ```
 //!
-//! Eager members give everything up before they join. Cooperative ones (all strategies are cooperative) keep reading, give up
-//! what the assignment takes from them, and join once more, so that others can have it (KIP-429). Where the coordinator assigns
-//! (KIP-848) there is nothing to join: assignments come whenever it likes, and each is carried out in the same way.
+//! Eager members revoke all partitions before they join. Cooperative members (all strategies are cooperative) keep
+//! consuming, revoke only what the assignment removes, and rejoin so that other members can get it (KIP-429). In the
+//! consumer protocol (KIP-848) there is no join phase: an assignment can arrive at any time, and is applied in the same
+//! way.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,34 +16,34 @@ use types::TopicPartition;
 
 use super::commit::Offsets;
 use super::error::{CommitError, ConsumerError};
-use super::membership::{Notice, Order, Wish};
-use super::position::{Position, Reading};
+use super::membership::{Command, JoinSpec, Notice};
+use super::position::{PartitionState, Position};
 use super::{Consumer, Event, Subscribed};
 use crate::config::{AssignmentStrategy, GroupProtocol};
 
-/// Where the consumer stands in a rebalance.
+/// The consumer's phase in a rebalance.
 #[derive(Debug)]
 pub(super) enum Phase {
-    /// It reads what it has.
+    /// No rebalance is in progress.
     Settled,
-    /// Offsets of these partitions are being committed before they go.
-    GivingUp { turn: u64, partitions: BTreeSet<TopicPartition>, then: Then },
-    /// It waits for its assignment.
+    /// These partitions are being revoked, and their offsets are being committed.
+    Revoking { serial: u64, partitions: BTreeSet<TopicPartition>, then: Then },
+    /// The consumer waits for its assignment.
     Joining,
 }
 
-/// What follows when partitions have been given up.
+/// The step after a revocation.
 #[derive(Debug)]
 pub(super) enum Then {
     Join,
-    /// This is the whole assignment, and its number.
+    /// Apply this full assignment, which has this number.
     Settle(BTreeSet<TopicPartition>, u64),
 }
 
 impl Phase {
-    /// Is this partition on its way out?
-    pub(super) fn gives_up(&self, partition: &TopicPartition) -> bool {
-        matches!(self, Phase::GivingUp { partitions, .. } if partitions.contains(partition))
+    /// Whether this partition is being revoked.
+    pub(super) fn is_revoking(&self, partition: &TopicPartition) -> bool {
+        matches!(self, Phase::Revoking { partitions, .. } if partitions.contains(partition))
     }
 }
 
@@ -55,62 +56,66 @@ impl Consumer {
         self.config.group_protocol == GroupProtocol::Consumer
     }
 
-    /// There is a reason to divide anew: gives up what has to be, then joins.
+    /// Starts a rebalance: revokes partitions as needed, then joins.
     pub(super) fn rebalance(&mut self) {
         if self.is_assigned_by_coordinator() {
-            // It will say what has to be given up.
-            return self.order_join(Vec::new());
+            // The coordinator's next assignment determines what to revoke.
+            return self.request_join(Vec::new());
         }
         if !matches!(self.phase, Phase::Settled) {
             self.rejoin = true;
             return;
         }
+
         let wanted = self.subscription();
-        let partitions = self.readings.keys();
+        let partitions = self.states.keys();
         let leaving = partitions.filter(|partition| !self.is_cooperative() || !wanted.contains(&*partition.topic));
         let leaving = leaving.cloned().collect();
-        self.give_up(leaving, Then::Join);
+        self.revoke(leaving, Then::Join);
     }
 
-    fn give_up(&mut self, partitions: BTreeSet<TopicPartition>, then: Then) {
-        let offsets = self.offsets_to_leave(&partitions);
+    fn revoke(&mut self, partitions: BTreeSet<TopicPartition>, then: Then) {
+        let offsets = self.offsets_to_commit(&partitions);
         self.serial += 1;
-        let turn = self.serial;
+        let serial = self.serial;
         let is_deferred = !partitions.is_empty() && self.listener.as_ref().is_some_and(|it| it.defers_revocation());
-        self.phase = Phase::GivingUp { turn, partitions, then };
+        self.phase = Phase::Revoking { serial, partitions, then };
         let pending = if offsets.is_empty() { None } else { self.commit(offsets).ok() };
         if is_deferred {
             return;
         }
+
         let Some(pending) = pending else {
-            return self.given_up(turn, Ok(()));
+            return self.finish_revocation(serial, Ok(()));
         };
         let events = self.sender.clone();
         tokio::spawn(async move {
             let outcome = pending.await;
-            // A consumer that was dropped does not need it.
-            let _ = events.send(Event::Group(Notice::GivenUp(turn, outcome)));
+            // The consumer may have been dropped.
+            let _ = events.send(Event::Group(Notice::Revoked(serial, outcome)));
         });
     }
 
     /// Lets the group reassign the partitions that were revoked, for a listener that
     /// [defers revocations](super::RebalanceListener::defers_revocation). It does nothing if no revocation is pending.
     pub fn complete_revocation(&mut self) {
-        if let Phase::GivingUp { turn, .. } = self.phase {
-            self.given_up(turn, Ok(()));
+        if let Phase::Revoking { serial, .. } = self.phase {
+            self.finish_revocation(serial, Ok(()));
         }
     }
 
-    /// What is to be committed before partitions go: what the listener says, and what is committed by itself.
-    fn offsets_to_leave(&mut self, partitions: &BTreeSet<TopicPartition>) -> Offsets {
+    /// Calls the listener, and returns the offsets to commit before the revocation: the listener's and the automatic
+    /// ones.
+    fn offsets_to_commit(&mut self, partitions: &BTreeSet<TopicPartition>) -> Offsets {
         if partitions.is_empty() {
             return Offsets::new();
         }
-        let mut offsets = if self.commits_by_itself() { self.uncommitted() } else { Offsets::new() };
+        let mut offsets = if self.auto_commits() { self.uncommitted() } else { Offsets::new() };
         offsets.retain(|partition, _| partitions.contains(partition));
-        let positions = self.readings.iter().filter_map(|(partition, reading)| {
-            Some((partition.clone(), reading.offset()?)).filter(|(partition, _)| partitions.contains(partition))
+        let positions = self.states.iter().filter_map(|(partition, state)| {
+            Some((partition.clone(), state.offset()?)).filter(|(partition, _)| partitions.contains(partition))
         });
+
         let positions: BTreeMap<_, _> = positions.collect();
         if let Some(listener) = &mut self.listener {
             let leaving: Vec<TopicPartition> = partitions.iter().cloned().collect();
@@ -119,18 +124,19 @@ impl Consumer {
         offsets
     }
 
-    /// Offsets of partitions that go were committed, or could not be.
-    fn given_up(&mut self, done: u64, outcome: Result<(), CommitError>) {
+    /// Completes a revocation after its commit has finished.
+    fn finish_revocation(&mut self, done: u64, outcome: Result<(), CommitError>) {
         if let Err(error) = outcome {
             tracing::warn!(%error, "offset commit failed before partitions were revoked");
         }
-        // The partitions may have been lost meanwhile, and others come.
-        if !matches!(self.phase, Phase::GivingUp { turn, .. } if turn == done) {
+        // The membership may have been lost since, and another revocation may have started.
+        if !matches!(self.phase, Phase::Revoking { serial, .. } if serial == done) {
             return;
         }
+
         let phase = std::mem::replace(&mut self.phase, Phase::Settled);
-        let Phase::GivingUp { partitions, then, .. } = phase else { return };
-        self.readings.retain(|partition, _| !partitions.contains(partition));
+        let Phase::Revoking { partitions, then, .. } = phase else { return };
+        self.states.retain(|partition, _| !partitions.contains(partition));
         match then {
             Then::Join => self.join(),
             Then::Settle(assigned, number) => self.settle(assigned, number, !partitions.is_empty()),
@@ -139,56 +145,61 @@ impl Consumer {
 
     fn join(&mut self) {
         self.phase = Phase::Joining;
-        self.order_join(self.readings.keys().cloned().collect());
+        self.request_join(self.states.keys().cloned().collect());
     }
 
-    fn order_join(&self, owned: Vec<TopicPartition>) {
+    fn request_join(&self, owned: Vec<TopicPartition>) {
         let pattern = match &self.subscribed {
             Subscribed::Pattern { for_coordinator, .. } => for_coordinator.clone(),
             _ => None,
         };
-        self.order(Order::Join(Wish { topics: self.subscription().into_iter().collect(), pattern, owned }));
+        self.send_command(Command::Join(JoinSpec {
+            topics: self.subscription().into_iter().collect(),
+            pattern,
+            owned,
+        }));
     }
 
-    fn order(&self, order: Order) {
+    fn send_command(&self, command: Command) {
         if let Some(group) = &self.group {
             // The task lives as long as this consumer.
-            let _ = group.orders.send(order);
+            let _ = group.commands.send(command);
         }
     }
 
-    /// The assignment is in force. `gave_up`: others wait for what this member had.
-    fn settle(&mut self, assigned: BTreeSet<TopicPartition>, number: u64, gave_up: bool) {
+    /// Applies an assignment. `has_revoked` means that other members wait for partitions that this member revoked.
+    fn settle(&mut self, assigned: BTreeSet<TopicPartition>, number: u64, has_revoked: bool) {
         self.phase = Phase::Settled;
         self.fetcher.due = true;
         let added: Vec<TopicPartition> =
-            assigned.into_iter().filter(|partition| !self.readings.contains_key(partition)).collect();
+            assigned.into_iter().filter(|partition| !self.states.contains_key(partition)).collect();
         for partition in &added {
             self.serial += 1;
-            self.readings.insert(partition.clone(), Reading::new(Position::Unknown, self.serial));
+            self.states.insert(partition.clone(), PartitionState::new(Position::Unknown, self.serial));
         }
+
         if let Some(listener) = &mut self.listener {
             listener.assigned(&added);
         }
         if self.is_assigned_by_coordinator() {
-            self.order(Order::Settled(number));
-        } else if std::mem::take(&mut self.rejoin) || gave_up {
+            self.send_command(Command::Settled(number));
+        } else if std::mem::take(&mut self.rejoin) || has_revoked {
             self.rebalance();
         }
     }
 
-    /// Does a group say what it reads?
+    /// Whether the group manages the assignment.
     pub(super) fn is_subscribed(&self) -> bool {
         matches!(self.subscribed, Subscribed::Topics(_) | Subscribed::Pattern { .. })
     }
 
-    /// What is to be done about the assignment.
-    pub(super) fn noticed(&mut self, notice: Notice) {
+    /// Handles a group notice.
+    pub(super) fn handle_notice(&mut self, notice: Notice) {
         if !self.is_subscribed() {
             return;
         }
         match notice {
-            Notice::GivenUp(turn, outcome) => self.given_up(turn, outcome),
+            Notice::Revoked(serial, outcome) => self.finish_revocation(serial, outcome),
             Notice::Rebalance => {
                 if matches!(self.phase, Phase::Settled) {
                     self.rebalance();
@@ -196,9 +207,9 @@ impl Consumer {
             }
             Notice::Assigned { number, partitions } => {
                 let assigned: BTreeSet<TopicPartition> = partitions.into_iter().collect();
-                let leaving = self.readings.keys().filter(|partition| !assigned.contains(partition)).cloned();
+                let leaving = self.states.keys().filter(|partition| !assigned.contains(partition)).cloned();
                 let leaving: BTreeSet<TopicPartition> = leaving.collect();
-                self.give_up(leaving, Then::Settle(assigned, number));
+                self.revoke(leaving, Then::Settle(assigned, number));
             }
             Notice::Lost(reason) => {
                 tracing::info!(group = ?self.config.group_id, reason, "lost group membership; rejoining");
@@ -216,10 +227,10 @@ impl Consumer {
         }
     }
 
-    /// The partitions are somebody else's already.
+    /// Drops all partitions without a commit, because other members may already own them.
     fn lose(&mut self) {
         self.phase = Phase::Settled;
-        let lost: Vec<TopicPartition> = std::mem::take(&mut self.readings).into_keys().collect();
+        let lost: Vec<TopicPartition> = std::mem::take(&mut self.states).into_keys().collect();
         if let Some(listener) = &mut self.listener
             && !lost.is_empty()
         {
@@ -227,7 +238,7 @@ impl Consumer {
         }
     }
 
-    /// The metadata may have changed: topics that match come and go, topics grow, topics are refused.
+    /// Handles a metadata change: new pattern matches, topic errors and changed partition counts.
     pub(super) fn watch_topics(&mut self) {
         let metadata = self.cluster.metadata();
         if metadata.version == self.metadata_seen {
@@ -245,19 +256,21 @@ impl Consumer {
                 return self.rebalance();
             }
         }
+
         if let Subscribed::Topics(topics) = &self.subscribed {
             for topic in topics {
-                let refused = metadata.topic(topic).map(|info| info.error);
-                if let Some(code) = refused.filter(|code| !code.is_none() && !code.is_retriable()) {
-                    self.untold.add(ConsumerError::Topic { topic: topic.clone(), code });
+                let error = metadata.topic(topic).map(|info| info.error);
+                if let Some(code) = error.filter(|code| !code.is_none() && !code.is_retriable()) {
+                    self.pending_errors.add(ConsumerError::Topic { topic: topic.clone(), code });
                 }
             }
         }
-        let divided = self.group.as_ref().and_then(|group| group.shared.divided.lock().clone());
-        let changed = divided.is_some_and(|divided| {
-            // The topics of other members stay known for as long as this one leads.
-            self.cluster.want_topics(divided.keys(), Some(self.cluster.config().metadata_max_age * 2));
-            divided.iter().any(|(topic, count)| {
+
+        let leader_counts = self.group.as_ref().and_then(|group| group.shared.leader_counts.lock().clone());
+        let changed = leader_counts.is_some_and(|leader_counts| {
+            // Keep the other members' topics in the metadata while this member is the leader.
+            self.cluster.want_topics(leader_counts.keys(), Some(self.cluster.config().metadata_max_age * 2));
+            leader_counts.iter().any(|(topic, count)| {
                 let info = metadata.topic(topic).filter(|info| info.error.is_none());
                 info.is_some_and(|info| info.partitions.len() != *count)
             })
@@ -267,25 +280,25 @@ impl Consumer {
         }
     }
 
-    /// Gives everything up, and waits until the offsets are committed.
-    pub(super) async fn give_up_all(&mut self) -> Result<(), CommitError> {
-        let all: BTreeSet<TopicPartition> = self.readings.keys().cloned().collect();
-        let offsets = self.offsets_to_leave(&all);
-        self.readings.clear();
+    /// Revokes all partitions and waits for the commit.
+    pub(super) async fn revoke_all(&mut self) -> Result<(), CommitError> {
+        let all: BTreeSet<TopicPartition> = self.states.keys().cloned().collect();
+        let offsets = self.offsets_to_commit(&all);
+        self.states.clear();
         self.phase = Phase::Settled;
         self.rejoin = false;
         if self.group.is_none() {
             return Ok(());
         }
-        // Without offsets it still waits for the commits before it.
+        // Even an empty commit waits for the earlier commits.
         self.commit(offsets)?.await
     }
 
     pub(super) async fn leave_group(&mut self) {
         let Some(group) = &self.group else { return };
         let (done, left) = oneshot::channel();
-        if group.orders.send(Order::Leave(done)).is_ok() {
-            // Where the task has ended there is nothing to wait for.
+        if group.commands.send(Command::Leave(done)).is_ok() {
+            // If the task has ended, there is nothing to wait for.
             let _ = left.await;
         }
     }

@@ -1,16 +1,16 @@
-//! Membership of a group whose coordinator assigns (KIP-848): one task whose heartbeats say what the consumer wants and has, and
-//! hear what it shall have.
+//! Membership in the consumer group protocol (KIP-848): one task sends heartbeats with the subscription and the owned
+//! partitions, and receives the target assignment.
 //!
 //! ```text
 //!            Join                assignment                       Settled
-//!   Away ───────────▶ heartbeats ─────────▶ the consumer gives up, ──────▶ the next heartbeat says so, and others get
-//!    ▲                                      commits and takes              what was given up
+//!   Away ───────────▶ heartbeats ─────────▶ the consumer revokes, ───────▶ the next heartbeat acknowledges, and
+//!    ▲                                      commits and assigns            others get the revoked partitions
 //!    └──── left, fenced, or not polled for max.poll.interval.ms
 //! ```
 //!
-//! Unlike a classic member this one goes on reading what it keeps, and the group waits for nobody. The consumer works on one
-//! assignment at a time: a newer one waits until it has settled. One heartbeat is under way at a time, because only its answer
-//! tells the epoch that the next one must name.
+//! The member keeps consuming the partitions that it retains, and there is no group-wide barrier. The consumer applies
+//! one assignment at a time, so a newer one waits. Only one heartbeat is in flight, because its response has the epoch
+//! for the next.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use wire::consumer_group_heartbeat_request::TopicPartition as Owned;
 use wire::consumer_group_heartbeat_response::Assignment;
 use wire::{ApiVersionsRequest, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
-use super::membership::{LEAVE_TIMEOUT, Membership, Notice, Order, Wish};
+use super::membership::{Command, JoinSpec, LEAVE_TIMEOUT, Membership, Notice};
 use crate::classic_member::MIN_HEARTBEAT_TIMEOUT;
 use crate::cluster::{CoordinatorKind, NoCoordinator, Purpose};
 use crate::connection::{Reply, api_versions_request};
@@ -32,48 +32,48 @@ use crate::group::ConsumerGroupMetadata;
 use crate::long_wait::LongWait;
 use crate::together::Boxed;
 
-/// Instead of a member's epoch: it joins, it leaves, or it is static and means to come back.
-const JOINS: i32 = 0;
-const LEAVES: i32 = -1;
-const GOES_AWAY: i32 = -2;
+/// Special member epochs: join, leave, and the temporary leave of a static member.
+const JOIN_EPOCH: i32 = 0;
+const LEAVE_EPOCH: i32 = -1;
+const STATIC_LEAVE_EPOCH: i32 = -2;
 /// The first version with patterns that the coordinator resolves, and with ids that members make themselves (KIP-1082).
 const PATTERNS_SINCE: i16 = 1;
 
 /// Partitions by the ids of their topics.
 type Partitions = BTreeMap<Uuid, Vec<i32>>;
 
-/// The task.
+/// The membership task of the consumer protocol.
 pub(super) struct Reconciler {
     membership: Membership,
-    /// What the coordinator is to know.
-    statement: Statement,
-    /// What it knows already; `None` where that is not certain.
-    known: Option<Statement>,
-    /// What this member shall have.
+    /// The state to report to the coordinator.
+    state: MemberState,
+    /// The state that the coordinator has acknowledged, or `None` if that is uncertain.
+    known: Option<MemberState>,
+    /// The target assignment.
     target: Partitions,
     /// The names of those topics, as far as they are known.
     names: BTreeMap<Uuid, Arc<str>>,
-    /// What the consumer is working on.
+    /// The assignment that the consumer is applying.
     offered: Option<Partitions>,
-    /// How many assignments it was told, since the beginning.
+    /// The number of assignments passed to the consumer so far.
     offers: u64,
-    /// Attempts that have failed since the last answer.
+    /// The number of failed heartbeats since the last success.
     failures: u32,
     wait: LongWait,
 }
 
-/// What a member says of itself.
+/// The state that a member reports in its heartbeats.
 #[derive(Clone, Debug, Default, PartialEq)]
-struct Statement {
-    wish: Wish,
+struct MemberState {
+    spec: JoinSpec,
     held: Partitions,
-    /// How many assignments were carried out.
+    /// The number of acknowledged assignments.
     confirmed: u64,
 }
 
-/// A heartbeat that was answered or has failed.
+/// A completed or failed heartbeat.
 struct Beat {
-    said: Statement,
+    reported: MemberState,
     sent: Instant,
     outcome: Result<ConsumerGroupHeartbeatResponse, NoCoordinator>,
 }
@@ -82,7 +82,7 @@ impl Reconciler {
     pub(super) fn new(membership: Membership) -> Reconciler {
         Reconciler {
             membership,
-            statement: Statement::default(),
+            state: MemberState::default(),
             known: None,
             target: Partitions::new(),
             names: BTreeMap::new(),
@@ -94,55 +94,56 @@ impl Reconciler {
     }
 
     /// Runs until the consumer is dropped.
-    pub(super) async fn run(mut self, mut orders: mpsc::UnboundedReceiver<Order>) {
-        while let Some(order) = orders.recv().await {
-            match order {
-                Order::Join(wish) => {
-                    self.statement.wish = wish;
-                    if self.stay(&mut orders).await.is_none() {
+    pub(super) async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
+        while let Some(command) = commands.recv().await {
+            match command {
+                Command::Join(spec) => {
+                    self.state.spec = spec;
+                    if self.heartbeat_loop(&mut commands).await.is_none() {
                         return;
                     }
                     self.forget_membership();
                 }
-                Order::Leave(done) => {
-                    // Who asked and has stopped waiting does not need the answer.
+                Command::Leave(done) => {
+                    // The caller may have stopped waiting.
                     let _ = done.send(());
                 }
-                // That was before the group went on without it.
-                Order::Settled(_) => {}
+                // This acknowledges an assignment of a membership that has ended.
+                Command::Settled(_) => {}
             }
         }
     }
 
-    /// Is a member until it leaves or is sent away; `None` where the consumer was dropped.
-    async fn stay(&mut self, orders: &mut mpsc::UnboundedReceiver<Order>) -> Option<()> {
+    /// Sends heartbeats until the member leaves or is removed. Returns `None` if the consumer was dropped.
+    async fn heartbeat_loop(&mut self, commands: &mut mpsc::UnboundedReceiver<Command>) -> Option<()> {
         let mut metadata = self.membership.cluster.metadata_changes();
         let mut beat: Option<Boxed<'static, Beat>> = None;
         let mut next = Instant::now();
         loop {
             tokio::select! {
-                // A heartbeat is on its way before it is set free, and what is ordered together is said together.
+                // The order matters: a heartbeat is sent before it is released, and queued commands share one
+                // heartbeat.
                 biased;
                 ended = ended(&mut beat) => {
                     beat = None;
-                    match self.hear(ended) {
+                    match self.handle_heartbeat(ended) {
                         Some(at) => next = at,
                         None => return Some(()),
                     }
                 }
-                order = orders.recv() => {
-                    match order? {
-                        Order::Join(wish) => self.statement.wish = wish,
-                        Order::Settled(number) => self.settled(number),
-                        Order::Leave(done) => {
+                command = commands.recv() => {
+                    match command? {
+                        Command::Join(spec) => self.state.spec = spec,
+                        Command::Settled(number) => self.settled(number),
+                        Command::Leave(done) => {
                             self.leave().await;
-                            // Who asked and has stopped waiting does not need the answer.
+                            // The caller may have stopped waiting.
                             let _ = done.send(());
                             return Some(());
                         }
                     }
                     if beat.is_some() {
-                        self.release_answer();
+                        self.release_heartbeat();
                     }
                     next = Instant::now();
                 }
@@ -154,10 +155,10 @@ impl Reconciler {
                     }
                 }
                 () = tokio::time::sleep_until(next), if beat.is_none() => {
-                    if self.membership.is_neglected() {
+                    if self.membership.poll_interval_exceeded() {
                         self.leave().await;
                         let reason = "the consumer was not polled within `max.poll.interval.ms`";
-                        self.membership.tell(Notice::Lost(reason.to_owned()));
+                        self.membership.notify(Notice::Lost(reason.to_owned()));
                         return Some(());
                     }
                     beat = Some(self.beat());
@@ -166,63 +167,67 @@ impl Reconciler {
         }
     }
 
-    /// Sends a heartbeat that does not hold on to this task.
+    /// Returns a future that sends a heartbeat and does not borrow this task.
     fn beat(&self) -> Boxed<'static, Beat> {
-        let (membership, said, known) = (self.membership.clone(), self.statement.clone(), self.known.clone());
+        let membership = self.membership.clone();
+        let reported = self.state.clone();
+        let known = self.known.clone();
         Box::pin(async move {
             let sent = Instant::now();
-            let outcome = ask(&membership, &said, known.as_ref()).await;
-            Beat { said, sent, outcome }
+            let outcome = send_heartbeat(&membership, &reported, known.as_ref()).await;
+            Beat { reported, sent, outcome }
         })
     }
 
-    /// A coordinator may hold an answer back until it has something to tell, but not from a connection on which more is asked. So
-    /// any question sets it free.
-    fn release_answer(&self) {
+    /// Makes the coordinator complete a delayed heartbeat. It does so when another request arrives on the connection,
+    /// so this sends ApiVersions.
+    fn release_heartbeat(&self) {
         let cluster = &self.membership.cluster;
         let node = cluster.known_coordinator(CoordinatorKind::Group, &self.membership.group);
         let broker = node.and_then(|node| cluster.broker(node, Purpose::Coordination).ok());
         let Some(connection) = broker.and_then(|broker| broker.ready()) else { return };
         let Ok(version) = connection.version::<ApiVersionsRequest>(i16::MAX) else { return };
-        let (nobody, _) = oneshot::channel();
+        let (ignored, _) = oneshot::channel();
         let timeout = cluster.config().request_timeout;
-        // Where it cannot be sent, the heartbeat fails as well.
-        let _ = connection.try_send(version, &api_versions_request(), timeout, Reply::One(nobody));
+        // If this cannot be sent, the heartbeat fails too.
+        let _ = connection.try_send(version, &api_versions_request(), timeout, Reply::One(ignored));
     }
 
-    /// When to send the next heartbeat after this one; `None` where this is no member any more.
-    fn hear(&mut self, beat: Beat) -> Option<Instant> {
+    /// Handles a heartbeat's result. Returns the time of the next one, or `None` if the membership has ended.
+    fn handle_heartbeat(&mut self, beat: Beat) -> Option<Instant> {
         let (code, message) = match beat.outcome {
-            Ok(answer) => match ErrorCode::from_code(answer.error_code) {
+            Ok(response) => match ErrorCode::from_code(response.error_code) {
                 ErrorCode::None => {
                     self.wait.succeeded();
-                    return Some(self.take(beat.said, beat.sent, answer));
+                    return Some(self.take(beat.reported, beat.sent, response));
                 }
-                code => (code, answer.error_message.map(String::from)),
+                code => (code, response.error_message.map(String::from)),
             },
             Err(Ok(error)) if error.is_retriable() => return Some(self.try_again(&error)),
             Err(Ok(error)) => (error.code().unwrap_or(ErrorCode::UnknownServerError), Some(error.to_string())),
-            Err(Err(refusal)) => refusal,
+            Err(Err(rejection)) => rejection,
         };
-        let is_member = self.membership.member().generation_id > JOINS;
+
+        let is_member = self.membership.member().generation_id > JOIN_EPOCH;
         match code {
             ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId | ErrorCode::GroupIdNotFound if is_member => {
-                self.membership.tell(Notice::Lost(code.to_string()));
+                self.membership.notify(Notice::Lost(code.to_string()));
                 None
             }
-            // Nothing is lost by somebody who has not joined yet. A group that cannot be found then is one of another kind.
+            // A consumer that has not joined yet has no partitions to lose. For it, GROUP_ID_NOT_FOUND means that the
+            // group has another type.
             ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId => Some(self.try_again(&code)),
-            // Somebody may give the right. The program hears from the metadata which topic it is.
+            // The ACL may be granted later. The application learns the topic from the metadata error.
             ErrorCode::TopicAuthorizationFailed => Some(self.try_again(&code)),
             code if code.is_retriable() => Some(self.try_again(&code)),
             code => {
-                self.membership.tell(Notice::Failed(self.membership.refused(code, message)));
+                self.membership.notify(Notice::Failed(self.membership.group_error(code, message)));
                 None
             }
         }
     }
 
-    /// What the coordinator has understood is not known: it is told everything again.
+    /// Schedules a retry. The coordinator's view is unknown, so the next heartbeat sends the full state.
     fn try_again(&mut self, cause: &dyn std::fmt::Display) -> Instant {
         self.wait.failed("send heartbeats to the group", &format_args!("{}: {cause}", self.membership.group));
         self.known = None;
@@ -231,19 +236,20 @@ impl Reconciler {
         Instant::now() + self.membership.cluster.retry_pause(self.failures)
     }
 
-    /// The coordinator has understood; perhaps it assigns something.
-    fn take(&mut self, said: Statement, sent: Instant, answer: ConsumerGroupHeartbeatResponse) -> Instant {
-        let has_told_held = said.tells_held(self.known.as_ref());
+    /// Handles a successful response, which may have an assignment. Returns the time of the next heartbeat.
+    fn take(&mut self, reported: MemberState, sent: Instant, response: ConsumerGroupHeartbeatResponse) -> Instant {
+        let has_reported_owned = reported.reports_owned(self.known.as_ref());
         self.failures = 0;
         {
             let mut member = self.membership.shared.member.lock();
-            member.generation_id = answer.member_epoch;
-            if let Some(id) = answer.member_id {
+            member.generation_id = response.member_epoch;
+            if let Some(id) = response.member_id {
                 member.member_id = id.into();
             }
         }
-        let is_assigned = answer.assignment.is_some();
-        if let Some(assignment) = answer.assignment {
+
+        let is_assigned = response.assignment.is_some();
+        if let Some(assignment) = response.assignment {
             self.target = by_topic(assignment);
             self.names.retain(|id, _| self.target.contains_key(id));
         }
@@ -251,23 +257,26 @@ impl Reconciler {
         if self.misses_topics() {
             self.membership.cluster.refresh();
         }
-        if is_assigned && self.offered.is_none() && !has_told_held {
-            // There is nothing to do, but the coordinator waits for the word.
-            self.statement.confirmed += 1;
+
+        if is_assigned && self.offered.is_none() && !has_reported_owned {
+            // The assignment changes nothing, but the coordinator waits for its acknowledgement.
+            self.state.confirmed += 1;
         }
-        // What has changed since is said at once. Otherwise the interval counts from the question, whose answer may have been held.
-        let rest = Duration::from_millis(answer.heartbeat_interval_ms.max(0).unsigned_abs().into());
-        let next = if said == self.statement { sent + rest } else { Instant::now() };
-        self.known = Some(said);
+        // Report a change at once. Otherwise the interval counts from the request, because the response may have been
+        // delayed.
+        let interval = Duration::from_millis(response.heartbeat_interval_ms.max(0).unsigned_abs().into());
+        let next = if reported == self.state { sent + interval } else { Instant::now() };
+        self.known = Some(reported);
         next
     }
 
-    /// Are there topics in the assignment whose names are not known?
+    /// Whether the assignment has topic ids whose names are unknown.
     fn misses_topics(&self) -> bool {
         self.names.len() < self.target.len()
     }
 
-    /// Tells the consumer what it shall have, as far as the topics are known, unless it has that or is still at work.
+    /// Passes the target assignment to the consumer, limited to the topics with known names. Does nothing if the
+    /// consumer already has it or is applying another.
     fn offer(&mut self) {
         if self.misses_topics() {
             for (name, topic) in &self.membership.cluster.metadata().topics {
@@ -276,32 +285,34 @@ impl Reconciler {
                 }
             }
         }
+
         if self.offered.is_some() {
             return;
         }
         let mut offered = self.target.clone();
         offered.retain(|id, _| self.names.contains_key(id));
-        if offered == self.statement.held {
+        if offered == self.state.held {
             return;
         }
+
         let partitions = offered.iter().filter_map(|(id, numbers)| Some((self.names.get(id)?, numbers)));
         let partitions = partitions
             .flat_map(|(name, numbers)| numbers.iter().map(move |number| TopicPartition::new(name.clone(), *number)));
         self.offers += 1;
-        self.membership.tell(Notice::Assigned { number: self.offers, partitions: partitions.collect() });
+        self.membership.notify(Notice::Assigned { number: self.offers, partitions: partitions.collect() });
         self.offered = Some(offered);
     }
 
-    /// The consumer has what it was told with this number. Where that was before it lost everything, it says nothing about what it was
-    /// told since.
+    /// Records that the consumer has applied the assignment with this number. A number from an earlier membership is
+    /// ignored.
     fn settled(&mut self, number: u64) {
         let Some(held) = self.offered.take_if(|_| number == self.offers) else { return };
-        self.statement.held = held;
-        self.statement.confirmed += 1;
+        self.state.held = held;
+        self.state.confirmed += 1;
         self.offer();
     }
 
-    /// A static member keeps its partitions for a while (KIP-345).
+    /// Leaves the group. A static member keeps its partitions until its session expires (KIP-345).
     async fn leave(&mut self) {
         let member = self.membership.member();
         if member.member_id.is_empty() {
@@ -309,20 +320,20 @@ impl Reconciler {
         }
         let is_static = member.group_instance_id.is_some();
         let request = ConsumerGroupHeartbeatRequest {
-            member_epoch: if is_static { GOES_AWAY } else { LEAVES },
+            member_epoch: if is_static { STATIC_LEAVE_EPOCH } else { LEAVE_EPOCH },
             ..heartbeat_of(&member)
         };
-        // Behind the heartbeat that may be under way: it would join again otherwise.
+        // Use the same connection as the heartbeat in flight, which could otherwise arrive later and rejoin.
         let _ =
             tokio::time::timeout(LEAVE_TIMEOUT, self.membership.link().send(&request, i16::MAX, LEAVE_TIMEOUT)).await;
     }
 
-    /// Is no member any more, and holds nothing. Its id stays its own.
+    /// Clears the membership state and the owned partitions. The member id is kept.
     fn forget_membership(&mut self) {
         self.membership.shared.member.lock().generation_id = -1;
         self.membership.shared.departures.fetch_add(1, Ordering::SeqCst);
         self.known = None;
-        self.statement.held.clear();
+        self.state.held.clear();
         self.target.clear();
         self.names.clear();
         self.offered = None;
@@ -330,7 +341,7 @@ impl Reconciler {
     }
 }
 
-/// The outcome of the heartbeat that is under way, if there is one.
+/// Waits for the heartbeat in flight. Never completes if there is none.
 async fn ended(beat: &mut Option<Boxed<'static, Beat>>) -> Beat {
     match beat {
         Some(beat) => beat.await,
@@ -338,10 +349,10 @@ async fn ended(beat: &mut Option<Boxed<'static, Beat>>) -> Beat {
     }
 }
 
-async fn ask(
+async fn send_heartbeat(
     membership: &Membership,
-    statement: &Statement,
-    known: Option<&Statement>,
+    state: &MemberState,
+    known: Option<&MemberState>,
 ) -> Result<ConsumerGroupHeartbeatResponse, NoCoordinator> {
     let timeout = membership.cluster.config().request_timeout.max(MIN_HEARTBEAT_TIMEOUT);
     let connection = membership.link().connect(Purpose::Coordination).await?;
@@ -353,51 +364,53 @@ async fn ask(
         }
         member.clone()
     };
-    let request = statement.request(membership, &member, known, version);
+    let request = state.request(membership, &member, known, version);
     connection.ask_version(version, &request, timeout).await.map_err(Ok)
 }
 
-/// A heartbeat of this member that says nothing else.
+/// A heartbeat with only the member's identity and epoch.
 fn heartbeat_of(member: &ConsumerGroupMetadata) -> ConsumerGroupHeartbeatRequest {
     ConsumerGroupHeartbeatRequest {
         group_id: (&member.group_id).into(),
         member_id: (&member.member_id).into(),
-        member_epoch: member.generation_id.max(JOINS),
+        member_epoch: member.generation_id.max(JOIN_EPOCH),
         instance_id: member.group_instance_id.as_ref().map(Into::into),
         ..ConsumerGroupHeartbeatRequest::default()
     }
 }
 
-impl Statement {
-    /// Is the coordinator told what is held? It is where that has changed, and where an assignment is to be confirmed.
-    fn tells_held(&self, known: Option<&Statement>) -> bool {
+impl MemberState {
+    /// Whether the heartbeat lists the owned partitions: if they have changed, or to acknowledge an assignment.
+    fn reports_owned(&self, known: Option<&MemberState>) -> bool {
         known.is_none_or(|known| (&known.held, known.confirmed) != (&self.held, self.confirmed))
     }
 
-    /// The heartbeat that says this to a coordinator that knows so much already.
+    /// Builds a heartbeat with the fields that differ from `known`.
     fn request(
         &self,
         membership: &Membership,
         member: &ConsumerGroupMetadata,
-        known: Option<&Statement>,
+        known: Option<&MemberState>,
         version: i16,
     ) -> ConsumerGroupHeartbeatRequest {
         let mut request = heartbeat_of(member);
-        let (topics, pattern) = self.wish.in_version(version);
-        let before = known.map(|known| known.wish.in_version(version));
+        let (topics, pattern) = self.spec.in_version(version);
+        let before = known.map(|known| known.spec.in_version(version));
         if before.is_none_or(|(before, _)| before != topics) {
             request.subscribed_topic_names = Some(topics.iter().map(Str::from).collect());
         }
-        // The empty pattern takes back the one before, which the coordinator may know though that is not certain.
+
+        // An empty pattern clears the previous one, which the coordinator may still have.
         if version >= PATTERNS_SINCE && before.is_none_or(|(_, before)| before != pattern) {
             request.subscribed_topic_regex = Some(pattern.unwrap_or_default().into());
         }
-        if self.tells_held(known) {
+        if self.reports_owned(known) {
             let held = self.held.iter();
             let owned =
                 held.map(|(id, numbers)| Owned { topic_id: *id, partitions: numbers.clone(), ..Owned::default() });
             request.topic_partitions = Some(owned.collect());
         }
+
         if known.is_none() {
             let config = &membership.config;
             request.rebalance_timeout_ms = i32::try_from(config.max_poll_interval.as_millis()).unwrap_or(i32::MAX);
@@ -408,7 +421,7 @@ impl Statement {
     }
 }
 
-impl Wish {
+impl JoinSpec {
     /// The names and the pattern that are sent in this version.
     fn in_version(&self, version: i16) -> (&[String], Option<&str>) {
         match &self.pattern {
@@ -437,18 +450,18 @@ mod tests {
     use crate::consumer::Event;
     use crate::consumer::membership::Shared;
 
-    /// A member that nobody can hear, and what it tells its consumer.
+    /// A reconciler without a broker, and the receiver of its events.
     fn reconciler() -> (Reconciler, mpsc::UnboundedReceiver<Event>) {
         let config = Arc::new(ConsumerConfig::new("127.0.0.1:1").in_group("g"));
         let cluster = Cluster::new(&config.client, &config.client.bootstrap_servers, ServerKind::Broker, false);
-        let (events, heard) = mpsc::unbounded_channel();
+        let (events, received) = mpsc::unbounded_channel();
         let shared = Arc::new(Shared::new(&config, "g"));
-        (Reconciler::new(Membership { cluster, config, group: "g".into(), shared, events }), heard)
+        (Reconciler::new(Membership { cluster, config, group: "g".into(), shared, events }), received)
     }
 
     #[tokio::test]
-    async fn what_was_lost_is_not_taken_for_what_was_assigned_since() {
-        let (mut reconciler, _heard) = reconciler();
+    async fn acknowledgement_from_a_lost_membership_is_ignored() {
+        let (mut reconciler, _received) = reconciler();
         let topic = Uuid::from_bytes([7; 16]);
         let partitions = |numbers: &[i32]| Partitions::from([(topic, numbers.to_vec())]);
         for numbers in [&[0, 1][..], &[2]] {
@@ -458,21 +471,21 @@ mod tests {
             reconciler.offer();
         }
         reconciler.settled(1);
-        assert_eq!(reconciler.statement.held, Partitions::new(), "it has not got what it was told last");
+        assert_eq!(reconciler.state.held, Partitions::new(), "the latest assignment is not applied yet");
         reconciler.settled(2);
-        assert_eq!(reconciler.statement.held, partitions(&[2]));
+        assert_eq!(reconciler.state.held, partitions(&[2]));
     }
 
     #[tokio::test]
-    async fn a_group_that_is_not_found_is_joined_again_by_its_members_alone() {
+    async fn group_id_not_found_causes_a_rejoin_only_for_members() {
         for (epoch, was_member) in [(-1, false), (3, true)] {
-            let (mut reconciler, mut heard) = reconciler();
+            let (mut reconciler, mut received) = reconciler();
             reconciler.membership.shared.member.lock().generation_id = epoch;
             let error_code = ErrorCode::GroupIdNotFound.code();
-            let answer = ConsumerGroupHeartbeatResponse { error_code, ..ConsumerGroupHeartbeatResponse::default() };
-            let beat = Beat { said: Statement::default(), sent: Instant::now(), outcome: Ok(answer) };
-            assert_eq!(reconciler.hear(beat), None);
-            match heard.recv().await {
+            let response = ConsumerGroupHeartbeatResponse { error_code, ..ConsumerGroupHeartbeatResponse::default() };
+            let beat = Beat { reported: MemberState::default(), sent: Instant::now(), outcome: Ok(response) };
+            assert_eq!(reconciler.handle_heartbeat(beat), None);
+            match received.recv().await {
                 Some(Event::Group(Notice::Lost(_))) => assert!(was_member),
                 Some(Event::Group(Notice::Failed(error))) => assert!(!was_member && error.is_fatal(), "{error}"),
                 other => panic!("{other:?}"),

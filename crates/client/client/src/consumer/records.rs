@@ -1,4 +1,4 @@
-//! Records on their way out.
+//! The records that a consumer returns.
 
 use std::collections::BTreeSet;
 
@@ -6,12 +6,12 @@ use batch::RecordHeader;
 use bytes::Bytes;
 use types::{Offset, TimestampMs, TopicPartition};
 
-/// Whose time a record carries.
+/// The source of a record's timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum TimestampType {
-    /// The producer's.
+    /// The producer set the timestamp.
     CreateTime,
-    /// The broker's, when it was written.
+    /// The broker set the timestamp when it appended the record.
     LogAppendTime,
 }
 
@@ -24,19 +24,21 @@ pub struct Header {
     pub value: Option<Bytes>,
 }
 
-/// A record that was read. Key, value and headers share the buffer in which they arrived: whoever keeps a few records of many for
-/// long should copy them.
+/// A consumed record.
+///
+/// The key, the value and the headers share the buffer of the fetch response. Copy them if you keep a few records for a
+/// long time, so that the buffer can be freed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerRecord {
-    /// Its partition.
+    /// The topic and partition of the record.
     pub partition: TopicPartition,
-    /// Its offset.
+    /// The offset of the record in its partition.
     pub offset: Offset,
-    /// Its time, in milliseconds since 1970 UTC.
+    /// The timestamp, in milliseconds since the Unix epoch.
     pub timestamp_ms: TimestampMs,
-    /// Whose time that is.
+    /// Whether the producer or the broker set the timestamp.
     pub timestamp_type: TimestampType,
-    /// The epoch of the leader that wrote it, where it is known.
+    /// The epoch of the leader that appended the record, if known.
     pub leader_epoch: Option<i32>,
     /// The key.
     pub key: Option<Bytes>,
@@ -46,27 +48,27 @@ pub struct ConsumerRecord {
     pub headers: Vec<Header>,
 }
 
-/// The records of one poll, those of a partition in their order.
+/// The records of one poll. The records of each partition are in offset order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerRecords(pub(super) Vec<ConsumerRecord>);
 
 impl ConsumerRecords {
-    /// How many there are.
+    /// Returns the number of records.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Are there none?
+    /// Returns true if there are no records.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// One after the other.
+    /// Iterates over the records.
     pub fn iter(&self) -> std::slice::Iter<'_, ConsumerRecord> {
         self.0.iter()
     }
 
-    /// The partitions that they come from.
+    /// Returns the partitions that have records in this poll.
     pub fn partitions(&self) -> BTreeSet<TopicPartition> {
         self.0.iter().map(|record| record.partition.clone()).collect()
     }

@@ -1,4 +1,4 @@
-//! The records of a consumer as an asynchronous sequence.
+//! The consumer's records as a `Stream`.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -10,12 +10,14 @@ use super::error::ConsumerError;
 use super::membership::Polling;
 use super::records::ConsumerRecord;
 
-/// The records of a consumer, one by one. It never ends by itself; an error is an item, after which it goes on.
+/// A stream of a consumer's records, created by [`Consumer::stream`]. It never ends: it yields an error as an item and
+/// then continues.
 pub struct RecordStream<'a> {
     consumer: &'a mut Consumer,
-    /// While the program waits for a record it counts as polling; while it works on one, `max.poll.interval.ms` runs.
+    /// Set while the application waits for a record, which counts as polling. Processing time counts towards
+    /// `max.poll.interval.ms`.
     waiting: Option<Polling>,
-    /// Empty between two records; its memory is used again.
+    /// A reusable buffer, empty between records.
     next: Vec<ConsumerRecord>,
 }
 
@@ -24,7 +26,7 @@ impl<'a> RecordStream<'a> {
         RecordStream { consumer, waiting: None, next: Vec::with_capacity(1) }
     }
 
-    /// The next record. May be given up at any moment without losing anything; the program does not count as polling then.
+    /// Waits for the next record. It is cancel safe. After a cancellation, the consumer no longer counts as polling.
     pub async fn next(&mut self) -> Result<ConsumerRecord, ConsumerError> {
         self.waiting = None;
         let _waiting = self.consumer.group.as_ref().map(|group| group.shared.polls());
@@ -72,7 +74,7 @@ mod tests {
     use crate::consumer::fetched::Fetched;
 
     #[tokio::test]
-    async fn what_has_happened_is_heard_between_two_records() {
+    async fn events_are_handled_between_two_buffered_records() {
         let mut consumer = Consumer::new(ConsumerConfig::new("127.0.0.1:1")).expect("a valid configuration");
         let partition = TopicPartition::new("t", 0);
         consumer.assign([partition.clone()]).expect("no group");
@@ -85,9 +87,9 @@ mod tests {
         let events = consumer.sender.clone();
         let mut stream = consumer.stream();
         assert_eq!(stream.next().await.expect("a record").offset, 0);
-        let news = ConsumerError::WrongUse("news".to_owned());
-        events.send(Event::Failed(news.clone())).expect("the consumer is there");
-        assert_eq!(stream.next().await, Err(news));
+        let error = ConsumerError::WrongUse("injected".to_owned());
+        events.send(Event::Failed(error.clone())).expect("the consumer is there");
+        assert_eq!(stream.next().await, Err(error));
         assert_eq!(stream.next().await.expect("the next record").offset, 1);
     }
 }

@@ -1,10 +1,12 @@
-//! Truncated logs (KIP-320): a new leader may lack records that the one before it had given out, and have others in their place.
+//! Log truncation detection (KIP-320). A new leader may lack records that the previous leader returned, and have others
+//! at their offsets.
 //!
 //! ```text
-//!  position 7, last record of epoch 3 ──▶ leader of epoch 4: "epoch 3 ended at 5" ──▶ goes on at 5, or says what happened
+//!  position 7, last record of epoch 3 ──▶ leader of epoch 4: "epoch 3 ended at 5" ──▶ resume at 5, or fail
 //! ```
 //!
-//! So nothing is read from a leader of a later epoch than that of the last record before it has said where that epoch ended.
+//! So before it fetches from a leader with a newer epoch than that of the last consumed record, the consumer validates
+//! its position with OffsetsForLeaderEpoch.
 
 use std::collections::BTreeMap;
 
@@ -17,73 +19,81 @@ use super::position::Position;
 use super::{Consumer, Event};
 use crate::admin::{Each, EpochEnd};
 
-/// A position that a leader may not have.
+/// A position to validate against the leader's log.
 #[derive(Debug)]
-pub(super) struct Doubt {
+pub(super) struct Validation {
     pub(super) partition: TopicPartition,
     pub(super) serial: u64,
     /// The epoch of the last record that was read.
     pub(super) epoch: LeaderEpoch,
-    /// Who is to be asked, and its epoch.
+    /// The leader to query.
     pub(super) leader: NodeId,
     pub(super) leader_epoch: LeaderEpoch,
 }
 
 impl Consumer {
-    /// Asks for records where the position is known to be right, and otherwise whether it is.
+    /// Fetches from the validated positions, and starts to validate the others.
     pub(super) fn fetch(&mut self) {
-        let doubts = self.fetcher.fetch(&mut self.readings, matches!(self.phase, super::Phase::GivingUp { .. }));
-        // Each leader is asked by itself: one that does not answer must not keep back what the others say.
-        let mut of_leaders: BTreeMap<NodeId, Vec<Doubt>> = BTreeMap::new();
-        doubts.into_iter().for_each(|doubt| of_leaders.entry(doubt.leader).or_default().push(doubt));
-        for doubts in of_leaders.into_values() {
-            let (admin, events) = (self.admin.clone(), self.sender.clone());
+        let validations = self.fetcher.fetch(&mut self.states, matches!(self.phase, super::Phase::Revoking { .. }));
+        // Query each leader separately, so that an unresponsive one does not delay the others.
+        let mut by_leader: BTreeMap<NodeId, Vec<Validation>> = BTreeMap::new();
+        validations.into_iter().for_each(|validation| by_leader.entry(validation.leader).or_default().push(validation));
+        for validations in by_leader.into_values() {
+            let admin = self.admin.clone();
+            let events = self.sender.clone();
             tokio::spawn(async move {
-                let ends = admin.epoch_ends(doubts.iter().map(|doubt| (doubt.partition.clone(), doubt.epoch))).await;
-                // A consumer that was dropped does not need it.
-                let _ = events.send(Event::EpochEnds(doubts, ends));
+                let ends = admin
+                    .epoch_ends(validations.iter().map(|validation| (validation.partition.clone(), validation.epoch)))
+                    .await;
+                // The consumer may have been dropped.
+                let _ = events.send(Event::EpochEnds(validations, ends));
             });
         }
     }
 
-    pub(super) fn take_epoch_ends(&mut self, doubts: Vec<Doubt>, mut ends: Each<TopicPartition, Option<EpochEnd>>) {
+    pub(super) fn take_epoch_ends(
+        &mut self,
+        validations: Vec<Validation>,
+        mut ends: Each<TopicPartition, Option<EpochEnd>>,
+    ) {
         let pause = Instant::now() + self.cluster.retry_pause(1);
-        for doubt in doubts {
-            let Some(reading) = self.readings.get_mut(&doubt.partition) else { continue };
-            reading.is_in_doubt = false;
-            let Position::At { offset, epoch } = reading.position else { continue };
-            if reading.serial != doubt.serial || epoch != Some(doubt.epoch) {
-                // It was sought elsewhere, or records that were still on their way have been read: where it stands now is another question.
+        for validation in validations {
+            let Some(state) = self.states.get_mut(&validation.partition) else { continue };
+            state.is_validating = false;
+            let Position::At { offset, epoch } = state.position else { continue };
+            if state.serial != validation.serial || epoch != Some(validation.epoch) {
+                // The result is stale: a seek or buffered records have moved the position since the request.
                 continue;
             }
-            match ends.remove(&doubt.partition) {
-                Some(Ok(Some(end))) if end.offset >= offset => reading.valid_in = doubt.leader_epoch,
-                Some(Ok(end)) => self.truncated(doubt, offset, end),
+            match ends.remove(&validation.partition) {
+                Some(Ok(Some(end))) if end.offset >= offset => state.valid_in = validation.leader_epoch,
+                Some(Ok(end)) => self.truncated(validation, offset, end),
                 Some(Err(error)) if error.code().is_some_and(|code| !code.is_retriable()) => {
-                    tracing::debug!(partition = %doubt.partition, %error, "the leader did not return the end offset of an epoch");
-                    reading.valid_in = doubt.leader_epoch;
+                    tracing::debug!(partition = %validation.partition, %error, "the leader did not return the end offset of an epoch");
+                    state.valid_in = validation.leader_epoch;
                 }
-                _ => reading.not_before = Some(pause),
+                _ => state.not_before = Some(pause),
             }
         }
     }
 
-    /// The leader's log goes another way since this end, before the position.
-    fn truncated(&mut self, doubt: Doubt, position: Offset, end: Option<EpochEnd>) {
+    /// Handles a leader's log that diverges at `end`, before the position.
+    fn truncated(&mut self, validation: Validation, position: Offset, end: Option<EpochEnd>) {
         let pause = Instant::now() + self.cluster.retry_pause(1);
         self.serial += 1;
-        let Some(reading) = self.readings.get_mut(&doubt.partition) else { return };
+        let Some(state) = self.states.get_mut(&validation.partition) else { return };
         let Some(spec) = reset_spec(self.config.offset_reset) else {
-            reading.not_before = Some(pause);
-            let (partition, end) = (doubt.partition, end.map(|end| end.offset));
-            self.untold.add(ConsumerError::Truncated { partition, position, end });
+            state.not_before = Some(pause);
+            let partition = validation.partition;
+            let end = end.map(|end| end.offset);
+            self.pending_errors.add(ConsumerError::Truncated { partition, position, end });
             return;
         };
-        reading.reset_from = end.is_none().then_some(position);
-        tracing::warn!(partition = %doubt.partition, position, ?end, "log truncation detected: consumed records are no longer in the log");
-        reading.serial = self.serial;
-        reading.valid_in = doubt.leader_epoch;
-        reading.position = match end {
+        state.reset_from = end.is_none().then_some(position);
+        tracing::warn!(partition = %validation.partition, position, ?end, "log truncation detected: consumed records are no longer in the log");
+        state.serial = self.serial;
+        state.valid_in = validation.leader_epoch;
+        state.position = match end {
             Some(end) => Position::At { offset: end.offset, epoch: Some(end.epoch) },
             None => Position::ToReset(spec),
         };

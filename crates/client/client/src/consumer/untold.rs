@@ -1,7 +1,7 @@
-//! What went wrong and has not been told to the program yet.
+//! Errors that have not been reported to the application yet.
 //!
-//! Of a partition only the last thing counts, and nothing does any more once it is sought elsewhere or given up. So a program that
-//! polls seldom finds one error for each partition, however often it was met, and none that it has dealt with already.
+//! Only the latest error of a partition is kept, and a seek or a revocation discards it. So an application that polls
+//! rarely gets at most one error for each partition, and none that it has already handled.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,20 +9,20 @@ use types::TopicPartition;
 
 use super::error::ConsumerError;
 
-/// Errors that are not about a partition. The oldest give way to new ones.
+/// The maximum number of errors without a partition. At the limit, the oldest is dropped.
 const MAX_OTHERS: usize = 100;
 
-/// Errors on their way to the program.
+/// The queue of unreported errors.
 #[derive(Debug, Default)]
-pub(super) struct Untold {
-    of_partitions: BTreeMap<TopicPartition, ConsumerError>,
+pub(super) struct PendingErrors {
+    by_partition: BTreeMap<TopicPartition, ConsumerError>,
     others: VecDeque<ConsumerError>,
 }
 
-impl Untold {
+impl PendingErrors {
     pub(super) fn add(&mut self, error: ConsumerError) {
         if let Some(partition) = error.partition().cloned() {
-            self.of_partitions.insert(partition, error);
+            self.by_partition.insert(partition, error);
         } else if !self.others.contains(&error) {
             if self.others.len() == MAX_OTHERS {
                 self.others.pop_front();
@@ -31,18 +31,18 @@ impl Untold {
         }
     }
 
-    /// What was said of this partition does not hold any more.
+    /// Discards the error of this partition.
     pub(super) fn forget(&mut self, partition: &TopicPartition) {
-        self.of_partitions.remove(partition);
+        self.by_partition.remove(partition);
     }
 
-    /// The next error; those of partitions that are not read any more are passed over.
-    pub(super) fn take(&mut self, is_read: impl Fn(&TopicPartition) -> bool) -> Option<ConsumerError> {
+    /// Takes the next error, skipping those of partitions that are no longer assigned.
+    pub(super) fn take(&mut self, is_assigned: impl Fn(&TopicPartition) -> bool) -> Option<ConsumerError> {
         if let Some(error) = self.others.pop_front() {
             return Some(error);
         }
-        while let Some((partition, error)) = self.of_partitions.pop_first() {
-            if is_read(&partition) {
+        while let Some((partition, error)) = self.by_partition.pop_first() {
+            if is_assigned(&partition) {
                 return Some(error);
             }
         }
@@ -61,29 +61,29 @@ mod tests {
     }
 
     #[test]
-    fn one_error_is_told_of_each_partition_that_is_read() {
-        let mut untold = Untold::default();
+    fn one_error_is_reported_for_each_assigned_partition() {
+        let mut pending_errors = PendingErrors::default();
         for number in [1, 0, 1, 2, 1] {
-            untold.add(ConsumerError::NoOffset { partition: partition(number) });
+            pending_errors.add(ConsumerError::NoOffset { partition: partition(number) });
         }
         let last = ConsumerError::OffsetOutOfRange { partition: partition(1), offset: 7 };
-        untold.add(last.clone());
-        untold.forget(&partition(0));
-        assert_eq!(untold.take(|partition| partition.partition != 2), Some(last));
-        assert_eq!(untold.take(|partition| partition.partition != 2), None);
+        pending_errors.add(last.clone());
+        pending_errors.forget(&partition(0));
+        assert_eq!(pending_errors.take(|partition| partition.partition != 2), Some(last));
+        assert_eq!(pending_errors.take(|partition| partition.partition != 2), None);
     }
 
     #[test]
-    fn what_comes_again_and_again_is_told_once() {
-        let mut untold = Untold::default();
-        let refused = |number: usize| ConsumerError::Topic {
+    fn repeated_error_is_reported_once() {
+        let mut pending_errors = PendingErrors::default();
+        let denied = |number: usize| ConsumerError::Topic {
             topic: number.to_string(),
             code: ErrorCode::TopicAuthorizationFailed,
         };
-        (0..3 * MAX_OTHERS).for_each(|number| untold.add(refused(number % 2)));
-        assert_eq!([untold.take(|_| true), untold.take(|_| true)], [Some(refused(0)), Some(refused(1))]);
-        assert_eq!(untold.take(|_| true), None);
-        (0..3 * MAX_OTHERS).for_each(|number| untold.add(refused(number)));
-        assert_eq!(untold.take(|_| true), Some(refused(2 * MAX_OTHERS)));
+        (0..3 * MAX_OTHERS).for_each(|number| pending_errors.add(denied(number % 2)));
+        assert_eq!([pending_errors.take(|_| true), pending_errors.take(|_| true)], [Some(denied(0)), Some(denied(1))]);
+        assert_eq!(pending_errors.take(|_| true), None);
+        (0..3 * MAX_OTHERS).for_each(|number| pending_errors.add(denied(number)));
+        assert_eq!(pending_errors.take(|_| true), Some(denied(2 * MAX_OTHERS)));
     }
 }

@@ -97,7 +97,10 @@ impl Heartbeats {
             let assigned = assigned.map(|topic| (topic.topic_id, topic.partitions)).collect();
             self.assignment.send_modify(|it| *it = Ok(assigned));
         }
-        (self.epoch, self.confirmed, self.failures) = (response.member_epoch, Some(topics), 0);
+
+        self.epoch = response.member_epoch;
+        self.confirmed = Some(topics);
+        self.failures = 0;
         self.successes = if is_full { 1 } else { self.successes.saturating_add(1) };
         let interval = Duration::from_millis(response.heartbeat_interval_ms.max(0) as u64).max(FIRST_INTERVAL);
         Backoff::new(FIRST_INTERVAL, interval).delay(self.successes, self.member.cluster.random().next_u64())
@@ -117,7 +120,8 @@ impl Heartbeats {
     }
 
     fn reset(&mut self) {
-        (self.epoch, self.confirmed) = (JOIN_EPOCH, None);
+        self.epoch = JOIN_EPOCH;
+        self.confirmed = None;
         self.assignment.send_modify(|it| *it = Ok(BTreeMap::new()));
     }
 

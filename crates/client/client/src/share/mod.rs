@@ -1,4 +1,4 @@
-//! The share consumer (KIP-932): reads topics as a queue, and acknowledges each record by itself.
+//! The share consumer (KIP-932): reads topics as a queue, and acknowledges each record individually.
 //!
 //! ```text
 //!  heartbeat.rs ──assignment──▶ ShareConsumer::poll ──fetch──▶ session.rs, one task for each broker
@@ -99,7 +99,8 @@ impl Drop for SessionHandle {
     }
 }
 
-/// A member of a share group. Delivery is at least once, and there is no order between batches.
+/// A member of a share group, like Java's `KafkaShareConsumer` with explicit acknowledgement. Delivery is at least
+/// once, and there is no order between batches.
 ///
 /// The group's `share.auto.offset.reset` sets where a new group starts; the default is the end of the log.
 ///
@@ -147,7 +148,9 @@ impl ShareConsumer {
     /// Creates a consumer, which joins the group when it subscribes. Call this within a tokio runtime.
     pub fn new(config: ShareConsumerConfig) -> Result<ShareConsumer, ConfigError> {
         config.check()?;
-        let (client, creates_topics) = (&config.client, config.allow_auto_create_topics);
+
+        let client = &config.client;
+        let creates_topics = config.allow_auto_create_topics;
         let cluster = Cluster::new(client, &client.bootstrap_servers, ServerKind::Broker, creates_topics);
         let member = Arc::new(Member {
             group_id: Str::from(&config.group_id),

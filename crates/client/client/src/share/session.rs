@@ -73,7 +73,7 @@ struct Session {
     wait: LongWait,
 }
 
-/// What ends with the broker's session.
+/// The state that is discarded when the share session ends.
 #[derive(Default)]
 struct State {
     connection: Option<Connection>,
@@ -276,7 +276,8 @@ impl Session {
     fn read(&mut self, fetch: Fetch, response: ShareFetchResponse) -> (Vec<ShareRecord>, Vec<ConsumerError>) {
         self.fetches += 1;
         let mut sent = take(&mut self.state.pending);
-        let (mut records, mut errors) = (Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut errors = Vec::new();
         let lock_timeout = Duration::from_millis(response.acquisition_lock_timeout_ms.max(0) as u64);
         let endpoints = response.node_endpoints.iter().map(|it| Node {
             id: it.node_id,
@@ -300,13 +301,16 @@ impl Session {
                 }
                 let batches = it.records.and_then(|records| records.as_bytes().cloned()).unwrap_or_default();
                 let found = acquired::read(&partition, batches, it.acquired_records, self.member.config.check_crcs);
-                let (serial, inbox) = (self.fetches, fetch.inbox.clone());
+
+                let serial = self.fetches;
+                let inbox = fetch.inbox.clone();
                 let acquisition = Arc::new(Acquisition { id, partition, serial, lock_timeout, inbox });
                 errors.extend(found.error);
                 found.missing.into_iter().for_each(|range| self.state.pending.add(&acquisition, range));
                 for (record, delivery_count) in found.records {
                     self.state.held.insert((id, record.offset), serial);
-                    let (acquisition, outcome) = (acquisition.clone(), AcknowledgeType::Release);
+                    let acquisition = acquisition.clone();
+                    let outcome = AcknowledgeType::Release;
                     records.push(ShareRecord { record, delivery_count, acquisition, outcome });
                 }
             }

@@ -1,6 +1,6 @@
-//! Who gets which partition: the strategies of Kafka's Java client, as functions from members to assignments.
+//! The partition assignors of the Java client, as functions from members to assignments.
 //!
-//! The leader of a group runs one of them. They are deterministic, so that the same members get the same partitions again.
+//! The group leader runs one of them. They are deterministic: the same members get the same partitions again.
 
 mod range;
 mod round_robin;
@@ -20,16 +20,16 @@ use crate::config::AssignmentStrategy;
 /// A member of the group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Member {
-    /// The id that the coordinator gave it.
+    /// The member id, from the coordinator.
     pub(crate) id: String,
-    /// The id that it gave itself.
+    /// The `group.instance.id` of a static member.
     pub(crate) instance_id: Option<String>,
-    /// What it wants and has.
+    /// The subscribed topics and owned partitions.
     pub(crate) subscription: Subscription,
 }
 
 impl Member {
-    /// The order in which members get their share: static ones first, by the id that survives a restart.
+    /// The sort key of members: static members first, by their instance id, which survives a restart.
     fn rank(&self) -> (bool, &str) {
         match &self.instance_id {
             Some(instance) => (false, instance),
@@ -37,7 +37,7 @@ impl Member {
         }
     }
 
-    fn wants(&self, topic: &str) -> bool {
+    fn subscribes_to(&self, topic: &str) -> bool {
         // This client sends its topics sorted; others may not.
         let topics = &self.subscription.topics;
         topics.binary_search_by(|wanted| wanted.as_str().cmp(topic)).is_ok()
@@ -48,11 +48,11 @@ impl Member {
 /// Number of partitions of each topic. A topic that does not exist is missing.
 pub(crate) type PartitionCounts = BTreeMap<Arc<str>, usize>;
 
-/// By member id, what it gets.
+/// The assigned partitions by member id.
 pub(crate) type Assignments = BTreeMap<String, Vec<TopicPartition>>;
 
 impl AssignmentStrategy {
-    /// Divides the partitions of the topics that somebody wants.
+    /// Assigns the partitions of all subscribed topics.
     pub(crate) fn assign(self, members: &[Member], counts: &PartitionCounts) -> Assignments {
         let mut members: Vec<&Member> = members.iter().collect();
         members.shared_sort_by_key(|member| member.rank());
@@ -60,28 +60,28 @@ impl AssignmentStrategy {
             AssignmentStrategy::Range => range::assign(&members, counts),
             AssignmentStrategy::RoundRobin => round_robin::assign(&members, counts),
             AssignmentStrategy::Sticky => sticky::assign(&members, counts, |member| {
-                let words = member.subscription.user_data.as_ref();
-                words.and_then(protocol::sticky_from_bytes).unwrap_or((Vec::new(), -1))
+                let user_data = member.subscription.user_data.as_ref();
+                user_data.and_then(protocol::sticky_from_bytes).unwrap_or((Vec::new(), -1))
             }),
             AssignmentStrategy::CooperativeSticky => {
                 let owned = |member: &Member| {
                     let subscription = &member.subscription;
-                    let words = subscription.user_data.as_ref().and_then(protocol::cooperative_from_bytes);
-                    (subscription.owned.clone(), words.unwrap_or(subscription.generation))
+                    let user_data = subscription.user_data.as_ref().and_then(protocol::cooperative_from_bytes);
+                    (subscription.owned.clone(), user_data.unwrap_or(subscription.generation))
                 };
                 let mut assigned = sticky::assign(&members, counts, owned);
-                leave_with_owners(&members, &mut assigned);
+                withhold_owned(&members, &mut assigned);
                 assigned
             }
         }
     }
 
-    /// Do members keep reading while partitions change hands?
+    /// Whether members keep consuming during a rebalance.
     pub(crate) fn is_cooperative(self) -> bool {
         self == AssignmentStrategy::CooperativeSticky
     }
 
-    /// The assignor's words in a subscription of a member that has these partitions since this generation.
+    /// The assignor's user data for a member that got these partitions in this generation.
     pub(crate) fn user_data(self, owned: &[TopicPartition], generation: i32) -> Option<Bytes> {
         match self {
             AssignmentStrategy::Range | AssignmentStrategy::RoundRobin => None,
@@ -92,22 +92,23 @@ impl AssignmentStrategy {
     }
 }
 
-/// A partition goes to its new owner only after the old one has given it up: until then nobody gets it, and the old owner joins
-/// again when it has noticed.
-fn leave_with_owners(members: &[&Member], assigned: &mut Assignments) {
+/// Removes the partitions that another member still owns. They stay unassigned until that member has revoked them and
+/// rejoined.
+fn withhold_owned(members: &[&Member], assigned: &mut Assignments) {
     let mut owners: BTreeMap<&TopicPartition, BTreeSet<&str>> = BTreeMap::new();
     for member in members {
         for partition in &member.subscription.owned {
             owners.entry(partition).or_default().insert(&member.id);
         }
     }
+
     for (member, partitions) in assigned.iter_mut() {
         partitions
             .retain(|partition| owners.get(partition).is_none_or(|owners| owners.iter().all(|owner| owner == member)));
     }
 }
 
-/// Nobody has anything.
-fn nothing(members: &[&Member]) -> Assignments {
+/// An empty assignment for each member.
+fn empty_assignments(members: &[&Member]) -> Assignments {
     members.iter().map(|member| (member.id.clone(), Vec::new())).collect()
 }

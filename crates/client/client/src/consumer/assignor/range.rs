@@ -1,20 +1,23 @@
-//! Each topic for itself: its partitions in ranges, the first members get one more where it does not come out even.
+//! The range assignor: splits each topic into contiguous ranges. The first members get one extra partition if the count
+//! does not divide evenly.
 
 use types::TopicPartition;
 
-use super::{Assignments, Member, PartitionCounts, nothing};
+use super::{Assignments, Member, PartitionCounts, empty_assignments};
 
 pub(super) fn assign(members: &[&Member], counts: &PartitionCounts) -> Assignments {
-    let mut assigned = nothing(members);
+    let mut assigned = empty_assignments(members);
     for (topic, &count) in counts {
-        let wanting: Vec<&&Member> = members.iter().filter(|member| member.wants(topic)).collect();
-        if wanting.is_empty() {
+        let subscribers: Vec<&&Member> = members.iter().filter(|member| member.subscribes_to(topic)).collect();
+        if subscribers.is_empty() {
             continue;
         }
-        let (share, extra) = (count / wanting.len(), count % wanting.len());
+
+        let per_member = count / subscribers.len();
+        let extra = count % subscribers.len();
         let mut next = 0;
-        for (place, member) in wanting.into_iter().enumerate() {
-            let end = next + share + usize::from(place < extra);
+        for (index, member) in subscribers.into_iter().enumerate() {
+            let end = next + per_member + usize::from(index < extra);
             let partitions = (next..end).map(|number| TopicPartition::new(topic.clone(), number as i32));
             assigned.entry(member.id.clone()).or_default().extend(partitions);
             next = end;
