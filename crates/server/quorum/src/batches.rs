@@ -1,7 +1,7 @@
-//! Records that a follower fetched, with what the machine must know of them: places, epochs, control records.
+//! Fetched batches and the data that the state machine needs from them: offsets, epochs and control records.
 //!
-//! Whoever receives a Fetch response checks every batch's length and CRC and reads the control batches before the machine
-//! sees them. The machine checks that they continue its log; only then are the bytes appended, as they are.
+//! The driver checks the length and CRC of each batch in a Fetch response and decodes the control batches. The state
+//! machine then checks that the batches continue its log, and only then are the bytes appended unchanged.
 
 use bytes::Bytes;
 use types::{LeaderEpoch, Offset};
@@ -31,12 +31,13 @@ pub struct Batches {
 }
 
 impl Batches {
-    /// Nothing fetched?
+    /// Returns true if there are no batches.
     pub fn is_empty(&self) -> bool {
         self.batches.is_empty()
     }
 
-    /// Do the batches continue a log that ends at `end_offset` with a record of `last_epoch`, in an epoch not above `epoch`?
+    /// Do the batches continue a log that ends at `end_offset` with a record of `last_epoch`, in an epoch not above
+    /// `epoch`?
     pub(crate) fn continue_log(&self, end_offset: Offset, last_epoch: LeaderEpoch, epoch: LeaderEpoch) -> bool {
         let mut next = (end_offset, last_epoch);
         self.batches.iter().all(|batch| {
@@ -48,7 +49,7 @@ impl Batches {
         })
     }
 
-    /// The offset behind the last batch.
+    /// The offset after the last batch.
     pub(crate) fn end_offset(&self) -> Option<Offset> {
         self.batches.last().map(|batch| batch.last_offset + 1)
     }

@@ -1,7 +1,9 @@
-//! Snapshots of the metadata log as files: their names, and what must be true of their content.
+//! The file names and framing rules of metadata log snapshots (KIP-630).
 //!
-//! `00000000000000001234-0000000007.checkpoint` holds the state after all records below offset 1234, the last of which has
-//! epoch 7. The body is a sequence of record batches with offsets from 0, all of them in the snapshot's epoch, uncompressed:
+//! `00000000000000001234-0000000007.checkpoint` holds the state after all records below offset 1234, the last of which
+//! has
+//! epoch 7. The body is a sequence of record batches with offsets from 0, all of them in the snapshot's epoch,
+//! uncompressed:
 //!
 //! ```text
 //! control batch   SnapshotHeader, then (kraft.version ≥ 1) KRaftVersion and Voters
@@ -9,8 +11,8 @@
 //! control batch   SnapshotFooter, the last record of the file
 //! ```
 //!
-//! The end must lie on a batch boundary of the log, not above the high watermark and not below the log's start; a log that
-//! starts above 0 has a snapshot exactly at its start. The file is synced, renamed to its name, and the directory is synced.
+//! The end offset must be on a batch boundary between the log start offset and the high watermark. A log that starts
+//! above 0 has a snapshot exactly at its start. The writer fsyncs the file, renames it and fsyncs the directory.
 
 use std::fmt;
 
@@ -21,15 +23,15 @@ use types::{LeaderEpoch, Offset};
 pub struct SnapshotId {
     /// The epoch of the last record in it. Ids are ordered by the epoch first.
     pub epoch: LeaderEpoch,
-    /// The offset behind the last record in it.
+    /// The offset after the last record in it.
     pub end_offset: Offset,
 }
 
 impl SnapshotId {
-    /// The bootstrap checkpoint that formatting leaves behind: never served to a follower, never fetched.
+    /// The bootstrap checkpoint that formatting writes. It is never served or fetched.
     pub const BOOTSTRAP: SnapshotId = SnapshotId { epoch: 0, end_offset: 0 };
 
-    /// An id by its parts.
+    /// Creates a snapshot id.
     pub const fn new(end_offset: Offset, epoch: LeaderEpoch) -> SnapshotId {
         SnapshotId { epoch, end_offset }
     }
@@ -46,26 +48,26 @@ impl fmt::Display for SnapshotId {
     }
 }
 
-/// How a snapshot's file name ends once it is complete.
+/// The file suffix of a complete snapshot.
 pub const SUFFIX: &str = ".checkpoint";
-/// How it ends while it is being written or downloaded.
+/// The suffix while a snapshot is being written or downloaded.
 pub const PARTIAL_SUFFIX: &str = ".checkpoint.part";
-/// How it ends while it waits for deletion.
+/// The suffix of a snapshot that awaits deletion.
 pub const DELETED_SUFFIX: &str = ".checkpoint.deleted";
 
-/// What a file name of the metadata log's directory says about a snapshot.
+/// A parsed snapshot file name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CheckpointName {
     /// The snapshot.
     pub id: SnapshotId,
-    /// In which state the file is.
+    /// The state of the file.
     pub stage: Stage,
 }
 
 /// The states of a snapshot's file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// Being written; worthless after a restart.
+    /// Being written. Unusable after a restart.
     Partial,
     /// Complete.
     Complete,
@@ -97,7 +99,7 @@ fn digits<N: std::str::FromStr>(text: &str) -> Option<N> {
     if text.bytes().all(|byte| byte.is_ascii_digit()) { text.parse().ok() } else { None }
 }
 
-/// One record of a snapshot's body as far as the rules of the framing care.
+/// The kinds of snapshot record that the framing rules distinguish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
     /// The SnapshotHeader control record.
@@ -110,31 +112,31 @@ pub enum Part {
     Footer,
 }
 
-/// A snapshot's body does not keep the rules.
+/// A violation of the snapshot framing rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidCheckpoint {
     /// The first record is not the header, or there is none.
     #[error("the header is not the first record")]
     Header,
-    /// A second header, or quorum records behind the data.
+    /// A second header, or quorum records after the data.
     #[error("found a control record where a data record is expected")]
     Misplaced,
-    /// The last record is not the footer: the file was cut.
+    /// The last record is not the footer: the file is truncated.
     #[error("the footer is missing")]
     Footer,
-    /// Something follows the footer.
+    /// A record follows the footer.
     #[error("records follow the footer")]
     AfterFooter,
 }
 
-/// Follows the records of a snapshot and says whether they stand where they should.
+/// Validates the order of the records in a snapshot.
 #[derive(Clone, Debug, Default)]
 pub struct Framing {
     last: Option<Part>,
 }
 
 impl Framing {
-    /// Takes the next record.
+    /// Checks the next record.
     pub fn next(&mut self, part: Part) -> Result<(), InvalidCheckpoint> {
         let allowed = match (self.last, part) {
             (None, Part::Header) => Ok(()),
@@ -149,7 +151,7 @@ impl Framing {
         allowed
     }
 
-    /// The body has ended.
+    /// Checks that the snapshot may end here.
     pub fn finish(&self) -> Result<(), InvalidCheckpoint> {
         match self.last {
             None => Err(InvalidCheckpoint::Header),

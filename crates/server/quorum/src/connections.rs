@@ -1,14 +1,14 @@
-//! Which peers have a request on the way and which are left alone for a while.
+//! Tracks the in-flight request and the retry backoff of each peer.
 //!
-//! At most one request is on the way to a peer. A transition forgets all of them, so that an answer that belongs to an
-//! earlier role finds nobody waiting: answers are known by the peer and a number that is never used twice.
+//! A peer has at most one request in flight. A role transition clears all of them, so responses to an earlier role are
+//! ignored. Responses are matched by peer and by a correlation id that is never reused.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use types::NodeId;
 
-/// What was asked.
+/// The type of an in-flight request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Asked {
     PreVote,
@@ -29,7 +29,7 @@ enum State {
     BackingOff { until: Duration },
 }
 
-/// The state of every peer that is not simply ready.
+/// The peers that have a request in flight or are backing off.
 #[derive(Debug)]
 pub(crate) struct Connections {
     states: BTreeMap<NodeId, State>,
@@ -57,7 +57,7 @@ impl Connections {
         }
     }
 
-    /// A request goes out; its number is returned.
+    /// Records a sent request and returns its correlation id.
     pub(crate) fn sent(&mut self, id: NodeId, asked: Asked, now: Duration) -> u64 {
         self.last_correlation += 1;
         let state = State::Waiting { correlation: self.last_correlation, asked, until: now + self.request_timeout };
@@ -65,7 +65,7 @@ impl Connections {
         self.last_correlation
     }
 
-    /// An answer came: what had been asked, or `None` if nobody waits for it. The peer is ready afterwards.
+    /// Completes a request and makes the peer ready. Returns the request type, or `None` if it is not in flight.
     pub(crate) fn answered(&mut self, id: NodeId, number: u64) -> Option<Asked> {
         match self.states.get(&id) {
             Some(State::Waiting { correlation, asked, .. }) if *correlation == number => {
@@ -77,39 +77,39 @@ impl Connections {
         }
     }
 
-    /// Leaves the peer alone for a while, unless a newer request is already on the way to it.
+    /// Starts the retry backoff, unless a newer request to the peer is in flight.
     pub(crate) fn back_off(&mut self, id: NodeId, now: Duration) {
         if !matches!(self.states.get(&id), Some(State::Waiting { .. })) {
             self.states.insert(id, State::BackingOff { until: now + self.retry_backoff });
         }
     }
 
-    /// Did the request to this peer go unanswered for too long?
+    /// Has the request to this peer timed out?
     pub(crate) fn has_timed_out(&self, id: NodeId, now: Duration) -> bool {
         matches!(self.states.get(&id), Some(State::Waiting { until, .. }) if *until <= now)
     }
 
-    /// Is the peer left alone?
+    /// Is the peer in its retry backoff?
     pub(crate) fn is_backing_off(&self, id: NodeId, now: Duration) -> bool {
         matches!(self.states.get(&id), Some(State::BackingOff { until }) if *until > now)
     }
 
-    /// Is any request on the way? Fetches go out only when none is, so that no offset is fetched twice.
+    /// Is any request in flight? A fetch is sent only if none is, so that no offset is fetched twice.
     pub(crate) fn any_on_the_way(&self, now: Duration) -> bool {
         self.states.values().any(|state| matches!(state, State::Waiting { until, .. } if *until > now))
     }
 
-    /// Forgets one peer's state.
+    /// Clears the state of one peer.
     pub(crate) fn reset(&mut self, id: NodeId) {
         self.states.remove(&id);
     }
 
-    /// Forgets everything; numbers go on.
+    /// Clears the state of all peers. Correlation ids keep increasing.
     pub(crate) fn reset_all(&mut self) {
         self.states.clear();
     }
 
-    /// The moments at which some peer's state ends.
+    /// The deadlines of all request timeouts and backoffs.
     pub(crate) fn moments(&self) -> impl Iterator<Item = Duration> + '_ {
         self.states.values().map(|state| match state {
             State::Waiting { until, .. } | State::BackingOff { until } => *until,

@@ -1,8 +1,8 @@
-//! Control records of the metadata log: what the quorum writes about itself.
+//! The control records of the metadata log.
 //!
-//! They stand in control batches (attribute bit 5). The key is two int16: version 0 and the type; the value is the message.
-//! Every value is written and read in version 0, also with kraft.version 1: Apache Kafka's readers decode LeaderChange in
-//! version 0 whatever the message says of itself, so version 1 (with directory ids) would stop them.
+//! They are stored in control batches (attribute bit 5). The key is two int16 values: version 0 and the type. The value
+//! is always encoded in version 0, even with kraft.version 1. Apache Kafka decodes LeaderChange as version 0 regardless
+//! of its version field, so it would fail on version 1 (with directory ids).
 
 use bytes::Bytes;
 use types::{NodeId, TimestampMs};
@@ -29,11 +29,11 @@ pub enum ControlRecord {
     SnapshotFooter,
     /// The level of kraft.version from here on.
     KRaftVersion(i16),
-    /// The voters from here on: as soon as the record is in the log, committed or not.
+    /// The new voter set. It takes effect when the record is appended, before it is committed.
     Voters(VoterSet),
 }
 
-/// Who leads the epoch, and thanks to whom.
+/// The leader of an epoch and the voters that elected it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaderChange {
     /// The leader.
@@ -50,10 +50,10 @@ pub enum InvalidControlRecord {
     /// The key is not two int16 with version 0.
     #[error("the key is not a control record key")]
     Key,
-    /// The value is not the message its type says.
+    /// The value cannot be decoded as the type in the key.
     #[error("the value cannot be read: {0}")]
     Value(String),
-    /// A Voters record that names no possible set.
+    /// A Voters record with an invalid voter set.
     #[error(transparent)]
     Voters(#[from] InvalidVoters),
 }

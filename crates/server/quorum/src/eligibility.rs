@@ -5,7 +5,7 @@
 //!    up with a leader, it supports a candidate only if it has heard all other voters and none has a later log.
 //! 3. The exception is a new cluster. While no peer reports committed records, an empty voter supports an empty
 //!    candidate, and is complete from that vote on.
-//! 4. A voter that cannot write does not stand.
+//! 4. A voter that cannot write its log does not become a candidate.
 //!
 //! Rule 2 does not apply to a candidate that sends no `LogSummary`, such as Apache Kafka.
 
@@ -18,7 +18,7 @@ use crate::message::{LogSummary, VoteRequest};
 use crate::options::{MAX_OBSERVERS, QuorumOptions};
 use crate::quorum::Quorum;
 
-/// Whether a replica's log has all that the replica ever acknowledged.
+/// Whether a replica's log contains every record that the replica has acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Completeness {
@@ -31,7 +31,7 @@ pub enum Completeness {
     Complete,
 }
 
-/// Why a voter does not stand for election.
+/// Why a voter does not become a candidate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Abstention {
@@ -105,7 +105,7 @@ impl Eligibility {
 }
 
 impl Quorum {
-    /// Why this voter does not stand for election now. A sole voter always stands.
+    /// Why this voter cannot become a candidate now. A sole voter always can.
     pub fn abstention(&self) -> Option<Abstention> {
         if self.voters().is_only(&self.options.local) {
             return None;

@@ -1,8 +1,8 @@
-//! Where a controller can be reached: one address per listener, and the address a request is sent to.
+//! The listener endpoints of a controller, and the destination of a request.
 
 use types::{NodeId, SharedSort, Str};
 
-/// The most listeners that are kept of one node; a message that names more is cut.
+/// The maximum number of listeners kept per node. Further listeners in a message are dropped.
 pub const MAX_ENDPOINTS: usize = 64;
 
 /// One listener of a node.
@@ -17,7 +17,7 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// A listener by its parts.
+    /// Creates an endpoint and converts its name to upper case.
     pub fn new(name: impl Into<Str>, host: impl Into<Str>, port: u16) -> Endpoint {
         let name: Str = name.into();
         let name = if name.bytes().any(|byte| byte.is_ascii_lowercase()) {
@@ -34,7 +34,7 @@ impl Endpoint {
 pub struct Endpoints(Vec<Endpoint>);
 
 impl Endpoints {
-    /// The listeners given; of equal names the first counts.
+    /// Collects listeners. If a name is repeated, the first one is kept.
     pub fn new(listeners: impl IntoIterator<Item = Endpoint>) -> Endpoints {
         let mut all: Vec<Endpoint> = listeners.into_iter().take(MAX_ENDPOINTS).collect();
         all.shared_sort_by(|left, right| left.name.cmp(&right.name));
@@ -47,7 +47,7 @@ impl Endpoints {
         Endpoints(vec![Endpoint::new(name, host, port)])
     }
 
-    /// No listener known?
+    /// Returns true if there are no listeners.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -68,7 +68,7 @@ impl Endpoints {
     }
 }
 
-/// Whom a request is sent to. Bootstrap servers, whose ids are unknown, have ids from −2 downward.
+/// The destination of a request. Bootstrap servers, whose ids are unknown, get ids from −2 downward.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Destination {
     /// The node's id, or a negative number for a bootstrap server.
@@ -86,7 +86,7 @@ impl Destination {
     }
 }
 
-/// The address in `host:port` form; an IPv6 address stands in brackets.
+/// Parses `host:port`. An IPv6 address must be in brackets.
 pub(crate) fn parse_host_port(text: &str) -> Option<(&str, u16)> {
     let (host, port) = text.trim().rsplit_once(':')?;
     let port = port.parse().ok()?;

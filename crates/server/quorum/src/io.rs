@@ -1,8 +1,8 @@
-//! What can happen to a replica of the quorum, and what it wants done.
+//! The inputs and outputs of the quorum state machine.
 //!
-//! The driver carries outputs out in order, all of them before the next step. `Persist` is durable before anything behind it
-//! is carried out; if it fails, the node stops. `AppendControl`, `Append` and `Truncate` change the log when they are carried
-//! out; `Sync` only begins something whose end `LogSynced` reports.
+//! The driver executes all outputs in order before the next step. `Persist` must be durable before any later output is
+//! executed; if it fails, the node stops. `AppendControl`, `Append` and `Truncate` change the log immediately. `Sync`
+//! only starts an fsync, and `LogSynced` reports its completion.
 
 use bytes::Bytes;
 use machine::Ticket;
@@ -17,54 +17,54 @@ use crate::message::{Request, Response};
 use crate::state::QuorumState;
 use crate::voters::VoterSet;
 
-/// What can happen.
+/// An event for the state machine.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// Time has passed: due at `deadline()`, harmless when early.
+    /// A timer tick, due at `deadline()`. An early tick is harmless.
     Tick,
-    /// A peer or an administrator asks.
+    /// A request from a peer or an admin client.
     Request {
-        /// Answers carry it.
+        /// Identifies the request in `Output::Respond`.
         ticket: Ticket,
-        /// The listener the request came through: endpoints in the answer are those of that listener.
+        /// The listener that received the request. The response contains endpoints of that listener.
         listener: Str,
-        /// The question.
+        /// The request.
         request: Request,
     },
-    /// A peer answered, or did not.
+    /// A request to a peer completed or failed.
     Response {
         /// The `Destination::id` the request was sent to.
         from: NodeId,
-        /// The number the request was sent with.
+        /// The correlation id of the request.
         correlation: u64,
-        /// The answer, or its top-level error: `BROKER_NOT_AVAILABLE` when the peer could not be reached,
-        /// `UNSUPPORTED_VERSION` when it does not know the request.
+        /// The response or its top-level error: `BROKER_NOT_AVAILABLE` if the peer is unreachable,
+        /// `UNSUPPORTED_VERSION` if it does not support the request.
         reply: Result<Response, ErrorCode>,
     },
-    /// The driver appended records of its own at the end of the log, in the epoch `append_epoch()` said.
+    /// The driver appended records in the epoch that `append_epoch()` returned.
     Appended {
         /// The epoch of the records.
         epoch: LeaderEpoch,
-        /// The end of the log behind them.
+        /// The new log end offset.
         end_offset: Offset,
     },
-    /// The log is durable as `Output::Sync` asked; both values are those of that output.
+    /// The fsync of an `Output::Sync` completed. Both values are copied from that output.
     LogSynced {
-        /// The end that was asked for.
+        /// The offset up to which the log is durable.
         end_offset: Offset,
-        /// The epoch in which it was asked for.
+        /// The epoch in which the fsync was requested.
         epoch: LeaderEpoch,
     },
     /// This node wrote a snapshot of its own.
     SnapshotStored(SnapshotFacts),
-    /// The log was shortened at its start, to the end of a snapshot; older snapshots are gone.
+    /// The log start offset advanced to the end of a snapshot, and older snapshots were deleted.
     LogStartAdvanced {
-        /// Where it starts now.
+        /// The new log start offset.
         start_offset: Offset,
     },
     /// The snapshot of `Output::InstallSnapshot` is in place and the log starts at its end.
     SnapshotInstalled {
-        /// Which one.
+        /// The installed snapshot.
         snapshot: SnapshotFacts,
         /// The level of kraft.version in it; 0 if it has none.
         kraft_version: i16,
@@ -73,19 +73,19 @@ pub enum Input {
     },
     /// The snapshot of `Output::InstallSnapshot` is not valid; the log is as it was.
     SnapshotRejected {
-        /// Which one.
+        /// The rejected snapshot.
         id: SnapshotId,
     },
     /// An administrator raises kraft.version from 0 to 1.
     UpgradeKRaftVersion {
-        /// The answer carries it.
+        /// Identifies the request in `Output::Respond`.
         ticket: Ticket,
-        /// The level wanted.
+        /// The requested level.
         level: i16,
-        /// Only say whether it would be possible.
+        /// Validate the upgrade without applying it.
         validate_only: bool,
     },
-    /// The controller gives the leadership of this epoch up.
+    /// The controller resigns as leader of this epoch.
     Resign {
         /// The epoch.
         epoch: LeaderEpoch,
@@ -100,21 +100,21 @@ pub enum Input {
         /// The leader of that epoch.
         leader_id: NodeId,
     },
-    /// Whether the log can be written. While it cannot, this replica resigns and does not stand, unless it is the
-    /// only voter.
+    /// Whether the log is writable. While it is not, this replica resigns and does not become a candidate, unless it is
+    /// the only voter.
     Writable(bool),
-    /// The node is to be stopped: leadership is handed over, nothing new begins. `may_stop()` says when that is done.
+    /// Starts a graceful shutdown: a leader resigns and no new work starts. `may_stop()` reports completion.
     Shutdown,
 }
 
-/// What is to be done.
+/// An action for the driver to execute.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Output {
     /// Write `quorum-state`, durably, before anything that follows.
     Persist(QuorumState),
     /// Append one control batch at the end of the log.
     AppendControl {
-        /// The end of the log, where the first record stands.
+        /// The offset of the first record, equal to the log end offset.
         base_offset: Offset,
         /// The batch's partition leader epoch.
         epoch: LeaderEpoch,
@@ -123,103 +123,103 @@ pub enum Output {
     },
     /// Append fetched batches as they are.
     Append(Batches),
-    /// Cut the log so that it ends here.
+    /// Truncate the log.
     Truncate {
         /// The new end.
         end_offset: Offset,
     },
-    /// Begin to make the log durable up to here and report `LogSynced` with the same values.
+    /// Start an fsync of the log, then report `LogSynced` with the same values.
     Sync {
         /// The end of the log.
         end_offset: Offset,
-        /// The epoch of now.
+        /// The current epoch.
         epoch: LeaderEpoch,
     },
-    /// Send a request. The answer, or the failure, comes back as `Input::Response` with the same number.
+    /// Send a request. Report its response or failure as `Input::Response` with the same correlation id.
     Send {
-        /// The number.
+        /// The correlation id.
         correlation: u64,
-        /// Whom to.
+        /// The destination.
         to: Destination,
-        /// What.
+        /// The request.
         request: Request,
     },
-    /// Answer a request; the error is one of the top level.
+    /// Respond to a request. An `Err` is a top-level error.
     Respond {
-        /// Which one.
+        /// The ticket of the request.
         ticket: Ticket,
-        /// The answer.
+        /// The response.
         response: Result<Response, ErrorCode>,
     },
-    /// Everything below is committed. Never goes back.
+    /// The high watermark advanced. It never decreases.
     Commit {
         /// The high watermark.
         high_watermark: Offset,
     },
-    /// This replica leads. The controller may decide once it has applied everything up to `epoch_start_offset`, which the
-    /// first `Commit` above that offset allows.
+    /// This replica became the leader. The controller may become active once it has applied all records up to
+    /// `epoch_start_offset`, which requires a `Commit` above that offset.
     BecameLeader {
         /// The epoch.
         epoch: LeaderEpoch,
-        /// Where the epoch's first record stands.
+        /// The offset of the epoch's first record.
         epoch_start_offset: Offset,
     },
-    /// This replica leads no longer: what the controller decided and is not committed may or may not survive.
+    /// This replica is no longer the leader. Its uncommitted records may or may not survive.
     LostLeadership {
         /// The epoch that was led.
         epoch: LeaderEpoch,
     },
-    /// What is known of the leadership changed.
+    /// The epoch or the known leader changed.
     LeaderChanged {
         /// The epoch.
         epoch: LeaderEpoch,
         /// Its leader.
         leader_id: Option<NodeId>,
     },
-    /// Make a partial file for a snapshot that is to be downloaded, in place of any earlier one of that name.
+    /// Create a partial file for a snapshot download, replacing any earlier one with that name.
     BeginSnapshot(SnapshotId),
-    /// Append a piece to the partial file.
+    /// Append a chunk to the partial file.
     AppendSnapshot {
-        /// Which snapshot.
+        /// The snapshot id.
         id: SnapshotId,
-        /// Where the piece belongs: the file's length so far.
+        /// The position of the chunk, equal to the current file length.
         position: i64,
-        /// The piece.
+        /// The chunk.
         bytes: Bytes,
     },
-    /// The download is complete: sync and rename the file, check its content, replace the log by it, and report
+    /// The download is complete: fsync and rename the file, validate it, replace the log with it, and report
     /// `SnapshotInstalled` or `SnapshotRejected`.
     InstallSnapshot(SnapshotId),
     /// Delete the partial file.
     AbandonSnapshot(SnapshotId),
-    /// Something that must not happen happened; the replica went on without it.
+    /// Report an abnormal condition. The replica continues to run.
     Alarm(Alarm),
 }
 
-/// What an operator should know.
+/// An abnormal condition to report to the operator.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Alarm {
-    /// A peer names a leader that contradicts what is known of the same epoch.
+    /// A peer reports a leader that conflicts with the local state for the same epoch.
     #[error("{} reports {named} as the leader of epoch {epoch}, but {}", peer(*from), known_leader(*known))]
     InconsistentLeader {
-        /// Who says so.
+        /// The reporting peer.
         from: NodeId,
-        /// The leader it names.
+        /// The reported leader.
         named: NodeId,
         /// The epoch.
         epoch: LeaderEpoch,
         /// The leader that is known.
         known: Option<NodeId>,
     },
-    /// The leader wants committed records to be cut off.
+    /// The leader requests the truncation of committed records.
     #[error("the leader requests truncation to {end_offset}, below the high watermark {high_watermark}")]
     TruncationBelowHighWatermark {
-        /// Where the cut would be.
+        /// The requested truncation offset.
         end_offset: Offset,
-        /// What is committed.
+        /// The local high watermark.
         high_watermark: Offset,
     },
-    /// The leader says that the logs differ, but nothing could be cut off.
+    /// The leader reports a diverging epoch that would truncate nothing.
     #[error("the leader reports that the logs diverge, but gives no offset to truncate to")]
     FruitlessDivergence,
     /// Fetched batches do not continue the log.
@@ -228,18 +228,18 @@ pub enum Alarm {
         /// Where the log ends.
         end_offset: Offset,
     },
-    /// A snapshot that is offered or sent makes no sense.
+    /// An offered or downloaded snapshot is invalid.
     #[error("snapshot {0} is invalid")]
     InvalidSnapshot(SnapshotId),
-    /// An answer that does not belong to its question, or with an error that it never has.
+    /// A response of the wrong type or with an unexpected error.
     #[error("{} responded with {error}", peer(*from))]
     UnexpectedAnswer {
-        /// Who answered.
+        /// The responding peer.
         from: NodeId,
-        /// The error; `CORRUPT_MESSAGE` for an answer of another kind.
+        /// The error; `CORRUPT_MESSAGE` for a response of another kind.
         error: ErrorCode,
     },
-    /// The last epoch there is has been reached.
+    /// The epoch has reached its maximum value.
     #[error("epoch {0} is the maximum and cannot be incremented")]
     EpochsExhausted(LeaderEpoch),
     /// The majority of the voters did not fetch.

@@ -1,8 +1,8 @@
-//! News of a leader, from whatever message: believed when it fits what is known, reported when it contradicts it.
+//! Handles the leader and epoch that any message reports.
 //!
-//! Apache Kafka's node stops when it hears of two leaders of one epoch. This one keeps what it knows, raises an alarm and
-//! leaves the peer alone for a moment: one broken peer must not take the quorum down. What it says itself never gives cause:
-//! a leader is only named together with an address, and only the one of the epoch.
+//! Apache Kafka stops when it sees two leaders for one epoch. Vltava keeps its state, raises an alarm and backs off
+//! from the peer, so that one faulty peer cannot take down the quorum. Its own messages never stop an Apache Kafka
+//! node: they name only the leader of the epoch, and only together with its address.
 
 use machine::Now;
 use types::{ErrorCode, LeaderEpoch, NodeId};
@@ -14,27 +14,27 @@ use crate::quorum::Quorum;
 use crate::replica::ReplicaKey;
 use crate::role::{Role, RoleName};
 
-/// What remains to be done with an answer once its news of the leadership was considered.
+/// The result of the handling that is common to all responses.
 pub(crate) enum Answer {
-    /// Nothing. Says whether something was learned; if not, the peer is left alone for a moment.
+    /// The response is fully handled. False means no progress, which starts the retry backoff.
     Done(bool),
-    /// It concerns the role of now.
+    /// The current role must handle the response.
     Concerns,
 }
 
-/// What became of news of a leader.
+/// The effect of a reported leader and epoch.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum News {
-    /// It led to a transition.
+    /// The report caused a transition.
     Learned,
-    /// It was known.
+    /// The report is stale or already known.
     Known,
-    /// It contradicts what is known.
+    /// The report conflicts with the local state.
     Contradiction,
 }
 
 impl Quorum {
-    /// What this replica says of the leadership to somebody who asks through `listener`.
+    /// The leader and epoch to return for a request that arrived on `listener`.
     pub(crate) fn leader_hint(&self, listener: &str) -> LeaderHint {
         let endpoint = self.leader_endpoints.of(listener);
         let address = endpoint.map(|endpoint| Address { host: endpoint.host.clone(), port: endpoint.port });
@@ -51,7 +51,7 @@ impl Quorum {
         }
     }
 
-    /// Considers what every answer says of the leadership and the errors that all answers share.
+    /// Handles the leader and epoch in a response, and the errors that are common to all responses.
     pub(crate) fn consider_answer(
         &mut self,
         now: Now,
@@ -69,7 +69,7 @@ impl Quorum {
         let news = self.hear_of_leader(now, from, hint.leader_id, hint.epoch, endpoints, out);
         match (news, error) {
             (News::Contradiction, _) => Answer::Done(false),
-            // An observer finds its leader and the first records in one answer.
+            // An observer finds its leader and the first records in one response.
             (News::Learned, ErrorCode::None) if same_epoch && self.role.name() == RoleName::Follower => {
                 Answer::Concerns
             }
@@ -81,7 +81,7 @@ impl Quorum {
         }
     }
 
-    /// A message says that `leader_id`, or somebody unknown, leads `epoch`.
+    /// Handles a report that `leader_id` leads `epoch`. `None` means that the leader is unknown.
     pub(crate) fn hear_of_leader(
         &mut self,
         now: Now,
@@ -105,7 +105,7 @@ impl Quorum {
         };
         let itself = named == self.options.local.id;
         if itself && same_epoch && known == Some(named) {
-            // It leads, or has led and resigned.
+            // This replica is the leader, or has resigned.
             return News::Known;
         }
         if !itself && self.has_committed_alone() {
@@ -123,7 +123,7 @@ impl Quorum {
         if reachable {
             self.follow(now, epoch, named, endpoints, out);
         } else {
-            // The leader is remembered, so that nobody else is voted for, and looked for by way of the others.
+            // Record the leader, so that no vote is granted in this epoch, and discover its address from other nodes.
             self.become_unattached(now, epoch, Some(named), out);
         }
         News::Learned
@@ -146,7 +146,7 @@ impl Quorum {
         epoch < self.election.epoch && !self.is_meant(voter) && self.has_committed_alone()
     }
 
-    /// Follows a leader; where it is followed already, only the better knowledge of its listeners is taken over.
+    /// Becomes a follower. If this replica already follows that leader, only updates the leader's endpoints.
     fn follow(&mut self, now: Now, epoch: LeaderEpoch, leader_id: NodeId, endpoints: Endpoints, out: &mut Vec<Output>) {
         if matches!(self.role, Role::Follower(_)) && epoch == self.election.epoch {
             self.leader_endpoints = endpoints;

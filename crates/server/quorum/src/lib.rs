@@ -1,23 +1,23 @@
-//! KRaft, the metadata quorum, as a `Machine`: who leads, what is committed, who votes.
+//! KRaft, the metadata quorum, as a `Machine`: leader election, log replication and voter changes.
 //!
-//! The protocol is Raft with pull: followers fetch, and the offset of a fetch acknowledges everything below it (KIP-595), with
-//! pre-votes (KIP-996), voters that change (KIP-853) and snapshots (KIP-630). It speaks to Apache Kafka's controllers as one
-//! of them. The machine does nothing itself: `io.rs` says what it is told and what it wants done.
+//! The protocol is pull-based Raft (KIP-595): followers fetch, and the fetch offset acknowledges all records below it.
+//! It includes pre-vote (KIP-996), dynamic voters (KIP-853) and snapshots (KIP-630), and interoperates with Apache
+//! Kafka's controllers. The state machine does no I/O; `io.rs` defines its inputs and outputs.
 //!
-//! What holds at any time, by the names the tests use:
+//! The invariants, with the names that the tests use:
 //!
 //! | | |
 //! |---|---|
 //! | R1 | an epoch has at most one leader |
-//! | R2, R3 | a replica's epoch never falls, and it votes once in an epoch, over restarts |
+//! | R2, R3 | a replica's epoch never decreases, and it votes once per epoch, even across restarts |
 //! | R4, R5 | logs that agree on an offset and its epoch agree below; a leader's log holds everything committed |
-//! | R6, R7 | what is committed is never lost or changed; the high watermark never falls and is durable at a majority |
+//! | R6, R7 | committed records are never lost or changed; the high watermark is monotonic and durable on a majority |
 //! | R8 | nothing is committed in an epoch before its first record |
 //! | R9 | voters change one at a time |
 //! | R12 | every replica learns of the same committed records in the same order |
-//! | R13 | nothing is sent that stops Apache Kafka's node |
-//! | R14 | asking for votes never raises an epoch; a replica that was cut off does not depose a healthy leader |
-//! | R15 | when a majority is well, somebody leads |
+//! | R13 | no message is fatal to an Apache Kafka node |
+//! | R14 | a pre-vote never raises the epoch; a replica that was partitioned does not depose a healthy leader |
+//! | R15 | if a majority is healthy, a leader is eventually elected |
 
 mod batches;
 mod checkpoint;

@@ -1,7 +1,7 @@
-//! What the machine knows of its log: where it starts and ends, what is durable, which epochs it holds, which snapshots.
+//! The state machine's view of the log: start, end and durable offsets, epochs and snapshots.
 //!
-//! The driver owns the log; this copy moves with every output that changes the log and with every input that reports a
-//! change, so both always agree. Epochs are a few entries per election; the table is cut with the log.
+//! The driver owns the log. This view is updated with every output that changes the log and every input that reports a
+//! change, so the two always agree. The epoch table grows with elections and is truncated with the log.
 
 use std::collections::BTreeMap;
 
@@ -23,9 +23,9 @@ pub struct EpochStart {
 /// Where an epoch ends in a log. Ordered by the epoch first, as the logs of candidates are.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EpochEnd {
-    /// The epoch: the one asked for, or the largest below it that the log has.
+    /// The requested epoch, or the largest earlier epoch in the log.
     pub epoch: LeaderEpoch,
-    /// The offset behind its last record.
+    /// The offset after its last record.
     pub end_offset: Offset,
 }
 
@@ -38,20 +38,20 @@ impl std::fmt::Display for EpochEnd {
 /// A snapshot on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotFacts {
-    /// Which one.
+    /// The snapshot id.
     pub id: SnapshotId,
     /// The length of its file.
     pub size_bytes: i64,
 }
 
-/// The log as the driver found it when the node started, control records read from the latest snapshot and from the log.
+/// The state of the log at startup, with the control records of the latest snapshot and of the log.
 #[derive(Clone, Debug, Default)]
 pub struct LogFacts {
-    /// The offset of the first record that is still there.
+    /// The log start offset.
     pub start_offset: Offset,
     /// The offset of the next record.
     pub end_offset: Offset,
-    /// Everything below is durable; a driver that syncs the log when it opens it says the end.
+    /// The offset up to which the log is durable. It is the end offset if the driver fsyncs the log on opening it.
     pub synced_end_offset: Offset,
     /// The epochs of the log, ascending (`leader-epoch-checkpoint`, or made by reading the log).
     pub epochs: Vec<EpochStart>,
@@ -67,14 +67,14 @@ pub struct LogFacts {
     pub committed: Vec<EpochEnd>,
 }
 
-/// What a leader says about the place from which a replica wants to go on.
+/// The result of validating a replica's fetch offset and last fetched epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Position {
     /// Both logs are equal up to there.
     Valid,
-    /// They are not: they may be equal up to this end.
+    /// The logs diverge, at this epoch end or earlier.
     Diverging(EpochEnd),
-    /// The log does not reach back so far.
+    /// The replica must fetch this snapshot instead of the log.
     Snapshot(SnapshotId),
 }
 
@@ -167,7 +167,7 @@ impl LogView {
         }
     }
 
-    /// May a replica whose log ends at `offset` with a record of `epoch` go on from there?
+    /// Validates the fetch position of a replica whose log ends at `offset` with a record of `epoch`.
     pub(crate) fn position_of(&self, offset: Offset, epoch: LeaderEpoch) -> Position {
         if offset == 0 {
             // An empty replica is served faster by a snapshot than by the whole log.
@@ -185,7 +185,7 @@ impl LogView {
         if end.epoch != epoch || end.end_offset < offset { Position::Diverging(end) } else { Position::Valid }
     }
 
-    /// Where this log is to be cut when a leader says that both may be equal up to `end`.
+    /// The offset to truncate to when the leader reports the diverging epoch `end`.
     pub(crate) fn truncation_for(&self, end: EpochEnd) -> Offset {
         let own = self.end_offset_for_epoch(end.epoch);
         let offset =
@@ -202,7 +202,7 @@ impl LogView {
         self.end_offset = end_offset;
     }
 
-    /// The log was cut so that it ends at `end_offset`.
+    /// Records a truncation to `end_offset`.
     pub(crate) fn truncate(&mut self, end_offset: Offset) {
         self.end_offset = end_offset.clamp(self.start_offset, self.end_offset);
         self.synced_end_offset = self.synced_end_offset.min(self.end_offset);
@@ -233,7 +233,7 @@ impl LogView {
         }
     }
 
-    /// A snapshot took the place of the whole log.
+    /// Records that a snapshot replaced the whole log.
     pub(crate) fn replaced_by(&mut self, snapshot: SnapshotFacts) {
         self.start_offset = snapshot.id.end_offset;
         self.end_offset = snapshot.id.end_offset;
@@ -254,7 +254,7 @@ impl LogView {
         self.snapshots.get(&id).copied()
     }
 
-    /// Is the snapshot ahead of the log, so that it can take the log's place?
+    /// Is the snapshot ahead of the log, so that it can replace the log?
     pub(crate) fn is_behind(&self, id: SnapshotId) -> bool {
         (id.epoch, id.end_offset) > (self.last_epoch(), self.end_offset)
     }

@@ -1,4 +1,5 @@
-//! Voters and kraft.version along the log: the last record counts as soon as it is in the log, and no longer once it is cut off.
+//! The history of the voter set and kraft.version. A record takes effect when it is appended, and truncation reverts
+//! it.
 
 use types::Offset;
 
@@ -6,7 +7,7 @@ use crate::control::ControlRecord;
 use crate::log_view::LogFacts;
 use crate::voters::VoterSet;
 
-/// The history that truncation can go back in. Offset −1 is the bootstrap checkpoint.
+/// The values by record offset, kept so that truncation can revert them. Offset −1 is the bootstrap checkpoint.
 #[derive(Clone, Debug)]
 pub(crate) struct Membership {
     static_voters: VoterSet,
@@ -19,17 +20,17 @@ impl Membership {
         Membership { static_voters, voters: facts.voters.clone(), kraft_versions: facts.kraft_versions.clone() }
     }
 
-    /// The voters of now.
+    /// The current voter set.
     pub(crate) fn voters(&self) -> &VoterSet {
         self.voters.last().map_or(&self.static_voters, |(_, voters)| voters)
     }
 
-    /// Where the log says so; `None` while the setting says so.
+    /// The offset of the latest Voters record; `None` if the static voters apply.
     pub(crate) fn voters_offset(&self) -> Option<Offset> {
         self.voters.last().map(|(offset, _)| *offset)
     }
 
-    /// The level of kraft.version of now.
+    /// The current kraft.version.
     pub(crate) fn kraft_version(&self) -> i16 {
         self.kraft_versions.last().map_or(0, |(_, level)| *level)
     }
@@ -62,19 +63,19 @@ impl Membership {
         false
     }
 
-    /// The log was cut at `end_offset`.
+    /// Reverts the records at and above `end_offset`.
     pub(crate) fn truncate(&mut self, end_offset: Offset) {
         self.voters.retain(|(offset, _)| *offset < end_offset);
         self.kraft_versions.retain(|(offset, _)| *offset < end_offset);
     }
 
-    /// The log starts at `start_offset`: of what was before, the last still counts.
+    /// Drops the history before `start_offset`, except for the entry that is in effect there.
     pub(crate) fn start_advanced(&mut self, start_offset: Offset) {
         forget_before(&mut self.voters, start_offset);
         forget_before(&mut self.kraft_versions, start_offset);
     }
 
-    /// A snapshot took the place of the log.
+    /// Resets the history to the values of an installed snapshot.
     pub(crate) fn replaced_by(&mut self, last_offset: Offset, kraft_version: i16, voters: Option<VoterSet>) {
         self.kraft_versions = vec![(last_offset, kraft_version)];
         self.voters = voters.map(|voters| (last_offset, voters)).into_iter().collect();

@@ -1,4 +1,4 @@
-//! What a replica of the quorum is told when it starts, and the limits of what it keeps.
+//! The configuration and limits of a quorum replica.
 
 use types::{NodeId, Str};
 
@@ -6,11 +6,11 @@ use crate::endpoints::{Destination, Endpoints};
 use crate::replica::ReplicaKey;
 use crate::voters::{VersionRange, Voter, VoterSet};
 
-/// The most fetches that wait at a leader; one more is answered at once.
+/// The maximum number of parked fetches on a leader. Further fetches get an immediate response.
 pub const MAX_WAITING_FETCHES: usize = 10_000;
-/// The most observers a leader remembers; the one that was silent longest is forgotten for a new one.
+/// The maximum number of tracked observers. A new one evicts the observer with the oldest fetch.
 pub const MAX_OBSERVERS: usize = 10_000;
-/// An observer that has not fetched for so long is forgotten.
+/// The leader drops an observer that has not fetched for this time.
 pub const OBSERVER_SESSION_MS: i64 = 300_000;
 /// A new voter must have fetched within this time to be added.
 pub const CAUGHT_UP_WITHIN_MS: i64 = 3_600_000;
@@ -18,19 +18,19 @@ pub const CAUGHT_UP_WITHIN_MS: i64 = 3_600_000;
 /// The settings of a replica. The names are those of `controller.quorum.*`.
 #[derive(Clone, Debug)]
 pub struct QuorumOptions {
-    /// The cluster's id; a peer that names another one is refused.
+    /// The cluster id. Requests with another id are rejected.
     pub cluster_id: Str,
-    /// Who this replica is. The directory id must be known.
+    /// The key of this replica. The directory id is required.
     pub local: ReplicaKey,
     /// The first of `controller.listener.names`: the listener that requests are sent to.
     pub listener: Str,
     /// Where this replica listens (as advertised), the listener above among them if it can become a voter.
     pub endpoints: Endpoints,
-    /// Which levels of kraft.version this replica speaks.
+    /// Which levels of kraft.version this replica supports.
     pub kraft_version: VersionRange,
-    /// A controller: its log is synced before it fetches on, since it may become a voter. False for a plain broker.
+    /// True for a controller, which may become a voter and so must fsync its log before each fetch. False for a broker.
     pub can_become_voter: bool,
-    /// A controller that is no voter asks to become one (`controller.quorum.auto.join.enable`).
+    /// Whether an observer controller adds itself as a voter (`controller.quorum.auto.join.enable`).
     pub auto_join: bool,
     /// With an empty log, this replica needs the votes of all voters (`vltava.quorum.unanimous.bootstrap`). A voter
     /// with records rejects it, so voters that lost their disks cannot start the log again.
@@ -41,23 +41,23 @@ pub struct QuorumOptions {
     pub static_voters: VoterSet,
     /// `controller.quorum.bootstrap.servers`; the static voters where it is empty.
     pub bootstrap_servers: Vec<Destination>,
-    /// Elections start after once to twice this time without a leader.
+    /// Without a leader, an election starts after one to two times this timeout.
     pub election_timeout_ms: i64,
     /// A voter that could not fetch for this time starts an election.
     pub fetch_timeout_ms: i64,
     /// The longest wait of a voter that is not the preferred successor of a leader that resigned.
     pub election_backoff_max_ms: i64,
-    /// How long an answer is waited for.
+    /// The timeout of a request to a peer.
     pub request_timeout_ms: i64,
-    /// How long a peer is left alone after a failure.
+    /// The backoff after a failed request to a peer.
     pub retry_backoff_ms: i64,
-    /// How long a leader may hold a fetch of this replica.
+    /// How long the leader may park a fetch of this replica.
     pub fetch_max_wait_ms: i32,
-    /// How much a fetch asks for.
+    /// The size limit of a Fetch response.
     pub fetch_max_bytes: i32,
-    /// How much of a snapshot one request asks for.
+    /// The size limit of a FetchSnapshot response.
     pub fetch_snapshot_max_bytes: i32,
-    /// Seeds the spread of the election timeouts: from the operating system's random source in a real node.
+    /// The seed for the election timeout jitter. In production it comes from the operating system.
     pub seed: u64,
 }
 
@@ -103,12 +103,12 @@ impl QuorumOptions {
         self.fetch_timeout_ms + self.fetch_timeout_ms / 2
     }
 
-    /// How often a leader reminds voters that do not fetch.
+    /// How often the leader resends BeginQuorumEpoch to voters that do not fetch.
     pub(crate) fn begin_quorum_ms(&self) -> i64 {
         self.fetch_timeout_ms / 2
     }
 
-    /// How often a follower compares its listeners with what the voter set says.
+    /// How often a follower compares its listeners with its entry in the voter set.
     pub(crate) fn update_voter_ms(&self) -> i64 {
         2 * self.fetch_timeout_ms
     }

@@ -1,17 +1,17 @@
-//! What must be durable, and when.
+//! The durability rules of the quorum.
 //!
-//! 1. Epoch, vote and leader are in `quorum-state` before anything that follows from them is said or sent: `Persist` stands
-//!    in front of it among the outputs.
-//! 2. A replica that votes, or may come to vote, fetches only what lies behind its durable log: the fetch offset *is* the
-//!    acknowledgement. Until then there is no fetch at all.
-//! 3. A leader counts its own log only as far as it is durable. Followers may be sent records before: that costs nothing in
-//!    safety and saves the time of one sync.
+//! 1. The epoch, vote and leader are in `quorum-state` before any message that depends on them is sent: `Persist`
+//!    precedes that message in the outputs.
+//! 2. A voter, or a replica that may become one, fetches only when its whole log is durable, because the fetch offset
+//!    is the acknowledgement.
+//! 3. A leader counts only the durable part of its own log. It may send records to followers earlier, which is safe and
+//!    saves the latency of one fsync.
 //!
-//! So an offset below the high watermark is durable at a majority of the voters; with one voter, on its disk.
+//! So every offset below the high watermark is durable on a majority of the voters, even with a single voter.
 //!
-//! A report of durability counts only in the epoch in which it was asked for: between two epochs the log may have been cut
-//! and written again. Within an epoch nothing is cut after a sync was asked for, since rule 2 holds the fetch back that
-//! could bring the order to cut.
+//! `LogSynced` is valid only in the epoch that requested the fsync, because the log may be truncated and rewritten
+//! between epochs. Within an epoch no truncation follows a requested fsync: rule 2 delays the fetch that could cause
+//! one.
 
 use types::{LeaderEpoch, Offset};
 
@@ -21,7 +21,7 @@ use crate::role::Role;
 use crate::state::QuorumState;
 
 impl Quorum {
-    /// Writes the promises down if they are not yet.
+    /// Persists the election state if it has changed.
     pub(crate) fn persist(&mut self, out: &mut Vec<Output>) {
         let dynamic = self.membership.is_dynamic();
         let state = QuorumState {
@@ -36,23 +36,23 @@ impl Quorum {
         }
         self.persisted = Some(state.clone());
         match out.last_mut() {
-            // Nothing follows from the promises of a moment ago: one write will do for both.
+            // No output depends on the previous state, so one write is enough.
             Some(Output::Persist(last)) => *last = state,
             _ => out.push(Output::Persist(state)),
         }
     }
 
-    /// Does this replica's log have to be durable before it fetches on?
+    /// Must this replica fsync its log before the next fetch?
     pub(crate) fn must_sync(&self) -> bool {
         self.options.can_become_voter || self.is_voter()
     }
 
-    /// Is everything in the log durable that has to be?
+    /// Returns true if no snapshot installation or required fsync is pending.
     pub(crate) fn may_fetch(&self) -> bool {
         self.installing.is_none() && (!self.must_sync() || self.log.synced_end_offset() == self.log.end_offset())
     }
 
-    /// Asks for the log to be made durable, once for every end and epoch.
+    /// Requests an fsync, at most once per log end offset and epoch.
     pub(crate) fn request_sync(&mut self, out: &mut Vec<Output>) {
         let wanted = (self.log.end_offset(), self.election.epoch);
         let done = self.log.synced_end_offset() >= wanted.0;
@@ -73,7 +73,7 @@ impl Quorum {
         }
     }
 
-    /// Tells that everything below `high_watermark` is committed, if that is news.
+    /// Emits `Commit` if the high watermark has advanced.
     pub(crate) fn commit(&mut self, high_watermark: Offset, out: &mut Vec<Output>) {
         assert!(high_watermark <= self.log.end_offset(), "nothing is committed that this log does not have");
         if self.committed.is_none_or(|committed| committed < high_watermark) {

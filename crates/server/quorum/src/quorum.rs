@@ -11,9 +11,9 @@
 //!   └── any role ──▶ Follower: a leader of this or a higher epoch is known; on a fetch timeout ──▶ Prospective
 //! ```
 //!
-//! Every step handles its input and then polls the role: timers that are due, requests that can be sent. Transitions are in
-//! `transition.rs`, what all roles do with news of a leader in `leadership.rs`, what must be durable when in `persist.rs`.
-//! `failover.rs` shortens the timers after the loss of a leader.
+//! Each step handles its input and then polls the role for expired timers and requests to send. See `transition.rs` for
+//! role transitions, `leadership.rs` for leader discovery and `persist.rs` for the durability rules. `failover.rs`
+//! shortens the timers after the loss of a leader.
 
 use std::time::Duration;
 
@@ -37,10 +37,10 @@ use crate::role::{Role, RoleName};
 use crate::state::QuorumState;
 use crate::voters::VoterSet;
 
-/// More transitions than this follow from one step only when something is wrong; the rest waits for the next tick.
+/// Only a bug causes more transitions in one step. The rest are deferred to the next tick.
 const MAX_TRANSITIONS_PER_STEP: usize = 16;
 
-/// What a replica promised: exactly what `quorum-state` keeps.
+/// The election state, as stored in `quorum-state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Election {
     pub(crate) epoch: LeaderEpoch,
@@ -64,9 +64,9 @@ pub struct Quorum {
     pub(crate) membership: Membership,
     pub(crate) connections: Connections,
     pub(crate) random: Random,
-    /// What was said to be committed; never goes back while the process lives.
+    /// The last reported high watermark. It never decreases while the process runs.
     pub(crate) committed: Option<Offset>,
-    /// A downloaded snapshot is taking the place of the log: no fetch, no candidacy until that is over.
+    /// The snapshot that is being installed. Meanwhile the replica neither fetches nor becomes a candidate.
     pub(crate) installing: Option<SnapshotId>,
     pub(crate) persisted: Option<QuorumState>,
     pub(crate) sync_requested: Option<(Offset, LeaderEpoch)>,
@@ -81,10 +81,10 @@ pub struct Quorum {
 }
 
 impl Quorum {
-    /// Begins where the disk says the replica was: `stored` is the content of `quorum-state`, if there is one.
+    /// Starts a replica from its state on disk. `stored` is the content of `quorum-state`, if that file exists.
     ///
-    /// A replica that led its epoch starts as resigned and never leads that epoch again: records it had written may be lost,
-    /// and no two records may have the same offset and epoch. A sole voter leads when this returns, one epoch higher.
+    /// A former leader starts as resigned and never leads the same epoch again: it may have lost records, and no two
+    /// records may have the same offset and epoch. A sole voter is the leader of the next epoch when this returns.
     pub fn start(
         options: QuorumOptions,
         stored: Option<QuorumState>,
@@ -100,7 +100,7 @@ impl Quorum {
         let found = stored.clone().unwrap_or_default();
         let mut election = Election { epoch: found.epoch, leader_id: found.leader_id, voted: found.voted };
         if election.epoch < view.last_epoch() {
-            // The log is ahead of the file: whatever was promised was promised in an older epoch.
+            // The log is ahead of the file, so the stored vote and leader belong to an older epoch.
             election = Election { epoch: view.last_epoch(), leader_id: None, voted: None };
         }
         let mut quorum = Quorum {
@@ -131,7 +131,7 @@ impl Quorum {
         quorum
     }
 
-    /// Takes up the role that the stored promises call for.
+    /// Enters the role that matches the stored election state.
     fn resume(&mut self, now: Now, out: &mut Vec<Output>) {
         let Election { leader_id, voted, .. } = self.election;
         let local = self.options.local;
@@ -160,7 +160,7 @@ impl Quorum {
         }
     }
 
-    /// Handles what is due in the role of now, until nothing changes any more.
+    /// Polls the current role until no further transition occurs.
     fn poll(&mut self, now: Now, out: &mut Vec<Output>) {
         self.unsettled = true;
         self.complete_if_caught_up();
@@ -253,7 +253,7 @@ impl Quorum {
         out.push(Output::Respond { ticket, response });
     }
 
-    /// An answer that no rule foresees: the peer is left alone for a moment.
+    /// Raises an alarm for an unexpected response. Returns false, which starts the retry backoff.
     pub(crate) fn unexpected(&self, from: NodeId, error: ErrorCode, out: &mut Vec<Output>) -> bool {
         out.push(Output::Alarm(Alarm::UnexpectedAnswer { from, error }));
         false
@@ -277,7 +277,7 @@ impl Quorum {
         true
     }
 
-    /// A moment between one and two election timeouts ahead; earlier during a failover.
+    /// A random deadline one to two election timeouts from now; earlier during a failover.
     pub(crate) fn election_deadline(&mut self, now: Now) -> Duration {
         let timeout = self.options.election_timeout_ms.max(0);
         let configured_ms = timeout + self.random.below(timeout as u64) as i64;
@@ -294,13 +294,13 @@ impl Quorum {
         self.membership.voters().destination(id, &self.options.listener)
     }
 
-    /// Does the request come from this cluster, or does it not say?
+    /// Is the request's cluster id absent or equal to the local one?
     pub(crate) fn is_this_cluster(&self, cluster_id: &Option<types::Str>) -> bool {
         cluster_id.as_ref().is_none_or(|id| *id == self.options.cluster_id)
     }
 }
 
-/// What the driver may ask at any time.
+/// Accessors for the driver.
 impl Quorum {
     /// The epoch the replica is in.
     pub fn epoch(&self) -> LeaderEpoch {
@@ -327,7 +327,7 @@ impl Quorum {
         self.role.name()
     }
 
-    /// The epoch in which the driver may append records: `None` unless this replica leads and goes on leading.
+    /// The epoch in which the driver may append; `None` unless this replica is the leader and is not resigning.
     pub fn append_epoch(&self) -> Option<LeaderEpoch> {
         match &self.role {
             Role::Leader(leader) if !leader.resigning && !self.shutting_down => Some(self.election.epoch),
@@ -335,12 +335,12 @@ impl Quorum {
         }
     }
 
-    /// Everything below is committed.
+    /// The high watermark: all records below it are committed.
     pub fn high_watermark(&self) -> Option<Offset> {
         self.committed
     }
 
-    /// The end of the log, as the machine and the driver both see it.
+    /// The log end offset.
     pub fn log_end_offset(&self) -> Offset {
         self.log.end_offset()
     }
@@ -350,7 +350,7 @@ impl Quorum {
         self.log.last_epoch()
     }
 
-    /// The voters of now.
+    /// The current voter set.
     pub fn voters(&self) -> &VoterSet {
         self.membership.voters()
     }
@@ -360,12 +360,12 @@ impl Quorum {
         if let Role::Leader(leader) = &self.role { leader.observers.len() } else { 0 }
     }
 
-    /// The level of kraft.version of now.
+    /// The current kraft.version.
     pub fn kraft_version(&self) -> i16 {
         self.membership.kraft_version()
     }
 
-    /// After `Input::Shutdown`: nothing is gained by waiting longer.
+    /// Returns true when the graceful shutdown that `Input::Shutdown` started is complete.
     pub fn may_stop(&self) -> bool {
         let remote_leader = self.election.leader_id.is_some_and(|id| id != self.options.local.id);
         self.shutting_down && (!self.is_voter() || self.membership.voters().len() == 1 || remote_leader)
@@ -404,7 +404,7 @@ impl Machine for Quorum {
         self.poll(now, out);
     }
 
-    /// The next moment at which a timer ends. What was due at the last step and could not be done waits for an input.
+    /// The next timer deadline. Work that was due but blocked at the last step waits for an input.
     fn deadline(&self) -> Option<Duration> {
         if self.unsettled {
             return Some(self.polled_at);

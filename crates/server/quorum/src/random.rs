@@ -1,4 +1,4 @@
-//! SplitMix64: enough chance to spread election timeouts, and the same for the same seed.
+//! SplitMix64, a deterministic random number generator for the election timeout jitter.
 
 /// A sequence of numbers that only depends on its seed.
 #[derive(Clone, Debug)]

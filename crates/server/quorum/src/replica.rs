@@ -1,12 +1,12 @@
-//! Who a replica is: its node id and, from kraft.version 1 on, the id of the directory that holds its log.
+//! A replica's identity: its node id and, from kraft.version 1, the id of its log directory.
 //!
-//! The directory id makes a replaced disk a different replica: an empty log must not vote with the promises of the old one.
+//! The directory id makes a replaced disk a different replica, so that an empty log cannot vote as the old one.
 
 use std::fmt;
 
 use types::{NodeId, Uuid};
 
-/// A replica's identity. Without a directory id any directory of the node is meant.
+/// A replica's identity. A key without a directory id matches any directory of the node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaKey {
     /// The node.
@@ -16,7 +16,7 @@ pub struct ReplicaKey {
 }
 
 impl ReplicaKey {
-    /// A key as it stands in messages, where the zero id means that no directory is known.
+    /// Creates a key from its wire form, in which the zero id means an unknown directory.
     pub fn new(id: NodeId, directory_id: Uuid) -> ReplicaKey {
         ReplicaKey { id, directory_id: if directory_id.is_zero() { None } else { Some(directory_id) } }
     }
@@ -31,7 +31,7 @@ impl ReplicaKey {
         self.directory_id.unwrap_or(Uuid::ZERO)
     }
 
-    /// Does this key, as it stands in a voter set or in a vote, mean `replica`?
+    /// Does this key, taken from a voter set or a vote, match `replica`?
     pub fn means(&self, replica: &ReplicaKey) -> bool {
         self.id == replica.id && (self.directory_id.is_none() || self.directory_id == replica.directory_id)
     }

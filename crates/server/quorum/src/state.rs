@@ -1,8 +1,8 @@
-//! `quorum-state`: the promises a replica must remember over a crash: its epoch, its vote, and the leader of the epoch.
+//! The `quorum-state` file: the epoch, vote and leader that must survive a crash.
 //!
-//! One JSON object on one line. With kraft.version 0 (`data_version` 0) the vote is a node id; with kraft.version 1
-//! (`data_version` 1) it is a node id and a directory id. −1 and the zero id stand for none. Whoever writes the file writes
-//! a temporary one, syncs it, renames it over the old one and syncs the directory.
+//! The file is one line of JSON. The vote is a node id with kraft.version 0 (`data_version` 0), and a node id and a
+//! directory id with kraft.version 1 (`data_version` 1). −1 and the zero id mean none. The driver writes a temporary
+//! file, fsyncs it, renames it over the old one and fsyncs the directory.
 
 use serde_json::{Map, Value};
 use types::{LeaderEpoch, NodeId, Uuid};
@@ -12,25 +12,25 @@ use crate::voters::MAX_VOTERS;
 
 /// The file's name in the directory of the metadata log.
 pub const QUORUM_STATE_FILE: &str = "quorum-state";
-/// More bytes than any valid file has; a longer one need not be read.
+/// The size limit of a valid file. A longer file need not be read.
 pub const MAX_QUORUM_STATE_BYTES: usize = 64 * 1024;
 
-/// What the file says.
+/// The content of the file.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct QuorumState {
     /// The epoch the replica is in; 0 before the first election.
     pub epoch: LeaderEpoch,
     /// The leader of that epoch, where it is known.
     pub leader_id: Option<NodeId>,
-    /// Whom the replica voted for in that epoch.
+    /// The candidate that the replica voted for in that epoch.
     pub voted: Option<ReplicaKey>,
     /// How the file is written: 0 (kraft.version 0) or 1.
     pub data_version: i16,
-    /// The voters, written with `data_version` 0 only and for people's eyes.
+    /// The voters. Informational, and written only with `data_version` 0.
     pub voters: Vec<NodeId>,
 }
 
-/// The file cannot be understood.
+/// The file cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidQuorumState {
     /// Not JSON, or not an object.
@@ -39,7 +39,7 @@ pub enum InvalidQuorumState {
     /// A field is missing or of the wrong kind.
     #[error("field '{0}' is missing or invalid")]
     Field(&'static str),
-    /// A version of the future.
+    /// An unsupported `data_version`.
     #[error("data_version {0} is not supported: expected 0 or 1")]
     Version(i64),
     /// Longer than any valid file.

@@ -1,6 +1,6 @@
-//! From role to role. Each transition writes the promises first, then leaves the old role, then enters the new one.
+//! Role transitions. Each one persists the election state, leaves the old role and enters the new one.
 //!
-//! Within an epoch a vote is never forgotten and a leader never changes; both only go when the epoch rises.
+//! Within an epoch a replica never votes again and the leader never changes. Both are reset when the epoch increases.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::role::{Candidate, Follower, Leader, Prospective, Resigned, Role};
 use crate::votes::Votes;
 
 impl Quorum {
-    /// Persists the promises, forgets what was on the way, and leaves the role of before.
+    /// Persists the election state, drops the in-flight requests and replaces the role.
     fn enter(&mut self, role: Role, out: &mut Vec<Output>) {
         self.persist(out);
         self.connections.reset_all();
@@ -33,7 +33,7 @@ impl Quorum {
         }
     }
 
-    /// A higher epoch is known but not, or not reachably, its leader; or an election in this epoch was lost.
+    /// Becomes unattached: the leader of a higher epoch is unknown or unreachable, or an election was lost.
     pub(crate) fn become_unattached(
         &mut self,
         now: Now,
@@ -49,7 +49,7 @@ impl Quorum {
         self.enter(Role::unattached(deadline), out);
     }
 
-    /// A timer that is running goes on, so that nobody can keep a replica from its election by raising epochs.
+    /// Keeps a running election timer, so that a peer cannot postpone this replica's election by raising the epoch.
     fn remaining_deadline(&mut self, now: Now) -> Duration {
         let running = match &self.role {
             Role::Unattached(unattached) => unattached.election_deadline,
@@ -61,7 +61,7 @@ impl Quorum {
         running.unwrap_or_else(|| self.election_deadline(now))
     }
 
-    /// The leader of this or a higher epoch is known, and where it listens.
+    /// Follows the leader of the current or a higher epoch.
     pub(crate) fn become_follower(
         &mut self,
         now: Now,
@@ -80,7 +80,7 @@ impl Quorum {
         self.enter(role, out);
     }
 
-    /// Asks whether an election would be won; nothing is promised yet, and the epoch stays.
+    /// Starts a pre-vote round, without changing the epoch or the vote.
     pub(crate) fn become_prospective(&mut self, now: Now, out: &mut Vec<Output>) {
         if !self.is_voter() || self.installing.is_some() {
             return;
@@ -138,8 +138,8 @@ impl Quorum {
         self.leader_log_is_durable(out);
     }
 
-    /// With kraft.version 1 the new leader writes the voters down if only the bootstrap checkpoint has them, or if it listens
-    /// elsewhere than they say.
+    /// With kraft.version 1, a new leader writes the voter set if only the bootstrap checkpoint has it, or if its own
+    /// entry is out of date.
     fn voters_of_new_epoch(&self) -> Vec<ControlRecord> {
         let voters = self.membership.voters();
         let local = self.options.local_voter();
@@ -155,7 +155,7 @@ impl Quorum {
         }
     }
 
-    /// Leads no longer but keeps the epoch: the others are told, and whoever follows leads a higher one.
+    /// Resigns and keeps the epoch. The voters are notified, and elect a successor in a higher epoch.
     pub(crate) fn become_resigned(&mut self, now: Now, preferred: Vec<ReplicaKey>, out: &mut Vec<Output>) {
         let role = self.resigned_role(now, preferred);
         self.enter(role, out);

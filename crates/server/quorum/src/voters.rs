@@ -1,7 +1,7 @@
-//! The voters: who elects, who counts for the high watermark, and where they listen.
+//! The voter set: the replicas that elect the leader and count towards the high watermark.
 //!
-//! With kraft.version 0 the set comes from `controller.quorum.voters` and never changes; with kraft.version 1 it stands in
-//! the log (`VotersRecord`) and changes by one voter at a time, so that any majority of the old set meets any of the new.
+//! With kraft.version 0 the set comes from `controller.quorum.voters` and never changes. With kraft.version 1 it is
+//! stored in the log (`VotersRecord`) and changes by one voter at a time, so that old and new majorities intersect.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use wire::voters_record;
 use crate::endpoints::{Destination, Endpoint, Endpoints, parse_host_port};
 use crate::replica::ReplicaKey;
 
-/// The most voters a set may have; a record or a setting that names more is refused.
+/// The most voters a set may have; a record or a setting that names more is rejected.
 pub const MAX_VOTERS: usize = 1_000;
 
 /// An inclusive range of feature levels.
@@ -24,7 +24,7 @@ pub struct VersionRange {
 }
 
 impl VersionRange {
-    /// What this node speaks of kraft.version.
+    /// The kraft.version levels that Vltava supports.
     pub const SUPPORTED: VersionRange = VersionRange { min: 0, max: 1 };
 
     /// Is the level in the range?
@@ -32,7 +32,7 @@ impl VersionRange {
         (self.min..=self.max).contains(&level)
     }
 
-    /// A range that can be meant: not negative, not upside down.
+    /// Returns true if `0 <= min <= max`.
     pub fn is_valid(&self) -> bool {
         self.min >= 0 && self.max >= self.min
     }
@@ -45,7 +45,7 @@ pub struct Voter {
     pub key: ReplicaKey,
     /// Where it listens.
     pub endpoints: Endpoints,
-    /// Which levels of kraft.version it speaks.
+    /// Which levels of kraft.version it supports.
     pub kraft_version: VersionRange,
 }
 
@@ -59,19 +59,19 @@ pub enum InvalidVoters {
     /// An entry of the setting is not `id@host:port`.
     #[error("'{0}' is not a valid voter: expected id@host:port")]
     Entry(String),
-    /// A node stands there twice.
+    /// A node id is listed twice.
     #[error("node {0} appears twice in the voter list")]
     Duplicate(NodeId),
     /// A negative node id.
     #[error("{0} is not a valid node id: voter ids cannot be negative")]
     NodeId(NodeId),
-    /// More voters than any quorum has.
+    /// More than `MAX_VOTERS` entries.
     #[error("too many voters ({0})")]
     TooMany(usize),
 }
 
 impl VoterSet {
-    /// A set by its voters.
+    /// Creates a validated voter set.
     pub fn new(voters: impl IntoIterator<Item = Voter>) -> Result<VoterSet, InvalidVoters> {
         let mut set = BTreeMap::new();
         for voter in voters {
@@ -121,7 +121,7 @@ impl VoterSet {
         }))
     }
 
-    /// The record that stands in the log for this set.
+    /// Converts the set to a Voters record.
     pub fn to_record(&self) -> wire::VotersRecord {
         let voters = self.0.values().map(|voter| voters_record::Voter {
             voter_id: voter.key.id,
@@ -151,7 +151,7 @@ impl VoterSet {
         self.0.len()
     }
 
-    /// No voter at all?
+    /// Returns true if there are no voters.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -181,7 +181,7 @@ impl VoterSet {
         self.len() == 1 && self.contains(replica)
     }
 
-    /// Where a voter listens; nowhere for a node that is none.
+    /// The endpoints of a voter; empty if the node is not a voter.
     pub fn endpoints(&self, id: NodeId) -> Endpoints {
         self.get(id).map(|voter| voter.endpoints.clone()).unwrap_or_default()
     }
@@ -191,7 +191,7 @@ impl VoterSet {
         self.get(id)?.endpoints.of(listener).map(|endpoint| Destination::at(id, endpoint))
     }
 
-    /// The set with one voter more; `None` where its node is a voter already.
+    /// Returns the set with `voter` added; `None` if its node is already a voter or the set is full.
     pub fn with(&self, voter: Voter) -> Option<VoterSet> {
         if self.0.contains_key(&voter.key.id) || self.len() >= MAX_VOTERS {
             return None;
@@ -201,7 +201,7 @@ impl VoterSet {
         Some(set)
     }
 
-    /// The set without a voter; `None` where exactly this replica is none, or where it is the last.
+    /// Returns the set with `replica` removed; `None` if no voter has exactly this key, or if it is the last voter.
     pub fn without(&self, replica: &ReplicaKey) -> Option<VoterSet> {
         if self.len() <= 1 || self.get(replica.id)?.key != *replica {
             return None;
@@ -211,7 +211,7 @@ impl VoterSet {
         Some(set)
     }
 
-    /// The set with a voter's listeners and versions renewed; `None` where the replica is no voter.
+    /// Returns the set with a voter's listeners and versions updated; `None` if the replica is not a voter.
     pub fn updated(&self, voter: Voter) -> Option<VoterSet> {
         if self.contains(&voter.key) { self.replaced(voter) } else { None }
     }
@@ -224,7 +224,7 @@ impl VoterSet {
         Some(set)
     }
 
-    /// Does the set know `voter` by other listeners or versions than these?
+    /// Does the set have different listeners or versions for `voter`?
     pub fn needs_update(&self, voter: &Voter) -> bool {
         self.get(voter.key.id).is_some_and(|known| known.key.means(&voter.key) && known != voter)
     }
@@ -234,7 +234,7 @@ impl VoterSet {
         self.iter().all(|voter| voter.kraft_version.contains(kraft_version))
     }
 
-    /// Does every majority of this set meet every majority of the other? True when they differ by at most one voter.
+    /// Does every majority of this set intersect every majority of the other? True if they differ by at most one voter.
     pub fn overlaps(&self, other: &VoterSet) -> bool {
         let missing = |from: &VoterSet, of: &VoterSet| {
             of.iter().filter(|voter| from.get(voter.key.id).is_none_or(|known| known.key != voter.key)).count()

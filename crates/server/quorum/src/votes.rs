@@ -1,4 +1,4 @@
-//! One election as seen by who wants to be elected: which voters granted, which refused, who has yet to be asked.
+//! The vote tally of one election or pre-vote round.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,7 +35,7 @@ impl Votes {
         Votes { needed: self.voters.len() + 1, ..self }
     }
 
-    /// Records what a voter said; what a node says that is no voter, or that has spoken already, does not count.
+    /// Records a vote. Votes of non-voters and repeated votes are ignored.
     pub(crate) fn record(&mut self, id: NodeId, granted: bool) {
         if !self.voters.contains_key(&id) || self.granted.contains(&id) || self.rejected.contains(&id) {
             return;
@@ -52,12 +52,12 @@ impl Votes {
         self.granted.len() >= self.needed
     }
 
-    /// Can no majority come together any more?
+    /// Have too many voters rejected for the round to be won?
     pub(crate) fn is_lost(&self) -> bool {
         self.voters.len() - self.rejected.len() < self.needed
     }
 
-    /// Voters that have not spoken yet.
+    /// The voters that have not responded yet.
     pub(crate) fn unrecorded(&self) -> Vec<ReplicaKey> {
         let silent = |id: &NodeId| !self.granted.contains(id) && !self.rejected.contains(id);
         self.voters.iter().filter(|(id, _)| silent(id)).map(|(_, key)| *key).collect()

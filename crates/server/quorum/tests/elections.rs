@@ -1,4 +1,4 @@
-//! Who leads: every role's transitions, as golden scripts.
+//! Transcript tests of elections and role transitions.
 
 use machine::Machine;
 use quorum::message::{EndQuorumEpochRequest, Request};

@@ -1,4 +1,4 @@
-//! Voters that come, go and move, as golden scripts.
+//! Transcript tests of adding, removing and updating voters.
 
 use quorum::message::{
     AddVoterRequest, ApiVersionsResponse, BeginQuorumEpochResponse, RemoveVoterRequest, Request, Response,
@@ -24,7 +24,7 @@ fn dynamic_options() -> QuorumOptions {
     QuorumOptions::new(crate::script::CLUSTER, key(1), LISTENER, endpoints(1))
 }
 
-/// A formatted directory with kraft.version 1: the voters stand in the bootstrap checkpoint.
+/// A formatted directory with kraft.version 1 and the voters in the bootstrap checkpoint.
 fn formatted(ids: &[NodeId]) -> LogFacts {
     LogFacts { kraft_versions: vec![(-1, 1)], voters: vec![(-1, voters(ids))], ..LogFacts::default() }
 }
@@ -153,7 +153,7 @@ fn silent_new_voter_is_given_up_after_the_request_timeout() {
     assert_eq!(script.quorum.voters().len(), 1);
 }
 
-/// The leader of voters 1, 2 and 3, which have all fetched what there is: offset 5.
+/// The leader of voters 1, 2 and 3, which have all fetched up to the log end offset 5.
 fn leader_of_three() -> Script {
     let mut script = leader();
     script.ask(add(2, true));
@@ -188,7 +188,7 @@ fn change_whose_request_timed_out_still_bars_the_next_until_it_is_committed() {
     script.ask(remove(3));
     script.synced(6);
     script.pass(1_900);
-    // The leader goes on being followed, but nobody has the record that removes voter 3.
+    // Voter 2 keeps fetching, but no follower has the record that removes voter 3.
     fetch_from(&mut script, 2, 5);
     let lines = script.pass(200);
     assert!(lines.contains(&"answer remove-voter REQUEST_TIMED_OUT".to_owned()), "{lines:?}");
@@ -266,7 +266,7 @@ fn follower_tells_every_new_leader_what_it_is_while_voters_are_static() {
     assert!(!lines.contains(&"send update-voter 1 to 2".to_owned()), "once is enough: {lines:?}");
 }
 
-/// Lets the leader 2 answer one fetch every half second.
+/// Completes one fetch from leader 2 every 500 ms.
 fn keep_fetching(script: &mut Script, ms: u64) -> Vec<String> {
     let mut lines = Vec::new();
     for _ in 0..ms / 500 {

@@ -1,4 +1,4 @@
-//! What is fetched, acknowledged, committed and cut off, as golden scripts.
+//! Transcript tests of fetching, commits, truncation and snapshots.
 
 use bytes::Bytes;
 use quorum::message::{
@@ -21,7 +21,8 @@ fn leader() -> Script {
     script
 }
 
-/// A follower of node 2 in epoch 1 that has fetched `end_offset` records of epoch 1, durable, `committed` of them committed.
+/// A follower of node 2 in epoch 1 that has fetched `end_offset` records of epoch 1, durable, `committed` of them
+/// committed.
 fn follower(end_offset: Offset, committed: Offset) -> Script {
     let mut script = Script::fresh(&[1, 2, 3]);
     script.begin(2, 1);

@@ -1,4 +1,4 @@
-//! Every message goes through the wire and back, in every version that can carry it.
+//! Round-trip tests of every message in every supported wire version.
 
 use bytes::Bytes;
 use quorum::message::{
@@ -13,7 +13,7 @@ use wire::{Message, Records};
 
 use crate::script::{CLUSTER, endpoints, fetch, fetched, hint, key};
 
-/// What the peer reads of what was written.
+/// Encodes and decodes a message.
 fn sent<M: Message>(message: &M, version: i16) -> M {
     let bytes = message.to_bytes(version).expect("encodes");
     M::from_bytes(bytes, version).expect("decodes")

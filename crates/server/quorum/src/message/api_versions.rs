@@ -1,4 +1,4 @@
-//! ApiVersions · key 18 as a leader uses it: does a node that wants to be a voter answer, and which kraft.version does it speak?
+//! ApiVersions · key 18: the leader checks that a new voter is reachable and which kraft.version it supports.
 
 use types::ErrorCode;
 
@@ -8,15 +8,15 @@ use crate::voters::VersionRange;
 /// The name of the feature.
 const KRAFT_VERSION: &str = "kraft.version";
 
-/// What a leader reads from the answer.
+/// The part of the response that the leader uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ApiVersionsResponse {
-    /// The levels of kraft.version the node speaks; `None` where it names none.
+    /// The levels of kraft.version the node supports; `None` where it names none.
     pub kraft_version: Option<VersionRange>,
 }
 
 impl ApiVersionsResponse {
-    /// Reads the wire's struct; the error is the answer's error.
+    /// Converts from the wire message. Fails with the response's error code.
     pub fn from_wire(wire: &wire::ApiVersionsResponse) -> Result<ApiVersionsResponse, ErrorCode> {
         top_level(wire.error_code)?;
         let feature = wire.supported_features.iter().find(|feature| feature.name == KRAFT_VERSION);

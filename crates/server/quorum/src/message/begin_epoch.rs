@@ -1,4 +1,4 @@
-//! BeginQuorumEpoch · key 53 · versions 0–1: a leader tells voters that it leads, and (v1) where it listens.
+//! BeginQuorumEpoch · key 53 · versions 0–1: a leader announces its epoch and (v1) its endpoints to the voters.
 
 use types::{ErrorCode, LeaderEpoch, NO_NODE, NodeId, Str, Uuid};
 use wire::{begin_quorum_epoch_request, begin_quorum_epoch_response};
@@ -7,32 +7,32 @@ use super::{LeaderHint, MALFORMED, is_metadata, leader_address, metadata_topic, 
 use crate::endpoints::{Endpoint, Endpoints};
 use crate::replica::ReplicaKey;
 
-/// "I lead `epoch`."
+/// Announces the leader of `epoch`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BeginQuorumEpochRequest {
-    /// The sender's cluster; refused when it is another.
+    /// The sender's cluster id. A mismatch fails with `INCONSISTENT_CLUSTER_ID`.
     pub cluster_id: Option<Str>,
-    /// Whom the request is meant for; `None` in v0.
+    /// The intended recipient; `None` in v0.
     pub voter: Option<ReplicaKey>,
     /// The leader.
     pub leader_id: NodeId,
     /// Its epoch.
     pub epoch: LeaderEpoch,
-    /// Where it listens; empty in v0.
+    /// The leader's endpoints; empty in v0.
     pub endpoints: Endpoints,
 }
 
-/// The answer: nothing but what the voter knows of the leadership.
+/// The response, with the voter's current leader and epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BeginQuorumEpochResponse {
-    /// Why the voter does not follow.
+    /// The partition-level error.
     pub error: ErrorCode,
-    /// Who leads, as far as the voter knows.
+    /// The leader and epoch that the voter knows.
     pub leader: LeaderHint,
 }
 
 impl BeginQuorumEpochRequest {
-    /// Reads the wire's struct; the error is the top-level answer to a wrong shape.
+    /// Converts from the wire message. Fails with the top-level error for a malformed request.
     pub fn from_wire(wire: &wire::BeginQuorumEpochRequest) -> Result<BeginQuorumEpochRequest, ErrorCode> {
         let topic = only(&wire.topics).filter(|topic| is_metadata(&topic.topic_name));
         let partition =
@@ -50,7 +50,7 @@ impl BeginQuorumEpochRequest {
         })
     }
 
-    /// The wire's struct, for every version: what v0 lacks may be dropped.
+    /// Converts to the wire message for any version. Encoding as v0 drops the newer fields.
     pub fn to_wire(&self) -> wire::BeginQuorumEpochRequest {
         let partition = begin_quorum_epoch_request::Partition {
             partition_index: 0,
@@ -81,7 +81,7 @@ impl BeginQuorumEpochRequest {
 }
 
 impl BeginQuorumEpochResponse {
-    /// Reads the wire's struct; the error is the answer's top-level error.
+    /// Converts from the wire message. Fails with the response's top-level error.
     pub fn from_wire(wire: &wire::BeginQuorumEpochResponse) -> Result<BeginQuorumEpochResponse, ErrorCode> {
         top_level(wire.error_code)?;
         let topic = only(&wire.topics).filter(|topic| is_metadata(&topic.topic_name));
@@ -96,7 +96,7 @@ impl BeginQuorumEpochResponse {
         })
     }
 
-    /// The wire's struct in a version.
+    /// Converts to the wire message for `version`.
     pub fn to_wire(&self, version: i16) -> wire::BeginQuorumEpochResponse {
         let partition = begin_quorum_epoch_response::Partition {
             partition_index: 0,
@@ -124,7 +124,7 @@ impl BeginQuorumEpochResponse {
         }
     }
 
-    /// The answer that is nothing but a top-level error.
+    /// Builds a response with only a top-level error.
     pub fn refused(error: ErrorCode) -> wire::BeginQuorumEpochResponse {
         wire::BeginQuorumEpochResponse { error_code: error.code(), ..Default::default() }
     }

@@ -1,6 +1,6 @@
-//! DescribeQuorum · key 55 · versions 0–2: who votes, who watches, and how far each of them is.
+//! DescribeQuorum · key 55 · versions 0–2: the voters, the observers and their replication progress.
 //!
-//! v1 has the times, v2 directory ids, error messages and the voters' listeners.
+//! v1 adds timestamps. v2 adds directory ids, error messages and the voters' listeners.
 
 use types::{ErrorCode, LeaderEpoch, NO_OFFSET, NodeId, Offset, TimestampMs};
 use wire::describe_quorum_response;
@@ -9,23 +9,23 @@ use super::{is_metadata, metadata_topic, only};
 use crate::endpoints::{Endpoint, Endpoints};
 use crate::replica::ReplicaKey;
 
-/// How far a replica is, as the leader knows.
+/// A replica's progress as tracked by the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaStatus {
-    /// Which replica.
+    /// The replica.
     pub key: ReplicaKey,
     /// The end of its log; `None` while it has not fetched from this leader.
     pub end_offset: Option<Offset>,
     /// When it last fetched; −1 for never.
     pub last_fetch_ms: TimestampMs,
-    /// When it last had everything the leader had; −1 for never.
+    /// When it was last caught up with the leader; −1 for never.
     pub last_caught_up_ms: TimestampMs,
 }
 
-/// The state of the quorum; only a leader can tell.
+/// The state of the quorum. Only the leader reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribeQuorumResponse {
-    /// `NOT_LEADER_OR_FOLLOWER` from everybody else.
+    /// `NOT_LEADER_OR_FOLLOWER` if this replica is not the leader.
     pub error: ErrorCode,
     /// The leader.
     pub leader_id: NodeId,
@@ -35,20 +35,20 @@ pub struct DescribeQuorumResponse {
     pub high_watermark: Option<Offset>,
     /// The voters.
     pub voters: Vec<ReplicaStatus>,
-    /// Everybody else who fetches.
+    /// The replicas that fetch but do not vote.
     pub observers: Vec<ReplicaStatus>,
     /// Where the voters listen.
     pub nodes: Vec<(NodeId, Endpoints)>,
 }
 
 impl DescribeQuorumResponse {
-    /// Does the request ask for the metadata quorum? Anything else is answered with `UNKNOWN_TOPIC_OR_PARTITION`.
+    /// Is the request for the metadata partition? Any other request fails with `UNKNOWN_TOPIC_OR_PARTITION`.
     pub fn is_asked_by(wire: &wire::DescribeQuorumRequest) -> bool {
         let topic = only(&wire.topics).filter(|topic| is_metadata(&topic.topic_name));
         topic.and_then(|topic| only(&topic.partitions)).is_some_and(|partition| partition.partition_index == 0)
     }
 
-    /// An answer that tells nothing.
+    /// Builds a response with only a partition-level error.
     pub(crate) fn error(error: ErrorCode) -> DescribeQuorumResponse {
         DescribeQuorumResponse {
             error,
@@ -61,7 +61,7 @@ impl DescribeQuorumResponse {
         }
     }
 
-    /// The wire's struct in a version.
+    /// Converts to the wire message for `version`.
     pub fn to_wire(&self, version: i16) -> wire::DescribeQuorumResponse {
         let observer = |status: &ReplicaStatus| describe_quorum_response::Observer {
             replica_id: status.key.id,
@@ -102,7 +102,7 @@ impl DescribeQuorumResponse {
         }
     }
 
-    /// The answer that is nothing but a top-level error.
+    /// Builds a response with only a top-level error.
     pub fn refused(error: ErrorCode) -> wire::DescribeQuorumResponse {
         wire::DescribeQuorumResponse { error_code: error.code(), ..Default::default() }
     }

@@ -1,6 +1,6 @@
-//! EndQuorumEpoch · key 54 · versions 0–1: a leader that resigns tells voters whom it would like to see elected.
+//! EndQuorumEpoch · key 54 · versions 0–1: a leader announces its resignation and its preferred successors.
 //!
-//! v0 names the successors by node id, v1 by voter key; v1 also says where the resigning leader listens.
+//! v0 identifies the successors by node id, v1 by replica key. v1 also has the resigning leader's endpoints.
 
 use types::{ErrorCode, LeaderEpoch, NodeId, Str};
 use wire::{end_quorum_epoch_request, end_quorum_epoch_response};
@@ -9,10 +9,10 @@ use super::{LeaderHint, MALFORMED, is_metadata, leader_address, metadata_topic, 
 use crate::endpoints::{Endpoint, Endpoints};
 use crate::replica::ReplicaKey;
 
-/// "I lead `epoch` no longer."
+/// Announces that the leader of `epoch` has resigned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EndQuorumEpochRequest {
-    /// The sender's cluster; refused when it is another.
+    /// The sender's cluster id. A mismatch fails with `INCONSISTENT_CLUSTER_ID`.
     pub cluster_id: Option<Str>,
     /// The leader that resigned.
     pub leader_id: NodeId,
@@ -20,21 +20,21 @@ pub struct EndQuorumEpochRequest {
     pub epoch: LeaderEpoch,
     /// Voters by descending end of their logs.
     pub preferred_candidates: Vec<ReplicaKey>,
-    /// Where it listens; empty in v0.
+    /// The leader's endpoints; empty in v0.
     pub endpoints: Endpoints,
 }
 
-/// The answer: nothing but what the voter knows of the leadership.
+/// The response, with the voter's current leader and epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EndQuorumEpochResponse {
-    /// Why the voter does not care.
+    /// The partition-level error.
     pub error: ErrorCode,
-    /// Who leads, as far as the voter knows.
+    /// The leader and epoch that the voter knows.
     pub leader: LeaderHint,
 }
 
 impl EndQuorumEpochRequest {
-    /// Reads the wire's struct; the error is the top-level answer to a wrong shape.
+    /// Converts from the wire message. Fails with the top-level error for a malformed request.
     pub fn from_wire(wire: &wire::EndQuorumEpochRequest) -> Result<EndQuorumEpochRequest, ErrorCode> {
         let topic = only(&wire.topics).filter(|topic| is_metadata(&topic.topic_name));
         let partition =
@@ -59,7 +59,7 @@ impl EndQuorumEpochRequest {
         })
     }
 
-    /// The wire's struct, for every version: each drops the successors of the other.
+    /// Converts to the wire message for any version. Each version encodes only its own successor field.
     pub fn to_wire(&self) -> wire::EndQuorumEpochRequest {
         let candidate = |key: &ReplicaKey| end_quorum_epoch_request::PreferredCandidate {
             candidate_id: key.id,
@@ -95,7 +95,7 @@ impl EndQuorumEpochRequest {
 }
 
 impl EndQuorumEpochResponse {
-    /// Reads the wire's struct; the error is the answer's top-level error.
+    /// Converts from the wire message. Fails with the response's top-level error.
     pub fn from_wire(wire: &wire::EndQuorumEpochResponse) -> Result<EndQuorumEpochResponse, ErrorCode> {
         top_level(wire.error_code)?;
         let topic = only(&wire.topics).filter(|topic| is_metadata(&topic.topic_name));
@@ -110,7 +110,7 @@ impl EndQuorumEpochResponse {
         })
     }
 
-    /// The wire's struct in a version.
+    /// Converts to the wire message for `version`.
     pub fn to_wire(&self, version: i16) -> wire::EndQuorumEpochResponse {
         let partition = end_quorum_epoch_response::Partition {
             partition_index: 0,
@@ -138,7 +138,7 @@ impl EndQuorumEpochResponse {
         }
     }
 
-    /// The answer that is nothing but a top-level error.
+    /// Builds a response with only a top-level error.
     pub fn refused(error: ErrorCode) -> wire::EndQuorumEpochResponse {
         wire::EndQuorumEpochResponse { error_code: error.code(), ..Default::default() }
     }

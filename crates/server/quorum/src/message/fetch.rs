@@ -1,8 +1,9 @@
-//! Fetch · key 1 · versions 12–18 on the metadata log: replication, acknowledgement and the discovery of the leader in one.
+//! Fetch · key 1 · versions 12–18 on the metadata log: replication, acknowledgement and leader discovery.
 //!
-//! By topic name before v13, by topic id from v13; the replica's id moved into `ReplicaState` with v15; endpoints since v16;
-//! the directory id since v17; the replica's high watermark since v18 (before: so high that no answer is hurried by it).
-//! An answer of the machine says where the records are to be read; the driver reads them. An answer that arrived holds them.
+//! v13 replaces the topic name with the topic id, v15 moves the replica id into `ReplicaState`, v16 adds endpoints, v17
+//! the directory id and v18 the replica's high watermark. Before v18 that field defaults to the maximum, so it never
+//! triggers an early response. An outgoing response has only the offset from which the driver reads the records. An
+//! incoming response contains the records.
 
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_NODE, NO_OFFSET, NodeId, Offset, Str, Uuid};
 use wire::{Records, fetch_request, fetch_response};
@@ -13,12 +14,12 @@ use crate::checkpoint::SnapshotId;
 use crate::log_view::EpochEnd;
 use crate::replica::ReplicaKey;
 
-/// "My log is durable up to `fetch_offset`; what comes next?"
+/// Requests the records from `fetch_offset` and acknowledges all earlier ones as durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchRequest {
-    /// The sender's cluster; refused when it is another.
+    /// The sender's cluster id. A mismatch fails with `INCONSISTENT_CLUSTER_ID`.
     pub cluster_id: Option<Str>,
-    /// Who fetches; a negative id is no replica and does not count.
+    /// The fetching replica. A fetch with a negative id is not tracked.
     pub replica: ReplicaKey,
     /// The epoch the sender is in.
     pub epoch: LeaderEpoch,
@@ -28,49 +29,49 @@ pub struct FetchRequest {
     pub last_fetched_epoch: LeaderEpoch,
     /// The high watermark the sender knows; `Offset::MAX` before v18, −1 for none.
     pub high_watermark: Offset,
-    /// How long the answer may be held.
+    /// How long the leader may park the request.
     pub max_wait_ms: i32,
-    /// How much may be sent.
+    /// The size limit of the response.
     pub max_bytes: i32,
 }
 
-/// The records of an answer.
+/// The records of a response.
 #[derive(Clone, Debug, PartialEq)]
 pub enum FetchedRecords {
     /// None.
     Nothing,
-    /// To be read by whoever sends the answer: whole batches from `offset`, about `max_bytes`, at least one batch.
+    /// The driver reads whole batches from `offset`: about `max_bytes`, and at least one batch.
     ReadFrom {
         /// The first record's offset.
         offset: Offset,
-        /// The limit the follower asked for.
+        /// The follower's size limit.
         max_bytes: i32,
     },
-    /// As they arrived, checked and described.
+    /// Received batches that the driver has validated.
     Received(Batches),
 }
 
-/// The answer to a fetch.
+/// The response to a fetch.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FetchResponse {
-    /// Why nothing can be fetched.
+    /// The partition-level error.
     pub error: ErrorCode,
-    /// Who leads, as far as the sender knows.
+    /// The leader and epoch that the sender knows.
     pub leader: LeaderHint,
     /// The leader's high watermark, once its epoch has one.
     pub high_watermark: Option<Offset>,
     /// Where the leader's log starts.
     pub log_start_offset: Offset,
-    /// The logs differ: cut back to this.
+    /// The diverging epoch, if the follower must truncate its log.
     pub diverging: Option<EpochEnd>,
-    /// The log is gone there: fetch this snapshot.
+    /// The snapshot that the follower must fetch instead of the log.
     pub snapshot: Option<SnapshotId>,
     /// The records.
     pub records: FetchedRecords,
 }
 
 impl FetchRequest {
-    /// Reads the wire's struct; the error is the top-level answer to a wrong shape.
+    /// Converts from the wire message. Fails with the top-level error for a malformed request.
     pub fn from_wire(wire: &wire::FetchRequest, version: i16) -> Result<FetchRequest, ErrorCode> {
         let by_id = version >= 13;
         let of_metadata = |topic: &&fetch_request::Topic| {
@@ -92,7 +93,7 @@ impl FetchRequest {
         })
     }
 
-    /// The wire's struct in a version.
+    /// Converts to the wire message for `version`.
     pub fn to_wire(&self, version: i16) -> wire::FetchRequest {
         let in_state = version >= 15;
         let partition = fetch_request::Partition {
@@ -126,7 +127,7 @@ impl FetchRequest {
 }
 
 impl FetchResponse {
-    /// An answer without records.
+    /// A response without records.
     pub(crate) fn empty(error: ErrorCode, leader: LeaderHint, log_start_offset: Offset) -> FetchResponse {
         FetchResponse {
             error,
@@ -139,8 +140,8 @@ impl FetchResponse {
         }
     }
 
-    /// Reads the wire's struct without its records, which stand beside it: the driver checks them and puts them in as
-    /// `FetchedRecords::Received`. The error is the answer's top-level error.
+    /// Converts from the wire message and returns the records separately. The driver validates them and sets
+    /// `FetchedRecords::Received`. Fails with the response's top-level error.
     pub fn from_wire(wire: wire::FetchResponse, version: i16) -> Result<(FetchResponse, Option<Records>), ErrorCode> {
         top_level(wire.error_code)?;
         let by_id = version >= 13;
@@ -171,7 +172,7 @@ impl FetchResponse {
         Ok((response, partition.records.clone()))
     }
 
-    /// The wire's struct in a version, with the records that the driver has read for `FetchedRecords::ReadFrom`.
+    /// The wire message in a version, with the records that the driver has read for `FetchedRecords::ReadFrom`.
     pub fn to_wire(&self, version: i16, records: Option<Records>) -> wire::FetchResponse {
         let diverging = self.diverging.unwrap_or(EpochEnd { epoch: NO_EPOCH, end_offset: NO_OFFSET });
         let snapshot = self.snapshot.unwrap_or(SnapshotId::new(NO_OFFSET, NO_EPOCH));
@@ -218,7 +219,7 @@ impl FetchResponse {
         }
     }
 
-    /// The answer that is nothing but a top-level error.
+    /// Builds a response with only a top-level error.
     pub fn refused(error: ErrorCode) -> wire::FetchResponse {
         wire::FetchResponse { error_code: error.code(), ..Default::default() }
     }

@@ -1,7 +1,7 @@
-//! FetchSnapshot · key 59 · versions 0–1: a piece of a snapshot's file by position, not aligned to batches.
+//! FetchSnapshot · key 59 · versions 0–1: a chunk of a snapshot file by position, not aligned to batches.
 //!
-//! v1 carries the replica's directory id and the leader's endpoint. As with Fetch, the answer of the machine says what is to
-//! be read; the driver reads it.
+//! v1 adds the replica's directory id and the leader's endpoint. As with Fetch, an outgoing response only describes the
+//! bytes, and the driver reads them.
 
 use bytes::Bytes;
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_OFFSET, Str};
@@ -11,56 +11,56 @@ use super::{LeaderHint, MALFORMED, is_metadata, leader_address, metadata_topic, 
 use crate::checkpoint::SnapshotId;
 use crate::replica::ReplicaKey;
 
-/// "Give me the snapshot from `position`."
+/// Requests a chunk of a snapshot, starting at `position`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchSnapshotRequest {
-    /// The sender's cluster; refused when it is another.
+    /// The sender's cluster id. A mismatch fails with `INCONSISTENT_CLUSTER_ID`.
     pub cluster_id: Option<Str>,
-    /// Who fetches.
+    /// The fetching replica.
     pub replica: ReplicaKey,
     /// The epoch the sender is in.
     pub epoch: LeaderEpoch,
-    /// Which snapshot.
+    /// The snapshot id.
     pub id: SnapshotId,
-    /// The first byte wanted.
+    /// The position of the first requested byte.
     pub position: i64,
-    /// How much may be sent.
+    /// The size limit of the response.
     pub max_bytes: i32,
 }
 
-/// The bytes of an answer.
+/// The bytes of a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SnapshotBytes {
     /// None.
     Nothing,
-    /// To be read by whoever sends the answer, from the answer's position.
+    /// The driver reads the bytes from the response's position.
     Read {
-        /// Not more than this.
+        /// The size limit.
         max_bytes: i32,
     },
-    /// As they arrived.
+    /// The received bytes.
     Received(Bytes),
 }
 
-/// The answer to a FetchSnapshot.
+/// The response to a FetchSnapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchSnapshotResponse {
-    /// Why nothing can be fetched.
+    /// The partition-level error.
     pub error: ErrorCode,
-    /// Who leads, as far as the sender knows.
+    /// The leader and epoch that the sender knows.
     pub leader: LeaderHint,
-    /// Which snapshot.
+    /// The snapshot id.
     pub id: Option<SnapshotId>,
     /// The length of the whole file.
     pub size: i64,
-    /// Where the bytes belong.
+    /// The file position of the bytes.
     pub position: i64,
     /// The bytes.
     pub bytes: SnapshotBytes,
 }
 
 impl FetchSnapshotRequest {
-    /// Reads the wire's struct; the error is the top-level answer to a wrong shape.
+    /// Converts from the wire message. Fails with the top-level error for a malformed request.
     pub fn from_wire(wire: &wire::FetchSnapshotRequest) -> Result<FetchSnapshotRequest, ErrorCode> {
         let topic = only(&wire.topics).ok_or(ErrorCode::InvalidRequest)?;
         let partition = only(&topic.partitions).ok_or(ErrorCode::InvalidRequest)?;
@@ -77,7 +77,7 @@ impl FetchSnapshotRequest {
         })
     }
 
-    /// The wire's struct, for every version: what v0 lacks may be dropped.
+    /// Converts to the wire message for any version. Encoding as v0 drops the newer fields.
     pub fn to_wire(&self) -> wire::FetchSnapshotRequest {
         let partition = fetch_snapshot_request::Partition {
             partition: 0,
@@ -104,12 +104,12 @@ impl FetchSnapshotRequest {
 }
 
 impl FetchSnapshotResponse {
-    /// An answer without bytes.
+    /// A response without bytes.
     pub(crate) fn empty(error: ErrorCode, leader: LeaderHint) -> FetchSnapshotResponse {
         FetchSnapshotResponse { error, leader, id: None, size: 0, position: 0, bytes: SnapshotBytes::Nothing }
     }
 
-    /// Reads the wire's struct; the error is the answer's top-level error.
+    /// Converts from the wire message. Fails with the response's top-level error.
     pub fn from_wire(wire: &wire::FetchSnapshotResponse) -> Result<FetchSnapshotResponse, ErrorCode> {
         top_level(wire.error_code)?;
         let topic = only(&wire.topics).filter(|topic| is_metadata(&topic.name));
@@ -136,7 +136,7 @@ impl FetchSnapshotResponse {
         })
     }
 
-    /// The wire's struct in a version, with the bytes that the driver has read for `SnapshotBytes::Read`.
+    /// The wire message in a version, with the bytes that the driver has read for `SnapshotBytes::Read`.
     pub fn to_wire(&self, version: i16, records: Option<Records>) -> wire::FetchSnapshotResponse {
         let id = self.id.unwrap_or(SnapshotId::new(NO_OFFSET, NO_EPOCH));
         let partition = fetch_snapshot_response::Partition {
@@ -176,7 +176,7 @@ impl FetchSnapshotResponse {
         }
     }
 
-    /// The answer that is nothing but a top-level error.
+    /// Builds a response with only a top-level error.
     pub fn refused(error: ErrorCode) -> wire::FetchSnapshotResponse {
         wire::FetchSnapshotResponse { error_code: error.code(), ..Default::default() }
     }

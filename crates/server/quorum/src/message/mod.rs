@@ -1,8 +1,8 @@
-//! What replicas of the quorum say to each other, free of wire versions.
+//! The requests and responses of the quorum, independent of wire versions.
 //!
-//! Each message has a file: the struct the machine speaks, and both directions to the struct of the wire. Reading checks the
-//! shape (exactly partition 0 of `__cluster_metadata`) and gives the error that answers a wrong one at the top level.
-//! `INVALID_REQUEST` is only ever sent at the top level: in a partition's place it stops Apache Kafka's node.
+//! Each API has a file with the state machine's structs and their conversions to and from the wire messages. A request
+//! must name exactly partition 0 of `__cluster_metadata`, or it fails with a top-level error. `INVALID_REQUEST` is sent
+//! only at the top level, because it is fatal to Apache Kafka as a partition-level error.
 
 mod api_versions;
 mod begin_epoch;
@@ -51,7 +51,7 @@ pub enum Request {
     RemoveVoter(RemoveVoterRequest),
     /// Key 82.
     UpdateVoter(UpdateVoterRequest),
-    /// Key 18. Sent only: the driver answers it itself.
+    /// Key 18. Sent only: the driver handles incoming ApiVersions requests.
     ApiVersions,
 }
 
@@ -87,7 +87,7 @@ impl Request {
     }
 }
 
-/// The answer to a request.
+/// The response to a request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Response {
     /// To `Request::Vote`.
@@ -110,11 +110,11 @@ pub enum Response {
     UpdateVoter(UpdateVoterResponse),
     /// To `Request::ApiVersions`.
     ApiVersions(ApiVersionsResponse),
-    /// To `Input::UpgradeKRaftVersion`: the level is valid, and written unless only validation was asked for.
+    /// To `Input::UpgradeKRaftVersion`: the level is valid, and was written unless `validate_only` was set.
     KRaftVersionUpgraded,
 }
 
-/// Where somebody listens.
+/// The address of a listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
     /// Host name or address.
@@ -123,7 +123,7 @@ pub struct Address {
     pub port: u16,
 }
 
-/// What a replica knows of the leadership, carried by most answers.
+/// The leader and epoch that a replica knows. Most responses include them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaderHint {
     /// The epoch the replica is in.
@@ -150,13 +150,13 @@ impl LeaderHint {
     }
 }
 
-/// The address among the endpoints of an answer that belongs to the leader it names.
+/// Finds the leader's address among the endpoints of a response.
 fn leader_address(leader_id: NodeId, endpoints: impl IntoIterator<Item = (NodeId, Str, u16)>) -> Option<Address> {
     let found = endpoints.into_iter().find(|(id, ..)| *id == leader_id);
     found.map(|(_, host, port)| Address { host, port })
 }
 
-/// The error of an answer whose shape is not that of an answer.
+/// The error for a malformed response.
 const MALFORMED: ErrorCode = ErrorCode::CorruptMessage;
 
 /// The one element of a list that must have exactly one.
@@ -175,7 +175,7 @@ fn metadata_topic() -> Str {
     Str::from_static(CLUSTER_METADATA)
 }
 
-/// A top-level error ends the reading of an answer.
+/// Fails if the top-level error code is set.
 fn top_level(code: i16) -> Result<(), ErrorCode> {
     match ErrorCode::from_code(code) {
         ErrorCode::None => Ok(()),

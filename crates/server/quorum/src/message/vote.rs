@@ -1,7 +1,7 @@
-//! Vote · key 52 · versions 0–2: a replica asks to be elected (v2: or whether it would be, the pre-vote).
+//! Vote · key 52 · versions 0–2: a replica requests a vote or (v2) a pre-vote.
 //!
-//! v0 has no voter key and no endpoints; v1 has both; v2 has `PreVote`, which earlier versions cannot carry: whoever sends a
-//! pre-vote to a peer without v2 reports `UNSUPPORTED_VERSION` as the answer.
+//! v1 adds the voter key and endpoints. v2 adds `PreVote`. If a peer does not support v2, the driver fails a pre-vote
+//! with `UNSUPPORTED_VERSION`.
 
 use types::{ErrorCode, LeaderEpoch, NO_NODE, Offset, Str, Uuid};
 use wire::{vote_request, vote_response};
@@ -9,38 +9,38 @@ use wire::{vote_request, vote_response};
 use super::{Address, LeaderHint, MALFORMED, is_metadata, leader_address, metadata_topic, only, top_level};
 use crate::replica::ReplicaKey;
 
-/// "May I lead `epoch`?"
+/// Requests a vote or a pre-vote.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VoteRequest {
-    /// The sender's cluster; refused when it is another.
+    /// The sender's cluster id. A mismatch fails with `INCONSISTENT_CLUSTER_ID`.
     pub cluster_id: Option<Str>,
-    /// Whom the request is meant for; `None` in v0.
+    /// The intended recipient; `None` in v0.
     pub voter: Option<ReplicaKey>,
-    /// Who asks.
+    /// The replica that requests the vote.
     pub candidate: ReplicaKey,
-    /// The epoch to be led; in a pre-vote the epoch the sender is in.
+    /// The candidate's new epoch; in a pre-vote, its current epoch.
     pub epoch: LeaderEpoch,
     /// The epoch of the sender's last record.
     pub last_epoch: LeaderEpoch,
     /// The end of the sender's log.
     pub end_offset: Offset,
-    /// Only asking whether a vote would be granted.
+    /// Whether this is a non-binding pre-vote (KIP-996).
     pub pre_vote: bool,
 }
 
-/// The answer to a vote.
+/// The response to a vote.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VoteResponse {
     /// Why the vote was not considered.
     pub error: ErrorCode,
-    /// Who leads, as far as the voter knows.
+    /// The leader and epoch that the voter knows.
     pub leader: LeaderHint,
-    /// Granted?
+    /// Whether the vote was granted.
     pub granted: bool,
 }
 
 impl VoteRequest {
-    /// Reads the wire's struct; the error is the top-level answer to a wrong shape.
+    /// Converts from the wire message. Fails with the top-level error for a malformed request.
     pub fn from_wire(wire: &wire::VoteRequest) -> Result<VoteRequest, ErrorCode> {
         let topic = only(&wire.topics).filter(|topic| is_metadata(&topic.topic_name));
         let partition =
@@ -58,7 +58,7 @@ impl VoteRequest {
         })
     }
 
-    /// The wire's struct, for every version that can carry it.
+    /// The wire message, for every version that can carry it.
     pub fn to_wire(&self) -> wire::VoteRequest {
         let partition = vote_request::Partition {
             partition_index: 0,
@@ -83,7 +83,7 @@ impl VoteRequest {
 }
 
 impl VoteResponse {
-    /// Reads the wire's struct; the error is the answer's top-level error.
+    /// Converts from the wire message. Fails with the response's top-level error.
     pub fn from_wire(wire: &wire::VoteResponse) -> Result<VoteResponse, ErrorCode> {
         top_level(wire.error_code)?;
         let topic = only(&wire.topics).filter(|topic| is_metadata(&topic.topic_name));
@@ -99,7 +99,7 @@ impl VoteResponse {
         })
     }
 
-    /// The wire's struct in a version.
+    /// Converts to the wire message for `version`.
     pub fn to_wire(&self, version: i16) -> wire::VoteResponse {
         let partition = vote_response::Partition {
             partition_index: 0,
@@ -121,7 +121,7 @@ impl VoteResponse {
         wire::VoteResponse { topics: vec![topic], node_endpoints: endpoint.into_iter().collect(), ..Default::default() }
     }
 
-    /// The answer that is nothing but a top-level error.
+    /// Builds a response with only a top-level error.
     pub fn refused(error: ErrorCode) -> wire::VoteResponse {
         wire::VoteResponse { error_code: error.code(), ..Default::default() }
     }

@@ -1,4 +1,4 @@
-//! AddRaftVoter (80), RemoveRaftVoter (81) and UpdateRaftVoter (82): one voter more, one less, one that moved.
+//! AddRaftVoter (80), RemoveRaftVoter (81) and UpdateRaftVoter (82): the voter changes of KIP-853.
 
 use types::{ErrorCode, LeaderEpoch, NO_NODE, Str};
 use wire::{add_raft_voter_request, update_raft_voter_request, update_raft_voter_response};
@@ -8,52 +8,52 @@ use crate::endpoints::{Endpoint, Endpoints};
 use crate::replica::ReplicaKey;
 use crate::voters::VersionRange;
 
-/// "Let this replica vote."
+/// Adds a replica to the voter set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddVoterRequest {
-    /// The sender's cluster; refused when it is another.
+    /// The sender's cluster id. A mismatch fails with `INCONSISTENT_CLUSTER_ID`.
     pub cluster_id: Option<Str>,
     /// The new voter.
     pub voter: ReplicaKey,
     /// Where it listens.
     pub endpoints: Endpoints,
-    /// Answer when the change is committed, or (v1) as soon as it is in the leader's log.
+    /// Whether to respond after the commit. If false (v1), the leader responds after the append.
     pub ack_when_committed: bool,
     /// How long the sender waits.
     pub timeout_ms: i32,
 }
 
-/// The answer to an added voter.
+/// The response to AddRaftVoter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddVoterResponse {
-    /// Why it is no voter.
+    /// The error code.
     pub error: ErrorCode,
-    /// In words.
+    /// The error message.
     pub message: Option<Str>,
 }
 
-/// "Let this replica vote no longer."
+/// Removes a replica from the voter set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoveVoterRequest {
-    /// The sender's cluster; refused when it is another.
+    /// The sender's cluster id. A mismatch fails with `INCONSISTENT_CLUSTER_ID`.
     pub cluster_id: Option<Str>,
     /// The voter to remove.
     pub voter: ReplicaKey,
 }
 
-/// The answer to a removed voter.
+/// The response to RemoveRaftVoter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoveVoterResponse {
-    /// Why it is still a voter.
+    /// The error code.
     pub error: ErrorCode,
-    /// In words.
+    /// The error message.
     pub message: Option<Str>,
 }
 
-/// "This voter listens here now, and speaks these versions."
+/// Updates a voter's endpoints and supported kraft.version range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpdateVoterRequest {
-    /// The sender's cluster; refused when it is another.
+    /// The sender's cluster id. A mismatch fails with `INCONSISTENT_CLUSTER_ID`.
     pub cluster_id: Option<Str>,
     /// The epoch the sender is in.
     pub epoch: LeaderEpoch,
@@ -61,21 +61,21 @@ pub struct UpdateVoterRequest {
     pub voter: ReplicaKey,
     /// Where it listens.
     pub endpoints: Endpoints,
-    /// Which levels of kraft.version it speaks.
+    /// Which levels of kraft.version it supports.
     pub kraft_version: VersionRange,
 }
 
-/// The answer to an updated voter.
+/// The response to UpdateRaftVoter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpdateVoterResponse {
-    /// Why nothing was updated.
+    /// The error code.
     pub error: ErrorCode,
-    /// Who leads.
+    /// The current leader and epoch.
     pub leader: LeaderHint,
 }
 
 impl AddVoterRequest {
-    /// Reads the wire's struct.
+    /// Reads the wire message.
     pub fn from_wire(wire: &wire::AddRaftVoterRequest) -> AddVoterRequest {
         AddVoterRequest {
             cluster_id: wire.cluster_id.clone(),
@@ -88,7 +88,7 @@ impl AddVoterRequest {
         }
     }
 
-    /// The wire's struct in a version; v0 always waits for the commit.
+    /// The wire message in a version; v0 always waits for the commit.
     pub fn to_wire(&self, version: i16) -> wire::AddRaftVoterRequest {
         let listener = |endpoint: &Endpoint| add_raft_voter_request::Listener {
             name: endpoint.name.clone(),
@@ -109,12 +109,12 @@ impl AddVoterRequest {
 }
 
 impl AddVoterResponse {
-    /// Reads the wire's struct.
+    /// Reads the wire message.
     pub fn from_wire(wire: &wire::AddRaftVoterResponse) -> AddVoterResponse {
         AddVoterResponse { error: ErrorCode::from_code(wire.error_code), message: wire.error_message.clone() }
     }
 
-    /// The wire's struct.
+    /// The wire message.
     pub fn to_wire(&self) -> wire::AddRaftVoterResponse {
         wire::AddRaftVoterResponse {
             error_code: self.error.code(),
@@ -125,7 +125,7 @@ impl AddVoterResponse {
 }
 
 impl RemoveVoterRequest {
-    /// Reads the wire's struct.
+    /// Reads the wire message.
     pub fn from_wire(wire: &wire::RemoveRaftVoterRequest) -> RemoveVoterRequest {
         RemoveVoterRequest {
             cluster_id: wire.cluster_id.clone(),
@@ -133,7 +133,7 @@ impl RemoveVoterRequest {
         }
     }
 
-    /// The wire's struct.
+    /// The wire message.
     pub fn to_wire(&self) -> wire::RemoveRaftVoterRequest {
         wire::RemoveRaftVoterRequest {
             cluster_id: self.cluster_id.clone(),
@@ -145,12 +145,12 @@ impl RemoveVoterRequest {
 }
 
 impl RemoveVoterResponse {
-    /// Reads the wire's struct.
+    /// Reads the wire message.
     pub fn from_wire(wire: &wire::RemoveRaftVoterResponse) -> RemoveVoterResponse {
         RemoveVoterResponse { error: ErrorCode::from_code(wire.error_code), message: wire.error_message.clone() }
     }
 
-    /// The wire's struct.
+    /// The wire message.
     pub fn to_wire(&self) -> wire::RemoveRaftVoterResponse {
         wire::RemoveRaftVoterResponse {
             error_code: self.error.code(),
@@ -161,7 +161,7 @@ impl RemoveVoterResponse {
 }
 
 impl UpdateVoterRequest {
-    /// Reads the wire's struct.
+    /// Reads the wire message.
     pub fn from_wire(wire: &wire::UpdateRaftVoterRequest) -> UpdateVoterRequest {
         UpdateVoterRequest {
             cluster_id: wire.cluster_id.clone(),
@@ -177,7 +177,7 @@ impl UpdateVoterRequest {
         }
     }
 
-    /// The wire's struct.
+    /// The wire message.
     pub fn to_wire(&self) -> wire::UpdateRaftVoterRequest {
         let listener = |endpoint: &Endpoint| update_raft_voter_request::Listener {
             name: endpoint.name.clone(),
@@ -202,7 +202,7 @@ impl UpdateVoterRequest {
 }
 
 impl UpdateVoterResponse {
-    /// Reads the wire's struct; without a leader in it the error is all there is.
+    /// Converts from the wire message. An error without a leader epoch is treated as a top-level error.
     pub fn from_wire(wire: &wire::UpdateRaftVoterResponse) -> Result<UpdateVoterResponse, ErrorCode> {
         let leader = &wire.current_leader;
         if leader.leader_epoch < 0 {
@@ -216,7 +216,7 @@ impl UpdateVoterResponse {
         })
     }
 
-    /// The wire's struct.
+    /// The wire message.
     pub fn to_wire(&self) -> wire::UpdateRaftVoterResponse {
         let (leader_id, host, port) = match self.leader.endpoint() {
             Some((id, address)) => (id, address.host.clone(), i32::from(address.port)),
@@ -235,7 +235,7 @@ impl UpdateVoterResponse {
         }
     }
 
-    /// The answer that is nothing but an error.
+    /// Builds a response with only an error code.
     pub fn refused(error: ErrorCode) -> wire::UpdateRaftVoterResponse {
         wire::UpdateRaftVoterResponse { error_code: error.code(), ..Default::default() }
     }

@@ -1,7 +1,7 @@
-//! Candidate: has voted for itself in a new epoch and asks the others to do the same.
+//! Candidate: has voted for itself in a new epoch and requests votes from the other voters.
 //!
-//! A majority makes it the leader. Without one it waits until its election timeout ends, also when all hope is gone, and then
-//! becomes prospective. This file also holds the other side: whose vote is asked, and what it answers.
+//! With a majority it becomes the leader. Otherwise it waits for its election timeout, even if the election is already
+//! lost, and becomes prospective. This file also handles incoming Vote requests.
 
 use std::time::Duration;
 
@@ -16,11 +16,11 @@ use crate::replica::ReplicaKey;
 use crate::role::Role;
 use crate::votes::Votes;
 
-/// What a candidate keeps.
+/// The state of a candidate.
 #[derive(Debug)]
 pub(crate) struct Candidate {
     pub(crate) votes: Votes,
-    /// When it stands back.
+    /// When it becomes prospective again.
     pub(crate) election_deadline: Duration,
 }
 
@@ -34,7 +34,7 @@ impl Quorum {
         self.ask_for_votes(now, false, out);
     }
 
-    /// Somebody asks for this replica's vote.
+    /// Handles a Vote request.
     pub(crate) fn on_vote(
         &mut self,
         now: Now,
@@ -45,7 +45,7 @@ impl Quorum {
         if !self.is_this_cluster(&request.cluster_id) {
             return Err(ErrorCode::InconsistentClusterId);
         }
-        // A candidate has seen no leader in the epoch it stands for; a prospective replica may have.
+        // A candidate has no records of its new epoch. A prospective replica may have records of its current one.
         let epoch_below =
             if request.pre_vote { request.last_epoch > request.epoch } else { request.last_epoch >= request.epoch };
         let is_foreign = self.is_from_foreign_quorum(&request.voter, request.epoch);
@@ -82,7 +82,8 @@ impl Quorum {
         answer(self, ErrorCode::None, granted)
     }
 
-    /// The vote is durable before it is given. The timer starts anew: the candidate has as good a chance as this replica.
+    /// Persists the vote before the response is sent, and restarts the election timer to give the candidate time to
+    /// win.
     fn vote_for(&mut self, now: Now, candidate: ReplicaKey, out: &mut Vec<Output>) {
         self.election.voted = Some(candidate);
         self.persist(out);
@@ -96,7 +97,7 @@ impl Quorum {
         }
     }
 
-    /// Is the request meant for this replica, and not for one that had its address or its disk before?
+    /// Is the request addressed to this replica, rather than to an earlier one with the same address or node id?
     pub(crate) fn is_meant(&self, voter: &Option<ReplicaKey>) -> bool {
         voter.is_none_or(|voter| voter.means(&self.options.local))
     }

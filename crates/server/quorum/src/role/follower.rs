@@ -1,8 +1,8 @@
-//! Follower: fetches from the leader, one request at a time, and does with its log what the answers say.
+//! Follower: fetches from the leader, one request at a time, and applies the responses to its log.
 //!
-//! What is fetched is appended, made durable (rule 2 of `persist.rs`), and only then asked beyond. A leader may order the log
-//! cut back to where both agree, or a snapshot fetched where its own log no longer reaches back. When fetches fail for the
-//! fetch timeout a voter becomes prospective; an observer looks around among the bootstrap servers.
+//! Fetched records are appended and fsynced before the next fetch (rule 2 of `persist.rs`). A response may instead
+//! require a truncation or a snapshot download. After the fetch timeout a voter becomes prospective. An observer looks
+//! for the leader through the bootstrap servers.
 
 use std::time::Duration;
 
@@ -25,12 +25,12 @@ use crate::quorum::Quorum;
 use crate::role::Role;
 use crate::voters::VoterSet;
 
-/// What a follower keeps.
+/// The state of a follower.
 #[derive(Debug)]
 pub(crate) struct Follower {
-    /// When a voter takes the leader for lost.
+    /// When the fetch timeout of a voter expires.
     pub(crate) fetch_deadline: Duration,
-    /// When it next compares the voter set with what it is.
+    /// When it next checks its own entry in the voter set.
     pub(crate) update_deadline: Duration,
     /// Has it ever fetched successfully from this leader? From then on it grants no pre-votes.
     pub(crate) has_fetched: bool,
@@ -40,11 +40,11 @@ pub(crate) struct Follower {
     pub(crate) download: Option<Download>,
 }
 
-/// A snapshot on its way.
+/// A snapshot download in progress.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Download {
     pub(crate) id: SnapshotId,
-    /// How much has arrived.
+    /// The number of bytes received.
     pub(crate) position: i64,
 }
 
@@ -65,7 +65,7 @@ impl Quorum {
         self.fetch_from_leader(now, out);
     }
 
-    /// Once in a while: does the voter set describe this replica as it is, or should it be in there at all?
+    /// Periodically sends UpdateRaftVoter if this voter's entry is out of date, or auto-joins the voter set.
     fn poll_membership(&mut self, now: Now, is_voter: bool, out: &mut Vec<Output>) {
         let Role::Follower(follower) = &self.role else { return };
         let (dynamic, told) = (self.membership.is_dynamic(), follower.leader_is_updated);
@@ -102,7 +102,7 @@ impl Quorum {
         })
     }
 
-    /// Becomes a voter, after its own earlier directory is one no longer.
+    /// Builds the auto-join request. A voter with the same node id and an old directory id is removed first.
     fn join_request(&self) -> Request {
         let cluster_id = Some(self.options.cluster_id.clone());
         match self.membership.voters().get(self.options.local.id) {
@@ -122,7 +122,7 @@ impl Quorum {
         self.leader_endpoints.of(&self.options.listener).map(|endpoint| Destination::at(leader_id, endpoint))
     }
 
-    /// Fetches from the leader; when it does not answer, somebody else may know why.
+    /// Fetches from the leader, or from the bootstrap servers if the leader does not respond.
     fn fetch_from_leader(&mut self, now: Now, out: &mut Vec<Output>) {
         let Some(leader) = self.leader_destination() else { return };
         if self.is_failing_over(now) {
@@ -159,7 +159,7 @@ impl Quorum {
         })
     }
 
-    /// The leader was reached: its time starts anew.
+    /// Restarts the fetch timer after a successful response from the leader.
     fn leader_is_well(&mut self, now: Now) {
         self.end_failover();
         self.history.rejected_epoch = None;
@@ -204,7 +204,7 @@ impl Quorum {
         progress
     }
 
-    /// Cuts the log back to where it may agree with the leader's; never below what is committed.
+    /// Truncates the log to the diverging epoch, but never below the high watermark.
     fn cut_back(&mut self, end: EpochEnd, out: &mut Vec<Output>) -> bool {
         let end_offset = self.log.truncation_for(end);
         let high_watermark = self.history.committed.end_offset;
@@ -224,7 +224,7 @@ impl Quorum {
         true
     }
 
-    /// Appends what was fetched and learns what is committed.
+    /// Appends the fetched records and updates the high watermark.
     fn take_records(&mut self, records: FetchedRecords, high_watermark: Option<Offset>, out: &mut Vec<Output>) -> bool {
         if let FetchedRecords::Received(batches) = records
             && let Some(end_offset) = batches.end_offset()
@@ -256,7 +256,7 @@ impl Quorum {
         out.push(Output::Append(batches));
     }
 
-    /// The leader's log does not reach back so far: its snapshot is fetched, if it is of use.
+    /// Starts to download the snapshot that the leader offers, if it is valid and ahead of the local log.
     fn begin_download(&mut self, id: SnapshotId, out: &mut Vec<Output>) -> bool {
         let committed = self.history.committed.end_offset;
         let fits = id.end_offset > 0 && id.epoch >= 0 && id.epoch <= self.election.epoch;
@@ -309,7 +309,7 @@ impl Quorum {
         true
     }
 
-    /// The leader has the snapshot no longer, or sends nonsense: the next fetch says what to do instead.
+    /// Aborts the download after `SNAPSHOT_NOT_FOUND` or an invalid response. The replica then sends a Fetch again.
     fn abandon_download(&mut self, now: Now, from: NodeId, error: ErrorCode, out: &mut Vec<Output>) -> bool {
         self.drop_download(out);
         if error == ErrorCode::SnapshotNotFound {
@@ -373,7 +373,7 @@ impl Quorum {
                 self.leader_is_well(now);
                 self.leader_needs_no_update()
             }
-            // Another change is under way, or the epoch is too young: the next period tries again.
+            // Another change is pending, or the epoch has no committed record yet. Retry in the next period.
             ErrorCode::RequestTimedOut => true,
             error => self.unexpected(from, error, out),
         }
@@ -386,7 +386,7 @@ impl Quorum {
         true
     }
 
-    /// An answer to the wish to join, or to remove the earlier directory. The next period sees what became of it.
+    /// Handles an AddRaftVoter or RemoveRaftVoter response during auto-join. The next period checks the result.
     pub(crate) fn on_join_answer(&self, from: NodeId, error: ErrorCode, out: &mut Vec<Output>) -> bool {
         match error {
             ErrorCode::None | ErrorCode::RequestTimedOut | ErrorCode::DuplicateVoter | ErrorCode::VoterNotFound => true,
@@ -395,7 +395,7 @@ impl Quorum {
         }
     }
 
-    /// A leader introduces itself. It is followed even if it takes this replica for another.
+    /// Handles BeginQuorumEpoch. The replica follows the leader even if the request has the wrong voter key.
     pub(crate) fn on_begin_epoch(
         &mut self,
         now: Now,

@@ -1,4 +1,4 @@
-//! The six roles of a replica: what each keeps in memory, when its timers end, and whose vote it grants.
+//! The six roles of a replica, with their state, timers and voting rules.
 
 mod candidate;
 mod follower;
@@ -23,17 +23,17 @@ use crate::replica::ReplicaKey;
 /// The name of a role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RoleName {
-    /// No leader is known, or none that can be reached; an observer looks for one, a voter also waits for its turn.
+    /// No reachable leader is known. The replica looks for one, and a voter also runs its election timer.
     Unattached,
-    /// Asks whether it would be elected.
+    /// Requests pre-votes.
     Prospective,
-    /// Stands for election.
+    /// Requests votes in a new epoch.
     Candidate,
-    /// Leads.
+    /// Leads the current epoch.
     Leader,
-    /// Follows.
+    /// Fetches from the leader.
     Follower,
-    /// Led this epoch and leads it no longer.
+    /// Has resigned as leader of the current epoch.
     Resigned,
 }
 
@@ -43,7 +43,7 @@ impl fmt::Display for RoleName {
     }
 }
 
-/// A role with what it keeps.
+/// A role and its state.
 #[derive(Debug)]
 pub(crate) enum Role {
     Unattached(Unattached),
@@ -70,7 +70,7 @@ impl Role {
         }
     }
 
-    /// The moments at which a timer of the role ends.
+    /// The timer deadlines of the role.
     pub(crate) fn timers(&self, is_voter: bool) -> Vec<Duration> {
         match self {
             Role::Unattached(unattached) => unattached.election_deadline.filter(|_| is_voter).into_iter().collect(),
@@ -83,10 +83,11 @@ impl Role {
         }
     }
 
-    /// Is a vote granted to a candidate whose log is, or is not, as far as the own one?
+    /// Decides whether to grant a vote. `up_to_date` is true if the candidate's log is at least as recent as the local
+    /// one.
     ///
-    /// A pre-vote costs nothing and is granted by whoever has no working leader. A vote is granted once in an epoch, and
-    /// never in an epoch whose leader is known.
+    /// A pre-vote is not binding, and any replica without a working leader grants it. A vote is granted once per epoch,
+    /// and never in an epoch whose leader is known.
     pub(crate) fn grants(&self, election: &Election, candidate: &ReplicaKey, up_to_date: bool, pre_vote: bool) -> bool {
         match self {
             Role::Unattached(_) | Role::Prospective(_) if pre_vote => up_to_date,

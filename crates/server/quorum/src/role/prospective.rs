@@ -1,7 +1,7 @@
-//! Prospective: asks every voter whether it would be elected, before it disturbs anybody with a higher epoch (KIP-996).
+//! Prospective: requests pre-votes before it disrupts the quorum with a higher epoch (KIP-996).
 //!
-//! A majority makes it a candidate. Without one it goes back to the leader it knows, or to waiting; its epoch never rises
-//! here. Votes of others are still granted, once in the epoch.
+//! With a majority it becomes a candidate. Otherwise it follows the known leader again or becomes unattached. This role
+//! never raises the epoch. It can still grant one vote per epoch to another replica.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -17,11 +17,11 @@ use crate::replica::ReplicaKey;
 use crate::role::Role;
 use crate::votes::Votes;
 
-/// What a prospective replica keeps.
+/// The state of a prospective replica.
 #[derive(Debug)]
 pub(crate) struct Prospective {
     pub(crate) votes: Votes,
-    /// When it gives up.
+    /// When the pre-vote round times out.
     pub(crate) election_deadline: Duration,
     /// It leaves this round to a better candidate.
     pub(crate) yielded: bool,
@@ -57,7 +57,7 @@ impl Quorum {
         }
     }
 
-    /// Back to the leader that is known and reachable, else to waiting.
+    /// Follows the known leader again if its endpoints are known. Otherwise becomes unattached.
     fn give_up_prospect(&mut self, now: Now, out: &mut Vec<Output>) {
         let epoch = self.election.epoch;
         match self.election.leader_id {
@@ -69,7 +69,7 @@ impl Quorum {
         }
     }
 
-    /// Sends a request to every voter that has not spoken yet, while there is something to be won.
+    /// Sends Vote to each voter that has not responded yet, unless the round is already lost.
     pub(crate) fn ask_for_votes(&mut self, now: Now, pre_vote: bool, out: &mut Vec<Output>) {
         let votes = match &self.role {
             Role::Prospective(prospective) => &prospective.votes,
@@ -98,7 +98,7 @@ impl Quorum {
         })
     }
 
-    /// A voter answered, in this election: answers to earlier ones find nobody waiting.
+    /// Handles a Vote response of the current round. Responses of earlier rounds were already dropped.
     pub(crate) fn on_vote_answer(
         &mut self,
         now: Now,
@@ -124,7 +124,8 @@ impl Quorum {
                 }
             }
             Role::Candidate(candidate) => {
-                // A lost election is waited out, so that two candidates do not chase each other.
+                // After a lost election, wait for the timeout, so that two candidates do not keep disrupting each
+                // other.
                 candidate.votes.record(from, answer.granted);
                 self.lead_if_elected(now, out);
             }
@@ -144,7 +145,7 @@ impl Quorum {
         leader_is_alive
     }
 
-    /// A voter is too old to know pre-votes: the election is held without them.
+    /// Skips the pre-vote because a voter does not support it.
     pub(crate) fn campaign_without_pre_vote(&mut self, now: Now, out: &mut Vec<Output>) -> bool {
         if matches!(self.role, Role::Prospective(_)) {
             self.become_candidate(now, out);

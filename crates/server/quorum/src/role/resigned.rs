@@ -1,7 +1,8 @@
-//! Resigned: led this epoch and leads it no longer, by its own will or because it was restarted.
+//! Resigned: was the leader of this epoch until it resigned or restarted.
 //!
-//! Tells the voters, the most advanced first, that they may elect another; grants pre-votes but no vote in this epoch. After
-//! an election timeout it becomes unattached in the next epoch, so that it is never again taken for the leader of this one.
+//! It sends EndQuorumEpoch to the voters, listing the most up-to-date successor first. It grants pre-votes but no votes
+//! in this epoch. After an election timeout it becomes unattached in the next epoch, so that it is no longer reported
+//! as the leader.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,12 +18,12 @@ use crate::quorum::Quorum;
 use crate::replica::ReplicaKey;
 use crate::role::Role;
 
-/// What a resigned leader keeps.
+/// The state of a resigned leader.
 #[derive(Debug)]
 pub(crate) struct Resigned {
     /// When it moves on to the next epoch.
     pub(crate) election_deadline: Duration,
-    /// Voters that have not answered yet.
+    /// The voters that have not acknowledged EndQuorumEpoch.
     pub(crate) unacknowledged: BTreeSet<NodeId>,
     /// The other voters by descending end of their logs.
     pub(crate) preferred: Vec<ReplicaKey>,
@@ -31,7 +32,7 @@ pub(crate) struct Resigned {
 impl Quorum {
     pub(crate) fn poll_resigned(&mut self, now: Now, out: &mut Vec<Output>) {
         let Role::Resigned(resigned) = &self.role else { return };
-        // While it shuts down it stays: others need its pre-vote.
+        // Stay in this role during shutdown: the other voters may need this replica's pre-vote.
         if resigned.election_deadline <= now.monotonic
             && !self.shutting_down
             && let Some(epoch) = self.election.epoch.checked_add(1)
@@ -78,7 +79,7 @@ impl Quorum {
         true
     }
 
-    /// The leader of this or a higher epoch resigns: a follower of it waits according to its place among the successors.
+    /// Handles EndQuorumEpoch. A voter delays its election according to its rank among the preferred successors.
     pub(crate) fn on_end_epoch(
         &mut self,
         now: Now,

@@ -1,7 +1,7 @@
 //! Unattached: no leader is known, or none that can be reached.
 //!
-//! Looks for the leader by fetching from one bootstrap server after the other, each of which names the leader it knows. A
-//! voter gives its vote here, and becomes prospective when nobody was elected for an election timeout.
+//! The replica discovers the leader by fetching from the bootstrap servers, one at a time. A voter can grant its vote,
+//! and becomes prospective if no leader is elected within the election timeout.
 
 use std::time::Duration;
 
@@ -14,10 +14,10 @@ use crate::message::{FetchRequest, Request};
 use crate::quorum::Quorum;
 use crate::role::Role;
 
-/// What an unattached replica keeps.
+/// The state of an unattached replica.
 #[derive(Debug)]
 pub(crate) struct Unattached {
-    /// When a voter becomes prospective; nothing for an observer.
+    /// When a voter becomes prospective; `None` for an observer.
     pub(crate) election_deadline: Option<Duration>,
 }
 
@@ -32,7 +32,7 @@ impl Quorum {
                 }
                 Some(_) => {}
                 None => {
-                    // It was an observer until its voters changed.
+                    // This replica was an observer until the voter set changed.
                     let deadline = self.election_deadline(now);
                     self.role = Role::unattached(Some(deadline));
                 }
@@ -41,7 +41,7 @@ impl Quorum {
         self.fetch_from_bootstrap(now, out);
     }
 
-    /// Fetches from any bootstrap server that is ready, unless an answer is still awaited from anybody.
+    /// Fetches from a random bootstrap server that is ready, unless a request is in flight.
     pub(crate) fn fetch_from_bootstrap(&mut self, now: Now, out: &mut Vec<Output>) {
         if self.is_failing_over(now) {
             self.probe(now, self.bootstrap_servers(), out);

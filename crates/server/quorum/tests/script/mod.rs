@@ -1,7 +1,7 @@
-//! Golden scripts: one replica, inputs in, a transcript of its outputs out.
+//! The harness for transcript tests: it feeds inputs to one replica and records the outputs.
 //!
-//! Each output is one short line, so that a test reads like a log. Answers are sent to the request that the replica last sent
-//! to a node. Time is virtual.
+//! Each output becomes one short line. A response completes the last request that the replica sent to that node. Time
+//! is virtual.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ pub fn options(voters: &[NodeId]) -> QuorumOptions {
     options
 }
 
-/// What a peer says of the leadership.
+/// The leader and epoch that a peer reports.
 pub fn hint(epoch: LeaderEpoch, leader_id: Option<NodeId>) -> LeaderHint {
     let address = leader_id.map(|id| Address { host: Str::from("host"), port: 9_000 + id as u16 });
     LeaderHint { epoch, leader_id, address }
@@ -65,7 +65,7 @@ impl Script {
         Script::start(options(voters), None, &LogFacts::default())
     }
 
-    /// What happened since the last call.
+    /// Returns the transcript lines since the last call.
     pub fn lines(&mut self) -> Vec<String> {
         std::mem::take(&mut self.lines)
     }
@@ -77,14 +77,14 @@ impl Script {
         self.lines()
     }
 
-    /// Lets the next timer end.
+    /// Advances time to the next timer.
     pub fn next_timer(&mut self) -> Vec<String> {
         let deadline = self.quorum.deadline().expect("a timer is running");
         self.now_ms = self.now_ms.max(deadline.as_millis() as u64);
         self.step(Input::Tick)
     }
 
-    /// Lets time pass, timer by timer.
+    /// Advances time by `ms` and fires each timer that is due.
     pub fn pass(&mut self, ms: u64) -> Vec<String> {
         let end = self.now_ms + ms;
         let mut lines = Vec::new();
@@ -102,7 +102,7 @@ impl Script {
         self.step(Input::Request { ticket: self.ticket, listener: Str::from(LISTENER), request })
     }
 
-    /// Node `from` answers what it was last asked.
+    /// Delivers the response to the last request sent to node `from`.
     pub fn answer(&mut self, from: NodeId, reply: Result<Response, ErrorCode>) -> Vec<String> {
         let correlation = *self.asked.get(&from).expect("the node was asked");
         self.step(Input::Response { from, correlation, reply })
@@ -150,7 +150,7 @@ impl Script {
         self.ask(Request::Fetch(fetch(from, epoch, offset, last_epoch)))
     }
 
-    /// From unattached to leader of the three voters 1, 2 and 3, without anybody having fetched yet.
+    /// Elects this unattached replica as leader of voters 1, 2 and 3. No follower has fetched yet.
     pub fn elect(&mut self) {
         self.next_timer();
         let epoch = self.quorum.epoch();
@@ -186,7 +186,7 @@ pub fn fetch(from: NodeId, epoch: LeaderEpoch, offset: Offset, last_epoch: Leade
     }
 }
 
-/// A good answer of the leader without anything in it.
+/// A successful Fetch response without records.
 pub fn fetched(leader_id: NodeId, epoch: LeaderEpoch, high_watermark: Option<Offset>) -> FetchResponse {
     FetchResponse {
         error: ErrorCode::None,

@@ -1,4 +1,4 @@
-//! The only source of chance: the same seed gives the same run.
+//! The simulation's only source of randomness, so that a seed determines the run.
 
 pub struct Chance(u64);
 
@@ -20,7 +20,7 @@ impl Chance {
         low + self.next() % (high - low).max(1)
     }
 
-    /// True once in `percent` of a hundred.
+    /// Returns true with a probability of `percent` percent.
     pub fn happens(&mut self, percent: u64) -> bool {
         self.next() % 100 < percent
     }

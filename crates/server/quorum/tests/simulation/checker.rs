@@ -1,4 +1,4 @@
-//! The invariants, by name, checked while things happen.
+//! Checks the named invariants during a simulation run.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use types::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
 use crate::simulation::disk::{Batch, Disk};
 
-/// What is known of the whole cluster.
+/// The history of the whole cluster.
 #[derive(Default)]
 pub struct Checker {
     leaders: BTreeMap<LeaderEpoch, NodeId>,
@@ -18,9 +18,9 @@ pub struct Checker {
     epochs: BTreeMap<NodeId, LeaderEpoch>,
     /// Everything ever committed, in order.
     committed: Vec<Batch>,
-    /// Every batch ever written, by its place, with the epoch of the batch before it.
+    /// Every batch ever written, by offset and epoch, with the epoch of the previous batch.
     written: BTreeMap<(Offset, LeaderEpoch), (Batch, LeaderEpoch)>,
-    /// What each node, since it started, was told to be committed.
+    /// The high watermark that each node has reported since it started.
     told: BTreeMap<NodeId, Offset>,
     lost_disks: Vec<NodeId>,
     pub commits: u64,
@@ -67,7 +67,7 @@ impl Checker {
         assert_eq!(first, candidate, "R3 VoteOncePerEpoch: node {node} in epoch {epoch}");
     }
 
-    /// A vote leaves the node: its promise must be on disk.
+    /// Checks that a vote was persisted before it is sent.
     pub fn granted(&mut self, node: NodeId, disk: &Disk, epoch: LeaderEpoch, candidate: NodeId) {
         let state = disk.state.as_ref().expect("a promise is on disk before the vote is given");
         let promised = state.voted.map(|key| key.id);
@@ -84,7 +84,7 @@ impl Checker {
         assert_eq!(held, Some(&self.committed[..]), "R5 LeaderCompleteness: node {node} in epoch {epoch}");
     }
 
-    /// A batch was appended anywhere: equal place and epoch mean equal content and equal history.
+    /// Checks log matching after an append: the same offset and epoch imply the same content and history.
     pub fn appended(&mut self, node: NodeId, disk: &Disk) {
         let [.., before, batch] = &disk.log[..] else {
             if let [batch] = &disk.log[..] {
@@ -106,7 +106,7 @@ impl Checker {
         assert!(end_offset >= told, "R6: node {node} cuts at {end_offset}, below its high watermark {told}");
     }
 
-    /// A node was told that everything below `high_watermark` is committed.
+    /// Checks a high watermark that a node reports.
     pub fn committed(
         &mut self,
         node: NodeId,
@@ -138,7 +138,7 @@ impl Checker {
         let last = count.checked_sub(1).and_then(|index| log.get(index));
         let holds = |id: &NodeId| {
             let disk = &disks[id];
-            // By R4 the last batch stands for all before it.
+            // By R4, a match of the last batch implies a match of all earlier ones.
             disk.synced_end >= high_watermark && count.checked_sub(1).and_then(|index| disk.log.get(index)) == last
         };
         let durable = voters.ids().filter(holds).count();
@@ -150,7 +150,7 @@ impl Checker {
         assert!(before.overlaps(after), "R9 OneVoterChangeAtATime: {before:?} to {after:?}");
     }
 
-    /// R13 NoOutputFatalToJvm: what is sent must not stop Apache Kafka's node.
+    /// R13 NoOutputFatalToJvm: no message may be fatal to an Apache Kafka node.
     pub fn output(&self, node: NodeId, output: &Output) {
         match output {
             Output::Respond { response: Ok(response), .. } => {
@@ -173,7 +173,7 @@ impl Checker {
             }
             Output::Alarm(Alarm::QuorumLost(_)) => {}
             Output::Alarm(Alarm::UnrelatedLog { .. }) if self.expects_unrelated_logs => {}
-            // It has forgotten that it led.
+            // The node lost the record of its leadership with its disk.
             Output::Alarm(Alarm::InconsistentLeader { named, .. })
                 if *named == node && self.lost_disks.contains(&node) => {}
             Output::Alarm(alarm) => panic!("among honest nodes nothing is alarming, but at node {node}: {alarm}"),

@@ -1,4 +1,4 @@
-//! A node's disk: promises that are durable when written, and a log whose end is durable only once it was synced.
+//! A simulated disk. The quorum state is durable when written, and the log only after an fsync.
 
 use bytes::Bytes;
 use quorum::{BatchFacts, Batches, ControlRecord, EpochEnd, EpochStart, LogFacts, LogIdentity, QuorumState, VoterSet};
@@ -13,7 +13,7 @@ pub struct Batch {
     pub epoch: LeaderEpoch,
     pub control: Vec<ControlRecord>,
     pub data: Vec<u64>,
-    /// When a control batch was written, which stands for its checksum.
+    /// The time at which a control batch was written. It serves as the checksum.
     pub written_at: u64,
 }
 
@@ -31,7 +31,7 @@ pub struct Disk {
     pub committed: Option<EpochEnd>,
     pub log: Vec<Batch>,
     pub synced_end: Offset,
-    /// Counts what makes an earlier sync say nothing about what the log holds now.
+    /// Counts truncations and power failures, which invalidate an fsync in progress.
     pub truncations: u64,
     /// The voters of the bootstrap checkpoint, with kraft.version 1.
     pub bootstrap: Option<VoterSet>,
@@ -54,7 +54,7 @@ impl Disk {
         self.truncations += 1;
     }
 
-    /// The power fails: of what was not synced any beginning may survive.
+    /// Simulates a power failure: a random prefix of the unflushed batches survives.
     pub fn lose_power(&mut self, chance: &mut Chance) {
         let unsynced = self.log.iter().filter(|batch| batch.end_offset() > self.synced_end).count();
         let lost = chance.between(0, unsynced as u64 + 1) as usize;
@@ -63,7 +63,7 @@ impl Disk {
         self.truncations += 1;
     }
 
-    /// What a node finds when it starts; `sync_first` makes all of it durable.
+    /// Returns the state of the log at startup. `sync_first` fsyncs the whole log first.
     pub fn open(&mut self, sync_first: bool) -> LogFacts {
         if sync_first {
             self.synced_end = self.end_offset();
@@ -101,7 +101,7 @@ impl Disk {
     }
 }
 
-/// Batches as the machine sees them; the bytes say which client records are in them.
+/// Encodes batches for the state machine. The bytes contain the numbers of the client records.
 pub fn described(batches: &[Batch]) -> Batches {
     let mut bytes = Vec::new();
     let mut facts = Vec::new();
@@ -119,7 +119,7 @@ pub fn described(batches: &[Batch]) -> Batches {
     Batches { bytes: Bytes::from(bytes), batches: facts }
 }
 
-/// The way back, at the follower.
+/// Decodes the batches on the follower.
 pub fn undescribed(batches: &Batches) -> Vec<Batch> {
     let mut numbers = batches.bytes.chunks_exact(8).map(|chunk| {
         let mut number = [0; 8];

@@ -1,4 +1,4 @@
-//! Whole clusters in virtual time under a seed: safety with everything failing, then peace and liveness.
+//! Seeded cluster simulations in virtual time. They check safety under faults, then liveness without faults.
 
 mod chance;
 mod checker;
@@ -12,13 +12,13 @@ use chance::Chance;
 use quorum::{Quorum, RoleName};
 use world::{Plan, World};
 
-/// How long things fail, and when the last client record is written in the peace that follows.
+/// The end of the fault phase, and the time of the last client record in the recovery phase.
 const WAR_MS: u64 = 12_000;
 const LAST_RECORD_MS: u64 = 24_000;
 /// On the slowest network a follower fetches hardly faster than the clients write, and catches up only after that.
 const END_MS: u64 = 34_000;
 
-/// Swarm: each seed has its own mix of what fails, and some have none of it.
+/// Swarm testing: each seed has its own mix of faults, and some have none.
 fn plan(seed: u64, voters: i32, dynamic: bool) -> Plan {
     let mut chance = Chance::new(seed ^ 0x5eed);
     Plan {
@@ -111,7 +111,7 @@ fn calm(voters: i32) -> Plan {
     }
 }
 
-/// R14: a follower that was cut off asks, is told no, and follows again; the leader and its epoch stay.
+/// R14: a partitioned follower fails its pre-vote and follows again. The leader and the epoch do not change.
 #[test]
 fn voter_that_was_cut_off_does_not_depose_the_leader() {
     for seed in types::test_size::seeds(0..20) {
@@ -120,7 +120,7 @@ fn voter_that_was_cut_off_does_not_depose_the_leader() {
         let leaders = world.leaders();
         let [leader] = leaders[..] else { panic!("one leader in peace, not {leaders:?}") };
         let epoch = world.quorum(leader).map(Quorum::epoch);
-        // With nothing written meanwhile its log is as good as any: only the pre-vote holds it back.
+        // Without writes its log stays up to date, so only the pre-vote prevents its election.
         world.quiet();
         world.run_until(6_000);
         let follower = if leader == 3 { 1 } else { 3 };
@@ -135,7 +135,7 @@ fn voter_that_was_cut_off_does_not_depose_the_leader() {
     }
 }
 
-/// The sequence that once lost records: a leader dies before its log is durable and is the first to come back.
+/// Regression test for record loss: a leader crashes before its log is durable and restarts first.
 #[test]
 fn dead_leader_that_comes_back_first_leads_no_old_epoch() {
     for seed in types::test_size::seeds(0..20) {

@@ -1,4 +1,4 @@
-//! Who makes things happen: clients that write, administrators that change the voters, and whoever breaks things.
+//! The simulation's actors: clients that write, an admin client that changes the voters, and the fault injector.
 
 use quorum::message::{AddVoterRequest, RemoveVoterRequest, Request};
 use quorum::{Input, Quorum};
@@ -8,7 +8,7 @@ use crate::simulation::disk::Batch;
 use crate::simulation::world::{ADMINISTRATOR, Event, Plan, World, endpoints, key};
 
 impl World {
-    /// Somebody who says it leads gets new records.
+    /// Appends client records on a random node that acts as leader.
     pub fn client(&mut self) {
         if self.clients {
             let leaders = self.leaders();
@@ -30,7 +30,7 @@ impl World {
         self.schedule(pause, Event::Client);
     }
 
-    /// Everybody who may append.
+    /// The nodes that currently accept appends.
     pub fn leaders(&self) -> Vec<NodeId> {
         let leads = |id: &NodeId| self.quorum(*id).is_some_and(|quorum| quorum.append_epoch().is_some());
         self.nodes.keys().copied().filter(leads).collect()
@@ -82,7 +82,7 @@ impl World {
         }
     }
 
-    /// Nothing reaches the node, and nothing it says reaches anybody.
+    /// Partitions the node from all others, in both directions.
     pub fn cut_off(&mut self, id: NodeId) {
         let others: Vec<NodeId> = self.nodes.keys().copied().filter(|other| *other != id).collect();
         for other in others {
@@ -91,7 +91,7 @@ impl World {
         }
     }
 
-    /// Adds or removes a voter, at whoever leads.
+    /// Sends a random AddRaftVoter or RemoveRaftVoter request to a leader.
     pub fn administrator(&mut self) {
         let leaders = self.leaders();
         if let Some(leader) = self.chance.pick(&leaders).filter(|_| self.plan.dynamic) {
@@ -120,7 +120,7 @@ impl World {
         self.schedule(pause, Event::Administrator);
     }
 
-    /// From now on nothing fails any more.
+    /// Heals all partitions and stops injecting faults.
     pub fn make_peace(&mut self) {
         self.blocked.clear();
         self.plan = Plan {
@@ -134,7 +134,7 @@ impl World {
         };
     }
 
-    /// No more records.
+    /// Stops the client writes.
     pub fn quiet(&mut self) {
         self.clients = false;
     }

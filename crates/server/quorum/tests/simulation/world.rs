@@ -1,8 +1,8 @@
-//! A cluster in virtual time: nodes with their drivers, a network that loses, delays, repeats and parts, and a nemesis that
-//! cuts the power.
+//! A cluster in virtual time: nodes with their drivers, a network that drops, delays and duplicates messages, and a
+//! nemesis that injects partitions and power failures.
 //!
-//! Everything happens in the order of one queue. A node's outputs are carried out at once and in order, as its real driver
-//! does; only syncs and messages take time.
+//! All events run in the order of one queue. A node's outputs are executed immediately and in order, as in the real
+//! driver. Only fsyncs and messages take time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,16 +19,16 @@ use crate::simulation::disk::{Batch, Disk, described, undescribed};
 
 const LISTENER: &str = "CONTROLLER";
 const FIRST_PORT: u16 = 9_000;
-/// Whoever asks as an administrator; answers to it go nowhere.
+/// The sender id of admin requests. Responses to it are discarded.
 pub const ADMINISTRATOR: NodeId = -100;
 
-/// What a run is made of.
+/// The cluster size and fault mix of a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub voters: NodeId,
-    /// Nodes beyond the voters: observers, or with `dynamic` also voters to be.
+    /// The number of additional nodes: observers, which may become voters if `dynamic` is set.
     pub others: NodeId,
-    /// kraft.version 1, with voters that come and go.
+    /// Use kraft.version 1, and add and remove voters.
     pub dynamic: bool,
     pub loss_percent: u64,
     pub repeat_percent: u64,
@@ -90,7 +90,7 @@ pub struct Node {
     timer_at: Option<u64>,
 }
 
-/// A request that a node has not answered yet.
+/// A request that awaits its response.
 struct Waiting {
     node: NodeId,
     requester: NodeId,
@@ -217,7 +217,7 @@ impl World {
         self.schedule(downtime, Event::Restart(id));
     }
 
-    /// Ends a node's process for good. Its connections close, so its parked requests fail.
+    /// Kills a node without scheduling a restart. Its connections close, so its parked requests fail.
     pub fn kill(&mut self, id: NodeId) {
         self.nodes.get_mut(&id).expect("a node").quorum = None;
         self.killed.insert(id);
@@ -236,7 +236,7 @@ impl World {
         self.queue.insert((self.now + in_ms, self.scheduled), event);
     }
 
-    /// Lets everything happen that happens until then.
+    /// Runs all events up to the time `end`.
     pub fn run_until(&mut self, end: u64) {
         while let Some((&(at, number), _)) = self.queue.first_key_value() {
             if at > end {
@@ -322,7 +322,7 @@ impl World {
             summary: None,
         };
         if self.nodes.get(&to).is_none_or(|node| node.quorum.is_none()) {
-            // The connection is refused, or nothing is heard at all.
+            // The connection is refused, or the request is silently dropped.
             if self.killed.contains(&to) || self.chance.happens(50) {
                 self.schedule(1, back(Err(ErrorCode::BrokerNotAvailable)));
                 self.schedule(1, Event::Refused { node: from, peer: to });
@@ -367,7 +367,7 @@ impl World {
         self.carry_out(id, Some(&before.2), out);
     }
 
-    /// Carries out what a node wants done.
+    /// Executes a node's outputs.
     fn carry_out(&mut self, id: NodeId, voters_before: Option<&VoterSet>, out: Vec<Output>) {
         for output in out {
             if !self.unrelated.contains(&id) {
@@ -497,7 +497,7 @@ impl World {
         }
     }
 
-    /// The network takes a message: it may be lost, late, or arrive twice.
+    /// Sends a message, which the network may drop, delay or duplicate.
     fn transmit(&mut self, message: impl Fn() -> Event) {
         let copies = if self.chance.happens(self.plan.repeat_percent) { 2 } else { 1 };
         for _ in 0..copies {
@@ -524,7 +524,7 @@ impl World {
     }
 }
 
-/// What of an output goes into the digest beside its kind.
+/// The fields of an output that the digest includes besides its kind.
 fn digest_of(output: &Output) -> Vec<u8> {
     let number = match output {
         Output::Send { correlation, to, .. } => *correlation as i64 * 1_000 + i64::from(to.id),

@@ -1,8 +1,9 @@
-//! Voters that come, go and move (KIP-853), and the upgrade to kraft.version 1 that makes it possible.
+//! Adds, removes and updates voters (KIP-853), and handles the upgrade to kraft.version 1 that this requires.
 //!
-//! One change at a time, and none before the leader has committed a record of its own epoch and the change before: so any two
-//! voter sets that can be in force together differ by one voter. A change is in force when it is in the log, and done when it
-//! is committed. A leader that is removed leads on, uncounted, until the record that removes it is committed.
+//! The leader makes one change at a time, and only after it has committed a record of its epoch and the previous
+//! change. So two voter sets that are in effect at the same time differ by one voter. A change takes effect when it is
+//! appended and completes when it is committed. A removed leader keeps leading until its removal is committed, but does
+//! not count towards the majority.
 
 use std::time::Duration;
 
@@ -26,10 +27,10 @@ use crate::voters::{VersionRange, Voter, VoterSet};
 #[derive(Debug)]
 pub(crate) struct PendingChange {
     kind: ChangeKind,
-    /// Who waits for the answer; nobody once it is given.
+    /// The request that awaits a response; `None` once the response is sent.
     ticket: Option<Ticket>,
     pub(crate) deadline: Duration,
-    /// Where the Voters record stands, once it is written.
+    /// The offset of the Voters record, once it is appended.
     offset: Option<Offset>,
 }
 
@@ -49,7 +50,7 @@ impl ChangeKind {
     }
 }
 
-/// Why a change cannot be begun or completed.
+/// The error code and message of a rejected change.
 type Refusal = (ErrorCode, &'static str);
 
 const PENDING: Refusal = (ErrorCode::RequestTimedOut, "another voter change is in progress");
@@ -166,7 +167,7 @@ impl Quorum {
         self.begin_change(now, ticket, ChangeKind::Update { voter, endpoints, kraft_version, listener });
     }
 
-    /// What must be true of an update before the voter is asked whether it is reachable where it says.
+    /// Validates an update before the leader sends ApiVersions to the voter's new endpoint.
     fn check_update(&self, request: &UpdateVoterRequest) -> Result<Destination, ErrorCode> {
         if !self.is_this_cluster(&request.cluster_id) {
             return Err(ErrorCode::InconsistentClusterId);
@@ -193,7 +194,7 @@ impl Quorum {
         }
     }
 
-    /// No change is under way, and the leader has committed a record of its epoch. Returns its high watermark.
+    /// Checks that no change is pending and that a record of this epoch is committed. Returns the high watermark.
     fn check_no_change(&self) -> Result<Offset, Refusal> {
         let Role::Leader(leader) = &self.role else { return Err(TOO_YOUNG) };
         if leader.change.is_some() {
@@ -202,7 +203,7 @@ impl Quorum {
         leader.high_watermark.ok_or(TOO_YOUNG)
     }
 
-    /// Voters can change, and the change before is committed.
+    /// Also checks that the voter set is dynamic and that the previous change is committed.
     fn check_change(&self) -> Result<(), Refusal> {
         let high_watermark = self.check_no_change()?;
         if !self.membership.is_dynamic() {
@@ -221,7 +222,7 @@ impl Quorum {
         }
     }
 
-    /// The new voters are in force; the change that is under way is done when they are committed.
+    /// Appends the new voter set, which takes effect immediately. The pending change completes when it is committed.
     fn write_voters(&mut self, voters: VoterSet, out: &mut Vec<Output>) {
         assert!(self.membership.voters().overlaps(&voters), "only one voter can be changed at a time");
         let offset = self.log.end_offset();
@@ -233,7 +234,7 @@ impl Quorum {
         self.append_control(vec![ControlRecord::Voters(voters)], out);
     }
 
-    /// The replica that is to be added or updated said which versions it speaks, or could not be asked.
+    /// Handles the ApiVersions result of the replica that is being added or updated.
     pub(crate) fn on_api_versions(
         &mut self,
         now: Now,
@@ -291,7 +292,7 @@ impl Quorum {
         self.membership.voters().with(Voter { key, endpoints, kraft_version }).ok_or(DUPLICATE)
     }
 
-    /// With kraft.version 1 the voter's new description goes into the log; with 0 the leader remembers it for the upgrade.
+    /// With kraft.version 1, appends the updated voter to the log. With 0, keeps it in memory for the upgrade.
     fn apply_update(&mut self, now: Now, voter: Voter, out: &mut Vec<Output>) {
         let check_quorum_ms = self.options.check_quorum_ms();
         let in_use = self.membership.kraft_version();
@@ -320,11 +321,11 @@ impl Quorum {
         };
         leader.count_for_quorum(&key, now, check_quorum_ms);
         self.write_voters(voters, out);
-        // The voter fetches only after its answer, and its fetch may be what commits the change.
+        // The voter fetches only after it gets the response, and the commit may need that fetch.
         self.acknowledge_change(out);
     }
 
-    /// Gives the good answer while the change stays under way.
+    /// Sends a successful response while the change is still pending.
     fn acknowledge_change(&mut self, out: &mut Vec<Output>) {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(change) = &mut leader.change else { return };
@@ -370,7 +371,7 @@ impl Quorum {
         }
     }
 
-    /// The change that is under way has taken too long. Its record, if written, may still be committed.
+    /// Fails the pending change if it has timed out. Its record, if appended, may still be committed.
     pub(crate) fn expire_change(&mut self, now: Now, out: &mut Vec<Output>) {
         let Role::Leader(leader) = &self.role else { return };
         if leader.change.as_ref().is_some_and(|change| change.deadline <= now.monotonic) {
@@ -378,7 +379,7 @@ impl Quorum {
         }
     }
 
-    /// The high watermark moved: a change may be done, and the leader may be a voter no longer.
+    /// After the high watermark advances, completes a committed change and resigns if the leader was removed.
     pub(crate) fn change_may_be_committed(&mut self, high_watermark: Offset, out: &mut Vec<Output>) {
         let Role::Leader(leader) = &self.role else { return };
         let offset = leader.change.as_ref().and_then(|change| change.offset);
@@ -392,7 +393,7 @@ impl Quorum {
         }
     }
 
-    /// Raises kraft.version from 0 to 1: from then on the voters, as they described themselves, stand in the log.
+    /// Upgrades kraft.version from 0 to 1 and writes the voter set, as reported by UpdateRaftVoter, to the log.
     pub(crate) fn upgrade_kraft_version(
         &mut self,
         level: i16,

@@ -1,4 +1,4 @@
-//! What a leader tells administrators about its quorum.
+//! Builds the leader's DescribeQuorum response.
 
 use machine::Now;
 use types::ErrorCode;
@@ -9,7 +9,7 @@ use crate::quorum::Quorum;
 use crate::role::Role;
 
 impl Quorum {
-    /// The state of the quorum; the leader's own log end and times are those of now.
+    /// Describes the quorum. The leader's own entry has its current log end offset and the current time.
     pub(crate) fn describe(&mut self, now: Now) -> DescribeQuorumResponse {
         let Role::Leader(leader) = &mut self.role else {
             return DescribeQuorumResponse::error(ErrorCode::NotLeaderOrFollower);

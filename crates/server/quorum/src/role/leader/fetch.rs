@@ -1,7 +1,7 @@
-//! Serving followers: records, the place where logs diverge, or a snapshot; and what a fetch says about who asks.
+//! Handles Fetch and FetchSnapshot on the leader, and tracks the progress of the fetching replicas.
 //!
-//! An answer with nothing in it is held until the log grows, the high watermark moves or the follower's patience ends. A
-//! follower that knows a lower high watermark than the leader is answered at once (KIP-1166).
+//! A fetch with nothing to return is parked until the log grows, the high watermark advances or `max_wait_ms` expires.
+//! A follower with a lower high watermark than the leader gets an immediate response (KIP-1166).
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::options::MAX_WAITING_FETCHES;
 use crate::quorum::Quorum;
 use crate::role::Role;
 
-/// A fetch that is held.
+/// A parked fetch.
 #[derive(Debug)]
 pub(crate) struct WaitingFetch {
     ticket: Ticket,
@@ -67,7 +67,7 @@ impl Quorum {
         }
     }
 
-    /// The top-level error of a fetch that nobody could serve.
+    /// Returns the top-level error of an invalid fetch.
     fn fetch_flaw(&self, request: &FetchRequest) -> Option<ErrorCode> {
         if !self.is_this_cluster(&request.cluster_id) {
             return Some(ErrorCode::InconsistentClusterId);
@@ -76,7 +76,7 @@ impl Quorum {
         if negative || request.last_fetched_epoch > request.epoch { Some(ErrorCode::InvalidRequest) } else { None }
     }
 
-    /// The fetch offset is the acknowledgement: what is below is durable where the fetch came from.
+    /// Records the fetch offset as an acknowledgement: all earlier records are durable on that replica.
     fn count_fetch(&mut self, now: Now, request: &FetchRequest, out: &mut Vec<Output>) {
         let check_quorum_ms = self.options.check_quorum_ms();
         let leader_end = self.log.end_offset();
@@ -89,7 +89,7 @@ impl Quorum {
         self.update_high_watermark(out);
     }
 
-    /// What can be said to a fetch now.
+    /// Builds the response to a fetch from the current state.
     fn fetch_answer(&self, listener: &str, request: &FetchRequest) -> FetchResponse {
         let log_start_offset = self.log.start_offset();
         let mut answer = FetchResponse::empty(ErrorCode::None, self.leader_hint(listener), log_start_offset);
@@ -113,7 +113,7 @@ impl Quorum {
         }
     }
 
-    /// Answers the fetches that were held and for which there is something now.
+    /// Completes the parked fetches for which `is_due` returns true.
     pub(crate) fn answer_waiting(&mut self, is_due: impl Fn(&WaitingFetch) -> bool, out: &mut Vec<Output>) {
         let Role::Leader(leader) = &mut self.role else { return };
         if !leader.waiting.iter().any(&is_due) {
@@ -133,7 +133,7 @@ impl Quorum {
         out.push(Output::Respond { ticket: fetch.ticket, response: Ok(Response::Fetch(answer)) });
     }
 
-    /// A piece of a snapshot. It counts for the quorum: a follower that downloads is alive.
+    /// Handles FetchSnapshot. The request counts for check-quorum, because it shows that the follower is alive.
     pub(crate) fn on_fetch_snapshot(
         &mut self,
         now: Now,

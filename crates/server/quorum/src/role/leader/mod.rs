@@ -1,9 +1,9 @@
-//! Leader: writes the first record of its epoch, serves fetches, and knows from them what a majority has.
+//! Leader: writes the first record of its epoch, serves fetches and derives the high watermark from them.
 //!
-//! The high watermark is the largest offset that a majority of the voters has durably, and is told only when it lies above
-//! the epoch's first record: until then an older record of a majority may still be replaced. The leader counts itself as far
-//! as its log is durable, and not at all once it is removed from the voters. It resigns when a majority of the voters has not
-//! fetched for one and a half fetch timeouts, since then another may lead.
+//! The high watermark is the largest offset that is durable on a majority of the voters. It is reported only once it is
+//! above the epoch's first record, because until then an older record may be overwritten even if a majority has it. The
+//! leader counts the durable part of its own log, unless it was removed from the voter set. It resigns if a majority
+//! has not fetched for 1.5 fetch timeouts (check-quorum), since another leader may have been elected.
 
 mod changes;
 mod describe;
@@ -30,19 +30,19 @@ use crate::replica::ReplicaKey;
 use crate::role::Role;
 use crate::voters::VoterSet;
 
-/// What a leader keeps.
+/// The state of a leader.
 #[derive(Debug)]
 pub(crate) struct Leader {
     local: ReplicaKey,
     epoch: LeaderEpoch,
     epoch_start_offset: Offset,
     high_watermark: Option<Offset>,
-    /// How far the own log is durable.
+    /// The offset up to which the local log is durable.
     durable_offset: Offset,
-    /// The voters; of the leader itself only the key counts.
+    /// The progress of the voters. In the leader's own entry only the key is used.
     voters: BTreeMap<NodeId, Progress>,
     pub(crate) observers: BTreeMap<ReplicaKey, Progress>,
-    /// Voters that fetched since the quorum was last seen complete.
+    /// The voters that have fetched since the check-quorum timer was last reset.
     fetched: BTreeSet<NodeId>,
     check_quorum_deadline: Duration,
     begin_deadline: Duration,
@@ -82,7 +82,7 @@ impl Leader {
         }
     }
 
-    /// The moments at which a timer ends. A sole voter without observers has none.
+    /// The timer deadlines. A sole voter without observers has none.
     pub(crate) fn timers(&self) -> Vec<Duration> {
         let mut timers: Vec<Duration> = self.waiting.iter().map(|fetch| fetch.deadline).collect();
         timers.extend(self.change.as_ref().map(|change| change.deadline));
@@ -103,7 +103,7 @@ impl Leader {
         self.voters.get(&self.local.id).is_some_and(|progress| progress.key.means(&self.local))
     }
 
-    /// The other voters by descending end of their logs: whom to elect next.
+    /// The preferred successors: the other voters by descending log end offset.
     fn successors(&self) -> Vec<ReplicaKey> {
         let mut others: Vec<&Progress> =
             self.voters.values().filter(|progress| progress.key.id != self.local.id).collect();
@@ -111,7 +111,7 @@ impl Leader {
         others.iter().map(|progress| progress.key).collect()
     }
 
-    /// What a majority of the voters has durably; `None` while a majority has not been heard of.
+    /// The largest offset that is durable on a majority; `None` until a majority has reported an offset.
     fn majority_offset(&self) -> Option<Offset> {
         let mut ends: Vec<Option<Offset>> = self
             .voters
@@ -126,7 +126,7 @@ impl Leader {
         ends.get(ends.len() / 2).copied().flatten()
     }
 
-    /// A fetch or a piece of a snapshot was asked for by `replica`: is the quorum complete again?
+    /// Records a Fetch or FetchSnapshot of `replica`, and resets the check-quorum timer once a majority has fetched.
     fn count_for_quorum(&mut self, replica: &ReplicaKey, now: Now, check_quorum_ms: i64) {
         let is_other = replica.id != self.local.id;
         if is_other && self.voters.get(&replica.id).is_some_and(|progress| progress.key.means(replica)) {
@@ -140,7 +140,7 @@ impl Leader {
         }
     }
 
-    /// The voters changed: whoever is one now is counted, whoever was one is observed.
+    /// Applies a new voter set: added voters keep their progress, and removed voters become observers.
     fn adopt(&mut self, voters: &VoterSet) {
         let mut before = std::mem::take(&mut self.voters);
         for voter in voters.iter() {
@@ -157,7 +157,7 @@ impl Leader {
         self.fetched.retain(|id| voters.contains_key(id));
     }
 
-    /// The progress of whoever fetches, voter or not. The number of observers is limited.
+    /// Returns the progress entry of a voter or observer. At `MAX_OBSERVERS`, a new observer evicts an old one.
     fn progress_of(&mut self, replica: &ReplicaKey, now: Now) -> &mut Progress {
         let is_voter = self.voters.get(&replica.id).is_some_and(|progress| progress.key.means(replica));
         if !is_voter && !self.observers.contains_key(replica) && self.observers.len() >= MAX_OBSERVERS {
@@ -198,7 +198,7 @@ impl Quorum {
         self.introduce(now, out);
     }
 
-    /// Tells voters that have not fetched lately who leads.
+    /// Sends BeginQuorumEpoch to the voters that have not fetched recently.
     fn introduce(&mut self, now: Now, out: &mut Vec<Output>) {
         let period_ms = self.options.begin_quorum_ms();
         let Role::Leader(leader) = &mut self.role else { return };
@@ -240,7 +240,7 @@ impl Quorum {
         }
     }
 
-    /// Why a request that only the leader of `epoch` can serve is refused.
+    /// The error, if any, for a request that only the leader of `epoch` can serve.
     pub(crate) fn leader_refusal(&self, epoch: LeaderEpoch) -> Option<ErrorCode> {
         if epoch < self.election.epoch {
             Some(ErrorCode::FencedLeaderEpoch)
@@ -286,7 +286,7 @@ impl Quorum {
         self.answer_waiting(|fetch| fetch.request.fetch_offset < end_offset, out);
     }
 
-    /// The own log counts as far as it is durable.
+    /// Updates the leader's durable offset and the high watermark.
     pub(crate) fn leader_log_is_durable(&mut self, out: &mut Vec<Output>) {
         if let Role::Leader(leader) = &mut self.role {
             leader.durable_offset = self.log.synced_end_offset();
@@ -294,7 +294,7 @@ impl Quorum {
         }
     }
 
-    /// Tells what a majority has, once that includes the first record of the epoch.
+    /// Advances the high watermark to the majority's offset, once that is above the first record of the epoch.
     fn update_high_watermark(&mut self, out: &mut Vec<Output>) {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(offset) = leader.majority_offset() else { return };
@@ -319,7 +319,7 @@ impl Quorum {
         }
     }
 
-    /// The role is another already: whoever waits for an answer of the leader gets one.
+    /// After the role has changed, fails the parked fetches and the pending voter change.
     pub(crate) fn leave_leadership(&mut self, leader: Leader, out: &mut Vec<Output>) {
         out.push(Output::LostLeadership { epoch: leader.epoch });
         for fetch in leader.waiting {

@@ -1,4 +1,4 @@
-//! How far a replica is, as its fetches tell the leader.
+//! The replication progress that the leader derives from a replica's fetches.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use crate::replica::ReplicaKey;
 #[derive(Clone, Debug)]
 pub(crate) struct Progress {
     pub(crate) key: ReplicaKey,
-    /// The end of its durable log: the offset of its last fetch. It may go back when the replica lost what it had not synced.
+    /// The offset of its last fetch. It may decrease if the replica lost records that it had not fsynced.
     pub(crate) end_offset: Option<Offset>,
     pub(crate) last_fetch: Option<Duration>,
-    /// When it last had everything the leader had at that time.
+    /// When it was last caught up with the leader's log end offset.
     last_caught_up: Option<Duration>,
     leader_end_at_last_fetch: Offset,
 }
@@ -29,7 +29,7 @@ impl Progress {
         if fetch_offset >= leader_end {
             self.last_caught_up = Some(now.monotonic);
         } else if self.leader_end_at_last_fetch > 0 && fetch_offset >= self.leader_end_at_last_fetch {
-            // It has what there was at its last fetch: it was caught up then.
+            // The replica has reached the leader's end offset as of its previous fetch, so it was caught up then.
             self.last_caught_up = self.last_caught_up.max(self.last_fetch);
         }
         self.leader_end_at_last_fetch = leader_end;
@@ -43,7 +43,7 @@ impl Progress {
         self.last_fetch.is_some_and(|moment| now.monotonic.saturating_sub(moment) < span)
     }
 
-    /// Has it ever had everything the leader had?
+    /// Has the replica ever caught up with the leader?
     pub(crate) fn was_caught_up(&self) -> bool {
         self.last_caught_up.is_some()
     }
