@@ -5,6 +5,11 @@
 //!
 //! Nothing reaches a member between a response and its next heartbeat. So in groups whose coordinator sets the interval,
 //! a member gets a short one for a while after a change: changes seldom come alone, and most take several steps.
+//!
+//! librdkafka sends a heartbeat one interval after the previous one, and closes the connection if the response takes
+//! longer than that interval. So in the consumer protocol, the coordinator leaves 1 s of each interval for the
+//! response, and in that second no heartbeat is held. A step of a rebalance therefore reaches a member within 1 s, or
+//! within 5 s if a commit has released its heartbeat.
 
 use std::time::Duration;
 

@@ -16,6 +16,11 @@
 //!
 //! Durable is one record a transactional id, its newest. `Soft` is what need not survive: deadlines, who waits for a transaction to
 //! be finished, and the epoch that a producer had before its present one.
+//!
+//! A timeout or a successor fences a producer by bumping its epoch. In version 2, a producer that then aborts its
+//! already aborted transaction learns the new epoch and continues. After a restart, the coordinator resends the markers
+//! of prepared transactions. Open transactions continue with their remaining time, but at least 3 s, in which the
+//! producer finds the new coordinator.
 
 mod add_partitions;
 mod command;

@@ -1,5 +1,10 @@
 //! The periodic checkpoints of one log directory. Each log gets one in every interval. With many busy logs they are
 //! spread over the interval, because a burst of fsyncs delays appends.
+//!
+//! The interval is `log.flush.offset.checkpoint.interval.ms`, and a directory uses up to four threads. A changed log
+//! takes one fsync, plus one each for new epochs and aborted transactions. Its indexes and a producer snapshot take
+//! five more: after a roll, after 16 MiB, or in every eighth checkpoint after 256 KiB. The recovery points then go to
+//! one file. Checkpoints are spread if more than 16 logs are busy.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

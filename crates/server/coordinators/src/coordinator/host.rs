@@ -1,4 +1,12 @@
 //! One coordinator: the ledger of one partition of an internal topic, its log, and those who wait for answers.
+//!
+//! Decide, append and apply run under one mutex, before the handler's first wait. A response without records waits for
+//! the same offset as the one before it, so no member learns of an uncommitted assignment. Heartbeats and offset
+//! fetches skip that wait if nothing that they read is uncommitted (`uncommitted.rs`). At most 20,000 responses wait,
+//! for up to `offsets.commit.timeout.ms`.
+//!
+//! If an append fails, waiting requests get the error and the ledger stays unchanged. The soft state is rebuilt after a
+//! backoff. Offset commits and transaction markers change no soft state, so only their own request fails.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, DefaultHasher};

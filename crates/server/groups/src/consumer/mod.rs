@@ -10,6 +10,10 @@
 //!
 //! No partition belongs to two members: one is given out only when nobody holds it, and a member holds it until it has said
 //! that it does not, or is gone.
+//!
+//! A partition is free when no member has it assigned or pending revocation. That count does not depend on record
+//! order, so a compacted log gives the same group. An upgrade or downgrade between the protocols rewrites the group in
+//! one batch, and the generation continues as the epoch.
 
 mod assignors;
 mod classic_members;

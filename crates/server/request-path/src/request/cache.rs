@@ -7,6 +7,8 @@
 //! applies to the next request. A connection keeps its principal, so only a login that sets its groups empties the cache too.
 //!
 //! Only permissions are cached. A denial always reaches the authorizer, which writes the audit log.
+//!
+//! The cache has at most 1,024 topics. It keeps no permissions while the audit log records allowed operations.
 
 use std::sync::{Arc, Weak};
 

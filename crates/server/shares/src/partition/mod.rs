@@ -11,6 +11,23 @@
 //! Locks are only in memory. Every other change goes into the next numbered [`StateWrite`], and is never rolled back:
 //! the driver retries the write, or discards the share partition. A released record is delivered again, and a dead
 //! letter is due, only when its write is complete.
+//!
+//! In-flight records are kept as ranges of equal state. The driver follows these rules:
+//!
+//! - Fetch. The request reads batch headers without the lock, and then acquires what is still available. It archives
+//!   control batches, aborted batches and gaps.
+//! - Writes. One write to the share coordinator is in flight, and the next has all changes since. Acknowledgement
+//!   responses, redeliveries and dead letters wait for their write. A fenced write drops the share partition. Where
+//!   `acks=all` needs an fsync, the write first waits for the fsync of its records.
+//! - Lease. A successful write lets a replicated partition's leader serve the fetches that arrive within 50 ms of its
+//!   start. Without a recent write, a delivery waits for an empty one. A new leader waits 50 ms after it fences the old
+//!   one, so a deposed leader does not return accepted records.
+//! - Start offset. The result of `share.auto.offset.reset` is stored before any delivery. Each new session has the
+//!   stored state read again, which reveals an offset reset.
+//! - Back-offs are only in memory too. A new leader continues with the last stored delivery count, and starts each
+//!   back-off again.
+//! - Dead letters. A record is stored as Archiving, its letter is produced with `acks=all`, and then it is archived. A
+//!   new leader resumes from the stored state, so a letter can be written twice.
 
 mod acknowledge;
 mod acquire;

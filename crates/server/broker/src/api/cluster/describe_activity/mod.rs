@@ -3,6 +3,25 @@
 //!
 //! Authorization: Describe on the cluster for status, history, clients and their metrics, denials, events and open
 //! transactions. Topics and groups without Describe are omitted, and so are the committed offsets of such topics.
+//!
+//! | Section | Kept | Needs DESCRIBE on |
+//! |---|---|---|
+//! | Status, open transactions | | The cluster |
+//! | History | 24 hours | The cluster |
+//! | Graphs of topics and source connectors | 24 hours, in 16 MiB | Each topic, and the group `connect-NAME` |
+//! | Lag of groups | 24 hours, in 16 MiB | Each group and topic |
+//! | Rates of clients in their topics | One hour | The cluster, and each topic |
+//! | Clients | | The cluster, or else only the caller's own |
+//! | Users of topics (`traffic/usage/`) | 30 days, in a file | Each topic; the cluster for other principals |
+//! | Changes (`broker/api/changes/`, `broker/lifecycle/history.rs`) | In `__vltava_history` | Each resource; the cluster for other principals |
+//! | Denials | 200 different ones, 10 per request | The cluster |
+//! | Elections and ISR changes | 200 events | The cluster |
+//! | Topics with size and rates | The last 10 to 20 seconds | Each topic |
+//! | Groups with offsets | | Each group and topic |
+//! | Rebalances | 1,000, and 20 per group | Each group |
+//!
+//! A response has at most 10,000 topics, groups or clients, and 100,000 committed offsets. A controller without the
+//! broker role does not serve it, so the denials of forwarded requests appear only in its log.
 
 mod alerts;
 mod client_list;

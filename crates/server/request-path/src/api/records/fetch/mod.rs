@@ -7,6 +7,11 @@
 //! before the fetch offset is sent whole. Records go from the file to the socket, and only small slices are copied.
 //! Version notes: 7+ sessions (KIP-227); 9+ leader epochs are checked; 12+ divergence is reported; 13+ topics by id.
 //! Authorization: Read on each topic; ClusterAction on the cluster for followers.
+//!
+//! The partitions of a fetch share the memory for their copies from the tail caches, up to half of one thread's share
+//! of the work memory. So a fetch allocates for a single partition only if it copies up to 16 KiB from the file, or if
+//! it sends a follower the gap limits of a compacted or mirrored topic. The batch headers of a fetch that waits for
+//! `fetch.min.bytes` are not checked again until it responds.
 
 mod consumer;
 mod follower;

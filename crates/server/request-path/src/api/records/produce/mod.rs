@@ -14,6 +14,21 @@
 //!
 //! Version notes: zstd needs 7; 8+ errors for single records; 10+ the current leader; 13 topics by id.
 //! Authorization: Write on each topic, and on the transactional id. Clients may not write to internal topics.
+//!
+//! Each step returns a type that says what is now true: `AuthorizedTopics`, `Verified`, `Queued`, `Appended` and
+//! `Acknowledged`. A partition that fails keeps its error in `Results`, and the later steps skip it.
+//!
+//! Only small batches are copied in user space. The offset and epoch go into a copy of the header, where the CRC does
+//! not cover them. The broker rebuilds a batch only for another `compression.type`, for offsets out of order, or if
+//! some client could not decompress it.
+//!
+//! A Produce request's bytes count towards its quota when it starts. If it exceeds the quota, or the last response was
+//! throttled, the requests behind it wait.
+//!
+//! Requests that arrive together are written together, with one system call per partition. Each queues its batches and
+//! yields once, without a waker (`Session::settled`). The connection then writes the queues and polls the requests
+//! again. Any other request flushes the queued appends first, so a client reads its own writes. A queue also flushes at
+//! 128 KiB, while the data is still in the CPU cache.
 
 mod acknowledge;
 mod authorize;

@@ -1,4 +1,6 @@
 //! `RequestOrder`: keeps a connection's later requests from overtaking one that waits before it has queued its batches.
+//!
+//! Such a request waits for a transaction coordinator, or during a controlled shutdown. It then writes its own batches.
 
 use crate::request::{Context, Postponed, Session};
 

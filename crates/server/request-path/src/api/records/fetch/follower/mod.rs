@@ -4,6 +4,10 @@
 //! No client quota applies. The leader throttle delays the records of throttled replicas for followers outside the ISR.
 //! For a diskless partition, a follower that offers to download gets references to WAL objects instead of records.
 //! Authorization: ClusterAction on the cluster, checked by `fetch/mod.rs`.
+//!
+//! A fetch acknowledges all its offsets before it reads. An append marks its partition in each follower's session and
+//! wakes the parked fetch, which reads only the marked partitions. A moved high watermark goes out with the next
+//! response, or after 2 ms if consumers may read from followers.
 
 mod acknowledge;
 mod read;
