@@ -61,9 +61,9 @@ pub struct Key {
     pub kind: KeyType,
     /// One or two sentences for users.
     pub doc: String,
-    /// Whether a configuration must have it.
+    /// Whether a configuration must set the key.
     pub required: bool,
-    /// The value of a configuration that does not have it.
+    /// The default, which applies if a configuration does not set the key.
     pub default: Option<String>,
     /// The allowed values, ignoring case. Without any, all values of the type are allowed.
     pub choices: Vec<String>,
@@ -266,7 +266,7 @@ impl Config {
         self.get(key)?.parse().ok()
     }
 
-    /// A number of things, which is 0 if the value is missing or negative.
+    /// A count, which is 0 if the value is missing or negative.
     pub fn count(&self, key: &str) -> usize {
         self.integer(key).and_then(|number| number.try_into().ok()).unwrap_or(0)
     }
@@ -276,7 +276,7 @@ impl Config {
         Duration::from_millis(self.count(key) as u64)
     }
 
-    /// The items of a list with commas.
+    /// The items of a comma-separated list.
     pub fn list(&self, key: &str) -> Vec<&str> {
         split(self.text(key)).collect()
     }
@@ -286,7 +286,7 @@ impl Config {
         split(self.text(key)).map(|item| Pattern::new(item).map_err(|why| ConfigError::new(key, why))).collect()
     }
 
-    /// The keys that begin with `prefix`, without it.
+    /// The properties whose keys begin with `prefix`, with the prefix removed.
     pub fn with_prefix(&self, prefix: &str) -> Properties {
         self.0.iter().filter_map(|(key, value)| Some((key.strip_prefix(prefix)?.to_owned(), value.clone()))).collect()
     }

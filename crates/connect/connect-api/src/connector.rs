@@ -35,7 +35,7 @@ pub struct Description {
 }
 
 impl Description {
-    /// A description.
+    /// Creates a description.
     pub fn new(class: &str, aliases: &[&str], keys: Vec<Key>) -> Description {
         let aliases = aliases.iter().map(ToString::to_string).collect();
         Description { class: class.to_owned(), aliases, keys, other_keys: Vec::new() }
@@ -70,20 +70,20 @@ pub trait FileAccess: Send + Sync {
     }
 }
 
-/// A connector's configuration and surroundings.
+/// A connector's name, configuration and file access.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct ConnectorContext {
     /// The connector's name.
     pub name: String,
-    /// Its configuration, checked against its keys, with secrets resolved. A task's includes the task's own keys.
+    /// Its configuration, checked against its keys, with secrets resolved. For a task, it includes the task's own keys.
     pub config: Config,
     /// The files that it may use.
     pub files: Arc<dyn FileAccess>,
 }
 
 impl ConnectorContext {
-    /// A context.
+    /// Creates a context.
     pub fn new(name: impl Into<String>, config: Config, files: Arc<dyn FileAccess>) -> ConnectorContext {
         ConnectorContext { name: name.into(), config, files }
     }
@@ -106,7 +106,7 @@ pub struct TaskContext {
 }
 
 impl TaskContext {
-    /// The context of a task that is no trial.
+    /// Creates the context of a normal task, which is not a trial run.
     pub fn new(connector: ConnectorContext, task: u32, host: Arc<dyn TaskHost>) -> TaskContext {
         TaskContext { connector, task, is_trial: false, is_transactional: false, host }
     }
@@ -162,9 +162,9 @@ pub trait TaskHost: Send + Sync {
 
 /// A running task.
 pub enum Task {
-    /// A source's.
+    /// A source task.
     Source(Box<dyn SourceTask>),
-    /// A sink's.
+    /// A sink task.
     Sink(Box<dyn SinkTask>),
 }
 
@@ -188,8 +188,8 @@ pub trait Connector: Send + Sync {
         Vec::new()
     }
 
-    /// Finds what would make a task fail now, but may be put right later, such as a missing directory. The worker accepts
-    /// the configuration, and reports these as warnings.
+    /// Finds problems that would make a task fail now but can be fixed later, such as a missing directory. The worker
+    /// accepts the configuration, and reports these as warnings.
     async fn advice(&self, _context: &ConnectorContext) -> Vec<ConfigError> {
         Vec::new()
     }
@@ -232,13 +232,13 @@ pub trait Connector: Send + Sync {
         Ok(())
     }
 
-    /// Something in the other system that only one connector may use, such as a replication slot: the key that names
+    /// A resource in the other system that only one connector may use, such as a replication slot: the key that names
     /// it, and a description that identifies it. The worker rejects a second connector with the same description.
     fn exclusive_resource(&self, _config: &Config) -> Option<(&'static str, String)> {
         None
     }
 
-    /// What stays behind in the other system when the connector is deleted, and how to remove it.
+    /// Describes the resources that remain in the other system after the connector is deleted, and how to remove them.
     fn leaves_behind(&self, _config: &Config) -> Option<String> {
         None
     }

@@ -3,12 +3,12 @@
 use std::fmt::Display;
 use std::sync::Arc;
 
-/// Gets the cause of each failure in one series of retries. It is dropped when the series ends.
+/// Receives the cause of each failure in one series of retries. It is dropped when the series ends.
 pub type RetryListener = Box<dyn FnMut(&str) + Send + Sync>;
 
 /// The worker's side of [`Warnings`](crate::Warnings). Plug-ins do not implement it.
 pub trait Observer: Send + Sync {
-    /// A series of failures of an operation begins.
+    /// Reports the start of a series of failures of an operation.
     fn retrying(self: Arc<Self>, operation: &'static str, is_background: bool) -> RetryListener;
 
     /// See [`Warnings::copy_differs`](crate::Warnings::copy_differs).

@@ -16,14 +16,15 @@ pub type SinkOffsets = BTreeMap<TopicPartition, CommittedOffset>;
 pub struct SinkRecord {
     /// The record after converters and transforms.
     pub record: Record,
-    /// The record as Kafka has it. Offsets are committed for its partition.
+    /// The original record from Kafka. Offsets are committed for its partition.
     pub origin: ConsumerRecord,
 }
 
 /// A task that writes to another system. The worker calls one method at a time.
 #[async_trait]
 pub trait SinkTask: Send {
-    /// The task gets these partitions, each with its committed offset if it has one. This precedes their records.
+    /// Assigns partitions to the task, each with its committed offset if it has one. The worker calls this before it
+    /// passes their records.
     async fn open(&mut self, _partitions: &[(TopicPartition, Option<CommittedOffset>)]) -> Result<()> {
         Ok(())
     }
@@ -38,7 +39,7 @@ pub trait SinkTask: Send {
         Ok(consumed)
     }
 
-    /// The task loses these partitions and drops what it has buffered of them. The worker calls `flush` first, unless the
+    /// Revokes partitions. The task must drop their buffered records. The worker calls `flush` first, unless the
     /// group has fenced the task.
     async fn close(&mut self, _partitions: &[TopicPartition]) -> Result<()> {
         Ok(())
@@ -51,7 +52,7 @@ pub trait SinkTask: Send {
     }
 
     /// Whether the task gets the tombstones that [end a new read](crate::read) of a captured table. The worker skips them
-    /// for other tasks, because their key is no row's.
+    /// for other tasks, because their key does not identify a row.
     fn takes_read_ends(&self) -> bool {
         false
     }
@@ -61,6 +62,6 @@ pub trait SinkTask: Send {
         None
     }
 
-    /// Releases what dropping the task cannot. The worker does not call this after a timeout or a panic.
+    /// Releases resources that `Drop` cannot release. The worker does not call this after a timeout or a panic.
     async fn stop(&mut self) {}
 }

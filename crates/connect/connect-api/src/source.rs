@@ -54,6 +54,6 @@ pub trait SourceTask: Send {
         Ok(())
     }
 
-    /// Releases what dropping the task cannot. The worker does not call this after a timeout or a panic.
+    /// Releases resources that `Drop` cannot release. The worker does not call this after a timeout or a panic.
     async fn stop(&mut self) {}
 }

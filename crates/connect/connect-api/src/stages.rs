@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use crate::{Data, Record, Result};
 
-/// A header as Kafka has it.
+/// A header as it is stored in Kafka.
 pub type RawHeader = vltava_client::Header;
 
 /// The part of a record that a converter handles.
@@ -22,18 +22,18 @@ pub enum Role {
 /// The outcome of a conversion.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step<T> {
-    /// It is done.
+    /// The conversion is complete.
     Done(T),
     /// The converter lacks something, such as a schema. The worker calls [`Converter::fetch`] and tries again.
     Fetch,
 }
 
-/// The bytes that a converter has made.
+/// The output of a converter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encoded<'a> {
     /// Kafka's null.
     Null,
-    /// Bytes that the data had already.
+    /// Bytes that are taken from the data without encoding.
     Borrowed(&'a [u8]),
     /// The bytes in the output buffer.
     Written,
@@ -54,18 +54,18 @@ pub trait Converter: Send {
     /// Decodes a key, a value or a header's value of a record with these `headers`.
     fn decode(&mut self, topic: &str, bytes: Option<&Bytes>, headers: &[RawHeader]) -> Result<Step<Data>>;
 
-    /// Gets what the last conversion lacked.
+    /// Fetches the data that the last conversion needed, such as a schema.
     async fn fetch(&mut self) -> Result<()> {
         Ok(())
     }
 }
 
-/// What becomes of a record after a transform.
+/// Whether a transform keeps or drops a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It goes on.
+    /// The record continues to the next stage.
     Keep,
-    /// It is filtered out.
+    /// The record is filtered out.
     Drop,
 }
 

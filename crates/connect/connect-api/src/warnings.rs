@@ -87,17 +87,17 @@ impl Warnings {
         }
     }
 
-    /// Logs and counts a repair that the task has made in place of a user.
+    /// Logs and counts a repair that the task has made automatically.
     pub fn repaired(&self, what: impl Display) {
         self.observer().inspect(|observer| observer.repaired(&what.to_string()));
     }
 
-    /// For a retry loop that holds up the task's records. `operation` follows "cannot", as in "send a request".
+    /// Tracks a retry loop that blocks the task's records. `operation` follows "cannot", as in "send a request".
     pub fn retrying(&self, operation: &'static str) -> Retrying {
         Retrying { observer: self.observer(), operation, is_background: false, listener: None }
     }
 
-    /// Like [`retrying`](Warnings::retrying), for a side job whose failure does not stop the task.
+    /// Like [`retrying`](Warnings::retrying), for background work whose failure does not stop the task.
     pub fn retrying_in_background(&self, operation: &'static str) -> Retrying {
         Retrying { is_background: true, ..self.retrying(operation) }
     }

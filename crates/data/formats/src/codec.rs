@@ -21,6 +21,84 @@ use crate::{DataError, Error, json, protobuf};
 ///
 /// The methods append to `out`, and leave it unchanged after an error. The crate's documentation shows how each type
 /// appears in JSON and in serde.
+///
+/// # Avro
+///
+/// ```
+/// use vltava_formats::Codec;
+/// use vltava_formats::schema::{Schema, SchemaType};
+///
+/// #[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+/// struct Order {
+///     id: i64,
+///     item: String,
+/// }
+///
+/// let text = r#"{"type": "record", "name": "Order", "fields": [
+///     {"name": "id", "type": "long"}, {"name": "item", "type": "string"}]}"#;
+/// let codec = Codec::new(&Schema::parse(SchemaType::Avro, text, &[])?, None)?;
+///
+/// let order = Order { id: 7, item: "tea".to_owned() };
+/// let mut payload = Vec::new();
+/// codec.encode(&order, &mut payload)?;
+/// assert_eq!(payload, b"\x0e\x06tea");
+/// assert_eq!(codec.decode::<Order>(&payload)?, order);
+/// # Ok::<(), vltava_formats::Error>(())
+/// ```
+///
+/// # Protobuf
+///
+/// The codec compiles the schema at run time, so it needs no generated code.
+///
+/// ```
+/// use vltava_formats::Codec;
+/// use vltava_formats::schema::{Schema, SchemaType};
+///
+/// #[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+/// struct Order {
+///     id: i64,
+///     item: String,
+/// }
+///
+/// let text = "syntax = 'proto3'; message Order { int64 id = 1; string item = 2; }";
+/// let codec = Codec::new(&Schema::parse(SchemaType::Protobuf, text, &[])?, None)?;
+///
+/// let order = Order { id: 7, item: "tea".to_owned() };
+/// let mut payload = Vec::new();
+/// codec.encode(&order, &mut payload)?;
+/// assert_eq!(payload, b"\x08\x07\x12\x03tea");
+/// assert_eq!(codec.decode::<Order>(&payload)?, order);
+/// # Ok::<(), vltava_formats::Error>(())
+/// ```
+///
+/// # JSON Schema
+///
+/// The codec validates each value that it encodes.
+///
+/// ```
+/// use vltava_formats::Codec;
+/// use vltava_formats::schema::{Schema, SchemaType};
+///
+/// #[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+/// struct Order {
+///     id: i64,
+///     item: String,
+/// }
+///
+/// let text = r#"{"type": "object", "properties": {
+///     "id": {"type": "integer", "minimum": 1}, "item": {"type": "string"}}}"#;
+/// let codec = Codec::new(&Schema::parse(SchemaType::Json, text, &[])?, None)?;
+///
+/// let order = Order { id: 7, item: "tea".to_owned() };
+/// let mut payload = Vec::new();
+/// codec.encode(&order, &mut payload)?;
+/// assert_eq!(payload, br#"{"id":7,"item":"tea"}"#);
+/// assert_eq!(codec.decode::<Order>(&payload)?, order);
+///
+/// let error = codec.encode(&Order { id: 0, ..order }, &mut Vec::new()).unwrap_err();
+/// assert!(error.to_string().contains("at /id: 0 is less than the minimum of 1"));
+/// # Ok::<(), vltava_formats::Error>(())
+/// ```
 #[derive(Clone, Debug)]
 pub struct Codec(Format);
 
@@ -32,8 +110,8 @@ enum Format {
 }
 
 impl Codec {
-    /// `message` names a Protobuf message, with or without its package. The default is the file's first message.
-    /// The other formats ignore it.
+    /// Creates a codec for `schema`. `message` names a Protobuf message, with or without its package. The default is
+    /// the file's first message. The other formats ignore it.
     pub fn new(schema: &Schema, message: Option<&str>) -> Result<Self, Error> {
         let indexes = match (schema, message) {
             (Schema::Protobuf(file), Some(name)) => {
@@ -73,7 +151,7 @@ impl Codec {
         if let Format::Protobuf(schema, message) = &self.0 { schema.indexes_of(message.full_name()) } else { None }
     }
 
-    /// Decodes a payload to one line of JSON. Of a JSON Schema's payload, only the syntax is checked.
+    /// Decodes a payload to one line of JSON. With a JSON Schema, it checks only the payload's syntax.
     pub fn decode_json(&self, payload: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
         self.decode_json_within(payload, MAX_DECODED_BYTES, out)
     }

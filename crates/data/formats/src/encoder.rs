@@ -32,14 +32,14 @@ pub enum SubjectStrategy {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Selection {
-    /// The caller's, which is registered if necessary: Confluent's `auto.register.schemas=true`.
+    /// The caller's schema, which is registered if necessary: Confluent's `auto.register.schemas=true`.
     #[default]
     AutoRegister,
-    /// The caller's, which the subject must already have.
+    /// The caller's schema, which the subject must already have.
     Lookup,
     /// The subject's latest version: `use.latest.version=true`.
     Latest,
-    /// The one with this id: `use.schema.id`.
+    /// The schema with this id: `use.schema.id`.
     Id(i32),
 }
 
@@ -63,7 +63,7 @@ pub struct EncoderOptions {
     pub latest_lifetime: Option<Duration>,
 }
 
-/// Gives out the [`Writer`] for a topic and a schema. It caches up to 1000 of them, and clones share the cache.
+/// Provides the [`Writer`] for a topic and a schema. It caches up to 1000 of them, and clones share the cache.
 ///
 /// `schema` may be `None` under [`Selection::Latest`] and [`Selection::Id`], unless the subject needs the record's
 /// name.
@@ -90,12 +90,12 @@ impl Encoder {
         Self { client, options: Arc::new(options), writers: Arc::new(Cache::new()) }
     }
 
-    /// The writer if it is cached. This does no I/O.
+    /// Returns the writer if it is cached. This does no I/O.
     pub fn cached(&self, topic: &str, schema: Option<&ResolvedSchema>) -> Option<Writer> {
         self.writers.get(&Key(topic, schema))
     }
 
-    /// The writer. Unless it is cached, this registers, looks up or fetches the schema.
+    /// Returns the writer. Unless it is cached, this registers, looks up or fetches the schema.
     pub async fn fetch(&self, topic: &str, schema: Option<&ResolvedSchema>) -> Result<Writer, Error> {
         if let Some(writer) = self.cached(topic, schema) {
             return Ok(writer);

@@ -1,4 +1,4 @@
-//! Presents schemas and decoded records to people: indentation, and line diffs.
+//! Formats schemas and decoded records for display: indentation, and line diffs.
 
 /// With more pairs, the length of a common subsequence could overflow 16 bits.
 const MAX_LINE_PAIRS: usize = 1 << 31;

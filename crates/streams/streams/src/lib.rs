@@ -30,7 +30,14 @@
 //! - A [`Processor`] is an operator with its own stores and timers.
 //! - A record that fails goes to the [`ErrorHandler`], which stops the application by default.
 //!
-//! # Type mistakes
+//! # More examples
+//!
+//! - [A stream-table join](Stream::join_table)
+//! - [A stream-stream join](Stream::join)
+//! - [A windowed aggregation](GroupedStream::windowed_by)
+//! - [A processor with a state store](Processor#example)
+//!
+//! # Type errors
 //!
 //! The compiler explains a codec of the wrong type ("`Str` is not a codec for `i64`"):
 //!

@@ -24,7 +24,7 @@ pub fn header(schema: &str, compression: Compression, marker: &[u8; 16]) -> Vec<
     header_with(&[], schema, compression, marker)
 }
 
-/// The same with further keys and values in the file's metadata.
+/// Returns the start of a file, with additional keys and values in its metadata.
 pub fn header_with(entries: &[(&str, &str)], schema: &str, compression: Compression, marker: &[u8; 16]) -> Vec<u8> {
     let codec = format!("{compression:?}").to_lowercase();
     let mut out = MAGIC.to_vec();

@@ -18,7 +18,7 @@ pub struct ClientOptions {
     pub ssl: BTreeMap<String, String>,
     /// The time limit of one request to one URL. The default is 30 seconds.
     pub timeout: Duration,
-    /// How often all URLs are tried again after a retriable error. The default is 3.
+    /// How many times the client retries all URLs after a retriable error. The default is 3.
     pub retries: u32,
 }
 

@@ -81,7 +81,7 @@ pub struct Registered {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct Compatibility {
-    /// The verdict.
+    /// Whether the schema is compatible.
     pub is_compatible: bool,
     /// The reasons for an incompatibility.
     #[serde(default, deserialize_with = "null_as_default")]

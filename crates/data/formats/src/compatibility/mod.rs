@@ -11,7 +11,7 @@ use std::fmt;
 use self::report::{Checked, Report};
 use crate::schema::{Schema, SchemaError};
 
-/// Which schema reads.
+/// The direction of a compatibility check: which schema is the reader's, and which is the writer's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
     /// The new schema reads data that was written with the old one.
@@ -36,7 +36,8 @@ pub enum Policy {
 pub struct Difference {
     /// The check that failed.
     pub direction: Direction,
-    /// The broken rule, such as `TYPE_MISMATCH`. Under `Forward`, words such as ADDED read from new to old.
+    /// The broken rule, such as `TYPE_MISMATCH`. Under `Forward`, words such as ADDED describe the change from the new
+    /// schema to the old one.
     pub rule: &'static str,
     /// The path of the field, such as `Order.items[].price`.
     pub path: String,
@@ -44,7 +45,7 @@ pub struct Difference {
     pub old: Option<String>,
     /// The type or value in the new schema, if it has one.
     pub new: Option<String>,
-    /// The rule in words, often with a remedy.
+    /// A description of the rule, often with a remedy.
     pub explanation: String,
 }
 

@@ -154,9 +154,31 @@ impl Schema {
         }
     }
 
-    /// Lists what makes this schema, the new one, incompatible with `old`. An empty list means compatible.
-    /// The level FULL is both directions. The error means that [`limits::MAX_COMPARISON_STEPS`] or
-    /// [`limits::MAX_COMPARISON_DEPTH`] was exceeded.
+    /// Returns the differences that make this schema incompatible with its earlier version `old`. The list is empty if
+    /// the schemas are compatible. For the level FULL, check both directions. The check fails if it exceeds
+    /// [`limits::MAX_COMPARISON_STEPS`] or [`limits::MAX_COMPARISON_DEPTH`].
+    ///
+    /// # Example
+    ///
+    /// Adding an Avro field without a default is forward compatible, but not backward compatible.
+    ///
+    /// ```
+    /// use vltava_formats::schema::{Direction, Policy, Schema, SchemaType};
+    ///
+    /// let old = r#"{"type": "record", "name": "Order", "fields": [{"name": "id", "type": "long"}]}"#;
+    /// let new = r#"{"type": "record", "name": "Order", "fields": [
+    ///     {"name": "id", "type": "long"}, {"name": "item", "type": "string"}]}"#;
+    /// let old = Schema::parse(SchemaType::Avro, old, &[])?;
+    /// let new = Schema::parse(SchemaType::Avro, new, &[])?;
+    ///
+    /// assert!(new.check(&old, Direction::Forward, Policy::Strict)?.is_empty());
+    ///
+    /// let differences = new.check(&old, Direction::Backward, Policy::Strict)?;
+    /// assert_eq!(differences.len(), 1);
+    /// assert_eq!(differences[0].rule, "READER_FIELD_MISSING_DEFAULT_VALUE");
+    /// assert_eq!(differences[0].path, "Order.item");
+    /// # Ok::<(), vltava_formats::Error>(())
+    /// ```
     pub fn check(&self, old: &Schema, direction: Direction, policy: Policy) -> Result<Vec<Difference>, SchemaError> {
         compatibility::check(self, old, direction, policy)
     }

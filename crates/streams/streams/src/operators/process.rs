@@ -16,6 +16,55 @@ use crate::{BoxError, Data, FailureKind, Headers, StateStore, StoreError, Stream
 ///
 /// The instance's fields are lost when its task moves or restarts; keep lasting state in stores. An error that a method
 /// returns goes to the [`ErrorHandler`](crate::ErrorHandler), except that a [`TaskError`] always stops the task.
+///
+/// # Example
+///
+/// This processor keeps the last value of each key in a state store, and forwards a record only if its value differs.
+///
+/// ```
+/// use vltava_streams::codec::Str;
+/// use vltava_streams::testing::{TestDriver, TestTopic};
+/// use vltava_streams::{BoxError, KeyValueStore, Processor, ProcessorContext, Topology};
+///
+/// struct DropRepeats {
+///     last: KeyValueStore<String, String>,
+/// }
+///
+/// impl Processor<String, String> for DropRepeats {
+///     type Key = String;
+///     type Value = String;
+///
+///     fn process(
+///         &mut self,
+///         cx: &mut ProcessorContext<'_, String, String>,
+///         key: &String,
+///         value: &String,
+///     ) -> Result<(), BoxError> {
+///         if self.last.get(cx, key)?.as_ref() != Some(value) {
+///             self.last.put(cx, key, value)?;
+///             cx.forward(key, value);
+///         }
+///         Ok(())
+///     }
+/// }
+///
+/// let topology = Topology::new("doors");
+/// let states = topology.stream::<String, String>("states", Str, Str);
+/// let store = topology.key_value_store::<String, String>("last-state", Str, Str);
+/// let last = store.clone();
+/// states.process(&[&store], move || DropRepeats { last: last.clone() }).to("changes", Str, Str);
+///
+/// let mut driver = TestDriver::new(&topology)?;
+/// let input = TestTopic::new("states", Str, Str);
+/// driver.send(&input, "gate", "open", 0)?;
+/// driver.restart()?; // Restores the store from its changelog.
+/// driver.send(&input, "gate", "open", 1)?;
+/// driver.send(&input, "gate", "shut", 2)?;
+///
+/// let changes = driver.read(&TestTopic::new("changes", Str, Str))?;
+/// assert_eq!(changes, [("gate".to_owned(), "open".to_owned(), 0), ("gate".to_owned(), "shut".to_owned(), 2)]);
+/// # Ok::<(), BoxError>(())
+/// ```
 #[diagnostic::on_unimplemented(message = "`{Self}` is not a processor for records with keys `{K}` and values `{V}`")]
 pub trait Processor<K, V>: Send + 'static {
     /// The keys of the results.

@@ -208,6 +208,31 @@ impl<K: Data, L: Data, R: Data, O: Data> Join<K, L, R, O> {
 impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
     /// Joins each pair of records with the same key whose timestamps are within the window. The result has the later
     /// timestamp. Records with null keys or values are dropped. The topics must be co-partitioned.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use vltava_streams::codec::Str;
+    /// use vltava_streams::testing::{TestDriver, TestTopic};
+    /// use vltava_streams::{JoinWindows, StreamJoin, Topology};
+    ///
+    /// let topology = Topology::new("billing");
+    /// let orders = topology.stream::<String, String>("orders", Str, Str);
+    /// let payments = topology.stream::<String, String>("payments", Str, Str);
+    /// let options = StreamJoin::new("paid", JoinWindows::within(Duration::from_secs(10)), Str, Str, Str);
+    /// orders.join(&payments, options, |item, method| format!("{item} by {method}")).to("receipts", Str, Str);
+    ///
+    /// let mut driver = TestDriver::new(&topology)?;
+    /// driver.send(&TestTopic::new("orders", Str, Str), "alice", "tea", 1_000)?;
+    /// driver.send(&TestTopic::new("payments", Str, Str), "alice", "card", 5_000)?;
+    /// driver.send(&TestTopic::new("payments", Str, Str), "alice", "cash", 30_000)?; // Outside the window.
+    ///
+    /// let receipts = driver.read(&TestTopic::new("receipts", Str, Str))?;
+    /// assert_eq!(receipts, [("alice".to_owned(), "tea by card".to_owned(), 5_000)]);
+    /// # Ok::<(), vltava_streams::BoxError>(())
+    /// ```
     pub fn join<R: Data, O: Data>(
         &self,
         other: &Stream<K, R, impl Partitioning>,

@@ -39,6 +39,28 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
     ///
     /// A record without a row is dropped, and so is one whose value was read as null. A versioned table gives the row
     /// that was valid at the record's timestamp.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use vltava_streams::Topology;
+    /// use vltava_streams::codec::Str;
+    /// use vltava_streams::testing::{TestDriver, TestTopic};
+    ///
+    /// let topology = Topology::new("shipping");
+    /// let cities = topology.table::<String, String>("cities", "city-store", Str, Str);
+    /// let orders = topology.stream::<String, String>("orders", Str, Str);
+    /// orders.join_table(&cities, |item, city| format!("{item} to {city}")).to("parcels", Str, Str);
+    ///
+    /// let mut driver = TestDriver::new(&topology)?;
+    /// driver.send(&TestTopic::new("cities", Str, Str), "alice", "Prague", 0)?;
+    /// driver.send(&TestTopic::new("orders", Str, Str), "alice", "tea", 10)?;
+    /// driver.send(&TestTopic::new("orders", Str, Str), "bob", "milk", 20)?; // The table has no row for this key.
+    ///
+    /// let parcels = driver.read(&TestTopic::new("parcels", Str, Str))?;
+    /// assert_eq!(parcels, [("alice".to_owned(), "tea to Prague".to_owned(), 10)]);
+    /// # Ok::<(), vltava_streams::BoxError>(())
+    /// ```
     pub fn join_table<K2: Data, R: Data, O: Data>(
         &self,
         table: &Table<K2, R>,

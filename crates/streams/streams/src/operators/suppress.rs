@@ -14,7 +14,7 @@ use crate::task::{Clock, Context, Slot};
 use crate::topology::Hook;
 use crate::{Data, StoreError, Table, Windowed};
 
-/// How long [`Table::suppress`] holds an update back, and how much it holds.
+/// How long [`Table::suppress`] delays an update, and the limits of its buffer.
 #[derive(Clone, Copy, Debug)]
 #[must_use]
 pub struct Suppress {
@@ -25,7 +25,7 @@ pub struct Suppress {
 }
 
 impl Suppress {
-    /// Emits a key when the stream time is `wait` past its first held update. The buffer has no limit.
+    /// Emits a key when the stream time is `wait` past its first buffered update. The buffer has no limit.
     pub fn until_time_limit(wait: Duration) -> Suppress {
         Suppress { wait: millis(wait), max_records: usize::MAX, max_bytes: usize::MAX, stops_when_full: false }
     }
@@ -156,7 +156,7 @@ impl<K: Data, V: Data> View<K, V> for Buffer<K, V> {
 }
 
 impl<K: Data, V: Data> Table<K, V> {
-    /// Limits the rate of updates for each key. The held updates are in the store named `store`.
+    /// Limits the rate of updates for each key. The buffered updates are in the store named `store`.
     pub fn suppress(&self, store: &str, limits: Suppress) -> Table<K, V> {
         self.buffer(store, limits, None)
     }

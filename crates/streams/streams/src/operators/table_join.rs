@@ -10,7 +10,7 @@ use crate::store::Row;
 use crate::task::Context;
 use crate::{BoxError, Data, Table};
 
-/// Which rows without a partner a join keeps.
+/// The type of a join, which decides whether it keeps unmatched rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum JoinKind {
@@ -81,7 +81,7 @@ impl<K, Other, O> Side<K, Other, O> {
 }
 
 impl<K: Data, V: Data> Table<K, V> {
-    /// Has a row for each key that both tables have. The tables must be co-partitioned.
+    /// An inner join: the result has a row for each key that both tables have. The tables must be co-partitioned.
     pub fn join<R: Data, O: Data>(
         &self,
         other: &Table<K, R>,
@@ -90,7 +90,7 @@ impl<K: Data, V: Data> Table<K, V> {
         self.try_join(other, JoinKind::Inner, move |left, right| Ok(left.zip(right).map(|(a, b)| join(a, b))))
     }
 
-    /// Has a row for each key of this table.
+    /// A left join: the result has a row for each key of this table.
     pub fn left_join<R: Data, O: Data>(
         &self,
         other: &Table<K, R>,
@@ -99,7 +99,7 @@ impl<K: Data, V: Data> Table<K, V> {
         self.try_join(other, JoinKind::Left, move |left, right| Ok(left.map(|left| join(left, right))))
     }
 
-    /// Has a row for each key of either table.
+    /// An outer join: the result has a row for each key of either table.
     pub fn outer_join<R: Data, O: Data>(
         &self,
         other: &Table<K, R>,

@@ -30,6 +30,38 @@ pub struct WindowedStream<K, V, W> {
 
 impl<K: Data, V: Data> GroupedStream<K, V> {
     /// Groups the records of each key by time.
+    ///
+    /// # Example
+    ///
+    /// This topology counts the views of each page per minute, and emits each count when its window closes.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use vltava_streams::codec::{I64, Str};
+    /// use vltava_streams::testing::{TestDriver, TestTopic};
+    /// use vltava_streams::{Topology, Windows};
+    ///
+    /// let topology = Topology::new("traffic");
+    /// topology
+    ///     .stream("views", Str, Str)
+    ///     .group_by_key(Str, Str)
+    ///     .windowed_by(Windows::tumbling(Duration::from_secs(60)).emit_on_close())
+    ///     .count("counts")
+    ///     .updates()
+    ///     .map(|window, count| (format!("{} {}..{}", window.key, window.start, window.end), *count))
+    ///     .to("views-per-minute", Str, I64);
+    ///
+    /// let mut driver = TestDriver::new(&topology)?;
+    /// let views = TestTopic::new("views", Str, Str);
+    /// driver.send(&views, "/home", "alice", 1_000)?;
+    /// driver.send(&views, "/home", "bob", 2_000)?;
+    /// driver.send(&views, "/home", "carol", 61_000)?; // Closes the first window.
+    ///
+    /// let counts = driver.read(&TestTopic::new("views-per-minute", Str, I64))?;
+    /// assert_eq!(counts, [("/home 0..60000".to_owned(), 2, 2_000)]);
+    /// # Ok::<(), vltava_streams::BoxError>(())
+    /// ```
     pub fn windowed_by<W>(&self, windows: Windows<W>) -> WindowedStream<K, V, W> {
         WindowedStream { grouped: self.clone(), windows, late: Arc::default() }
     }

@@ -24,7 +24,7 @@ pub struct TaskMetrics {
     pub partition: i32,
     /// What it is doing.
     pub state: TaskState,
-    /// The offsets that it has yet to read: of its inputs if it is running, and else of its changelogs. `None` is unknown.
+    /// The lag in offsets: of its inputs if it is running, and otherwise of its changelogs. `None` if it is unknown.
     pub lag: Option<i64>,
     /// The largest timestamp that it has processed, or -1.
     pub stream_time: i64,
@@ -52,7 +52,7 @@ pub struct Metrics {
     pub restored: u64,
     /// Commits of offsets or transactions.
     pub commits: u64,
-    /// How often a thread dropped its uncommitted work after an error or a lost membership.
+    /// How many times a thread dropped its uncommitted work after an error or a lost membership.
     pub recoveries: u64,
     /// The tasks of this instance.
     pub tasks: Vec<TaskMetrics>,

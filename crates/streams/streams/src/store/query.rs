@@ -21,7 +21,7 @@ pub enum QueryError {
     WrongType {
         /// The store's name.
         store: String,
-        /// What the query asked for.
+        /// The kind of store and the types that the query requested.
         expected: String,
     },
     /// This instance has no partition of the store at present.
