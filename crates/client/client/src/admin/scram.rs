@@ -1,6 +1,6 @@
 //! SCRAM credentials (KIP-554). The client sends only the salted password, never the password itself.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use security::sasl::{DEFAULT_ITERATIONS, ScramHash};
@@ -116,8 +116,8 @@ impl Admin {
         })
     }
 
-    /// Creates, replaces or deletes credentials. A user may have one change for each mechanism. These are applied in
-    /// separate requests, and the first error skips the user's remaining changes.
+    /// Creates, replaces or deletes credentials. A user's changes are applied in the given order, in separate
+    /// requests, and the first error skips the user's remaining changes.
     ///
     /// Java's equivalent is `Admin.alterUserScramCredentials`.
     pub async fn alter_scram_credentials(
@@ -129,13 +129,15 @@ impl Admin {
 
     fn alter_scram_credentials_boxed(&self, changes: Vec<(String, ScramChange)>) -> Boxed<'_, Each<String, ()>> {
         Box::pin(async move {
-            let mut left: BTreeMap<String, Vec<ScramChange>> = BTreeMap::new();
-            changes.into_iter().for_each(|(user, change)| left.entry(user).or_default().push(change));
+            let mut left: BTreeMap<String, VecDeque<ScramChange>> = BTreeMap::new();
+            changes.into_iter().for_each(|(user, change)| left.entry(user).or_default().push_back(change));
             let mut outcomes: Each<String, ()> = left.keys().map(|user| (user.clone(), Ok(()))).collect_map();
             // A request may contain only one change for each user.
             while !left.is_empty() {
-                let round: BTreeMap<String, ScramChange> =
-                    left.iter_mut().filter_map(|(user, changes)| Some((user.clone(), changes.pop()?))).collect_map();
+                let round: BTreeMap<String, ScramChange> = left
+                    .iter_mut()
+                    .filter_map(|(user, changes)| Some((user.clone(), changes.pop_front()?)))
+                    .collect_map();
                 for (user, outcome) in self.alter_one_each(&round).await {
                     if outcome.is_err() {
                         left.remove(&user);

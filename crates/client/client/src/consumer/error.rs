@@ -69,7 +69,7 @@ pub enum ConsumerError {
         /// The Kafka error code.
         code: ErrorCode,
     },
-    /// The coordinator rejected this member. The error is fatal.
+    /// The coordinator rejected this member, or a broker rejected its share session. See [`ConsumerError::is_fatal`].
     #[error("the coordinator of group {group} returned an error: {code}{}", message_suffix(message.as_deref()))]
     Group {
         /// The group.
@@ -129,7 +129,11 @@ impl ConsumerError {
         }
     }
 
-    /// Returns true if the coordinator has rejected this member, so that further polls fail too.
+    /// Returns true for [`ConsumerError::Group`], after which further polls of a [`Consumer`](crate::Consumer) fail
+    /// too.
+    ///
+    /// No error is fatal for a [`ShareConsumer`](crate::ShareConsumer), even if this returns true. It keeps retrying,
+    /// and its polls succeed again once the cause, such as a missing ACL, is fixed.
     pub fn is_fatal(&self) -> bool {
         matches!(self, ConsumerError::Group { .. })
     }

@@ -33,6 +33,25 @@ async fn scram_credentials_are_created_and_deleted() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn scram_changes_of_one_user_are_applied_in_order() {
+    let subject = Subject::start().await;
+    let admin = subject.admin();
+    let user = unique("user");
+    let mechanism = ScramMechanism::Sha256;
+    let set = |iterations| (user.clone(), ScramChange::Set { mechanism, password: "secret".into(), iterations });
+    admin.alter_scram_credentials([set(None)]).await[&user].as_ref().expect("created");
+
+    let replace = [(user.clone(), ScramChange::Delete(mechanism)), set(Some(4_097))];
+    admin.alter_scram_credentials(replace).await[&user].as_ref().expect("replaced");
+
+    let iterations = async || {
+        let described = admin.describe_scram_credentials([user.as_str()]).await.expect("described");
+        described[&user].as_ref().ok().and_then(|credentials| credentials.get(&mechanism).copied())
+    };
+    eventually_eq("the new credential exists", async || iterations().await, Some(4_097)).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_producer_over_its_quota_delivers_everything_in_the_end() {
     let subject = Subject::start().await;
     let admin = subject.admin();
