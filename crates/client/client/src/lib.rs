@@ -41,6 +41,9 @@
 //! # }
 //! ```
 //!
+//! There are further examples for [transactions](Producer::send_offsets_to_transaction), [queues](ShareConsumer) and
+//! [admin calls](Admin).
+//!
 //! # Configuration
 //!
 //! Configure a client either through its typed configuration or with a map of Kafka's keys

@@ -102,14 +102,30 @@ pub enum Execution {
 /// The client must be created and used within a Tokio runtime.
 ///
 /// ```
-/// # async fn example(servers: &str) -> Result<(), Box<dyn std::error::Error>> {
-/// use vltava_client::{Admin, AdminConfig, Execution, NewTopic};
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let broker = testkit::TestBroker::in_memory_with(&[("group.initial.rebalance.delay.ms", "0")]).await;
+/// # let servers = broker.address().to_string();
+/// # let servers = servers.as_str();
+/// use vltava_client::{Admin, AdminConfig, ErrorCode, Execution, NewTopic};
 ///
 /// let admin = Admin::new(AdminConfig::new(servers))?;
-/// let topic = NewTopic::new("orders", 3, 1).config("retention.ms", "86400000");
-/// for (name, outcome) in admin.create_topics([topic], Execution::Apply).await {
-///     println!("{name}: {:?}", outcome?);
+/// let orders = || NewTopic::new("orders", 3, 1).config("retention.ms", "86400000");
+/// for outcome in admin.create_topics([orders()], Execution::Apply).await.into_values() {
+///     assert_eq!(outcome?.partitions, Some(3));
 /// }
+///
+/// // Each topic of a call succeeds or fails independently.
+/// let outcomes = admin.create_topics([orders(), NewTopic::new("invoices", 1, 1)], Execution::Apply).await;
+/// assert_eq!(outcomes["orders"].as_ref().unwrap_err().code(), Some(ErrorCode::TopicAlreadyExists));
+/// assert!(outcomes["invoices"].is_ok());
+///
+/// # let is_known = async || admin.describe_topics(["orders"]).await["orders"].is_ok();
+/// # testkit::eventually("the broker knows the topic", is_known).await;
+/// let described = admin.describe_topics(["orders"]).await;
+/// assert_eq!(described["orders"].as_ref().map(|topic| topic.partitions.len()).ok(), Some(3));
+///
+/// assert!(admin.delete_topics(["invoices"]).await["invoices"].is_ok());
 /// # Ok(())
 /// # }
 /// ```

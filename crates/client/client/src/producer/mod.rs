@@ -407,6 +407,62 @@ impl Producer {
     ///
     /// Each offset is that of the next record to read. The consumer must not also commit them, so disable
     /// `enable.auto.commit`.
+    ///
+    /// # Examples
+    ///
+    /// Consume, transform and produce exactly once. The topic `words` holds one record, `tea`.
+    ///
+    /// ```
+    /// # #[tokio::main]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let broker = testkit::TestBroker::in_memory_with(&[("group.initial.rebalance.delay.ms", "0")]).await;
+    /// # let servers = broker.address().to_string();
+    /// # let servers = servers.as_str();
+    /// use std::time::Duration;
+    /// use vltava_client::{
+    ///     Consumer, ConsumerConfig, IsolationLevel, OffsetReset, Producer, ProducerConfig, ProducerRecord,
+    ///     TopicPartition,
+    /// };
+    ///
+    /// # use vltava_client::{Execution, NewTopic};
+    /// # let source = Producer::new(ProducerConfig::new(servers))?;
+    /// # let admin = source.admin();
+    /// # let topics = [NewTopic::new("words", 1, 1), NewTopic::new("capitals", 1, 1)];
+    /// # assert!(admin.create_topics(topics, Execution::Apply).await.values().all(Result::is_ok));
+    /// # source.send(ProducerRecord::to("words").value("tea")).await?.await?;
+    /// let config = ConsumerConfig::new(servers)
+    ///     .isolation_level(IsolationLevel::ReadCommitted)
+    ///     .offset_reset(OffsetReset::Earliest)
+    ///     .auto_commit(false);
+    /// let mut consumer = Consumer::new(config.clone().in_group("capitalizers"))?;
+    /// consumer.subscribe(["words"])?;
+    /// let producer = Producer::new(ProducerConfig::new(servers).transactional_id("capitalizer-1".to_owned()))?;
+    /// producer.init_transactions().await?;
+    ///
+    /// let records = consumer.poll(Duration::from_secs(60)).await?;
+    /// producer.begin_transaction()?;
+    /// for record in &records {
+    ///     let capitals = record.value.as_deref().unwrap_or_default().to_ascii_uppercase();
+    ///     // The commit fails if a record fails, so there is no need to await the delivery.
+    ///     drop(producer.send(ProducerRecord::to("capitals").value(&capitals)).await?);
+    /// }
+    /// let group = consumer.group_metadata().ok_or("the consumer has no group")?;
+    /// producer.send_offsets_to_transaction(consumer.positions(), &group).await?;
+    /// producer.commit_transaction().await?;
+    ///
+    /// let mut reader = Consumer::new(config)?;
+    /// reader.assign([TopicPartition::new("capitals", 0)])?;
+    /// let output = reader.poll(Duration::from_secs(60)).await?;
+    /// assert_eq!(output.iter().next().and_then(|record| record.value.as_deref()), Some(&b"TEA"[..]));
+    /// # let input = TopicPartition::new("words", 0);
+    /// # let committed = async || {
+    /// #     let listed = admin.list_group_offsets("capitalizers", Some(std::slice::from_ref(&input))).await;
+    /// #     listed.expect("listed")[&input].clone().expect("no error").map(|it| it.offset)
+    /// # };
+    /// # testkit::eventually_eq("the offset is committed", async || committed().await, Some(1)).await;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn send_offsets_to_transaction(
         &self,
         offsets: impl IntoIterator<Item = (TopicPartition, CommittedOffset)>,

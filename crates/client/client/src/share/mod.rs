@@ -104,16 +104,39 @@ impl Drop for SessionHandle {
 ///
 /// The group's `share.auto.offset.reset` sets where a new group starts; the default is the end of the log.
 ///
+/// This worker releases a job on its first delivery, as it would after a failure, and accepts it on the second:
+///
 /// ```
-/// # async fn example(servers: &str) -> Result<(), Box<dyn std::error::Error>> {
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let broker = testkit::TestBroker::in_memory_with(&[("group.initial.rebalance.delay.ms", "0")]).await;
+/// # let servers = broker.address().to_string();
+/// # let servers = servers.as_str();
+/// # use vltava_client::{Execution, NewTopic, Producer, ProducerConfig, ProducerRecord, TopicPartition};
+/// # let producer = Producer::new(ProducerConfig::new(servers))?;
+/// # let admin = producer.admin();
+/// # assert!(admin.create_topics([NewTopic::new("jobs", 1, 1)], Execution::Apply).await["jobs"].is_ok());
+/// # producer.send(ProducerRecord::to("jobs").value("resize photo 7")).await?.await?;
+/// # let start = std::collections::BTreeMap::from([(TopicPartition::new("jobs", 0), 0)]);
+/// # assert!(admin.alter_share_group_offsets("workers", &start).await?.values().all(Result::is_ok));
+/// # let started = std::time::Instant::now();
 /// use std::time::Duration;
 /// use vltava_client::{ShareConsumer, ShareConsumerConfig};
 ///
 /// let mut consumer = ShareConsumer::new(ShareConsumerConfig::new(servers, "workers"))?;
 /// consumer.subscribe(["jobs"]);
-/// for record in consumer.poll(Duration::from_secs(1)).await? {
-///     if record.value.is_some() { record.accept() } else { record.reject() }
+///
+/// let mut deliveries = Vec::new();
+/// while deliveries.len() < 2 {
+/// #   assert!(started.elapsed() < Duration::from_secs(60), "deliveries: {deliveries:?}");
+///     for record in consumer.poll(Duration::from_secs(1)).await? {
+///         assert_eq!(record.value.as_deref(), Some(&b"resize photo 7"[..]));
+///         deliveries.push(record.delivery_count());
+///         if record.delivery_count() == 1 { record.release() } else { record.accept() }
+///     }
+///     consumer.commit().await?;
 /// }
+/// assert_eq!(deliveries, [1, 2]);
 /// consumer.close().await?;
 /// # Ok(())
 /// # }
