@@ -138,3 +138,8 @@ pub use producer::*;
 pub use share::{AcknowledgeError, ShareConsumer, ShareRecord};
 pub use types::{ErrorCode, TopicPartition, Uuid};
 pub use wire::{DescribeActivityRequest, DescribeActivityResponse, describe_activity_response};
+
+/// Compiles the Rust blocks of the manual's guide as doc tests.
+#[cfg(doctest)]
+#[doc = include_str!("../../../../docs/how-to/rust-client.md")]
+pub struct Guide;
