@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_continues_the_log_is_taken() {
+    fn batches_must_continue_the_log() {
         assert!(batches(&[(10, 12, 3), (13, 13, 4)]).continue_log(10, 3, 4));
         assert!(batches(&[]).continue_log(10, 3, 4));
         for wrong in [

@@ -85,11 +85,15 @@ impl CheckpointName {
         } else {
             (Stage::Complete, name.strip_suffix(SUFFIX)?)
         };
-        let (end_offset, rest) = (stem.get(..20)?, stem.get(20..)?.strip_prefix('-')?);
-        let (epoch, random) = (rest.get(..10)?, rest.get(10..)?);
+
+        let end_offset = stem.get(..20)?;
+        let rest = stem.get(20..)?.strip_prefix('-')?;
+        let epoch = rest.get(..10)?;
+        let random = rest.get(10..)?;
         if !random.is_empty() && stage != Stage::Partial {
             return None;
         }
+
         let id = SnapshotId::new(digits(end_offset)?, digits(epoch)?);
         Some(CheckpointName { id, stage })
     }
@@ -166,14 +170,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn name_is_kafkas() {
+    fn file_name_matches_kafka() {
         let id = SnapshotId::new(1234, 7);
         assert_eq!(id.file_name(), "00000000000000001234-0000000007.checkpoint");
         assert_eq!(CheckpointName::parse(&id.file_name()), Some(CheckpointName { id, stage: Stage::Complete }));
     }
 
     #[test]
-    fn unfinished_and_deleted_files_are_known() {
+    fn partial_and_deleted_names_are_parsed() {
         let stage = |name: &str| CheckpointName::parse(name).map(|name| name.stage);
         assert_eq!(stage("00000000000000001234-0000000007.checkpoint.deleted"), Some(Stage::Deleted));
         assert_eq!(stage("00000000000000001234-0000000007-8217.checkpoint.part"), Some(Stage::Partial));

@@ -10,7 +10,7 @@ use types::NodeId;
 
 /// The type of an in-flight request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Asked {
+pub(crate) enum RequestKind {
     PreVote,
     Vote,
     BeginQuorumEpoch,
@@ -25,7 +25,7 @@ pub(crate) enum Asked {
 
 #[derive(Clone, Copy, Debug)]
 enum State {
-    Waiting { correlation: u64, asked: Asked, until: Duration },
+    Waiting { correlation: u64, kind: RequestKind, until: Duration },
     BackingOff { until: Duration },
 }
 
@@ -58,20 +58,20 @@ impl Connections {
     }
 
     /// Records a sent request and returns its correlation id.
-    pub(crate) fn sent(&mut self, id: NodeId, asked: Asked, now: Duration) -> u64 {
+    pub(crate) fn sent(&mut self, id: NodeId, kind: RequestKind, now: Duration) -> u64 {
         self.last_correlation += 1;
-        let state = State::Waiting { correlation: self.last_correlation, asked, until: now + self.request_timeout };
+        let state = State::Waiting { correlation: self.last_correlation, kind, until: now + self.request_timeout };
         self.states.insert(id, state);
         self.last_correlation
     }
 
     /// Completes a request and makes the peer ready. Returns the request type, or `None` if it is not in flight.
-    pub(crate) fn answered(&mut self, id: NodeId, number: u64) -> Option<Asked> {
+    pub(crate) fn complete(&mut self, id: NodeId, number: u64) -> Option<RequestKind> {
         match self.states.get(&id) {
-            Some(State::Waiting { correlation, asked, .. }) if *correlation == number => {
-                let asked = *asked;
+            Some(State::Waiting { correlation, kind, .. }) if *correlation == number => {
+                let kind = *kind;
                 self.states.remove(&id);
-                Some(asked)
+                Some(kind)
             }
             _ => None,
         }
@@ -95,7 +95,7 @@ impl Connections {
     }
 
     /// Is any request in flight? A fetch is sent only if none is, so that no offset is fetched twice.
-    pub(crate) fn any_on_the_way(&self, now: Duration) -> bool {
+    pub(crate) fn any_in_flight(&self, now: Duration) -> bool {
         self.states.values().any(|state| matches!(state, State::Waiting { until, .. } if *until > now))
     }
 
@@ -110,7 +110,7 @@ impl Connections {
     }
 
     /// The deadlines of all request timeouts and backoffs.
-    pub(crate) fn moments(&self) -> impl Iterator<Item = Duration> + '_ {
+    pub(crate) fn deadlines(&self) -> impl Iterator<Item = Duration> + '_ {
         self.states.values().map(|state| match state {
             State::Waiting { until, .. } | State::BackingOff { until } => *until,
         })
@@ -126,35 +126,35 @@ mod tests {
     }
 
     #[test]
-    fn answer_is_taken_once_and_from_whom_it_was_asked() {
+    fn response_matches_once_by_peer_and_correlation_id() {
         let mut connections = Connections::new(2_000, 20);
-        let number = connections.sent(1, Asked::Fetch, ms(0));
-        assert_eq!(connections.answered(2, number), None);
-        assert_eq!(connections.answered(1, number + 1), None);
-        assert_eq!(connections.answered(1, number), Some(Asked::Fetch));
-        assert_eq!(connections.answered(1, number), None);
+        let number = connections.sent(1, RequestKind::Fetch, ms(0));
+        assert_eq!(connections.complete(2, number), None);
+        assert_eq!(connections.complete(1, number + 1), None);
+        assert_eq!(connections.complete(1, number), Some(RequestKind::Fetch));
+        assert_eq!(connections.complete(1, number), None);
     }
 
     #[test]
-    fn answer_of_an_earlier_role_is_ignored() {
+    fn response_to_an_earlier_role_is_ignored() {
         let mut connections = Connections::new(2_000, 20);
-        let number = connections.sent(1, Asked::Vote, ms(0));
+        let number = connections.sent(1, RequestKind::Vote, ms(0));
         connections.reset_all();
-        assert_eq!(connections.answered(1, number), None);
-        assert_ne!(connections.sent(1, Asked::Vote, ms(0)), number);
+        assert_eq!(connections.complete(1, number), None);
+        assert_ne!(connections.sent(1, RequestKind::Vote, ms(0)), number);
     }
 
     #[test]
     fn silent_peer_is_ready_again_after_the_timeout() {
         let mut connections = Connections::new(2_000, 20);
-        connections.sent(1, Asked::Fetch, ms(0));
-        assert!(!connections.is_ready(1, ms(1_999)) && connections.any_on_the_way(ms(1_999)));
+        connections.sent(1, RequestKind::Fetch, ms(0));
+        assert!(!connections.is_ready(1, ms(1_999)) && connections.any_in_flight(ms(1_999)));
         assert!(connections.has_timed_out(1, ms(2_000)) && connections.is_ready(1, ms(2_000)));
-        assert!(!connections.any_on_the_way(ms(2_000)));
+        assert!(!connections.any_in_flight(ms(2_000)));
     }
 
     #[test]
-    fn failed_peer_is_left_alone_for_the_backoff() {
+    fn failed_peer_is_not_ready_during_the_backoff() {
         let mut connections = Connections::new(2_000, 20);
         connections.back_off(1, ms(5));
         assert!(connections.is_backing_off(1, ms(24)) && !connections.is_ready(1, ms(24)));

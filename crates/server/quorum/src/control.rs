@@ -103,6 +103,7 @@ impl ControlRecord {
         if key[..2] != [0, 0] {
             return Err(InvalidControlRecord::Key);
         }
+
         let record = match i16::from_be_bytes([key[2], key[3]]) {
             2 => ControlRecord::LeaderChange(LeaderChange::from_message(&decode::<wire::LeaderChangeMessage>(value)?)),
             3 => {
@@ -149,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_record_survives_the_log() {
+    fn every_record_round_trips() {
         let all = [
             ControlRecord::LeaderChange(LeaderChange {
                 leader_id: 1,
@@ -177,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn other_types_are_passed_over_and_wrong_keys_refused() {
+    fn other_types_are_skipped_and_invalid_keys_rejected() {
         assert_eq!(ControlRecord::read(&[0, 0, 0, 1], Bytes::new()).expect("a transaction marker"), None);
         assert!(ControlRecord::read(&[0, 1, 0, 2], Bytes::new()).is_err());
         assert!(ControlRecord::read(&[0, 0, 0], Bytes::new()).is_err());

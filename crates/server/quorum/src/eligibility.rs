@@ -79,6 +79,7 @@ impl Eligibility {
             _ if log.end_offset == 0 => Completeness::New,
             _ => Completeness::Complete,
         };
+
         Eligibility {
             completeness,
             is_writable: true,
@@ -130,12 +131,14 @@ impl Quorum {
         if candidate.epoch < end.epoch || candidate.end_offset < end.end_offset {
             return Some(Abstention::Behind { node_id, end });
         }
+
         match (completeness, candidate.end_offset) {
             (Completeness::Complete, _) | (Completeness::New, 0) => return None,
             (_, 0) => return Some(Abstention::Empty),
             _ if types::canary::planted("empty-voter-votes") => return None,
             _ => {}
         }
+
         let mut unheard = Vec::new();
         for &node_id in voters.iter().filter(|&&id| id != self.options.local.id) {
             match ends.get(&node_id) {

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn first_of_equal_names_counts() {
+    fn first_listener_with_a_repeated_name_is_kept() {
         let both = Endpoints::new([Endpoint::new("A", "h", 1), Endpoint::new("A", "h", 2)]);
         assert_eq!(both, Endpoints::single("A", "h", 1));
     }

@@ -94,7 +94,7 @@ impl Quorum {
     }
 
     /// Brings the start of the next pre-vote round forward to `moment`.
-    fn campaign_by(&mut self, moment: Duration) {
+    fn campaign_by(&mut self, instant: Duration) {
         let deadline = match &mut self.role {
             Role::Follower(follower) => Some(&mut follower.fetch_deadline),
             Role::Unattached(unattached) => unattached.election_deadline.as_mut(),
@@ -102,7 +102,7 @@ impl Quorum {
             Role::Candidate(_) | Role::Leader(_) | Role::Resigned(_) => None,
         };
         if let Some(deadline) = deadline {
-            *deadline = moment.min(*deadline);
+            *deadline = instant.min(*deadline);
         }
     }
 

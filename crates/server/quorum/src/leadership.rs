@@ -15,22 +15,22 @@ use crate::replica::ReplicaKey;
 use crate::role::{Role, RoleName};
 
 /// The result of the handling that is common to all responses.
-pub(crate) enum Answer {
+pub(crate) enum Handling {
     /// The response is fully handled. False means no progress, which starts the retry backoff.
     Done(bool),
     /// The current role must handle the response.
-    Concerns,
+    ForRole,
 }
 
 /// The effect of a reported leader and epoch.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum News {
+pub(crate) enum LeaderReport {
     /// The report caused a transition.
     Learned,
     /// The report is stale or already known.
     Known,
     /// The report conflicts with the local state.
-    Contradiction,
+    Conflict,
 }
 
 impl Quorum {
@@ -52,37 +52,38 @@ impl Quorum {
     }
 
     /// Handles the leader and epoch in a response, and the errors that are common to all responses.
-    pub(crate) fn consider_answer(
+    pub(crate) fn handle_common_response(
         &mut self,
         now: Now,
         from: NodeId,
         error: ErrorCode,
         hint: &LeaderHint,
         out: &mut Vec<Output>,
-    ) -> Answer {
+    ) -> Handling {
         if hint.epoch < self.election.epoch || error == ErrorCode::UnknownLeaderEpoch {
-            return Answer::Done(false);
+            return Handling::Done(false);
         }
+
         let same_epoch = hint.epoch == self.election.epoch;
         let stale = matches!(error, ErrorCode::FencedLeaderEpoch | ErrorCode::NotLeaderOrFollower);
         let endpoints = self.hinted_endpoints(hint);
-        let news = self.hear_of_leader(now, from, hint.leader_id, hint.epoch, endpoints, out);
-        match (news, error) {
-            (News::Contradiction, _) => Answer::Done(false),
+        let report = self.on_leader_report(now, from, hint.leader_id, hint.epoch, endpoints, out);
+        match (report, error) {
+            (LeaderReport::Conflict, _) => Handling::Done(false),
             // An observer finds its leader and the first records in one response.
-            (News::Learned, ErrorCode::None) if same_epoch && self.role.name() == RoleName::Follower => {
-                Answer::Concerns
+            (LeaderReport::Learned, ErrorCode::None) if same_epoch && self.role.name() == RoleName::Follower => {
+                Handling::ForRole
             }
-            (News::Learned, _) => Answer::Done(true),
-            (News::Known, _) if stale => Answer::Done(false),
-            (News::Known, ErrorCode::BrokerNotAvailable | ErrorCode::InvalidVoterKey) => Answer::Done(false),
-            (News::Known, ErrorCode::InvalidRequest) => Answer::Done(self.unexpected(from, error, out)),
-            (News::Known, _) => Answer::Concerns,
+            (LeaderReport::Learned, _) => Handling::Done(true),
+            (LeaderReport::Known, _) if stale => Handling::Done(false),
+            (LeaderReport::Known, ErrorCode::BrokerNotAvailable | ErrorCode::InvalidVoterKey) => Handling::Done(false),
+            (LeaderReport::Known, ErrorCode::InvalidRequest) => Handling::Done(self.unexpected(from, error, out)),
+            (LeaderReport::Known, _) => Handling::ForRole,
         }
     }
 
     /// Handles a report that `leader_id` leads `epoch`. `None` means that the leader is unknown.
-    pub(crate) fn hear_of_leader(
+    pub(crate) fn on_leader_report(
         &mut self,
         now: Now,
         from: NodeId,
@@ -90,35 +91,39 @@ impl Quorum {
         epoch: LeaderEpoch,
         endpoints: Endpoints,
         out: &mut Vec<Output>,
-    ) -> News {
+    ) -> LeaderReport {
         let known = self.election.leader_id;
         let same_epoch = epoch == self.election.epoch;
         if epoch < self.election.epoch {
-            return News::Known;
+            return LeaderReport::Known;
         }
+
         let Some(named) = leader_id else {
             if same_epoch {
-                return News::Known;
+                return LeaderReport::Known;
             }
             self.become_unattached(now, epoch, None, out);
-            return News::Learned;
+            return LeaderReport::Learned;
         };
-        let itself = named == self.options.local.id;
-        if itself && same_epoch && known == Some(named) {
+
+        let is_local = named == self.options.local.id;
+        if is_local && same_epoch && known == Some(named) {
             // This replica is the leader, or has resigned.
-            return News::Known;
+            return LeaderReport::Known;
         }
-        if !itself && self.has_committed_alone() {
+        if !is_local && self.has_committed_alone() {
             out.push(Output::Alarm(Alarm::ForeignLeader { leader_id: named, epoch }));
-            return News::Contradiction;
+            return LeaderReport::Conflict;
         }
-        if itself || (same_epoch && known.is_some_and(|known| known != named)) {
+
+        if is_local || (same_epoch && known.is_some_and(|known| known != named)) {
             out.push(Output::Alarm(Alarm::InconsistentLeader { from, named, epoch, known }));
-            return News::Contradiction;
+            return LeaderReport::Conflict;
         }
+
         let reachable = endpoints.of(&self.options.listener).is_some();
         if same_epoch && known.is_some() && !(reachable && endpoints.len() > self.leader_endpoints.len()) {
-            return News::Known;
+            return LeaderReport::Known;
         }
         if reachable {
             self.follow(now, epoch, named, endpoints, out);
@@ -126,7 +131,7 @@ impl Quorum {
             // Record the leader, so that no vote is granted in this epoch, and discover its address from other nodes.
             self.become_unattached(now, epoch, Some(named), out);
         }
-        News::Learned
+        LeaderReport::Learned
     }
 
     /// Is this replica the only voter, with a log that ends in an epoch that it committed alone?
@@ -143,7 +148,7 @@ impl Quorum {
     /// Then this node was formatted as a quorum of its own. Its epoch and leader must stay out of the response, because
     /// they would depose the leader of the sender's quorum.
     pub(crate) fn is_from_foreign_quorum(&self, voter: &Option<ReplicaKey>, epoch: LeaderEpoch) -> bool {
-        epoch < self.election.epoch && !self.is_meant(voter) && self.has_committed_alone()
+        epoch < self.election.epoch && !self.is_addressed_to_local(voter) && self.has_committed_alone()
     }
 
     /// Becomes a follower. If this replica already follows that leader, only updates the leader's endpoints.

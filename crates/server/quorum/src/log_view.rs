@@ -105,6 +105,7 @@ impl LogView {
                 .map(|snapshot| (snapshot.id, snapshot.size_bytes))
                 .collect(),
         };
+
         assert!(view.start_offset == 0 || !view.snapshots.is_empty(), "a log that starts above 0 has a snapshot");
         view
     }
@@ -181,6 +182,7 @@ impl LogView {
                 return Position::Snapshot(latest);
             }
         }
+
         let end = self.end_offset_for_epoch(epoch);
         if end.epoch != epoch || end.end_offset < offset { Position::Diverging(end) } else { Position::Valid }
     }
@@ -303,9 +305,9 @@ mod tests {
         let mut follower = log(40, &[(1, 0), (2, 5), (3, 8), (5, 30)]);
         let mut rounds = 0;
         while let Position::Diverging(at) = leader.position_of(follower.end_offset(), follower.last_epoch()) {
-            let cut = follower.truncation_for(at);
-            assert!(cut < follower.end_offset(), "every round makes progress");
-            follower.truncate(cut);
+            let truncation = follower.truncation_for(at);
+            assert!(truncation < follower.end_offset(), "every round makes progress");
+            follower.truncate(truncation);
             rounds += 1;
         }
         assert!(rounds <= 4);
@@ -327,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn truncation_forgets_epochs_and_durability() {
+    fn truncation_drops_epochs_and_lowers_the_durable_offset() {
         let mut log = log(30, &[(1, 0), (3, 10), (5, 20)]);
         log.truncate(15);
         assert_eq!((log.last_epoch(), log.end_offset(), log.synced_end_offset()), (3, 15, 15));

@@ -71,8 +71,8 @@ impl Membership {
 
     /// Drops the history before `start_offset`, except for the entry that is in effect there.
     pub(crate) fn start_advanced(&mut self, start_offset: Offset) {
-        forget_before(&mut self.voters, start_offset);
-        forget_before(&mut self.kraft_versions, start_offset);
+        drop_before(&mut self.voters, start_offset);
+        drop_before(&mut self.kraft_versions, start_offset);
     }
 
     /// Resets the history to the values of an installed snapshot.
@@ -86,7 +86,7 @@ fn last_before<T>(history: &[(Offset, T)], end_offset: Offset) -> Option<&T> {
     history.iter().rfind(|(offset, _)| *offset < end_offset).map(|(_, value)| value)
 }
 
-fn forget_before<T>(history: &mut Vec<(Offset, T)>, start_offset: Offset) {
+fn drop_before<T>(history: &mut Vec<(Offset, T)>, start_offset: Offset) {
     let last_before = history.partition_point(|(offset, _)| *offset <= start_offset).saturating_sub(1);
     history.drain(..last_before);
 }
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn voters_count_on_append_and_no_longer_when_cut_off() {
+    fn voters_take_effect_on_append_and_revert_on_truncation() {
         let mut membership = Membership::new(set("1@a:1"), &LogFacts::default());
         membership.record(10, &ControlRecord::KRaftVersion(1));
         assert!(membership.record(11, &ControlRecord::Voters(set("1@a:1,2@b:1"))));

@@ -26,7 +26,7 @@ const MAX_CHECKSUMS: usize = 64;
 /// The top-level error for a peer with an unrelated log. Only peers that send a summary get it.
 const UNRELATED: ErrorCode = ErrorCode::InconsistentTopicId;
 
-/// What a replica must remember about its log. When it changes, the driver stores it durably before it carries out
+/// What a replica must remember about its log. When it changes, the driver stores it durably before it executes
 /// the outputs of that step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogIdentity {
@@ -98,17 +98,19 @@ impl Quorum {
     /// `read` returns the checksum of the batch at an offset, if that batch starts with a LeaderChange record.
     pub fn read_checksums(&mut self, read: impl Fn(Offset) -> Option<u64>) {
         let history = &mut self.history;
-        let is_hasty = types::canary::planted("origin-before-commit");
-        let committed = if is_hasty { self.log.end_offset() } else { history.committed.end_offset };
+        let reads_before_commit = types::canary::planted("origin-before-commit");
+        let committed = if reads_before_commit { self.log.end_offset() } else { history.committed.end_offset };
         if history.origin.is_none() && committed > 0 && self.log.start_offset() == 0 {
             history.origin = read(0);
         }
+
         for start in self.log.epochs().iter().rev().filter(|it| it.start_offset < committed).take(MAX_CHECKSUMS) {
             if history.checksums.contains_key(&start.epoch) {
                 break;
             }
             history.checksums.insert(start.epoch, read(start.start_offset));
         }
+
         while history.checksums.len() > MAX_CHECKSUMS {
             history.checksums.pop_first();
         }
@@ -123,6 +125,7 @@ impl Quorum {
             let input = self.reject(sender, input, out);
             return self.step(now, input, out);
         }
+
         // An empty replica takes the origin together with the epoch, so that it cannot pass on the epoch alone.
         let is_first_contact = self.log.end_offset() == 0 && sender.voters.contains(&sender.node_id);
         let continues_log = matches!(&input, Input::Response { reply: Ok(Response::Fetch(fetch)), .. }
@@ -130,6 +133,7 @@ impl Quorum {
         if is_first_contact || continues_log {
             self.history.origin = self.history.origin.or(sender.origin);
         }
+
         self.note_summary(sender);
         self.eligibility.sender_voters = Some(sender.voters.clone());
         self.step(now, input, out);
@@ -139,8 +143,11 @@ impl Quorum {
     /// Is it certain that the peer's committed records and this replica's are not from one log?
     pub fn is_unrelated(&self, peer: &LogSummary) -> bool {
         let differ = |own: Option<u64>, other: Option<u64>| own.zip(other).is_some_and(|(own, other)| own != other);
-        let (own, other) = (self.history.committed, peer.committed);
-        let (earlier, later) = (own.min(other), own.max(other));
+        let own = self.history.committed;
+        let other = peer.committed;
+        let earlier = own.min(other);
+        let later = own.max(other);
+
         let is_unrelated = differ(self.history.origin, peer.origin)
             || differ(self.history.checksum(other.epoch), peer.epoch_checksum)
             || (earlier != later && earlier.end_offset >= later.end_offset)

@@ -31,9 +31,11 @@ impl Quorum {
             data_version: if dynamic { 1 } else { 0 },
             voters: if dynamic { Vec::new() } else { self.membership.voters().ids().collect() },
         };
+
         if self.persisted.as_ref() == Some(&state) {
             return;
         }
+
         self.persisted = Some(state.clone());
         match out.last_mut() {
             // No output depends on the previous state, so one write is enough.
@@ -75,7 +77,7 @@ impl Quorum {
 
     /// Emits `Commit` if the high watermark has advanced.
     pub(crate) fn commit(&mut self, high_watermark: Offset, out: &mut Vec<Output>) {
-        assert!(high_watermark <= self.log.end_offset(), "nothing is committed that this log does not have");
+        assert!(high_watermark <= self.log.end_offset(), "the high watermark must not exceed the log end offset");
         if self.committed.is_none_or(|committed| committed < high_watermark) {
             self.committed = Some(high_watermark);
             self.history.committed =

@@ -3,8 +3,8 @@
 //! ```text
 //!            timeout                majority of pre-votes          majority of votes
 //! Unattached ───────▶ Prospective ───────────────────▶ Candidate ─────────────────▶ Leader
-//!   ▲  ▲ ▲              │    ▲                            │  ▲ (epoch + 1)             │ majority silent,
-//!   │  │ └──────────────┘    └────────────────────────────┘  │                         │ told to, shut down
+//!   ▲  ▲ ▲              │    ▲                            │  ▲ (epoch + 1)             │ check-quorum,
+//!   │  │ └──────────────┘    └────────────────────────────┘  │                         │ Resign, Shutdown
 //!   │  │   lost, no leader known       timeout               │                         ▼
 //!   │  └──────────────────────────────────────────────── Resigned ◀────────────────────┘
 //!   │ a higher epoch, leader unknown       (epoch + 1)
@@ -21,7 +21,7 @@ use machine::{Machine, Now};
 use types::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
 use crate::checkpoint::SnapshotId;
-use crate::connections::{Asked, Connections};
+use crate::connections::{Connections, RequestKind};
 use crate::eligibility::Eligibility;
 use crate::endpoints::{Destination, Endpoints};
 use crate::failover::Failover;
@@ -77,7 +77,7 @@ pub struct Quorum {
     pub(crate) transitions: u64,
     announced: (LeaderEpoch, Option<NodeId>),
     polled_at: Duration,
-    unsettled: bool,
+    needs_poll: bool,
 }
 
 impl Quorum {
@@ -94,7 +94,7 @@ impl Quorum {
     ) -> Quorum {
         assert!(
             options.local.id >= 0 && options.local.directory_id.is_some(),
-            "a replica knows its id and its directory"
+            "a replica needs a node id and a directory id"
         );
         let view = LogView::new(log);
         let found = stored.clone().unwrap_or_default();
@@ -103,6 +103,7 @@ impl Quorum {
             // The log is ahead of the file, so the stored vote and leader belong to an older epoch.
             election = Election { epoch: view.last_epoch(), leader_id: None, voted: None };
         }
+
         let mut quorum = Quorum {
             election,
             leader_endpoints: Endpoints::default(),
@@ -122,10 +123,11 @@ impl Quorum {
             transitions: 0,
             announced: (types::NO_EPOCH, None),
             polled_at: now.monotonic,
-            unsettled: false,
+            needs_poll: false,
             eligibility: Eligibility::new(&options, log),
             options,
         };
+
         quorum.resume(now, out);
         quorum.poll(now, out);
         quorum
@@ -151,6 +153,7 @@ impl Quorum {
         } else {
             self.role = self.unattached_role(now);
         }
+
         self.persist(out);
         if self.membership.voters().is_only(&local) {
             match self.role.name() {
@@ -162,7 +165,7 @@ impl Quorum {
 
     /// Polls the current role until no further transition occurs.
     fn poll(&mut self, now: Now, out: &mut Vec<Output>) {
-        self.unsettled = true;
+        self.needs_poll = true;
         self.complete_if_caught_up();
         for _ in 0..MAX_TRANSITIONS_PER_STEP {
             let before = self.transitions;
@@ -175,16 +178,17 @@ impl Quorum {
                 RoleName::Resigned => self.poll_resigned(now, out),
             }
             if self.transitions == before {
-                self.unsettled = false;
+                self.needs_poll = false;
                 break;
             }
         }
+
         self.polled_at = now.monotonic;
         self.request_sync(out);
-        let news = (self.election.epoch, self.election.leader_id);
-        if news != self.announced {
-            self.announced = news;
-            out.push(Output::LeaderChanged { epoch: news.0, leader_id: news.1 });
+        let report = (self.election.epoch, self.election.leader_id);
+        if report != self.announced {
+            self.announced = report;
+            out.push(Output::LeaderChanged { epoch: report.0, leader_id: report.1 });
         }
     }
 
@@ -196,35 +200,45 @@ impl Quorum {
         reply: Result<Response, ErrorCode>,
         out: &mut Vec<Output>,
     ) {
-        let Some(asked) = self.connections.answered(from, correlation) else { return };
+        let Some(kind) = self.connections.complete(from, correlation) else { return };
         if reply.is_err() {
             self.confirm_leader_loss(now, from);
         }
-        let progress = match (asked, reply) {
-            (Asked::PreVote | Asked::Vote, Ok(Response::Vote(answer))) => self.on_vote_answer(now, from, &answer, out),
-            (Asked::BeginQuorumEpoch, Ok(Response::BeginQuorumEpoch(answer))) => {
-                self.on_begin_answer(now, from, &answer, out)
+
+        let progress = match (kind, reply) {
+            (RequestKind::PreVote | RequestKind::Vote, Ok(Response::Vote(response))) => {
+                self.on_vote_response(now, from, &response, out)
             }
-            (Asked::EndQuorumEpoch, Ok(Response::EndQuorumEpoch(answer))) => {
-                self.on_end_answer(now, from, &answer, out)
+            (RequestKind::BeginQuorumEpoch, Ok(Response::BeginQuorumEpoch(response))) => {
+                self.on_begin_epoch_response(now, from, &response, out)
             }
-            (Asked::Fetch, Ok(Response::Fetch(answer))) => self.on_fetch_answer(now, from, answer, out),
-            (Asked::FetchSnapshot, Ok(Response::FetchSnapshot(answer))) => {
-                self.on_fetch_snapshot_answer(now, from, answer, out)
+            (RequestKind::EndQuorumEpoch, Ok(Response::EndQuorumEpoch(response))) => {
+                self.on_end_epoch_response(now, from, &response, out)
             }
-            (Asked::AddVoter, Ok(Response::AddVoter(answer))) => self.on_join_answer(from, answer.error, out),
-            (Asked::RemoveVoter, Ok(Response::RemoveVoter(answer))) => self.on_join_answer(from, answer.error, out),
-            (Asked::UpdateVoter, Ok(Response::UpdateVoter(answer))) => self.on_update_answer(now, from, &answer, out),
-            (Asked::UpdateVoter, Err(ErrorCode::UnsupportedVersion)) => self.leader_needs_no_update(),
-            (Asked::ApiVersions, Ok(Response::ApiVersions(answer))) => {
-                self.on_api_versions(now, from, Ok(answer.kraft_version), out)
+            (RequestKind::Fetch, Ok(Response::Fetch(response))) => self.on_fetch_response(now, from, response, out),
+            (RequestKind::FetchSnapshot, Ok(Response::FetchSnapshot(response))) => {
+                self.on_fetch_snapshot_response(now, from, response, out)
             }
-            (Asked::ApiVersions, Err(error)) => self.on_api_versions(now, from, Err(error), out),
-            (Asked::PreVote, Err(ErrorCode::UnsupportedVersion)) => self.campaign_without_pre_vote(now, out),
+            (RequestKind::AddVoter, Ok(Response::AddVoter(response))) => {
+                self.on_join_response(from, response.error, out)
+            }
+            (RequestKind::RemoveVoter, Ok(Response::RemoveVoter(response))) => {
+                self.on_join_response(from, response.error, out)
+            }
+            (RequestKind::UpdateVoter, Ok(Response::UpdateVoter(response))) => {
+                self.on_update_response(now, from, &response, out)
+            }
+            (RequestKind::UpdateVoter, Err(ErrorCode::UnsupportedVersion)) => self.leader_needs_no_update(),
+            (RequestKind::ApiVersions, Ok(Response::ApiVersions(response))) => {
+                self.on_api_versions(now, from, Ok(response.kraft_version), out)
+            }
+            (RequestKind::ApiVersions, Err(error)) => self.on_api_versions(now, from, Err(error), out),
+            (RequestKind::PreVote, Err(ErrorCode::UnsupportedVersion)) => self.campaign_without_pre_vote(now, out),
             (_, Err(ErrorCode::BrokerNotAvailable)) => false,
             (_, Err(error)) => self.unexpected(from, error, out),
             (_, Ok(_)) => self.unexpected(from, ErrorCode::CorruptMessage, out),
         };
+
         if !progress {
             self.connections.back_off(from, now.monotonic);
         }
@@ -271,8 +285,8 @@ impl Quorum {
             return false;
         }
         let request = request(&*self);
-        let Some(asked) = request.asked() else { return false };
-        let correlation = self.connections.sent(to.id, asked, now.monotonic);
+        let Some(kind) = request.kind() else { return false };
+        let correlation = self.connections.sent(to.id, kind, now.monotonic);
         out.push(Output::Send { correlation, to, request });
         true
     }
@@ -406,10 +420,10 @@ impl Machine for Quorum {
 
     /// The next timer deadline. Work that was due but blocked at the last step waits for an input.
     fn deadline(&self) -> Option<Duration> {
-        if self.unsettled {
+        if self.needs_poll {
             return Some(self.polled_at);
         }
-        let timers = self.role.timers(self.is_voter()).into_iter().chain(self.connections.moments());
-        timers.filter(|moment| *moment > self.polled_at).min()
+        let timers = self.role.timers(self.is_voter()).into_iter().chain(self.connections.deadlines());
+        timers.filter(|instant| *instant > self.polled_at).min()
     }
 }

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn key_without_directory_means_every_directory_of_the_node() {
+    fn key_without_directory_matches_any_directory_of_the_node() {
         let disk = |byte| Uuid::from_random([byte; 16]);
         let wide = ReplicaKey::without_directory(1);
         let narrow = ReplicaKey::new(1, disk(7));

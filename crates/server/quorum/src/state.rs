@@ -74,22 +74,26 @@ impl QuorumState {
         if text.len() > MAX_QUORUM_STATE_BYTES {
             return Err(InvalidQuorumState::TooLong(text.len()));
         }
+
         let value: Value =
             serde_json::from_str(text.trim()).map_err(|error| InvalidQuorumState::NotAnObject(error.to_string()))?;
         let Value::Object(fields) = value else {
             return Err(InvalidQuorumState::NotAnObject("found another JSON type".to_owned()));
         };
+
         let data_version = match fields.get("data_version").and_then(Value::as_i64) {
             Some(0) => 0,
             Some(1) => 1,
             Some(other) => return Err(InvalidQuorumState::Version(other)),
             None => return Err(InvalidQuorumState::Field("data_version")),
         };
+
         let leader_id = some_node(number(&fields, "leaderId")?);
         let epoch = number(&fields, "leaderEpoch")?;
         if epoch < 0 {
             return Err(InvalidQuorumState::Field("leaderEpoch"));
         }
+
         let directory = if data_version == 1 { directory(&fields)? } else { Uuid::ZERO };
         let voted = some_node(number(&fields, "votedId")?).map(|id| ReplicaKey::new(id, directory));
         let voters = if data_version == 0 { voters(&fields)? } else { Vec::new() };
@@ -157,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_the_file_is_refused() {
+    fn invalid_content_is_rejected() {
         for wrong in [
             "",
             "[]",

@@ -41,7 +41,7 @@ impl Quorum {
         leader_id: Option<NodeId>,
         out: &mut Vec<Output>,
     ) {
-        assert!(epoch >= self.election.epoch, "epochs only rise");
+        assert!(epoch >= self.election.epoch, "the epoch must not decrease");
         let deadline = if self.is_voter() { Some(self.remaining_deadline(now)) } else { None };
         let voted = if epoch == self.election.epoch { self.election.voted } else { None };
         self.election = Election { epoch, leader_id, voted };
@@ -70,8 +70,8 @@ impl Quorum {
         endpoints: Endpoints,
         out: &mut Vec<Output>,
     ) {
-        assert!(epoch >= self.election.epoch, "epochs only rise");
-        assert_ne!(leader_id, self.options.local.id, "nobody follows itself");
+        assert!(epoch >= self.election.epoch, "the epoch must not decrease");
+        assert_ne!(leader_id, self.options.local.id, "a replica cannot follow itself");
         let voted = if epoch == self.election.epoch { self.election.voted } else { None };
         self.election = Election { epoch, leader_id: Some(leader_id), voted };
         self.leader_endpoints = endpoints;

@@ -43,7 +43,7 @@ impl VersionRange {
 pub struct Voter {
     /// Its identity.
     pub key: ReplicaKey,
-    /// Where it listens.
+    /// The voter's endpoints.
     pub endpoints: Endpoints,
     /// Which levels of kraft.version it supports.
     pub kraft_version: VersionRange,
@@ -219,8 +219,8 @@ impl VoterSet {
     /// The set with the voter of the same node id replaced, whatever its directory was.
     pub fn replaced(&self, voter: Voter) -> Option<VoterSet> {
         let mut set = self.clone();
-        let place = set.0.get_mut(&voter.key.id)?;
-        *place = voter;
+        let entry = set.0.get_mut(&voter.key.id)?;
+        *entry = voter;
         Some(set)
     }
 
@@ -229,7 +229,7 @@ impl VoterSet {
         self.get(voter.key.id).is_some_and(|known| known.key.means(&voter.key) && known != voter)
     }
 
-    /// Does every voter speak this level of kraft.version?
+    /// Does every voter support this level of kraft.version?
     pub fn supports(&self, kraft_version: i16) -> bool {
         self.iter().all(|voter| voter.kraft_version.contains(kraft_version))
     }
@@ -279,14 +279,14 @@ mod tests {
     }
 
     #[test]
-    fn wrong_setting_is_refused() {
+    fn invalid_setting_is_rejected() {
         for wrong in ["a:1", "x@a:1", "1@a", "1@a:1,1@b:2", "-1@a:1"] {
             assert!(VoterSet::parse(wrong, "C").is_err(), "{wrong}");
         }
     }
 
     #[test]
-    fn record_and_back() {
+    fn voter_set_round_trips_through_its_record() {
         let set = VoterSet::new([voter(1, 1), voter(2, 2)]).expect("valid");
         assert_eq!(VoterSet::from_record(&set.to_record()), Ok(set));
     }

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn without_voters_nothing_is_won() {
+    fn empty_voter_set_cannot_win() {
         assert!(!Votes::new(&VoterSet::default(), 1).is_won());
     }
 }

@@ -65,8 +65,8 @@ fn restarted_sole_voter_leads_in_a_higher_epoch() {
 
 #[test]
 fn restarted_candidate_that_is_the_sole_voter_leads_its_epoch() {
-    let promised = QuorumState { epoch: 4, leader_id: None, voted: Some(key(1)), data_version: 0, voters: vec![1] };
-    let mut script = Script::start(options(&[1]), Some(promised), &log(3, 1));
+    let state = QuorumState { epoch: 4, leader_id: None, voted: Some(key(1)), data_version: 0, voters: vec![1] };
+    let mut script = Script::start(options(&[1]), Some(state), &log(3, 1));
     assert_eq!(script.lines()[..2], ["persist e4 leader 1 voted -", "append leader-change 1 at 3 e4"]);
 }
 
@@ -77,11 +77,11 @@ fn majority_of_pre_votes_then_of_votes_makes_a_leader() {
     assert_eq!(script.next_timer(), ["send pre-vote e0 to 2", "send pre-vote e0 to 3"]);
     assert_eq!(script.quorum.role(), RoleName::Prospective);
     assert_eq!(
-        script.answer_vote(2, true, hint(0, None)),
+        script.respond_to_vote(2, true, hint(0, None)),
         ["persist e1 leader - voted 1", "send vote e1 to 2", "send vote e1 to 3", "leader of e1 is -"]
     );
     assert_eq!(
-        script.answer_vote(3, true, hint(1, None)),
+        script.respond_to_vote(3, true, hint(1, None)),
         [
             "persist e1 leader 1 voted -",
             "append leader-change 1 at 0 e1",
@@ -95,14 +95,14 @@ fn majority_of_pre_votes_then_of_votes_makes_a_leader() {
 }
 
 #[test]
-fn vote_is_durable_before_it_is_given_and_given_once() {
+fn vote_is_persisted_first_and_granted_once_per_epoch() {
     let mut script = Script::fresh(&[1, 2, 3]);
     script.lines();
     let first = script.vote(2, 5, (0, 0), false);
-    assert_eq!(first[..2], ["persist e5 leader - voted 2", "answer vote granted (e5 leader -)"]);
-    assert_eq!(script.vote(3, 5, (4, 9), false)[0], "answer vote rejected (e5 leader -)");
-    assert_eq!(script.vote(2, 5, (0, 0), false)[0], "answer vote granted (e5 leader -)");
-    assert_eq!(script.vote(3, 4, (0, 0), false)[0], "answer vote FENCED_LEADER_EPOCH (e5 leader -)");
+    assert_eq!(first[..2], ["persist e5 leader - voted 2", "respond vote granted (e5 leader -)"]);
+    assert_eq!(script.vote(3, 5, (4, 9), false)[0], "respond vote rejected (e5 leader -)");
+    assert_eq!(script.vote(2, 5, (0, 0), false)[0], "respond vote granted (e5 leader -)");
+    assert_eq!(script.vote(3, 4, (0, 0), false)[0], "respond vote FENCED_LEADER_EPOCH (e5 leader -)");
 }
 
 #[test]
@@ -111,21 +111,21 @@ fn vote_survives_a_restart() {
     script.vote(2, 5, (0, 0), false);
     let mut again = Script::start(options(&[1, 2, 3]), script.stored, &LogFacts::default());
     again.lines();
-    assert_eq!(again.vote(3, 5, (4, 9), false)[0], "answer vote rejected (e5 leader -)");
-    assert_eq!(again.vote(2, 5, (0, 0), false)[0], "answer vote granted (e5 leader -)");
+    assert_eq!(again.vote(3, 5, (4, 9), false)[0], "respond vote rejected (e5 leader -)");
+    assert_eq!(again.vote(2, 5, (0, 0), false)[0], "respond vote granted (e5 leader -)");
 }
 
 #[test]
 fn candidate_with_an_older_log_gets_no_vote() {
     let mut script = Script::start(options(&[1, 2, 3]), stored(3, None, None), &log(10, 3));
     script.lines();
-    assert!(script.vote(2, 4, (3, 9), false).contains(&"answer vote rejected (e4 leader -)".to_owned()));
-    assert!(script.vote(2, 5, (2, 50), false).contains(&"answer vote rejected (e5 leader -)".to_owned()));
-    assert!(script.vote(2, 6, (3, 10), false).contains(&"answer vote granted (e6 leader -)".to_owned()));
+    assert!(script.vote(2, 4, (3, 9), false).contains(&"respond vote rejected (e4 leader -)".to_owned()));
+    assert!(script.vote(2, 5, (2, 50), false).contains(&"respond vote rejected (e5 leader -)".to_owned()));
+    assert!(script.vote(2, 6, (3, 10), false).contains(&"respond vote granted (e6 leader -)".to_owned()));
 }
 
 #[test]
-fn vote_meant_for_another_disk_is_refused() {
+fn vote_request_with_another_voter_key_is_rejected() {
     let mut script = Script::fresh(&[1, 2, 3]);
     script.lines();
     let request = quorum::message::VoteRequest {
@@ -137,77 +137,78 @@ fn vote_meant_for_another_disk_is_refused() {
         end_offset: 0,
         pre_vote: false,
     };
-    let lines = script.ask(Request::Vote(request));
-    assert!(lines.contains(&"answer vote INVALID_VOTER_KEY (e5 leader -)".to_owned()), "{lines:?}");
-    assert_eq!(script.quorum.epoch(), 5, "the epoch is believed all the same");
+
+    let lines = script.request(Request::Vote(request));
+    assert!(lines.contains(&"respond vote INVALID_VOTER_KEY (e5 leader -)".to_owned()), "{lines:?}");
+    assert_eq!(script.quorum.epoch(), 5, "the epoch is still adopted");
 }
 
 #[test]
-fn impossible_vote_is_refused_at_the_top_level() {
+fn invalid_vote_request_fails_with_a_top_level_error() {
     let mut script = Script::fresh(&[1, 2, 3]);
     script.lines();
-    assert_eq!(script.vote(2, 5, (5, 0), false)[0], "refuse INVALID_REQUEST");
-    assert_eq!(script.vote(2, 5, (6, 0), true)[0], "refuse INVALID_REQUEST");
-    assert_eq!(script.vote(2, 5, (0, -1), false)[0], "refuse INVALID_REQUEST");
-    assert_eq!(script.vote(-1, 5, (0, 0), false)[0], "refuse INVALID_REQUEST");
-    assert_eq!(script.vote(1, 5, (0, 0), false)[0], "refuse INVALID_REQUEST", "nobody else has this id");
+    assert_eq!(script.vote(2, 5, (5, 0), false)[0], "reject INVALID_REQUEST");
+    assert_eq!(script.vote(2, 5, (6, 0), true)[0], "reject INVALID_REQUEST");
+    assert_eq!(script.vote(2, 5, (0, -1), false)[0], "reject INVALID_REQUEST");
+    assert_eq!(script.vote(-1, 5, (0, 0), false)[0], "reject INVALID_REQUEST");
+    assert_eq!(script.vote(1, 5, (0, 0), false)[0], "reject INVALID_REQUEST", "the candidate has the local id");
     assert_eq!(script.quorum.epoch(), 0);
 }
 
 #[test]
-fn other_cluster_is_refused() {
+fn other_cluster_id_is_rejected() {
     let mut script = Script::fresh(&[1, 2, 3]);
     script.lines();
     let mut request = crate::script::fetch(2, 0, 0, 0);
     request.cluster_id = Some(Str::from("another"));
-    assert_eq!(script.ask(Request::Fetch(request))[0], "refuse INCONSISTENT_CLUSTER_ID");
+    assert_eq!(script.request(Request::Fetch(request))[0], "reject INCONSISTENT_CLUSTER_ID");
 }
 
 #[test]
 fn follower_with_a_working_leader_grants_no_pre_vote() {
     let mut script = Script::fresh(&[1, 2, 3]);
     script.begin(2, 1);
-    assert_eq!(script.vote(3, 1, (0, 0), true)[0], "answer vote granted (e1 leader 2)", "nothing fetched yet");
-    script.answer(2, Ok(quorum::message::Response::Fetch(fetched(2, 1, Some(0)))));
-    assert_eq!(script.vote(3, 1, (0, 0), true)[0], "answer vote rejected (e1 leader 2)");
-    assert_eq!(script.vote(3, 1, (0, 0), false)[0], "answer vote rejected (e1 leader 2)");
+    assert_eq!(script.vote(3, 1, (0, 0), true)[0], "respond vote granted (e1 leader 2)", "nothing fetched yet");
+    script.respond(2, Ok(quorum::message::Response::Fetch(fetched(2, 1, Some(0)))));
+    assert_eq!(script.vote(3, 1, (0, 0), true)[0], "respond vote rejected (e1 leader 2)");
+    assert_eq!(script.vote(3, 1, (0, 0), false)[0], "respond vote rejected (e1 leader 2)");
 }
 
 #[test]
-fn follower_without_a_leader_asks_for_pre_votes_and_keeps_its_epoch() {
+fn follower_without_a_leader_requests_pre_votes_and_keeps_its_epoch() {
     let mut script = Script::fresh(&[1, 2, 3]);
     script.begin(2, 1);
     script.lines();
     let lines = script.pass(2_000);
     assert!(lines.contains(&"send pre-vote e1 to 2".to_owned()), "{lines:?}");
     assert_eq!(script.quorum.role(), RoleName::Prospective);
-    script.answer_vote(2, false, hint(1, Some(2)));
-    script.answer_vote(3, false, hint(1, Some(2)));
+    script.respond_to_vote(2, false, hint(1, Some(2)));
+    script.respond_to_vote(3, false, hint(1, Some(2)));
     assert_eq!((script.quorum.role(), script.quorum.epoch()), (RoleName::Follower, 1), "R14");
 }
 
 #[test]
-fn prospective_that_hears_nothing_never_raises_its_epoch() {
+fn prospective_without_responses_never_raises_its_epoch() {
     let mut script = Script::fresh(&[1, 2, 3]);
     script.pass(60_000);
     assert_eq!(script.quorum.epoch(), 0, "R14");
 }
 
 #[test]
-fn pre_vote_unknown_to_a_voter_is_left_out() {
+fn pre_vote_is_skipped_if_a_voter_does_not_support_it() {
     let mut script = Script::fresh(&[1, 2, 3]);
     script.next_timer();
-    script.answer(2, Err(ErrorCode::UnsupportedVersion));
+    script.respond(2, Err(ErrorCode::UnsupportedVersion));
     assert_eq!((script.quorum.role(), script.quorum.epoch()), (RoleName::Candidate, 1));
 }
 
 #[test]
-fn lost_candidate_waits_its_timeout_out() {
+fn rejected_candidate_waits_for_its_election_timeout() {
     let mut script = Script::fresh(&[1, 2, 3]);
     script.next_timer();
-    script.answer_vote(2, true, hint(0, None));
-    script.answer_vote(2, false, hint(1, None));
-    assert_eq!(script.answer_vote(3, false, hint(1, None)), Vec::<String>::new());
+    script.respond_to_vote(2, true, hint(0, None));
+    script.respond_to_vote(2, false, hint(1, None));
+    assert_eq!(script.respond_to_vote(3, false, hint(1, None)), Vec::<String>::new());
     assert_eq!(script.quorum.role(), RoleName::Candidate);
     script.pass(2_000);
     assert_eq!((script.quorum.role(), script.quorum.epoch()), (RoleName::Prospective, 1));
@@ -221,24 +222,30 @@ fn higher_epoch_with_a_leader_is_followed() {
     let lines = script.begin(3, 9);
     assert_eq!(
         lines,
-        ["persist e9 leader 3 voted -", "lost e1", "answer begin NONE (e9 leader 3)", "sync 1 e9", "leader of e9 is 3",],
+        [
+            "persist e9 leader 3 voted -",
+            "lost e1",
+            "respond begin NONE (e9 leader 3)",
+            "sync 1 e9",
+            "leader of e9 is 3",
+        ],
         "the log's tail is made durable before the first fetch"
     );
     assert_eq!(script.synced(1), ["send fetch e9 1/1 to 3"]);
 }
 
 #[test]
-fn restarted_leader_is_resigned_and_votes_for_nobody_in_its_epoch() {
+fn restarted_leader_is_resigned_and_grants_no_vote_in_its_epoch() {
     let mut script = Script::start(options(&[1, 2, 3]), stored(3, Some(1), None), &log(10, 3));
     assert_eq!(script.lines(), ["send end e3 to 2", "send end e3 to 3", "leader of e3 is 1"]);
-    assert_eq!(script.vote(2, 3, (2, 50), false)[0], "answer vote rejected (e3 leader 1)");
+    assert_eq!(script.vote(2, 3, (2, 50), false)[0], "respond vote rejected (e3 leader 1)");
     let lines = script.pass(2_000);
     assert_eq!(lines[0], "persist e4 leader - voted -");
     assert_eq!((script.quorum.role(), script.quorum.epoch()), (RoleName::Prospective, 4));
 }
 
 #[test]
-fn restarted_follower_follows_and_restarted_candidate_stands_again() {
+fn follower_and_candidate_resume_their_roles_after_a_restart() {
     let follower = Script::start(options(&[1, 2, 3]), stored(3, Some(2), None), &log(10, 3));
     assert_eq!(follower.quorum.role(), RoleName::Follower);
     let mut candidate = Script::start(options(&[1, 2, 3]), stored(4, None, Some(1)), &log(10, 3));
@@ -247,7 +254,7 @@ fn restarted_follower_follows_and_restarted_candidate_stands_again() {
 }
 
 #[test]
-fn log_ahead_of_the_promises_makes_them_void() {
+fn election_state_older_than_the_log_is_discarded() {
     let mut script = Script::start(options(&[1, 2, 3]), stored(2, Some(1), None), &log(10, 3));
     assert_eq!(script.lines()[0], "persist e3 leader - voted -");
     assert_eq!(script.quorum.role(), RoleName::Unattached);
@@ -282,10 +289,11 @@ fn first_successor_of_a_resigned_leader_does_not_wait() {
             endpoints: endpoints(2),
         })
     };
-    assert_eq!(script.ask(end(&[3, 1]))[0], "answer end NONE (e1 leader 2)");
+
+    assert_eq!(script.request(end(&[3, 1]))[0], "respond end NONE (e1 leader 2)");
     assert_eq!(script.quorum.role(), RoleName::Follower);
-    let lines = script.ask(end(&[1, 3]));
-    assert_eq!(lines[0], "answer end NONE (e1 leader 2)");
+    let lines = script.request(end(&[1, 3]));
+    assert_eq!(lines[0], "respond end NONE (e1 leader 2)");
     assert_eq!(script.quorum.role(), RoleName::Prospective);
 }
 
@@ -295,21 +303,21 @@ fn two_leaders_of_one_epoch_are_reported_and_the_first_is_kept() {
     script.begin(2, 1);
     let lines = script.begin(3, 1);
     assert!(lines[0].starts_with("alarm: node 3 reports 3 as the leader of epoch 1"), "{lines:?}");
-    assert_eq!(lines[1], "refuse INVALID_REQUEST");
+    assert_eq!(lines[1], "reject INVALID_REQUEST");
     assert_eq!(script.quorum.leader_id(), Some(2));
 }
 
 #[test]
-fn nobody_is_told_that_it_leads() {
+fn report_that_names_the_local_node_as_leader_is_rejected() {
     let mut script = Script::fresh(&[1, 2, 3]);
     script.next_timer();
-    let lines = script.answer_vote(2, false, hint(7, Some(1)));
+    let lines = script.respond_to_vote(2, false, hint(7, Some(1)));
     assert!(lines[0].starts_with("alarm: node 2 reports 1 as the leader of epoch 7"), "{lines:?}");
     assert_eq!(script.quorum.epoch(), 0);
 }
 
 #[test]
-fn last_epoch_of_all_is_no_panic() {
+fn maximum_epoch_raises_an_alarm() {
     let mut script = Script::fresh(&[1, 2, 3]);
     script.vote(2, i32::MAX, (0, 0), true);
     assert_eq!(script.quorum.epoch(), i32::MAX);
@@ -317,7 +325,7 @@ fn last_epoch_of_all_is_no_panic() {
     for _ in 0..20 {
         script.next_timer();
         if script.quorum.role() == RoleName::Prospective {
-            let lines = script.answer_vote(2, true, hint(i32::MAX, None));
+            let lines = script.respond_to_vote(2, true, hint(i32::MAX, None));
             alarmed |= lines.contains(&format!("alarm: {}", Alarm::EpochsExhausted(i32::MAX)));
         }
     }
@@ -325,7 +333,7 @@ fn last_epoch_of_all_is_no_panic() {
 }
 
 #[test]
-fn shut_down_leader_hands_over_and_stays_to_be_asked() {
+fn leader_resigns_on_shutdown_and_still_grants_pre_votes() {
     let mut script = Script::fresh(&[1, 2, 3]);
     script.elect();
     script.fetch(3, 1, 1, 1);
@@ -334,17 +342,17 @@ fn shut_down_leader_hands_over_and_stays_to_be_asked() {
     assert!(!script.quorum.may_stop());
     script.pass(10_000);
     assert_eq!((script.quorum.role(), script.quorum.epoch()), (RoleName::Resigned, 1));
-    assert_eq!(script.vote(3, 1, (1, 1), true)[0], "answer vote granted (e1 leader 1)");
+    assert_eq!(script.vote(3, 1, (1, 1), true)[0], "respond vote granted (e1 leader 1)");
     script.begin(3, 2);
     assert!(script.quorum.may_stop());
 }
 
 #[test]
-fn unexpected_answer_is_no_panic() {
+fn unexpected_response_raises_an_alarm() {
     let mut script = Script::fresh(&[1, 2, 3]);
     script.next_timer();
     let wrong = quorum::message::Response::Fetch(fetched(2, 0, None));
-    let lines = script.answer(2, Ok(wrong));
+    let lines = script.respond(2, Ok(wrong));
     assert_eq!(lines[0], format!("alarm: {}", Alarm::UnexpectedAnswer { from: 2, error: ErrorCode::CorruptMessage }));
     assert_eq!(script.quorum.role(), RoleName::Prospective);
 }
@@ -353,7 +361,7 @@ fn unexpected_answer_is_no_panic() {
 fn following(voters: &[i32], leader_id: i32) -> Script {
     let mut script = Script::fresh(voters);
     script.begin(leader_id, 1);
-    script.answer(leader_id, Ok(quorum::message::Response::Fetch(fetched(leader_id, 1, Some(0)))));
+    script.respond(leader_id, Ok(quorum::message::Response::Fetch(fetched(leader_id, 1, Some(0)))));
     script
 }
 
@@ -361,7 +369,7 @@ fn following(voters: &[i32], leader_id: i32) -> Script {
 fn lose_leader(script: &mut Script, leader_id: i32) -> Vec<String> {
     let probe = script.step(Input::LeaderLost { epoch: 1, leader_id });
     assert_eq!(probe, [format!("send fetch e1 0/0 to {leader_id}")]);
-    script.answer(leader_id, Err(ErrorCode::BrokerNotAvailable))
+    script.respond(leader_id, Err(ErrorCode::BrokerNotAvailable))
 }
 
 #[test]
@@ -372,10 +380,10 @@ fn first_ranked_voter_starts_the_pre_vote_when_the_leader_refuses_connections() 
 }
 
 #[test]
-fn second_ranked_voter_grants_pre_votes_and_waits_for_its_turn() {
+fn second_ranked_voter_grants_pre_votes_and_delays_its_own() {
     let mut script = following(&[0, 1, 2, 3, 4], 2);
     assert!(lose_leader(&mut script, 2).is_empty());
-    assert_eq!(script.vote(0, 1, (0, 0), true), ["answer vote granted (e1 leader 2)"]);
+    assert_eq!(script.vote(0, 1, (0, 0), true), ["respond vote granted (e1 leader 2)"]);
     assert!(script.pass(19).is_empty());
     assert!(script.pass(1).contains(&"send pre-vote e1 to 0".to_owned()));
 }
@@ -386,7 +394,7 @@ fn voter_starts_the_pre_vote_when_the_suspected_leader_does_not_respond() {
     script.step(Input::LeaderLost { epoch: 1, leader_id: 2 });
     assert!(script.pass(39).is_empty());
     assert_eq!(script.pass(1), ["send pre-vote e1 to 2", "send pre-vote e1 to 3"]);
-    assert_eq!(script.answer_vote(2, false, hint(1, Some(2))), ["send fetch e1 0/0 to 2"], "the leader is alive");
+    assert_eq!(script.respond_to_vote(2, false, hint(1, Some(2))), ["send fetch e1 0/0 to 2"], "the leader is alive");
 }
 
 #[test]
@@ -394,7 +402,7 @@ fn stale_and_repeated_hints_are_ignored() {
     let mut script = following(&[1, 2, 3], 2);
     assert!(script.step(Input::LeaderLost { epoch: 0, leader_id: 2 }).is_empty());
     assert!(script.step(Input::LeaderLost { epoch: 1, leader_id: 3 }).is_empty());
-    assert_eq!(script.vote(3, 1, (0, 0), true), ["answer vote rejected (e1 leader 2)"]);
+    assert_eq!(script.vote(3, 1, (0, 0), true), ["respond vote rejected (e1 leader 2)"]);
     lose_leader(&mut script, 2);
     assert!(script.step(Input::LeaderLost { epoch: 1, leader_id: 2 }).is_empty());
 }
@@ -403,8 +411,8 @@ fn stale_and_repeated_hints_are_ignored() {
 fn successful_fetch_ends_a_false_suspicion() {
     let mut script = following(&[1, 2, 3], 2);
     script.step(Input::LeaderLost { epoch: 1, leader_id: 2 });
-    script.answer(2, Ok(quorum::message::Response::Fetch(fetched(2, 1, Some(0)))));
-    assert_eq!(script.vote(3, 1, (0, 0), true), ["answer vote rejected (e1 leader 2)"]);
+    script.respond(2, Ok(quorum::message::Response::Fetch(fetched(2, 1, Some(0)))));
+    assert_eq!(script.vote(3, 1, (0, 0), true), ["respond vote rejected (e1 leader 2)"]);
     assert!(script.pass(1_999).is_empty());
 }
 
@@ -412,9 +420,9 @@ fn successful_fetch_ends_a_false_suspicion() {
 fn voter_that_rejected_the_pre_vote_is_asked_again_during_a_failover() {
     let mut script = following(&[1, 2, 3], 2);
     lose_leader(&mut script, 2);
-    assert!(script.answer_vote(3, false, hint(1, Some(2))).is_empty());
+    assert!(script.respond_to_vote(3, false, hint(1, Some(2))).is_empty());
     assert!(script.pass(20).contains(&"send pre-vote e1 to 3".to_owned()));
-    script.answer_vote(3, true, hint(1, Some(2)));
+    script.respond_to_vote(3, true, hint(1, Some(2)));
     assert_eq!((script.quorum.role(), script.quorum.epoch()), (RoleName::Candidate, 2));
 }
 
@@ -423,8 +431,8 @@ fn only_the_better_of_two_crossing_pre_votes_leads_to_a_candidacy() {
     for (other_log, role) in [((0, 0), RoleName::Candidate), ((1, 1), RoleName::Prospective)] {
         let mut script = following(&[1, 2, 3], 2);
         lose_leader(&mut script, 2);
-        assert_eq!(script.vote(3, 1, other_log, true), ["answer vote granted (e1 leader 2)"]);
-        script.answer_vote(3, true, hint(1, Some(2)));
+        assert_eq!(script.vote(3, 1, other_log, true), ["respond vote granted (e1 leader 2)"]);
+        script.respond_to_vote(3, true, hint(1, Some(2)));
         assert_eq!(script.quorum.role(), role);
     }
 }
@@ -433,8 +441,8 @@ fn only_the_better_of_two_crossing_pre_votes_leads_to_a_candidacy() {
 fn split_vote_is_retried_soon_during_a_failover() {
     let mut script = following(&[1, 2, 3], 2);
     lose_leader(&mut script, 2);
-    script.answer_vote(3, true, hint(1, Some(2)));
-    script.answer_vote(3, false, hint(2, None));
+    script.respond_to_vote(3, true, hint(1, Some(2)));
+    script.respond_to_vote(3, false, hint(2, None));
     assert!(script.pass(110).contains(&"send pre-vote e2 to 3".to_owned()));
 }
 
@@ -465,15 +473,16 @@ fn observer_keeps_looking_while_voters_name_the_lost_leader() {
             ..fetched(leader_id, epoch, None)
         }))
     };
-    assert!(script.answer(3, rejection(ErrorCode::NotLeaderOrFollower, 2, 1)).is_empty());
+    assert!(script.respond(3, rejection(ErrorCode::NotLeaderOrFollower, 2, 1)).is_empty());
     assert_eq!(script.pass(20), ["send fetch e1 0/0 to 3"]);
-    let lines = script.answer(3, rejection(ErrorCode::FencedLeaderEpoch, 4, 2));
+    let lines = script.respond(3, rejection(ErrorCode::FencedLeaderEpoch, 4, 2));
     assert_eq!(lines, ["persist e2 leader 4 voted -", "send fetch e2 0/0 to 4", "leader of e2 is 4"]);
 }
 
 #[test]
 fn snapshot_point_has_the_epoch_and_voters_of_its_last_record() {
-    let (three, two) = (options(&[1, 2, 3]).static_voters, options(&[1, 2]).static_voters);
+    let three = options(&[1, 2, 3]).static_voters;
+    let two = options(&[1, 2]).static_voters;
     let facts = LogFacts {
         start_offset: 5,
         epochs: vec![EpochStart { epoch: 1, start_offset: 5 }, EpochStart { epoch: 3, start_offset: 20 }],
@@ -482,6 +491,7 @@ fn snapshot_point_has_the_epoch_and_voters_of_its_last_record() {
         voters: vec![(11, three.clone()), (25, two.clone())],
         ..log(30, 1)
     };
+
     let script = Script::start(options(&[1, 2, 3]), stored(7, None, None), &facts);
     let point = |end| script.quorum.snapshot_point(end).map(|it| (it.id, it.kraft_version, it.voters));
     assert_eq!(point(10), Some((SnapshotId::new(10, 1), 0, None)));
@@ -497,10 +507,10 @@ fn snapshot_point_has_the_epoch_and_voters_of_its_last_record() {
 fn false_hint_during_a_snapshot_download_restarts_the_download() {
     let mut script = following(&[1, 2, 3], 2);
     let offer = quorum::message::FetchResponse { snapshot: Some(SnapshotId::new(50, 1)), ..fetched(2, 1, None) };
-    script.answer(2, Ok(quorum::message::Response::Fetch(offer.clone())));
+    script.respond(2, Ok(quorum::message::Response::Fetch(offer.clone())));
     assert_eq!(script.step(Input::LeaderLost { epoch: 1, leader_id: 2 }), ["send fetch e1 0/0 to 2"]);
     assert_eq!(
-        script.answer(2, Ok(quorum::message::Response::Fetch(offer))),
+        script.respond(2, Ok(quorum::message::Response::Fetch(offer))),
         ["abandon snapshot 50/1", "begin snapshot 50/1", "send fetch-snapshot e1 at 0 to 2"]
     );
 }
@@ -534,14 +544,14 @@ fn voter_that_lost_its_log_is_no_candidate_until_it_has_all_committed_records() 
         script.begin(3, 1);
         let mut response = fetched(3, 1, high_watermark);
         response.records = batch(0, 3, 1, Vec::new());
-        script.answer(3, Ok(quorum::message::Response::Fetch(response)));
+        script.respond(3, Ok(quorum::message::Response::Fetch(response)));
         script.synced(3);
         let mut lines = Vec::new();
         while script.quorum.role() == RoleName::Follower {
             lines = script.next_timer();
         }
         if lines.iter().any(|line| line == "send pre-vote e1 to 2") {
-            script.answer_vote(2, true, hint(1, None));
+            script.respond_to_vote(2, true, hint(1, None));
         }
         assert_eq!(script.quorum.role(), role, "high watermark {high_watermark:?}");
     }

@@ -52,14 +52,14 @@ fn remove(id: NodeId) -> Request {
     Request::RemoveVoter(RemoveVoterRequest { cluster_id: None, voter: key(id) })
 }
 
-fn speaks(min: i16, max: i16) -> Result<Response, ErrorCode> {
+fn supports(min: i16, max: i16) -> Result<Response, ErrorCode> {
     Ok(Response::ApiVersions(ApiVersionsResponse { kraft_version: Some(VersionRange { min, max }) }))
 }
 
 fn fetch_from(script: &mut Script, id: NodeId, offset: Offset) -> Vec<String> {
     let mut request = fetch(id, script.quorum.epoch(), offset, script.quorum.epoch());
     request.max_wait_ms = 0;
-    script.ask(Request::Fetch(request))
+    script.request(Request::Fetch(request))
 }
 
 #[test]
@@ -80,6 +80,7 @@ fn later_leader_leaves_the_voters_as_they_are() {
         voters: vec![(2, voters(&[1]))],
         ..LogFacts::default()
     };
+
     let stored = QuorumState { epoch: 1, leader_id: Some(1), voted: None, data_version: 1, voters: Vec::new() };
     let mut same = Script::start(dynamic_options(), Some(stored.clone()), &log);
     assert_eq!(same.lines()[1], "append leader-change 1 at 5 e2");
@@ -90,42 +91,43 @@ fn later_leader_leaves_the_voters_as_they_are() {
 }
 
 #[test]
-fn voter_is_added_when_it_answers_and_has_caught_up() {
+fn voter_is_added_when_it_responds_and_has_caught_up() {
     let mut script = leader();
-    assert_eq!(script.ask(add(2, true)), ["send api-versions to 2"]);
-    assert_eq!(script.answer(2, speaks(0, 1)), ["append voters 1,2 at 3 e1", "sync 4 e1"]);
-    assert_eq!(script.quorum.voters().len(), 2, "in force at once");
+    assert_eq!(script.request(add(2, true)), ["send api-versions to 2"]);
+    assert_eq!(script.respond(2, supports(0, 1)), ["append voters 1,2 at 3 e1", "sync 4 e1"]);
+    assert_eq!(script.quorum.voters().len(), 2, "the voter set takes effect on append");
     assert_eq!(script.synced(4), Vec::<String>::new(), "the new majority is two");
-    assert_eq!(fetch_from(&mut script, 2, 4), ["commit 4", "answer add-voter NONE", "answer fetch nothing hw 4"]);
+    assert_eq!(fetch_from(&mut script, 2, 4), ["commit 4", "respond add-voter NONE", "respond fetch nothing hw 4"]);
 }
 
 #[test]
-fn added_voter_may_be_told_before_the_commit() {
+fn add_voter_can_be_acknowledged_before_the_commit() {
     let mut script = leader();
-    script.ask(add(2, false));
-    let lines = script.answer(2, speaks(0, 1));
-    assert_eq!(lines, ["append voters 1,2 at 3 e1", "answer add-voter NONE", "sync 4 e1"]);
-    assert_eq!(script.ask(remove(2)), ["answer remove-voter REQUEST_TIMED_OUT"], "one change at a time");
+    script.request(add(2, false));
+    let lines = script.respond(2, supports(0, 1));
+    assert_eq!(lines, ["append voters 1,2 at 3 e1", "respond add-voter NONE", "sync 4 e1"]);
+    assert_eq!(script.request(remove(2)), ["respond remove-voter REQUEST_TIMED_OUT"], "one change at a time");
     script.synced(4);
     assert_eq!(fetch_from(&mut script, 2, 4)[0], "commit 4");
 }
 
 #[test]
-fn voter_that_cannot_be_added_is_not() {
+fn invalid_add_voter_requests_are_rejected() {
     let mut script = leader();
-    assert_eq!(script.ask(add(1, true)), ["answer add-voter DUPLICATE_VOTER"]);
-    script.ask(add(2, true));
-    assert_eq!(script.answer(2, speaks(0, 0)), ["answer add-voter INVALID_REQUEST"], "no kraft.version 1");
-    script.ask(add(2, true));
-    let lines = script.answer(2, Err(ErrorCode::BrokerNotAvailable));
-    assert_eq!(lines, ["answer add-voter REQUEST_TIMED_OUT"]);
-    script.ask(add(3, true));
-    assert_eq!(script.answer(3, speaks(0, 1)), ["answer add-voter REQUEST_TIMED_OUT"], "has never fetched");
-    let mut nobody = add(2, true);
-    if let Request::AddVoter(request) = &mut nobody {
+    assert_eq!(script.request(add(1, true)), ["respond add-voter DUPLICATE_VOTER"]);
+    script.request(add(2, true));
+    assert_eq!(script.respond(2, supports(0, 0)), ["respond add-voter INVALID_REQUEST"], "no kraft.version 1");
+    script.request(add(2, true));
+    let lines = script.respond(2, Err(ErrorCode::BrokerNotAvailable));
+    assert_eq!(lines, ["respond add-voter REQUEST_TIMED_OUT"]);
+    script.request(add(3, true));
+    assert_eq!(script.respond(3, supports(0, 1)), ["respond add-voter REQUEST_TIMED_OUT"], "has never fetched");
+    let mut without_directory = add(2, true);
+    if let Request::AddVoter(request) = &mut without_directory {
         request.voter.directory_id = None;
     }
-    assert_eq!(script.ask(nobody), ["answer add-voter INVALID_REQUEST"]);
+
+    assert_eq!(script.request(without_directory), ["respond add-voter INVALID_REQUEST"]);
     assert_eq!(script.quorum.voters().len(), 1);
 }
 
@@ -133,36 +135,36 @@ fn voter_that_cannot_be_added_is_not() {
 fn change_waits_for_the_epochs_first_commit() {
     let mut script = Script::start(dynamic_options(), None, &formatted(&[1]));
     script.lines();
-    assert_eq!(script.ask(add(2, true)), ["answer add-voter REQUEST_TIMED_OUT"]);
-    assert_eq!(script.ask(remove(1)), ["answer remove-voter REQUEST_TIMED_OUT"]);
+    assert_eq!(script.request(add(2, true)), ["respond add-voter REQUEST_TIMED_OUT"]);
+    assert_eq!(script.request(remove(1)), ["respond remove-voter REQUEST_TIMED_OUT"]);
 }
 
 #[test]
 fn static_voters_do_not_change() {
     let mut script = Script::fresh(&[1]);
     script.synced(1);
-    assert_eq!(script.ask(add(2, true)), ["answer add-voter UNSUPPORTED_VERSION"]);
+    assert_eq!(script.request(add(2, true)), ["respond add-voter UNSUPPORTED_VERSION"]);
 }
 
 #[test]
-fn silent_new_voter_is_given_up_after_the_request_timeout() {
+fn add_voter_times_out_if_the_new_voter_does_not_respond() {
     let mut script = leader();
-    script.ask(add(2, true));
+    script.request(add(2, true));
     let lines = script.pass(2_000);
-    assert_eq!(lines, ["answer add-voter REQUEST_TIMED_OUT"]);
+    assert_eq!(lines, ["respond add-voter REQUEST_TIMED_OUT"]);
     assert_eq!(script.quorum.voters().len(), 1);
 }
 
 /// The leader of voters 1, 2 and 3, which have all fetched up to the log end offset 5.
 fn leader_of_three() -> Script {
     let mut script = leader();
-    script.ask(add(2, true));
-    script.answer(2, speaks(0, 1));
+    script.request(add(2, true));
+    script.respond(2, supports(0, 1));
     script.synced(4);
     fetch_from(&mut script, 2, 4);
     fetch_from(&mut script, 3, 4);
-    script.ask(add(3, true));
-    script.answer(3, speaks(0, 1));
+    script.request(add(3, true));
+    script.respond(3, supports(0, 1));
     script.synced(5);
     fetch_from(&mut script, 2, 5);
     fetch_from(&mut script, 3, 5);
@@ -172,30 +174,30 @@ fn leader_of_three() -> Script {
 }
 
 #[test]
-fn removed_voter_counts_no_longer() {
+fn removed_voter_does_not_count_towards_the_high_watermark() {
     let mut script = leader_of_three();
-    assert_eq!(script.ask(remove(3)), ["append voters 1,2 at 5 e1", "sync 6 e1"]);
+    assert_eq!(script.request(remove(3)), ["append voters 1,2 at 5 e1", "sync 6 e1"]);
     script.synced(6);
     let lines = fetch_from(&mut script, 3, 6);
-    assert_eq!(lines, ["answer fetch nothing hw 5"], "an observer commits nothing");
+    assert_eq!(lines, ["respond fetch nothing hw 5"], "an observer commits nothing");
     let lines = fetch_from(&mut script, 2, 6);
-    assert_eq!(lines[..2], ["commit 6", "answer remove-voter NONE"]);
+    assert_eq!(lines[..2], ["commit 6", "respond remove-voter NONE"]);
 }
 
 #[test]
-fn change_whose_request_timed_out_still_bars_the_next_until_it_is_committed() {
+fn timed_out_change_blocks_the_next_until_it_is_committed() {
     let mut script = leader_of_three();
-    script.ask(remove(3));
+    script.request(remove(3));
     script.synced(6);
     script.pass(1_900);
     // Voter 2 keeps fetching, but no follower has the record that removes voter 3.
     fetch_from(&mut script, 2, 5);
     let lines = script.pass(200);
-    assert!(lines.contains(&"answer remove-voter REQUEST_TIMED_OUT".to_owned()), "{lines:?}");
-    assert_eq!(script.ask(remove(2)), ["answer remove-voter REQUEST_TIMED_OUT"]);
+    assert!(lines.contains(&"respond remove-voter REQUEST_TIMED_OUT".to_owned()), "{lines:?}");
+    assert_eq!(script.request(remove(2)), ["respond remove-voter REQUEST_TIMED_OUT"]);
     assert_eq!(script.quorum.voters().len(), 2, "one change at a time");
     assert_eq!(fetch_from(&mut script, 2, 6)[0], "commit 6");
-    assert_eq!(script.ask(remove(2)), ["append voters 1 at 6 e1", "sync 7 e1"]);
+    assert_eq!(script.request(remove(2)), ["append voters 1 at 6 e1", "sync 7 e1"]);
 }
 
 #[test]
@@ -206,28 +208,28 @@ fn voter_is_not_removed_while_the_majority_needs_it() {
         fetch_from(&mut script, 2, 5);
     }
     for needed in [1, 2] {
-        assert_eq!(script.ask(remove(needed)), ["answer remove-voter INVALID_REQUEST"], "voter 3 is down");
+        assert_eq!(script.request(remove(needed)), ["respond remove-voter INVALID_REQUEST"], "voter 3 is down");
     }
-    assert_eq!(script.ask(remove(3)), ["append voters 1,2 at 5 e1", "sync 6 e1"]);
+    assert_eq!(script.request(remove(3)), ["append voters 1,2 at 5 e1", "sync 6 e1"]);
 }
 
 #[test]
 fn unknown_voter_and_last_voter_are_not_removed() {
     let mut script = leader_of_three();
-    assert_eq!(script.ask(remove(9)), ["answer remove-voter VOTER_NOT_FOUND"]);
+    assert_eq!(script.request(remove(9)), ["respond remove-voter VOTER_NOT_FOUND"]);
     let mut script = leader();
-    assert_eq!(script.ask(remove(1)), ["answer remove-voter VOTER_NOT_FOUND"]);
+    assert_eq!(script.request(remove(1)), ["respond remove-voter VOTER_NOT_FOUND"]);
 }
 
 #[test]
-fn leader_that_removes_itself_leads_uncounted_until_that_is_committed() {
+fn removed_leader_resigns_when_the_other_voters_commit_the_removal() {
     let mut script = leader_of_three();
-    assert_eq!(script.ask(remove(1)), ["append voters 2,3 at 5 e1", "sync 6 e1"]);
+    assert_eq!(script.request(remove(1)), ["append voters 2,3 at 5 e1", "sync 6 e1"]);
     script.synced(6);
     fetch_from(&mut script, 2, 6);
     assert_eq!(script.quorum.high_watermark(), Some(5), "2 alone is no majority of 2 and 3");
     let lines = fetch_from(&mut script, 3, 6);
-    assert_eq!(lines[..2], ["commit 6", "answer remove-voter NONE"]);
+    assert_eq!(lines[..2], ["commit 6", "respond remove-voter NONE"]);
     assert!(lines.contains(&"lost e1".to_owned()), "{lines:?}");
     assert_eq!(script.quorum.role(), RoleName::Resigned);
 }
@@ -243,25 +245,25 @@ fn update(epoch: i32, id: NodeId, endpoints: Endpoints) -> Request {
 }
 
 #[test]
-fn moved_voter_is_written_down() {
+fn updated_endpoints_are_written_to_the_log() {
     let mut script = leader_of_three();
     let moved = Endpoints::single(LISTENER, "elsewhere", 1);
-    assert_eq!(script.ask(update(1, 2, moved.clone())), ["send api-versions to 2"]);
-    let lines = script.answer(2, speaks(0, 1));
-    assert_eq!(lines, ["append voters 1,2,3 at 5 e1", "answer update-voter NONE (e1 leader 1)", "sync 6 e1"]);
+    assert_eq!(script.request(update(1, 2, moved.clone())), ["send api-versions to 2"]);
+    let lines = script.respond(2, supports(0, 1));
+    assert_eq!(lines, ["append voters 1,2,3 at 5 e1", "respond update-voter NONE (e1 leader 1)", "sync 6 e1"]);
     assert_eq!(script.quorum.voters().endpoints(2), moved);
-    assert_eq!(script.ask(update(1, 3, moved)), ["answer update-voter REQUEST_TIMED_OUT (e1 leader 1)"]);
+    assert_eq!(script.request(update(1, 3, moved)), ["respond update-voter REQUEST_TIMED_OUT (e1 leader 1)"]);
 }
 
 #[test]
-fn follower_tells_every_new_leader_what_it_is_while_voters_are_static() {
+fn static_voter_sends_update_voter_once_per_leader() {
     let mut script = Script::fresh(&[1, 2, 3]);
     script.begin(2, 1);
     script.lines();
     let lines = keep_fetching(&mut script, 4_000);
     assert!(lines.contains(&"send update-voter 1 to 2".to_owned()), "{lines:?}");
     let done = UpdateVoterResponse { error: ErrorCode::None, leader: hint(1, Some(2)) };
-    script.answer(2, Ok(Response::UpdateVoter(done)));
+    script.respond(2, Ok(Response::UpdateVoter(done)));
     let lines = keep_fetching(&mut script, 10_000);
     assert!(!lines.contains(&"send update-voter 1 to 2".to_owned()), "once is enough: {lines:?}");
 }
@@ -271,7 +273,7 @@ fn keep_fetching(script: &mut Script, ms: u64) -> Vec<String> {
     let mut lines = Vec::new();
     for _ in 0..ms / 500 {
         lines.extend(script.pass(500));
-        lines.extend(script.answer(2, Ok(Response::Fetch(fetched(2, 1, None)))));
+        lines.extend(script.respond(2, Ok(Response::Fetch(fetched(2, 1, None)))));
     }
     lines
 }
@@ -280,42 +282,42 @@ fn keep_fetching(script: &mut Script, ms: u64) -> Vec<String> {
 fn upgrade_needs_all_voters_described() {
     let mut script = Script::fresh(&[1, 2]);
     script.next_timer();
-    script.answer_vote(2, true, hint(0, None));
-    script.answer_vote(2, true, hint(1, None));
+    script.respond_to_vote(2, true, hint(0, None));
+    script.respond_to_vote(2, true, hint(1, None));
     let begun = BeginQuorumEpochResponse { error: ErrorCode::None, leader: hint(1, Some(1)) };
-    script.answer(2, Ok(Response::BeginQuorumEpoch(begun)));
+    script.respond(2, Ok(Response::BeginQuorumEpoch(begun)));
     script.synced(1);
     script.fetch(2, 1, 1, 1);
     script.lines();
     let upgrade = |validate_only| Input::UpgradeKRaftVersion { ticket: 77, level: 1, validate_only };
-    assert_eq!(script.step(upgrade(false)), ["refuse INVALID_UPDATE_VERSION"], "nothing known of voter 2");
-    script.ask(update(1, 2, endpoints(2)));
-    assert!(script.answer(2, speaks(0, 1)).contains(&"answer update-voter NONE (e1 leader 1)".to_owned()));
-    assert_eq!(script.step(upgrade(true)), ["answer upgraded"]);
+    assert_eq!(script.step(upgrade(false)), ["reject INVALID_UPDATE_VERSION"], "nothing known of voter 2");
+    script.request(update(1, 2, endpoints(2)));
+    assert!(script.respond(2, supports(0, 1)).contains(&"respond update-voter NONE (e1 leader 1)".to_owned()));
+    assert_eq!(script.step(upgrade(true)), ["respond upgraded"]);
     let lines = script.step(upgrade(false));
-    assert_eq!(lines, ["append kraft.version 1 + voters 1,2 at 1 e1", "answer upgraded", "sync 3 e1"]);
+    assert_eq!(lines, ["append kraft.version 1 + voters 1,2 at 1 e1", "respond upgraded", "sync 3 e1"]);
     assert_eq!((script.quorum.kraft_version(), script.quorum.voters()), (1, &voters(&[1, 2])));
 }
 
 #[test]
-fn voters_in_fetched_records_count_at_once_and_no_longer_when_cut_off() {
+fn fetched_voters_take_effect_on_append_and_revert_on_truncation() {
     let mut script = Script::start(dynamic_options(), None, &formatted(&[1, 2, 3]));
     script.begin(2, 1);
     let more = vec![ControlRecord::KRaftVersion(1), ControlRecord::Voters(voters(&[1, 2, 3, 4]))];
     let fetched_more = quorum::message::FetchResponse { records: batch(0, 2, 1, more), ..fetched(2, 1, None) };
-    script.answer(2, Ok(Response::Fetch(fetched_more)));
+    script.respond(2, Ok(Response::Fetch(fetched_more)));
     assert_eq!(script.quorum.voters().len(), 4);
     script.synced(2);
-    let cut = quorum::message::FetchResponse {
+    let diverging = quorum::message::FetchResponse {
         diverging: Some(quorum::EpochEnd { epoch: 0, end_offset: 0 }),
         ..fetched(2, 1, None)
     };
-    script.answer(2, Ok(Response::Fetch(cut)));
+    script.respond(2, Ok(Response::Fetch(diverging)));
     assert_eq!((script.quorum.voters().len(), script.quorum.log_end_offset()), (3, 0));
 }
 
 #[test]
-fn observer_asks_to_become_a_voter() {
+fn observer_with_auto_join_sends_add_voter() {
     let mut options = dynamic_options();
     options.auto_join = true;
     let mut script = Script::start(options, None, &formatted(&[2]));
@@ -326,7 +328,7 @@ fn observer_asks_to_become_a_voter() {
 }
 
 #[test]
-fn static_options_are_of_no_account_once_the_log_has_voters() {
+fn static_voters_are_ignored_once_the_log_has_voters() {
     let script = Script::start(options(&[7, 8, 9]), None, &formatted(&[1]));
     assert_eq!(script.quorum.role(), RoleName::Leader);
 }
@@ -338,7 +340,7 @@ fn sole_voter_does_not_follow_the_leader_of_another_quorum() {
         let alarm = quorum::Alarm::ForeignLeader { leader_id: 2, epoch };
         assert_eq!(
             script.begin(2, epoch),
-            [format!("alarm: {alarm}"), format!("refuse {}", ErrorCode::InvalidRequest)]
+            [format!("alarm: {alarm}"), format!("reject {}", ErrorCode::InvalidRequest)]
         );
         assert_eq!((script.quorum.append_epoch(), script.quorum.log_end_offset()), (Some(1), 3));
     }
@@ -356,8 +358,8 @@ fn sole_voter_does_not_follow_another_quorum_after_its_vote_request() {
 #[test]
 fn sole_voter_follows_a_voter_that_it_added() {
     let mut script = leader();
-    script.ask(add(2, true));
-    script.answer(2, speaks(0, 1));
+    script.request(add(2, true));
+    script.respond(2, supports(0, 1));
     script.begin(2, 2);
     assert_eq!((script.quorum.role(), script.quorum.leader_id()), (RoleName::Follower, Some(2)));
 }
@@ -365,8 +367,8 @@ fn sole_voter_follows_a_voter_that_it_added() {
 #[test]
 fn sole_voter_that_lost_the_added_voter_in_a_crash_follows_it_until_it_commits_alone() {
     let mut before = leader();
-    before.ask(add(2, true));
-    before.answer(2, speaks(0, 1));
+    before.request(add(2, true));
+    before.respond(2, supports(0, 1));
     // The record of the new voter, at offset 3, was not fsynced.
     let log = LogFacts {
         end_offset: 3,
@@ -382,10 +384,8 @@ fn sole_voter_that_lost_the_added_voter_in_a_crash_follows_it_until_it_commits_a
 #[test]
 fn sole_voter_with_a_higher_epoch_does_not_depose_the_leader_of_another_quorum() {
     let mut script = leader();
-    let (voter, refusal) = (
-        Some(quorum::ReplicaKey::new(1, types::Uuid::from_random([9; 16]))),
-        format!("refuse {}", ErrorCode::InvalidRequest),
-    );
+    let voter = Some(quorum::ReplicaKey::new(1, types::Uuid::from_random([9; 16])));
+    let rejection = format!("reject {}", ErrorCode::InvalidRequest);
     let vote = quorum::message::VoteRequest {
         cluster_id: None,
         voter,
@@ -395,7 +395,8 @@ fn sole_voter_with_a_higher_epoch_does_not_depose_the_leader_of_another_quorum()
         end_offset: 9,
         pre_vote: true,
     };
-    assert_eq!(script.ask(Request::Vote(vote)), std::slice::from_ref(&refusal));
+
+    assert_eq!(script.request(Request::Vote(vote)), std::slice::from_ref(&rejection));
     let begin = quorum::message::BeginQuorumEpochRequest {
         cluster_id: None,
         voter,
@@ -403,8 +404,9 @@ fn sole_voter_with_a_higher_epoch_does_not_depose_the_leader_of_another_quorum()
         epoch: 0,
         endpoints: endpoints(2),
     };
+
     let alarm = quorum::Alarm::ForeignLeader { leader_id: 2, epoch: 0 };
-    assert_eq!(script.ask(Request::BeginQuorumEpoch(begin)), [format!("alarm: {alarm}"), refusal]);
+    assert_eq!(script.request(Request::BeginQuorumEpoch(begin)), [format!("alarm: {alarm}"), rejection]);
     // A former leader of its own quorum is only fenced.
     assert!(!script.begin(2, 0)[0].starts_with("alarm"));
 }

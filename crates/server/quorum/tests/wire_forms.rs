@@ -14,7 +14,7 @@ use wire::{Message, Records};
 use crate::script::{CLUSTER, endpoints, fetch, fetched, hint, key};
 
 /// Encodes and decodes a message.
-fn sent<M: Message>(message: &M, version: i16) -> M {
+fn round_trip<M: Message>(message: &M, version: i16) -> M {
     let bytes = message.to_bytes(version).expect("encodes");
     M::from_bytes(bytes, version).expect("decodes")
 }
@@ -32,15 +32,16 @@ fn votes() {
             end_offset: 77,
             pre_vote: version >= 2,
         };
-        assert_eq!(VoteRequest::from_wire(&sent(&request.to_wire(), version)), Ok(request));
+        assert_eq!(VoteRequest::from_wire(&round_trip(&request.to_wire(), version)), Ok(request));
         let mut leader = hint(5, Some(3));
         let response = VoteResponse { error: ErrorCode::None, leader: leader.clone(), granted: false };
         if !with_key {
             leader.address = None;
         }
-        let read = VoteResponse::from_wire(&sent(&response.to_wire(version), version));
+        let read = VoteResponse::from_wire(&round_trip(&response.to_wire(version), version));
         assert_eq!(read, Ok(VoteResponse { leader, ..response }));
     }
+
     let pre_vote = VoteRequest {
         cluster_id: None,
         voter: None,
@@ -64,7 +65,7 @@ fn begin_and_end_of_an_epoch() {
             epoch: 5,
             endpoints: if full { endpoints(1) } else { Default::default() },
         };
-        assert_eq!(BeginQuorumEpochRequest::from_wire(&sent(&begin.to_wire(), version)), Ok(begin));
+        assert_eq!(BeginQuorumEpochRequest::from_wire(&round_trip(&begin.to_wire(), version)), Ok(begin));
         let candidates = [key(3), key(2)];
         let end = EndQuorumEpochRequest {
             cluster_id: None,
@@ -76,12 +77,12 @@ fn begin_and_end_of_an_epoch() {
                 .collect(),
             endpoints: if full { endpoints(1) } else { Default::default() },
         };
-        assert_eq!(EndQuorumEpochRequest::from_wire(&sent(&end.to_wire(), version)), Ok(end));
-        let nobody = hint(5, None);
-        let began = BeginQuorumEpochResponse { error: ErrorCode::InvalidVoterKey, leader: nobody.clone() };
-        assert_eq!(BeginQuorumEpochResponse::from_wire(&sent(&began.to_wire(version), version)), Ok(began));
-        let ended = EndQuorumEpochResponse { error: ErrorCode::None, leader: nobody };
-        assert_eq!(EndQuorumEpochResponse::from_wire(&sent(&ended.to_wire(version), version)), Ok(ended));
+        assert_eq!(EndQuorumEpochRequest::from_wire(&round_trip(&end.to_wire(), version)), Ok(end));
+        let no_leader = hint(5, None);
+        let began = BeginQuorumEpochResponse { error: ErrorCode::InvalidVoterKey, leader: no_leader.clone() };
+        assert_eq!(BeginQuorumEpochResponse::from_wire(&round_trip(&began.to_wire(version), version)), Ok(began));
+        let ended = EndQuorumEpochResponse { error: ErrorCode::None, leader: no_leader };
+        assert_eq!(EndQuorumEpochResponse::from_wire(&round_trip(&ended.to_wire(version), version)), Ok(ended));
     }
 }
 
@@ -93,12 +94,12 @@ fn fetches() {
         if version < 17 {
             request.replica = ReplicaKey::without_directory(2);
         }
-        assert_eq!(FetchRequest::from_wire(&sent(&request.to_wire(version), version), version), Ok(request));
+        assert_eq!(FetchRequest::from_wire(&round_trip(&request.to_wire(version), version), version), Ok(request));
         let good = fetched(1, 5, Some(70));
         let records = Records::Bytes(Bytes::from_static(b"batches"));
         let (read, read_records) =
-            FetchResponse::from_wire(sent(&good.to_wire(version, Some(records.clone())), version), version)
-                .expect("an answer");
+            FetchResponse::from_wire(round_trip(&good.to_wire(version, Some(records.clone())), version), version)
+                .expect("a response");
         let mut expected = good.clone();
         if version < 16 {
             expected.leader.address = None;
@@ -108,8 +109,8 @@ fn fetches() {
             [(Some(EpochEnd { epoch: 3, end_offset: 50 }), None), (None, Some(SnapshotId::new(60, 3)))]
         {
             let response = FetchResponse { diverging, snapshot, high_watermark: None, ..good.clone() };
-            let (read, _) =
-                FetchResponse::from_wire(sent(&response.to_wire(version, None), version), version).expect("an answer");
+            let (read, _) = FetchResponse::from_wire(round_trip(&response.to_wire(version, None), version), version)
+                .expect("a response");
             assert_eq!((read.diverging, read.snapshot, read.high_watermark), (diverging, snapshot, None));
             assert_eq!(read.records, FetchedRecords::Nothing);
         }
@@ -117,7 +118,7 @@ fn fetches() {
 }
 
 #[test]
-fn snapshot_pieces() {
+fn snapshot_chunks() {
     for version in 0..=1 {
         let request = FetchSnapshotRequest {
             cluster_id: Some(Str::from(CLUSTER)),
@@ -127,7 +128,7 @@ fn snapshot_pieces() {
             position: 1_000,
             max_bytes: 10,
         };
-        assert_eq!(FetchSnapshotRequest::from_wire(&sent(&request.to_wire(), version)), Ok(request));
+        assert_eq!(FetchSnapshotRequest::from_wire(&round_trip(&request.to_wire(), version)), Ok(request));
         let response = FetchSnapshotResponse {
             error: ErrorCode::None,
             leader: hint(5, None),
@@ -137,7 +138,7 @@ fn snapshot_pieces() {
             bytes: SnapshotBytes::Received(Bytes::from_static(b"piece")),
         };
         let wire = response.to_wire(version, Some(Records::Bytes(Bytes::from_static(b"piece"))));
-        assert_eq!(FetchSnapshotResponse::from_wire(&sent(&wire, version)), Ok(response));
+        assert_eq!(FetchSnapshotResponse::from_wire(&round_trip(&wire, version)), Ok(response));
     }
 }
 
@@ -151,14 +152,15 @@ fn voter_changes() {
             ack_when_committed: version < 1,
             timeout_ms: 30,
         };
-        assert_eq!(AddVoterRequest::from_wire(&sent(&add.to_wire(version), version)), add);
+        assert_eq!(AddVoterRequest::from_wire(&round_trip(&add.to_wire(version), version)), add);
     }
+
     let added = AddVoterResponse { error: ErrorCode::DuplicateVoter, message: Some(Str::from("no")) };
-    assert_eq!(AddVoterResponse::from_wire(&sent(&added.to_wire(), 1)), added);
+    assert_eq!(AddVoterResponse::from_wire(&round_trip(&added.to_wire(), 1)), added);
     let remove = RemoveVoterRequest { cluster_id: None, voter: key(4) };
-    assert_eq!(RemoveVoterRequest::from_wire(&sent(&remove.to_wire(), 0)), remove);
+    assert_eq!(RemoveVoterRequest::from_wire(&round_trip(&remove.to_wire(), 0)), remove);
     let removed = RemoveVoterResponse { error: ErrorCode::None, message: None };
-    assert_eq!(RemoveVoterResponse::from_wire(&sent(&removed.to_wire(), 0)), removed);
+    assert_eq!(RemoveVoterResponse::from_wire(&round_trip(&removed.to_wire(), 0)), removed);
     let update = UpdateVoterRequest {
         cluster_id: None,
         epoch: 5,
@@ -166,15 +168,16 @@ fn voter_changes() {
         endpoints: endpoints(4),
         kraft_version: VersionRange::SUPPORTED,
     };
-    assert_eq!(UpdateVoterRequest::from_wire(&sent(&update.to_wire(), 0)), update);
+
+    assert_eq!(UpdateVoterRequest::from_wire(&round_trip(&update.to_wire(), 0)), update);
     for leader in [hint(5, Some(1)), hint(5, None)] {
         let updated = UpdateVoterResponse { error: ErrorCode::NotLeaderOrFollower, leader };
-        assert_eq!(UpdateVoterResponse::from_wire(&sent(&updated.to_wire(), 0)), Ok(updated));
+        assert_eq!(UpdateVoterResponse::from_wire(&round_trip(&updated.to_wire(), 0)), Ok(updated));
     }
 }
 
 #[test]
-fn descriptions_carry_what_their_version_has() {
+fn describe_quorum_has_the_fields_of_its_version() {
     let status = |id| ReplicaStatus { key: key(id), end_offset: Some(9), last_fetch_ms: 8, last_caught_up_ms: 7 };
     let response = DescribeQuorumResponse {
         error: ErrorCode::None,
@@ -185,8 +188,9 @@ fn descriptions_carry_what_their_version_has() {
         observers: vec![status(2)],
         nodes: vec![(1, endpoints(1))],
     };
+
     for version in 0..=2 {
-        let read = sent(&response.to_wire(version), version);
+        let read = round_trip(&response.to_wire(version), version);
         let partition = &read.topics[0].partitions[0];
         assert_eq!((partition.leader_id, partition.high_watermark), (1, 9));
         assert_eq!((partition.current_voters[0].log_end_offset, partition.observers[0].replica_id), (9, 2));
@@ -196,7 +200,7 @@ fn descriptions_carry_what_their_version_has() {
 
 #[test]
 fn feature_range_is_read() {
-    let answer = wire::ApiVersionsResponse {
+    let response = wire::ApiVersionsResponse {
         supported_features: vec![wire::api_versions_response::SupportedFeature {
             name: Str::from("kraft.version"),
             min_version: 0,
@@ -205,14 +209,14 @@ fn feature_range_is_read() {
         }],
         ..Default::default()
     };
-    let read = ApiVersionsResponse::from_wire(&answer);
+    let read = ApiVersionsResponse::from_wire(&response);
     assert_eq!(read, Ok(ApiVersionsResponse { kraft_version: Some(VersionRange { min: 0, max: 1 }) }));
     let none = ApiVersionsResponse::from_wire(&wire::ApiVersionsResponse::default());
     assert_eq!(none, Ok(ApiVersionsResponse { kraft_version: None }));
 }
 
 #[test]
-fn other_shapes_are_refused_at_the_top_level() {
+fn malformed_messages_fail_with_a_top_level_error() {
     let good = fetch(2, 5, 77, 4).to_wire(17);
     let mut twice = good.clone();
     twice.topics.extend(good.topics.clone());
@@ -226,5 +230,5 @@ fn other_shapes_are_refused_at_the_top_level() {
     assert_eq!(VoteRequest::from_wire(&wire::VoteRequest::default()), Err(ErrorCode::InvalidRequest));
     assert!(VoteResponse::from_wire(&wire::VoteResponse::default()).is_err());
     let refused = VoteResponse::refused(ErrorCode::InconsistentClusterId);
-    assert_eq!(VoteResponse::from_wire(&sent(&refused, 2)), Err(ErrorCode::InconsistentClusterId));
+    assert_eq!(VoteResponse::from_wire(&round_trip(&refused, 2)), Err(ErrorCode::InconsistentClusterId));
 }

@@ -59,17 +59,20 @@ impl BeginQuorumEpochRequest {
             leader_epoch: self.epoch,
             ..Default::default()
         };
+
         let endpoint = |endpoint: &Endpoint| begin_quorum_epoch_request::LeaderEndpoint {
             name: endpoint.name.clone(),
             host: endpoint.host.clone(),
             port: endpoint.port,
             ..Default::default()
         };
+
         let topic = begin_quorum_epoch_request::Topic {
             topic_name: metadata_topic(),
             partitions: vec![partition],
             ..Default::default()
         };
+
         wire::BeginQuorumEpochRequest {
             cluster_id: self.cluster_id.clone(),
             voter_id: self.voter.map_or(NO_NODE, |voter| voter.id),
@@ -105,6 +108,7 @@ impl BeginQuorumEpochResponse {
             leader_epoch: self.leader.epoch,
             ..Default::default()
         };
+
         let endpoint = self.leader.endpoint().filter(|_| version >= 1);
         let endpoint = endpoint.map(|(node_id, address)| begin_quorum_epoch_response::NodeEndpoint {
             node_id,
@@ -117,6 +121,7 @@ impl BeginQuorumEpochResponse {
             partitions: vec![partition],
             ..Default::default()
         };
+
         wire::BeginQuorumEpochResponse {
             topics: vec![topic],
             node_endpoints: endpoint.into_iter().collect(),

@@ -37,7 +37,7 @@ pub struct DescribeQuorumResponse {
     pub voters: Vec<ReplicaStatus>,
     /// The replicas that fetch but do not vote.
     pub observers: Vec<ReplicaStatus>,
-    /// Where the voters listen.
+    /// The voters' endpoints.
     pub nodes: Vec<(NodeId, Endpoints)>,
 }
 
@@ -71,6 +71,7 @@ impl DescribeQuorumResponse {
             last_caught_up_timestamp: status.last_caught_up_ms,
             ..Default::default()
         };
+
         let voter = |status: &ReplicaStatus| describe_quorum_response::CurrentVoter {
             replica_id: status.key.id,
             replica_directory_id: directory(status, version),
@@ -79,6 +80,7 @@ impl DescribeQuorumResponse {
             last_caught_up_timestamp: status.last_caught_up_ms,
             ..Default::default()
         };
+
         let partition = describe_quorum_response::Partition {
             partition_index: 0,
             error_code: self.error.code(),
@@ -89,12 +91,14 @@ impl DescribeQuorumResponse {
             observers: self.observers.iter().map(observer).collect(),
             ..Default::default()
         };
+
         let nodes = if version >= 2 { &self.nodes[..] } else { &[] };
         let topic = describe_quorum_response::Topic {
             topic_name: metadata_topic(),
             partitions: vec![partition],
             ..Default::default()
         };
+
         wire::DescribeQuorumResponse {
             topics: vec![topic],
             nodes: nodes.iter().map(|(node_id, endpoints)| node(*node_id, endpoints)).collect(),

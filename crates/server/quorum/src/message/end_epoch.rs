@@ -48,6 +48,7 @@ impl EndQuorumEpochRequest {
             };
             partition.preferred_candidates.iter().map(key).collect()
         };
+
         Ok(EndQuorumEpochRequest {
             cluster_id: wire.cluster_id.clone(),
             leader_id: partition.leader_id,
@@ -66,12 +67,14 @@ impl EndQuorumEpochRequest {
             candidate_directory_id: key.directory_or_zero(),
             ..Default::default()
         };
+
         let endpoint = |endpoint: &Endpoint| end_quorum_epoch_request::LeaderEndpoint {
             name: endpoint.name.clone(),
             host: endpoint.host.clone(),
             port: endpoint.port,
             ..Default::default()
         };
+
         let partition = end_quorum_epoch_request::Partition {
             partition_index: 0,
             leader_id: self.leader_id,
@@ -80,11 +83,13 @@ impl EndQuorumEpochRequest {
             preferred_candidates: self.preferred_candidates.iter().map(candidate).collect(),
             ..Default::default()
         };
+
         let topic = end_quorum_epoch_request::Topic {
             topic_name: metadata_topic(),
             partitions: vec![partition],
             ..Default::default()
         };
+
         wire::EndQuorumEpochRequest {
             cluster_id: self.cluster_id.clone(),
             topics: vec![topic],
@@ -119,6 +124,7 @@ impl EndQuorumEpochResponse {
             leader_epoch: self.leader.epoch,
             ..Default::default()
         };
+
         let endpoint = self.leader.endpoint().filter(|_| version >= 1);
         let endpoint = endpoint.map(|(node_id, address)| end_quorum_epoch_response::NodeEndpoint {
             node_id,
@@ -131,6 +137,7 @@ impl EndQuorumEpochResponse {
             partitions: vec![partition],
             ..Default::default()
         };
+
         wire::EndQuorumEpochResponse {
             topics: vec![topic],
             node_endpoints: endpoint.into_iter().collect(),

@@ -77,6 +77,7 @@ impl FetchRequest {
         let of_metadata = |topic: &&fetch_request::Topic| {
             if by_id { topic.topic_id == Uuid::METADATA_TOPIC } else { is_metadata(&topic.topic) }
         };
+
         let topic = only(&wire.topics).filter(of_metadata);
         let partition = topic.and_then(|topic| only(&topic.partitions)).filter(|partition| partition.partition == 0);
         let partition = partition.ok_or(ErrorCode::InvalidRequest)?;
@@ -105,12 +106,14 @@ impl FetchRequest {
             high_watermark: self.high_watermark,
             ..Default::default()
         };
+
         let topic = fetch_request::Topic {
             topic: metadata_topic(),
             topic_id: Uuid::METADATA_TOPIC,
             partitions: vec![partition],
             ..Default::default()
         };
+
         wire::FetchRequest {
             cluster_id: self.cluster_id.clone(),
             replica_id: if in_state { NO_NODE } else { self.replica.id },
@@ -172,7 +175,7 @@ impl FetchResponse {
         Ok((response, partition.records.clone()))
     }
 
-    /// The wire message in a version, with the records that the driver has read for `FetchedRecords::ReadFrom`.
+    /// Converts to the wire message for `version`, with the records that the driver has read for `FetchedRecords::ReadFrom`.
     pub fn to_wire(&self, version: i16, records: Option<Records>) -> wire::FetchResponse {
         let diverging = self.diverging.unwrap_or(EpochEnd { epoch: NO_EPOCH, end_offset: NO_OFFSET });
         let snapshot = self.snapshot.unwrap_or(SnapshotId::new(NO_OFFSET, NO_EPOCH));
@@ -199,6 +202,7 @@ impl FetchResponse {
             records: Some(records.unwrap_or_default()),
             ..Default::default()
         };
+
         let endpoint = self.leader.endpoint().filter(|_| version >= 16);
         let endpoint = endpoint.map(|(node_id, address): (NodeId, _)| fetch_response::NodeEndpoint {
             node_id,
@@ -212,6 +216,7 @@ impl FetchResponse {
             partitions: vec![partition],
             ..Default::default()
         };
+
         wire::FetchResponse {
             responses: vec![topic],
             node_endpoints: endpoint.into_iter().collect(),

@@ -91,6 +91,7 @@ impl FetchSnapshotRequest {
             replica_directory_id: self.replica.directory_or_zero(),
             ..Default::default()
         };
+
         let topic =
             fetch_snapshot_request::Topic { name: metadata_topic(), partitions: vec![partition], ..Default::default() };
         wire::FetchSnapshotRequest {
@@ -122,6 +123,7 @@ impl FetchSnapshotResponse {
             Some(Records::Bytes(bytes)) => SnapshotBytes::Received(bytes.clone()),
             _ => SnapshotBytes::Nothing,
         };
+
         Ok(FetchSnapshotResponse {
             error: ErrorCode::from_code(partition.error_code),
             leader: LeaderHint::read(
@@ -136,7 +138,7 @@ impl FetchSnapshotResponse {
         })
     }
 
-    /// The wire message in a version, with the bytes that the driver has read for `SnapshotBytes::Read`.
+    /// Converts to the wire message for `version`, with the bytes that the driver has read for `SnapshotBytes::Read`.
     pub fn to_wire(&self, version: i16, records: Option<Records>) -> wire::FetchSnapshotResponse {
         let id = self.id.unwrap_or(SnapshotId::new(NO_OFFSET, NO_EPOCH));
         let partition = fetch_snapshot_response::Partition {
@@ -157,6 +159,7 @@ impl FetchSnapshotResponse {
             unaligned_records: Some(records.unwrap_or_default()),
             ..Default::default()
         };
+
         let endpoint = self.leader.endpoint().filter(|_| version >= 1);
         let endpoint = endpoint.map(|(node_id, address)| fetch_snapshot_response::NodeEndpoint {
             node_id,
@@ -169,6 +172,7 @@ impl FetchSnapshotResponse {
             partitions: vec![partition],
             ..Default::default()
         };
+
         wire::FetchSnapshotResponse {
             topics: vec![topic],
             node_endpoints: endpoint.into_iter().collect(),

@@ -48,11 +48,16 @@ impl LogSummary {
         let bytes = &mut &tags.as_slice().iter().find(|(tag, _)| *tag == LOG_SUMMARY_TAG)?.1[..];
         let checksum = |bytes: &mut &[u8]| bytes.try_get_u64().ok().map(|value| (value != 0).then_some(value));
         let position = |bytes: &mut &[u8]| {
-            let (epoch, end_offset) = (bytes.try_get_i32().ok()?, bytes.try_get_i64().ok()?);
+            let epoch = bytes.try_get_i32().ok()?;
+            let end_offset = bytes.try_get_i64().ok()?;
             (epoch >= 0 && end_offset >= 0).then_some(EpochEnd { epoch, end_offset })
         };
-        let (node_id, origin) = (bytes.try_get_i32().ok()?, checksum(bytes)?);
-        let (end, committed, epoch_checksum) = (position(bytes)?, position(bytes)?, checksum(bytes)?);
+
+        let node_id = bytes.try_get_i32().ok()?;
+        let origin = checksum(bytes)?;
+        let end = position(bytes)?;
+        let committed = position(bytes)?;
+        let epoch_checksum = checksum(bytes)?;
         let count = bytes.try_get_u16().ok().filter(|&count| usize::from(count) <= MAX_VOTERS)?;
         let voters = (0..count).map(|_| bytes.try_get_i32().ok()).collect::<Option<_>>()?;
         Some(LogSummary { node_id, origin, end, committed, epoch_checksum, voters })
@@ -64,8 +69,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn summary_is_read_back_and_no_prefix_of_it_is() {
-        let (end, committed) = (EpochEnd { epoch: 4, end_offset: 90 }, EpochEnd { epoch: 3, end_offset: 80 });
+    fn summary_round_trips_and_truncated_input_is_rejected() {
+        let end = EpochEnd { epoch: 4, end_offset: 90 };
+        let committed = EpochEnd { epoch: 3, end_offset: 80 };
         let summary =
             LogSummary { node_id: 2, origin: Some(7), end, committed, epoch_checksum: None, voters: vec![1, 2, 3] };
         let mut tags = UnknownTags::default();

@@ -28,7 +28,7 @@ pub use voter_changes::{
 
 use types::{CLUSTER_METADATA, ErrorCode, LeaderEpoch, NO_NODE, NodeId, Str};
 
-use crate::connections::Asked;
+use crate::connections::RequestKind;
 
 /// A request between replicas, or from an administrator.
 #[derive(Clone, Debug, PartialEq)]
@@ -70,18 +70,18 @@ impl Request {
         }
     }
 
-    pub(crate) fn asked(&self) -> Option<Asked> {
+    pub(crate) fn kind(&self) -> Option<RequestKind> {
         match self {
-            Request::Vote(vote) if vote.pre_vote => Some(Asked::PreVote),
-            Request::Vote(_) => Some(Asked::Vote),
-            Request::BeginQuorumEpoch(_) => Some(Asked::BeginQuorumEpoch),
-            Request::EndQuorumEpoch(_) => Some(Asked::EndQuorumEpoch),
-            Request::Fetch(_) => Some(Asked::Fetch),
-            Request::FetchSnapshot(_) => Some(Asked::FetchSnapshot),
-            Request::AddVoter(_) => Some(Asked::AddVoter),
-            Request::RemoveVoter(_) => Some(Asked::RemoveVoter),
-            Request::UpdateVoter(_) => Some(Asked::UpdateVoter),
-            Request::ApiVersions => Some(Asked::ApiVersions),
+            Request::Vote(vote) if vote.pre_vote => Some(RequestKind::PreVote),
+            Request::Vote(_) => Some(RequestKind::Vote),
+            Request::BeginQuorumEpoch(_) => Some(RequestKind::BeginQuorumEpoch),
+            Request::EndQuorumEpoch(_) => Some(RequestKind::EndQuorumEpoch),
+            Request::Fetch(_) => Some(RequestKind::Fetch),
+            Request::FetchSnapshot(_) => Some(RequestKind::FetchSnapshot),
+            Request::AddVoter(_) => Some(RequestKind::AddVoter),
+            Request::RemoveVoter(_) => Some(RequestKind::RemoveVoter),
+            Request::UpdateVoter(_) => Some(RequestKind::UpdateVoter),
+            Request::ApiVersions => Some(RequestKind::ApiVersions),
             Request::DescribeQuorum => None,
         }
     }

@@ -58,7 +58,7 @@ impl VoteRequest {
         })
     }
 
-    /// The wire message, for every version that can carry it.
+    /// Converts to the wire message. A pre-vote can be encoded only from v2.
     pub fn to_wire(&self) -> wire::VoteRequest {
         let partition = vote_request::Partition {
             partition_index: 0,
@@ -71,6 +71,7 @@ impl VoteRequest {
             pre_vote: self.pre_vote,
             ..Default::default()
         };
+
         let topic =
             vote_request::Topic { topic_name: metadata_topic(), partitions: vec![partition], ..Default::default() };
         wire::VoteRequest {
@@ -109,6 +110,7 @@ impl VoteResponse {
             vote_granted: self.granted,
             ..Default::default()
         };
+
         let endpoint = self.leader.endpoint().filter(|_| version >= 1);
         let endpoint = endpoint.map(|(node_id, address)| vote_response::NodeEndpoint {
             node_id,

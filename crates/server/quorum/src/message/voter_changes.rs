@@ -15,7 +15,7 @@ pub struct AddVoterRequest {
     pub cluster_id: Option<Str>,
     /// The new voter.
     pub voter: ReplicaKey,
-    /// Where it listens.
+    /// The voter's endpoints.
     pub endpoints: Endpoints,
     /// Whether to respond after the commit. If false (v1), the leader responds after the append.
     pub ack_when_committed: bool,
@@ -59,7 +59,7 @@ pub struct UpdateVoterRequest {
     pub epoch: LeaderEpoch,
     /// The voter.
     pub voter: ReplicaKey,
-    /// Where it listens.
+    /// The voter's endpoints.
     pub endpoints: Endpoints,
     /// Which levels of kraft.version it supports.
     pub kraft_version: VersionRange,
@@ -75,7 +75,7 @@ pub struct UpdateVoterResponse {
 }
 
 impl AddVoterRequest {
-    /// Reads the wire message.
+    /// Converts from the wire message.
     pub fn from_wire(wire: &wire::AddRaftVoterRequest) -> AddVoterRequest {
         AddVoterRequest {
             cluster_id: wire.cluster_id.clone(),
@@ -88,7 +88,7 @@ impl AddVoterRequest {
         }
     }
 
-    /// The wire message in a version; v0 always waits for the commit.
+    /// Converts to the wire message for `version`; v0 always waits for the commit.
     pub fn to_wire(&self, version: i16) -> wire::AddRaftVoterRequest {
         let listener = |endpoint: &Endpoint| add_raft_voter_request::Listener {
             name: endpoint.name.clone(),
@@ -96,6 +96,7 @@ impl AddVoterRequest {
             port: endpoint.port,
             ..Default::default()
         };
+
         wire::AddRaftVoterRequest {
             cluster_id: self.cluster_id.clone(),
             timeout_ms: self.timeout_ms,
@@ -109,12 +110,12 @@ impl AddVoterRequest {
 }
 
 impl AddVoterResponse {
-    /// Reads the wire message.
+    /// Converts from the wire message.
     pub fn from_wire(wire: &wire::AddRaftVoterResponse) -> AddVoterResponse {
         AddVoterResponse { error: ErrorCode::from_code(wire.error_code), message: wire.error_message.clone() }
     }
 
-    /// The wire message.
+    /// Converts to the wire message.
     pub fn to_wire(&self) -> wire::AddRaftVoterResponse {
         wire::AddRaftVoterResponse {
             error_code: self.error.code(),
@@ -125,7 +126,7 @@ impl AddVoterResponse {
 }
 
 impl RemoveVoterRequest {
-    /// Reads the wire message.
+    /// Converts from the wire message.
     pub fn from_wire(wire: &wire::RemoveRaftVoterRequest) -> RemoveVoterRequest {
         RemoveVoterRequest {
             cluster_id: wire.cluster_id.clone(),
@@ -133,7 +134,7 @@ impl RemoveVoterRequest {
         }
     }
 
-    /// The wire message.
+    /// Converts to the wire message.
     pub fn to_wire(&self) -> wire::RemoveRaftVoterRequest {
         wire::RemoveRaftVoterRequest {
             cluster_id: self.cluster_id.clone(),
@@ -145,12 +146,12 @@ impl RemoveVoterRequest {
 }
 
 impl RemoveVoterResponse {
-    /// Reads the wire message.
+    /// Converts from the wire message.
     pub fn from_wire(wire: &wire::RemoveRaftVoterResponse) -> RemoveVoterResponse {
         RemoveVoterResponse { error: ErrorCode::from_code(wire.error_code), message: wire.error_message.clone() }
     }
 
-    /// The wire message.
+    /// Converts to the wire message.
     pub fn to_wire(&self) -> wire::RemoveRaftVoterResponse {
         wire::RemoveRaftVoterResponse {
             error_code: self.error.code(),
@@ -161,7 +162,7 @@ impl RemoveVoterResponse {
 }
 
 impl UpdateVoterRequest {
-    /// Reads the wire message.
+    /// Converts from the wire message.
     pub fn from_wire(wire: &wire::UpdateRaftVoterRequest) -> UpdateVoterRequest {
         UpdateVoterRequest {
             cluster_id: wire.cluster_id.clone(),
@@ -177,7 +178,7 @@ impl UpdateVoterRequest {
         }
     }
 
-    /// The wire message.
+    /// Converts to the wire message.
     pub fn to_wire(&self) -> wire::UpdateRaftVoterRequest {
         let listener = |endpoint: &Endpoint| update_raft_voter_request::Listener {
             name: endpoint.name.clone(),
@@ -185,6 +186,7 @@ impl UpdateVoterRequest {
             port: endpoint.port,
             ..Default::default()
         };
+
         wire::UpdateRaftVoterRequest {
             cluster_id: self.cluster_id.clone(),
             current_leader_epoch: self.epoch,
@@ -216,12 +218,13 @@ impl UpdateVoterResponse {
         })
     }
 
-    /// The wire message.
+    /// Converts to the wire message.
     pub fn to_wire(&self) -> wire::UpdateRaftVoterResponse {
         let (leader_id, host, port) = match self.leader.endpoint() {
             Some((id, address)) => (id, address.host.clone(), i32::from(address.port)),
             None => (NO_NODE, Str::EMPTY, 0),
         };
+
         wire::UpdateRaftVoterResponse {
             error_code: self.error.code(),
             current_leader: update_raft_voter_response::CurrentLeader {

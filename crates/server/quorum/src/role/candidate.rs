@@ -31,7 +31,7 @@ impl Quorum {
             self.become_prospective(now, out);
             return;
         }
-        self.ask_for_votes(now, false, out);
+        self.request_votes(now, false, out);
     }
 
     /// Handles a Vote request.
@@ -45,6 +45,7 @@ impl Quorum {
         if !self.is_this_cluster(&request.cluster_id) {
             return Err(ErrorCode::InconsistentClusterId);
         }
+
         // A candidate has no records of its new epoch. A prospective replica may have records of its current one.
         let epoch_below =
             if request.pre_vote { request.last_epoch > request.epoch } else { request.last_epoch >= request.epoch };
@@ -52,11 +53,13 @@ impl Quorum {
         if request.end_offset < 0 || request.last_epoch < 0 || epoch_below || is_foreign {
             return Err(ErrorCode::InvalidRequest);
         }
-        let answer = |quorum: &Quorum, error, granted| {
+
+        let respond = |quorum: &Quorum, error, granted| {
             Ok(Response::Vote(VoteResponse { error, leader: quorum.leader_hint(listener), granted }))
         };
+
         if request.epoch < self.election.epoch {
-            return answer(self, ErrorCode::FencedLeaderEpoch, false);
+            return respond(self, ErrorCode::FencedLeaderEpoch, false);
         }
         if request.candidate.id < 0 || request.candidate.id == self.options.local.id {
             return Err(ErrorCode::InvalidRequest);
@@ -64,9 +67,11 @@ impl Quorum {
         if request.epoch > self.election.epoch {
             self.become_unattached(now, request.epoch, None, out);
         }
-        if !self.is_meant(&request.voter) {
-            return answer(self, ErrorCode::InvalidVoterKey, false);
+
+        if !self.is_addressed_to_local(&request.voter) {
+            return respond(self, ErrorCode::InvalidVoterKey, false);
         }
+
         let own = (self.log.last_epoch(), self.log.end_offset());
         let up_to_date = self.supports(request) && (request.last_epoch, request.end_offset) >= own;
         let granted = self.role.grants(&self.election, &request.candidate, up_to_date, request.pre_vote);
@@ -76,10 +81,11 @@ impl Quorum {
                 self.eligibility.leave_new(Completeness::Complete);
             }
         }
+
         if granted && request.pre_vote {
             self.yield_to_better_candidate(now, request);
         }
-        answer(self, ErrorCode::None, granted)
+        respond(self, ErrorCode::None, granted)
     }
 
     /// Persists the vote before the response is sent, and restarts the election timer to give the candidate time to
@@ -98,7 +104,7 @@ impl Quorum {
     }
 
     /// Is the request addressed to this replica, rather than to an earlier one with the same address or node id?
-    pub(crate) fn is_meant(&self, voter: &Option<ReplicaKey>) -> bool {
+    pub(crate) fn is_addressed_to_local(&self, voter: &Option<ReplicaKey>) -> bool {
         voter.is_none_or(|voter| voter.means(&self.options.local))
     }
 }

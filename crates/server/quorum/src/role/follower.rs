@@ -14,7 +14,7 @@ use crate::checkpoint::SnapshotId;
 use crate::eligibility::Completeness;
 use crate::endpoints::Destination;
 use crate::io::{Alarm, Output};
-use crate::leadership::{Answer, News};
+use crate::leadership::{Handling, LeaderReport};
 use crate::log_view::{EpochEnd, SnapshotFacts};
 use crate::message::{
     AddVoterRequest, BeginQuorumEpochRequest, BeginQuorumEpochResponse, FetchResponse, FetchSnapshotRequest,
@@ -68,22 +68,25 @@ impl Quorum {
     /// Periodically sends UpdateRaftVoter if this voter's entry is out of date, or auto-joins the voter set.
     fn poll_membership(&mut self, now: Now, is_voter: bool, out: &mut Vec<Output>) {
         let Role::Follower(follower) = &self.role else { return };
-        let (dynamic, told) = (self.membership.is_dynamic(), follower.leader_is_updated);
+        let dynamic = self.membership.is_dynamic();
+        let is_updated = follower.leader_is_updated;
         let voters = self.membership.voters();
         let local = self.options.local_voter();
         let request = if is_voter {
-            let needed = if dynamic { voters.needs_update(&local) } else { !told };
+            let needed = if dynamic { voters.needs_update(&local) } else { !is_updated };
             needed.then(|| self.update_request())
         } else if dynamic && self.options.auto_join && self.options.can_become_voter && !self.rejects_leader() {
             Some(self.join_request())
         } else {
             None
         };
+
         let done = match (request, self.leader_destination()) {
             (Some(request), Some(leader)) => self.send(now, leader, |_| request, out),
             (Some(_), None) => false,
             (None, _) => true,
         };
+
         let next = now.after_ms(self.options.update_voter_ms());
         if let Role::Follower(follower) = &mut self.role
             && done
@@ -136,7 +139,7 @@ impl Quorum {
             self.fetch_from_bootstrap(now, out);
         } else if self.connections.is_backing_off(leader.id, now.monotonic) {
             self.fetch_from_bootstrap(now, out);
-        } else if self.may_fetch() && !self.connections.any_on_the_way(now.monotonic) {
+        } else if self.may_fetch() && !self.connections.any_in_flight(now.monotonic) {
             let download = match &self.role {
                 Role::Follower(follower) => follower.download,
                 _ => None,
@@ -160,7 +163,7 @@ impl Quorum {
     }
 
     /// Restarts the fetch timer after a successful response from the leader.
-    fn leader_is_well(&mut self, now: Now) {
+    fn reset_fetch_timer(&mut self, now: Now) {
         self.end_failover();
         self.history.rejected_epoch = None;
         let deadline = now.after_ms(self.options.fetch_timeout_ms);
@@ -170,42 +173,45 @@ impl Quorum {
         }
     }
 
-    pub(crate) fn on_fetch_answer(
+    pub(crate) fn on_fetch_response(
         &mut self,
         now: Now,
         from: NodeId,
-        answer: FetchResponse,
+        response: FetchResponse,
         out: &mut Vec<Output>,
     ) -> bool {
         // Observers get no EndQuorumEpoch: this error is how they learn that the leader has resigned.
-        let is_from_leader = self.election.leader_id == Some(from) && answer.leader.epoch == self.election.epoch;
-        if is_from_leader && answer.error == ErrorCode::NotLeaderOrFollower && !self.is_voter() {
+        let is_from_leader = self.election.leader_id == Some(from) && response.leader.epoch == self.election.epoch;
+        if is_from_leader && response.error == ErrorCode::NotLeaderOrFollower && !self.is_voter() {
             self.on_leader_resigned(now, from, 0);
         }
-        match self.consider_answer(now, from, answer.error, &answer.leader, out) {
-            Answer::Done(learned) => return learned,
-            Answer::Concerns if answer.error.is_none() && matches!(self.role, Role::Follower(_)) => {}
-            Answer::Concerns => return self.unexpected(from, answer.error, out),
+
+        match self.handle_common_response(now, from, response.error, &response.leader, out) {
+            Handling::Done(learned) => return learned,
+            Handling::ForRole if response.error.is_none() && matches!(self.role, Role::Follower(_)) => {}
+            Handling::ForRole => return self.unexpected(from, response.error, out),
         }
         if self.failover.is_some() {
             // The response to a probe replaces a download that was in progress.
             self.drop_download(out);
         }
-        let progress = if let Some(end) = answer.diverging {
-            self.cut_back(end, out)
-        } else if let Some(id) = answer.snapshot {
+
+        let progress = if let Some(end) = response.diverging {
+            self.truncate_to_divergence(end, out)
+        } else if let Some(id) = response.snapshot {
             self.begin_download(id, out)
         } else {
-            self.take_records(answer.records, answer.high_watermark, out)
+            self.apply_records(response.records, response.high_watermark, out)
         };
+
         if progress {
-            self.leader_is_well(now);
+            self.reset_fetch_timer(now);
         }
         progress
     }
 
     /// Truncates the log to the diverging epoch, but never below the high watermark.
-    fn cut_back(&mut self, end: EpochEnd, out: &mut Vec<Output>) -> bool {
+    fn truncate_to_divergence(&mut self, end: EpochEnd, out: &mut Vec<Output>) -> bool {
         let end_offset = self.log.truncation_for(end);
         let high_watermark = self.history.committed.end_offset;
         if end.end_offset < 0 || end_offset < high_watermark {
@@ -217,6 +223,7 @@ impl Quorum {
             out.push(Output::Alarm(Alarm::FruitlessDivergence));
             return false;
         }
+
         self.log.truncate(end_offset);
         self.membership.truncate(end_offset);
         self.sync_requested = None;
@@ -225,7 +232,12 @@ impl Quorum {
     }
 
     /// Appends the fetched records and updates the high watermark.
-    fn take_records(&mut self, records: FetchedRecords, high_watermark: Option<Offset>, out: &mut Vec<Output>) -> bool {
+    fn apply_records(
+        &mut self,
+        records: FetchedRecords,
+        high_watermark: Option<Offset>,
+        out: &mut Vec<Output>,
+    ) -> bool {
         if let FetchedRecords::Received(batches) = records
             && let Some(end_offset) = batches.end_offset()
         {
@@ -235,6 +247,7 @@ impl Quorum {
             }
             self.append_fetched(batches, end_offset, out);
         }
+
         if let Some(high_watermark) = high_watermark {
             if self.log.end_offset() >= high_watermark {
                 self.eligibility.caught_up_at = Some(high_watermark);
@@ -272,40 +285,44 @@ impl Quorum {
         true
     }
 
-    pub(crate) fn on_fetch_snapshot_answer(
+    pub(crate) fn on_fetch_snapshot_response(
         &mut self,
         now: Now,
         from: NodeId,
-        answer: FetchSnapshotResponse,
+        response: FetchSnapshotResponse,
         out: &mut Vec<Output>,
     ) -> bool {
-        match self.consider_answer(now, from, answer.error, &answer.leader, out) {
-            Answer::Done(learned) => return learned,
-            Answer::Concerns => {}
+        match self.handle_common_response(now, from, response.error, &response.leader, out) {
+            Handling::Done(learned) => return learned,
+            Handling::ForRole => {}
         }
+
         let Role::Follower(follower) = &mut self.role else { return true };
         let Some(download) = follower.download else { return true };
-        let SnapshotBytes::Received(bytes) = answer.bytes else {
-            return self.abandon_download(now, from, answer.error, out);
+        let SnapshotBytes::Received(bytes) = response.bytes else {
+            return self.abandon_download(now, from, response.error, out);
         };
+
         let after = download.position.saturating_add(bytes.len() as i64);
-        let fits = answer.error.is_none()
-            && answer.id == Some(download.id)
-            && answer.position == download.position
-            && after <= answer.size
+        let fits = response.error.is_none()
+            && response.id == Some(download.id)
+            && response.position == download.position
+            && after <= response.size
             && !bytes.is_empty();
         if !fits {
-            return self.abandon_download(now, from, answer.error, out);
+            return self.abandon_download(now, from, response.error, out);
         }
+
         out.push(Output::AppendSnapshot { id: download.id, position: download.position, bytes });
-        if after == answer.size {
+        if after == response.size {
             follower.download = None;
             self.installing = Some(download.id);
             out.push(Output::InstallSnapshot(download.id));
         } else {
             follower.download = Some(Download { position: after, ..download });
         }
-        self.leader_is_well(now);
+
+        self.reset_fetch_timer(now);
         true
     }
 
@@ -313,7 +330,7 @@ impl Quorum {
     fn abandon_download(&mut self, now: Now, from: NodeId, error: ErrorCode, out: &mut Vec<Output>) -> bool {
         self.drop_download(out);
         if error == ErrorCode::SnapshotNotFound {
-            self.leader_is_well(now);
+            self.reset_fetch_timer(now);
             return true;
         }
         self.unexpected(from, error, out)
@@ -343,7 +360,7 @@ impl Quorum {
         self.commit(snapshot.id.end_offset, out);
         // The leader may have been lost during the installation.
         if self.failover.is_none() {
-            self.leader_is_well(now);
+            self.reset_fetch_timer(now);
         }
     }
 
@@ -357,20 +374,20 @@ impl Quorum {
         }
     }
 
-    pub(crate) fn on_update_answer(
+    pub(crate) fn on_update_response(
         &mut self,
         now: Now,
         from: NodeId,
-        answer: &UpdateVoterResponse,
+        response: &UpdateVoterResponse,
         out: &mut Vec<Output>,
     ) -> bool {
-        match self.consider_answer(now, from, answer.error, &answer.leader, out) {
-            Answer::Done(learned) => return learned,
-            Answer::Concerns => {}
+        match self.handle_common_response(now, from, response.error, &response.leader, out) {
+            Handling::Done(learned) => return learned,
+            Handling::ForRole => {}
         }
-        match answer.error {
+        match response.error {
             ErrorCode::None | ErrorCode::UnsupportedVersion => {
-                self.leader_is_well(now);
+                self.reset_fetch_timer(now);
                 self.leader_needs_no_update()
             }
             // Another change is pending, or the epoch has no committed record yet. Retry in the next period.
@@ -387,7 +404,7 @@ impl Quorum {
     }
 
     /// Handles an AddRaftVoter or RemoveRaftVoter response during auto-join. The next period checks the result.
-    pub(crate) fn on_join_answer(&self, from: NodeId, error: ErrorCode, out: &mut Vec<Output>) -> bool {
+    pub(crate) fn on_join_response(&self, from: NodeId, error: ErrorCode, out: &mut Vec<Output>) -> bool {
         match error {
             ErrorCode::None | ErrorCode::RequestTimedOut | ErrorCode::DuplicateVoter | ErrorCode::VoterNotFound => true,
             ErrorCode::NotLeaderOrFollower | ErrorCode::BrokerNotAvailable => false,
@@ -406,30 +423,37 @@ impl Quorum {
         if !self.is_this_cluster(&request.cluster_id) {
             return Err(ErrorCode::InconsistentClusterId);
         }
-        let answer = |quorum: &Quorum, error| {
+
+        let respond = |quorum: &Quorum, error| {
             Ok(Response::BeginQuorumEpoch(BeginQuorumEpochResponse { error, leader: quorum.leader_hint(listener) }))
         };
+
         if self.is_from_foreign_quorum(&request.voter, request.epoch) {
             out.push(Output::Alarm(Alarm::ForeignLeader { leader_id: request.leader_id, epoch: request.epoch }));
             return Err(ErrorCode::InvalidRequest);
         }
         if request.epoch < self.election.epoch {
-            return answer(self, ErrorCode::FencedLeaderEpoch);
+            return respond(self, ErrorCode::FencedLeaderEpoch);
         }
         if request.leader_id < 0 {
             return Err(ErrorCode::InvalidRequest);
         }
+
         let endpoints = if request.endpoints.is_empty() {
             self.membership.voters().endpoints(request.leader_id)
         } else {
             request.endpoints
         };
+
         let leader_id = Some(request.leader_id);
-        if self.hear_of_leader(now, request.leader_id, leader_id, request.epoch, endpoints, out) == News::Contradiction
+        if self.on_leader_report(now, request.leader_id, leader_id, request.epoch, endpoints, out)
+            == LeaderReport::Conflict
         {
             return Err(ErrorCode::InvalidRequest);
         }
-        let error = if self.is_meant(&request.voter) { ErrorCode::None } else { ErrorCode::InvalidVoterKey };
-        answer(self, error)
+
+        let error =
+            if self.is_addressed_to_local(&request.voter) { ErrorCode::None } else { ErrorCode::InvalidVoterKey };
+        respond(self, error)
     }
 }

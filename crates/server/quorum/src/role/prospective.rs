@@ -10,7 +10,7 @@ use machine::Now;
 use types::NodeId;
 
 use crate::io::Output;
-use crate::leadership::Answer;
+use crate::leadership::Handling;
 use crate::message::{Request, VoteRequest, VoteResponse};
 use crate::quorum::Quorum;
 use crate::replica::ReplicaKey;
@@ -34,12 +34,12 @@ impl Quorum {
             if self.is_failing_over(now) {
                 self.become_prospective(now, out);
             } else {
-                self.give_up_prospect(now, out);
+                self.abandon_pre_vote(now, out);
             }
             return;
         }
         if !prospective.yielded {
-            self.ask_for_votes(now, true, out);
+            self.request_votes(now, true, out);
         }
     }
 
@@ -58,7 +58,7 @@ impl Quorum {
     }
 
     /// Follows the known leader again if its endpoints are known. Otherwise becomes unattached.
-    fn give_up_prospect(&mut self, now: Now, out: &mut Vec<Output>) {
+    fn abandon_pre_vote(&mut self, now: Now, out: &mut Vec<Output>) {
         let epoch = self.election.epoch;
         match self.election.leader_id {
             Some(leader_id) if !self.leader_endpoints.is_empty() => {
@@ -70,7 +70,7 @@ impl Quorum {
     }
 
     /// Sends Vote to each voter that has not responded yet, unless the round is already lost.
-    pub(crate) fn ask_for_votes(&mut self, now: Now, pre_vote: bool, out: &mut Vec<Output>) {
+    pub(crate) fn request_votes(&mut self, now: Now, pre_vote: bool, out: &mut Vec<Output>) {
         let votes = match &self.role {
             Role::Prospective(prospective) => &prospective.votes,
             Role::Candidate(candidate) => &candidate.votes,
@@ -99,34 +99,35 @@ impl Quorum {
     }
 
     /// Handles a Vote response of the current round. Responses of earlier rounds were already dropped.
-    pub(crate) fn on_vote_answer(
+    pub(crate) fn on_vote_response(
         &mut self,
         now: Now,
         from: NodeId,
-        answer: &VoteResponse,
+        response: &VoteResponse,
         out: &mut Vec<Output>,
     ) -> bool {
-        match self.consider_answer(now, from, answer.error, &answer.leader, out) {
-            Answer::Done(learned) => return learned,
-            Answer::Concerns if answer.error.is_none() => {}
-            Answer::Concerns => return self.unexpected(from, answer.error, out),
+        match self.handle_common_response(now, from, response.error, &response.leader, out) {
+            Handling::Done(learned) => return learned,
+            Handling::ForRole if response.error.is_none() => {}
+            Handling::ForRole => return self.unexpected(from, response.error, out),
         }
-        if !answer.granted && matches!(self.role, Role::Prospective(_)) && self.is_failing_over(now) {
+        if !response.granted && matches!(self.role, Role::Prospective(_)) && self.is_failing_over(now) {
             return self.on_failover_rejection(now, from, out);
         }
+
         match &mut self.role {
             Role::Prospective(prospective) => {
-                prospective.votes.record(from, answer.granted);
+                prospective.votes.record(from, response.granted);
                 if prospective.votes.is_won() {
                     self.become_candidate(now, out);
                 } else if prospective.votes.is_lost() {
-                    self.give_up_prospect(now, out);
+                    self.abandon_pre_vote(now, out);
                 }
             }
             Role::Candidate(candidate) => {
                 // After a lost election, wait for the timeout, so that two candidates do not keep disrupting each
                 // other.
-                candidate.votes.record(from, answer.granted);
+                candidate.votes.record(from, response.granted);
                 self.lead_if_elected(now, out);
             }
             Role::Unattached(_) | Role::Leader(_) | Role::Follower(_) | Role::Resigned(_) => {}
@@ -140,7 +141,7 @@ impl Quorum {
         let leader_is_alive = self.suspects(from);
         if leader_is_alive {
             self.end_failover();
-            self.give_up_prospect(now, out);
+            self.abandon_pre_vote(now, out);
         }
         leader_is_alive
     }

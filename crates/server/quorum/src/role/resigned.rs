@@ -12,7 +12,7 @@ use types::{ErrorCode, NodeId};
 
 use crate::failover::RANK_STEP_MS;
 use crate::io::Output;
-use crate::leadership::{Answer, News};
+use crate::leadership::{Handling, LeaderReport};
 use crate::message::{EndQuorumEpochRequest, EndQuorumEpochResponse, Request, Response};
 use crate::quorum::Quorum;
 use crate::replica::ReplicaKey;
@@ -40,6 +40,7 @@ impl Quorum {
             self.become_unattached(now, epoch, None, out);
             return;
         }
+
         for id in resigned.unacknowledged.clone() {
             if let Some(to) = self.voter_destination(id) {
                 self.send(now, to, Quorum::end_epoch_request, out);
@@ -61,17 +62,17 @@ impl Quorum {
         })
     }
 
-    pub(crate) fn on_end_answer(
+    pub(crate) fn on_end_epoch_response(
         &mut self,
         now: Now,
         from: NodeId,
-        answer: &EndQuorumEpochResponse,
+        response: &EndQuorumEpochResponse,
         out: &mut Vec<Output>,
     ) -> bool {
-        match self.consider_answer(now, from, answer.error, &answer.leader, out) {
-            Answer::Done(learned) => return learned,
-            Answer::Concerns if answer.error.is_none() => {}
-            Answer::Concerns => return self.unexpected(from, answer.error, out),
+        match self.handle_common_response(now, from, response.error, &response.leader, out) {
+            Handling::Done(learned) => return learned,
+            Handling::ForRole if response.error.is_none() => {}
+            Handling::ForRole => return self.unexpected(from, response.error, out),
         }
         if let Role::Resigned(resigned) = &mut self.role {
             resigned.unacknowledged.remove(&from);
@@ -90,30 +91,34 @@ impl Quorum {
         if !self.is_this_cluster(&request.cluster_id) {
             return Err(ErrorCode::InconsistentClusterId);
         }
-        let answer = |quorum: &Quorum, error| {
+
+        let respond = |quorum: &Quorum, error| {
             Ok(Response::EndQuorumEpoch(EndQuorumEpochResponse { error, leader: quorum.leader_hint(listener) }))
         };
+
         if request.epoch < self.election.epoch {
-            return answer(self, ErrorCode::FencedLeaderEpoch);
+            return respond(self, ErrorCode::FencedLeaderEpoch);
         }
         if request.leader_id < 0 {
             return Err(ErrorCode::InvalidRequest);
         }
+
         let endpoints = if request.endpoints.is_empty() {
             self.membership.voters().endpoints(request.leader_id)
         } else {
             request.endpoints
         };
+
         let leader_id = Some(request.leader_id);
-        let news = self.hear_of_leader(now, request.leader_id, leader_id, request.epoch, endpoints, out);
-        if news == News::Contradiction {
+        let report = self.on_leader_report(now, request.leader_id, leader_id, request.epoch, endpoints, out);
+        if report == LeaderReport::Conflict {
             return Err(ErrorCode::InvalidRequest);
         }
         if request.leader_id != self.options.local.id {
             let wait_ms = self.succession_wait_ms(request.leader_id, &request.preferred_candidates);
             self.on_leader_resigned(now, request.leader_id, wait_ms);
         }
-        answer(self, ErrorCode::None)
+        respond(self, ErrorCode::None)
     }
 
     /// The first successor does not wait, so that the most advanced voter is elected at the first attempt. Voters that

@@ -47,15 +47,17 @@ impl Quorum {
             self.probe(now, self.bootstrap_servers(), out);
             return;
         }
-        if !self.may_fetch() || self.connections.any_on_the_way(now.monotonic) {
+        if !self.may_fetch() || self.connections.any_in_flight(now.monotonic) {
             return;
         }
+
         let servers = self.bootstrap_servers();
         let ready: Vec<&Destination> =
             servers.iter().filter(|server| self.connections.is_ready(server.id, now.monotonic)).collect();
         if ready.is_empty() {
             return;
         }
+
         let index = self.random.below(ready.len() as u64) as usize;
         if let Some(server) = ready.get(index) {
             self.send(now, (*server).clone(), Quorum::fetch_request, out);
@@ -79,11 +81,13 @@ impl Quorum {
             let same_address = own.is_some_and(|own| own.host == server.host && own.port == server.port);
             server.id == self.options.local.id || same_address
         };
+
         let configured: Vec<Destination> =
             self.options.bootstrap_servers.iter().filter(|server| !is_own(server)).cloned().collect();
         if !configured.is_empty() {
             return configured;
         }
+
         let voters = self.membership.voters();
         let ids: Vec<NodeId> = self.options.static_voters.ids().chain(voters.ids()).collect();
         let mut servers: Vec<Destination> = Vec::new();

@@ -47,7 +47,7 @@ pub struct Script {
     pub quorum: Quorum,
     pub now_ms: u64,
     pub stored: Option<QuorumState>,
-    asked: BTreeMap<NodeId, u64>,
+    last_sent: BTreeMap<NodeId, u64>,
     ticket: u64,
     lines: Vec<String>,
 }
@@ -56,7 +56,7 @@ impl Script {
     pub fn start(options: QuorumOptions, stored: Option<QuorumState>, log: &LogFacts) -> Script {
         let mut out = Vec::new();
         let quorum = Quorum::start(options, stored.clone(), log, Now::at_ms(0), &mut out);
-        let mut script = Script { quorum, now_ms: 0, stored, asked: BTreeMap::new(), ticket: 0, lines: Vec::new() };
+        let mut script = Script { quorum, now_ms: 0, stored, last_sent: BTreeMap::new(), ticket: 0, lines: Vec::new() };
         script.note(out);
         script
     }
@@ -89,7 +89,7 @@ impl Script {
         let end = self.now_ms + ms;
         let mut lines = Vec::new();
         while let Some(deadline) = self.quorum.deadline().filter(|deadline| deadline.as_millis() as u64 <= end) {
-            assert!(deadline.as_millis() as u64 > self.now_ms || lines.is_empty(), "no timer ends twice");
+            assert!(deadline.as_millis() as u64 > self.now_ms || lines.is_empty(), "no timer fires twice");
             self.now_ms = self.now_ms.max(deadline.as_millis() as u64);
             lines.extend(self.step(Input::Tick));
         }
@@ -97,19 +97,19 @@ impl Script {
         lines
     }
 
-    pub fn ask(&mut self, request: Request) -> Vec<String> {
+    pub fn request(&mut self, request: Request) -> Vec<String> {
         self.ticket += 1;
         self.step(Input::Request { ticket: self.ticket, listener: Str::from(LISTENER), request })
     }
 
     /// Delivers the response to the last request sent to node `from`.
-    pub fn answer(&mut self, from: NodeId, reply: Result<Response, ErrorCode>) -> Vec<String> {
-        let correlation = *self.asked.get(&from).expect("the node was asked");
+    pub fn respond(&mut self, from: NodeId, reply: Result<Response, ErrorCode>) -> Vec<String> {
+        let correlation = *self.last_sent.get(&from).expect("a request was sent to the node");
         self.step(Input::Response { from, correlation, reply })
     }
 
-    pub fn answer_vote(&mut self, from: NodeId, granted: bool, leader: LeaderHint) -> Vec<String> {
-        self.answer(from, Ok(Response::Vote(VoteResponse { error: ErrorCode::None, leader, granted })))
+    pub fn respond_to_vote(&mut self, from: NodeId, granted: bool, leader: LeaderHint) -> Vec<String> {
+        self.respond(from, Ok(Response::Vote(VoteResponse { error: ErrorCode::None, leader, granted })))
     }
 
     pub fn synced(&mut self, end_offset: Offset) -> Vec<String> {
@@ -124,7 +124,7 @@ impl Script {
         log: (LeaderEpoch, Offset),
         pre_vote: bool,
     ) -> Vec<String> {
-        self.ask(Request::Vote(VoteRequest {
+        self.request(Request::Vote(VoteRequest {
             cluster_id: Some(Str::from(CLUSTER)),
             voter: Some(key(1)),
             candidate: key(candidate),
@@ -136,7 +136,7 @@ impl Script {
     }
 
     pub fn begin(&mut self, leader_id: NodeId, epoch: LeaderEpoch) -> Vec<String> {
-        self.ask(Request::BeginQuorumEpoch(BeginQuorumEpochRequest {
+        self.request(Request::BeginQuorumEpoch(BeginQuorumEpochRequest {
             cluster_id: Some(Str::from(CLUSTER)),
             voter: Some(key(1)),
             leader_id,
@@ -147,15 +147,15 @@ impl Script {
 
     /// A fetch of another node that knows no high watermark.
     pub fn fetch(&mut self, from: NodeId, epoch: LeaderEpoch, offset: Offset, last_epoch: LeaderEpoch) -> Vec<String> {
-        self.ask(Request::Fetch(fetch(from, epoch, offset, last_epoch)))
+        self.request(Request::Fetch(fetch(from, epoch, offset, last_epoch)))
     }
 
     /// Elects this unattached replica as leader of voters 1, 2 and 3. No follower has fetched yet.
     pub fn elect(&mut self) {
         self.next_timer();
         let epoch = self.quorum.epoch();
-        self.answer_vote(2, true, hint(epoch, None));
-        self.answer_vote(2, true, hint(epoch + 1, None));
+        self.respond_to_vote(2, true, hint(epoch, None));
+        self.respond_to_vote(2, true, hint(epoch + 1, None));
         assert!(self.quorum.append_epoch() == Some(epoch + 1));
     }
 
@@ -163,7 +163,7 @@ impl Script {
         for output in out {
             match &output {
                 Output::Send { correlation, to, .. } => {
-                    self.asked.insert(to.id, *correlation);
+                    self.last_sent.insert(to.id, *correlation);
                 }
                 Output::Persist(state) => self.stored = Some(state.clone()),
                 _ => {}
@@ -235,9 +235,9 @@ pub fn line(output: &Output) -> String {
         }
         Output::Truncate { end_offset } => format!("truncate to {end_offset}"),
         Output::Sync { end_offset, epoch } => format!("sync {end_offset} e{epoch}"),
-        Output::Send { to, request, .. } => format!("send {} to {}", asked(request), to.id),
-        Output::Respond { response: Ok(response), .. } => format!("answer {}", answered(response)),
-        Output::Respond { response: Err(error), .. } => format!("refuse {error}"),
+        Output::Send { to, request, .. } => format!("send {} to {}", request_line(request), to.id),
+        Output::Respond { response: Ok(response), .. } => format!("respond {}", response_line(response)),
+        Output::Respond { response: Err(error), .. } => format!("reject {error}"),
         Output::Commit { high_watermark } => format!("commit {high_watermark}"),
         Output::BecameLeader { epoch, epoch_start_offset } => format!("leads e{epoch} from {epoch_start_offset}"),
         Output::LostLeadership { epoch } => format!("lost e{epoch}"),
@@ -263,7 +263,7 @@ fn control(record: &ControlRecord) -> String {
     }
 }
 
-fn asked(request: &Request) -> String {
+fn request_line(request: &Request) -> String {
     match request {
         Request::Vote(vote) if vote.pre_vote => format!("pre-vote e{}", vote.epoch),
         Request::Vote(vote) => format!("vote e{}", vote.epoch),
@@ -283,7 +283,7 @@ fn leader(hint: &LeaderHint) -> String {
     format!("(e{} leader {})", hint.epoch, node(hint.leader_id))
 }
 
-fn answered(response: &Response) -> String {
+fn response_line(response: &Response) -> String {
     match response {
         Response::Vote(vote) if vote.error.is_none() => {
             format!("vote {} {}", if vote.granted { "granted" } else { "rejected" }, leader(&vote.leader))
@@ -291,7 +291,7 @@ fn answered(response: &Response) -> String {
         Response::Vote(vote) => format!("vote {} {}", vote.error, leader(&vote.leader)),
         Response::BeginQuorumEpoch(begin) => format!("begin {} {}", begin.error, leader(&begin.leader)),
         Response::EndQuorumEpoch(end) => format!("end {} {}", end.error, leader(&end.leader)),
-        Response::Fetch(fetch) => fetch_answer(fetch),
+        Response::Fetch(fetch) => fetch_line(fetch),
         Response::FetchSnapshot(fetch) => {
             format!("fetch-snapshot {} at {} of {}", fetch.error, fetch.position, fetch.size)
         }
@@ -304,7 +304,7 @@ fn answered(response: &Response) -> String {
     }
 }
 
-fn fetch_answer(fetch: &FetchResponse) -> String {
+fn fetch_line(fetch: &FetchResponse) -> String {
     if !fetch.error.is_none() {
         return format!("fetch {} {}", fetch.error, leader(&fetch.leader));
     }
@@ -314,6 +314,7 @@ fn fetch_answer(fetch: &FetchResponse) -> String {
     if let Some(id) = fetch.snapshot {
         return format!("fetch snapshot {}/{}", id.end_offset, id.epoch);
     }
+
     let records = match &fetch.records {
         FetchedRecords::ReadFrom { offset, .. } => format!("from {offset}"),
         FetchedRecords::Nothing | FetchedRecords::Received(_) => "nothing".to_owned(),

@@ -21,7 +21,7 @@ pub struct Checker {
     /// Every batch ever written, by offset and epoch, with the epoch of the previous batch.
     written: BTreeMap<(Offset, LeaderEpoch), (Batch, LeaderEpoch)>,
     /// The high watermark that each node has reported since it started.
-    told: BTreeMap<NodeId, Offset>,
+    reported: BTreeMap<NodeId, Offset>,
     lost_disks: Vec<NodeId>,
     pub commits: u64,
     /// A node has or had an unrelated log.
@@ -39,7 +39,7 @@ impl Checker {
     }
 
     pub fn started(&mut self, node: NodeId) {
-        self.told.insert(node, 0);
+        self.reported.insert(node, 0);
     }
 
     /// The node has lost its epoch with its disk.
@@ -69,9 +69,13 @@ impl Checker {
 
     /// Checks that a vote was persisted before it is sent.
     pub fn granted(&mut self, node: NodeId, disk: &Disk, epoch: LeaderEpoch, candidate: NodeId) {
-        let state = disk.state.as_ref().expect("a promise is on disk before the vote is given");
-        let promised = state.voted.map(|key| key.id);
-        assert_eq!((state.epoch, promised), (epoch, Some(candidate)), "R3: node {node} votes without a promise");
+        let state = disk.state.as_ref().expect("the vote is persisted before it is sent");
+        let voted_id = state.voted.map(|key| key.id);
+        assert_eq!(
+            (state.epoch, voted_id),
+            (epoch, Some(candidate)),
+            "R3: node {node} sends a vote that is not persisted"
+        );
         self.voted(node, epoch, candidate);
     }
 
@@ -80,8 +84,8 @@ impl Checker {
         assert_eq!(leader, node, "R1 OneLeaderPerEpoch: epoch {epoch}");
         let again = self.epoch_starts.insert(epoch, start);
         assert_eq!(again, None, "R1: node {node} leads epoch {epoch} a second time");
-        let held = disk.log.get(..self.committed.len());
-        assert_eq!(held, Some(&self.committed[..]), "R5 LeaderCompleteness: node {node} in epoch {epoch}");
+        let prefix = disk.log.get(..self.committed.len());
+        assert_eq!(prefix, Some(&self.committed[..]), "R5 LeaderCompleteness: node {node} in epoch {epoch}");
     }
 
     /// Checks log matching after an append: the same offset and epoch imply the same content and history.
@@ -96,14 +100,17 @@ impl Checker {
     }
 
     fn entered(&mut self, node: NodeId, batch: &Batch, epoch_before: LeaderEpoch) {
-        let place = (batch.base_offset, batch.epoch);
-        let first = self.written.entry(place).or_insert_with(|| (batch.clone(), epoch_before));
+        let position = (batch.base_offset, batch.epoch);
+        let first = self.written.entry(position).or_insert_with(|| (batch.clone(), epoch_before));
         assert_eq!((&first.0, first.1), (batch, epoch_before), "R4 LogMatching: node {node}");
     }
 
     pub fn truncated(&mut self, node: NodeId, end_offset: Offset) {
-        let told = self.told.get(&node).copied().unwrap_or(0);
-        assert!(end_offset >= told, "R6: node {node} cuts at {end_offset}, below its high watermark {told}");
+        let reported = self.reported.get(&node).copied().unwrap_or(0);
+        assert!(
+            end_offset >= reported,
+            "R6: node {node} truncates at {end_offset}, below its high watermark {reported}"
+        );
     }
 
     /// Checks a high watermark that a node reports.
@@ -115,19 +122,20 @@ impl Checker {
         disks: &BTreeMap<NodeId, Disk>,
     ) {
         self.commits += 1;
-        let told = self.told.insert(node, high_watermark).unwrap_or(0);
-        assert!(high_watermark >= told, "R7 HWMonotonic: node {node} went from {told} to {high_watermark}");
+        let reported = self.reported.insert(node, high_watermark).unwrap_or(0);
+        assert!(high_watermark >= reported, "R7 HWMonotonic: node {node} went from {reported} to {high_watermark}");
         let log = &disks[&node].log;
         if let Some((epoch, voters)) = leads {
             let start = self.epoch_starts[&epoch];
             assert!(high_watermark > start, "R8 NoCommitBeforeOwnEpoch: node {node}, epoch {epoch}");
             self.check_durable(high_watermark, log, voters, disks);
             let known = self.committed.len();
-            let news = log.iter().skip(known).take_while(|batch| batch.end_offset() <= high_watermark);
-            self.committed.extend(news.cloned());
+            let new_batches = log.iter().skip(known).take_while(|batch| batch.end_offset() <= high_watermark);
+            self.committed.extend(new_batches.cloned());
         }
+
         assert!(high_watermark <= self.committed_end(), "R7: node {node} is ahead of every leader");
-        let first_new = log.partition_point(|batch| batch.end_offset() <= told);
+        let first_new = log.partition_point(|batch| batch.end_offset() <= reported);
         let behind = log.partition_point(|batch| batch.end_offset() <= high_watermark);
         let same = log.get(first_new..behind) == self.committed.get(first_new..behind);
         assert!(same, "R6 CommittedNeverChanged, R12 ListenerSeesCommittedInOrder: node {node} up to {high_watermark}");
@@ -168,15 +176,15 @@ impl Checker {
                 leader.into_iter().for_each(|leader| self.hint(node, leader));
             }
             Output::Send { request: Request::BeginQuorumEpoch(begin), .. } => {
-                assert!(!begin.endpoints.is_empty(), "R13: node {node} introduces itself without an address");
-                assert_eq!(begin.leader_id, node, "R13: node {node} speaks for itself only");
+                assert!(!begin.endpoints.is_empty(), "R13: node {node} sends BeginQuorumEpoch without endpoints");
+                assert_eq!(begin.leader_id, node, "R13: node {node} announces another node as leader");
             }
             Output::Alarm(Alarm::QuorumLost(_)) => {}
             Output::Alarm(Alarm::UnrelatedLog { .. }) if self.expects_unrelated_logs => {}
             // The node lost the record of its leadership with its disk.
             Output::Alarm(Alarm::InconsistentLeader { named, .. })
                 if *named == node && self.lost_disks.contains(&node) => {}
-            Output::Alarm(alarm) => panic!("among honest nodes nothing is alarming, but at node {node}: {alarm}"),
+            Output::Alarm(alarm) => panic!("unexpected alarm at node {node}: {alarm}"),
             _ => {}
         }
     }

@@ -49,7 +49,7 @@ impl Disk {
 
     pub fn truncate(&mut self, end_offset: Offset) {
         self.log.retain(|batch| batch.base_offset < end_offset);
-        assert_eq!(self.end_offset(), end_offset, "cuts are made between batches");
+        assert_eq!(self.end_offset(), end_offset, "truncation is on a batch boundary");
         self.synced_end = self.synced_end.min(end_offset);
         self.truncations += 1;
     }
@@ -68,6 +68,7 @@ impl Disk {
         if sync_first {
             self.synced_end = self.end_offset();
         }
+
         let mut facts =
             LogFacts { end_offset: self.end_offset(), synced_end_offset: self.synced_end, ..LogFacts::default() };
         facts.identity = self.identity;
@@ -76,6 +77,7 @@ impl Disk {
             facts.kraft_versions.push((-1, 1));
             facts.voters.push((-1, voters.clone()));
         }
+
         for batch in &self.log {
             if facts.epochs.last().is_none_or(|last| last.epoch < batch.epoch) {
                 facts.epochs.push(EpochStart { epoch: batch.epoch, start_offset: batch.base_offset });
@@ -102,7 +104,7 @@ impl Disk {
 }
 
 /// Encodes batches for the state machine. The bytes contain the numbers of the client records.
-pub fn described(batches: &[Batch]) -> Batches {
+pub fn encode_batches(batches: &[Batch]) -> Batches {
     let mut bytes = Vec::new();
     let mut facts = Vec::new();
     for batch in batches {
@@ -120,7 +122,7 @@ pub fn described(batches: &[Batch]) -> Batches {
 }
 
 /// Decodes the batches on the follower.
-pub fn undescribed(batches: &Batches) -> Vec<Batch> {
+pub fn decode_batches(batches: &Batches) -> Vec<Batch> {
     let mut numbers = batches.bytes.chunks_exact(8).map(|chunk| {
         let mut number = [0; 8];
         number.copy_from_slice(chunk);

@@ -4,14 +4,14 @@
 use quorum::{Completeness, Input, Quorum, VersionRange, Voter, VoterSet};
 use types::NodeId;
 
-use super::calm;
 use super::disk::Disk;
+use super::fault_free;
 use super::world::{Plan, World, endpoints, key};
 
 const SEEDS: u64 = 12;
 /// Longer than any election on a healthy network.
 const ELECTION_MS: u64 = 10_000;
-/// The observer of `calm(3)`.
+/// The observer of `fault_free(3)`.
 const BROKER: NodeId = 4;
 
 impl World {
@@ -58,7 +58,7 @@ impl World {
 fn for_each_cluster(case: impl Fn(&mut World, [NodeId; 3])) {
     for seed in types::test_size::seeds(0..SEEDS) {
         println!("seed {seed}");
-        let mut world = World::new(seed, Plan { true_hints: seed % 2 == 0, ..calm(3) });
+        let mut world = World::new(seed, Plan { true_hints: seed % 2 == 0, ..fault_free(3) });
         world.commit_on(&[1, 2, 3, BROKER]);
         case(&mut world, [0, 1, 2].map(|index| 1 + (index + seed as NodeId) % 3));
     }
@@ -68,7 +68,8 @@ fn for_each_cluster(case: impl Fn(&mut World, [NodeId; 3])) {
 fn committed_records_survive_random_stops_and_disk_replacements() {
     for seed in types::test_size::seeds(0..2 * SEEDS) {
         println!("seed {seed}");
-        let mut world = World::new(seed, Plan { others: 0, delay_ms: 30, ..calm(if seed % 4 == 0 { 5 } else { 3 }) });
+        let mut world =
+            World::new(seed, Plan { others: 0, delay_ms: 30, ..fault_free(if seed % 4 == 0 { 5 } else { 3 }) });
         let all = world.ids();
         world.commit_on(&all);
         for _ in 0..30 {
@@ -154,7 +155,8 @@ fn nodes_keep_their_log_when_a_wiped_or_restored_majority_has_continued_without_
     for_each_cluster(|world, [intact, one, other]| {
         let all = world.ids();
         world.stop(&all);
-        let (mut copies, is_wiped) = (world.disks.clone(), world.chance.happens(30));
+        let mut copies = world.disks.clone();
+        let is_wiped = world.chance.happens(30);
         world.start_all(&all);
         world.commit_on(&all);
         world.stop(&all);
@@ -187,7 +189,7 @@ fn no_node_takes_the_log_or_the_epoch_of_a_voter_that_was_formatted_as_standalon
         world.unrelated.insert(wrong);
         world.checker.expects_unrelated_logs = true;
         // A sole voter commits its first batch before it accepts connections.
-        world.cut_off(wrong);
+        world.isolate(wrong);
         for _ in 0..world.chance.between(1, 40) {
             world.kill(wrong);
             world.start(wrong);
@@ -203,7 +205,7 @@ fn no_node_takes_the_log_or_the_epoch_of_a_voter_that_was_formatted_as_standalon
 #[test]
 fn new_cluster_forms_with_a_majority_although_its_first_batch_did_not_commit() {
     for seed in types::test_size::seeds(0..SEEDS) {
-        let mut world = World::new(seed, calm(3));
+        let mut world = World::new(seed, fault_free(3));
         let has_third = seed % 2 == 0;
         if !has_third {
             world.kill(3);
@@ -221,7 +223,7 @@ fn new_cluster_forms_with_a_majority_although_its_first_batch_did_not_commit() {
 }
 
 #[test]
-fn voter_that_cannot_write_resigns_and_stands_only_when_it_can() {
+fn unwritable_voter_resigns_and_is_elected_only_after_recovery() {
     for_each_cluster(|world, [recovered, ..]| {
         (1..=3).for_each(|id| world.step(id, Input::Writable(false)));
         assert!(world.leaders().is_empty());
@@ -231,7 +233,7 @@ fn voter_that_cannot_write_resigns_and_stands_only_when_it_can() {
         world.step(longest, Input::Writable(true));
         world.wait_for("it leads", |world| world.leaders() == [longest]);
     });
-    let mut world = World::new(0, calm(1));
+    let mut world = World::new(0, fault_free(1));
     world.step(1, Input::Writable(false));
     assert_eq!(world.leaders(), [1], "a sole voter has no successor");
 }

@@ -4,7 +4,7 @@ use quorum::{Input, Quorum, RoleName};
 use types::test_size::seeds;
 use types::{LeaderEpoch, NodeId};
 
-use crate::simulation::calm;
+use crate::simulation::fault_free;
 use crate::simulation::world::{Plan, World};
 
 const SEEDS: u64 = 30;
@@ -12,7 +12,7 @@ const SEEDS: u64 = 30;
 /// A cluster with one observer that has elected a leader and replicates client records. Returns the leader and its
 /// epoch.
 fn running(seed: u64, voters: i32) -> (World, NodeId, LeaderEpoch) {
-    let mut world = World::new(seed, Plan { true_hints: true, ..calm(voters) });
+    let mut world = World::new(seed, Plan { true_hints: true, ..fault_free(voters) });
     time_until(&mut world, |world| world.checker.committed_end() > 0);
     world.run_until(world.now + 200 + seed * 7);
     let leaders = world.leaders();
@@ -62,7 +62,7 @@ fn killed_leader_is_replaced_without_a_timeout() {
 fn unresponsive_voter_delays_neither_the_election_nor_the_observer() {
     for seed in seeds(0..SEEDS) {
         let (mut world, leader, epoch) = running(seed, 5);
-        world.cut_off(if leader == 1 { 2 } else { 1 });
+        world.isolate(if leader == 1 { 2 } else { 1 });
         world.kill(leader);
         assert_failover(&mut world, epoch, 120, seed);
     }
@@ -119,7 +119,7 @@ fn false_hints_do_not_depose_a_healthy_leader() {
 fn voter_that_alone_lost_the_leader_does_not_depose_it() {
     for seed in seeds(0..SEEDS / 3) {
         let (mut world, leader_id, epoch) = running(seed, 3);
-        world.quiet();
+        world.stop_clients();
         world.run_until(world.now + 200);
         let voter = if leader_id == 1 { 2 } else { 1 };
         world.blocked.insert((voter, leader_id));
@@ -139,7 +139,7 @@ fn replicas_learn_of_a_commit_without_waiting_for_the_fetch_wait() {
     for (voters, seed) in [3, 5].into_iter().flat_map(|voters| seeds(0..SEEDS / 3).map(move |seed| (voters, seed))) {
         let (mut world, leader, _) = running(seed, voters);
         world.client();
-        world.quiet();
+        world.stop_clients();
         let end = Some(world.end_offset(leader));
         let elapsed_ms = time_until(&mut world, |world| {
             world.ids().iter().all(|&id| world.quorum(id).and_then(Quorum::high_watermark) == end)

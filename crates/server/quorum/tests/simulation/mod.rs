@@ -13,7 +13,7 @@ use quorum::{Quorum, RoleName};
 use world::{Plan, World};
 
 /// The end of the fault phase, and the time of the last client record in the recovery phase.
-const WAR_MS: u64 = 12_000;
+const FAULT_PHASE_MS: u64 = 12_000;
 const LAST_RECORD_MS: u64 = 24_000;
 /// On the slowest network a follower fetches hardly faster than the clients write, and catches up only after that.
 const END_MS: u64 = 34_000;
@@ -37,20 +37,20 @@ fn plan(seed: u64, voters: i32, dynamic: bool) -> Plan {
 
 fn run(seed: u64, plan: Plan) -> World {
     let mut world = World::new(seed, plan);
-    world.run_until(WAR_MS);
-    world.make_peace();
+    world.run_until(FAULT_PHASE_MS);
+    world.stop_faults();
     let before = world.checker.committed_end();
     world.run_until(LAST_RECORD_MS);
-    world.quiet();
+    world.stop_clients();
     world.run_until(END_MS);
     let end = world.checker.committed_end();
-    assert!(end > before, "R15 EventuallyLeader: nothing was committed in peace (seed {seed})");
+    assert!(end > before, "R15 EventuallyLeader: nothing was committed after the faults (seed {seed})");
     let leaders = world.leaders();
-    assert_eq!(leaders.len(), 1, "R15: one leader in peace (seed {seed})");
+    assert_eq!(leaders.len(), 1, "R15: one leader after the faults (seed {seed})");
     for id in world.ids() {
         let known = world.quorum(id).and_then(Quorum::high_watermark);
-        assert_eq!(known, Some(end), "R15: node {id} learns of everything (seed {seed})");
-        assert_eq!(world.end_offset(id), end, "R4: all logs are equal in peace, node {id} (seed {seed})");
+        assert_eq!(known, Some(end), "R15: node {id} reaches the final high watermark (seed {seed})");
+        assert_eq!(world.end_offset(id), end, "R4: all logs are equal after the faults, node {id} (seed {seed})");
     }
     world
 }
@@ -62,27 +62,27 @@ fn run_seeds(seeds: std::ops::Range<u64>, voters: i32, dynamic: bool) {
 }
 
 #[test]
-fn one_voter_survives_everything() {
+fn one_voter_survives_random_faults() {
     run_seeds(0..40, 1, false);
 }
 
 #[test]
-fn three_voters_survive_everything() {
+fn three_voters_survive_random_faults() {
     run_seeds(100..150, 3, false);
 }
 
 #[test]
-fn three_voters_survive_everything_again() {
+fn three_voters_survive_random_faults_with_more_seeds() {
     run_seeds(150..180, 3, false);
 }
 
 #[test]
-fn five_voters_survive_everything() {
+fn five_voters_survive_random_faults() {
     run_seeds(200..240, 5, false);
 }
 
 #[test]
-fn voters_that_come_and_go_survive_everything() {
+fn dynamic_voters_survive_random_faults() {
     run_seeds(300..340, 3, true);
 }
 
@@ -96,7 +96,7 @@ fn same_seed_gives_the_same_run() {
     }
 }
 
-fn calm(voters: i32) -> Plan {
+fn fault_free(voters: i32) -> Plan {
     Plan {
         voters,
         others: 1,
@@ -113,21 +113,21 @@ fn calm(voters: i32) -> Plan {
 
 /// R14: a partitioned follower fails its pre-vote and follows again. The leader and the epoch do not change.
 #[test]
-fn voter_that_was_cut_off_does_not_depose_the_leader() {
+fn partitioned_voter_does_not_depose_the_leader() {
     for seed in types::test_size::seeds(0..20) {
-        let mut world = World::new(seed, calm(3));
+        let mut world = World::new(seed, fault_free(3));
         world.run_until(5_000);
         let leaders = world.leaders();
-        let [leader] = leaders[..] else { panic!("one leader in peace, not {leaders:?}") };
+        let [leader] = leaders[..] else { panic!("expected one leader, found {leaders:?}") };
         let epoch = world.quorum(leader).map(Quorum::epoch);
         // Without writes its log stays up to date, so only the pre-vote prevents its election.
-        world.quiet();
+        world.stop_clients();
         world.run_until(6_000);
         let follower = if leader == 3 { 1 } else { 3 };
-        world.cut_off(follower);
+        world.isolate(follower);
         world.run_until(20_000);
         assert_ne!(world.quorum(follower).map(Quorum::role), Some(RoleName::Leader));
-        world.make_peace();
+        world.stop_faults();
         world.run_until(26_000);
         assert_eq!(world.leaders(), [leader], "R14, seed {seed}");
         assert_eq!(world.quorum(leader).map(Quorum::epoch), epoch, "R14, seed {seed}");
@@ -137,9 +137,9 @@ fn voter_that_was_cut_off_does_not_depose_the_leader() {
 
 /// Regression test for record loss: a leader crashes before its log is durable and restarts first.
 #[test]
-fn dead_leader_that_comes_back_first_leads_no_old_epoch() {
+fn crashed_leader_that_restarts_first_leads_no_old_epoch() {
     for seed in types::test_size::seeds(0..20) {
-        let plan = Plan { crashes: true, ..calm(3) };
+        let plan = Plan { crashes: true, ..fault_free(3) };
         let world = run(seed, plan);
         assert!(world.checker.has_committed(1) || world.checker.commits > 0);
     }

@@ -26,6 +26,7 @@ impl World {
                 self.step(id, Input::Appended { epoch, end_offset });
             }
         }
+
         let pause = self.chance.between(10, 120);
         self.schedule(pause, Event::Client);
     }
@@ -41,7 +42,7 @@ impl World {
         let victim = self.chance.pick(&all).expect("a node");
         match self.chance.between(0, 4) {
             0 | 1 if self.plan.crashes => self.crash(victim),
-            2 if self.plan.partitions => self.cut_off(victim),
+            2 if self.plan.partitions => self.isolate(victim),
             3 if self.plan.partitions => {
                 let blocked = all.iter().flat_map(|from| all.iter().map(move |to| (*from, *to)));
                 let pairs: Vec<(NodeId, NodeId)> = blocked.filter(|(from, to)| from != to).collect();
@@ -53,17 +54,20 @@ impl World {
             }
             _ => {}
         }
+
         if self.plan.false_hints {
             self.false_hints();
         }
-        let (heal, next) = (self.chance.between(200, 4_000), self.chance.between(200, 1_800));
+
+        let heal = self.chance.between(200, 4_000);
+        let next = self.chance.between(200, 1_800);
         if self.plan.partitions {
             self.schedule(heal, Event::Heal);
         }
         self.schedule(next, Event::Nemesis);
     }
 
-    /// Tells some nodes that their leader is lost, whatever its state. Some hints name an earlier epoch.
+    /// Sends `LeaderLost` to random nodes, even if the leader is healthy. Some hints name an earlier epoch.
     fn false_hints(&mut self) {
         let percent = self.chance.pick(&[0, 30, 100]).unwrap_or(0);
         for id in self.ids() {
@@ -83,7 +87,7 @@ impl World {
     }
 
     /// Partitions the node from all others, in both directions.
-    pub fn cut_off(&mut self, id: NodeId) {
+    pub fn isolate(&mut self, id: NodeId) {
         let others: Vec<NodeId> = self.nodes.keys().copied().filter(|other| *other != id).collect();
         for other in others {
             self.blocked.insert((id, other));
@@ -113,15 +117,16 @@ impl World {
                 })
             };
             if let Some(request) = request {
-                self.ask(ADMINISTRATOR, 0, 0, leader, leader, request, None);
+                self.deliver_request(ADMINISTRATOR, 0, 0, leader, leader, request, None);
             }
         }
+
         let pause = self.chance.between(300, 1_500);
         self.schedule(pause, Event::Administrator);
     }
 
     /// Heals all partitions and stops injecting faults.
-    pub fn make_peace(&mut self) {
+    pub fn stop_faults(&mut self) {
         self.blocked.clear();
         self.plan = Plan {
             loss_percent: 0,
@@ -135,7 +140,7 @@ impl World {
     }
 
     /// Stops the client writes.
-    pub fn quiet(&mut self) {
+    pub fn stop_clients(&mut self) {
         self.clients = false;
     }
 }

@@ -15,7 +15,7 @@ use types::{ErrorCode, LeaderEpoch, NodeId, Offset, Str, Uuid};
 
 use crate::simulation::chance::Chance;
 use crate::simulation::checker::Checker;
-use crate::simulation::disk::{Batch, Disk, described, undescribed};
+use crate::simulation::disk::{Batch, Disk, decode_batches, encode_batches};
 
 const LISTENER: &str = "CONTROLLER";
 const FIRST_PORT: u16 = 9_000;
@@ -46,7 +46,7 @@ pub enum Event {
         node: NodeId,
         at: u64,
     },
-    Ask {
+    Request {
         from: NodeId,
         incarnation: u64,
         correlation: u64,
@@ -55,7 +55,7 @@ pub enum Event {
         request: Request,
         summary: Option<LogSummary>,
     },
-    Tell {
+    Response {
         to: NodeId,
         incarnation: u64,
         from: NodeId,
@@ -150,12 +150,15 @@ impl World {
             unrelated: BTreeSet::new(),
             plan,
         };
+
         for id in 1..=world.plan.voters + world.plan.others {
             world.make_node(id);
         }
+
         for id in 1..=world.plan.voters + world.plan.others {
             world.start(id);
         }
+
         world.schedule(10, Event::Client);
         world.schedule(500, Event::Nemesis);
         world.schedule(3_000, Event::Administrator);
@@ -182,6 +185,7 @@ impl World {
             options.static_voters = VoterSet::parse(&setting.join(","), LISTENER).expect("valid");
             options.can_become_voter = is_voter;
         }
+
         self.disks.insert(id, disk);
         self.nodes.insert(id, Node { options, quorum: None, incarnation: 0, timer_at: None });
     }
@@ -202,7 +206,7 @@ impl World {
         node.quorum =
             Some(Quorum::start(node.options.clone(), disk.state.clone(), &facts, Now::at_ms(self.now), &mut out));
         node.quorum.as_mut().expect("it runs").read_checksums(|offset| disk.checksum(offset));
-        self.carry_out(id, None, out);
+        self.execute(id, None, out);
     }
 
     pub fn crash(&mut self, id: NodeId) {
@@ -244,18 +248,18 @@ impl World {
             }
             self.now = at;
             let event = self.queue.remove(&(at, number)).expect("it was there");
-            self.happen(event);
+            self.handle_event(event);
         }
         self.now = end;
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         match event {
             Event::Timer { node, at } => self.timer(node, at),
-            Event::Ask { from, incarnation, correlation, to, known_as, request, summary } => {
-                self.ask(from, incarnation, correlation, to, known_as, request, summary);
+            Event::Request { from, incarnation, correlation, to, known_as, request, summary } => {
+                self.deliver_request(from, incarnation, correlation, to, known_as, request, summary);
             }
-            Event::Tell { to, incarnation, from, sender, correlation, reply, summary } => {
+            Event::Response { to, incarnation, from, sender, correlation, reply, summary } => {
                 let reachable = !self.blocked.contains(&(sender, to));
                 if reachable && self.is_up(to, incarnation) {
                     self.step_from(to, summary, Input::Response { from, correlation, reply });
@@ -299,7 +303,7 @@ impl World {
     }
 
     /// A request arrives.
-    pub fn ask(
+    pub fn deliver_request(
         &mut self,
         from: NodeId,
         incarnation: u64,
@@ -312,7 +316,8 @@ impl World {
         if self.blocked.contains(&(from, to)) {
             return;
         }
-        let back = |reply| Event::Tell {
+
+        let back = |reply| Event::Response {
             to: from,
             incarnation,
             from: known_as,
@@ -321,6 +326,7 @@ impl World {
             reply,
             summary: None,
         };
+
         if self.nodes.get(&to).is_none_or(|node| node.quorum.is_none()) {
             // The connection is refused, or the request is silently dropped.
             if self.killed.contains(&to) || self.chance.happens(50) {
@@ -330,16 +336,18 @@ impl World {
             return;
         }
         if request == Request::ApiVersions {
-            let said = ApiVersionsResponse { kraft_version: Some(VersionRange::SUPPORTED) };
-            self.schedule(1, back(Ok(Response::ApiVersions(said))));
+            let versions = ApiVersionsResponse { kraft_version: Some(VersionRange::SUPPORTED) };
+            self.schedule(1, back(Ok(Response::ApiVersions(versions))));
             return;
         }
+
         self.last_ticket += 1;
         let ticket = self.last_ticket;
         let vote = match &request {
             Request::Vote(vote) if !vote.pre_vote => Some((vote.epoch, vote.candidate.id)),
             _ => None,
         };
+
         let waiting = Waiting { node: to, requester: from, incarnation, correlation, known_as, vote };
         self.waiting.insert(ticket, waiting);
         self.step_from(to, summary, Input::Request { ticket, listener: Str::from(LISTENER), request });
@@ -364,23 +372,26 @@ impl World {
         if is_tick && before.0 == RoleName::Prospective && before.2.len() > 1 {
             assert_eq!(quorum.epoch(), before.1, "R14: prospective node {id} raised its epoch by itself");
         }
-        self.carry_out(id, Some(&before.2), out);
+        self.execute(id, Some(&before.2), out);
     }
 
     /// Executes a node's outputs.
-    fn carry_out(&mut self, id: NodeId, voters_before: Option<&VoterSet>, out: Vec<Output>) {
+    fn execute(&mut self, id: NodeId, voters_before: Option<&VoterSet>, out: Vec<Output>) {
         for output in out {
             if !self.unrelated.contains(&id) {
                 self.checker.output(id, &output);
             }
             self.note(id, &output);
-            self.carry_out_one(id, voters_before, output);
+            self.execute_one(id, voters_before, output);
         }
+
         let now = self.now;
         let node = self.nodes.get_mut(&id).expect("a node");
         if let Some((quorum, disk)) = node.quorum.as_ref().zip(self.disks.get_mut(&id)) {
-            (disk.identity, disk.committed) = (Some(quorum.log_identity()), quorum.committed_position());
+            disk.identity = Some(quorum.log_identity());
+            disk.committed = quorum.committed_position();
         }
+
         let deadline = node.quorum.as_ref().and_then(Quorum::deadline).map(|at| at.as_millis() as u64);
         if let Some(at) = deadline
             && node.timer_at != Some(at)
@@ -388,15 +399,17 @@ impl World {
             node.timer_at = Some(at);
             self.schedule(at.saturating_sub(now), Event::Timer { node: id, at });
         }
+
         let end_offset = self.quorum(id).map(Quorum::log_end_offset);
         assert_eq!(end_offset, Some(self.disks[&id].end_offset()), "node {id}: machine and disk see the same log");
     }
 
-    fn carry_out_one(&mut self, id: NodeId, voters_before: Option<&VoterSet>, output: Output) {
+    fn execute_one(&mut self, id: NodeId, voters_before: Option<&VoterSet>, output: Output) {
         let disk = self.disks.get_mut(&id).expect("a disk");
         if let (Output::Commit { .. }, Some(quorum)) = (&output, &mut self.nodes.get_mut(&id).expect("a node").quorum) {
             quorum.read_checksums(|offset| disk.checksum(offset));
         }
+
         let mut unchecked = Checker::default();
         let is_unrelated = self.unrelated.contains(&id);
         let checker = if is_unrelated { &mut unchecked } else { &mut self.checker };
@@ -415,7 +428,7 @@ impl World {
                 checker.appended(id, disk);
             }
             Output::Append(batches) => {
-                for batch in undescribed(&batches) {
+                for batch in decode_batches(&batches) {
                     disk.append(batch);
                     checker.appended(id, disk);
                 }
@@ -434,7 +447,7 @@ impl World {
                 let incarnation = self.nodes[&id].incarnation;
                 let summary = self.quorum(id).map(Quorum::log_summary);
                 let receiver = NodeId::from(to.port - FIRST_PORT);
-                self.transmit(|| Event::Ask {
+                self.transmit(|| Event::Request {
                     from: id,
                     incarnation,
                     correlation,
@@ -465,7 +478,7 @@ impl World {
     }
 
     fn respond(&mut self, id: NodeId, ticket: Ticket, response: Result<Response, ErrorCode>) {
-        let Some(waiting) = self.waiting.remove(&ticket) else { panic!("node {id} answers {ticket} twice") };
+        let Some(waiting) = self.waiting.remove(&ticket) else { panic!("node {id} responds to {ticket} twice") };
         let reply = response.map(|response| match response {
             Response::Vote(vote) => {
                 if let Some((epoch, candidate)) = waiting.vote.filter(|_| vote.granted) {
@@ -476,7 +489,7 @@ impl World {
             Response::Fetch(mut fetch) => {
                 if let FetchedRecords::ReadFrom { offset, .. } = fetch.records {
                     let batches = self.chance.between(1, 5) as usize;
-                    fetch.records = FetchedRecords::Received(described(&self.disks[&id].read(offset, batches)));
+                    fetch.records = FetchedRecords::Received(encode_batches(&self.disks[&id].read(offset, batches)));
                 }
                 Response::Fetch(fetch)
             }
@@ -485,7 +498,7 @@ impl World {
         let Waiting { requester, incarnation, correlation, known_as, .. } = waiting;
         if requester != ADMINISTRATOR {
             let summary = self.quorum(id).map(Quorum::log_summary);
-            self.transmit(|| Event::Tell {
+            self.transmit(|| Event::Response {
                 to: requester,
                 incarnation,
                 from: known_as,

@@ -51,25 +51,26 @@ impl ChangeKind {
 }
 
 /// The error code and message of a rejected change.
-type Refusal = (ErrorCode, &'static str);
+type Rejection = (ErrorCode, &'static str);
 
-const PENDING: Refusal = (ErrorCode::RequestTimedOut, "another voter change is in progress");
-const TOO_YOUNG: Refusal = (ErrorCode::RequestTimedOut, "the leader has not yet committed a record of its epoch");
-const STATIC: Refusal = (ErrorCode::UnsupportedVersion, "voters cannot change with kraft.version 0");
-const UNCOMMITTED: Refusal = (ErrorCode::RequestTimedOut, "the previous voter change is not yet committed");
-const NO_VOTER: Refusal = (ErrorCode::InvalidRequest, "a node id and a directory id are required");
-const NO_LISTENER: Refusal = (ErrorCode::InvalidRequest, "the endpoints do not include the controller listener");
-const DUPLICATE: Refusal = (ErrorCode::DuplicateVoter, "the node is already a voter");
-const UNKNOWN: Refusal = (ErrorCode::VoterNotFound, "the replica is not a voter, or is the last voter");
-const UNREACHABLE: Refusal = (ErrorCode::RequestTimedOut, "the ApiVersions request to the replica failed");
-const BAD_VERSIONS: Refusal = (ErrorCode::InvalidRequest, "the replica does not support the current kraft.version");
-const LAGGING: Refusal = (ErrorCode::RequestTimedOut, "the replica has not caught up with the leader");
-const OTHER_CLUSTER: Refusal = (ErrorCode::InconsistentClusterId, "the request has a different cluster id");
+const PENDING: Rejection = (ErrorCode::RequestTimedOut, "another voter change is in progress");
+const EPOCH_NOT_COMMITTED: Rejection =
+    (ErrorCode::RequestTimedOut, "the leader has not yet committed a record of its epoch");
+const STATIC: Rejection = (ErrorCode::UnsupportedVersion, "voters cannot change with kraft.version 0");
+const UNCOMMITTED: Rejection = (ErrorCode::RequestTimedOut, "the previous voter change is not yet committed");
+const NO_VOTER: Rejection = (ErrorCode::InvalidRequest, "a node id and a directory id are required");
+const NO_LISTENER: Rejection = (ErrorCode::InvalidRequest, "the endpoints do not include the controller listener");
+const DUPLICATE: Rejection = (ErrorCode::DuplicateVoter, "the node is already a voter");
+const UNKNOWN: Rejection = (ErrorCode::VoterNotFound, "the replica is not a voter, or is the last voter");
+const UNREACHABLE: Rejection = (ErrorCode::RequestTimedOut, "the ApiVersions request to the replica failed");
+const BAD_VERSIONS: Rejection = (ErrorCode::InvalidRequest, "the replica does not support the current kraft.version");
+const LAGGING: Rejection = (ErrorCode::RequestTimedOut, "the replica has not caught up with the leader");
+const OTHER_CLUSTER: Rejection = (ErrorCode::InconsistentClusterId, "the request has a different cluster id");
 
 impl Quorum {
     pub(crate) fn on_add_voter(&mut self, now: Now, ticket: Ticket, request: AddVoterRequest, out: &mut Vec<Output>) {
         self.expire_change(now, out);
-        let refused = |error, message| respond_add(ticket, error, message);
+        let rejected = |error, message| respond_add(ticket, error, message);
         let begun = self.check_sender(&request.cluster_id).and_then(|()| {
             check_voter_key(&request.voter)?;
             let endpoint = request.endpoints.of(&self.options.listener).ok_or(NO_LISTENER)?;
@@ -81,11 +82,13 @@ impl Quorum {
         });
         let to = match begun {
             Ok(to) => to,
-            Err((error, message)) => return out.push(refused(error, Some(message))),
+            Err((error, message)) => return out.push(rejected(error, Some(message))),
         };
+
         if !self.send(now, to, |_| Request::ApiVersions, out) {
-            return out.push(refused(UNREACHABLE.0, Some(UNREACHABLE.1)));
+            return out.push(rejected(UNREACHABLE.0, Some(UNREACHABLE.1)));
         }
+
         let AddVoterRequest { voter, endpoints, ack_when_committed, .. } = request;
         self.begin_change(now, ticket, ChangeKind::Add { voter, endpoints, ack_when_committed });
     }
@@ -105,6 +108,7 @@ impl Quorum {
         if let Err((error, message)) = allowed {
             return out.push(respond_remove(ticket, error, Some(message)));
         }
+
         match self.voters_without(now, &request.voter) {
             Ok(voters) => {
                 self.begin_change(now, ticket, ChangeKind::Remove);
@@ -120,7 +124,8 @@ impl Quorum {
     /// The voters that remain after a removal. A majority of them must be running: the new set takes effect before it
     /// is committed, so without one the quorum would lose its leader and could not undo the change.
     fn voters_without(&self, now: Now, voter: &ReplicaKey) -> Result<VoterSet, (ErrorCode, String)> {
-        let (voters, id) = (self.membership.voters(), voter.id);
+        let voters = self.membership.voters();
+        let id = voter.id;
         let Some(remaining) = voters.without(voter) else {
             let message = match voters.get(id).map(|it| it.key) {
                 None => format!("node {id} is not a voter; the voters are {:?}", voters.ids().collect::<Vec<_>>()),
@@ -129,13 +134,17 @@ impl Quorum {
             };
             return Err((ErrorCode::VoterNotFound, message));
         };
-        let Role::Leader(leader) = &self.role else { return Err((TOO_YOUNG.0, TOO_YOUNG.1.to_owned())) };
+
+        let Role::Leader(leader) = &self.role else {
+            return Err((EPOCH_NOT_COMMITTED.0, EPOCH_NOT_COMMITTED.1.to_owned()));
+        };
         let has_fetched =
             |id: &NodeId| leader.voters.get(id).is_some_and(|it| it.fetched_within(self.options.fetch_timeout_ms, now));
         let silent: Vec<NodeId> = remaining.ids().filter(|id| *id != leader.local.id && !has_fetched(id)).collect();
         if silent.len() * 2 < remaining.len() {
             return Ok(remaining);
         }
+
         let message = format!(
             "the quorum needs voter {id} for its majority, because the voters {silent:?} do not fetch from the leader; \
              start or remove those first"
@@ -152,17 +161,19 @@ impl Quorum {
         out: &mut Vec<Output>,
     ) {
         self.expire_change(now, out);
-        let refusal = match self.check_update(&request) {
+        let rejection = match self.check_update(&request) {
             Ok(to) => {
                 let sent = self.send(now, to, |_| Request::ApiVersions, out);
                 if sent { None } else { Some(UNREACHABLE.0) }
             }
             Err(error) => Some(error),
         };
-        if let Some(error) = refusal {
+
+        if let Some(error) = rejection {
             let response = UpdateVoterResponse { error, leader: self.leader_hint(&listener) };
             return out.push(Output::Respond { ticket, response: Ok(Response::UpdateVoter(response)) });
         }
+
         let UpdateVoterRequest { voter, endpoints, kraft_version, .. } = request;
         self.begin_change(now, ticket, ChangeKind::Update { voter, endpoints, kraft_version, listener });
     }
@@ -172,7 +183,7 @@ impl Quorum {
         if !self.is_this_cluster(&request.cluster_id) {
             return Err(ErrorCode::InconsistentClusterId);
         }
-        if let Some(error) = self.leader_refusal(request.epoch) {
+        if let Some(error) = self.leader_request_error(request.epoch) {
             return Err(error);
         }
         check_voter_key(&request.voter).map_err(|(error, _)| error)?;
@@ -184,27 +195,27 @@ impl Quorum {
         Ok(Destination::at(request.voter.id, endpoint))
     }
 
-    fn check_sender(&self, cluster_id: &Option<Str>) -> Result<(), Refusal> {
+    fn check_sender(&self, cluster_id: &Option<Str>) -> Result<(), Rejection> {
         if !self.is_this_cluster(cluster_id) {
             return Err(OTHER_CLUSTER);
         }
-        match self.leader_refusal(self.election.epoch) {
+        match self.leader_request_error(self.election.epoch) {
             Some(error) => Err((error, "this node is not the leader of the metadata quorum")),
             None => Ok(()),
         }
     }
 
     /// Checks that no change is pending and that a record of this epoch is committed. Returns the high watermark.
-    fn check_no_change(&self) -> Result<Offset, Refusal> {
-        let Role::Leader(leader) = &self.role else { return Err(TOO_YOUNG) };
+    fn check_no_change(&self) -> Result<Offset, Rejection> {
+        let Role::Leader(leader) = &self.role else { return Err(EPOCH_NOT_COMMITTED) };
         if leader.change.is_some() {
             return Err(PENDING);
         }
-        leader.high_watermark.ok_or(TOO_YOUNG)
+        leader.high_watermark.ok_or(EPOCH_NOT_COMMITTED)
     }
 
     /// Also checks that the voter set is dynamic and that the previous change is committed.
-    fn check_change(&self) -> Result<(), Refusal> {
+    fn check_change(&self) -> Result<(), Rejection> {
         let high_watermark = self.check_no_change()?;
         if !self.membership.is_dynamic() {
             return Err(STATIC);
@@ -239,7 +250,7 @@ impl Quorum {
         &mut self,
         now: Now,
         from: NodeId,
-        said: Result<Option<VersionRange>, ErrorCode>,
+        result: Result<Option<VersionRange>, ErrorCode>,
         out: &mut Vec<Output>,
     ) -> bool {
         let Role::Leader(leader) = &self.role else { return true };
@@ -247,10 +258,12 @@ impl Quorum {
         if change.offset.is_some() || change.kind.voter().is_none_or(|voter| voter.id != from) {
             return true;
         }
-        let Ok(range) = said else {
+
+        let Ok(range) = result else {
             self.finish_change(UNREACHABLE.0, Some(UNREACHABLE.1), out);
             return false;
         };
+
         match change.kind.clone() {
             ChangeKind::Add { voter, endpoints, ack_when_committed } => {
                 match self.check_addition(now, voter, endpoints, range) {
@@ -278,8 +291,8 @@ impl Quorum {
         key: ReplicaKey,
         endpoints: Endpoints,
         range: Option<VersionRange>,
-    ) -> Result<VoterSet, Refusal> {
-        let Role::Leader(leader) = &self.role else { return Err(TOO_YOUNG) };
+    ) -> Result<VoterSet, Rejection> {
+        let Role::Leader(leader) = &self.role else { return Err(EPOCH_NOT_COMMITTED) };
         let in_use = self.membership.kraft_version();
         let kraft_version = range.filter(|range| range.contains(in_use)).ok_or(BAD_VERSIONS)?;
         let caught_up = leader
@@ -300,6 +313,7 @@ impl Quorum {
         if !voter.kraft_version.contains(in_use) {
             return self.finish_change(BAD_VERSIONS.0, Some(BAD_VERSIONS.1), out);
         }
+
         let key = voter.key;
         if in_use == 0 {
             let Some(described) = &leader.described_voters else {
@@ -312,13 +326,16 @@ impl Quorum {
             leader.count_for_quorum(&key, now, check_quorum_ms);
             return self.finish_change(ErrorCode::None, None, out);
         }
+
         let committed = leader.high_watermark.unwrap_or(0);
         if self.membership.voters_offset().is_none_or(|offset| offset >= committed) {
             return self.finish_change(UNCOMMITTED.0, Some(UNCOMMITTED.1), out);
         }
+
         let Some(voters) = self.membership.voters().updated(voter) else {
             return self.finish_change(UNKNOWN.0, Some(UNKNOWN.1), out);
         };
+
         leader.count_for_quorum(&key, now, check_quorum_ms);
         self.write_voters(voters, out);
         // The voter fetches only after it gets the response, and the commit may need that fetch.
@@ -338,11 +355,11 @@ impl Quorum {
     fn finish_change(&mut self, error: ErrorCode, message: Option<&'static str>, out: &mut Vec<Output>) {
         let Role::Leader(leader) = &mut self.role else { return };
         if let Some(change) = leader.change.take() {
-            self.answer_change(change, error, message, out);
+            self.respond_to_change(change, error, message, out);
         }
     }
 
-    pub(crate) fn answer_change(
+    pub(crate) fn respond_to_change(
         &self,
         change: PendingChange,
         error: ErrorCode,
@@ -400,14 +417,16 @@ impl Quorum {
         validate_only: bool,
         out: &mut Vec<Output>,
     ) -> Result<Response, ErrorCode> {
-        if let Some(error) = self.leader_refusal(self.election.epoch) {
+        if let Some(error) = self.leader_request_error(self.election.epoch) {
             return Err(error);
         }
+
         let Role::Leader(leader) = &mut self.role else { return Err(ErrorCode::NotLeaderOrFollower) };
         let in_use = self.membership.kraft_version();
         if level == in_use {
             return Ok(Response::KRaftVersionUpgraded);
         }
+
         let described = leader.described_voters.as_ref().filter(|_| level == 1 && in_use == 0);
         let ready = described.filter(|voters| {
             voters.supports(level)
@@ -423,7 +442,7 @@ impl Quorum {
     }
 }
 
-fn check_voter_key(voter: &ReplicaKey) -> Result<(), Refusal> {
+fn check_voter_key(voter: &ReplicaKey) -> Result<(), Rejection> {
     if voter.id < 0 || voter.directory_id.is_none() { Err(NO_VOTER) } else { Ok(()) }
 }
 

@@ -14,19 +14,22 @@ impl Quorum {
         let Role::Leader(leader) = &mut self.role else {
             return DescribeQuorumResponse::error(ErrorCode::NotLeaderOrFollower);
         };
-        leader.forget_silent_observers(now);
+
+        leader.expire_observers(now);
         let own = ReplicaStatus {
             key: leader.local,
             end_offset: Some(self.log.end_offset()),
             last_fetch_ms: now.wall_ms,
             last_caught_up_ms: now.wall_ms,
         };
+
         let status = |progress: &Progress| ReplicaStatus {
             key: progress.key,
             end_offset: progress.end_offset,
             last_fetch_ms: progress.last_fetch_ms(now),
             last_caught_up_ms: progress.last_caught_up_ms(now),
         };
+
         let voter = |progress: &Progress| {
             if progress.key.means(&leader.local) {
                 ReplicaStatus { key: progress.key, ..own.clone() }
@@ -34,10 +37,12 @@ impl Quorum {
                 status(progress)
             }
         };
+
         let mut observers: Vec<ReplicaStatus> = leader.observers.values().map(status).collect();
         if !leader.is_local_voter() {
             observers.push(own.clone());
         }
+
         let voters = self.membership.voters();
         DescribeQuorumResponse {
             error: ErrorCode::None,

@@ -36,39 +36,42 @@ impl Quorum {
         request: FetchRequest,
         out: &mut Vec<Output>,
     ) {
-        if let Some(error) = self.fetch_flaw(&request) {
+        if let Some(error) = self.validate_fetch(&request) {
             out.push(Output::Respond { ticket, response: Err(error) });
             return;
         }
+
         let deadline = now.after_ms(i64::from(request.max_wait_ms));
         let fetch = WaitingFetch { ticket, listener, request, deadline };
-        let pretends = fetch.request.replica.id == self.options.local.id;
-        let refusal = self.leader_refusal(fetch.request.epoch);
-        if let Some(error) = refusal.or(pretends.then_some(ErrorCode::UnknownServerError)) {
-            self.refuse_fetch(fetch, error, out);
+        let has_local_id = fetch.request.replica.id == self.options.local.id;
+        let rejection = self.leader_request_error(fetch.request.epoch);
+        if let Some(error) = rejection.or(has_local_id.then_some(ErrorCode::UnknownServerError)) {
+            self.fail_fetch(fetch, error, out);
             return;
         }
-        let place = (fetch.request.fetch_offset, fetch.request.last_fetched_epoch);
-        if self.log.position_of(place.0, place.1) == Position::Valid {
+
+        let position = (fetch.request.fetch_offset, fetch.request.last_fetched_epoch);
+        if self.log.position_of(position.0, position.1) == Position::Valid {
             self.count_fetch(now, &fetch.request, out);
         }
-        let answer = self.fetch_answer(&fetch.listener, &fetch.request);
-        let has_news = answer.records != FetchedRecords::Nothing
-            || answer.diverging.is_some()
-            || answer.snapshot.is_some()
-            || answer.high_watermark.is_some_and(|known| fetch.request.high_watermark < known);
+
+        let response = self.fetch_response(&fetch.listener, &fetch.request);
+        let has_update = response.records != FetchedRecords::Nothing
+            || response.diverging.is_some()
+            || response.snapshot.is_some()
+            || response.high_watermark.is_some_and(|known| fetch.request.high_watermark < known);
         match &mut self.role {
             Role::Leader(leader)
-                if !has_news && fetch.request.max_wait_ms > 0 && leader.waiting.len() < MAX_WAITING_FETCHES =>
+                if !has_update && fetch.request.max_wait_ms > 0 && leader.waiting.len() < MAX_WAITING_FETCHES =>
             {
                 leader.waiting.push(fetch);
             }
-            _ => out.push(Output::Respond { ticket, response: Ok(Response::Fetch(answer)) }),
+            _ => out.push(Output::Respond { ticket, response: Ok(Response::Fetch(response)) }),
         }
     }
 
     /// Returns the top-level error of an invalid fetch.
-    fn fetch_flaw(&self, request: &FetchRequest) -> Option<ErrorCode> {
+    fn validate_fetch(&self, request: &FetchRequest) -> Option<ErrorCode> {
         if !self.is_this_cluster(&request.cluster_id) {
             return Some(ErrorCode::InconsistentClusterId);
         }
@@ -90,20 +93,20 @@ impl Quorum {
     }
 
     /// Builds the response to a fetch from the current state.
-    fn fetch_answer(&self, listener: &str, request: &FetchRequest) -> FetchResponse {
+    fn fetch_response(&self, listener: &str, request: &FetchRequest) -> FetchResponse {
         let log_start_offset = self.log.start_offset();
-        let mut answer = FetchResponse::empty(ErrorCode::None, self.leader_hint(listener), log_start_offset);
-        answer.high_watermark = self.leader_high_watermark();
+        let mut response = FetchResponse::empty(ErrorCode::None, self.leader_hint(listener), log_start_offset);
+        response.high_watermark = self.leader_high_watermark();
         match self.log.position_of(request.fetch_offset, request.last_fetched_epoch) {
-            Position::Diverging(end) => answer.diverging = Some(end),
-            Position::Snapshot(id) => answer.snapshot = Some(id),
+            Position::Diverging(end) => response.diverging = Some(end),
+            Position::Snapshot(id) => response.snapshot = Some(id),
             Position::Valid if request.fetch_offset < self.log.end_offset() => {
-                answer.records =
+                response.records =
                     FetchedRecords::ReadFrom { offset: request.fetch_offset, max_bytes: request.max_bytes };
             }
             Position::Valid => {}
         }
-        answer
+        response
     }
 
     fn leader_high_watermark(&self) -> Option<Offset> {
@@ -114,7 +117,7 @@ impl Quorum {
     }
 
     /// Completes the parked fetches for which `is_due` returns true.
-    pub(crate) fn answer_waiting(&mut self, is_due: impl Fn(&WaitingFetch) -> bool, out: &mut Vec<Output>) {
+    pub(crate) fn complete_parked_fetches(&mut self, is_due: impl Fn(&WaitingFetch) -> bool, out: &mut Vec<Output>) {
         let Role::Leader(leader) = &mut self.role else { return };
         if !leader.waiting.iter().any(&is_due) {
             return;
@@ -123,14 +126,14 @@ impl Quorum {
             std::mem::take(&mut leader.waiting).into_iter().partition(is_due);
         leader.waiting = rest;
         for fetch in due {
-            let answer = self.fetch_answer(&fetch.listener, &fetch.request);
-            out.push(Output::Respond { ticket: fetch.ticket, response: Ok(Response::Fetch(answer)) });
+            let response = self.fetch_response(&fetch.listener, &fetch.request);
+            out.push(Output::Respond { ticket: fetch.ticket, response: Ok(Response::Fetch(response)) });
         }
     }
 
-    pub(crate) fn refuse_fetch(&self, fetch: WaitingFetch, error: ErrorCode, out: &mut Vec<Output>) {
-        let answer = FetchResponse::empty(error, self.leader_hint(&fetch.listener), self.log.start_offset());
-        out.push(Output::Respond { ticket: fetch.ticket, response: Ok(Response::Fetch(answer)) });
+    pub(crate) fn fail_fetch(&self, fetch: WaitingFetch, error: ErrorCode, out: &mut Vec<Output>) {
+        let response = FetchResponse::empty(error, self.leader_hint(&fetch.listener), self.log.start_offset());
+        out.push(Output::Respond { ticket: fetch.ticket, response: Ok(Response::Fetch(response)) });
     }
 
     /// Handles FetchSnapshot. The request counts for check-quorum, because it shows that the follower is alive.
@@ -146,26 +149,28 @@ impl Quorum {
         if request.max_bytes <= 0 {
             return Err(ErrorCode::InvalidRequest);
         }
+
         let size = self.log.snapshot_size(request.id).filter(|_| request.id != SnapshotId::BOOTSTRAP);
-        let pretends = request.replica.id == self.options.local.id;
-        let error = match (self.leader_refusal(request.epoch), size) {
+        let has_local_id = request.replica.id == self.options.local.id;
+        let error = match (self.leader_request_error(request.epoch), size) {
             (Some(error), _) => error,
-            (None, _) if pretends => ErrorCode::UnknownServerError,
+            (None, _) if has_local_id => ErrorCode::UnknownServerError,
             (None, None) => ErrorCode::SnapshotNotFound,
             (None, Some(size)) if request.position < 0 || request.position >= size => ErrorCode::PositionOutOfRange,
             (None, Some(_)) => ErrorCode::None,
         };
-        let mut answer = FetchSnapshotResponse::empty(error, self.leader_hint(listener));
+
+        let mut response = FetchSnapshotResponse::empty(error, self.leader_hint(listener));
         if error.is_none() {
-            answer.id = Some(request.id);
-            answer.size = size.unwrap_or(0);
-            answer.position = request.position;
-            answer.bytes = SnapshotBytes::Read { max_bytes: request.max_bytes };
+            response.id = Some(request.id);
+            response.size = size.unwrap_or(0);
+            response.position = request.position;
+            response.bytes = SnapshotBytes::Read { max_bytes: request.max_bytes };
             let check_quorum_ms = self.options.check_quorum_ms();
             if let Role::Leader(leader) = &mut self.role {
                 leader.count_for_quorum(&request.replica, now, check_quorum_ms);
             }
         }
-        Ok(Response::FetchSnapshot(answer))
+        Ok(Response::FetchSnapshot(response))
     }
 }

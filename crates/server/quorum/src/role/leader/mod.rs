@@ -21,7 +21,7 @@ use self::fetch::WaitingFetch;
 use self::progress::Progress;
 use crate::control::ControlRecord;
 use crate::io::{Alarm, Output};
-use crate::leadership::Answer;
+use crate::leadership::Handling;
 use crate::membership::Membership;
 use crate::message::{BeginQuorumEpochRequest, BeginQuorumEpochResponse, Request};
 use crate::options::{MAX_OBSERVERS, OBSERVER_SESSION_MS, QuorumOptions};
@@ -161,7 +161,7 @@ impl Leader {
     fn progress_of(&mut self, replica: &ReplicaKey, now: Now) -> &mut Progress {
         let is_voter = self.voters.get(&replica.id).is_some_and(|progress| progress.key.means(replica));
         if !is_voter && !self.observers.contains_key(replica) && self.observers.len() >= MAX_OBSERVERS {
-            self.forget_silent_observers(now);
+            self.expire_observers(now);
             if self.observers.len() >= MAX_OBSERVERS {
                 let longest =
                     self.observers.values().min_by_key(|progress| progress.last_fetch).map(|silent| silent.key);
@@ -170,13 +170,14 @@ impl Leader {
                 }
             }
         }
+
         match self.voters.get_mut(&replica.id) {
             Some(progress) if is_voter => progress,
             _ => self.observers.entry(*replica).or_insert_with(|| Progress::new(*replica)),
         }
     }
 
-    fn forget_silent_observers(&mut self, now: Now) {
+    fn expire_observers(&mut self, now: Now) {
         self.observers.retain(|_, progress| progress.fetched_within(OBSERVER_SESSION_MS, now));
     }
 }
@@ -194,17 +195,18 @@ impl Quorum {
             return;
         }
         self.expire_change(now, out);
-        self.answer_waiting(|fetch| fetch.deadline <= now.monotonic, out);
-        self.introduce(now, out);
+        self.complete_parked_fetches(|fetch| fetch.deadline <= now.monotonic, out);
+        self.send_begin_epoch(now, out);
     }
 
     /// Sends BeginQuorumEpoch to the voters that have not fetched recently.
-    fn introduce(&mut self, now: Now, out: &mut Vec<Output>) {
+    fn send_begin_epoch(&mut self, now: Now, out: &mut Vec<Output>) {
         let period_ms = self.options.begin_quorum_ms();
         let Role::Leader(leader) = &mut self.role else { return };
         if leader.begin_deadline > now.monotonic {
             return;
         }
+
         leader.begin_deadline = now.after_ms(period_ms.max(1));
         let others = leader.voters.values().filter(|progress| progress.key.id != leader.local.id);
         let silent: Vec<ReplicaKey> =
@@ -226,22 +228,22 @@ impl Quorum {
         })
     }
 
-    pub(crate) fn on_begin_answer(
+    pub(crate) fn on_begin_epoch_response(
         &mut self,
         now: Now,
         from: NodeId,
-        answer: &BeginQuorumEpochResponse,
+        response: &BeginQuorumEpochResponse,
         out: &mut Vec<Output>,
     ) -> bool {
-        match self.consider_answer(now, from, answer.error, &answer.leader, out) {
-            Answer::Done(learned) => learned,
-            Answer::Concerns if answer.error.is_none() => true,
-            Answer::Concerns => self.unexpected(from, answer.error, out),
+        match self.handle_common_response(now, from, response.error, &response.leader, out) {
+            Handling::Done(learned) => learned,
+            Handling::ForRole if response.error.is_none() => true,
+            Handling::ForRole => self.unexpected(from, response.error, out),
         }
     }
 
     /// The error, if any, for a request that only the leader of `epoch` can serve.
-    pub(crate) fn leader_refusal(&self, epoch: LeaderEpoch) -> Option<ErrorCode> {
+    pub(crate) fn leader_request_error(&self, epoch: LeaderEpoch) -> Option<ErrorCode> {
         if epoch < self.election.epoch {
             Some(ErrorCode::FencedLeaderEpoch)
         } else if epoch > self.election.epoch {
@@ -264,6 +266,7 @@ impl Quorum {
         for (offset, record) in (base_offset..end_offset).zip(&records) {
             voters_changed |= self.membership.record(offset, record);
         }
+
         self.log.append(epoch, end_offset);
         out.push(Output::AppendControl { base_offset, epoch, records });
         if let Role::Leader(leader) = &mut self.role
@@ -272,7 +275,8 @@ impl Quorum {
             leader.adopt(self.membership.voters());
             self.update_high_watermark(out);
         }
-        self.answer_waiting(|fetch| fetch.request.fetch_offset < end_offset, out);
+
+        self.complete_parked_fetches(|fetch| fetch.request.fetch_offset < end_offset, out);
         end_offset - 1
     }
 
@@ -283,7 +287,7 @@ impl Quorum {
             "records are appended by the leader of the epoch only"
         );
         self.log.append(epoch, end_offset);
-        self.answer_waiting(|fetch| fetch.request.fetch_offset < end_offset, out);
+        self.complete_parked_fetches(|fetch| fetch.request.fetch_offset < end_offset, out);
     }
 
     /// Updates the leader's durable offset and the high watermark.
@@ -298,8 +302,8 @@ impl Quorum {
     fn update_high_watermark(&mut self, out: &mut Vec<Output>) {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(offset) = leader.majority_offset() else { return };
-        let is_news = leader.high_watermark.is_none_or(|known| offset > known);
-        if offset <= leader.epoch_start_offset || !is_news {
+        let has_advanced = leader.high_watermark.is_none_or(|known| offset > known);
+        if offset <= leader.epoch_start_offset || !has_advanced {
             return;
         }
         leader.high_watermark = Some(offset);
@@ -308,7 +312,7 @@ impl Quorum {
         }
         self.commit(offset, out);
         self.change_may_be_committed(offset, out);
-        self.answer_waiting(|_| true, out);
+        self.complete_parked_fetches(|_| true, out);
     }
 
     pub(crate) fn on_resign(&mut self, epoch: LeaderEpoch) {
@@ -323,10 +327,10 @@ impl Quorum {
     pub(crate) fn leave_leadership(&mut self, leader: Leader, out: &mut Vec<Output>) {
         out.push(Output::LostLeadership { epoch: leader.epoch });
         for fetch in leader.waiting {
-            self.refuse_fetch(fetch, ErrorCode::NotLeaderOrFollower, out);
+            self.fail_fetch(fetch, ErrorCode::NotLeaderOrFollower, out);
         }
         if let Some(change) = leader.change {
-            self.answer_change(change, ErrorCode::NotLeaderOrFollower, None, out);
+            self.respond_to_change(change, ErrorCode::NotLeaderOrFollower, None, out);
         }
     }
 }

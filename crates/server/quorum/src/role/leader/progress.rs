@@ -40,7 +40,7 @@ impl Progress {
     /// Did it fetch less than this time ago?
     pub(crate) fn fetched_within(&self, ms: i64, now: Now) -> bool {
         let span = Duration::from_millis(ms.max(0) as u64);
-        self.last_fetch.is_some_and(|moment| now.monotonic.saturating_sub(moment) < span)
+        self.last_fetch.is_some_and(|instant| now.monotonic.saturating_sub(instant) < span)
     }
 
     /// Has the replica ever caught up with the leader?
@@ -58,8 +58,8 @@ impl Progress {
 }
 
 /// Clients subtract these times from the leader's own, so they count back from the wall clock as it is now.
-fn timestamp(moment: Option<Duration>, now: Now) -> TimestampMs {
-    moment.map_or(NO_TIMESTAMP, |it| now.wall_ms.saturating_sub(now.monotonic.saturating_sub(it).as_millis() as i64))
+fn timestamp(instant: Option<Duration>, now: Now) -> TimestampMs {
+    instant.map_or(NO_TIMESTAMP, |it| now.wall_ms.saturating_sub(now.monotonic.saturating_sub(it).as_millis() as i64))
 }
 
 #[cfg(test)]
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn caught_up_when_it_has_what_there_was_at_its_last_fetch() {
+    fn replica_is_caught_up_at_the_leader_end_of_its_previous_fetch() {
         let mut progress = Progress::new(ReplicaKey::without_directory(1));
         progress.fetched(Now::at_ms(1_000), 5, 10);
         assert!(!progress.was_caught_up());
