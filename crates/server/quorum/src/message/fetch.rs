@@ -175,7 +175,7 @@ impl FetchResponse {
         Ok((response, partition.records.clone()))
     }
 
-    /// Converts to the wire message for `version`, with the records that the driver has read for `FetchedRecords::ReadFrom`.
+    /// Converts to the wire message, with the records that the driver has read for `FetchedRecords::ReadFrom`.
     pub fn to_wire(&self, version: i16, records: Option<Records>) -> wire::FetchResponse {
         let diverging = self.diverging.unwrap_or(EpochEnd { epoch: NO_EPOCH, end_offset: NO_OFFSET });
         let snapshot = self.snapshot.unwrap_or(SnapshotId::new(NO_OFFSET, NO_EPOCH));
