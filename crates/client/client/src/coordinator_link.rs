@@ -73,7 +73,7 @@ impl CoordinatorLink {
     ) -> Result<R::Response, CoordinatorError> {
         let connection = self.connection(purpose).await?;
         let version = connection.version::<R>(at_most)?;
-        Ok(connection.ask_version(version, request, timeout).await.inspect_err(|_| self.forget())?)
+        Ok(connection.request_version(version, request, timeout).await.inspect_err(|_| self.forget())?)
     }
 
     /// Makes the next request find the coordinator again.

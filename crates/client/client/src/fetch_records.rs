@@ -13,7 +13,7 @@ use wire::fetch_request::{Partition, Topic};
 use wire::fetch_response::{FetchResponse, Partition as PartitionResponse};
 
 use crate::admin::collect::CollectMap;
-use crate::admin::rounds::{Answer, Call, Route, answer, by_topic, key, whatever_passes};
+use crate::admin::rounds::{Call, KeyResult, Route, by_topic, is_retriable, key, key_result};
 use crate::admin::{Admin, Each};
 use crate::consumer::{ConsumerError, ConsumerRecord, Fetched};
 use crate::isolation::IsolationLevel;
@@ -141,7 +141,7 @@ impl Admin {
         };
 
         // A corrupt batch stays corrupt, although Kafka counts its code as retriable.
-        let call = Call::new("fetch_records", |code| code != ErrorCode::CorruptMessage && whatever_passes(code));
+        let call = Call::new("fetch_records", |code| code != ErrorCode::CorruptMessage && is_retriable(code));
         let call = call.at_most(LAST_VERSION_WITH_NAMES);
         self.rounds(call, Route::Leader(TopicPartition::clone), offsets.keys().cloned(), build, |keys, response| {
             read(&offsets, keys, response, isolation)
@@ -156,7 +156,7 @@ fn read(
     keys: &[TopicPartition],
     response: FetchResponse,
     isolation: IsolationLevel,
-) -> Vec<(TopicPartition, Answer<FetchedRecords>)> {
+) -> Vec<(TopicPartition, KeyResult<FetchedRecords>)> {
     let mut partitions: BTreeMap<TopicPartition, PartitionResponse> = BTreeMap::new();
     for topic in response.responses {
         for partition in topic.partitions {
@@ -175,7 +175,7 @@ fn read(
         });
         let code = found.error_code;
         let records = FetchedRecords::new(partition.clone(), offset, found, isolation);
-        results.push((partition.clone(), answer(code, None, records)));
+        results.push((partition.clone(), key_result(code, None, records)));
     }
     results
 }

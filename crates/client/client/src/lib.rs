@@ -108,11 +108,11 @@ pub mod environment;
 mod fetch_records;
 mod group;
 mod isolation;
+mod join_all;
 mod long_wait;
 mod producer;
 mod share;
 mod stream;
-mod together;
 #[doc(hidden)]
 pub mod watch;
 

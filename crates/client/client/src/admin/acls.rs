@@ -10,10 +10,10 @@ use wire::create_acls_request::Creation;
 use wire::delete_acls_request::Filter;
 use wire::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 
-use super::rounds::{Call, Route, answer, is_controller_retry};
+use super::rounds::{Call, Route, is_controller_retry, key_result};
 use super::{Admin, AdminError, Each, only};
-use crate::cluster::refusal_of;
-use crate::together::Boxed;
+use crate::cluster::error_of;
+use crate::join_all::Boxed;
 
 /// The wire code of `ANY`, which is the same for every field of a filter.
 const ANY: i8 = 1;
@@ -96,7 +96,7 @@ impl Admin {
             };
 
             let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
-                if let Some(rejection) = refusal_of(response.error_code, response.error_message.as_ref()) {
+                if let Some(rejection) = error_of(response.error_code, response.error_message.as_ref()) {
                     return vec![((), Err(rejection))];
                 }
                 let found = response.resources.iter().flat_map(|resource| {
@@ -139,7 +139,7 @@ impl Admin {
             let call = Call::new("create_acls", is_controller_retry);
             self.rounds(call, Route::Any, acls, build, |acls, response| {
                 let results = response.results.into_iter();
-                let outcomes = results.map(|it| answer(it.error_code, it.error_message.as_ref(), ()));
+                let outcomes = results.map(|it| key_result(it.error_code, it.error_message.as_ref(), ()));
                 acls.iter().cloned().zip(outcomes).collect()
             })
             .await
@@ -173,7 +173,7 @@ impl Admin {
                         Some(it) if result.error_code == 0 => (it.error_code, it.error_message.as_ref()),
                         _ => (result.error_code, result.error_message.as_ref()),
                     };
-                    answer(code, message, deleted)
+                    key_result(code, message, deleted)
                 });
                 filters.iter().cloned().zip(outcomes).collect::<BTreeMap<_, _>>().into_iter().collect()
             })

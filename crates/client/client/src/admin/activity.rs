@@ -6,8 +6,8 @@ use wire::{DescribeActivityRequest, DescribeActivityResponse};
 
 use super::collect::CollectMap;
 use super::{Admin, AdminError, Each};
-use crate::cluster::{Purpose, refusal_of};
-use crate::together::{Boxed, together};
+use crate::cluster::{Purpose, error_of};
+use crate::join_all::{Boxed, join_all};
 
 impl Admin {
     /// Sends the request to each of these brokers at the same time.
@@ -32,7 +32,7 @@ impl Admin {
             let attempts = brokers.iter().map(|&id| -> Boxed<'_, Result<DescribeActivityResponse, AdminError>> {
                 Box::pin(self.activity_of(id, request, deadline))
             });
-            let responses = together(attempts.collect()).await;
+            let responses = join_all(attempts.collect()).await;
             brokers.iter().copied().zip(responses).collect_map()
         })
     }
@@ -53,8 +53,8 @@ impl Admin {
         let connection = cluster.connect(&broker, deadline).await?;
         let version = connection.version::<DescribeActivityRequest>(i16::MAX)?;
         let timeout = deadline.saturating_duration_since(Instant::now());
-        let response = connection.ask_version(version, request, timeout).await?;
-        match refusal_of(response.error_code, response.error_message.as_ref()) {
+        let response = connection.request_version(version, request, timeout).await?;
+        match error_of(response.error_code, response.error_message.as_ref()) {
             Some((code, message)) => Err(AdminError::Refused { code, message }),
             None => Ok(response),
         }

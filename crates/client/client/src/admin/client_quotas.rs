@@ -8,10 +8,10 @@ use wire::describe_client_quotas_request::Component;
 use wire::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
 
 use super::collect::CollectMap;
-use super::rounds::{Call, Route, answer, is_controller_retry};
+use super::rounds::{Call, Route, is_controller_retry, key_result};
 use super::{Admin, AdminError, Each, Execution, only};
-use crate::cluster::refusal_of;
-use crate::together::Boxed;
+use crate::cluster::error_of;
+use crate::join_all::Boxed;
 
 /// The entity type of a quota. The variants sort in the order in which Kafka's tools print them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -120,7 +120,7 @@ impl Admin {
             };
 
             let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
-                if let Some(rejection) = refusal_of(response.error_code, response.error_message.as_ref()) {
+                if let Some(rejection) = error_of(response.error_code, response.error_message.as_ref()) {
                     return vec![((), Err(rejection))];
                 }
                 let found = response.entries.into_iter().flatten().filter_map(|entry| {
@@ -176,7 +176,7 @@ impl Admin {
                         Some((QuotaEntityKind::named(&part.entity_type)?, part.entity_name.map(Into::into)))
                     });
                     let entity = QuotaEntity(parts.collect::<Option<_>>()?);
-                    Some((entity, answer(entry.error_code, entry.error_message.as_ref(), ())))
+                    Some((entity, key_result(entry.error_code, entry.error_message.as_ref(), ())))
                 });
                 altered.collect()
             })

@@ -11,11 +11,11 @@ use wire::{
 };
 
 use super::collect::CollectMap;
-use super::rounds::{Call, Route, answer, is_controller_retry};
+use super::rounds::{Call, Route, is_controller_retry, key_result};
 use super::{Admin, AdminError, Each, Execution, only};
-use crate::cluster::{Node, Purpose, refusal_of};
+use crate::cluster::{Node, Purpose, error_of};
 use crate::connection::{Connection, Features, ServerKind};
-use crate::together::Boxed;
+use crate::join_all::Boxed;
 
 /// The endpoint types of DescribeCluster.
 const BROKERS: i8 = 1;
@@ -133,7 +133,7 @@ impl Admin {
                     controller: Some(response.controller_id).filter(|id| *id >= 0),
                     nodes: nodes.collect(),
                 };
-                vec![((), answer(response.error_code, response.error_message.as_ref(), description))]
+                vec![((), key_result(response.error_code, response.error_message.as_ref(), description))]
             });
             only(CALL, outcome.await)
         })
@@ -155,7 +155,7 @@ impl Admin {
                     Ok(node_api_versions(&connection))
                 })
             });
-            let results = crate::together::together(queries.collect()).await;
+            let results = crate::join_all::join_all(queries.collect()).await;
             Ok(nodes.iter().map(|node| node.id).zip(results).collect_map())
         })
     }
@@ -177,8 +177,8 @@ impl Admin {
             };
             let connection = self.cluster().connect(&broker, deadline).await?;
             // The ApiVersions response from the connection's handshake may be stale.
-            let response = connection.ask(&crate::connection::api_versions_request()).await?;
-            match refusal_of(response.error_code, None) {
+            let response = connection.request(&crate::connection::api_versions_request()).await?;
+            match error_of(response.error_code, None) {
                 Some((code, message)) => Err(AdminError::Refused { code, message }),
                 None => Ok(crate::connection::Versions::new(&response).features().clone()),
             }
@@ -227,7 +227,7 @@ impl Admin {
             let call = Call::new("update_features", is_controller_retry);
             self.rounds(call, Route::Controller, updates.keys().cloned(), build, |names, response| {
                 // From version 2, the response has one result for all features.
-                let all = answer(response.error_code, response.error_message.as_ref(), ());
+                let all = key_result(response.error_code, response.error_message.as_ref(), ());
                 let mut outcomes: BTreeMap<String, _> =
                     names.iter().map(|name| (name.clone(), all.clone())).collect_map();
                 if all.is_ok() {
@@ -235,7 +235,7 @@ impl Admin {
                         response
                             .results
                             .into_iter()
-                            .map(|it| (it.feature.into(), answer(it.error_code, it.error_message.as_ref(), ()))),
+                            .map(|it| (it.feature.into(), key_result(it.error_code, it.error_message.as_ref(), ()))),
                     );
                 }
                 outcomes.into_iter().collect()
@@ -257,7 +257,7 @@ impl Admin {
             let build = |_: &[()], _| Ok(UnregisterBrokerRequest { broker_id, ..UnregisterBrokerRequest::default() });
             let call = Call::new(CALL, is_controller_retry);
             let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| {
-                vec![((), answer(response.error_code, response.error_message.as_ref(), ()))]
+                vec![((), key_result(response.error_code, response.error_message.as_ref(), ()))]
             });
             only(CALL, outcome.await)
         })
@@ -276,7 +276,7 @@ impl Admin {
             let call = Call::new(CALL, is_controller_retry);
             let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| match response.error_code {
                 UnregisterControllerResponse::CONTROLLER_ID_NOT_REGISTERED => vec![((), Ok(false))],
-                code => vec![((), answer(code, response.error_message.as_ref(), true))],
+                code => vec![((), key_result(code, response.error_message.as_ref(), true))],
             });
             only(CALL, outcome.await)
         })

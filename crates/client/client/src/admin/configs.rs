@@ -9,9 +9,9 @@ use wire::incremental_alter_configs_request::{Config as AlteredConfig, Resource 
 use wire::{DescribeConfigsRequest, IncrementalAlterConfigsRequest, ListConfigResourcesRequest};
 
 use super::collect::CollectMap;
-use super::rounds::{Call, Route, answer, is_controller_retry};
+use super::rounds::{Call, Route, is_controller_retry, key_result};
 use super::{Admin, AdminError, Each, Execution, only};
-use crate::together::Boxed;
+use crate::join_all::Boxed;
 
 /// The type of a [`ConfigResource`]. The discriminants are Kafka's wire codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -305,7 +305,7 @@ impl Admin {
                 let resource = resource(it.resource_type, &it.resource_name)?;
                 let mut entries: Vec<ConfigEntry> = it.configs.into_iter().map(entry).collect();
                 entries.shared_sort_by(|a, b| a.name.cmp(&b.name));
-                Some((resource, answer(it.error_code, it.error_message.as_ref(), entries)))
+                Some((resource, key_result(it.error_code, it.error_message.as_ref(), entries)))
             });
             described.collect()
         })
@@ -348,7 +348,7 @@ impl Admin {
             self.rounds(call, Route::Node(ConfigResource::node), changes.keys().cloned(), build, |_, response| {
                 let altered = response.responses.into_iter().filter_map(|it| {
                     let resource = resource(it.resource_type, &it.resource_name)?;
-                    Some((resource, answer(it.error_code, it.error_message.as_ref(), ())))
+                    Some((resource, key_result(it.error_code, it.error_message.as_ref(), ())))
                 });
                 altered.collect()
             })
@@ -386,7 +386,7 @@ impl Admin {
             let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
                 let listed = response.config_resources.iter();
                 let listed = listed.filter_map(|it| resource(it.resource_type, &it.resource_name)).collect();
-                vec![((), answer(response.error_code, None, listed))]
+                vec![((), key_result(response.error_code, None, listed))]
             });
             only(CALL, outcome.await)
         })

@@ -7,7 +7,7 @@ use wire::OffsetForLeaderEpochRequest;
 use wire::offset_for_leader_epoch_request::{Partition, Topic};
 
 use super::collect::CollectMap;
-use super::rounds::{Call, Route, answer, by_topic, key, whatever_passes};
+use super::rounds::{Call, Route, by_topic, is_retriable, key, key_result};
 use super::{Admin, Each};
 
 /// The end of an epoch in a leader's log.
@@ -51,13 +51,13 @@ impl Admin {
             })
         };
 
-        let call = Call::new("epoch_ends", whatever_passes);
+        let call = Call::new("epoch_ends", is_retriable);
         self.rounds(call, Route::Leader(TopicPartition::clone), epochs.keys().cloned(), build, |_, response| {
             let ends = response.topics.into_iter().flat_map(|topic| {
                 topic.partitions.into_iter().map(move |it| {
                     let is_known = it.leader_epoch >= 0 && it.end_offset >= 0;
                     let end = is_known.then_some(EpochEnd { epoch: it.leader_epoch, offset: it.end_offset });
-                    (key(&topic.topic, it.partition), answer(it.error_code, None, end))
+                    (key(&topic.topic, it.partition), key_result(it.error_code, None, end))
                 })
             });
             ends.collect()

@@ -9,11 +9,11 @@ use wire::offset_fetch_request::{Group, GroupTopic, OffsetFetchRequestTopic};
 use wire::{OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest};
 
 use super::collect::CollectMap;
-use super::rounds::{Call, Route, answer, by_topic, is_coordinator_change, key};
+use super::rounds::{Call, Route, by_topic, is_coordinator_change, key, key_result};
 use super::{Admin, AdminError, Each};
-use crate::cluster::{CoordinatorKind, refusal_of};
+use crate::cluster::{CoordinatorKind, error_of};
 use crate::group::{CommittedOffset, commit_parts};
-use crate::together::Boxed;
+use crate::join_all::Boxed;
 
 /// The last versions of OffsetCommit and OffsetFetch that name topics; later ones use ids.
 const NAMES_UNTIL: i16 = 9;
@@ -86,7 +86,7 @@ impl Admin {
 
             self.for_group(call, group, build, |response: wire::OffsetFetchResponse| {
                 let mut found: Each<TopicPartition, Option<CommittedOffset>> = BTreeMap::new();
-                let mut group_error = refusal_of(response.error_code, None);
+                let mut group_error = error_of(response.error_code, None);
                 let mut add = |topic: &Str, partition, offset, epoch, metadata: Option<Str>, code| {
                     let committed = CommittedOffset {
                         offset,
@@ -94,7 +94,7 @@ impl Admin {
                         metadata: metadata.map(Into::into).unwrap_or_default(),
                     };
 
-                    let outcome = answer(code, None, Some(committed).filter(|it| it.offset >= 0));
+                    let outcome = key_result(code, None, Some(committed).filter(|it| it.offset >= 0));
                     found.insert(key(topic, partition), outcome.map_err(response_error));
                 };
                 for topic in &response.topics {
@@ -105,7 +105,7 @@ impl Admin {
                     }
                 }
                 for group in &response.groups {
-                    group_error = group_error.or(refusal_of(group.error_code, None));
+                    group_error = group_error.or(error_of(group.error_code, None));
                     for topic in &group.topics {
                         for it in &topic.partitions {
                             let offset = it.committed_offset;
@@ -152,7 +152,7 @@ impl Admin {
                             offsets.insert(key(&topic.name, it.partition_index), it.committed_offset);
                         }
                     }
-                    found.push((group.group_id.as_str().to_owned(), answer(group.error_code, None, offsets)));
+                    found.push((group.group_id.as_str().to_owned(), key_result(group.error_code, None, offsets)));
                 }
                 found
             };
@@ -226,14 +226,14 @@ impl Admin {
             // After a coordinator change, the response has the same error for each partition.
             let first = response.topics.iter().flat_map(|topic| &topic.partitions).next();
             let moved =
-                first.and_then(|it| refusal_of(it.error_code, None)).filter(|(code, _)| is_coordinator_change(*code));
+                first.and_then(|it| error_of(it.error_code, None)).filter(|(code, _)| is_coordinator_change(*code));
             if let Some(rejection) = moved {
                 return Err(rejection);
             }
             let outcomes = response.topics.iter().flat_map(|topic| {
                 let partitions = topic.partitions.iter();
                 partitions.map(|it| {
-                    let outcome = answer(it.error_code, None, ()).map_err(response_error);
+                    let outcome = key_result(it.error_code, None, ()).map_err(response_error);
                     (key(&topic.name, it.partition_index), outcome)
                 })
             });
@@ -288,13 +288,13 @@ impl Admin {
         };
 
         self.for_group(call, group, build, |response: wire::OffsetDeleteResponse| {
-            if let Some(rejection) = refusal_of(response.error_code, None) {
+            if let Some(rejection) = error_of(response.error_code, None) {
                 return Err(rejection);
             }
             let outcomes = response.topics.iter().flat_map(|topic| {
                 let partitions = topic.partitions.iter();
                 partitions.map(|it| {
-                    let outcome = answer(it.error_code, None, ()).map_err(response_error);
+                    let outcome = key_result(it.error_code, None, ()).map_err(response_error);
                     (key(&topic.name, it.partition_index), outcome)
                 })
             });
@@ -309,7 +309,7 @@ impl Admin {
         call: Call,
         group: &str,
         build: impl Fn(&[String], i16) -> Result<R, AdminError> + Sync,
-        read: impl Fn(R::Response) -> super::rounds::Answer<V> + Sync,
+        read: impl Fn(R::Response) -> super::rounds::KeyResult<V> + Sync,
     ) -> Result<V, AdminError> {
         let route = Route::Coordinator(CoordinatorKind::Group, String::clone);
         let outcomes = self.rounds(call, route, [group.to_owned()], build, |groups, response| {

@@ -11,10 +11,10 @@ use wire::{
     ListGroupsRequest, Message,
 };
 
-use super::rounds::{Answer, Call, Route, answer, is_coordinator_change, key};
+use super::rounds::{Call, KeyResult, Route, is_coordinator_change, key, key_result};
 use super::{Admin, AdminError, Each, Gathered};
 use crate::cluster::CoordinatorKind;
-use crate::together::Boxed;
+use crate::join_all::Boxed;
 
 /// The protocol type of consumer groups.
 const CONSUMER_PROTOCOL: &str = "consumer";
@@ -168,7 +168,7 @@ impl Admin {
                     kind: GroupKind::from_name(&group.group_type),
                 });
                 let listed: Vec<GroupListing> = listed.collect();
-                nodes.iter().map(|node| (*node, answer(response.error_code, None, listed.clone()))).collect()
+                nodes.iter().map(|node| (*node, key_result(response.error_code, None, listed.clone()))).collect()
             });
             let mut gathered = Gathered::of(outcomes.await);
             if !filter.protocol_types.is_empty() {
@@ -265,7 +265,7 @@ impl Admin {
                 build,
                 |_, response| {
                     let deleted = response.results.into_iter();
-                    deleted.map(|it| (it.group_id.into(), answer(it.error_code, None, ()))).collect()
+                    deleted.map(|it| (it.group_id.into(), key_result(it.error_code, None, ()))).collect()
                 },
             )
             .await
@@ -297,7 +297,7 @@ fn missing(described: &Each<String, GroupDescription>) -> Vec<String> {
     described.iter().filter(|(_, outcome)| is_missing(outcome)).map(|(group, _)| group.clone()).collect()
 }
 
-fn new_group(group: new_protocol::Group) -> (String, Answer<GroupDescription>) {
+fn new_group(group: new_protocol::Group) -> (String, KeyResult<GroupDescription>) {
     let members = group.members.into_iter().map(|member| {
         let current = member.assignment.topic_partitions;
         let target = member.target_assignment.topic_partitions;
@@ -326,13 +326,13 @@ fn new_group(group: new_protocol::Group) -> (String, Answer<GroupDescription>) {
         epoch: Some(group.group_epoch),
         assignment_epoch: Some(group.assignment_epoch),
     };
-    (group_id, answer(group.error_code, group.error_message.as_ref(), description))
+    (group_id, key_result(group.error_code, group.error_message.as_ref(), description))
 }
 
 /// Brokers before 3.9 report this state for a group that does not exist.
 const DEAD: &str = "Dead";
 
-fn classic_group(group: classic_protocol::Group) -> (String, Answer<GroupDescription>) {
+fn classic_group(group: classic_protocol::Group) -> (String, KeyResult<GroupDescription>) {
     let is_consumer = group.protocol_type == CONSUMER_PROTOCOL || group.protocol_type.is_empty();
     let members = group.members.into_iter().map(|member| GroupMember {
         member_id: member.member_id.into(),
@@ -361,7 +361,7 @@ fn classic_group(group: classic_protocol::Group) -> (String, Answer<GroupDescrip
         epoch: None,
         assignment_epoch: None,
     };
-    (group_id, answer(group.error_code, group.error_message.as_ref(), description))
+    (group_id, key_result(group.error_code, group.error_message.as_ref(), description))
 }
 
 /// Decodes the partitions in a classic member's assignment. The first two bytes are the version. Newer versions only

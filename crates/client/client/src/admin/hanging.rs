@@ -11,9 +11,9 @@ use wire::WriteTxnMarkersRequest;
 use wire::write_txn_markers_request::{Marker, Topic};
 
 use super::collect::CollectMap;
-use super::rounds::{Call, Route, answer, key, whatever_passes};
+use super::rounds::{Call, Route, is_retriable, key, key_result};
 use super::{ActiveProducer, Admin, AdminError, Each, TransactionFilter, only};
-use crate::together::Boxed;
+use crate::join_all::Boxed;
 
 /// A transaction that is open in a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -138,12 +138,12 @@ impl Admin {
 
             let route = Route::Leader(TopicPartition::clone);
             let outcomes: Each<TopicPartition, ()> = self
-                .rounds(Call::new(CALL, whatever_passes), route, [abort.partition.clone()], build, |_, response| {
+                .rounds(Call::new(CALL, is_retriable), route, [abort.partition.clone()], build, |_, response| {
                     let topics = response.markers.into_iter().flat_map(|marker| marker.topics);
                     let results = topics.flat_map(|topic| {
                         let partitions = topic.partitions.into_iter();
                         partitions
-                            .map(move |it| (key(&topic.name, it.partition_index), answer(it.error_code, None, ())))
+                            .map(move |it| (key(&topic.name, it.partition_index), key_result(it.error_code, None, ())))
                     });
                     results.collect()
                 })

@@ -6,7 +6,7 @@ use types::{Offset, TimestampMs, TopicPartition};
 
 use super::collect::CollectMap;
 use super::{Admin, AdminError, Each, GroupDescription, ListedOffset, OffsetSpec};
-use crate::together::Boxed;
+use crate::join_all::Boxed;
 use crate::{CommittedOffset, IsolationLevel};
 
 /// The committed offset and the end offset of a group's partition.

@@ -7,10 +7,10 @@ use wire::alter_replica_log_dirs_request::{Dir, Topic as MovedTopic};
 use wire::{AlterReplicaLogDirsRequest, DescribeLogDirsRequest};
 
 use super::collect::CollectMap;
-use super::rounds::{Answer, Call, Route, answer, by_topic, key};
+use super::rounds::{Call, KeyResult, Route, by_topic, key, key_result};
 use super::{Admin, AdminError, Each};
-use crate::cluster::refusal_of;
-use crate::together::Boxed;
+use crate::cluster::error_of;
+use crate::join_all::Boxed;
 
 /// A log directory of a broker, like Java's `LogDirDescription`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -91,8 +91,8 @@ impl Admin {
             };
 
             self.rounds(call, Route::Node(|node| Some(*node)), brokers, build, |nodes, response| {
-                let broker_error = refusal_of(response.error_code, None);
-                let outcome: Answer<Each<String, LogDir>> = match broker_error {
+                let broker_error = error_of(response.error_code, None);
+                let outcome: KeyResult<Each<String, LogDir>> = match broker_error {
                     Some(rejection) => Err(rejection),
                     None => Ok(response.results.into_iter().map(directory).collect_map()),
                 };
@@ -141,7 +141,7 @@ impl Admin {
                 let moved = response.results.into_iter().flat_map(|topic| {
                     topic.partitions.into_iter().map(move |it| {
                         let partition = key(&topic.topic_name, it.partition_index);
-                        (TopicPartitionReplica { partition, broker }, answer(it.error_code, None, ()))
+                        (TopicPartitionReplica { partition, broker }, key_result(it.error_code, None, ()))
                     })
                 });
                 moved.collect()
@@ -168,5 +168,5 @@ fn directory(result: wire::describe_log_dirs_response::Result) -> (String, Resul
         is_cordoned: result.is_cordoned,
     };
     let rejection = |(code, message)| AdminError::Refused { code, message };
-    (result.log_dir.into(), answer(result.error_code, None, directory).map_err(rejection))
+    (result.log_dir.into(), key_result(result.error_code, None, directory).map_err(rejection))
 }

@@ -4,10 +4,10 @@ use types::{CLUSTER_METADATA, NodeId, Offset, TimestampMs, Uuid};
 use wire::DescribeQuorumRequest;
 use wire::describe_quorum_request::{Partition, Topic};
 
-use super::rounds::{Call, Route, answer};
+use super::rounds::{Call, Route, key_result};
 use super::{Admin, AdminError, only};
-use crate::cluster::refusal_of;
-use crate::together::Boxed;
+use crate::cluster::error_of;
+use crate::join_all::Boxed;
 
 /// The state of the metadata quorum, like Java's `QuorumInfo`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,7 +69,7 @@ impl Admin {
 
             let call = Call::new(CALL, |code| code.is_retriable());
             let outcome = self.rounds(call, Route::Any, [()], build, |_, response| {
-                if let Some(rejection) = refusal_of(response.error_code, response.error_message.as_ref()) {
+                if let Some(rejection) = error_of(response.error_code, response.error_message.as_ref()) {
                     return vec![((), Err(rejection))];
                 }
                 let nodes: Vec<QuorumNode> = response.nodes.into_iter().map(node).collect();
@@ -103,7 +103,7 @@ impl Admin {
                             .collect(),
                         nodes,
                     };
-                    ((), answer(it.error_code, it.error_message.as_ref(), description))
+                    ((), key_result(it.error_code, it.error_message.as_ref(), description))
                 });
                 described.into_iter().collect()
             });

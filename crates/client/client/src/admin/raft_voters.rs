@@ -4,9 +4,9 @@ use types::{ErrorCode, NodeId, Uuid};
 use wire::add_raft_voter_request::Listener;
 use wire::{AddRaftVoterRequest, RemoveRaftVoterRequest};
 
-use super::rounds::{Call, Route, answer, is_controller_retry};
+use super::rounds::{Call, Route, is_controller_retry, key_result};
 use super::{Admin, AdminError, only};
-use crate::together::Boxed;
+use crate::join_all::Boxed;
 
 /// A voter's listener: its name, host and port.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,7 +60,7 @@ impl Admin {
 
             let call = Call::new(CALL, is_quorum_leader_change);
             let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| {
-                vec![((), answer(response.error_code, response.error_message.as_ref(), ()))]
+                vec![((), key_result(response.error_code, response.error_message.as_ref(), ()))]
             });
             only(CALL, outcome.await)
         })
@@ -87,7 +87,7 @@ impl Admin {
 
             let call = Call::new(CALL, is_quorum_leader_change);
             let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| {
-                vec![((), answer(response.error_code, response.error_message.as_ref(), ()))]
+                vec![((), key_result(response.error_code, response.error_message.as_ref(), ()))]
             });
             only(CALL, outcome.await)
         })

@@ -9,10 +9,10 @@ use wire::list_partition_reassignments_request::Topic as ListedTopic;
 use wire::{AlterPartitionReassignmentsRequest, ElectLeadersRequest, ListPartitionReassignmentsRequest};
 
 use super::collect::CollectMap;
-use super::rounds::{Call, Route, answer, by_topic, is_controller_retry, key};
+use super::rounds::{Call, Route, by_topic, is_controller_retry, key, key_result};
 use super::{Admin, AdminError, Each, only};
-use crate::cluster::refusal_of;
-use crate::together::Boxed;
+use crate::cluster::error_of;
+use crate::join_all::Boxed;
 
 /// The first version of AlterPartitionReassignments that can forbid a change of the replication factor.
 const FACTOR_CHECK_SINCE: i16 = 1;
@@ -100,12 +100,12 @@ impl Admin {
 
         let call = Call::new("alter_partition_reassignments", is_controller_retry);
         self.rounds(call, Route::Controller, targets.keys().cloned(), build, |keys, response| {
-            if let Some(rejection) = refusal_of(response.error_code, response.error_message.as_ref()) {
+            if let Some(rejection) = error_of(response.error_code, response.error_message.as_ref()) {
                 return keys.iter().map(|key| (key.clone(), Err(rejection.clone()))).collect();
             }
             let outcomes = response.responses.iter().flat_map(|topic| {
                 topic.partitions.iter().map(|it| {
-                    let outcome = answer(it.error_code, it.error_message.as_ref(), ());
+                    let outcome = key_result(it.error_code, it.error_message.as_ref(), ());
                     (key(&topic.name, it.partition_index), outcome)
                 })
             });
@@ -158,7 +158,7 @@ impl Admin {
                         (key(&topic.name, it.partition_index), reassignment)
                     })
                 });
-                vec![((), answer(response.error_code, response.error_message.as_ref(), moving.collect_map()))]
+                vec![((), key_result(response.error_code, response.error_message.as_ref(), moving.collect_map()))]
             });
             only(CALL, outcome.await)
         })
@@ -210,11 +210,11 @@ impl Admin {
                 let elected = response.replica_election_results.iter().flat_map(|topic| {
                     topic.partition_result.iter().map(|it| {
                         let rejection = |(code, message)| AdminError::Refused { code, message };
-                        let outcome = answer(it.error_code, it.error_message.as_ref(), ()).map_err(rejection);
+                        let outcome = key_result(it.error_code, it.error_message.as_ref(), ()).map_err(rejection);
                         (key(&topic.topic, it.partition_id), outcome)
                     })
                 });
-                vec![((), answer(response.error_code, None, elected.collect_map()))]
+                vec![((), key_result(response.error_code, None, elected.collect_map()))]
             });
             only(CALL, outcome.await)
         })

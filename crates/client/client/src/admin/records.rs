@@ -8,10 +8,10 @@ use wire::list_offsets_request::{Partition, Topic};
 use wire::{DeleteRecordsRequest, ListOffsetsRequest};
 
 use super::collect::CollectMap;
-use super::rounds::{Call, Route, answer, by_topic, key, whatever_passes};
+use super::rounds::{Call, Route, by_topic, is_retriable, key, key_result};
 use super::{Admin, AdminError, Each};
 use crate::IsolationLevel;
-use crate::together::Boxed;
+use crate::join_all::Boxed;
 
 /// The offset that [`Admin::list_offsets`] looks up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -126,7 +126,7 @@ impl Admin {
             })
         };
 
-        let call = Call::new("list_offsets", whatever_passes);
+        let call = Call::new("list_offsets", is_retriable);
         self.rounds(call, Route::Leader(TopicPartition::clone), specs.keys().cloned(), build, |_, response| {
             let listed = response.topics.into_iter().flat_map(|topic| {
                 topic.partitions.into_iter().map(move |it| {
@@ -135,7 +135,7 @@ impl Admin {
                         timestamp_ms: Some(it.timestamp).filter(|timestamp| *timestamp >= 0),
                         leader_epoch: Some(it.leader_epoch).filter(|epoch| *epoch >= 0),
                     };
-                    (key(&topic.name, it.partition_index), answer(it.error_code, None, found))
+                    (key(&topic.name, it.partition_index), key_result(it.error_code, None, found))
                 })
             });
             listed.collect()
@@ -174,11 +174,11 @@ impl Admin {
                 Ok(DeleteRecordsRequest { topics: topics.collect(), timeout_ms, ..DeleteRecordsRequest::default() })
             };
 
-            let call = Call::new("delete_records", whatever_passes);
+            let call = Call::new("delete_records", is_retriable);
             self.rounds(call, Route::Leader(TopicPartition::clone), before.keys().cloned(), build, |_, response| {
                 let deleted = response.topics.into_iter().flat_map(|topic| {
                     topic.partitions.into_iter().map(move |it| {
-                        (key(&topic.name, it.partition_index), answer(it.error_code, None, it.low_watermark))
+                        (key(&topic.name, it.partition_index), key_result(it.error_code, None, it.low_watermark))
                     })
                 });
                 deleted.collect()

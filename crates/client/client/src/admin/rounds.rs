@@ -18,10 +18,10 @@ use wire::Request;
 
 use super::error::AdminError;
 use super::{Admin, Each};
-use crate::cluster::{Broker, CoordinatorKind, Metadata, Purpose, refusal_of};
+use crate::cluster::{Broker, CoordinatorKind, Metadata, Purpose, error_of};
 use crate::connection::{Connection, RequestError, ServerKind};
+use crate::join_all::{Boxed, join_all};
 use crate::long_wait;
-use crate::together::{Boxed, together};
 
 /// The number of retries for an unknown topic. A topic that was just created may not be in a broker's metadata yet.
 const MISSING_TOPIC_ROUNDS: u32 = 4;
@@ -29,7 +29,7 @@ const MISSING_TOPIC_ROUNDS: u32 = 4;
 const KEEP_METADATA: Duration = Duration::from_mins(1);
 
 /// A value, or the error code and message from a response.
-pub(crate) type Answer<V> = Result<V, (ErrorCode, Option<String>)>;
+pub(crate) type KeyResult<V> = Result<V, (ErrorCode, Option<String>)>;
 
 /// The settings of one admin call.
 #[derive(Clone, Copy)]
@@ -72,7 +72,7 @@ pub(super) fn is_coordinator_change(code: ErrorCode) -> bool {
 }
 
 /// Whether the error is retriable.
-pub(crate) fn whatever_passes(code: ErrorCode) -> bool {
+pub(crate) fn is_retriable(code: ErrorCode) -> bool {
     code.is_retriable()
 }
 
@@ -131,7 +131,7 @@ impl<K> Route<K> {
 }
 
 /// What the response reports for each key of a request: `None` if it omits the key.
-type Statuses = Vec<Option<Answer<()>>>;
+type Statuses = Vec<Option<KeyResult<()>>>;
 
 /// Sends one request for the keys with these ascending indices, with a timeout, and stores the successful results.
 ///
@@ -150,7 +150,7 @@ impl Admin {
         route: Route<K>,
         keys: impl IntoIterator<Item = K>,
         build: impl Fn(&[K], i16) -> Result<R, AdminError> + Sync,
-        read: impl Fn(&[K], R::Response) -> Vec<(K, Answer<V>)> + Sync,
+        read: impl Fn(&[K], R::Response) -> Vec<(K, KeyResult<V>)> + Sync,
     ) -> Each<K, V>
     where
         K: Clone + Ord + Send + Sync,
@@ -169,7 +169,7 @@ impl Admin {
                     let keys = select(keys, &indices);
                     let version = connection.version::<R>(call.at_most)?;
                     let request = build(&keys, version).map_err(Failure::Fatal)?;
-                    let response = connection.ask_version(version, &request, timeout).await?;
+                    let response = connection.request_version(version, &request, timeout).await?;
                     let results = read(&keys, response);
                     Ok(store(&keys, results, &mut done.lock()))
                 })
@@ -204,7 +204,7 @@ impl Admin {
                 let attempts = groups.into_iter().map(|(broker, keys)| -> Boxed<'_, Failures<Failure>> {
                     Box::pin(self.attempt(call, broker, keys, deadline, exchange))
                 });
-                let round_failures = together(attempts.collect()).await;
+                let round_failures = join_all(attempts.collect()).await;
                 retried.clear();
                 for (key, failure) in unrouted.into_iter().chain(round_failures.into_iter().flatten()) {
                     match failure {
@@ -214,7 +214,7 @@ impl Admin {
                 }
 
                 rounds += 1;
-                let next = Instant::now() + self.cluster().retry_pause(rounds);
+                let next = Instant::now() + self.cluster().retry_backoff(rounds);
                 if next >= deadline || rounds as usize > self.config().retries {
                     failed.extend(retried.into_iter().map(|(key, last)| (key, self.timed_out(call.name, last))));
                     break;
@@ -308,7 +308,7 @@ impl Admin {
                 let found = keys.iter().map(|&key| -> Boxed<'_, Destination> {
                     Box::pin(self.coordinator(*kind, &names[key], rounds, deadline))
                 });
-                together(found.collect()).await
+                join_all(found.collect()).await
             }
             Targets::Leader(_) => Vec::new(),
         }
@@ -457,13 +457,13 @@ fn select<K: Clone>(keys: &[K], indices: &[usize]) -> Vec<K> {
 
 /// Moves the successful results for the sorted `keys` into `done`. Results for other keys are ignored. If the response
 /// has a key twice, the last result counts.
-fn store<K: Clone + Ord, V>(keys: &[K], results: Vec<(K, Answer<V>)>, done: &mut Each<K, V>) -> Statuses {
+fn store<K: Clone + Ord, V>(keys: &[K], results: Vec<(K, KeyResult<V>)>, done: &mut Each<K, V>) -> Statuses {
     let mut statuses: Statuses = vec![None; keys.len()];
-    for (key, answer) in results.into_iter().rev() {
+    for (key, result) in results.into_iter().rev() {
         if let Ok(index) = keys.binary_search(&key)
             && statuses[index].is_none()
         {
-            statuses[index] = Some(answer.map(|value| drop(done.insert(keys[index].clone(), Ok(value)))));
+            statuses[index] = Some(result.map(|value| drop(done.insert(keys[index].clone(), Ok(value)))));
         }
     }
     statuses
@@ -487,8 +487,8 @@ pub(crate) fn by_topic<'a>(keys: impl IntoIterator<Item = &'a TopicPartition>) -
 }
 
 /// Returns `value` if the error code is 0, and otherwise the code and message.
-pub(crate) fn answer<V>(code: i16, message: Option<&Str>, value: V) -> Answer<V> {
-    match refusal_of(code, message) {
+pub(crate) fn key_result<V>(code: i16, message: Option<&Str>, value: V) -> KeyResult<V> {
+    match error_of(code, message) {
         None => Ok(value),
         Some(rejection) => Err(rejection),
     }

@@ -10,11 +10,11 @@ use wire::describe_user_scram_credentials_request::User;
 use wire::{AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest};
 
 use super::collect::CollectMap;
-use super::rounds::{Call, Route, answer, is_controller_retry};
+use super::rounds::{Call, Route, is_controller_retry, key_result};
 use super::{Admin, AdminError, Each, only};
-use crate::cluster::refusal_of;
+use crate::cluster::error_of;
 use crate::config::Secret;
-use crate::together::Boxed;
+use crate::join_all::Boxed;
 
 /// A SCRAM mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -94,7 +94,7 @@ impl Admin {
             };
 
             let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
-                if let Some(rejection) = refusal_of(response.error_code, response.error_message.as_ref()) {
+                if let Some(rejection) = error_of(response.error_code, response.error_message.as_ref()) {
                     return vec![((), Err(rejection))];
                 }
                 let described = response.results.into_iter().map(|result| {
@@ -104,7 +104,7 @@ impl Admin {
                         Some((mechanism, u32::try_from(info.iterations).ok()?))
                     });
                     let credentials = credentials.collect_map();
-                    let outcome = match refusal_of(result.error_code, result.error_message.as_ref()) {
+                    let outcome = match error_of(result.error_code, result.error_message.as_ref()) {
                         Some((code, message)) => Err(AdminError::Refused { code, message }),
                         None => Ok(credentials),
                     };
@@ -172,7 +172,7 @@ impl Admin {
         let call = Call::new("alter_scram_credentials", is_controller_retry);
         self.rounds(call, Route::Any, changes.keys().cloned(), build, |_, response| {
             let altered = response.results.into_iter();
-            altered.map(|it| (it.user.into(), answer(it.error_code, it.error_message.as_ref(), ()))).collect()
+            altered.map(|it| (it.user.into(), key_result(it.error_code, it.error_message.as_ref(), ()))).collect()
         })
         .await
     }

@@ -12,10 +12,10 @@ use wire::{
 };
 
 use super::group_offsets::response_error;
-use super::rounds::{Answer, Call, Route, answer, by_topic, is_coordinator_change, key};
+use super::rounds::{Call, KeyResult, Route, by_topic, is_coordinator_change, key, key_result};
 use super::{Admin, AdminError, Each, GroupDescription, GroupKind, GroupMember, OffsetTarget, PlannedOffset};
 use crate::cluster::CoordinatorKind;
-use crate::together::Boxed;
+use crate::join_all::Boxed;
 
 const COORDINATOR: Route<String> = Route::Coordinator(CoordinatorKind::Group, String::clone);
 
@@ -177,7 +177,7 @@ impl Admin {
                         results.insert(key(&topic.topic_name, it.partition_index), result);
                     }
                 }
-                answer(response.error_code, response.error_message.as_ref(), results)
+                key_result(response.error_code, response.error_message.as_ref(), results)
             })
             .await
         })
@@ -211,10 +211,10 @@ impl Admin {
             self.for_group(call, group, build, |response: wire::DeleteShareGroupOffsetsResponse| {
                 let mut results = unanswered(call, topics.iter());
                 for it in &response.responses {
-                    let result = answer(it.error_code, it.error_message.as_ref(), ()).map_err(response_error);
+                    let result = key_result(it.error_code, it.error_message.as_ref(), ()).map_err(response_error);
                     results.insert(it.topic_name.to_string(), result);
                 }
-                answer(response.error_code, response.error_message.as_ref(), results)
+                key_result(response.error_code, response.error_message.as_ref(), results)
             })
             .await
         })
@@ -226,14 +226,14 @@ fn unanswered<'a, K: Clone + Ord + 'a>(call: Call, keys: impl Iterator<Item = &'
 }
 
 /// The result of one partition. If its share coordinator is moving, the outer error makes the call retry.
-fn part<V>(code: i16, message: Option<&Str>, value: V) -> Answer<Result<V, AdminError>> {
-    match answer(code, message, value) {
+fn part<V>(code: i16, message: Option<&Str>, value: V) -> KeyResult<Result<V, AdminError>> {
+    match key_result(code, message, value) {
         Err(error) if is_coordinator_change(error.0) => Err(error),
         result => Ok(result.map_err(response_error)),
     }
 }
 
-fn offsets(group: &listed::Group) -> (String, Answer<Each<TopicPartition, ShareOffset>>) {
+fn offsets(group: &listed::Group) -> (String, KeyResult<Each<TopicPartition, ShareOffset>>) {
     let mut found = Each::new();
     for topic in &group.topics {
         for it in &topic.partitions {
@@ -242,14 +242,14 @@ fn offsets(group: &listed::Group) -> (String, Answer<Each<TopicPartition, ShareO
                 leader_epoch: (it.leader_epoch >= 0).then_some(it.leader_epoch),
                 lag: (it.lag >= 0).then_some(it.lag),
             };
-            let result = answer(it.error_code, it.error_message.as_ref(), offset).map_err(response_error);
+            let result = key_result(it.error_code, it.error_message.as_ref(), offset).map_err(response_error);
             found.insert(key(&topic.topic_name, it.partition_index), result);
         }
     }
-    (group.group_id.to_string(), answer(group.error_code, group.error_message.as_ref(), found))
+    (group.group_id.to_string(), key_result(group.error_code, group.error_message.as_ref(), found))
 }
 
-fn description(group: described::Group) -> (String, Answer<GroupDescription>) {
+fn description(group: described::Group) -> (String, KeyResult<GroupDescription>) {
     let members = group.members.into_iter().map(|member| {
         let topics = member.assignment.topic_partitions.iter();
         GroupMember {
@@ -276,5 +276,5 @@ fn description(group: described::Group) -> (String, Answer<GroupDescription>) {
         epoch: Some(group.group_epoch),
         assignment_epoch: Some(group.assignment_epoch),
     };
-    (description.group_id.clone(), answer(group.error_code, group.error_message.as_ref(), description))
+    (description.group_id.clone(), key_result(group.error_code, group.error_message.as_ref(), description))
 }

@@ -7,10 +7,10 @@ use types::{NodeId, Str, TopicPartition};
 use wire::StreamsGroupDescribeRequest;
 use wire::streams_group_describe_response as response;
 
-use super::rounds::{Answer, Call, Route, answer, is_coordinator_change};
+use super::rounds::{Call, KeyResult, Route, is_coordinator_change, key_result};
 use super::{Admin, Each, GroupDescription, GroupKind, GroupMember};
 use crate::cluster::CoordinatorKind;
-use crate::together::Boxed;
+use crate::join_all::Boxed;
 
 /// The protocol type with which brokers list streams groups.
 const PROTOCOL_TYPE: &str = "streams";
@@ -191,7 +191,7 @@ macro_rules! tasks {
     };
 }
 
-fn group(group: response::Group) -> (String, Answer<StreamsGroupDescription>) {
+fn group(group: response::Group) -> (String, KeyResult<StreamsGroupDescription>) {
     let names = |names: Vec<Str>| names.into_iter().map(Into::into).collect();
     let topology = group.topology.unwrap_or_default();
     let subtopologies = topology.subtopologies.into_iter().flatten().map(|it| StreamsSubtopology {
@@ -222,5 +222,5 @@ fn group(group: response::Group) -> (String, Answer<StreamsGroupDescription>) {
         subtopologies: subtopologies.collect(),
         members: members.collect(),
     };
-    (description.group_id.clone(), answer(group.error_code, group.error_message.as_ref(), description))
+    (description.group_id.clone(), key_result(group.error_code, group.error_message.as_ref(), description))
 }

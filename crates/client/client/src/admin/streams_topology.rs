@@ -4,10 +4,10 @@ use types::{ErrorCode, Str};
 use wire::StreamsGroupDescribeRequest;
 use wire::streams_group_describe_response::{Group, TopologyDescription};
 
-use super::rounds::{Answer, Call, Route, answer, is_coordinator_change};
+use super::rounds::{Call, KeyResult, Route, is_coordinator_change, key_result};
 use super::{Admin, Each};
 use crate::cluster::CoordinatorKind;
-use crate::together::Boxed;
+use crate::join_all::Boxed;
 
 const PLUGIN_FAILED: i8 = 2;
 const SOURCE: i8 = 1;
@@ -36,13 +36,13 @@ impl Admin {
     }
 }
 
-fn result(mut group: Group) -> (String, Answer<Option<String>>) {
+fn result(mut group: Group) -> (String, KeyResult<Option<String>>) {
     if group.topology_description_status == PLUGIN_FAILED {
         group.error_code = ErrorCode::UnknownServerError.code();
         group.error_message = Some(Str::from_static("the broker cannot read the topology description; see its log"));
     }
     let text = group.topology_description.as_ref().map(|it| text(it).concat());
-    (group.group_id.into(), answer(group.error_code, group.error_message.as_ref(), text))
+    (group.group_id.into(), key_result(group.error_code, group.error_message.as_ref(), text))
 }
 
 struct Node<'a> {

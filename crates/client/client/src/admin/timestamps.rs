@@ -10,9 +10,9 @@ use types::{Offset, TimestampMs, TopicPartition};
 use wire::fetch_request::{Partition, Topic};
 use wire::{FetchRequest, FetchResponse};
 
-use super::rounds::{Call, Route, answer, by_topic, key, whatever_passes};
+use super::rounds::{Call, Route, by_topic, is_retriable, key, key_result};
 use super::{Admin, AdminError, Each};
-use crate::together::Boxed;
+use crate::join_all::Boxed;
 
 /// For a batch that exceeds these limits, the result is the batch's maximum timestamp.
 const MAX_DECOMPRESSED_BYTES: u64 = 8 << 20;
@@ -106,13 +106,13 @@ impl Admin {
                     let Some(&offset) = offsets.get(&partition) else { continue };
                     let bytes = data.records.and_then(|records| records.as_bytes().cloned()).unwrap_or_default();
                     let probe = first_timestamp(bytes, offset, data.high_watermark);
-                    probes.push((partition, answer(data.error_code, None, probe)));
+                    probes.push((partition, key_result(data.error_code, None, probe)));
                 }
             }
             probes
         };
 
-        let call = Call::new("record_timestamps", whatever_passes).at_most(NAMES_UNTIL);
+        let call = Call::new("record_timestamps", is_retriable).at_most(NAMES_UNTIL);
         let keys: Vec<TopicPartition> = offsets.keys().cloned().collect();
         self.rounds(call, Route::Leader(TopicPartition::clone), keys, build, read).await
     }

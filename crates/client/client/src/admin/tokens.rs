@@ -14,9 +14,9 @@ use wire::{
     RenewDelegationTokenRequest,
 };
 
-use super::rounds::{Call, Route, answer, is_controller_retry};
+use super::rounds::{Call, Route, is_controller_retry, key_result};
 use super::{Admin, AdminError, only};
-use crate::together::Boxed;
+use crate::join_all::Boxed;
 
 /// A delegation token.
 ///
@@ -108,7 +108,7 @@ impl Admin {
                     expires_ms: it.expiry_timestamp_ms,
                     last_ms: it.max_timestamp_ms,
                 };
-                vec![((), answer(it.error_code, None, created))]
+                vec![((), key_result(it.error_code, None, created))]
             });
             only(CALL, outcome.await)
         })
@@ -140,7 +140,7 @@ impl Admin {
             };
 
             let outcome = self.rounds(Call::new(CALL, is_controller_retry), Route::Any, [()], build, |_, response| {
-                vec![((), answer(response.error_code, None, response.expiry_timestamp_ms))]
+                vec![((), key_result(response.error_code, None, response.expiry_timestamp_ms))]
             });
             only(CALL, outcome.await)
         })
@@ -175,7 +175,7 @@ impl Admin {
             };
 
             let outcome = self.rounds(Call::new(CALL, is_controller_retry), Route::Any, [()], build, |_, response| {
-                vec![((), answer(response.error_code, None, response.expiry_timestamp_ms))]
+                vec![((), key_result(response.error_code, None, response.expiry_timestamp_ms))]
             });
             only(CALL, outcome.await)
         })
@@ -225,7 +225,7 @@ impl Admin {
                     expires_ms: it.expiry_timestamp,
                     last_ms: it.max_timestamp,
                 });
-                vec![((), answer(response.error_code, None, tokens.collect()))]
+                vec![((), key_result(response.error_code, None, tokens.collect()))]
             });
             only(CALL, outcome.await)
         })

@@ -15,10 +15,10 @@ use wire::{
 };
 
 use super::collect::CollectMap;
-use super::rounds::{Answer, Call, Route, answer, is_controller_retry};
+use super::rounds::{Call, KeyResult, Route, is_controller_retry, key_result};
 use super::{Admin, AdminError, Each, Execution, only};
 use crate::cluster::Node;
-use crate::together::Boxed;
+use crate::join_all::Boxed;
 
 /// The maximum number of partitions in one DescribeTopicPartitions response.
 const PAGE_PARTITIONS: i32 = 2_000;
@@ -184,7 +184,7 @@ impl Admin {
                         replication_factor: Some(topic.replication_factor).filter(|factor| *factor >= 0),
                         configs,
                     };
-                    (topic.name.into(), answer(topic.error_code, topic.error_message.as_ref(), created))
+                    (topic.name.into(), key_result(topic.error_code, topic.error_message.as_ref(), created))
                 });
                 created.collect()
             })
@@ -218,7 +218,7 @@ impl Admin {
                 let deleted = response
                     .responses
                     .into_iter()
-                    .filter_map(|it| Some((it.name?.into(), answer(it.error_code, it.error_message.as_ref(), ()))));
+                    .filter_map(|it| Some((it.name?.into(), key_result(it.error_code, it.error_message.as_ref(), ()))));
                 deleted.collect()
             })
             .await
@@ -247,7 +247,7 @@ impl Admin {
             let call = Call::new("delete_topics_by_id", is_controller_retry);
             self.rounds(call, Route::Controller, ids, build, |_, response| {
                 let deleted = response.responses.into_iter();
-                deleted.map(|it| (it.topic_id, answer(it.error_code, it.error_message.as_ref(), ()))).collect()
+                deleted.map(|it| (it.topic_id, key_result(it.error_code, it.error_message.as_ref(), ()))).collect()
             })
             .await
         })
@@ -295,7 +295,7 @@ impl Admin {
             let call = Call::new("create_partitions", is_controller_retry);
             self.rounds(call, Route::Controller, topics.keys().cloned(), build, |_, response| {
                 let grown = response.results.into_iter();
-                grown.map(|it| (it.name.into(), answer(it.error_code, it.error_message.as_ref(), ()))).collect()
+                grown.map(|it| (it.name.into(), key_result(it.error_code, it.error_message.as_ref(), ()))).collect()
             })
             .await
         })
@@ -318,7 +318,7 @@ impl Admin {
                 });
                 let mut listed: Vec<TopicListing> = listed.collect();
                 listed.shared_sort_by(|a, b| a.name.cmp(&b.name));
-                vec![((), answer(response.error_code, None, listed))]
+                vec![((), key_result(response.error_code, None, listed))]
             });
             only(CALL, outcome.await)
         })
@@ -338,7 +338,7 @@ impl Admin {
                 self.rounds(Call::new(CALL, |code| code.is_retriable()), Route::Any, [()], build, |_, response| {
                     let mut topics: Vec<TopicDescription> = response.topics.into_iter().flat_map(known_topic).collect();
                     topics.shared_sort_by(|a, b| a.name.cmp(&b.name));
-                    vec![((), answer(response.error_code, None, topics))]
+                    vec![((), key_result(response.error_code, None, topics))]
                 });
             only(CALL, outcome.await)
         })
@@ -524,10 +524,10 @@ fn add_page(found: &mut Each<String, TopicDescription>, topic: TopicPage) {
         partitions: partitions.collect(),
     };
     let rejection = |(code, message)| AdminError::Refused { code, message };
-    found.insert(name, answer(topic.error_code, None, description).map_err(rejection));
+    found.insert(name, key_result(topic.error_code, None, description).map_err(rejection));
 }
 
-fn known_topic(topic: KnownTopic) -> Answer<TopicDescription> {
+fn known_topic(topic: KnownTopic) -> KeyResult<TopicDescription> {
     let mut partitions: Vec<PartitionDescription> = topic
         .partitions
         .into_iter()
@@ -548,5 +548,5 @@ fn known_topic(topic: KnownTopic) -> Answer<TopicDescription> {
         is_internal: topic.is_internal,
         partitions,
     };
-    answer(topic.error_code, None, description)
+    key_result(topic.error_code, None, description)
 }

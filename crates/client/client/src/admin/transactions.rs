@@ -4,10 +4,10 @@ use types::{ErrorCode, NodeId, Offset, SharedSort, TimestampMs, TopicPartition};
 use wire::describe_producers_request::Topic;
 use wire::{DescribeProducersRequest, DescribeTransactionsRequest, InitProducerIdRequest, ListTransactionsRequest};
 
-use super::rounds::{Call, Route, answer, by_topic, is_coordinator_change, key, whatever_passes};
+use super::rounds::{Call, Route, by_topic, is_coordinator_change, is_retriable, key, key_result};
 use super::{Admin, AdminError, Each, Gathered};
 use crate::cluster::CoordinatorKind;
-use crate::together::Boxed;
+use crate::join_all::Boxed;
 
 /// The first version of ListTransactions that filters by duration, and the first that filters by a pattern.
 const DURATION_SINCE: i16 = 1;
@@ -91,7 +91,7 @@ impl Admin {
         partitions: Vec<TopicPartition>,
     ) -> Boxed<'_, Each<TopicPartition, Vec<ActiveProducer>>> {
         Box::pin(async move {
-            let call = Call::new("describe_producers", whatever_passes);
+            let call = Call::new("describe_producers", is_retriable);
             let build = |keys: &[TopicPartition], _| {
                 let topics = by_topic(keys).into_iter();
                 let topics =
@@ -111,7 +111,7 @@ impl Admin {
                             transaction_start_offset: Some(producer.current_txn_start_offset)
                                 .filter(|offset| *offset >= 0),
                         });
-                        let outcome = answer(it.error_code, it.error_message.as_ref(), producers.collect());
+                        let outcome = key_result(it.error_code, it.error_message.as_ref(), producers.collect());
                         (key(&topic.name, it.partition_index), outcome)
                     })
                 });
@@ -161,7 +161,7 @@ impl Admin {
                     state: it.transaction_state.into(),
                 });
                 let listed: Vec<TransactionListing> = listed.collect();
-                nodes.iter().map(|node| (*node, answer(response.error_code, None, listed.clone()))).collect()
+                nodes.iter().map(|node| (*node, key_result(response.error_code, None, listed.clone()))).collect()
             });
             let mut gathered = Gathered::of(outcomes.await);
             gathered.found.shared_sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
@@ -197,7 +197,7 @@ impl Admin {
             let route = Route::Coordinator(CoordinatorKind::Transaction, String::clone);
             self.rounds(call, route, transactional_ids, build, |ids, response| {
                 let producer = (response.producer_id, response.producer_epoch);
-                ids.iter().map(|id| (id.clone(), answer(response.error_code, None, producer))).collect()
+                ids.iter().map(|id| (id.clone(), key_result(response.error_code, None, producer))).collect()
             })
             .await
         })
@@ -242,7 +242,7 @@ impl Admin {
                         start_time_ms: Some(it.transaction_start_time_ms).filter(|start| *start >= 0),
                         partitions: partitions.collect(),
                     };
-                    (transactional_id, answer(it.error_code, None, description))
+                    (transactional_id, key_result(it.error_code, None, description))
                 });
                 described.collect()
             })

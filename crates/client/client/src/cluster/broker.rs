@@ -95,7 +95,7 @@ impl Broker {
     }
 
     /// The end of the reconnect backoff, if one is in progress.
-    pub(crate) fn pauses_until(&self) -> Option<Instant> {
+    pub(crate) fn backoff_until(&self) -> Option<Instant> {
         match &*self.0.state.borrow() {
             State::Failed { until, .. } if *until > Instant::now() => Some(*until),
             _ => None,

@@ -29,7 +29,7 @@ pub(crate) enum CoordinatorKind {
 pub(crate) type NoCoordinator = Result<RequestError, (ErrorCode, Option<String>)>;
 
 /// The error code and message of a response, or `None` on success.
-pub(crate) fn refusal_of(code: i16, message: Option<&Str>) -> Option<(ErrorCode, Option<String>)> {
+pub(crate) fn error_of(code: i16, message: Option<&Str>) -> Option<(ErrorCode, Option<String>)> {
     match ErrorCode::from_code(code) {
         ErrorCode::None => None,
         code => Some((code, message.map(|text| text.as_str().to_owned()).filter(|text| !text.is_empty()))),
@@ -74,7 +74,7 @@ impl Cluster {
         let request =
             FindCoordinatorRequest { key_type: kind as i8, coordinator_keys, ..FindCoordinatorRequest::default() };
         let timeout = self.config().request_timeout.min(deadline.saturating_duration_since(Instant::now()));
-        let Ok(response) = connection.ask_version(version, &request, timeout).await else { return };
+        let Ok(response) = connection.request_version(version, &request, timeout).await else { return };
 
         for found in response.coordinators.iter().filter(|found| found.error_code == 0) {
             let host = found.host.as_str().to_owned();
@@ -120,7 +120,7 @@ impl Cluster {
         };
 
         let timeout = self.config().request_timeout;
-        let response = connection.ask_version(version, &request, timeout).await.map_err(Ok)?;
+        let response = connection.request_version(version, &request, timeout).await.map_err(Ok)?;
         let node = read(response)?;
         let id = node.id;
         self.learn_node(node);
@@ -147,7 +147,7 @@ fn read(response: FindCoordinatorResponse) -> Result<Node, NoCoordinator> {
         Some(it) => (it.error_code, it.error_message, it.node_id, it.host, it.port),
         None => (response.error_code, response.error_message, response.node_id, response.host, response.port),
     };
-    match refusal_of(code, message.as_ref()) {
+    match error_of(code, message.as_ref()) {
         Some(error) => Err(Err(error)),
         None => Ok(Node { id, host: host.as_str().to_owned(), port, rack: None }),
     }

@@ -19,7 +19,7 @@ use types::NodeId;
 
 use super::{Broker, Cluster, Handle, Metadata, Purpose, hedge};
 use crate::connection::{FailoverCheck, LATE_AFTER, ServerKind};
-use crate::together::Boxed;
+use crate::join_all::Boxed;
 
 /// A probe gets twice the measured connection setup time, within these bounds.
 const MIN_PROBE_TIMEOUT: Duration = Duration::from_millis(200);

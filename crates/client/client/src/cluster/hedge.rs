@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Broker, Cluster, Purpose, Shared, connect_timeout};
 use crate::connection::{Connection, RequestError, api_versions_request};
-use crate::together::Boxed;
+use crate::join_all::Boxed;
 
 /// The time between the requests to two brokers.
 const HEDGE_DELAY: Duration = Duration::from_millis(500);
@@ -28,7 +28,7 @@ impl Shared {
             sleep(HEDGE_DELAY).await;
             let mut others = self.candidates();
             others.retain(|broker| !broker.is(first));
-            others.sort_by_cached_key(|broker| (broker.pauses_until(), broker.load(), self.random.next_u64()));
+            others.sort_by_cached_key(|broker| (broker.backoff_until(), broker.load(), self.random.next_u64()));
             let mut attempts: Vec<Boxed<'a, T>> = Vec::new();
             for (broker, position) in others.into_iter().take(MAX_HEDGES).zip(0_u32..) {
                 let attempt = request(broker);
@@ -65,7 +65,7 @@ impl Cluster {
         let metadata = self.metadata();
         let node = metadata.nodes.values().find(|node| working.contains(&node.address()));
         let broker = node.and_then(|node| self.broker(node.id, Purpose::Data).ok());
-        broker.filter(|it| it.pauses_until().is_none()).unwrap_or(least)
+        broker.filter(|it| it.backoff_until().is_none()).unwrap_or(least)
     }
 
     /// A broker that has just responded: `first`, or another one if `first` is silent. The caller's own request may
@@ -89,7 +89,7 @@ impl Cluster {
 pub(super) fn probe<'a>(broker: Broker) -> Boxed<'a, Result<Broker, RequestError>> {
     Box::pin(async move {
         if let Some(connection) = broker.ready() {
-            connection.ask(&api_versions_request()).await?;
+            connection.request(&api_versions_request()).await?;
         } else {
             broker.connection().await?;
         }

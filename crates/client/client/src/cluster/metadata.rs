@@ -80,7 +80,7 @@ pub(crate) struct Metadata {
 
 impl Metadata {
     /// Builds the next snapshot from a response. A leader with an older epoch than the known one is ignored.
-    pub(crate) fn of_answer(&self, response: &MetadataResponse) -> Metadata {
+    pub(crate) fn with_response(&self, response: &MetadataResponse) -> Metadata {
         let nodes = response.brokers.iter().map(|broker| {
             let rack = broker.rack.as_ref().map(|rack| rack.as_str().to_owned());
             let host = broker.host.as_str().to_owned();
@@ -209,9 +209,9 @@ mod tests {
 
     #[test]
     fn an_older_leader_does_not_come_back() {
-        let first = Metadata::default().of_answer(&response_with(1, 5));
-        assert_eq!(first.of_answer(&response_with(2, 4)).leader("t", 0), Some((1, 5)));
-        assert_eq!(first.of_answer(&response_with(2, 6)).leader("t", 0), Some((2, 6)));
+        let first = Metadata::default().with_response(&response_with(1, 5));
+        assert_eq!(first.with_response(&response_with(2, 4)).leader("t", 0), Some((1, 5)));
+        assert_eq!(first.with_response(&response_with(2, 6)).leader("t", 0), Some((2, 6)));
         assert!(first.with_leader("t", 0, 2, 5).is_none());
         assert_eq!(first.with_leader("t", 0, 2, 6).expect("newer").leader("t", 0), Some((2, 6)));
         assert!(first.with_leader("t", 0, 9, 6).is_none(), "a node without an address is no use");
@@ -224,20 +224,20 @@ mod tests {
             response.topics[0].topic_id = Uuid::from_bytes([id; 16]);
             response
         };
-        let mut known = Metadata::default().of_answer(&of_topic(1, 1, 5));
+        let mut known = Metadata::default().with_response(&of_topic(1, 1, 5));
         known.forget_nodes();
         let stale = of_topic(1, 2, 4);
-        assert_eq!(known.of_answer(&stale).leader("t", 0), None);
-        assert!(known.of_answer(&stale).lacks_leader_of(&stale));
-        assert_eq!(known.of_answer(&of_topic(1, 1, 5)).leader("t", 0), Some((1, 5)));
-        assert_eq!(known.of_answer(&of_topic(2, 2, 0)).leader("t", 0), Some((2, 0)), "another cluster's topic");
+        assert_eq!(known.with_response(&stale).leader("t", 0), None);
+        assert!(known.with_response(&stale).lacks_leader_of(&stale));
+        assert_eq!(known.with_response(&of_topic(1, 1, 5)).leader("t", 0), Some((1, 5)));
+        assert_eq!(known.with_response(&of_topic(2, 2, 0)).leader("t", 0), Some((2, 0)), "another cluster's topic");
     }
 
     #[test]
     fn out_of_range_partition_indices_are_ignored() {
         let mut strange = response_with(1, 0);
         strange.topics[0].partitions[0].partition_index = 70_000;
-        let metadata = Metadata::default().of_answer(&strange);
+        let metadata = Metadata::default().with_response(&strange);
         assert_eq!(metadata.leader("t", 0), None);
     }
 }

@@ -29,7 +29,7 @@ use tokio::time::Instant;
 use types::{Backoff, ErrorCode, NodeId};
 
 pub(crate) use broker::Broker;
-pub(crate) use coordinator::{CoordinatorKind, NoCoordinator, refusal_of};
+pub(crate) use coordinator::{CoordinatorKind, NoCoordinator, error_of};
 pub(crate) use metadata::Metadata;
 pub use metadata::Node;
 
@@ -171,7 +171,7 @@ impl Cluster {
     }
 
     /// The retry backoff after `failures` failed attempts.
-    pub(crate) fn retry_pause(&self, failures: u32) -> Duration {
+    pub(crate) fn retry_backoff(&self, failures: u32) -> Duration {
         let config = self.config();
         Backoff::new(config.retry_backoff, config.retry_backoff_max).delay(failures, self.random().next_u64())
     }
@@ -183,7 +183,7 @@ impl Cluster {
 
     /// Replaces the metadata in a test.
     #[cfg(test)]
-    pub(crate) fn learn(&self, metadata: Metadata) {
+    pub(crate) fn update_metadata(&self, metadata: Metadata) {
         self.shared().metadata.send_replace(Arc::new(metadata));
     }
 
@@ -415,7 +415,7 @@ impl Shared {
     fn least<R: Ord>(&self, rank: impl Fn(&Broker) -> R) -> Broker {
         let best = self.candidates().into_iter().min_by_key(|broker| {
             let chance = self.random.next_u64();
-            (broker.pauses_until(), self.suspicions.lock().avoids(broker), rank(broker), chance)
+            (broker.backoff_until(), self.suspicions.lock().avoids(broker), rank(broker), chance)
         });
         best.expect("a configuration without addresses is rejected when the client is created")
     }

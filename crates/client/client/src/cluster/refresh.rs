@@ -19,8 +19,8 @@ use wire::{DescribeClusterRequest, MetadataRequest};
 use super::{Broker, Interest, NoMetadata, Shared};
 use crate::config::RecoveryStrategy;
 use crate::connection::{ConnectError, ConnectFailure, RequestError, ServerKind};
+use crate::join_all::Boxed;
 use crate::long_wait::LongWait;
-use crate::together::Boxed;
 
 /// The endpoint type for controllers in DescribeCluster.
 const CONTROLLERS: i8 = 2;
@@ -231,7 +231,7 @@ async fn fetch_from(shared: &Shared, broker: &Broker) -> Result<MetadataResponse
         ..MetadataRequest::default()
     };
 
-    let response = connection.ask(&request).await?;
+    let response = connection.request(&request).await?;
     match ErrorCode::from_code(response.error_code) {
         ErrorCode::None if response.brokers.is_empty() => Err(RequestError::Metadata(ErrorCode::BrokerNotAvailable)),
         ErrorCode::None => Ok(response),
@@ -242,7 +242,7 @@ async fn fetch_from(shared: &Shared, broker: &Broker) -> Result<MetadataResponse
 /// Gets the controllers' addresses and the active controller with DescribeCluster (KIP-919).
 async fn describe_controllers(connection: &crate::connection::Connection) -> Result<MetadataResponse, RequestError> {
     let request = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..DescribeClusterRequest::default() };
-    let response = connection.ask(&request).await?;
+    let response = connection.request(&request).await?;
     match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => {}
         code => return Err(RequestError::Metadata(code)),
@@ -281,7 +281,7 @@ impl Shared {
     fn apply_response(&self, response: &MetadataResponse) -> bool {
         let mut has_changed = false;
         self.metadata.send_modify(|known| {
-            let updated = known.of_answer(response);
+            let updated = known.with_response(response);
             has_changed = updated.nodes != known.nodes || updated.topics != known.topics;
             self.is_stale.fetch_or(updated.lacks_leader_of(response), Ordering::Relaxed);
             self.suspicions.lock().observe(known, &updated, self.dialer.kind);

@@ -23,7 +23,7 @@ const FIRST_CORRELATION: i32 = 2;
 /// The transport for SASL requests.
 pub(super) trait SaslTransport {
     /// Sends a request and waits for its response.
-    fn ask<R: Request>(
+    fn request<R: Request>(
         &mut self,
         version: i16,
         request: &R,
@@ -44,7 +44,7 @@ pub(super) async fn authenticate(
     }
 
     let request = SaslHandshakeRequest { mechanism: exchange.mechanism.name().into() };
-    let response = transport.ask(version, &request).await?;
+    let response = transport.request(version, &request).await?;
     match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => {}
         ErrorCode::UnsupportedSaslMechanism => {
@@ -65,7 +65,7 @@ pub(super) async fn authenticate(
     loop {
         let request = SaslAuthenticateRequest { auth_bytes: token, ..SaslAuthenticateRequest::default() };
         let sent = Instant::now();
-        let response = transport.ask(version, &request).await?;
+        let response = transport.request(version, &request).await?;
         let code = ErrorCode::from_code(response.error_code);
         if !code.is_none() {
             let reason = response.error_message.map_or_else(|| code.name().to_owned(), |message| message.to_string());
@@ -103,7 +103,7 @@ impl<'a, S> DirectTransport<'a, S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> SaslTransport for DirectTransport<'_, S> {
-    async fn ask<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response, ConnectFailure> {
+    async fn request<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response, ConnectFailure> {
         let correlation = self.correlation;
         self.correlation += 1;
         let encoded = request_frame(correlation, Some(self.client_id), version, request);
@@ -148,7 +148,7 @@ mod tests {
         let (mut ours, theirs) = tokio::io::duplex(64);
         drop(theirs);
         let request = SaslHandshakeRequest { mechanism: "PLAIN".into() };
-        let result = DirectTransport::new(&mut ours, "test").ask(1, &request).await;
+        let result = DirectTransport::new(&mut ours, "test").request(1, &request).await;
         assert!(result.is_err_and(|failure| !failure.is_final()));
     }
 }

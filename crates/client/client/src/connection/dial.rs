@@ -225,7 +225,7 @@ async fn negotiate(
     let first = handshake(&mut stream, &config.client_id, software_name);
     let api_versions = timeout(config.request_timeout, first).await.map_err(silent)??;
     let versions = Versions::new(&api_versions);
-    let is_broker = versions.served(wire::ApiKey::Metadata).is_some();
+    let is_broker = versions.supported_range(wire::ApiKey::Metadata).is_some();
 
     let session_lifetime = match (kind, exchange) {
         (ServerKind::Broker, _) if !is_broker => return Err(ConnectFailure::ControllerPort),

@@ -182,7 +182,7 @@ mod tests {
                 _ => encoded_response(0, 0, ErrorCode::UnsupportedVersion),
             })
         });
-        assert_eq!(versions.await.expect("agreed").served(ApiKey::ApiVersions), Some((0, 2)));
+        assert_eq!(versions.await.expect("agreed").supported_range(ApiKey::ApiVersions), Some((0, 2)));
         assert_eq!(requested, [NEWEST_VERSION, 2]);
     }
 

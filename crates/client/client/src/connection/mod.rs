@@ -10,11 +10,11 @@ mod exchange;
 mod handshake;
 mod inbox;
 mod outbox;
-mod patience;
 pub mod raw;
 mod renewal;
 mod silence;
 mod task;
+mod throttle;
 mod traffic;
 mod versions;
 
@@ -38,10 +38,10 @@ pub use versions::Features;
 pub(crate) use versions::Versions;
 
 use crate::config::ClientConfig;
-use patience::Throttle;
 use renewal::Renewal;
 use silence::Silence;
 use task::{Command, Limits, Task};
+use throttle::Throttle;
 use traffic::OpenConnection;
 
 /// The capacity of the request queue. Callers wait when it is full.
@@ -70,21 +70,23 @@ pub(crate) type Outcome = Result<Bytes, RequestError>;
 
 /// The destination of a response.
 #[derive(Debug)]
-pub(crate) enum Reply {
+pub(crate) enum ResponseTarget {
     /// A caller that waits for this one response.
     One(oneshot::Sender<Outcome>),
     /// A channel that receives many responses, each identified by its tag.
     Tagged(u64, mpsc::UnboundedSender<(u64, Outcome)>),
     /// No response is expected (Produce with `acks=0`). The channel is notified when the request has been written.
-    Unanswered(u64, mpsc::UnboundedSender<(u64, Outcome)>),
+    NoResponse(u64, mpsc::UnboundedSender<(u64, Outcome)>),
 }
 
-impl Reply {
+impl ResponseTarget {
     fn send(self, outcome: Outcome) {
         // The caller may have stopped waiting.
         match self {
-            Reply::One(sender) => drop(sender.send(outcome)),
-            Reply::Tagged(tag, sender) | Reply::Unanswered(tag, sender) => drop(sender.send((tag, outcome))),
+            ResponseTarget::One(sender) => drop(sender.send(outcome)),
+            ResponseTarget::Tagged(tag, sender) | ResponseTarget::NoResponse(tag, sender) => {
+                drop(sender.send((tag, outcome)));
+            }
         }
     }
 }
@@ -174,7 +176,7 @@ impl Connection {
         self.0.versions.pick::<R>(at_most).ok_or_else(|| RequestError::Unsupported {
             api: R::API,
             peer: self.peer().to_string(),
-            served: match self.0.versions.served(R::API) {
+            served: match self.0.versions.supported_range(R::API) {
                 Some((first, last)) => format!("it supports versions {first} to {last}"),
                 None => "it supports no version".to_owned(),
             },
@@ -182,29 +184,29 @@ impl Connection {
     }
 
     /// Sends a request in the newest common version, and waits up to `request.timeout.ms` for the response.
-    pub(crate) async fn ask<R: Request>(&self, request: &R) -> Result<R::Response, RequestError> {
-        self.ask_within(request, self.0.request_timeout).await
+    pub(crate) async fn request<R: Request>(&self, request: &R) -> Result<R::Response, RequestError> {
+        self.request_within(request, self.0.request_timeout).await
     }
 
-    /// Like `ask`, with a custom timeout for requests that the server may delay.
-    pub(crate) async fn ask_within<R: Request>(
+    /// Like `request`, with a custom timeout for requests that the server may delay.
+    pub(crate) async fn request_within<R: Request>(
         &self,
         request: &R,
         timeout: Duration,
     ) -> Result<R::Response, RequestError> {
         let version = self.version::<R>(i16::MAX)?;
-        self.ask_version(version, request, timeout).await
+        self.request_version(version, request, timeout).await
     }
 
-    /// Like `ask_within`, in a version that the caller has chosen.
-    pub(crate) async fn ask_version<R: Request>(
+    /// Like `request_within`, in a version that the caller has chosen.
+    pub(crate) async fn request_version<R: Request>(
         &self,
         version: i16,
         request: &R,
         timeout: Duration,
     ) -> Result<R::Response, RequestError> {
         let (sender, receiver) = oneshot::channel();
-        self.send(version, request, timeout, Reply::One(sender)).await?;
+        self.send(version, request, timeout, ResponseTarget::One(sender)).await?;
         let frame = receiver.await.map_err(|_| self.disconnected(R::API, "the client shut down"))??;
         self.read::<R>(version, frame)
     }
@@ -215,7 +217,7 @@ impl Connection {
         version: i16,
         request: &R,
         timeout: Duration,
-        reply: Reply,
+        reply: ResponseTarget,
     ) -> Result<(), RequestError> {
         let command = self.command(version, request, timeout, reply)?;
         self.0.commands.send(command).await.map_err(|_| self.disconnected(R::API, "it was closed"))
@@ -227,7 +229,7 @@ impl Connection {
         version: i16,
         request: &R,
         timeout: Duration,
-        reply: Reply,
+        reply: ResponseTarget,
     ) -> Result<(), RequestError> {
         let command = self.command(version, request, timeout, reply)?;
         self.0.commands.try_send(command).map_err(|_| self.disconnected(R::API, "it accepts no more requests"))
@@ -238,7 +240,7 @@ impl Connection {
         version: i16,
         request: &R,
         timeout: Duration,
-        reply: Reply,
+        reply: ResponseTarget,
     ) -> Result<Command, RequestError> {
         let shared = &self.0;
         let correlation = shared.next_correlation.fetch_add(1, Ordering::Relaxed) & i32::MAX;

@@ -10,8 +10,8 @@ use wire::ApiVersionsResponse;
 use super::dial::{Dialer, ServerKind};
 use super::error::{ConnectError, ConnectFailure};
 use crate::config::ClientConfig;
+use crate::join_all::Boxed;
 pub use crate::stream::Stream;
-use crate::together::Boxed;
 
 /// An authenticated connection with no request in flight.
 pub struct RawConnection {

@@ -22,7 +22,7 @@ use wire::frame::{decode_response, request_frame};
 use super::authenticate::{SaslTransport, authenticate};
 use super::error::ConnectFailure;
 use super::task::Command;
-use super::{Reply, RequestError, Versions};
+use super::{RequestError, ResponseTarget, Versions};
 use crate::config::{ClientConfig, Login};
 
 /// The part of a session's lifetime after which it is renewed.
@@ -168,7 +168,7 @@ struct TaskTransport {
 }
 
 impl SaslTransport for TaskTransport {
-    async fn ask<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response, ConnectFailure> {
+    async fn request<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response, ConnectFailure> {
         // Responses are matched by their order, so the correlation id need not be unique.
         const CORRELATION: i32 = i32::MAX;
         let failed = |error: RequestError| ConnectFailure::Unreachable(error.to_string());
@@ -178,8 +178,14 @@ impl SaslTransport for TaskTransport {
         let timeout = self.timeout;
         let deadline = Instant::now() + self.timeout;
 
-        let command =
-            Command { api: R::API, correlation: CORRELATION, frame, timeout, deadline, reply: Reply::One(sender) };
+        let command = Command {
+            api: R::API,
+            correlation: CORRELATION,
+            frame,
+            timeout,
+            deadline,
+            reply: ResponseTarget::One(sender),
+        };
         // An error means that the connection has closed, which the next line reports.
         let _ = self.requests.send(command).await;
         let frame = response.await.map_err(|_| ConnectFailure::ClosedAtOnce)?.map_err(failed)?;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::patience::Throttle;
-use crate::together::Boxed;
+use super::throttle::Throttle;
+use crate::join_all::Boxed;
 
 /// A response is late after this time. It exceeds the default `fetch.max.wait.ms`, so an idle fetch causes no check.
 pub(crate) const LATE_AFTER: Duration = Duration::from_millis(700);

@@ -24,11 +24,11 @@ use wire::{ApiKey, Encoded};
 
 use super::inbox::Inbox;
 use super::outbox::Outbox;
-use super::patience::Throttle;
 use super::renewal::{Event, Renewal};
 use super::silence::{REPLACED, Silence};
+use super::throttle::Throttle;
 use super::traffic::OpenConnection;
-use super::{Peer, Reply, RequestError};
+use super::{Peer, RequestError, ResponseTarget};
 
 /// The limit on in-flight requests per connection. Further requests stay in the queue.
 const MAX_IN_FLIGHT: usize = 1_024;
@@ -41,7 +41,7 @@ pub(super) struct Command {
     pub(super) frame: Encoded,
     pub(super) timeout: Duration,
     pub(super) deadline: Instant,
-    pub(super) reply: Reply,
+    pub(super) reply: ResponseTarget,
 }
 
 /// A request that was sent.
@@ -50,7 +50,7 @@ struct Waiting {
     correlation: i32,
     timeout: Duration,
     deadline: Instant,
-    reply: Reply,
+    reply: ResponseTarget,
 }
 
 /// Why a connection ended.
@@ -248,8 +248,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
         }
         let request = Waiting { api, correlation, timeout, deadline, reply };
         match request.reply {
-            Reply::Unanswered(..) => self.unsent.push(request),
-            Reply::One(_) | Reply::Tagged(..) => self.waiting.push_back(request),
+            ResponseTarget::NoResponse(..) => self.unsent.push(request),
+            ResponseTarget::One(_) | ResponseTarget::Tagged(..) => self.waiting.push_back(request),
         }
         self.in_flight.store(self.waiting.len(), Ordering::Relaxed);
     }
@@ -380,7 +380,7 @@ mod tests {
         let pending: Vec<_> = (0..50)
             .map(|_| {
                 let connection = connection.clone();
-                tokio::spawn(async move { connection.ask(&MetadataRequest::default()).await })
+                tokio::spawn(async move { connection.request(&MetadataRequest::default()).await })
             })
             .collect();
         let mut correlations = Vec::new();
@@ -408,14 +408,14 @@ mod tests {
         let (connection, mut server) = connection(&ClientConfig::default());
         let long_request = connection.clone();
         let long_request =
-            tokio::spawn(async move { long_request.ask_within(&MetadataRequest::default(), 4 * TIMEOUT).await });
+            tokio::spawn(async move { long_request.request_within(&MetadataRequest::default(), 4 * TIMEOUT).await });
         let correlation = next_correlation(&mut server).await;
-        let late = connection.ask_within(&MetadataRequest::default(), TIMEOUT).await;
+        let late = connection.request_within(&MetadataRequest::default(), TIMEOUT).await;
         assert!(matches!(late, Err(RequestError::TimedOut { after: TIMEOUT, .. })), "{late:?}");
         let other = long_request.await.expect("no panic");
         assert!(matches!(other, Err(RequestError::Disconnected { .. })), "{other:?}");
         assert!(connection.is_closed());
-        let after = connection.ask(&MetadataRequest::default()).await;
+        let after = connection.request(&MetadataRequest::default()).await;
         assert!(matches!(after, Err(RequestError::Disconnected { .. })));
         assert_eq!(correlation, 2);
     }
@@ -435,10 +435,10 @@ mod tests {
         };
 
         let requests = async {
-            connection.ask_within(&MetadataRequest::default(), TIMEOUT).await.expect("a response");
-            let second = connection.ask_within(&MetadataRequest::default(), TIMEOUT).await;
+            connection.request_within(&MetadataRequest::default(), TIMEOUT).await.expect("a response");
+            let second = connection.request_within(&MetadataRequest::default(), TIMEOUT).await;
             assert_eq!(second.expect("in time").controller_id, 7);
-            let third = connection.ask_within(&MetadataRequest::default(), 2 * TIMEOUT).await;
+            let third = connection.request_within(&MetadataRequest::default(), 2 * TIMEOUT).await;
             assert!(matches!(third, Err(RequestError::TimedOut { .. })), "the throttle time is over: {third:?}");
         };
         tokio::join!(throttled, requests);
@@ -450,7 +450,7 @@ mod tests {
         let topic = wire::metadata_request::Topic { name: Some("t".repeat(200).into()), ..Default::default() };
         let long = MetadataRequest { topics: Some(vec![topic; 1_000]), ..MetadataRequest::default() };
         let (sender, mut done) = mpsc::unbounded_channel();
-        connection.send(12, &long, TIMEOUT, Reply::Unanswered(7, sender)).await.expect("queued");
+        connection.send(12, &long, TIMEOUT, ResponseTarget::NoResponse(7, sender)).await.expect("queued");
         assert!(tokio::time::timeout(TIMEOUT / 2, done.recv()).await.is_err(), "the other side has not taken it");
         next_correlation(&mut server).await;
         assert!(matches!(done.recv().await, Some((7, Ok(_)))));
@@ -461,7 +461,7 @@ mod tests {
         let (connection, mut server) = connection(&ClientConfig::default());
         let pending = tokio::spawn({
             let connection = connection.clone();
-            async move { connection.ask(&MetadataRequest::default()).await }
+            async move { connection.request(&MetadataRequest::default()).await }
         });
         let correlation = next_correlation(&mut server).await;
         respond(&mut server, correlation + 1, 0).await;
@@ -473,7 +473,7 @@ mod tests {
     async fn a_request_that_is_queued_while_the_connection_closes_fails() {
         let (connection, server) = connection(&ClientConfig::default());
         let (sender, mut outcomes) = mpsc::unbounded_channel();
-        let command = connection.command(12, &MetadataRequest::default(), TIMEOUT, Reply::Tagged(7, sender));
+        let command = connection.command(12, &MetadataRequest::default(), TIMEOUT, ResponseTarget::Tagged(7, sender));
         // These are the two steps of `send`. On another thread, the connection can close between them.
         let slot = connection.0.commands.reserve().await.expect("open");
         drop(server);
@@ -490,7 +490,7 @@ mod tests {
         for _ in 0..4 {
             tokio::time::sleep(Duration::from_secs(6)).await;
             let request = MetadataRequest::default();
-            let pending = connection.ask(&request);
+            let pending = connection.request(&request);
             let served = async {
                 let correlation = next_correlation(&mut server).await;
                 respond(&mut server, correlation, 0).await;

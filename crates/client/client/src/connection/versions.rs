@@ -53,7 +53,7 @@ impl Versions {
     }
 
     /// The lowest and the highest version that the server supports.
-    pub(crate) fn served(&self, api: ApiKey) -> Option<(i16, i16)> {
+    pub(crate) fn supported_range(&self, api: ApiKey) -> Option<(i16, i16)> {
         self.apis.get(&api.code()).copied()
     }
 

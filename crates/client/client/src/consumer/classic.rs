@@ -148,7 +148,7 @@ impl ClassicTask {
                         self.membership.forget_coordinator();
                     }
                     next = Instant::now()
-                        + self.membership.cluster.retry_pause(1).min(self.membership.config.heartbeat_interval);
+                        + self.membership.cluster.retry_backoff(1).min(self.membership.config.heartbeat_interval);
                 }
             }
         }

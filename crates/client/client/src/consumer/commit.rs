@@ -73,7 +73,7 @@ impl Retries {
             Failed::Retriable(last) => last,
         };
 
-        let next = Instant::now() + cluster.retry_pause(self.failures);
+        let next = Instant::now() + cluster.retry_backoff(self.failures);
         if next >= self.deadline {
             return Err(CommitError::TimedOut { after: self.timeout, last });
         }
@@ -184,7 +184,7 @@ impl Committer {
 
         let exchange = async {
             let version = connection.version::<OffsetCommitRequest>(at_most)?;
-            connection.ask_version(version, &request, self.cluster.config().request_timeout).await
+            connection.request_version(version, &request, self.cluster.config().request_timeout).await
         };
         let response = exchange.await.map_err(|error| self.request_failed(&member.group_id, error))?;
         let codes = response.topics.iter().flat_map(|topic| &topic.partitions).map(|it| it.error_code);
@@ -228,7 +228,7 @@ impl Committer {
         let exchange = async {
             let version = connection.version::<OffsetFetchRequest>(NAMES_UNTIL)?;
             let request = fetch_request(&member, as_member, partitions, version);
-            connection.ask_version(version, &request, self.cluster.config().request_timeout).await
+            connection.request_version(version, &request, self.cluster.config().request_timeout).await
         };
 
         let response = exchange.await.map_err(|error| self.request_failed(group, error))?;

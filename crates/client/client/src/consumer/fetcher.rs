@@ -22,7 +22,7 @@ use super::truncation::Validation;
 use crate::admin::OffsetSpec;
 use crate::cluster::{Cluster, Node, Purpose};
 use crate::config::{ConsumerConfig, OffsetReset};
-use crate::connection::{Connection, Outcome, Reply, RequestError};
+use crate::connection::{Connection, Outcome, RequestError, ResponseTarget};
 use crate::long_wait::LongWait;
 
 /// The last version that names topics; later ones use ids.
@@ -88,7 +88,12 @@ impl Drop for Fetcher {
             let request = FetchRequest { max_wait_ms: 0, ..request(&self.config, close_request, version) };
             let (ignored, _) = oneshot::channel();
             // If the request cannot be sent, the broker evicts the session later.
-            let _ = connection.try_send(version, &request, self.cluster.config().request_timeout, Reply::One(ignored));
+            let _ = connection.try_send(
+                version,
+                &request,
+                self.cluster.config().request_timeout,
+                ResponseTarget::One(ignored),
+            );
         }
     }
 }
@@ -238,7 +243,7 @@ impl Fetcher {
         let tag = self.next_tag;
         self.next_tag += 1;
         let timeout = self.cluster.config().request_timeout + self.config.fetch_max_wait;
-        match connection.try_send(version, &request, timeout, Reply::Tagged(tag, self.responses.clone())) {
+        match connection.try_send(version, &request, timeout, ResponseTarget::Tagged(tag, self.responses.clone())) {
             Ok(()) => {
                 broker.busy = true;
                 self.requests.insert(tag, InFlight { node, connection, version, serials });
@@ -429,21 +434,21 @@ impl Fetcher {
                         state.reset_from = Some(requested.offset);
                     }
                     None => {
-                        state.not_before = Some(Instant::now() + self.cluster.retry_pause(1));
+                        state.not_before = Some(Instant::now() + self.cluster.retry_backoff(1));
                         return Some(ConsumerError::OffsetOutOfRange { partition, offset: requested.offset });
                     }
                 }
                 None
             }
             code @ (ErrorCode::TopicAuthorizationFailed | ErrorCode::CorruptMessage) => {
-                state.not_before = Some(Instant::now() + self.cluster.retry_pause(1));
+                state.not_before = Some(Instant::now() + self.cluster.retry_backoff(1));
                 Some(ConsumerError::Partition { partition, code })
             }
             code => {
                 tracing::debug!(%partition, %code, "fetch failed for a partition");
                 state.preferred = None;
                 if !self.follow_leader(&partition, &response, endpoints) {
-                    state.not_before = Some(Instant::now() + self.cluster.retry_pause(1));
+                    state.not_before = Some(Instant::now() + self.cluster.retry_backoff(1));
                     self.cluster.refresh();
                 }
                 None
@@ -588,7 +593,7 @@ mod tests {
         let partition = Led { leader_id: 1, leader_epoch, ..Led::default() };
         let topic = Named { name: Some("t".into()), topic_id, partitions: vec![partition], ..Named::default() };
         let response = MetadataResponse { brokers: vec![broker], topics: vec![topic], ..MetadataResponse::default() };
-        Metadata::default().of_answer(&response)
+        Metadata::default().with_response(&response)
     }
 
     #[tokio::test]
@@ -608,7 +613,7 @@ mod tests {
             let mut states = PartitionStates::from([(partition.clone(), PartitionState::new(at, 0))]);
             for (cluster_id, topic_id) in [("first", 1), (cluster_id, 2)] {
                 let metadata = with_topic_id(Uuid::from_bytes([topic_id; 16]), 0);
-                cluster.learn(Metadata { cluster_id: Some(cluster_id.into()), ..metadata });
+                cluster.update_metadata(Metadata { cluster_id: Some(cluster_id.into()), ..metadata });
                 fetcher.due = true;
                 fetcher.fetch(&mut states, false);
             }
@@ -627,10 +632,10 @@ mod tests {
             let mut fetcher = Fetcher::new(cluster.clone(), config.clone(), responses, events);
             let state = PartitionState::new(Position::At { offset: 150, epoch: Some(3) }, 0);
             let mut states = PartitionStates::from([(TopicPartition::new("t", 0), state)]);
-            cluster.learn(with_topic_id(first, 2));
+            cluster.update_metadata(with_topic_id(first, 2));
             fetcher.fetch(&mut states, false);
             assert!(fetcher.brokers.is_empty(), "the leader of epoch 2 is deposed");
-            cluster.learn(with_topic_id(topic_id, epoch));
+            cluster.update_metadata(with_topic_id(topic_id, epoch));
             fetcher.due = true;
             fetcher.fetch(&mut states, false);
             assert_eq!(fetcher.brokers.contains_key(&1), fetches, "topic {topic_id}, epoch {epoch}");
@@ -646,7 +651,7 @@ mod tests {
         let mut fetcher = Fetcher::new(cluster.clone(), config, responses, events);
         let mut state = PartitionState::new(Position::At { offset: 7, epoch: Some(3) }, 0);
         for (epoch, taken) in [(4, 0), (3, 1)] {
-            cluster.learn(led_in(epoch));
+            cluster.update_metadata(led_in(epoch));
             let requested = FetchParams { topic_id: Uuid::ZERO, offset: 7, leader_epoch: 3, max_bytes: 1 };
             let records = wire::Records::Bytes(bytes::Bytes::from_static(b"records"));
             let response = PartitionResponse { records: Some(records), ..PartitionResponse::default() };

@@ -42,7 +42,7 @@ impl ClassicTask {
                     tracing::debug!(group = %self.membership.group, %error, "could not join the group");
                     wait.failed("join the group", &format_args!("{}: {error}", self.membership.group));
                     failures += 1;
-                    tokio::time::sleep(self.membership.cluster.retry_pause(failures)).await;
+                    tokio::time::sleep(self.membership.cluster.retry_backoff(failures)).await;
                 }
                 Err(MemberError::Rejected(code)) => break (code, None),
                 Err(MemberError::Failed(CoordinatorError::NotFound { code, message, .. })) => break (code, message),

@@ -98,7 +98,7 @@ impl Consumer {
 
     /// Applies `auto.offset.reset` to a partition without a committed offset.
     fn reset(&mut self, partition: &TopicPartition) {
-        let pause = Instant::now() + self.cluster.retry_pause(1);
+        let pause = Instant::now() + self.cluster.retry_backoff(1);
         let Some(state) = self.states.get_mut(partition) else { return };
         match reset_spec(self.config.offset_reset) {
             Some(spec) => state.position = Position::ToReset(spec),
@@ -111,7 +111,7 @@ impl Consumer {
     }
 
     pub(super) fn take_committed(&mut self, requested: &Requested, outcome: Result<Offsets, CommitError>) {
-        let pause = Instant::now() + self.cluster.retry_pause(1);
+        let pause = Instant::now() + self.cluster.retry_backoff(1);
         let mut failed = false;
         for (partition, serial) in requested {
             let Some(state) = self.states.get_mut(partition) else { continue };
@@ -146,7 +146,7 @@ impl Consumer {
     }
 
     pub(super) fn take_listed(&mut self, requested: &Requested, mut outcomes: Each<TopicPartition, ListedOffset>) {
-        let pause = Instant::now() + self.cluster.retry_pause(1);
+        let pause = Instant::now() + self.cluster.retry_backoff(1);
         for (partition, serial) in requested {
             let Some(state) = self.states.get_mut(partition) else { continue };
             let Position::Resetting(spec) = state.position else { continue };

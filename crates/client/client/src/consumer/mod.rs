@@ -14,7 +14,7 @@
 //! | topic | file |
 //! |---|---|
 //! | the poll loop | `polling.rs` |
-//! | errors and their queue | `error.rs`, `untold.rs` |
+//! | errors and their queue | `error.rs`, `pending_errors.rs` |
 //! | initial positions | `position.rs`, `lookup.rs` |
 //! | log truncation | `truncation.rs` |
 //! | seeking, committing, end offsets | `offsets.rs` |
@@ -37,6 +37,7 @@ mod lookup;
 mod membership;
 mod memory;
 mod offsets;
+mod pending_errors;
 mod polling;
 mod position;
 mod protocol;
@@ -46,7 +47,6 @@ mod records;
 mod session;
 mod stream;
 mod truncation;
-mod untold;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::pin::Pin;
@@ -76,11 +76,11 @@ use commit::{Committer, Offsets};
 use commits::Commits;
 use fetcher::{Fetcher, PartitionStates};
 use membership::{Command, Membership, Notice};
+use pending_errors::PendingErrors;
 use position::{PartitionState, Position};
 use rebalance::Phase;
 use reconciler::Reconciler;
 use truncation::Validation;
-use untold::PendingErrors;
 
 /// The timer's duration when nothing is scheduled.
 const IDLE_SLEEP: Duration = Duration::from_hours(1);
@@ -466,7 +466,7 @@ mod tests {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = silent.local_addr().expect("its address").to_string();
         let consumer = Consumer::new(ConsumerConfig::new(address)).expect("a valid configuration");
-        consumer.cluster.learn(Metadata::default());
+        consumer.cluster.update_metadata(Metadata::default());
         tokio::task::yield_now().await;
         assert_eq!(consumer.metadata_changed.len(), 1);
     }
@@ -475,7 +475,7 @@ mod tests {
     async fn metadata_notifications_do_not_accumulate_between_polls() {
         let consumer = Consumer::new(ConsumerConfig::new("127.0.0.1:1")).expect("a valid configuration");
         for _ in 0..10 {
-            consumer.cluster.learn(Metadata::default());
+            consumer.cluster.update_metadata(Metadata::default());
             tokio::task::yield_now().await;
         }
         assert_eq!((consumer.metadata_changed.len(), consumer.events.len()), (1, 0));

@@ -27,10 +27,10 @@ use wire::{ApiVersionsRequest, ConsumerGroupHeartbeatRequest, ConsumerGroupHeart
 use super::membership::{Command, JoinSpec, LEAVE_TIMEOUT, Membership, Notice};
 use crate::classic_member::MIN_HEARTBEAT_TIMEOUT;
 use crate::cluster::{CoordinatorKind, NoCoordinator, Purpose};
-use crate::connection::{Reply, api_versions_request};
+use crate::connection::{ResponseTarget, api_versions_request};
 use crate::group::ConsumerGroupMetadata;
+use crate::join_all::Boxed;
 use crate::long_wait::LongWait;
-use crate::together::Boxed;
 
 /// Special member epochs: join, leave, and the temporary leave of a static member.
 const JOIN_EPOCH: i32 = 0;
@@ -190,7 +190,7 @@ impl Reconciler {
         let (ignored, _) = oneshot::channel();
         let timeout = cluster.config().request_timeout;
         // If this cannot be sent, the heartbeat fails too.
-        let _ = connection.try_send(version, &api_versions_request(), timeout, Reply::One(ignored));
+        let _ = connection.try_send(version, &api_versions_request(), timeout, ResponseTarget::One(ignored));
     }
 
     /// Handles a heartbeat's result. Returns the time of the next one, or `None` if the membership has ended.
@@ -233,7 +233,7 @@ impl Reconciler {
         self.known = None;
         self.failures += 1;
         self.membership.forget_coordinator();
-        Instant::now() + self.membership.cluster.retry_pause(self.failures)
+        Instant::now() + self.membership.cluster.retry_backoff(self.failures)
     }
 
     /// Handles a successful response, which may have an assignment. Returns the time of the next heartbeat.
@@ -365,7 +365,7 @@ async fn send_heartbeat(
         member.clone()
     };
     let request = state.request(membership, &member, known, version);
-    connection.ask_version(version, &request, timeout).await.map_err(Ok)
+    connection.request_version(version, &request, timeout).await.map_err(Ok)
 }
 
 /// A heartbeat with only the member's identity and epoch.

@@ -56,7 +56,7 @@ impl Consumer {
         validations: Vec<Validation>,
         mut ends: Each<TopicPartition, Option<EpochEnd>>,
     ) {
-        let pause = Instant::now() + self.cluster.retry_pause(1);
+        let pause = Instant::now() + self.cluster.retry_backoff(1);
         for validation in validations {
             let Some(state) = self.states.get_mut(&validation.partition) else { continue };
             state.is_validating = false;
@@ -79,7 +79,7 @@ impl Consumer {
 
     /// Handles a leader's log that diverges at `end`, before the position.
     fn truncated(&mut self, validation: Validation, position: Offset, end: Option<EpochEnd>) {
-        let pause = Instant::now() + self.cluster.retry_pause(1);
+        let pause = Instant::now() + self.cluster.retry_backoff(1);
         self.serial += 1;
         let Some(state) = self.states.get_mut(&validation.partition) else { return };
         let Some(spec) = reset_spec(self.config.offset_reset) else {

@@ -22,10 +22,10 @@ use tokio::sync::Notify;
 use tokio::time::{Duration, Instant};
 use types::{TimestampMs, TopicPartition};
 
+use super::buffer_pool::BufferPool;
 use super::delivery::{BatchOutcome, Completion, Delivery};
 use super::partitioner::{Sticky, choose_adaptively};
 use super::record::ProducerRecord;
-use super::spares::Spares;
 
 /// The size limits and the format of batches.
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +41,7 @@ pub(super) struct Limits {
 pub(super) struct Accumulator {
     limits: Limits,
     budget: Budget,
-    spares: Spares,
+    spares: BufferPool,
     /// The hasher is fixed, so that a simulation visits the topics in the same order in each run.
     topics: RwLock<HashMap<Arc<str>, Arc<TopicQueue>, FixedState>>,
     awakened: Mutex<Vec<Arc<PartitionQueue>>>,
@@ -141,7 +141,7 @@ impl Accumulator {
         Accumulator {
             limits,
             budget: Budget::new(buffer_memory),
-            spares: Spares::new(limits.batch_size),
+            spares: BufferPool::new(limits.batch_size),
             topics: RwLock::default(),
             awakened: Mutex::default(),
             wake: Notify::new(),

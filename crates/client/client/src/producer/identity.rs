@@ -5,7 +5,7 @@ use wire::InitProducerIdRequest;
 use tokio::time::Instant;
 use types::ErrorCode;
 
-use crate::cluster::{Cluster, refusal_of};
+use crate::cluster::{Cluster, error_of};
 use crate::connection::RequestError;
 
 /// A producer's id and epoch.
@@ -56,11 +56,11 @@ pub(super) async fn fetch(cluster: &Cluster) -> Result<Identity, NoIdentity> {
             producer_epoch: -1,
             ..InitProducerIdRequest::default()
         };
-        connection.ask(&request).await
+        connection.request(&request).await
     };
 
     let response = attempt.await.map_err(NoIdentity::Request)?;
-    match refusal_of(response.error_code, None) {
+    match error_of(response.error_code, None) {
         Some((code, _)) => Err(NoIdentity::Refused(code)),
         None => Ok(Identity { id: response.producer_id, epoch: response.producer_epoch }),
     }

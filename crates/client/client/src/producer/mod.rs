@@ -2,23 +2,23 @@
 //!
 //! | question | file |
 //! |---|---|
-//! | where do records wait? | `accumulator.rs`, in buffers from `spares.rs` |
+//! | where do records wait? | `accumulator.rs`, in buffers from `buffer_pool.rs` |
 //! | which partition does a record go to? | `partitioner.rs` |
 //! | when are batches sent? | `sender.rs` and its submodules, `request.rs` |
 //! | what keeps the order? | `window.rs` |
-//! | which errors are retried? | `judge.rs` |
+//! | which errors are retried? | `response.rs` |
 //! | transactions | `transaction.rs` |
 
 mod accumulator;
+mod buffer_pool;
 mod delivery;
 mod error;
 mod identity;
-mod judge;
 mod partitioner;
 mod record;
 mod request;
+mod response;
 mod sender;
-mod spares;
 mod transaction;
 mod window;
 
@@ -334,7 +334,7 @@ impl Producer {
                 return Err(SendError::Topic { topic: record.topic.to_owned(), code, after: Duration::ZERO });
             }
             if attempts > 1 {
-                tokio::time::sleep(shared.cluster.retry_pause(attempts).min(deadline - Instant::now())).await;
+                tokio::time::sleep(shared.cluster.retry_backoff(attempts).min(deadline - Instant::now())).await;
             }
 
             attempts += 1;

@@ -12,7 +12,7 @@ use super::sender::Sender;
 use super::transaction::PRODUCE_EXPLICIT;
 use crate::cluster::Node;
 use crate::config::Acks;
-use crate::connection::{Connection, Outcome, Reply, RequestError};
+use crate::connection::{Connection, Outcome, RequestError, ResponseTarget};
 
 /// The last version that names topics; later ones use ids.
 const LAST_VERSION_WITH_NAMES: i16 = 12;
@@ -111,8 +111,8 @@ impl Sender {
         let tag = self.next_tag;
         self.next_tag += 1;
         let reply = match self.shared.config.acks {
-            Acks::None => Reply::Unanswered(tag, self.response_sender.clone()),
-            Acks::Leader | Acks::All => Reply::Tagged(tag, self.response_sender.clone()),
+            Acks::None => ResponseTarget::NoResponse(tag, self.response_sender.clone()),
+            Acks::Leader | Acks::All => ResponseTarget::Tagged(tag, self.response_sender.clone()),
         };
 
         let timeout = self.shared.cluster.config().request_timeout;

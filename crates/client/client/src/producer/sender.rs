@@ -3,7 +3,7 @@
 //! ```text
 //!  accumulator ──▶ window of a partition ──▶ node: one request, a batch of each partition ──▶ connection
 //!                        ▲                                                                       │ response
-//!                        └── retry after backoff ◀── judge.rs: written, retry, split, failed ◀───┘
+//!                        └── retry after backoff ◀─ response.rs: written, retry, split, failed ◀─┘
 //! ```
 //!
 //! The task owns all state of in-flight batches, so that state needs no lock. It sleeps until a batch is full, a

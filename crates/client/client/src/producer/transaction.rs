@@ -407,7 +407,7 @@ impl Transactions {
             };
 
             failures += 1;
-            let next = Instant::now() + self.cluster.retry_pause(failures);
+            let next = Instant::now() + self.cluster.retry_backoff(failures);
             if next >= deadline {
                 return Err(TransactionError::TimedOut { call, after: self.max_block, last });
             }
@@ -437,7 +437,7 @@ impl Transactions {
         let (request, at_most) = build();
         let version = connection.version::<R>(at_most).map_err(Ok)?;
         let timeout = self.cluster.config().request_timeout;
-        connection.ask_version(version, &request, timeout).await.map_err(Ok)
+        connection.request_version(version, &request, timeout).await.map_err(Ok)
     }
 
     /// Applies an error to the state, and returns it.

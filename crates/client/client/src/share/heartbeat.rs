@@ -9,7 +9,7 @@ use types::{Backoff, ErrorCode, Str};
 use wire::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 
 use super::{Assignment, LEAVE_TIMEOUT, Member, Topics};
-use crate::cluster::refusal_of;
+use crate::cluster::error_of;
 use crate::consumer::ConsumerError;
 use crate::coordinator_link::{CoordinatorError, CoordinatorLink};
 use crate::long_wait::LongWait;
@@ -88,7 +88,7 @@ impl Heartbeats {
                     self.assignment.send_modify(|it| *it = Err(error));
                 }
                 self.failures = self.failures.saturating_add(1);
-                return self.member.cluster.retry_pause(self.failures);
+                return self.member.cluster.retry_backoff(self.failures);
             }
         };
         self.wait.succeeded();
@@ -113,7 +113,7 @@ impl Heartbeats {
         self.reset();
         let attempts = async {
             while self.send(LEAVE_EPOCH, None).await.is_err_and(|error| is_retriable(&error)) {
-                sleep(self.member.cluster.retry_pause(1)).await;
+                sleep(self.member.cluster.retry_backoff(1)).await;
             }
         };
         let _ = timeout(LEAVE_TIMEOUT, attempts).await;
@@ -136,7 +136,7 @@ impl Heartbeats {
             ..Default::default()
         };
         let (code, message) = match self.link.send(&request, i16::MAX, self.link.request_timeout()).await {
-            Ok(response) => match refusal_of(response.error_code, response.error_message.as_ref()) {
+            Ok(response) => match error_of(response.error_code, response.error_message.as_ref()) {
                 Some(error) => error,
                 None => return Ok(response),
             },

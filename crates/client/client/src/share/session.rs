@@ -19,7 +19,7 @@ use super::acknowledgements::{AcknowledgeType, Acknowledgements};
 use super::heartbeat::is_retriable;
 use super::record::{Acquisition, ShareRecord};
 use super::{Member, PartitionId, Partitions, acquired};
-use crate::cluster::{Node, Purpose, refusal_of};
+use crate::cluster::{Node, Purpose, error_of};
 use crate::connection::{Connection, RequestError};
 use crate::consumer::ConsumerError;
 use crate::long_wait::LongWait;
@@ -157,7 +157,7 @@ impl Session {
             topics: sent.acknowledge_topics(),
             ..Default::default()
         };
-        let response = match connection.ask(&request).await {
+        let response = match connection.request(&request).await {
             // The broker is too old for renewals. Nothing was sent, so the session continues.
             Err(RequestError::Inexpressible { .. }) => return sent.fail(ErrorCode::UnsupportedVersion, &self.member),
             Err(error) => Err(error.into()),
@@ -182,7 +182,7 @@ impl Session {
     /// Checks the top-level error of a response, and moves to the next session epoch.
     fn advance(&mut self, code: i16, message: Option<&Str>) -> Result<(), ConsumerError> {
         self.state.epoch = self.state.epoch.checked_add(1).unwrap_or(OPEN_EPOCH + 1);
-        refusal_of(code, message).map_or(Ok(()), |(code, message)| Err(self.member.group_error(code, message)))
+        error_of(code, message).map_or(Ok(()), |(code, message)| Err(self.member.group_error(code, message)))
     }
 
     /// Forgets the session. The next fetch opens a new one.
@@ -233,7 +233,7 @@ impl Session {
         let cluster = &self.member.cluster;
         let broker = cluster.broker(self.node, Purpose::Fetch)?;
         // Waiting for the reconnect backoff here would delay the search for a new leader.
-        if broker.pauses_until().is_some() {
+        if broker.backoff_until().is_some() {
             return Err(RequestError::Metadata(ErrorCode::LeaderNotAvailable));
         }
         let connection = cluster.connect(&broker, Instant::now() + cluster.config().request_timeout).await?;
@@ -268,7 +268,7 @@ impl Session {
                 .collect(),
             ..Default::default()
         };
-        let response = connection.ask(&request).await?;
+        let response = connection.request(&request).await?;
         self.advance(response.error_code, response.error_message.as_ref())?;
         Ok(response)
     }

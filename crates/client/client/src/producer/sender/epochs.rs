@@ -16,7 +16,7 @@ impl Sender {
         tokio::spawn(async move {
             let mut fetched = identity::fetch(&cluster).await;
             if fetched.as_ref().is_err_and(NoIdentity::is_retriable) {
-                tokio::time::sleep(cluster.retry_pause(1)).await;
+                tokio::time::sleep(cluster.retry_backoff(1)).await;
                 fetched = identity::fetch(&cluster).await;
             }
             // The result is not needed if the sender has stopped.

@@ -7,7 +7,7 @@ use std::task::Poll;
 pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Waits for all futures and returns their outputs in the same order.
-pub(crate) async fn together<T>(futures: Vec<Boxed<'_, T>>) -> Vec<T> {
+pub(crate) async fn join_all<T>(futures: Vec<Boxed<'_, T>>) -> Vec<T> {
     let mut running: Vec<Result<T, Boxed<'_, T>>> = futures.into_iter().map(Err).collect();
     std::future::poll_fn(|context| {
         let mut all_done = true;
@@ -40,7 +40,7 @@ mod tests {
                 seconds
             })
         };
-        assert_eq!(together(vec![after(3), after(1), after(2)]).await, [3, 1, 2]);
+        assert_eq!(join_all(vec![after(3), after(1), after(2)]).await, [3, 1, 2]);
         assert_eq!(begun.elapsed().as_secs(), 3);
     }
 }

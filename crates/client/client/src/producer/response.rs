@@ -101,7 +101,7 @@ impl Sender {
     }
 
     fn schedule_retry(&mut self, window_id: usize, serial: u64, response: BatchResponse, attempts: u32) {
-        let backoff = self.shared.cluster.retry_pause(attempts);
+        let backoff = self.shared.cluster.retry_backoff(attempts);
         let partition = self.windows[window_id].queue.partition.clone();
         tracing::debug!(%partition, code = %response.code, attempts, "retrying a batch");
         if let Some(batch) = self.windows[window_id].find(serial) {

@@ -11,14 +11,14 @@ const KEPT_BYTES: usize = 4 * 1024 * 1024;
 
 /// Empty buffers, each with the capacity for a full batch.
 #[derive(Debug)]
-pub(super) struct Spares {
+pub(super) struct BufferPool {
     batch_size: usize,
     buffers: Mutex<Vec<Vec<u8>>>,
 }
 
-impl Spares {
-    pub(super) fn new(batch_size: usize) -> Spares {
-        Spares { batch_size, buffers: Mutex::default() }
+impl BufferPool {
+    pub(super) fn new(batch_size: usize) -> BufferPool {
+        BufferPool { batch_size, buffers: Mutex::default() }
     }
 
     /// Returns a buffer for a batch of about `expected` bytes. A small batch gets a new buffer of exactly that
@@ -62,7 +62,7 @@ mod tests {
 
     #[test]
     fn a_written_batch_leaves_its_buffer_to_the_next_one() {
-        let spares = Spares::new(1_000);
+        let spares = BufferPool::new(1_000);
         for length in [100, 900, 1_000] {
             let (written, address) = batch(1_000, length);
             spares.give(written);
@@ -74,7 +74,7 @@ mod tests {
 
     #[test]
     fn undersized_oversized_and_shared_buffers_are_not_pooled() {
-        let spares = Spares::new(1_000);
+        let spares = BufferPool::new(1_000);
         let (in_use, _) = batch(1_000, 1_000);
         spares.give(in_use.clone());
         spares.give(batch(600, 600).0);
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn pool_size_is_limited() {
-        let spares = Spares::new(KEPT_BYTES / 2);
+        let spares = BufferPool::new(KEPT_BYTES / 2);
         (0..5).for_each(|_| spares.give(batch(KEPT_BYTES / 2, 100).0));
         assert_eq!(spares.buffers.lock().len(), 2);
     }
