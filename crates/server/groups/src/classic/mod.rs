@@ -10,8 +10,8 @@
 //!
 //! What members say about their protocols is opaque: consumers, Connect workers and schema registries are all the same here.
 //!
-//! The first generation waits until no member has joined for 3 ms. Otherwise early members would learn of later ones
-//! only at their first heartbeat.
+//! The first generation waits until no member has joined for `group.initial.rebalance.delay.ms`, and at least 3 ms.
+//! Otherwise early members would learn of later ones only at their first heartbeat.
 
 mod group;
 mod heartbeat;
