@@ -16,7 +16,7 @@ pub(crate) const DELETED: &str = ".deleted";
 pub(crate) const CLEANED: &str = ".cleaned";
 /// Suffix of a file that compaction has finished and is swapping in.
 pub(crate) const SWAP: &str = ".swap";
-/// Marks a segment that was created before the previous one was fsynced (`log/seams.rs`).
+/// Marks a segment that was created before the previous one was fsynced (`log/unsynced_markers.rs`).
 pub(crate) const UNSYNCED: &str = "unsynced.deleted";
 /// Suffix of the temporary file of an atomic replacement.
 pub(crate) const TEMPORARY: &str = ".tmp";

@@ -157,7 +157,7 @@ impl LogDirectory {
         file.each_entry(&self.disk, |token, entry| {
             if let Some((path, replay)) = replays.get_mut(&token) {
                 is_placed &=
-                    self.place(&entry, replay, segments).map_err(|it| self.replay_failed("write", path, it))?;
+                    self.replay_entry(&entry, replay, segments).map_err(|it| self.replay_failed("write", path, it))?;
             }
             Ok(())
         })?;
@@ -165,7 +165,7 @@ impl LogDirectory {
     }
 
     /// Returns true if the segment has the entry afterwards.
-    fn place(&self, entry: &Appended<'_>, replay: &mut Replay, segments: Segments) -> io::Result<bool> {
+    fn replay_entry(&self, entry: &Appended<'_>, replay: &mut Replay, segments: Segments) -> io::Result<bool> {
         let is_present = entry.is_in(&replay.file);
         if segments == Segments::Closed || !is_present && !replay.accepts(entry)? {
             return Ok(is_present);
@@ -174,7 +174,7 @@ impl LogDirectory {
         // After a failed fsync, the page cache may have the bytes and never write them, so they are written again.
         if !is_present || segments != Segments::Cached {
             let write = || replay.file.write_all_at(&[IoSlice::new(entry.bytes)], entry.position);
-            self.health.insist(is_full, write)?;
+            self.health.with_reserve_retry(is_full, write)?;
         }
         replay.note_placed(entry);
         Ok(true)

@@ -20,7 +20,7 @@ use crate::format::offset_checkpoint::{self, Offsets};
 use crate::log::{Changes, Hints, Log, Removal};
 use crate::names::{self, DirectoryName};
 use crate::options::LogOptions;
-use crate::segment::Home;
+use crate::segment::PartitionDirectory;
 use crate::threads::on_threads;
 
 /// An unusable log in a healthy directory.
@@ -478,8 +478,8 @@ impl LogDirectory {
         options: &LogOptions,
     ) -> Result<Summary, StorageError> {
         let path = self.path.join(names::partition_directory(partition));
-        let home = Arc::new(Home::new(self.disk.clone(), partition.clone(), path, self.health.clone()));
-        crate::log::load(&home, options, hints, closed, &|source| self.keep_discarded(source))
+        let dir = Arc::new(PartitionDirectory::new(self.disk.clone(), partition.clone(), path, self.health.clone()));
+        crate::log::load(&dir, options, hints, closed, &|source| self.keep_discarded(source))
     }
 
     fn partitions(&self) -> Result<Vec<TopicPartition>, DirectoryError> {

@@ -13,7 +13,7 @@ use crate::format::offset_checkpoint::Offsets;
 use crate::journal::contents::topic_id_in;
 use crate::log::{Log, Removal};
 use crate::names;
-use crate::segment::Home;
+use crate::segment::PartitionDirectory;
 
 impl LogDirectory {
     /// The partitions that lack a closed segment, each with that segment's base offset.
@@ -69,9 +69,9 @@ impl LogDirectory {
         let mut paths = Vec::new();
         // The operator may have removed it.
         if self.disk.exists(&path) {
-            let home = Home::new(self.disk.clone(), partition.clone(), path, self.health.clone());
+            let dir = PartitionDirectory::new(self.disk.clone(), partition.clone(), path, self.health.clone());
             let id = Uuid::from_bytes(runtime::random_bytes());
-            paths.push(home.move_away(&names::deleted_directory(partition, id))?);
+            paths.push(dir.rename_as_deleted(&names::deleted_directory(partition, id))?);
         }
         self.forget(std::slice::from_ref(partition))?;
         Ok(Removal::new(self.disk.clone(), self.health.clone(), paths, 0))

@@ -11,7 +11,7 @@ use super::{LoadedLogs, LogDirectory};
 use crate::error::StorageError;
 use crate::log::{Log, Move, Pace, Relocation, Removal};
 use crate::names;
-use crate::segment::Home;
+use crate::segment::PartitionDirectory;
 
 impl LogDirectory {
     /// Moves a log here from another directory of this node while the log is in use. Blocks on disk I/O. This
@@ -49,8 +49,8 @@ impl LogDirectory {
     /// Renames the directory of an unusable log, so that a new log can take its name. Returns the new path.
     pub fn set_aside(&self, partition: &TopicPartition) -> Result<PathBuf, StorageError> {
         let path = self.path.join(names::partition_directory(partition));
-        let home = Home::new(self.disk.clone(), partition.clone(), path, self.health.clone());
-        let kept = home.set_aside()?;
+        let dir = PartitionDirectory::new(self.disk.clone(), partition.clone(), path, self.health.clone());
+        let kept = dir.set_aside()?;
         self.forget(std::slice::from_ref(partition))?;
         Ok(kept)
     }
@@ -63,7 +63,7 @@ impl LogDirectory {
         how: Move<'_>,
     ) -> Result<Result<Option<Removal>, Pace>, StorageError> {
         let path = self.path.join(name);
-        let future = Home::new(self.disk.clone(), log.partition().clone(), path, self.health.clone());
+        let future = PartitionDirectory::new(self.disk.clone(), log.partition().clone(), path, self.health.clone());
         let prepare = || {
             let cleaned_to = from.cleaned_offset(log.partition())?;
             self.prepare_for(log, cleaned_to)

@@ -1,7 +1,7 @@
 //! Tests of a directory's identity and its checkpoint files.
 
 mod changed_files;
-mod room;
+mod free_space;
 mod run;
 
 use std::path::Path;

@@ -190,7 +190,7 @@ impl Frame {
     }
 
     /// Returns true if the frame stays within `limit` after adding an entry of this length.
-    pub(crate) fn has_room(&self, length: usize, limit: usize) -> bool {
+    pub(crate) fn fits(&self, length: usize, limit: usize) -> bool {
         self.0.len() + ENTRY_HEADER + length <= limit.min(MAX_FRAME_BYTES)
     }
 

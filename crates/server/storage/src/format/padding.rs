@@ -1,5 +1,5 @@
 //! Padding: zeros after the last batch of a frequently written segment. Apache Kafka's `preallocate` also leaves zeros,
-//! and its recovery truncates them. `log/headroom.rs` explains why and when they are written.
+//! and its recovery truncates them. `log/preallocation.rs` explains why and when they are written.
 
 use std::io::{self, IoSlice};
 
@@ -8,7 +8,7 @@ use runtime::File;
 /// The length of a padded file is a multiple of this.
 pub(crate) const UNIT: u64 = 16 * 1024;
 /// The maximum number of padding bytes.
-pub(crate) const MOST: u64 = 1024 * 1024;
+pub(crate) const MAX_BYTES: u64 = 1024 * 1024;
 
 static ZEROS: [u8; UNIT as usize] = [0; UNIT as usize];
 
@@ -19,7 +19,7 @@ pub(crate) fn zeros<'a>(count: u64) -> impl Iterator<Item = IoSlice<'a>> {
 
 /// Returns true if padding can start at `position` in a file of this length.
 pub(crate) fn may_begin_at(position: u64, length: u64) -> bool {
-    length.is_multiple_of(UNIT) && (1..length).contains(&position) && length - position <= MOST
+    length.is_multiple_of(UNIT) && (1..length).contains(&position) && length - position <= MAX_BYTES
 }
 
 /// Returns true if the file contains only padding from `position` on.

@@ -44,12 +44,12 @@ pub(crate) fn encode(entries: impl ExactSizeIterator<Item = SnapshotEntry>) -> V
 }
 
 pub(crate) fn decode(content: &[u8]) -> Result<Vec<SnapshotEntry>, String> {
-    let (entries, error) = decode_what_is_there(content);
+    let (entries, error) = decode_lenient(content);
     error.map_or(Ok(entries), Err)
 }
 
 /// Returns the readable entries and the file's error, if any. For inspection only: the entries may be corrupt.
-pub(crate) fn decode_what_is_there(content: &[u8]) -> (Vec<SnapshotEntry>, Option<String>) {
+pub(crate) fn decode_lenient(content: &[u8]) -> (Vec<SnapshotEntry>, Option<String>) {
     let unreadable = |reason: String| (Vec::new(), Some(reason));
     let (Some(prefix), Some(rest)) = (content.first_chunk::<PREFIX_LENGTH>(), content.get(PREFIX_LENGTH..)) else {
         return unreadable("it is too short".to_owned());
@@ -122,7 +122,7 @@ mod tests {
             let mut corrupt = content.clone();
             corrupt[position] ^= 1;
             assert!(decode(&corrupt).is_err(), "byte {position}");
-            let (seen, error) = decode_what_is_there(&corrupt);
+            let (seen, error) = decode_lenient(&corrupt);
             assert!(error.is_some() && (position < 2 || seen.len() == 3), "byte {position}: {seen:?}");
             assert!(decode(&content[..position]).is_err(), "cut at {position}");
         }

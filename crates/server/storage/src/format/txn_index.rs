@@ -33,7 +33,7 @@ pub(crate) fn encode(aborted: &[AbortedTransaction]) -> Vec<u8> {
 /// Decodes a segment's transaction index, and fails if an entry is invalid. An incomplete last entry comes from an
 /// interrupted write and is dropped.
 pub(crate) fn decode(content: &[u8], base_offset: i64) -> Result<Vec<AbortedTransaction>, String> {
-    let (entries, broken) = decode_until_broken(content, base_offset);
+    let (entries, broken) = decode_valid_prefix(content, base_offset);
     broken.map_or(Ok(entries), Err)
 }
 
@@ -48,7 +48,7 @@ pub(crate) fn decode_remote(content: &[u8], mut base_offset: i64) -> Result<Vec<
 }
 
 /// Returns the entries before the first invalid one, and the reason why that one is invalid.
-pub(crate) fn decode_until_broken(content: &[u8], base_offset: i64) -> (Vec<AbortedTransaction>, Option<String>) {
+pub(crate) fn decode_valid_prefix(content: &[u8], base_offset: i64) -> (Vec<AbortedTransaction>, Option<String>) {
     let mut entries: Vec<AbortedTransaction> = Vec::with_capacity(content.len() / ENTRY_LENGTH);
     for bytes in content.chunks_exact(ENTRY_LENGTH) {
         let version = i16::from_be_bytes([bytes[0], bytes[1]]);

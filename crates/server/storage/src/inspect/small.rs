@@ -88,7 +88,7 @@ pub fn read_small(disk: &Disk, path: &Path, kind: FileKind) -> io::Result<(Small
             Err(reason) => (SmallFile::TxnIndex(Vec::new()), whole(reason)),
         },
         FileKind::ProducerSnapshot => {
-            let (entries, error) = producer_snapshot::decode_what_is_there(&content);
+            let (entries, error) = producer_snapshot::decode_lenient(&content);
             let entries = entries.into_iter().map(ProducerEntry::from).collect();
             (SmallFile::ProducerSnapshot(entries), error.map(whole).unwrap_or_default())
         }

@@ -340,7 +340,7 @@ impl Files {
         }
 
         // The frame may exceed the file's limit: a truncation cannot wait for space, and each token is withdrawn once.
-        health.insist(StorageError::is_full, || {
+        health.with_reserve_retry(StorageError::is_full, || {
             let mut frame = Frame::with_capacity(tokens.len(), 0);
             tokens.iter().for_each(|token| frame.add_withdrawal(*token));
             self.current.write(&self.disk, health, frame, self.max_length)
@@ -419,20 +419,20 @@ impl Files {
         while let Some((next @ (index, part), rest)) = parts.split_first() {
             let name = (!self.current.names_segment(part.token)).then(|| logs[*index].segment_name(part));
             let length = part.length + name.as_ref().map_or(0, SegmentName::entry_size);
-            let has_room = frame.has_room(length, self.max_length as usize);
-            if !has_room && !included.is_empty() {
+            let fits = frame.fits(length, self.max_length as usize);
+            if !fits && !included.is_empty() {
                 break;
             }
             *parts = rest;
-            if !has_room {
+            if !fits {
                 continue;
             }
 
             if let Some(name) = &name {
                 frame.add_segment(part.token, name);
             }
-            let place = (part.token, part.after.place.position, part.length);
-            if frame.add_batches(place, part.after.batch, |bytes| part.read(bytes)).is_ok() {
+            let location = (part.token, part.after.location.position, part.length);
+            if frame.add_batches(location, part.after.batch, |bytes| part.read(bytes)).is_ok() {
                 included.push(next);
             }
         }

@@ -91,7 +91,7 @@ impl Pass {
 
     /// Precedes the write, because a frame can be valid although its write has failed.
     pub(super) fn add_segment(&mut self, partition: &TopicPartition, part: &Unsynced) {
-        self.segments.insert((partition.clone(), part.token), part.after.place.segment);
+        self.segments.insert((partition.clone(), part.token), part.after.location.segment);
     }
 
     /// The tokens of a partition's segments that start before this offset.

@@ -20,7 +20,7 @@ const MAX_TRACKED_PRODUCERS: usize = 16;
 
 /// The batches that a log has recently rejected.
 #[derive(Debug, Default)]
-pub(super) struct Refusals {
+pub(super) struct Rejections {
     /// When the last rejection expires, in nanoseconds of the monotonic clock.
     until: AtomicU64,
     recent: Mutex<RecentRejections>,
@@ -64,23 +64,23 @@ impl Log {
 
     /// May an earlier batch of this producer have been rejected just now?
     pub fn may_overtake(&self, producer_id: i64, sequence: i32) -> bool {
-        if !self.is_before(&self.refusals.until) {
+        if !self.is_before(&self.rejections.until) {
             return false;
         }
 
         let now = self.clock.monotonic();
-        let recent = self.refusals.recent.lock();
+        let recent = self.rejections.recent.lock();
         let own = recent.tracked.iter().find(|it| it.producer_id == producer_id && now < it.until);
         own.map_or(now < recent.untracked_until, |rejected| sequence > rejected.sequence)
     }
 
     /// Records that this batch failed with this error. Call it before the next batch is appended.
-    pub(super) fn note_refused_batch(&self, batch: &Header, error: &StorageError) {
-        self.note_refusal(batch.producer_id(), batch.base_sequence(), error);
+    pub(super) fn note_failed_batch(&self, batch: &Header, error: &StorageError) {
+        self.note_rejection(batch.producer_id(), batch.base_sequence(), error);
     }
 
-    /// Like `note_refused_batch`, given the producer id and sequence number.
-    pub(super) fn note_refusal(&self, producer_id: i64, sequence: i32, error: &StorageError) {
+    /// Like `note_failed_batch`, given the producer id and sequence number.
+    pub(super) fn note_rejection(&self, producer_id: i64, sequence: i32, error: &StorageError) {
         if error.is_shortage() {
             self.note_rejected_batch(producer_id, sequence);
         }
@@ -94,9 +94,9 @@ impl Log {
         }
 
         let now = self.clock.monotonic();
-        let mut recent = self.refusals.recent.lock();
+        let mut recent = self.rejections.recent.lock();
         let until = now + IN_FLIGHT_WINDOW;
-        self.refusals.until.store(until.as_nanos() as u64, Ordering::Relaxed);
+        self.rejections.until.store(until.as_nanos() as u64, Ordering::Relaxed);
         recent.tracked.retain(|it| now < it.until);
         if let Some(earlier) = recent.tracked.iter_mut().find(|it| it.producer_id == producer_id) {
             earlier.sequence = earlier.sequence.min(sequence);

@@ -42,7 +42,7 @@ impl Log {
 
         // Still under the lock, so that the producer's next batch cannot overtake this one.
         if let Err(error) = &queued {
-            self.note_refused_batch(append.batch.header(), error);
+            self.note_failed_batch(append.batch.header(), error);
         }
         queued
     }
@@ -72,7 +72,7 @@ impl Log {
     pub fn append_all(&self, appends: &[Append]) -> Vec<Result<AppendInfo, StorageError>> {
         let mut writer = self.lock_writer();
         let reject = |append: &Append, error: StorageError| {
-            self.note_refused_batch(append.batch.header(), &error);
+            self.note_failed_batch(append.batch.header(), &error);
             error
         };
         let (open, options) = match self.opened_and_written(&mut writer) {
@@ -82,7 +82,7 @@ impl Log {
 
         let mut results = Vec::with_capacity(appends.len());
         for append in appends {
-            let queued = self.check_room_for(append.origin).and_then(|()| self.queue_batch(open, append, options));
+            let queued = self.check_space_for(append.origin).and_then(|()| self.queue_batch(open, append, options));
             results.push(queued.map_err(|error| reject(append, error)));
         }
 
@@ -166,7 +166,7 @@ impl Log {
         let next_offset = self.log_end_offset();
         let header = assign_offsets(append, next_offset)?;
         if open.active.size > 0 || open.active.is_beyond_reach(&header) {
-            self.home.check()?;
+            self.dir.check()?;
             self.roll_at(open, next_offset)?;
         }
         Ok(header)

@@ -52,12 +52,12 @@ impl Log {
         let mut count = self.checkpoints.lock();
         if !self.needs_checkpoint() {
             self.release_tail();
-            return self.give_back_reserve();
+            return self.release_idle_preallocation();
         }
         self.check_journal_marker()?;
         *count = count.wrapping_add(1);
         // The logs of a node take their full checkpoints in different rounds.
-        let phase = self.topic_id.to_bytes()[15].wrapping_add(self.home.partition.partition as u8);
+        let phase = self.topic_id.to_bytes()[15].wrapping_add(self.dir.partition.partition as u8);
         let is_due = count.wrapping_add(phase).is_multiple_of(FULL_INTERVAL);
         if may_be_light && self.light_checkpoint(if is_due { MIN_REPLAY_BYTES } else { MAX_REPLAY_BYTES })? {
             return Ok(());
@@ -78,11 +78,11 @@ impl Log {
         self.sync_up_to(end)?;
         segment.sync_aborted()?;
         self.write_epochs(true)?;
-        self.home.sync_names()?;
+        self.dir.sync_directory()?;
         self.with_writer(|open| {
             let is_valid = self.truncation_count() == truncations && open.replay_start() == start;
             if is_valid {
-                self.promise(end);
+                self.raise_max_recovery_point(end);
             }
             Ok(is_valid)
         })
@@ -99,9 +99,9 @@ impl Log {
         let state = self.state.load();
         let recovery_point = self.recovery_point();
         for segment in state.segments.iter().skip(state.floor(recovery_point).unwrap_or(0)) {
-            segment.sync_beside()?;
+            segment.sync_index_files()?;
             if segment.base_offset > recovery_point {
-                self.home.sync_file(&segment.name(names::SNAPSHOT))?;
+                self.dir.sync_file(&segment.name(names::SNAPSHOT))?;
             }
         }
         self.write_epochs(true)?;
@@ -114,8 +114,8 @@ impl Log {
             if is_valid() {
                 // These two have work only if the log has just rolled or been compacted.
                 self.seal_before(end)?;
-                self.home.sync_names()?;
-                self.promise(end);
+                self.dir.sync_directory()?;
+                self.raise_max_recovery_point(end);
             }
             Ok(self.stray_snapshots(open))
         })?;
@@ -140,7 +140,7 @@ impl Log {
         truncations: u64,
         change: impl FnOnce() -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        let _turn = self.sync_turn.lock();
+        let _sync_guard = self.sync_lock.lock();
         if self.truncation_count() == truncations { change() } else { Ok(()) }
     }
 
@@ -155,20 +155,20 @@ impl Log {
         let name = names::file_name(end, names::SNAPSHOT);
         // Recovery removes a file with this name.
         let temporary = format!("{name}.new{}", names::TEMPORARY);
-        self.home.write(&temporary, snapshot, false)?;
-        self.home.sync_file(&temporary)?;
+        self.dir.write(&temporary, snapshot, false)?;
+        self.dir.sync_file(&temporary)?;
         let is_installed = self.with_writer(|open| {
             // The log may have moved to another directory meanwhile, without the file.
-            let is_installed = is_valid() && self.home.rename(&temporary, &name)?;
+            let is_installed = is_valid() && self.dir.rename(&temporary, &name)?;
             if is_installed {
                 open.producers.snapshots.insert(end);
             }
             Ok(is_installed)
         })?;
         if is_installed {
-            self.home.sync_names()?;
+            self.dir.sync_directory()?;
         } else {
-            self.home.remove(&temporary)?;
+            self.dir.remove(&temporary)?;
         }
         Ok(is_installed)
     }
@@ -181,7 +181,7 @@ impl Log {
     }
 
     pub(super) fn remove_snapshots(&self, offsets: &[Offset]) -> Result<(), StorageError> {
-        offsets.iter().try_for_each(|&offset| self.home.remove(&names::file_name(offset, names::SNAPSHOT)))
+        offsets.iter().try_for_each(|&offset| self.dir.remove(&names::file_name(offset, names::SNAPSHOT)))
     }
 
     /// Writes a snapshot at or below the recovery point. First flushes the indexes, which light checkpoints skip.
@@ -192,9 +192,9 @@ impl Log {
         snapshot: &[u8],
     ) -> Result<(), StorageError> {
         active.write_index()?;
-        active.sync_beside()?;
-        self.home.write(name, snapshot, false)?;
-        self.home.sync_file(name)
+        active.sync_index_files()?;
+        self.dir.write(name, snapshot, false)?;
+        self.dir.sync_file(name)
     }
 }
 

@@ -11,7 +11,7 @@ use types::{LeaderEpoch, Offset, TopicPartition, Uuid};
 use crate::error::StorageError;
 use crate::inspect::{BatchFile, Found};
 use crate::names;
-use crate::segment::{Home, Segment};
+use crate::segment::{PartitionDirectory, Segment};
 
 /// A callback that receives a slice of a segment and its first offset.
 type Visit<'v> = &'v mut dyn FnMut(Offset, FileSlice) -> Result<(), StorageError>;
@@ -31,12 +31,12 @@ pub(crate) struct CopySource<'s> {
 
 /// The offsets and the bytes from the first intact batch at or after `position` to the last one.
 pub(super) fn intact_batches(
-    home: &Home,
+    dir: &PartitionDirectory,
     segment: &Arc<Segment>,
     position: u64,
 ) -> Result<Option<(Range<Offset>, FileSlice)>, StorageError> {
     let failed = |error| segment.failed("read", error);
-    let mut file = BatchFile::open(&home.disk, &home.file(&segment.name(names::LOG))).map_err(failed)?;
+    let mut file = BatchFile::open(&dir.disk, &dir.file(&segment.name(names::LOG))).map_err(failed)?;
     file.seek(position);
     let mut first = None;
     let mut end = (0, 0);

@@ -134,7 +134,7 @@ impl Log {
         Disk::block_in_place(|| {
             let mut files = self.gaps.files.lock();
             if files.is_none() {
-                let entries = self.home.list()?;
+                let entries = self.dir.list()?;
                 self.gaps.set(GapLimits::in_files(&entries).unwrap_or(GapLimits { known: 0, ..limits }));
                 *files = Some(entries.into_iter().map(|it| it.name).filter(|it| is_gap_marker(it)).collect());
             }
@@ -151,12 +151,12 @@ impl Log {
     /// Creates the file for a log that has none, when it is opened for writing. It needs no fsync and no retry, because
     /// a missing file only allows more gaps.
     pub(super) fn create_gap_marker(&self) -> Result<(), StorageError> {
-        if *self.home.partition.topic == *CLUSTER_METADATA || !self.gap_markers()?.is_empty() {
+        if *self.dir.partition.topic == *CLUSTER_METADATA || !self.gap_markers()?.is_empty() {
             return Ok(());
         }
 
         let name = self.gap_limits()?.file_name();
-        match self.home.open(&name, Open::Create) {
+        match self.dir.open(&name, Open::Create) {
             Ok(_) => *self.gaps.files.lock() = Some(vec![name]),
             Err(StorageError::DiskFull { .. }) => {}
             Err(error) => return Err(error),
@@ -172,11 +172,11 @@ impl Log {
         }
         self.blocking(|| {
             let name = raised.file_name();
-            self.home.open(&name, Open::Create)?;
-            self.home.sync_names()?;
+            self.dir.open(&name, Open::Create)?;
+            self.dir.sync_directory()?;
             self.gaps.set(raised);
             let former = self.gaps.files.lock().replace(vec![name.clone()]).unwrap_or_default();
-            former.iter().filter(|it| **it != name).try_for_each(|it| self.home.remove(it))
+            former.iter().filter(|it| **it != name).try_for_each(|it| self.dir.remove(it))
         })
     }
 }

@@ -9,7 +9,7 @@ use runtime::{Disk, File};
 use types::{Offset, canary};
 
 use super::memory::Counted;
-use super::state::{BatchEnd, Mark, Place, Transactions};
+use super::state::{BatchEnd, FilePosition, Mark, Transactions};
 use super::tail::{MAX_CACHED_WRITE, Tail};
 use super::writer::OpenLog;
 use super::{Log, Origin};
@@ -113,7 +113,7 @@ impl Log {
         if open.queue.is_empty() {
             return;
         }
-        match self.home.check() {
+        match self.dir.check() {
             Ok(()) => drop(self.write_group(open, options)),
             Err(error) => open.reject_queue(error),
         }
@@ -133,7 +133,7 @@ impl Log {
     fn write_and_publish(&self, open: &mut OpenLog, options: &LogOptions) -> Result<(), StorageError> {
         if let Err(error) = self.write_to_segment(open, options) {
             for batch in open.queue.batches() {
-                self.note_refused_batch(&batch.header, &error);
+                self.note_failed_batch(&batch.header, &error);
             }
             open.reject_queue(error.clone());
             return Err(error);
@@ -161,7 +161,7 @@ impl Log {
         let start = open.active.size;
         let end = open.next_position();
         let began = self.begin_write();
-        let zeros = self.make_headroom(&mut open.active, end, began.time, options)?;
+        let zeros = self.preallocate_and_pad(&mut open.active, end, began.time, options)?;
 
         if let Err(error) = write_batches(&open.active.file, open.queue.batches(), zeros, start) {
             return Err(self.truncate_failed_write(open, error));
@@ -177,9 +177,9 @@ impl Log {
         if let Err(error) = open.active.file.set_len(open.active.size) {
             // The content of the file is unknown now.
             let error = open.active.segment.failed("truncate", error);
-            self.home.health().fail(&error);
+            self.dir.health().fail(&error);
         }
-        open.active.headroom.forget();
+        open.active.preallocation.forget();
         let error = open.active.segment.failed("append to", error);
 
         // Only an fsync of the segment keeps those bytes from coming back. Its failure takes the directory offline.
@@ -199,7 +199,7 @@ impl Log {
 
         let assigned = self.assign_epochs(batches);
         let indexed = index_aborted_transactions(open);
-        assigned.and(indexed).inspect_err(|error| self.home.health().fail(error))
+        assigned.and(indexed).inspect_err(|error| self.dir.health().fail(error))
     }
 
     fn assign_epochs(&self, batches: &[PendingBatch]) -> Result<(), StorageError> {
@@ -215,7 +215,7 @@ impl Log {
             }
             ((), has_changed)
         })?;
-        self.write_epochs_if_room()
+        self.write_epochs_if_possible()
     }
 
     /// Indexes the batches that were just written, and makes them visible to readers.
@@ -223,8 +223,8 @@ impl Log {
         let batches = open.queue.batches();
         let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return };
         let active = &mut open.active;
-        let start = Place { segment: active.segment.base_offset, position: active.size };
-        let end = Place { position: last.end_position(), ..start };
+        let start = FilePosition { segment: active.segment.base_offset, position: active.size };
+        let end = FilePosition { position: last.end_position(), ..start };
         let end_offset = last.header.next_offset();
         debug_assert_eq!(first.position, start.position, "the segment has changed under its queue");
 
@@ -242,7 +242,10 @@ impl Log {
         let cached: &[PendingBatch] = if self.should_cache(end.position - start.position) { batches } else { &[] };
         let segment_count = self.publish(|state, transactions| {
             debug_assert!(first.header.base_offset() >= state.end.offset, "an append overlaps the log");
-            debug_assert!(state.end.place.is_none_or(|place| place == start), "an append is not at the log end");
+            debug_assert!(
+                state.end.location.is_none_or(|location| location == start),
+                "an append is not at the log end"
+            );
 
             if state.tail.is_empty() {
                 state.tail = Tail::at(state.end.offset, start.position);
@@ -252,8 +255,8 @@ impl Log {
             }
 
             active.segment.set_size(end.position);
-            state.end = Mark { offset: end_offset, place: Some(end) };
-            state.last_append = Some(BatchEnd { place: end, batch: BatchId::of(&last.header) });
+            state.end = Mark { offset: end_offset, location: Some(end) };
+            state.last_append = Some(BatchEnd { location: end, batch: BatchId::of(&last.header) });
             let pieces = cached.iter().flat_map(PendingBatch::pieces);
             state.tail.push((end_offset, end.position), pieces, state.high_watermark.offset, &options.memory);
             state.segments.len()
@@ -308,7 +311,7 @@ fn track_transaction(transactions: &mut Transactions, batch: &PendingBatch, segm
     match batch.applied {
         Applied::Plain => {}
         Applied::Started => {
-            transactions.begin(batch.header.base_offset(), Some(Place { segment, position: batch.position }));
+            transactions.begin(batch.header.base_offset(), Some(FilePosition { segment, position: batch.position }));
         }
         Applied::Completed(completed) => transactions.end(completed.first_offset, completed.last_offset),
     }

@@ -154,7 +154,7 @@ impl Log {
                 Verified::Corrupt { reason, .. } => {
                     // The error names the position itself.
                     let reason = reason.trim_start_matches(&format!("at byte {}: ", read.position)).to_owned();
-                    return Err(read.state.segments[read.index].damaged(read.position, reason));
+                    return Err(read.state.segments[read.index].corrupt(read.position, reason));
                 }
                 Verified::Intact { records, next_offset } if records.is_empty() => {
                     offsets.start = next_offset;
@@ -197,7 +197,7 @@ impl Log {
             {
                 Ok(())
             }
-            _ => Err(segment.damaged(position, format!("base offset {} is out of order", header.base_offset()))),
+            _ => Err(segment.corrupt(position, format!("base offset {} is out of order", header.base_offset()))),
         }
     }
 }

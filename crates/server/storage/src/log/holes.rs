@@ -44,7 +44,7 @@ fn end_of(segment: &Segment, size: u64, next_base: Offset) -> Result<Offset, Sto
         match headers.next().map_err(|error| segment.failed("read", error))? {
             Step::Batch(_, header) => end = header.next_offset(),
             Step::End => return Ok(end),
-            Step::Broken(position, reason) => return Err(segment.damaged(position, reason)),
+            Step::Broken(position, reason) => return Err(segment.corrupt(position, reason)),
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::error::StorageError;
 use crate::format::index::{IndexEntry, OffsetEntry, TimeEntry};
 use crate::names;
 use crate::options::LogOptions;
-use crate::segment::{Headers, Home, MemoryIndex, Segment, Step};
+use crate::segment::{Headers, MemoryIndex, PartitionDirectory, Segment, Step};
 
 /// No batch of any record format is smaller, so an offset index has at most one entry for this many bytes.
 const SMALLEST_BATCH: u64 = 26;
@@ -20,7 +20,7 @@ const SMALLEST_BATCH: u64 = 26;
 /// Rebuilds both indexes of a segment unless their files look valid. `files` is the directory's listing, sorted by
 /// name, and `next_offset` is the base offset of the next segment.
 pub(super) fn repair_indexes(
-    home: &Home,
+    dir: &PartitionDirectory,
     files: &[Entry],
     segment: &Segment,
     next_offset: Offset,
@@ -37,18 +37,23 @@ pub(super) fn repair_indexes(
 
     let entry_length = OffsetEntry::LENGTH as u64;
     let offsets_fit = offsets.is_multiple_of(entry_length) && offsets / entry_length <= segment.size() / SMALLEST_BATCH;
-    if offsets_fit && time_index_is_valid(home, segment, times, next_offset)? {
+    if offsets_fit && time_index_is_valid(dir, segment, times, next_offset)? {
         return Ok(());
     }
 
     // A power failure leaves an index that was not fsynced empty, which is as harmless as a missing one.
     if !offsets_fit || times > 0 {
-        tracing::warn!(partition = %home.partition, segment = segment.base_offset, "rebuilding an invalid index");
+        tracing::warn!(partition = %dir.partition, segment = segment.base_offset, "rebuilding an invalid index");
     }
     rebuild(segment, options)
 }
 
-fn time_index_is_valid(home: &Home, segment: &Segment, length: u64, next_offset: Offset) -> Result<bool, StorageError> {
+fn time_index_is_valid(
+    dir: &PartitionDirectory,
+    segment: &Segment,
+    length: u64,
+    next_offset: Offset,
+) -> Result<bool, StorageError> {
     if length == 0 {
         // Only batches without timestamps leave the index empty.
         return Ok(segment.size() == 0 || first_timestamp(segment, &segment.file()?, segment.size())?.is_none());
@@ -60,8 +65,8 @@ fn time_index_is_valid(home: &Home, segment: &Segment, length: u64, next_offset:
     let name = segment.name(names::TIME_INDEX);
     let mut tail = vec![0; length.min(2 * TimeEntry::LENGTH as u64) as usize];
     let position = length - tail.len() as u64;
-    let read = home.open(&name, Open::Read)?.read_exact_at(&mut tail, position);
-    read.map_err(|error| home.failed("read", &home.file(&name), error))?;
+    let read = dir.open(&name, Open::Read)?.read_exact_at(&mut tail, position);
+    read.map_err(|error| dir.failed("read", &dir.file(&name), error))?;
     let entries: Vec<_> = tail.chunks_exact(TimeEntry::LENGTH).map(TimeEntry::decode).collect();
     let is_possible = |entry: &TimeEntry| {
         entry.timestamp > NO_TIMESTAMP && i64::from(entry.relative_offset) < next_offset - segment.base_offset
@@ -87,5 +92,5 @@ fn rebuild(segment: &Segment, options: &LogOptions) -> Result<(), StorageError> 
     }
     segment.replace_index(index)?;
     // No checkpoint returns to a segment below the recovery point.
-    segment.sync_beside()
+    segment.sync_index_files()
 }

@@ -13,7 +13,7 @@ use runtime::{File, Open};
 use types::{Offset, canary};
 
 use super::Log;
-use super::state::{BatchEnd, LogState, Place};
+use super::state::{BatchEnd, FilePosition, LogState};
 use crate::error::StorageError;
 use crate::format::journal::{SegmentName, marker_name};
 use crate::segment::{Health, Room};
@@ -25,7 +25,7 @@ const MAX_JOURNALED_BYTES: u64 = 128 * 1024;
 pub(super) struct Journaled {
     /// The journal has made the records before this offset durable.
     pub end: AtomicI64,
-    /// Only a holder of `sync_turn` replaces it.
+    /// Only a holder of `sync_lock` replaces it.
     membership: Mutex<Membership>,
     /// If it is false, no journal has entries of this log.
     has_joined: AtomicBool,
@@ -68,19 +68,19 @@ pub(crate) struct Unsynced {
 
 impl Unsynced {
     pub(crate) fn read(&self, bytes: &mut [u8]) -> io::Result<()> {
-        self.file.read_exact_at(bytes, self.after.place.position)
+        self.file.read_exact_at(bytes, self.after.location.position)
     }
 }
 
 /// The number of bytes between two positions, if a round may copy them.
-fn journaled_length(durable: Place, end: Option<Place>) -> Option<u64> {
+fn journaled_length(durable: FilePosition, end: Option<FilePosition>) -> Option<u64> {
     let end = end.filter(|end| end.segment == durable.segment)?;
     end.position.checked_sub(durable.position).filter(|length| *length <= MAX_JOURNALED_BYTES)
 }
 
 impl Log {
     pub(crate) fn health(&self) -> Arc<Health> {
-        self.home.health()
+        self.dir.health()
     }
 
     /// Is a round faster than a direct fsync even for this log alone? It is if the segment has grown, and the journal
@@ -92,7 +92,7 @@ impl Log {
     /// Is it known that a round would leave this log out, because it has rolled or has much new data?
     pub fn bypasses_journal(&self) -> bool {
         let Membership::In { durable, .. } = *self.journaled.membership.lock() else { return false };
-        journaled_length(durable.place, self.state.peek(|state| state.end.place)).is_none()
+        journaled_length(durable.location, self.state.peek(|state| state.end.location)).is_none()
     }
 
     /// What a round of this directory must copy; `None` if the log needs an fsync of its own.
@@ -106,11 +106,11 @@ impl Log {
         let (end_offset, end, segment) =
             self.state.peek(|state| (state.end.offset, state.last_batch(), state.active().cloned()));
         let end = end.filter(|_| self.is_in(directory) && !self.is_deleted())?;
-        let length = journaled_length(durable.place, Some(end.place))?;
+        let length = journaled_length(durable.location, Some(end.location))?;
         drop(membership);
 
         // The records may depend on a directory entry that is not yet durable, such as the marker's.
-        if !self.home.are_names_synced() {
+        if !self.dir.is_directory_synced() {
             return None;
         }
 
@@ -119,7 +119,7 @@ impl Log {
     }
 
     pub(crate) fn segment_name(&self, part: &Unsynced) -> SegmentName {
-        let base_offset = part.after.place.segment;
+        let base_offset = part.after.location.segment;
         SegmentName { partition: self.partition().clone(), topic_id: self.topic_id, base_offset }
     }
 
@@ -127,8 +127,14 @@ impl Log {
     pub(crate) fn note_journaled(&self, part: &Unsynced) -> bool {
         match &mut *self.journaled.membership.lock() {
             Membership::In { token, durable } if *token == part.token => {
-                debug_assert!(part.after.place.position <= durable.place.position, "the journal skips bytes of a log");
-                debug_assert!(part.after.place.position <= part.end.place.position, "an entry ends before its start");
+                debug_assert!(
+                    part.after.location.position <= durable.location.position,
+                    "the journal skips bytes of a log"
+                );
+                debug_assert!(
+                    part.after.location.position <= part.end.location.position,
+                    "an entry ends before its start"
+                );
                 advance(durable, part.end);
                 self.last_sync_ms.store(self.clock.now_ms(), Ordering::Release);
                 self.journaled.end.fetch_max(part.end_offset, Ordering::AcqRel);
@@ -138,13 +144,13 @@ impl Log {
         }
     }
 
-    /// Records that the segments of this state are fsynced. The caller holds `sync_turn`, and fsyncs the directory
+    /// Records that the segments of this state are fsynced. The caller holds `sync_lock`, and fsyncs the directory
     /// next.
     pub(super) fn note_flushed(&self, state: &LogState) -> Result<(), StorageError> {
         let mut membership = self.journaled.membership.lock();
         match (&mut *membership, state.last_batch()) {
             (Membership::Out, _) => return Ok(()),
-            (Membership::In { durable, .. }, Some(end)) if durable.place.segment == end.place.segment => {
+            (Membership::In { durable, .. }, Some(end)) if durable.location.segment == end.location.segment => {
                 advance(durable, end);
                 return Ok(());
             }
@@ -156,21 +162,21 @@ impl Log {
 
         match (former, state.last_batch()) {
             // The log has rolled. If it is still busy, the next round requests it again.
-            (Membership::In { token, durable }, _) => self.home.remove(&marker_name(durable.place.segment, token)),
+            (Membership::In { token, durable }, _) => self.dir.remove(&marker_name(durable.location.segment, token)),
             (_, Some(durable)) => self.join_journal(durable),
             (_, None) => Ok(()),
         }
     }
 
     fn join_journal(&self, durable: BatchEnd) -> Result<(), StorageError> {
-        let health = self.home.health();
-        if health.room() >= Room::Scarce || self.home.check_descriptors(runtime::Descriptors::Scarce).is_err() {
+        let health = self.dir.health();
+        if health.room() >= Room::Scarce || self.dir.check_descriptors(runtime::Descriptors::Scarce).is_err() {
             return Ok(());
         }
 
         let token = health.journal.new_token();
         self.journaled.has_joined.store(true, Ordering::Release);
-        match self.home.open(&marker_name(durable.place.segment, token), Open::Create) {
+        match self.dir.open(&marker_name(durable.location.segment, token), Open::Create) {
             Ok(_) => *self.journaled.membership.lock() = Membership::In { token, durable },
             Err(StorageError::DiskFull { .. }) => {}
             Err(error) => return Err(error),
@@ -184,17 +190,17 @@ impl Log {
 
     /// Precedes a change of the segments before this offset. The caller holds the writer's lock.
     pub(super) fn leave_journal(&self, offset: Offset) -> Result<(), StorageError> {
-        let _turn = self.sync_turn.lock();
-        self.leave_journal_in_turn(offset)
+        let _sync_guard = self.sync_lock.lock();
+        self.leave_journal_locked(offset)
     }
 
-    /// Like `leave_journal`, for a caller that also holds `sync_turn`.
-    pub(super) fn leave_journal_in_turn(&self, offset: Offset) -> Result<(), StorageError> {
+    /// Like `leave_journal`, for a caller that also holds `sync_lock`.
+    pub(super) fn leave_journal_locked(&self, offset: Offset) -> Result<(), StorageError> {
         if !self.has_used_journal() || canary::planted("journal-outlives-truncation") {
             return Ok(());
         }
         self.end_membership(offset)?;
-        let health = self.home.health();
+        let health = self.dir.health();
         health.journal.withdraw(&health, self.partition(), offset)
     }
 
@@ -208,34 +214,34 @@ impl Log {
 
     /// Fsyncs the segment and removes its marker. The entries stay valid, and a later round can request the log again.
     pub(super) fn stop_journaling(&self) -> Result<(), StorageError> {
-        let _turn = self.sync_turn.lock();
+        let _sync_guard = self.sync_lock.lock();
         self.end_membership(Offset::MAX)
     }
 
     /// Falls back to an fsync of the segment if another program has removed its marker.
     pub(super) fn check_journal_marker(&self) -> Result<(), StorageError> {
-        let _turn = self.sync_turn.lock();
+        let _sync_guard = self.sync_lock.lock();
         let Membership::In { token, durable } = *self.journaled.membership.lock() else { return Ok(()) };
-        let marker = self.home.file(&marker_name(durable.place.segment, token));
-        if self.is_deleted() || self.home.disk.exists(&marker) {
+        let marker = self.dir.file(&marker_name(durable.location.segment, token));
+        if self.is_deleted() || self.dir.disk.exists(&marker) {
             return Ok(());
         }
-        self.home.health().journal.report_removed_marker(&marker);
+        self.dir.health().journal.report_removed_marker(&marker);
         self.end_membership(Offset::MAX)
     }
 
-    /// Does nothing unless the journaled segment starts before this offset. The caller holds `sync_turn`.
+    /// Does nothing unless the journaled segment starts before this offset. The caller holds `sync_lock`.
     fn end_membership(&self, offset: Offset) -> Result<(), StorageError> {
         let mut membership = self.journaled.membership.lock();
         let Membership::In { token, durable } = *membership else { return Ok(()) };
-        let base_offset = durable.place.segment;
+        let base_offset = durable.location.segment;
         if base_offset >= offset {
             return Ok(());
         }
         *membership = Membership::Out;
         drop(membership);
 
-        self.home.check()?;
+        self.dir.check()?;
         let state = self.state.load();
         if let Some(segment) = state.segments.iter().find(|segment| segment.base_offset == base_offset)
             && self.flushed_offset() < state.end.offset
@@ -244,8 +250,8 @@ impl Log {
         }
 
         // The removal is never retried, so a failure takes the directory offline.
-        self.home.remove(&marker_name(base_offset, token)).inspect_err(|error| self.home.health().fail(error))?;
-        self.home.sync_names()
+        self.dir.remove(&marker_name(base_offset, token)).inspect_err(|error| self.dir.health().fail(error))?;
+        self.dir.sync_directory()
     }
 
     /// The log is about to continue in a complete copy that has no marker.
@@ -256,8 +262,8 @@ impl Log {
 
 /// A round and a direct fsync can end in either order.
 fn advance(durable: &mut BatchEnd, end: BatchEnd) {
-    debug_assert_eq!(durable.place.segment, end.place.segment, "a token stands for one segment");
-    if end.place.position > durable.place.position {
+    debug_assert_eq!(durable.location.segment, end.location.segment, "a token stands for one segment");
+    if end.location.position > durable.location.position {
         *durable = end;
     }
 }

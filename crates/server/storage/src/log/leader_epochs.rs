@@ -10,7 +10,7 @@ use super::{Log, recovery};
 use crate::epochs::{EpochEnd, EpochStart, Epochs};
 use crate::error::StorageError;
 use crate::names;
-use crate::segment::{Headers, Home, Segment, Step};
+use crate::segment::{Headers, PartitionDirectory, Segment, Step};
 
 /// Leader epochs, loaded from their file at the first use.
 #[derive(Debug)]
@@ -29,10 +29,13 @@ pub(super) enum EpochsOnDemand {
 
 /// Returns the epochs of a log, and those in its file if that is readable. Kafka creates the file empty, and a power
 /// loss can leave it so. The epochs are then taken from the batches, as for a missing file.
-pub(super) fn read_epochs(home: &Home, segments: &[Arc<Segment>]) -> Result<(Epochs, Option<Epochs>), StorageError> {
-    let content = home.read_if_there(names::EPOCHS)?;
+pub(super) fn read_epochs(
+    dir: &PartitionDirectory,
+    segments: &[Arc<Segment>],
+) -> Result<(Epochs, Option<Epochs>), StorageError> {
+    let content = dir.read_if_exists(names::EPOCHS)?;
     let in_file = content.as_ref().and_then(|content| {
-        let path = home.file(names::EPOCHS);
+        let path = dir.file(names::EPOCHS);
         let warn =
             |reason: &String| tracing::warn!(path = %path.display(), reason, "cannot read leader-epoch-checkpoint");
         Epochs::decode(content).inspect_err(warn).ok()
@@ -122,7 +125,7 @@ impl Log {
     pub(super) fn change_epochs<T>(&self, work: impl FnOnce(&mut Epochs) -> (T, bool)) -> Result<T, StorageError> {
         let mut slot = self.epochs.write();
         if let EpochsOnDemand::Latest(_) = *slot {
-            let epochs = Box::new(recovery::load_epochs(&self.home, &self.state.load())?);
+            let epochs = Box::new(recovery::load_epochs(&self.dir, &self.state.load())?);
             *slot = EpochsOnDemand::Loaded { epochs, changed: false, unsynced: false };
         }
 
@@ -142,10 +145,10 @@ impl Log {
         let is_synced = if *changed {
             // Recovery cannot rebuild the epochs of remote records from the batches.
             let durably = durably || self.log_start_offset() < self.local_start_offset();
-            runtime::Disk::block_in_place(|| self.home.write(names::EPOCHS, &epochs.encode(), durably))?;
+            runtime::Disk::block_in_place(|| self.dir.write(names::EPOCHS, &epochs.encode(), durably))?;
             durably
         } else if durably && *unsynced {
-            self.home.sync_file(names::EPOCHS)?;
+            self.dir.sync_file(names::EPOCHS)?;
             true
         } else {
             return Ok(());
@@ -161,7 +164,7 @@ impl Log {
 
     /// Like `write_epochs`, but ignores a full disk: recovery finds the epochs in the batches, and the next call
     /// retries the write.
-    pub(super) fn write_epochs_if_room(&self) -> Result<(), StorageError> {
+    pub(super) fn write_epochs_if_possible(&self) -> Result<(), StorageError> {
         match self.write_epochs(false) {
             Err(StorageError::DiskFull { .. }) => Ok(()),
             written => written,

@@ -230,7 +230,7 @@ impl Log {
 
     /// Moves the active segment's index entries to their files, except for the last few. Waits for the disk.
     pub fn evict_index(&self) -> Result<(), StorageError> {
-        self.home.check()?;
+        self.dir.check()?;
         let active = self.lock_writer().opened().map(|open| (self.truncation_count(), open.active.segment.clone()));
         let Some((truncations, segment)) = active else { return Ok(()) };
         self.unless_truncated(truncations, || segment.write_index().map(|()| segment.evict_index()))?;

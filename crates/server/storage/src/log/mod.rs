@@ -23,17 +23,17 @@ mod discarded;
 mod gaps;
 mod group;
 mod header_check;
-mod headroom;
 mod holes;
 mod index_check;
 mod journaled;
 mod leader_epochs;
 mod memory;
+mod preallocation;
 mod prefix;
 mod producer_memory;
 mod read;
 mod read_buffer;
-mod recall;
+mod recent_batches;
 mod recorded_end;
 mod recovery;
 mod relocate;
@@ -42,7 +42,6 @@ mod replay;
 mod replicate;
 mod retention;
 mod roll;
-mod seams;
 mod stalls;
 mod start;
 mod state;
@@ -55,6 +54,7 @@ mod truncate;
 mod trusted;
 mod txn_index_check;
 mod unread;
+mod unsynced_markers;
 mod verify;
 mod writer;
 
@@ -98,7 +98,7 @@ use crate::format::logs_checkpoint::Summary;
 use crate::names;
 use crate::options::LogOptions;
 use crate::producers::{ActiveProducer, VerificationGuard};
-use crate::segment::{Health, Home, Room, Segment};
+use crate::segment::{Health, PartitionDirectory, Room, Segment};
 use leader_epochs::EpochsOnDemand;
 use state::{LogState, Mark, Published, Transactions};
 use tail::Tail;
@@ -127,7 +127,7 @@ pub enum Origin {
 
 impl Origin {
     /// The level of free disk space at which batches of this origin are rejected.
-    fn refused_at(self) -> Option<Room> {
+    fn rejected_at(self) -> Option<Room> {
         match self {
             Origin::Client => Some(Room::Scarce),
             Origin::Coordinator { .. } => Some(Room::Exhausted),
@@ -176,7 +176,7 @@ pub struct AppendInfo {
 // The fields that each append uses come first, so that they share cache lines.
 #[repr(C)]
 pub struct Log {
-    home: Arc<Home>,
+    dir: Arc<PartitionDirectory>,
     clock: Clock,
     options: Arc<ArcSwap<LogOptions>>,
     writer: Mutex<Writer>,
@@ -202,7 +202,7 @@ pub struct Log {
     /// The segments that `vltava-run` lists.
     listed: Mutex<recorded_end::Listed>,
     state: Published,
-    refusals: admission::Refusals,
+    rejections: admission::Rejections,
     topic_id: Uuid,
     epochs: RwLock<EpochsOnDemand>,
     /// The segments are fsynced up to this offset.
@@ -211,11 +211,11 @@ pub struct Log {
     /// Everything before this offset is fsynced, and recovery must not truncate it.
     recovery_point: AtomicI64,
     /// The highest recovery point so far. The checkpoint file may still have it after a truncation.
-    promised: AtomicI64,
+    max_recovery_point: AtomicI64,
     /// Counts truncations, so that work outside the writer's lock can detect one.
     truncations: AtomicU64,
     /// The segments that were created before all earlier records were fsynced.
-    seams: Mutex<seams::Seams>,
+    unsynced_markers: Mutex<unsynced_markers::UnsyncedMarkers>,
     last_sync_ms: AtomicI64,
     /// The active segment may end in zeros.
     is_padded: AtomicBool,
@@ -226,7 +226,7 @@ pub struct Log {
     /// Counts checkpoints, and is held during one.
     checkpoints: Mutex<u8>,
     /// Held during an fsync. Other threads wait for its result.
-    sync_turn: Mutex<()>,
+    sync_lock: Mutex<()>,
     /// Held by a run of compaction, and by a move to another log directory.
     maintenance: Mutex<()>,
 }
@@ -266,32 +266,32 @@ impl Log {
     ) -> Log {
         health.add_log();
         let path = directory.join(names::partition_directory(&partition));
-        let home = Arc::new(Home::new(disk.clone(), partition, path, health));
+        let dir = Arc::new(PartitionDirectory::new(disk.clone(), partition, path, health));
         let segments: Arc<[Arc<Segment>]> = summary
             .segments
             .iter()
-            .map(|&(base_offset, size)| Arc::new(Segment::new(home.clone(), base_offset, size)))
+            .map(|&(base_offset, size)| Arc::new(Segment::new(dir.clone(), base_offset, size)))
             .collect();
-        let place = summary.segments.last().map(|&(segment, position)| state::Place { segment, position });
+        let location = summary.segments.last().map(|&(segment, position)| state::FilePosition { segment, position });
         let mut transactions = Transactions::default();
         transactions.reset(summary.first_open_transaction.into_iter());
         let mut state = LogState {
             segments,
             log_start: summary.log_start,
-            end: Mark { offset: summary.log_end, place },
-            high_watermark: Mark::somewhere(summary.log_start),
-            last_stable: Mark::somewhere(summary.log_start),
+            end: Mark { offset: summary.log_end, location },
+            high_watermark: Mark::without_position(summary.log_start),
+            last_stable: Mark::without_position(summary.log_start),
             tail: Tail::default(),
             last_append: None,
         };
-        state.high_watermark = Mark::somewhere(state.local_start());
+        state.high_watermark = Mark::without_position(state.local_start());
         state.last_stable = transactions.last_stable(&state);
 
         let now = clock.now_ms();
         let has_flush_rule = options.has_flush_rule();
         let options = Arc::new(ArcSwap::new(options));
         Log {
-            home,
+            dir,
             topic_id: summary.topic_id,
             clock,
             has_flush_rule: has_flush_rule.into(),
@@ -303,9 +303,9 @@ impl Log {
             synced: AtomicI64::new(summary.recovery_point),
             journaled: journaled::Journaled::default(),
             recovery_point: AtomicI64::new(summary.recovery_point),
-            promised: AtomicI64::new(summary.recovery_point),
+            max_recovery_point: AtomicI64::new(summary.recovery_point),
             truncations: AtomicU64::new(0),
-            seams: Mutex::default(),
+            unsynced_markers: Mutex::default(),
             last_sync_ms: AtomicI64::new(now),
             recorded_end: AtomicI64::new(0),
             recorded_segments: AtomicUsize::new(0),
@@ -320,16 +320,16 @@ impl Log {
             purged: compaction::PurgedFile::default(),
             start: start::Start::default(),
             gaps: gaps::GapMarker::new(summary.segments.last().map(|_| summary.log_end)),
-            refusals: admission::Refusals::default(),
+            rejections: admission::Rejections::default(),
             producer_count: AtomicUsize::new(0),
-            sync_turn: Mutex::new(()),
+            sync_lock: Mutex::new(()),
             maintenance: Mutex::new(()),
         }
     }
 
     /// The partition.
     pub fn partition(&self) -> &TopicPartition {
-        &self.home.partition
+        &self.dir.partition
     }
 
     /// The topic's id.
@@ -339,25 +339,25 @@ impl Log {
 
     /// The directory of the partition.
     pub fn path(&self) -> PathBuf {
-        self.home.path()
+        self.dir.path()
     }
 
     /// Is it in the log directory with this health?
     pub(crate) fn is_in(&self, health: &Arc<Health>) -> bool {
-        self.home.is_in(health)
+        self.dir.is_in(health)
     }
 
     /// Was it deleted?
     pub(crate) fn is_deleted(&self) -> bool {
-        self.home.is_deleted()
+        self.dir.is_deleted()
     }
 
     /// Fails if the log directory is offline, or has too little free space for records of this origin.
     #[inline]
-    fn check_room_for(&self, origin: Origin) -> Result<(), StorageError> {
-        match origin.refused_at() {
-            Some(room) if *self.home.partition.topic != *CATALOG_TOPIC => self.home.check_room(room),
-            _ => self.home.check(),
+    fn check_space_for(&self, origin: Origin) -> Result<(), StorageError> {
+        match origin.rejected_at() {
+            Some(room) if *self.dir.partition.topic != *CATALOG_TOPIC => self.dir.check_space(room),
+            _ => self.dir.check(),
         }
     }
 
@@ -483,9 +483,9 @@ impl Log {
         let now = self.monotonic_ms();
         // The queue need not be written: its batches are already in the producer state.
         let mut writer = self.lock_writer();
-        let refused = |error: &StorageError| self.note_refusal(producer_id, sequence, error);
-        let open = self.opened_with_queue(&mut writer).inspect_err(refused)?;
-        self.admit_producer(open, &self.options.load().memory, producer_id, sequence).inspect_err(refused)?;
+        let on_error = |error: &StorageError| self.note_rejection(producer_id, sequence, error);
+        let open = self.opened_with_queue(&mut writer).inspect_err(on_error)?;
+        self.admit_producer(open, &self.options.load().memory, producer_id, sequence).inspect_err(on_error)?;
         let guard = open.producers.begin_verification(producer_id, epoch, sequence, supports_epoch_bump, now);
         self.count_memory(open);
         Ok(guard)
@@ -512,10 +512,10 @@ impl Log {
             open.producers.expire(now, expired_before);
             self.count_memory(open);
             self.producer_count.store(open.producers.len(), Ordering::Relaxed);
-        } else if let Some(resting) = writer.resting() {
-            resting.producers.expire(now, expired_before);
-            self.count(&mut resting.counted, &resting.producers, 0);
-            self.producer_count.store(resting.producers.len(), Ordering::Relaxed);
+        } else if let Some(idle) = writer.idle() {
+            idle.producers.expire(now, expired_before);
+            self.count(&mut idle.counted, &idle.producers, 0);
+            self.producer_count.store(idle.producers.len(), Ordering::Relaxed);
         }
     }
 

@@ -8,7 +8,7 @@ use std::path::Path;
 use batch::{BatchBuilder, Codec, Compression, EndTransactionMarker};
 use proptest::prelude::*;
 
-use super::tests::{Bench, end_transaction, trusted};
+use super::tests::{LogFixture, end_transaction, trusted};
 use super::*;
 use crate::names;
 use model::{Model, Stored, Transaction};
@@ -88,7 +88,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 struct Pair {
-    bench: Bench,
+    fixture: LogFixture,
     model: Model,
 }
 
@@ -101,17 +101,17 @@ impl Pair {
             retention_ms: -1,
             ..LogOptions::default()
         };
-        Pair { bench: Bench::new(options), model: Model::default() }
+        Pair { fixture: LogFixture::new(options), model: Model::default() }
     }
 
     /// The producer's next sequence number. It restarts at 0 if the records are deleted and only a marker is left.
     fn sequence(&self, producer: i64) -> i32 {
-        let active = self.bench.log().active_producers().unwrap();
+        let active = self.fixture.log().active_producers().unwrap();
         active.iter().find(|active| active.producer_id == producer).map_or(0, |active| active.last_sequence + 1)
     }
 
     fn append(&mut self, batch: ValidatedBatch, times: Vec<i64>, transaction: Option<i64>) {
-        let info = self.bench.log().append(Append::from_client(batch.clone(), self.model.epoch)).unwrap();
+        let info = self.fixture.log().append(Append::from_client(batch.clone(), self.model.epoch)).unwrap();
         assert_eq!((info.base_offset, info.duplicate), (self.model.end, false));
         self.placed(&batch, times, transaction, None);
     }
@@ -144,7 +144,7 @@ impl Pair {
                 let batches: Vec<_> = counts.iter().map(|&count| tests::plain(count, 100, 300)).collect();
                 let appends: Vec<_> =
                     batches.iter().map(|batch| Append::from_client(batch.clone(), self.model.epoch)).collect();
-                let results = self.bench.log().append_all(&appends);
+                let results = self.fixture.log().append_all(&appends);
                 for ((batch, result), count) in batches.iter().zip(results).zip(counts) {
                     assert_eq!(result.unwrap().base_offset, self.model.end);
                     self.placed(batch, vec![300; *count], None, None);
@@ -153,7 +153,7 @@ impl Pair {
             Step::Idempotent { producer, count } => {
                 let batch = tests::from_producer(*producer, 0, self.sequence(*producer), *count, false);
                 self.append(batch.clone(), vec![1000; *count], None);
-                let again = self.bench.log().append(Append::from_client(batch, self.model.epoch)).unwrap();
+                let again = self.fixture.log().append(Append::from_client(batch, self.model.epoch)).unwrap();
                 assert!(again.duplicate && again.last_offset == self.model.end - 1);
             }
             Step::Transactional { producer, count } => {
@@ -168,7 +168,7 @@ impl Pair {
                     builder.append(20, None, None, &[]);
                 }
                 let bytes = builder.build().unwrap();
-                self.bench.log().append_as_follower(&bytes, self.model.epoch).unwrap().unwrap();
+                self.fixture.log().append_as_follower(&bytes, self.model.epoch).unwrap().unwrap();
                 self.model.push(bytes, vec![20; *count], None, None);
             }
             _ => self.step_without_append(step),
@@ -180,7 +180,7 @@ impl Pair {
         let batch = trusted(BatchBuilder::end_transaction(producer, 0, 2000, marker));
         let origin = Origin::Coordinator { transaction_version: 1 };
         let append = Append { batch: batch.clone(), leader_epoch: self.model.epoch, origin, guard: None };
-        assert_eq!(self.bench.log().append(append).unwrap().base_offset, self.model.end);
+        assert_eq!(self.fixture.log().append(append).unwrap().base_offset, self.model.end);
         self.placed(&batch, vec![2000], None, Some((producer, committed)));
     }
 
@@ -191,19 +191,19 @@ impl Pair {
         match step {
             Step::Watermark(part) => {
                 let offset = between(low, high, *part);
-                self.bench.log().advance_high_watermark(offset);
+                self.fixture.log().advance_high_watermark(offset);
                 self.model.high_watermark = self.model.high_watermark.max(offset);
             }
             Step::DeleteRecords(part) => {
                 let offset = between(low, self.model.high_watermark.max(low), *part);
                 if offset <= self.model.high_watermark {
-                    self.model.log_start = self.bench.log().delete_records_before(offset).unwrap();
+                    self.model.log_start = self.fixture.log().delete_records_before(offset).unwrap();
                     assert_eq!(self.model.log_start, offset.max(low));
                 }
             }
             Step::Truncate(part) => {
                 let offset = between(low, high + 2, *part);
-                let truncated = self.bench.log().truncate_to(offset).unwrap();
+                let truncated = self.fixture.log().truncate_to(offset).unwrap();
                 self.model.truncate(offset);
                 // In a gap or at a segment boundary, the files determine the log end offset.
                 let last = self.model.batches.last().map_or(0, |batch| batch.view().next_offset());
@@ -213,45 +213,45 @@ impl Pair {
             }
             Step::TruncateFully(ahead) => {
                 let offset = high + ahead;
-                self.bench.log().truncate_fully_and_start_at(offset).unwrap();
+                self.fixture.log().truncate_fully_and_start_at(offset).unwrap();
                 self.model.restart_at(offset);
                 self.after_truncation();
             }
-            Step::Roll => self.bench.log().roll().unwrap(),
+            Step::Roll => self.fixture.log().roll().unwrap(),
             Step::Retain { bytes } => {
-                let options = LogOptions { retention_bytes: *bytes, ..LogOptions::clone(&self.bench.options) };
-                self.bench.log().update_options(Arc::new(options));
-                if let Some(removal) = self.bench.log().retain(0).unwrap() {
+                let options = LogOptions { retention_bytes: *bytes, ..LogOptions::clone(&self.fixture.options) };
+                self.fixture.log().update_options(Arc::new(options));
+                if let Some(removal) = self.fixture.log().retain(0).unwrap() {
                     removal.run().unwrap();
                 }
-                self.bench.log().update_options(self.bench.options.clone());
-                let start = self.bench.log().log_start_offset();
+                self.fixture.log().update_options(self.fixture.options.clone());
+                let start = self.fixture.log().log_start_offset();
                 assert!(start >= low && start <= self.model.high_watermark.max(low));
                 self.model.log_start = start;
-                let size = self.bench.log().size() as i64;
+                let size = self.fixture.log().size() as i64;
                 assert!(size <= *bytes + 1500 || start == low || self.model.high_watermark < high, "{size} {bytes}");
             }
             Step::Sync => {
-                assert_eq!(self.bench.log().sync().unwrap(), high);
+                assert_eq!(self.fixture.log().sync().unwrap(), high);
                 self.model.durable = high;
             }
             Step::Checkpoint => {
-                self.bench.checkpoint();
+                self.fixture.checkpoint();
                 self.model.durable = high;
             }
-            Step::ReleaseFiles => self.bench.log().release_files(),
+            Step::ReleaseFiles => self.fixture.log().release_files(),
             Step::Move => {
-                tests::moves::there_and_back(&self.bench);
+                tests::moves::move_and_move_back(&self.fixture);
                 self.model.durable = high;
             }
             Step::Restart => {
-                self.bench.restart();
+                self.fixture.restart();
                 self.model.durable = high;
             }
             Step::RestartAfterKafka => {
-                self.bench.stop();
-                self.bench.disk.remove_file(Path::new("/logs/vltava-logs-checkpoint")).unwrap();
-                assert!(self.bench.crash().is_empty());
+                self.fixture.stop();
+                self.fixture.disk.remove_file(Path::new("/logs/vltava-logs-checkpoint")).unwrap();
+                assert!(self.fixture.crash().is_empty());
                 self.recreate_if_missing();
                 self.model.durable = high;
             }
@@ -262,17 +262,17 @@ impl Pair {
 
     /// Updates the checkpoints as a broker does after a truncation.
     fn after_truncation(&self) {
-        let log = self.bench.log.clone().unwrap();
-        let directory = self.bench.directory.as_ref().unwrap();
+        let log = self.fixture.log.clone().unwrap();
+        let directory = self.fixture.directory.as_ref().unwrap();
         directory.lower_recovery_points(std::slice::from_ref(&log)).unwrap();
         directory.write_log_starts(&[log]).unwrap();
     }
 
     /// Replaces the unflushed part of the active segment with zeros from some byte on, and recovers.
     fn crash(&mut self, cut: u16, zeros: usize) {
-        let log = self.bench.log();
+        let log = self.fixture.log();
         // A crash loses a log start offset that is not checkpointed. A broker tolerates that, but the model does not.
-        self.bench.directory.as_ref().unwrap().write_log_starts(&[self.bench.log.clone().unwrap()]).unwrap();
+        self.fixture.directory.as_ref().unwrap().write_log_starts(&[self.fixture.log.clone().unwrap()]).unwrap();
         let state = log.state.load();
         if let Some(active) = state.active() {
             let name = active.name(names::LOG);
@@ -286,7 +286,7 @@ impl Pair {
                 .filter(|batch| batch.view().last_offset() < self.model.durable)
                 .map(|batch| batch.bytes.len())
                 .sum();
-            self.bench.tamper(&name, |content| {
+            self.fixture.tamper(&name, |content| {
                 let good = content.clone();
                 let keep = safe + usize::from(cut) % (content.len() - safe + 1);
                 content.truncate(keep);
@@ -299,13 +299,13 @@ impl Pair {
                     content.truncate(keep);
                 }
             });
-            let kept = self.bench.disk.read(&self.bench.path(&name)).unwrap();
+            let kept = self.fixture.disk.read(&self.fixture.path(&name)).unwrap();
             self.forget(base, &kept);
         }
-        let failed = self.bench.crash();
+        let failed = self.fixture.crash();
         assert!(failed.is_empty(), "{failed:?}");
         self.recreate_if_missing();
-        let end = self.bench.log().log_end_offset();
+        let end = self.fixture.log().log_end_offset();
         assert!(end >= self.model.end.min(self.model.durable), "synced records are lost: {end}");
         self.model.end = end.max(self.model.log_start);
         self.model.high_watermark = self.model.log_start;
@@ -313,10 +313,10 @@ impl Pair {
 
     /// An unused log has no files, so the broker creates it again from the metadata.
     fn recreate_if_missing(&mut self) {
-        if self.bench.log.is_none() {
+        if self.fixture.log.is_none() {
             let id = Uuid::from_bytes([7; 16]);
-            let directory = self.bench.directory.as_ref().unwrap();
-            self.bench.log = Some(directory.create_log(tests::partition(), id, self.bench.options.clone()));
+            let directory = self.fixture.directory.as_ref().unwrap();
+            self.fixture.log = Some(directory.create_log(tests::partition(), id, self.fixture.options.clone()));
         }
     }
 
@@ -344,7 +344,7 @@ impl Pair {
 
     /// Compares the result of every query with the model.
     fn compare(&mut self) {
-        let log = self.bench.log();
+        let log = self.fixture.log();
         let model = &mut self.model;
         model.high_watermark = log.high_watermark();
         assert_eq!((log.log_start_offset(), log.log_end_offset()), (model.log_start, model.end));
@@ -375,7 +375,7 @@ impl Pair {
     }
 
     fn compare_transactions(&self) {
-        let log = self.bench.log();
+        let log = self.fixture.log();
         let model = &self.model;
         let transactions = model.transactions();
         let reachable = transactions.iter().filter(|transaction| transaction.1 >= model.log_start);
@@ -417,7 +417,7 @@ impl Pair {
     }
 
     fn compare_times(&self) {
-        let log = self.bench.log();
+        let log = self.fixture.log();
         let model = &self.model;
         let records = || {
             model.batches.iter().flat_map(|batch| {
@@ -449,7 +449,7 @@ proptest! {
 #[test]
 fn marker_without_a_transaction_is_harmless() {
     let pair = Pair::new();
-    end_transaction(pair.bench.log(), 1, 0, true).unwrap();
-    pair.bench.log().advance_high_watermark(1);
-    assert_eq!(pair.bench.log().last_stable_offset(), 1);
+    end_transaction(pair.fixture.log(), 1, 0, true).unwrap();
+    pair.fixture.log().advance_high_watermark(1);
+    assert_eq!(pair.fixture.log().last_stable_offset(), 1);
 }

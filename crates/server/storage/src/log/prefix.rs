@@ -13,13 +13,13 @@ use super::{GapLimits, Log};
 use crate::error::StorageError;
 use crate::names;
 use crate::remote_index::AbortedList;
-use crate::segment::{CleanedSegment, FinishedSegment, Home, Segment};
+use crate::segment::{CleanedSegment, FinishedSegment, PartitionDirectory, Segment};
 
 const IO_BYTES: usize = 1024 * 1024;
 
 /// Segments that will precede a log's first one. Dropping it removes their files.
 pub struct Prefix {
-    home: Arc<Home>,
+    dir: Arc<PartitionDirectory>,
     /// The base offset of the log's first segment.
     end: Offset,
     truncations: u64,
@@ -45,7 +45,7 @@ impl Prefix {
     /// Starts the next segment.
     pub fn begin_segment(&mut self, base_offset: Offset) -> Result<(), StorageError> {
         self.started.push(base_offset);
-        self.open = Some(CleanedSegment::create_as(&self.home, base_offset, self.index_interval, names::TEMPORARY)?);
+        self.open = Some(CleanedSegment::create_as(&self.dir, base_offset, self.index_interval, names::TEMPORARY)?);
         Ok(())
     }
 
@@ -65,12 +65,12 @@ impl Prefix {
     fn rename_all(&self) -> Result<(), StorageError> {
         // Recovery discards the `.swap` files while the first segment is `.cleaned`. So that segment is the first to
         // get this suffix and the last to lose it.
-        self.finished.iter().try_for_each(|it| it.rename(&self.home, names::TEMPORARY, names::CLEANED))?;
-        self.home.sync_names()?;
-        self.finished.iter().rev().try_for_each(|it| it.rename(&self.home, names::CLEANED, names::SWAP))?;
-        self.home.sync_names()?;
-        self.finished.iter().try_for_each(|it| it.rename(&self.home, names::SWAP, ""))?;
-        self.home.sync_names()
+        self.finished.iter().try_for_each(|it| it.rename(&self.dir, names::TEMPORARY, names::CLEANED))?;
+        self.dir.sync_directory()?;
+        self.finished.iter().rev().try_for_each(|it| it.rename(&self.dir, names::CLEANED, names::SWAP))?;
+        self.dir.sync_directory()?;
+        self.finished.iter().try_for_each(|it| it.rename(&self.dir, names::SWAP, ""))?;
+        self.dir.sync_directory()
     }
 }
 
@@ -84,7 +84,7 @@ impl Drop for Prefix {
     fn drop(&mut self) {
         for base_offset in &self.started {
             // The next startup removes any files that remain.
-            let _ = CleanedSegment::remove_as(&self.home, *base_offset, names::TEMPORARY);
+            let _ = CleanedSegment::remove_as(&self.dir, *base_offset, names::TEMPORARY);
         }
     }
 }
@@ -93,7 +93,7 @@ impl Log {
     /// Starts segments that end at the first local one.
     pub fn begin_prefix(&self) -> Prefix {
         Prefix {
-            home: self.home.clone(),
+            dir: self.dir.clone(),
             truncations: self.truncation_count(),
             end: self.local_start_offset(),
             index_interval: self.options.load().index_interval_bytes,
@@ -110,7 +110,7 @@ impl Log {
         prefix: Prefix,
         before: impl FnOnce() -> Result<(), StorageError>,
     ) -> Result<bool, StorageError> {
-        let Some(_turn) = self.maintenance.try_lock() else { return Ok(false) };
+        let Some(_maintenance_guard) = self.maintenance.try_lock() else { return Ok(false) };
         let Some(first) = prefix.finished.first().map(|it| it.base_offset) else { return Ok(false) };
         before()?;
         // The store's compaction may have removed batches and tombstones anywhere in the prefix.
@@ -124,24 +124,24 @@ impl Log {
                 && self.state.load().segments.first().is_some_and(|it| it.base_offset == prefix.end);
             // A move to another log directory leaves the files behind.
             let name = names::file_name(first, names::LOG) + names::TEMPORARY;
-            if !is_unchanged || self.home.open_if_there(&name, Open::Read)?.is_none() {
+            if !is_unchanged || self.dir.open_if_exists(&name, Open::Read)?.is_none() {
                 return Ok(false);
             }
             if let Some(snapshot) = &prefix.producers {
-                self.home.write(&names::file_name(first, names::SNAPSHOT), snapshot, true)?;
+                self.dir.write(&names::file_name(first, names::SNAPSHOT), snapshot, true)?;
                 open.producers.snapshots.insert(first);
             }
             self.leave_journal(prefix.end)?;
             // Only the next start can finish or undo a part of the steps.
-            prefix.rename_all().inspect_err(|error| self.home.health().fail(error))?;
-            let segment = |it: &FinishedSegment| Arc::new(Segment::new(self.home.clone(), it.base_offset, it.size));
+            prefix.rename_all().inspect_err(|error| self.dir.health().fail(error))?;
+            let segment = |it: &FinishedSegment| Arc::new(Segment::new(self.dir.clone(), it.base_offset, it.size));
             let added: Vec<_> = prefix.finished.iter().map(segment).collect();
             self.publish(|state, _| state.segments = [&added[..], &state.segments[..]].concat().into());
-            self.home.announce_first_segment(first);
+            self.dir.announce_first_segment(first);
             self.record_segments();
             self.count_memory(open);
             // The scan stores a checksum that is missing.
-            added.iter().try_for_each(|it| it.record_aborted_checksum().or_else(|_| self.home.check()))?;
+            added.iter().try_for_each(|it| it.record_aborted_checksum().or_else(|_| self.dir.check()))?;
             Ok(true)
         })
     }

@@ -103,8 +103,8 @@ fn check_first_batch(segment: &Segment, slice: &FileSlice) -> Result<(), Storage
     let end = slice.position + u64::from(slice.length);
     let mut batches = WholeBatches::new(slice.file.clone(), slice.position, end).reading(batch::HEADER_LENGTH);
     match batches.next().map_err(|error| segment.failed("read", error))? {
-        Step::Batch(position, batch) => batch.check_crc().map_err(|error| segment.damaged(position, error.to_string())),
-        Step::Broken(position, reason) => Err(segment.damaged(position, reason)),
+        Step::Batch(position, batch) => batch.check_crc().map_err(|error| segment.corrupt(position, error.to_string())),
+        Step::Broken(position, reason) => Err(segment.corrupt(position, reason)),
         Step::End => Ok(()),
     }
 }
@@ -272,7 +272,7 @@ impl Log {
             return ControlFlow::Continue(Box::new(state.without_tail()));
         };
         self.note_tail_reader();
-        let slice = state.active().zip(limit.place).and_then(|(active, end)| {
+        let slice = state.active().zip(limit.location).and_then(|(active, end)| {
             let length = u32::try_from(end.position.checked_sub(position)?).ok()?;
             if end.segment != active.base_offset || length == 0 || length > max_bytes {
                 return None;
@@ -340,8 +340,8 @@ impl LogState {
     /// The end position of this segment's visible part, or `None` if nothing of it is visible.
     fn visible_end(&self, index: usize, limit: Mark) -> Result<Option<u64>, StorageError> {
         let segment = &self.segments[index];
-        let last = match limit.place {
-            Some(place) => place.segment,
+        let last = match limit.location {
+            Some(location) => location.segment,
             None => self.floor(limit.offset).map_or(Offset::MIN, |index| self.segments[index].base_offset),
         };
 
@@ -352,8 +352,8 @@ impl LogState {
         if segment.base_offset > last {
             return Ok(None);
         }
-        match limit.place {
-            Some(place) => Ok(Some(place.position)),
+        match limit.location {
+            Some(location) => Ok(Some(location.position)),
             None => Ok(Some(find_batch(segment, limit.offset, size)?.map_or(size, |(position, _)| position))),
         }
     }
@@ -416,8 +416,8 @@ pub(super) fn find_batch(
     match walk_to(segment, offset, start, end)? {
         Ok(found) => Ok(found),
         // If the index points at no batch, scan the segment from its start.
-        Err(_) if start > 0 => walk_to(segment, offset, 0, end)?.map_err(|(at, reason)| segment.damaged(at, reason)),
-        Err((at, reason)) => Err(segment.damaged(at, reason)),
+        Err(_) if start > 0 => walk_to(segment, offset, 0, end)?.map_err(|(at, reason)| segment.corrupt(at, reason)),
+        Err((at, reason)) => Err(segment.corrupt(at, reason)),
     }
 }
 

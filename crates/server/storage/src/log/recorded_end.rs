@@ -31,9 +31,9 @@ impl Log {
             self.recorded_end.store(end, Ordering::Relaxed);
             self.recorded_segments.store(segments, Ordering::Relaxed);
             // The file's lock is shared by the whole directory, and its holder may be waiting for the disk.
-            Disk::block_in_place(|| self.home.health().run.append(|| self.line(true)));
+            Disk::block_in_place(|| self.dir.health().run.append(|| self.line(true)));
             if self.state.peek(|state| state.segments.len() > 1) {
-                self.home.has_unsynced_line.store(true, Ordering::Release);
+                self.dir.has_unsynced_line.store(true, Ordering::Release);
             }
         }
     }
@@ -56,12 +56,12 @@ impl Log {
     /// With `may_continue`, a long list that has only grown is not repeated.
     fn line(&self, may_continue: bool) -> String {
         let state = self.state.load();
-        let is_withdrawn = self.home.first_recorded.load(Ordering::Relaxed) == i64::MAX;
+        let is_withdrawn = self.dir.first_recorded.load(Ordering::Relaxed) == i64::MAX;
         self.recorded_end.store(state.end.offset, Ordering::Relaxed);
         self.recorded_segments.store(state.segments.as_ptr().addr(), Ordering::Relaxed);
-        self.home.first_recorded.store(state.segments.first().map_or(i64::MAX, |it| it.base_offset), Ordering::Relaxed);
+        self.dir.first_recorded.store(state.segments.first().map_or(i64::MAX, |it| it.base_offset), Ordering::Relaxed);
         let first = state.segments.first().map_or(state.end.offset, |it| it.base_offset);
-        self.home.max_first_segment.fetch_max(first, Ordering::Relaxed);
+        self.dir.max_first_segment.fetch_max(first, Ordering::Relaxed);
 
         let segments = || state.segments.iter().enumerate().map(|(index, it)| (it.base_offset, state.size_of(index)));
         let listed = Listed::of(segments());

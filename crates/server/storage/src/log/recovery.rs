@@ -6,7 +6,7 @@
 //!    wrote. Earlier segments are not changed, except that missing or invalid indexes are rebuilt.
 //! 2. Every batch from there on is checked: format, length, CRC, and offsets without an overlap or an unrecorded gap.
 //!    The log ends at the first invalid batch, at trailing zeros, or at a gap that a power failure left between two
-//!    segments (`seams`). Later segments are removed. Intact batches after a corrupt one are copied first
+//!    segments (`unsynced_markers`). Later segments are removed. Intact batches after a corrupt one are copied first
 //!    (`discarded`).
 //! 3. The log is never truncated below the recovery point, because those records were fsynced. Corruption there is
 //!    reported, the partition stays offline, and another replica can repair it. The exception is a last segment that
@@ -35,12 +35,12 @@ use super::gaps::GapLimits;
 use super::index_check::repair_indexes;
 use super::leader_epochs::{read_epochs, with_earlier_epochs};
 use super::replay::{apply, newest_snapshot, snapshot_offsets};
-use super::seams::{self, Seams};
 use super::state::{LogState, Mark};
 use super::swap;
 use super::tail::Tail;
 use super::trusted::{Trusted, trusted_part};
 use super::txn_index_check::repair_txn_indexes;
+use super::unsynced_markers::{self, UnsyncedMarkers};
 use crate::epochs::Epochs;
 use crate::error::StorageError;
 use crate::format::logs_checkpoint::Summary;
@@ -49,7 +49,7 @@ use crate::format::{padding, partition_metadata};
 use crate::names;
 use crate::options::LogOptions;
 use crate::producers::{Applied, Producers};
-use crate::segment::{Home, Segment, Step, WholeBatches};
+use crate::segment::{PartitionDirectory, Segment, Step, WholeBatches};
 
 /// What the log directory's checkpoint files record about a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,31 +85,31 @@ pub(crate) enum Changes {
 
 /// Recovers the log. `closed` has the base offsets and lengths of the segments at a clean shutdown, if known.
 pub(crate) fn load(
-    home: &Arc<Home>,
+    dir: &Arc<PartitionDirectory>,
     options: &LogOptions,
     mut hints: Hints,
     closed: &[(Offset, u64)],
     keep: Keep<'_>,
 ) -> Result<Summary, StorageError> {
-    let topic_id = read_topic_id(home)?;
-    let mut files = swap::tidy(home)?;
-    let is_topic = *home.partition.topic != *CLUSTER_METADATA;
+    let topic_id = read_topic_id(dir)?;
+    let mut files = swap::clean_up(dir)?;
+    let is_topic = *dir.partition.topic != *CLUSTER_METADATA;
     let is_copied_topic = is_topic && hints.is_copy;
-    if is_copied_topic || is_topic && copied::has_added_segment(home, &files, closed) {
-        let holes = copied::join_segments(home, &files, closed, hints.log_start, keep)?;
+    if is_copied_topic || is_topic && copied::has_added_segment(dir, &files, closed) {
+        let holes = copied::join_segments(dir, &files, closed, hints.log_start, keep)?;
         // After a clean shutdown, the summary shows which segments are missing.
         for hole in holes.into_iter().filter(|_| hints.is_copy) {
-            home.health().run.note_hole(&home.partition, hole);
+            dir.health().run.note_hole(&dir.partition, hole);
         }
-        files = home.list()?;
+        files = dir.list()?;
     }
 
-    let (segments, seams) = find_segments(home, &files);
+    let (segments, unsynced_markers) = find_segments(dir, &files);
     for (index, segment) in segments.iter().enumerate() {
         let next_offset = segments.get(index + 1).map(|next| next.base_offset);
         // After a crash, the scan rebuilds the indexes of the last segment.
         if next_offset.is_some() || hints.clean || hints.changes == Changes::OtherFiles {
-            repair_indexes(home, &files, segment, next_offset.unwrap_or(Offset::MAX), options)?;
+            repair_indexes(dir, &files, segment, next_offset.unwrap_or(Offset::MAX), options)?;
         }
     }
 
@@ -119,13 +119,13 @@ pub(crate) fn load(
     } else if hints.is_copy || hints.changes == Changes::LastSegment {
         hints.recovery_point = synced.min(segments.last().map_or(0, |last| last.base_offset));
     }
-    repair_txn_indexes(home, &files, &segments, hints.recovery_point)?;
-    let (epochs, file_epochs) = read_epochs(home, &segments)?;
+    repair_txn_indexes(dir, &files, &segments, hints.recovery_point)?;
+    let (epochs, file_epochs) = read_epochs(dir, &segments)?;
     let epochs = with_earlier_epochs(epochs, &segments, hints.log_start)?;
     let snapshots = snapshot_offsets(&files);
     let end = hints.log_start;
     let mut recovery = Recovery {
-        home,
+        dir,
         options,
         keep,
         hints,
@@ -134,35 +134,35 @@ pub(crate) fn load(
         epochs,
         file_epochs,
         segments,
-        seams,
+        unsynced_markers,
         snapshots,
         end,
         epoch: NO_EPOCH,
     };
 
     let scanned = if hints.clean && recovery.clean_end()? { None } else { Some(recovery.scan()?) };
-    seams::settle(home, &recovery.segments, &recovery.seams)?;
+    unsynced_markers::sync_marked_segments(dir, &recovery.segments, &recovery.unsynced_markers)?;
     recovery.summarize(topic_id, scanned)
 }
 
 /// Loads the leader epochs of a recovered log.
-pub(super) fn load_epochs(home: &Home, state: &LogState) -> Result<Epochs, StorageError> {
-    let (mut epochs, _) = read_epochs(home, &state.segments)?;
+pub(super) fn load_epochs(dir: &PartitionDirectory, state: &LogState) -> Result<Epochs, StorageError> {
+    let (mut epochs, _) = read_epochs(dir, &state.segments)?;
     epochs.truncate_start(state.log_start);
     epochs.truncate_end(state.end.offset);
     Ok(epochs)
 }
 
-fn read_topic_id(home: &Home) -> Result<Uuid, StorageError> {
-    let topic_id = match home.read_if_there(names::PARTITION_METADATA)? {
+fn read_topic_id(dir: &PartitionDirectory) -> Result<Uuid, StorageError> {
+    let topic_id = match dir.read_if_exists(names::PARTITION_METADATA)? {
         None => Uuid::ZERO,
         // The file was never fsynced, so nothing else in the directory was either.
         Some(content) if content.iter().all(|&byte| byte == 0) => {
-            tracing::warn!(partition = %home.partition, "the topic id in partition.metadata was lost in a power failure");
+            tracing::warn!(partition = %dir.partition, "the topic id in partition.metadata was lost in a power failure");
             Uuid::ZERO
         }
         Some(content) => partition_metadata::decode(&content).map_err(|reason| StorageError::Damaged {
-            path: home.file(names::PARTITION_METADATA),
+            path: dir.file(names::PARTITION_METADATA),
             position: 0,
             reason,
         })?,
@@ -170,32 +170,32 @@ fn read_topic_id(home: &Home) -> Result<Uuid, StorageError> {
 
     // A newly formatted directory has a metadata snapshot but no topic id. Kafka does not start if the id is wrong, so
     // write it before the first append.
-    if topic_id == Uuid::ZERO && *home.partition.topic == *CLUSTER_METADATA {
-        home.write_identity(Uuid::METADATA_TOPIC)?;
+    if topic_id == Uuid::ZERO && *dir.partition.topic == *CLUSTER_METADATA {
+        dir.write_identity(Uuid::METADATA_TOPIC)?;
         return Ok(Uuid::METADATA_TOPIC);
     }
     Ok(topic_id)
 }
 
 /// The segments in offset order, each with the size of its file, and the offsets of the unsynced-segment markers.
-fn find_segments(home: &Arc<Home>, files: &[Entry]) -> (Vec<Arc<Segment>>, Seams) {
+fn find_segments(dir: &Arc<PartitionDirectory>, files: &[Entry]) -> (Vec<Arc<Segment>>, UnsyncedMarkers) {
     let mut segments = Vec::new();
-    let mut seams = Seams::new();
+    let mut unsynced_markers = UnsyncedMarkers::new();
     for entry in files {
         match names::parse_file_name(&entry.name) {
-            Some((offset, names::LOG)) => segments.push(Arc::new(Segment::new(home.clone(), offset, entry.length))),
+            Some((offset, names::LOG)) => segments.push(Arc::new(Segment::new(dir.clone(), offset, entry.length))),
             Some((offset, names::UNSYNCED)) => {
-                seams.insert(offset);
+                unsynced_markers.insert(offset);
             }
             _ => {}
         }
     }
     segments.shared_sort_by_key(|segment| segment.base_offset);
-    (segments, seams)
+    (segments, unsynced_markers)
 }
 
 struct Recovery<'a> {
-    home: &'a Arc<Home>,
+    dir: &'a Arc<PartitionDirectory>,
     options: &'a LogOptions,
     keep: Keep<'a>,
     hints: Hints,
@@ -207,7 +207,7 @@ struct Recovery<'a> {
     /// The epochs in `leader-epoch-checkpoint`, or `None` if it cannot be read.
     file_epochs: Option<Epochs>,
     segments: Vec<Arc<Segment>>,
-    seams: Seams,
+    unsynced_markers: UnsyncedMarkers,
     /// The offsets of the producer snapshot files.
     snapshots: BTreeSet<Offset>,
     /// Offset after the last batch.
@@ -262,7 +262,7 @@ impl Recovery<'_> {
         // snapshot is therefore valid, even if retention has overtaken the recovery point.
         let mut at_most = self.hints.recovery_point.max(first_offset);
         loop {
-            let snapshot = newest_snapshot(self.home, &mut self.snapshots, first_offset, at_most, limit)?;
+            let snapshot = newest_snapshot(self.dir, &mut self.snapshots, first_offset, at_most, limit)?;
             let mut producers = snapshot.unwrap_or_else(|| Producers::new(first_offset, limit));
             let from = producers.end();
             let snapshots = self.scan_from(from, &mut producers)?;
@@ -272,7 +272,7 @@ impl Recovery<'_> {
                 return Ok(producers);
             }
             // The disk has lost fsynced data: the snapshot is ahead of the log.
-            let partition = &self.home.partition;
+            let partition = &self.dir.partition;
             let log_end = self.end;
             tracing::error!(%partition, log_end, snapshot = from, "the log ends before its last checkpoint");
             at_most = self.end;
@@ -316,15 +316,15 @@ impl Recovery<'_> {
     /// Did a power failure lose the end of the previous segment, but keep this one? The metadata log has no other gaps.
     fn has_lost_before(&self, segment: &Segment) -> bool {
         // In a copy, the marker can be older than a compaction.
-        let is_marked = self.seams.contains(&segment.base_offset) && !self.hints.is_copy;
-        let is_whole = is_marked || *self.home.partition.topic == *CLUSTER_METADATA;
+        let is_marked = self.unsynced_markers.contains(&segment.base_offset) && !self.hints.is_copy;
+        let is_whole = is_marked || *self.dir.partition.topic == *CLUSTER_METADATA;
         // A gap below the log start offset is no loss.
         is_whole && segment.base_offset > self.end.max(self.hints.log_start)
     }
 
     fn write_snapshots(&mut self, snapshots: Snapshots, producers: &mut Producers) -> Result<(), StorageError> {
         for (offset, content) in snapshots {
-            self.home.write(&names::file_name(offset, names::SNAPSHOT), &content, false)?;
+            self.dir.write(&names::file_name(offset, names::SNAPSHOT), &content, false)?;
             producers.snapshots.insert(offset);
             self.snapshots.insert(offset);
         }
@@ -355,19 +355,19 @@ impl Recovery<'_> {
                 Step::Broken(_, reason) => break Some(reason),
             };
             let header = *batch.header();
-            let place = (&**segment, position);
+            let location = (&**segment, position);
             // The first batch after an index entry has no known predecessor.
             if header.base_offset() != expected && (position > start || start == 0) && batch.crc_is_valid() {
-                if self.restore_base_offset(place, &header, expected)? {
+                if self.restore_base_offset(location, &header, expected)? {
                     batches = WholeBatches::new(segment.file()?, position, size);
                     continue;
                 }
-                if let Some(reason) = self.check_gap(place, &header, expected)? {
+                if let Some(reason) = self.check_gap(location, &header, expected)? {
                     break Some(reason);
                 }
             }
             // Epochs fall in a partition that was copied into a recreated topic, and Kafka keeps such batches.
-            let min_epoch = if *self.home.partition.topic == *CLUSTER_METADATA { epoch } else { LeaderEpoch::MIN };
+            let min_epoch = if *self.dir.partition.topic == *CLUSTER_METADATA { epoch } else { LeaderEpoch::MIN };
             if let Err(reason) = check(&batch, segment.base_offset, expected, min_epoch) {
                 if !batch.crc_is_valid() && self.restore_framing(segment, position, expected)? {
                     batches = WholeBatches::new(segment.file()?, position, size);
@@ -383,7 +383,7 @@ impl Recovery<'_> {
             let counts = batch.last_offset() >= self.hints.log_start;
             if counts
                 && self.epochs.epoch_of(batch.base_offset().max(self.hints.log_start)) != Some(epoch)
-                && !self.has_corrupt_epoch(place, &header)?
+                && !self.has_corrupt_epoch(location, &header)?
             {
                 self.epochs.assign(epoch, batch.base_offset());
             }
@@ -395,16 +395,16 @@ impl Recovery<'_> {
         self.epoch = epoch;
         index.add_largest();
         let is_last = broken.is_none() && self.segments.last().is_some_and(|last| Arc::ptr_eq(last, segment));
-        if files.as_ref().is_some_and(|files| files.hold(&index, &aborted)) {
+        if files.as_ref().is_some_and(|files| files.equal(&index, &aborted)) {
             segment.unload_index();
-        } else if is_last && files.is_some_and(|files| files.lack_only_the_end(&index, &aborted)) {
+        } else if is_last && files.is_some_and(|files| files.are_prefix_of(&index, &aborted)) {
             // The usual state of a written log after a kill. A checkpoint also adds such entries without an fsync.
             segment.extend_index(index)?;
         } else {
             segment.replace_index(index)?;
             segment.set_aborted(aborted)?;
             // The next checkpoint relies on these files being durable.
-            segment.sync_beside()?;
+            segment.sync_index_files()?;
         }
         Ok(SegmentEnd { position, broken })
     }
@@ -440,28 +440,28 @@ impl Recovery<'_> {
         let was_synced = is_below(self.synced) && !(self.hints.is_copy && next_offset.is_none());
         let is_corrupt = !is_below(self.hints.recovery_point) && self.is_corrupt(index, position)?;
         if is_corrupt {
-            self.home.health().run.note_corrupt_batch(&self.home.partition, self.end.max(self.hints.log_start));
+            self.dir.health().run.note_corrupt_batch(&self.dir.partition, self.end.max(self.hints.log_start));
         }
         if was_complete || is_corrupt {
             // The recovery point will be raised. The next start must not skip this segment by a later snapshot.
             let scanned_from = segment.base_offset.max(self.hints.recovery_point);
             for &offset in self.snapshots.iter().filter(|&&offset| offset > scanned_from) {
-                self.home.remove(&names::file_name(offset, names::SNAPSHOT))?;
+                self.dir.remove(&names::file_name(offset, names::SNAPSHOT))?;
             }
-            self.home.sync_names()?;
+            self.dir.sync_directory()?;
         }
         if was_complete
             || is_corrupt
             || is_below(self.hints.recovery_point)
-            || (was_synced && intact_batches(self.home, &segment, position)?.is_some())
+            || (was_synced && intact_batches(self.dir, &segment, position)?.is_some())
         {
-            return Err(segment.damaged(position, reason));
+            return Err(segment.corrupt(position, reason));
         }
 
-        let partition = &self.home.partition;
+        let partition = &self.dir.partition;
         tracing::warn!(%partition, segment = segment.base_offset, position, reason, log_end = self.end, "truncating an incomplete or corrupt batch at the end of the log");
         if *partition.topic != *CLUSTER_METADATA {
-            self.home.health().run.note_torn_log();
+            self.dir.health().run.note_torn_log();
             // Also if the segment merely ends early: the next one may have been removed.
             self.keep_intact_batches(index, position)?;
         }
@@ -469,12 +469,12 @@ impl Recovery<'_> {
         // Remove the newest segment first, so that an interruption leaves a valid log.
         for later in self.segments.drain(index + 1..).rev() {
             for kind in [names::LOG, names::OFFSET_INDEX, names::TIME_INDEX, names::TXN_INDEX, names::TXN_CHECKSUM] {
-                self.home.remove(&later.name(kind))?;
+                self.dir.remove(&later.name(kind))?;
             }
         }
 
         // Make the removals durable first. After a valid segment, restored files would count as its continuation.
-        self.home.sync_names()?;
+        self.dir.sync_directory()?;
         segment.file()?.set_len(position).map_err(|error| segment.failed("truncate", error))?;
         segment.set_size(position);
         // Fsync now: once another segment starts at this offset, this one is not checked again.
@@ -484,14 +484,14 @@ impl Recovery<'_> {
     fn keep_intact_batches(&self, index: usize, mut position: u64) -> Result<(), StorageError> {
         let mut found = Vec::new();
         for segment in &self.segments[index..] {
-            found.extend(intact_batches(self.home, segment, std::mem::take(&mut position))?);
+            found.extend(intact_batches(self.dir, segment, std::mem::take(&mut position))?);
         }
 
         let Some((last, _)) = found.last() else { return Ok(()) };
-        self.home.health().run.note_discarded_batches();
+        self.dir.health().run.note_discarded_batches();
         (self.keep)(CopySource {
-            partition: &self.home.partition,
-            topic_id: read_topic_id(self.home)?,
+            partition: &self.dir.partition,
+            topic_id: read_topic_id(self.dir)?,
             epoch: self.epoch,
             offsets: self.end..last.end,
             high_watermark: -1,
@@ -512,9 +512,9 @@ impl Recovery<'_> {
         let producers = match scanned {
             Some(mut producers) => {
                 if self.file_epochs.as_ref() != Some(&self.epochs) {
-                    self.home.write(names::EPOCHS, &self.epochs.encode(), true)?;
+                    self.dir.write(names::EPOCHS, &self.epochs.encode(), true)?;
                 }
-                self.tidy_snapshots()?;
+                self.clean_up_snapshots()?;
                 // The next recovery would trust the indexes up to a snapshot at the recovery point, and they are not
                 // fsynced.
                 let is_covered =
@@ -526,9 +526,9 @@ impl Recovery<'_> {
             }
             None => {
                 if self.file_epochs.as_ref() != Some(&self.epochs) {
-                    self.home.write(names::EPOCHS, &self.epochs.encode(), true)?;
+                    self.dir.write(names::EPOCHS, &self.epochs.encode(), true)?;
                 }
-                super::replay::load_producers(self.home, &state, self.options.max_producers)?
+                super::replay::load_producers(self.dir, &state, self.options.max_producers)?
             }
         };
         Ok(Summary {
@@ -546,9 +546,9 @@ impl Recovery<'_> {
         LogState {
             segments: self.segments.clone().into(),
             log_start,
-            end: Mark::somewhere(self.end),
-            high_watermark: Mark::somewhere(log_start),
-            last_stable: Mark::somewhere(log_start),
+            end: Mark::without_position(self.end),
+            high_watermark: Mark::without_position(log_start),
+            last_stable: Mark::without_position(log_start),
             tail: Tail::default(),
             last_append: None,
         }
@@ -556,7 +556,7 @@ impl Recovery<'_> {
 
     /// Removes snapshots beyond the log end, and those that are neither at a segment's base offset nor needed for
     /// recovery.
-    fn tidy_snapshots(&self) -> Result<(), StorageError> {
+    fn clean_up_snapshots(&self) -> Result<(), StorageError> {
         // Until the next checkpoint, another recovery starts where this one did.
         let last_before = |limit: Offset| self.snapshots.range(..=limit).next_back().copied();
         let needed = if self.segments.is_empty() {
@@ -568,7 +568,7 @@ impl Recovery<'_> {
         let at_segment = |offset: Offset| self.segments.iter().any(|segment| segment.base_offset == offset);
         for &offset in &self.snapshots {
             if offset > self.end || !(needed.contains(&Some(offset)) || at_segment(offset)) {
-                self.home.remove(&names::file_name(offset, names::SNAPSHOT))?;
+                self.dir.remove(&names::file_name(offset, names::SNAPSHOT))?;
             }
         }
         Ok(())
@@ -576,19 +576,19 @@ impl Recovery<'_> {
 
     /// All records are below the log start offset. Removes them, and restarts the log at that offset.
     fn restart(self, topic_id: Uuid, log_start: Offset) -> Result<Summary, StorageError> {
-        let partition = &self.home.partition;
+        let partition = &self.dir.partition;
         let log_end = self.end;
         tracing::warn!(%partition, log_start, log_end, "the log end offset is below the log start offset; restarting the log at its start offset");
         for segment in self.segments.iter().rev() {
             for kind in [names::LOG, names::OFFSET_INDEX, names::TIME_INDEX, names::TXN_INDEX, names::TXN_CHECKSUM] {
-                self.home.remove(&segment.name(kind))?;
+                self.dir.remove(&segment.name(kind))?;
             }
         }
 
         for &offset in &self.snapshots {
-            self.home.remove(&names::file_name(offset, names::SNAPSHOT))?;
+            self.dir.remove(&names::file_name(offset, names::SNAPSHOT))?;
         }
-        self.home.write(names::EPOCHS, &Epochs::default().encode(), false)?;
+        self.dir.write(names::EPOCHS, &Epochs::default().encode(), false)?;
         Ok(Summary {
             topic_id,
             log_start,

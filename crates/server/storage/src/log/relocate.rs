@@ -10,9 +10,10 @@
 //!   t-0 ─rename─▶ t-0.<id>-delete
 //! ```
 //!
-//! The log stays the same object: its [`Home`] changes, and its files are reopened by name. Reads in flight keep their
-//! open files. Until the first rename, the source is unchanged. After it, the copy is complete. A power failure between
-//! the two renames leaves both directories, and the next startup keeps the one with the higher end offset.
+//! The log stays the same object: its [`PartitionDirectory`] changes, and its files are reopened by name. Reads in
+//! flight keep their open files. Until the first rename, the source is unchanged. After it, the copy is complete. A
+//! power failure between the two renames leaves both directories, and the next startup keeps the one with the higher
+//! end offset.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -29,7 +30,7 @@ use super::{EpochsOnDemand, Log, Removal};
 use crate::error::StorageError;
 use crate::format::partition_metadata;
 use crate::names;
-use crate::segment::{Home, Segment};
+use crate::segment::{PartitionDirectory, Segment};
 
 /// How often a move that waits for a compaction checks whether it was cancelled.
 const CANCEL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -80,24 +81,24 @@ pub struct Move<'m> {
     /// returns whether to continue.
     pub pace: &'m dyn Fn(u64) -> Pace,
     /// Called when the log is in its new directory, before any append there.
-    pub settled: &'m dyn Fn(),
+    pub on_moved: &'m dyn Fn(),
     /// Bytes that are copied at once.
     pub chunk_bytes: u64,
     /// When at most this many bytes remain, the final round copies them while appends wait.
-    pub rest_bytes: u64,
+    pub final_round_bytes: u64,
 }
 
 impl<'m> Move<'m> {
     /// Uses the default of 1 MiB for both the chunks and the final round.
-    pub fn new(progress: &'m MoveProgress, pace: &'m dyn Fn(u64) -> Pace, settled: &'m dyn Fn()) -> Move<'m> {
-        Move { progress, pace, settled, chunk_bytes: 1 << 20, rest_bytes: 1 << 20 }
+    pub fn new(progress: &'m MoveProgress, pace: &'m dyn Fn(u64) -> Pace, on_moved: &'m dyn Fn()) -> Move<'m> {
+        Move { progress, pace, on_moved, chunk_bytes: 1 << 20, final_round_bytes: 1 << 20 }
     }
 }
 
 /// A move and its destination.
 pub(crate) struct Relocation<'m> {
     /// The `-future` directory of the copy. It need not exist yet.
-    pub future: &'m Home,
+    pub future: &'m PartitionDirectory,
     pub how: Move<'m>,
     /// Called when the copy is complete. It must durably update the log's entries in the target's checkpoint files.
     pub prepare: &'m dyn Fn() -> Result<(), StorageError>,
@@ -136,9 +137,9 @@ impl Log {
 
     fn relocate_exclusively(&self, relocation: &Relocation<'_>) -> Result<Option<Removal>, Halt> {
         // Compaction replaces segments, and must not create its files while the directory changes.
-        let _turn = loop {
+        let _maintenance_guard = loop {
             match self.maintenance.try_lock_for(CANCEL_CHECK_INTERVAL) {
-                Some(turn) => break turn,
+                Some(guard) => break guard,
                 None => pace(relocation, 0)?,
             }
         };
@@ -149,7 +150,7 @@ impl Log {
             let truncations = self.truncations.load(Ordering::Acquire);
             match (Copy { log: self, relocation, truncations, copied: BTreeMap::new() }).run() {
                 Err(Halt::Again) => {
-                    tracing::info!(partition = %self.home.partition, "the log was truncated during its move; copying it again")
+                    tracing::info!(partition = %self.dir.partition, "the log was truncated during its move; copying it again")
                 }
                 ended => return ended,
             }
@@ -158,33 +159,33 @@ impl Log {
 
     /// Switches the log to the new directory. If there is a copy, it must be complete and fsynced, and gets the log's
     /// name.
-    fn settle(&self, relocation: &Relocation<'_>, copied: bool) -> Result<Option<Removal>, StorageError> {
+    fn finish_move(&self, relocation: &Relocation<'_>, copied: bool) -> Result<Option<Removal>, StorageError> {
         (relocation.prepare)()?;
-        let name = names::partition_directory(&self.home.partition);
+        let name = names::partition_directory(&self.dir.partition);
         if copied {
-            relocation.future.call(&name)?;
+            relocation.future.rename_durably(&name)?;
         } else {
-            relocation.future.will_be(&name);
+            relocation.future.set_future_name(&name);
         }
         self.forget_journal();
-        let former = self.home.settle_in(relocation.future);
+        let former = self.dir.switch_to(relocation.future);
         self.state.load().segments.iter().for_each(|segment| segment.forget_files());
         let end = self.log_end_offset();
         self.synced.fetch_max(end, Ordering::AcqRel);
-        self.promise(end);
+        self.raise_max_recovery_point(end);
         // Invalidate a running checkpoint, which wrote its files to the old directory.
         self.truncations.fetch_add(1, Ordering::AcqRel);
         // The epochs may also have been written to the old directory.
         if let EpochsOnDemand::Loaded { changed, .. } = &mut *self.epochs.write() {
             *changed = true;
         }
-        (relocation.how.settled)();
+        (relocation.how.on_moved)();
         if !former.disk.exists(&former.path()) {
             return Ok(None);
         }
 
         let id = Uuid::from_bytes(runtime::random_bytes());
-        let moved_away = former.move_away(&names::deleted_directory(&self.home.partition, id));
+        let moved_away = former.rename_as_deleted(&names::deleted_directory(&self.dir.partition, id));
         self.withdraw_if_possible(&former.health());
         match moved_away {
             Ok(path) => {
@@ -202,10 +203,10 @@ impl Log {
 }
 
 /// Removes a directory that need not exist.
-fn remove(home: &Home) -> Result<(), StorageError> {
-    let path = home.path();
-    match home.disk.remove_dir_all(&path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(home.failed("remove", &path, error)),
+fn remove(dir: &PartitionDirectory) -> Result<(), StorageError> {
+    let path = dir.path();
+    match dir.disk.remove_dir_all(&path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(dir.failed("remove", &path, error)),
         _ => Ok(()),
     }
 }
@@ -239,13 +240,13 @@ impl Copy<'_> {
     fn run(mut self) -> Result<Option<Removal>, Halt> {
         let future = self.relocation.future;
         if self.log.segment_count() > 0 {
-            future.make()?;
+            future.create()?;
         }
 
         loop {
             let state = self.load_state()?;
             let left = self.left(&state);
-            if left <= self.relocation.how.rest_bytes {
+            if left <= self.relocation.how.final_round_bytes {
                 break;
             }
             self.round(&state, false)?;
@@ -253,18 +254,18 @@ impl Copy<'_> {
 
         let mut writer = self.log.writer.lock();
         // A log without segments still needs a directory if it has offsets, or a start after a crash would not find it.
-        let settled = if self.log.segment_count() > 0 || self.log.log_end_offset() > 0 {
+        let removal = if self.log.segment_count() > 0 || self.log.log_end_offset() > 0 {
             let open = self.log.opened(&mut writer)?;
             self.finish(open)?
         } else if writer.is_deleted() {
             return Err(self.deleted());
         } else {
-            self.log.settle(self.relocation, false)?
+            self.log.finish_move(self.relocation, false)?
         };
 
         // The writer's open files are those of the old directory.
-        writer.let_go();
-        Ok(settled)
+        writer.reset();
+        Ok(removal)
     }
 
     /// Completes the copy under the writer's lock, to the state of a clean shutdown. Writes nothing to the source,
@@ -273,11 +274,11 @@ impl Copy<'_> {
         let log = self.log;
         let future = self.relocation.future;
         // Wait for a running fsync, and block new ones.
-        let _turn = log.sync_turn.lock();
+        let _sync_guard = log.sync_lock.lock();
         if self.was_truncated() {
             return Err(Halt::Again);
         }
-        future.make()?;
+        future.create()?;
         open.active.index_largest_timestamp();
         open.producers.set_end(log.log_end_offset());
         let state = log.state.load();
@@ -285,7 +286,7 @@ impl Copy<'_> {
         self.round(&state, true)?;
         self.write(&names::file_name(state.end.offset, names::SNAPSHOT), &open.producers.to_snapshot())?;
         self.write(names::PARTITION_METADATA, &partition_metadata::encode(log.topic_id))?;
-        if let Some(purged) = log.home.read_if_there(names::PURGED)? {
+        if let Some(purged) = log.dir.read_if_exists(names::PURGED)? {
             self.write(names::PURGED, &purged)?;
         }
 
@@ -293,12 +294,12 @@ impl Copy<'_> {
             self.write(&marker, &[])?;
         }
         self.write(names::EPOCHS, &log.with_epochs(|epochs| epochs.encode())?)?;
-        future.sync_names()?;
-        Ok(log.settle(self.relocation, true)?)
+        future.sync_directory()?;
+        Ok(log.finish_move(self.relocation, true)?)
     }
 
     fn deleted(&self) -> Halt {
-        StorageError::Deleted { partition: self.log.home.partition.to_string() }.into()
+        StorageError::Deleted { partition: self.log.dir.partition.to_string() }.into()
     }
 
     /// Loads the log's state under the writer's lock, so that no roll is in progress.
@@ -353,7 +354,7 @@ impl Copy<'_> {
             match self.copy(segment, bytes, size, !grows, last) {
                 Ok(()) => {}
                 // Retention has deleted the segment. The next round's state will not list it.
-                Err(Halt::Failed(StorageError::Deleted { .. })) if !last && !self.log.home.is_deleted() => continue,
+                Err(Halt::Failed(StorageError::Deleted { .. })) if !last && !self.log.dir.is_deleted() => continue,
                 Err(halt) => return Err(halt),
             }
             let copied = Copied { segment: segment.clone(), bytes: size, complete: !grows };
@@ -386,7 +387,7 @@ impl Copy<'_> {
         target.sync_data().map_err(|error| future.failed("sync", &future.file(&name), error))?;
         if closed {
             for kind in AUXILIARY_FILES {
-                if let Some(content) = segment.read_beside(kind)? {
+                if let Some(content) = segment.read_index_file(kind)? {
                     self.write(&segment.name(kind), &content)?;
                 }
             }

@@ -58,7 +58,7 @@ impl Log {
     /// Repairs the closed segment with this base offset. `None` means that the log is busy or has changed, and
     /// [`StorageError::Damaged`] that the patches do not restore the segment. The log is unchanged in both cases.
     pub fn repair(&self, base: Offset, patches: &Patches, gaps: Gaps) -> Result<Option<Removal>, StorageError> {
-        let Some(_turn) = self.maintenance.try_lock() else { return Ok(None) };
+        let Some(_maintenance_guard) = self.maintenance.try_lock() else { return Ok(None) };
         let truncations = self.truncations.load(Ordering::Acquire);
         let state = self.state.load();
         let Some([segment, next]) = state.segments.windows(2).find(|pair| pair[0].base_offset == base) else {
@@ -66,15 +66,15 @@ impl Log {
         };
 
         let aborted = segment.aborted()?.to_vec();
-        let mut output = CleanedSegment::create(&self.home, base, self.options.load().index_interval_bytes)?;
+        let mut output = CleanedSegment::create(&self.dir, base, self.options.load().index_interval_bytes)?;
         let copied = self.copy_patched(segment, base..next.base_offset, patches, gaps, &mut output);
         match copied.and_then(|()| output.finish(aborted)) {
             Ok(finished) if self.truncations.load(Ordering::Acquire) == truncations => {
                 let removal = self.replace(std::slice::from_ref(segment), finished)?;
-                self.home.sync_names()?;
+                self.dir.sync_directory()?;
                 Ok(removal)
             }
-            result => CleanedSegment::remove(&self.home, base).and(result.map(|_| None)),
+            result => CleanedSegment::remove(&self.dir, base).and(result.map(|_| None)),
         }
     }
 
@@ -86,7 +86,7 @@ impl Log {
         gaps: Gaps,
         output: &mut CleanedSegment,
     ) -> Result<(), StorageError> {
-        let reject = |reason: &str| Err(segment.damaged(0, reason.to_owned()));
+        let reject = |reason: &str| Err(segment.corrupt(0, reason.to_owned()));
         let log_start = self.log_start_offset();
         let mut offset = range.start;
         let mut end = range.start;

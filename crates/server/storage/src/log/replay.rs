@@ -9,12 +9,12 @@ use types::Offset;
 
 use super::Origin;
 use super::group::end_marker;
-use super::recall::recall;
+use super::recent_batches::restore_recent_batches;
 use super::state::LogState;
 use crate::error::StorageError;
 use crate::names;
 use crate::producers::Producers;
-use crate::segment::{Headers, Home, Segment, Step};
+use crate::segment::{Headers, PartitionDirectory, Segment, Step};
 
 /// Offsets of the snapshots among the files of a log.
 pub(super) fn snapshot_offsets(files: &[Entry]) -> BTreeSet<Offset> {
@@ -25,7 +25,7 @@ pub(super) fn snapshot_offsets(files: &[Entry]) -> BTreeSet<Offset> {
 /// Loads the newest readable snapshot in `[first, at_most]`, and removes unreadable ones on the way. `first` is the
 /// base offset of the first segment. The snapshot there has the producers of the deleted segments.
 pub(super) fn newest_snapshot(
-    home: &Home,
+    dir: &PartitionDirectory,
     snapshots: &mut BTreeSet<Offset>,
     first: Offset,
     at_most: Offset,
@@ -33,7 +33,7 @@ pub(super) fn newest_snapshot(
 ) -> Result<Option<Producers>, StorageError> {
     while let Some(&offset) = snapshots.range(..=at_most).next_back().filter(|&&offset| offset >= first) {
         let name = names::file_name(offset, names::SNAPSHOT);
-        let content = home.read_if_there(&name)?.unwrap_or_default();
+        let content = dir.read_if_exists(&name)?.unwrap_or_default();
         match Producers::from_snapshot(&content, offset, limit) {
             Ok(mut producers) => {
                 producers.snapshots = snapshots.range(..=offset).copied().collect();
@@ -41,13 +41,13 @@ pub(super) fn newest_snapshot(
             }
             Err(reason) => {
                 // A power failure leaves a snapshot that was not fsynced empty or full of zeros, which loses nothing.
-                let path = home.file(&name);
+                let path = dir.file(&name);
                 if content.iter().all(|byte| *byte == 0) {
                     tracing::debug!(path = %path.display(), "removed an empty producer snapshot");
                 } else {
                     tracing::warn!(path = %path.display(), reason, "removed an unreadable producer snapshot");
                 }
-                home.remove(&name)?;
+                dir.remove(&name)?;
                 snapshots.remove(&offset);
             }
         }
@@ -56,13 +56,17 @@ pub(super) fn newest_snapshot(
 }
 
 /// The producer state at the end of a recovered log.
-pub(super) fn load_producers(home: &Home, state: &LogState, limit: usize) -> Result<Producers, StorageError> {
+pub(super) fn load_producers(
+    dir: &PartitionDirectory,
+    state: &LogState,
+    limit: usize,
+) -> Result<Producers, StorageError> {
     let end = state.end.offset;
     let first = state.segments.first().map_or(state.log_start, |segment| segment.base_offset);
-    let snapshot = newest_snapshot(home, &mut snapshot_offsets(&home.list()?), first, end, limit)?;
+    let snapshot = newest_snapshot(dir, &mut snapshot_offsets(&dir.list()?), first, end, limit)?;
     // Records below the log start offset may still be on disk, and count for the producer state.
     let mut producers = snapshot.unwrap_or_else(|| Producers::new(first, limit));
-    recall(state, &mut producers)?;
+    restore_recent_batches(state, &mut producers)?;
     let from = producers.end();
     if from < end {
         let first = state.floor(from).unwrap_or(0);
@@ -83,7 +87,7 @@ fn replay(segment: &Arc<Segment>, size: u64, from: Offset, producers: &mut Produ
         let (position, header) = match headers.next().map_err(|error| segment.failed("read", error))? {
             Step::Batch(position, header) => (position, header),
             Step::End => return Ok(()),
-            Step::Broken(position, reason) => return Err(segment.damaged(position, reason)),
+            Step::Broken(position, reason) => return Err(segment.corrupt(position, reason)),
         };
         if header.last_offset() < from || !header.has_producer_id() {
             continue;

@@ -111,10 +111,10 @@ impl Log {
         // A power failure may keep only some of the deletions. The snapshot at the resulting first segment is then the
         // only record of earlier producers, so fsync each of them.
         for next in &state.segments[1..=count] {
-            self.home.sync_file(&next.name(names::SNAPSHOT))?;
+            self.dir.sync_file(&next.name(names::SNAPSHOT))?;
         }
-        self.home.sync_names()?;
-        self.home.announce_first_segment(state.segments[count].base_offset);
+        self.dir.sync_directory()?;
+        self.dir.announce_first_segment(state.segments[count].base_offset);
         self.move_start(open, state.segments[count].base_offset);
         // Rename before updating the list. Otherwise an fsync in between would skip segments that a power failure can
         // bring back, perhaps with an incomplete last batch.
@@ -124,10 +124,10 @@ impl Log {
         });
         let marked: Result<Vec<_>, _> = marked.collect();
         self.publish(|state, _| state.segments = state.segments[count..].to_vec().into());
-        let paths = marked?.iter().flatten().map(|name| self.home.file(name)).collect();
+        let paths = marked?.iter().flatten().map(|name| self.dir.file(name)).collect();
         self.record_segments();
-        tracing::info!(partition = %self.home.partition, segments = count, log_start = self.log_start_offset(), "deleted old segments");
-        Ok(Removal::new(self.home.disk.clone(), self.home.health(), paths, options.file_delete_delay_ms))
+        tracing::info!(partition = %self.dir.partition, segments = count, log_start = self.log_start_offset(), "deleted old segments");
+        Ok(Removal::new(self.dir.disk.clone(), self.dir.health(), paths, options.file_delete_delay_ms))
     }
 
     /// Moves the log's start up to this offset.
@@ -184,12 +184,12 @@ impl Log {
     pub fn set_aside(&self) -> Result<PathBuf, StorageError> {
         let mut writer = self.writer.lock();
         if writer.delete() {
-            self.home.health().remove_log();
+            self.dir.health().remove_log();
             // A start replays the journal only into partitions that are in use.
             self.stop_journaling()?;
-            self.withdraw_if_possible(&self.home.health());
+            self.withdraw_if_possible(&self.dir.health());
         }
-        self.home.set_aside()
+        self.dir.set_aside()
     }
 
     /// Deletes the log: renames its directory at once, and returns the pending removal. Returns `None` if it had no
@@ -197,23 +197,23 @@ impl Log {
     pub fn delete(&self) -> Result<Option<Removal>, StorageError> {
         let mut writer = self.writer.lock();
         if let Some(open) = writer.opened() {
-            open.queue.fail(StorageError::Deleted { partition: self.home.partition.to_string() });
+            open.queue.fail(StorageError::Deleted { partition: self.dir.partition.to_string() });
         }
         if writer.delete() {
-            self.home.health().remove_log();
+            self.dir.health().remove_log();
         }
-        if !self.home.disk.exists(&self.home.path()) {
+        if !self.dir.disk.exists(&self.dir.path()) {
             return Ok(None);
         }
 
         let id = Uuid::from_bytes(runtime::random_bytes());
-        let path = self.home.move_away(&names::deleted_directory(&self.home.partition, id))?;
+        let path = self.dir.rename_as_deleted(&names::deleted_directory(&self.dir.partition, id))?;
         let delay = self.options.load().file_delete_delay_ms;
-        let health = self.home.health();
+        let health = self.dir.health();
         // A replica that is added again has the same topic id and segment names, and must not inherit the entries.
         self.withdraw_if_possible(&health);
         let journal_drains = self.has_used_journal().then(|| health.journal.drains());
-        Ok(Some(Removal { journal_drains, ..Removal::new(self.home.disk.clone(), health, vec![path], delay) }))
+        Ok(Some(Removal { journal_drains, ..Removal::new(self.dir.disk.clone(), health, vec![path], delay) }))
     }
 }
 

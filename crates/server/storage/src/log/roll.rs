@@ -73,7 +73,7 @@ impl Log {
             return 0;
         }
 
-        let seed = active.segment.base_offset as u64 ^ (self.home.partition.partition as u64) << 40;
+        let seed = active.segment.base_offset as u64 ^ (self.dir.partition.partition as u64) << 40;
         let spread = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16;
         (spread % options.segment_jitter_ms as u64) as i64
     }
@@ -88,25 +88,25 @@ impl Log {
     fn roll_now(&self, open: &mut OpenLog, base_offset: Offset) -> Result<(), StorageError> {
         self.check_descriptors(Descriptors::Exhausted)?;
         let old = open.active.segment.clone();
-        open.active.give_back()?;
+        open.active.release_preallocation()?;
 
         // A recovery from a snapshot at or below a former recovery point trusts the old segment to end with its last
         // batch, not with padding or a failed write. And a gap must come from the leader, never from lost records.
         let has_gap = base_offset > self.log_end_offset();
-        if has_gap || base_offset <= self.promised.load(Ordering::Acquire) {
+        if has_gap || base_offset <= self.max_recovery_point.load(Ordering::Acquire) {
             self.seal(&old)?;
         }
 
         self.write_epochs(false)?;
         open.producers.set_end(base_offset);
         self.write_snapshot(open)?;
-        self.mark_seam(base_offset, has_gap)?;
+        self.create_unsynced_marker(base_offset, has_gap)?;
         open.active = self.begin_segment(base_offset, |segments, segment| segments.push(segment))?;
 
         self.count_memory(open);
         old.close_index()?;
         self.spare_descriptor()?;
-        tracing::debug!(partition = %self.home.partition, base_offset, "rolled a new segment");
+        tracing::debug!(partition = %self.dir.partition, base_offset, "rolled a new segment");
         Ok(())
     }
 
@@ -115,13 +115,13 @@ impl Log {
     fn spare_descriptor(&self) -> Result<(), StorageError> {
         let state = self.state.load();
         let [.., earlier, last] = closed(&state) else { return Ok(()) };
-        if self.home.disk.descriptors() < Descriptors::Half {
+        if self.dir.disk.descriptors() < Descriptors::Half {
             return Ok(());
         }
 
         if self.flushed_offset() < last.base_offset {
             // Of two concurrent fsyncs of one file, only one reports a failure.
-            let _turn = self.sync_turn.lock();
+            let _sync_guard = self.sync_lock.lock();
             self.seal(earlier)?;
         }
         earlier.release();
@@ -137,15 +137,15 @@ impl Log {
 
         let name = names::file_name(end, names::SNAPSHOT);
         let snapshot = open.producers.to_snapshot();
-        let written = if end <= self.promised.load(Ordering::Acquire) {
+        let written = if end <= self.max_recovery_point.load(Ordering::Acquire) {
             open.active.index_largest_timestamp();
             self.write_covered_snapshot(&open.active.segment, &name, &snapshot)
         } else {
-            self.home.write(&name, &snapshot, false)
+            self.dir.write(&name, &snapshot, false)
         };
 
         // A truncation removes only the snapshots that are listed.
-        written.inspect_err(|_| drop(self.home.remove(&name)))?;
+        written.inspect_err(|_| drop(self.dir.remove(&name)))?;
         open.producers.snapshots.insert(end);
         Ok(())
     }

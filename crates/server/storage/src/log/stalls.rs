@@ -28,15 +28,15 @@ impl Log {
     /// Is the next write likely to block? Then it does not belong on a thread that other tasks wait for.
     #[inline]
     pub fn is_slow(&self) -> bool {
-        self.is_blocked.load(Ordering::Relaxed) || self.home.with_health(|health| health.slowness.is_slow(&self.clock))
+        self.is_blocked.load(Ordering::Relaxed) || self.dir.with_health(|health| health.slowness.is_slow(&self.clock))
     }
 
     /// Precedes a write. [`Log::end_write`] follows on the same thread.
     #[inline]
     pub(super) fn begin_write(&self) -> WriteStart {
         let time = self.clock.monotonic();
-        let is_watched = self.home.with_health(|health| health.slowness.is_watched(time));
-        let sleeps = if is_watched { self.home.disk.thread_sleeps() } else { None };
+        let is_watched = self.dir.with_health(|health| health.slowness.is_watched(time));
+        let sleeps = if is_watched { self.dir.disk.thread_sleeps() } else { None };
         WriteStart { time, is_watched, sleeps }
     }
 
@@ -51,11 +51,11 @@ impl Log {
 
         let delay = match start.sleeps {
             _ if !start.is_watched => Delay::Unknown,
-            Some(before) if self.home.disk.thread_sleeps() == Some(before) => Delay::Preempted,
+            Some(before) if self.dir.disk.thread_sleeps() == Some(before) => Delay::Preempted,
             // Also where the system does not count sleeps.
             _ => Delay::Slept,
         };
-        self.home.with_health(|health| health.slowness.note_long_write(now, took, delay));
+        self.dir.with_health(|health| health.slowness.note_long_write(now, took, delay));
     }
 
     /// Runs work that waits for the disk or for a lock. The log counts as slow meanwhile, for threads that would wait

@@ -94,7 +94,7 @@ impl Log {
                     Step::Batch(_, header) if is_expired(header.max_timestamp()) => {}
                     Step::Batch(..) => return Ok(false),
                     Step::End => break,
-                    Step::Broken(position, reason) => return Err(segment.damaged(position, reason)),
+                    Step::Broken(position, reason) => return Err(segment.corrupt(position, reason)),
                 }
             }
         }

@@ -54,7 +54,7 @@ impl Published {
 
 /// A position in a segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct FilePosition {
     /// First offset of the segment.
     pub segment: Offset,
     /// The byte position in its file.
@@ -64,7 +64,7 @@ pub(crate) struct Place {
 /// The position after a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchEnd {
-    pub place: Place,
+    pub location: FilePosition,
     pub batch: BatchId,
 }
 
@@ -72,12 +72,12 @@ pub(crate) struct BatchEnd {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark {
     pub offset: Offset,
-    pub place: Option<Place>,
+    pub location: Option<FilePosition>,
 }
 
 impl Mark {
-    pub(crate) fn somewhere(offset: Offset) -> Mark {
-        Mark { offset, place: None }
+    pub(crate) fn without_position(offset: Offset) -> Mark {
+        Mark { offset, location: None }
     }
 }
 
@@ -118,7 +118,7 @@ impl LogState {
 
     /// The batch with which the active segment ends, if this process has appended it.
     pub(crate) fn last_batch(&self) -> Option<BatchEnd> {
-        self.last_append.filter(|last| Some(last.place) == self.end.place)
+        self.last_append.filter(|last| Some(last.location) == self.end.location)
     }
 
     pub(crate) fn active(&self) -> Option<&Arc<Segment>> {
@@ -128,8 +128,8 @@ impl LogState {
     /// Bytes of whole batches in the segment with this index.
     pub(crate) fn size_of(&self, index: usize) -> u64 {
         let segment = &self.segments[index];
-        match self.end.place {
-            Some(place) if place.segment == segment.base_offset => place.position,
+        match self.end.location {
+            Some(location) if location.segment == segment.base_offset => location.position,
             _ => segment.size(),
         }
     }
@@ -140,8 +140,8 @@ impl LogState {
             return self.end;
         }
 
-        let place = self.tail.position_of(offset).zip(self.end.place);
-        Mark { offset, place: place.map(|(position, end)| Place { position, ..end }) }
+        let location = self.tail.position_of(offset).zip(self.end.location);
+        Mark { offset, location: location.map(|(position, end)| FilePosition { position, ..end }) }
     }
 }
 
@@ -149,19 +149,19 @@ impl LogState {
 #[derive(Debug, Default)]
 pub(crate) struct Transactions {
     /// Neither committed nor aborted.
-    open: BTreeMap<Offset, Option<Place>>,
+    open: BTreeMap<Offset, Option<FilePosition>>,
     /// Ended by a marker (at the offset) that is not yet below the high watermark.
-    ended: BTreeMap<Offset, (Offset, Option<Place>)>,
+    ended: BTreeMap<Offset, (Offset, Option<FilePosition>)>,
 }
 
 impl Transactions {
-    pub(crate) fn begin(&mut self, first_offset: Offset, place: Option<Place>) {
-        self.open.insert(first_offset, place);
+    pub(crate) fn begin(&mut self, first_offset: Offset, location: Option<FilePosition>) {
+        self.open.insert(first_offset, location);
     }
 
     pub(crate) fn end(&mut self, first_offset: Offset, marker_offset: Offset) {
-        let place = self.open.remove(&first_offset).flatten();
-        self.ended.insert(first_offset, (marker_offset, place));
+        let location = self.open.remove(&first_offset).flatten();
+        self.ended.insert(first_offset, (marker_offset, location));
     }
 
     /// Replaces the open transactions with those of the producer state.
@@ -184,13 +184,15 @@ impl Transactions {
         let high_watermark = state.high_watermark;
         self.ended.retain(|_, (marker, _)| *marker >= high_watermark.offset);
 
-        let open = self.open.first_key_value().map(|(&offset, &place)| Mark { offset, place });
-        let ended = self.ended.first_key_value().map(|(&offset, &(_, place))| Mark { offset, place });
+        let open = self.open.first_key_value().map(|(&offset, &location)| Mark { offset, location });
+        let ended = self.ended.first_key_value().map(|(&offset, &(_, location))| Mark { offset, location });
         let first = open.into_iter().chain(ended).min_by_key(|mark| mark.offset);
         match first {
-            Some(mark) if mark.offset < state.log_start => Mark::somewhere(state.log_start.min(high_watermark.offset)),
+            Some(mark) if mark.offset < state.log_start => {
+                Mark::without_position(state.log_start.min(high_watermark.offset))
+            }
             Some(mark) if mark.offset < high_watermark.offset && canary::planted("last-stable-offset-one-ahead") => {
-                Mark::somewhere(mark.offset + 1)
+                Mark::without_position(mark.offset + 1)
             }
             Some(mark) if mark.offset < high_watermark.offset => mark,
             _ => high_watermark,

@@ -3,25 +3,25 @@
 use runtime::{Entry, Open};
 use types::Offset;
 
-use super::{is_gap_marker, seams};
+use super::{is_gap_marker, unsynced_markers};
 use crate::error::StorageError;
 use crate::names;
-use crate::segment::{Headers, Home, Step};
+use crate::segment::{Headers, PartitionDirectory, Step};
 
 /// Finishes pending deletions, completes a finished compaction, rolls back an unfinished one, and removes indexes
 /// without a segment. Returns the resulting directory listing.
-pub(super) fn tidy(home: &Home) -> Result<Vec<Entry>, StorageError> {
-    let mut entries = home.list()?;
+pub(super) fn clean_up(dir: &PartitionDirectory) -> Result<Vec<Entry>, StorageError> {
+    let mut entries = dir.list()?;
     for step in [remove_leftovers, complete_swaps, remove_orphans] {
-        let has_changed = step(home, &entries)?;
+        let has_changed = step(dir, &entries)?;
         if has_changed {
-            entries = home.list()?;
+            entries = dir.list()?;
         }
     }
     Ok(entries)
 }
 
-fn remove_leftovers(home: &Home, entries: &[Entry]) -> Result<bool, StorageError> {
+fn remove_leftovers(dir: &PartitionDirectory, entries: &[Entry]) -> Result<bool, StorageError> {
     let offset_of = |name: &str| names::parse_file_name(name).map(|(offset, _)| offset);
     let cleaned = entries.iter().filter(|entry| entry.name.ends_with(names::CLEANED));
     let first_cleaned = cleaned.filter_map(|entry| offset_of(&entry.name)).min();
@@ -35,7 +35,7 @@ fn remove_leftovers(home: &Home, entries: &[Entry]) -> Result<bool, StorageError
         let unfinished_swap = name.ends_with(names::SWAP)
             && first_cleaned.is_some_and(|first| offset_of(name).is_some_and(|offset| offset >= first));
         if deleted || unfinished_swap || name.ends_with(names::CLEANED) || name.ends_with(names::TEMPORARY) {
-            home.remove(name)?;
+            dir.remove(name)?;
             has_changed = true;
         }
     }
@@ -43,7 +43,7 @@ fn remove_leftovers(home: &Home, entries: &[Entry]) -> Result<bool, StorageError
 }
 
 /// Removes the segments whose offsets the `.swap` segments cover, and then renames the `.swap` files.
-fn complete_swaps(home: &Home, entries: &[Entry]) -> Result<bool, StorageError> {
+fn complete_swaps(dir: &PartitionDirectory, entries: &[Entry]) -> Result<bool, StorageError> {
     let swaps: Vec<&Entry> = entries.iter().filter(|entry| entry.name.ends_with(names::SWAP)).collect();
     if swaps.is_empty() {
         return Ok(false);
@@ -52,7 +52,7 @@ fn complete_swaps(home: &Home, entries: &[Entry]) -> Result<bool, StorageError> 
     let mut covered: Option<(Offset, Offset)> = None;
     for swap in &swaps {
         if let Some((offset, "log.swap")) = names::parse_file_name(&swap.name) {
-            let next = next_offset(home, &swap.name, swap.length, offset)?.max(offset + 1);
+            let next = next_offset(dir, &swap.name, swap.length, offset)?.max(offset + 1);
             let (low, high) = covered.unwrap_or((offset, next));
             covered = Some((low.min(offset), high.max(next)));
         }
@@ -64,12 +64,12 @@ fn complete_swaps(home: &Home, entries: &[Entry]) -> Result<bool, StorageError> 
             // The segment before the first replaced one is unchanged, so the marker at that boundary stays.
             let stays = kind == names::SNAPSHOT || (kind == names::UNSYNCED && offset == low);
             if (low..high).contains(&offset) && !stays {
-                home.remove(&entry.name)?;
+                dir.remove(&entry.name)?;
             } else if offset >= high && kind == names::LOG {
                 behind = Some(behind.map_or(offset, |nearest| nearest.min(offset)));
             }
         }
-        behind.map_or(Ok(()), |offset| seams::unmark(home, offset))?;
+        behind.map_or(Ok(()), |offset| unsynced_markers::remove_marker_file(dir, offset))?;
     }
 
     // Rename the `.log` files first. While one is still `.swap`, renamed indexes would count as those of the old
@@ -77,23 +77,23 @@ fn complete_swaps(home: &Home, entries: &[Entry]) -> Result<bool, StorageError> 
     let (logs, indexes): (Vec<_>, Vec<_>) = swaps.into_iter().partition(|swap| swap.name.ends_with("log.swap"));
     for swap in logs.into_iter().chain(indexes) {
         let target = swap.name.strip_suffix(names::SWAP).unwrap_or(&swap.name);
-        home.rename(&swap.name, target)?;
+        dir.rename(&swap.name, target)?;
     }
     Ok(true)
 }
 
 /// Offset after the last batch of a file of batches.
-fn next_offset(home: &Home, name: &str, length: u64, base_offset: Offset) -> Result<Offset, StorageError> {
-    let Some(file) = home.open_if_there(name, Open::Read)? else { return Ok(base_offset) };
+fn next_offset(dir: &PartitionDirectory, name: &str, length: u64, base_offset: Offset) -> Result<Offset, StorageError> {
+    let Some(file) = dir.open_if_exists(name, Open::Read)? else { return Ok(base_offset) };
     let mut headers = Headers::new(file, 0, length);
     let mut next = base_offset;
-    while let Step::Batch(_, header) = headers.next().map_err(|error| home.failed("read", &home.file(name), error))? {
+    while let Step::Batch(_, header) = headers.next().map_err(|error| dir.failed("read", &dir.file(name), error))? {
         next = header.next_offset();
     }
     Ok(next)
 }
 
-fn remove_orphans(home: &Home, entries: &[Entry]) -> Result<bool, StorageError> {
+fn remove_orphans(dir: &PartitionDirectory, entries: &[Entry]) -> Result<bool, StorageError> {
     let segments: Vec<Offset> = entries
         .iter()
         .filter_map(|entry| names::parse_file_name(&entry.name))
@@ -105,7 +105,7 @@ fn remove_orphans(home: &Home, entries: &[Entry]) -> Result<bool, StorageError> 
             names::parse_file_name(&entry.name)
             && !segments.contains(&offset)
         {
-            home.remove(&entry.name)?;
+            dir.remove(&entry.name)?;
             has_changed = true;
         }
     }

@@ -31,12 +31,12 @@ impl Log {
         }
 
         // The fsync that held the lock before may have covered this offset.
-        let _turn = self.sync_turn.lock();
+        let _sync_guard = self.sync_lock.lock();
         let flushed = self.flushed_offset();
         if flushed >= offset {
             return Ok(flushed);
         }
-        self.home.check()?;
+        self.dir.check()?;
 
         let state = self.state.load();
         let began = self.clock.monotonic();
@@ -44,14 +44,14 @@ impl Log {
             // After a failed fsync the disk's content is unknown, on a full disk too: the pages may be marked clean.
             // But the files of a deleted log may be gone from a healthy disk.
             if !matches!(error, StorageError::Deleted { .. }) {
-                self.home.health().fail(&error);
+                self.dir.health().fail(&error);
             }
             return Err(error);
         }
         self.last_sync_ms.store(self.clock.now_ms(), Ordering::Release);
-        self.home.health().synced_within(self.clock.monotonic().saturating_sub(began));
+        self.dir.health().synced_within(self.clock.monotonic().saturating_sub(began));
 
-        // A truncation needs `sync_turn`, so the fsynced records are still in the log.
+        // A truncation needs `sync_lock`, so the fsynced records are still in the log.
         let end = state.end.offset;
         debug_assert!(end <= self.state.peek(|state| state.end.offset), "the log was truncated during its fsync");
         self.synced.fetch_max(end, Ordering::AcqRel);
@@ -71,9 +71,9 @@ impl Log {
             segment.sync()?;
         }
 
-        self.unmark_seams_if_possible(state.end.offset)?;
+        self.remove_unsynced_markers_if_possible(state.end.offset)?;
         self.note_flushed(state)?;
-        self.home.sync_names()
+        self.dir.sync_directory()
     }
 
     /// If a segment starts at this offset, fsyncs the one before it. Its batches are durable, but a later truncation of
@@ -89,7 +89,7 @@ impl Log {
     pub(super) fn seal(&self, segment: &Segment) -> Result<(), StorageError> {
         match segment.sync() {
             Err(StorageError::Deleted { .. }) => Ok(()),
-            synced => synced.inspect_err(|error| self.home.health().fail(error)),
+            synced => synced.inspect_err(|error| self.dir.health().fail(error)),
         }
     }
 
@@ -108,14 +108,14 @@ impl Log {
     }
 
     /// Raises the recovery point.
-    pub(super) fn promise(&self, recovery_point: Offset) {
+    pub(super) fn raise_max_recovery_point(&self, recovery_point: Offset) {
         self.recovery_point.fetch_max(recovery_point, Ordering::AcqRel);
-        self.promised.fetch_max(recovery_point, Ordering::AcqRel);
+        self.max_recovery_point.fetch_max(recovery_point, Ordering::AcqRel);
     }
 
     /// Can the directory's checkpoint file hold a higher recovery point than the current one?
     pub(crate) fn has_lowered_recovery_point(&self) -> bool {
-        self.promised.load(Ordering::Acquire) > self.recovery_point()
+        self.max_recovery_point.load(Ordering::Acquire) > self.recovery_point()
     }
 
     /// Closes the log cleanly, with everything fsynced. A log that was not used since it was loaded costs nothing.
@@ -127,15 +127,15 @@ impl Log {
             self.sync_up_to(self.log_end_offset())?;
             let state = self.state.load();
             let first = state.floor(self.recovery_point()).unwrap_or(0);
-            state.segments[first..].iter().try_for_each(|segment| segment.sync_beside())?;
-            self.promise(self.log_end_offset());
+            state.segments[first..].iter().try_for_each(|segment| segment.sync_index_files())?;
+            self.raise_max_recovery_point(self.log_end_offset());
         } else if !writer.is_deleted() {
             self.write_missing_snapshot()?;
         }
         if !writer.is_deleted() {
             self.stop_journaling()?;
         }
-        self.close_seams()?;
+        self.close_unsynced_markers()?;
         writer.close();
         Ok(self.summary())
     }
@@ -144,20 +144,20 @@ impl Log {
     fn write_missing_snapshot(&self) -> Result<(), StorageError> {
         let state = self.state.load();
         let name = names::file_name(state.end.offset, names::SNAPSHOT);
-        let is_missing = |active: &&Arc<Segment>| active.size() > 0 && !self.home.disk.exists(&self.home.file(&name));
+        let is_missing = |active: &&Arc<Segment>| active.size() > 0 && !self.dir.disk.exists(&self.dir.file(&name));
         let Some(active) = state.active().filter(is_missing) else { return Ok(()) };
-        match load_producers(&self.home, &state, self.options.load().max_producers) {
+        match load_producers(&self.dir, &state, self.options.load().max_producers) {
             // Reads report the corruption. It is no reason to recover the directory's other logs.
-            Err(StorageError::Damaged { .. }) => active.sync_beside()?,
+            Err(StorageError::Damaged { .. }) => active.sync_index_files()?,
             producers => self.write_covered_snapshot(active, &name, &producers?.to_snapshot())?,
         }
-        self.home.sync_names()
+        self.dir.sync_directory()
     }
 
     /// Closes the files of a log that was not written since its last checkpoint, until its next use. Returns false if
     /// the log is in use or not open.
     pub fn rest(&self) -> Result<bool, StorageError> {
-        let (Some(_turn), Some(mut writer)) = (self.maintenance.try_lock(), self.writer.try_lock()) else {
+        let (Some(_maintenance_guard), Some(mut writer)) = (self.maintenance.try_lock(), self.writer.try_lock()) else {
             return Ok(false);
         };
 
@@ -171,7 +171,7 @@ impl Log {
         // may already be closed.
         if finished.is_ok() || open.active.segment.load_index().is_err() {
             self.count_memory(open);
-            writer.rest();
+            writer.close_idle();
             self.release_tail();
             self.release_files();
         }
@@ -181,13 +181,13 @@ impl Log {
     /// Flushes all files to the state that the next writer expects, in this process or another.
     fn finish_writing(&self, open: &mut OpenLog) -> Result<(), StorageError> {
         self.write_queue(open, &self.options.load());
-        self.home.check()?;
-        open.active.give_back()?;
+        self.dir.check()?;
+        open.active.release_preallocation()?;
         open.producers.set_end(self.log_end_offset());
         self.write_snapshot(open)?;
         let segment: Arc<Segment> = open.active.segment.clone();
         // An fsync that began before the padding was truncated does not cover that truncation.
-        drop(self.sync_turn.lock());
+        drop(self.sync_lock.lock());
         if self.flushed_offset() >= self.log_end_offset() {
             self.seal_before(self.log_end_offset())?;
             self.seal(&segment)?;
@@ -197,15 +197,15 @@ impl Log {
         segment.close_index()?;
         let state = self.state.load();
         let first = state.floor(self.recovery_point()).unwrap_or(0);
-        state.segments[first..].iter().try_for_each(|segment| segment.sync_beside())?;
+        state.segments[first..].iter().try_for_each(|segment| segment.sync_index_files())?;
         for offset in self.stray_snapshots(open) {
             self.remove_snapshots(&[offset])?;
             open.producers.snapshots.remove(&offset);
         }
         self.write_epochs(true)?;
         self.stop_journaling()?;
-        self.home.sync_names()?;
-        self.promise(self.log_end_offset());
+        self.dir.sync_directory()?;
+        self.raise_max_recovery_point(self.log_end_offset());
         Ok(())
     }
 

@@ -2,10 +2,10 @@
 
 mod allocations;
 mod appends;
-mod beside;
 mod changes;
 mod checkpoints;
 mod concurrent;
+mod derived_files;
 mod epochs;
 mod gaps;
 mod journal;
@@ -38,7 +38,7 @@ pub(super) const CLUSTER: &str = "cluster";
 pub(super) const EPOCH: i64 = 42;
 
 /// A log directory with one log, which a test can reopen.
-pub(super) struct Bench {
+pub(super) struct LogFixture {
     pub disk: Disk,
     pub clock: Clock,
     pub options: Arc<LogOptions>,
@@ -50,19 +50,19 @@ pub(super) fn partition() -> TopicPartition {
     TopicPartition::new("orders", 3)
 }
 
-impl Bench {
-    pub(super) fn new(options: LogOptions) -> Bench {
-        Bench::on(Disk::memory(), options)
+impl LogFixture {
+    pub(super) fn new(options: LogOptions) -> LogFixture {
+        LogFixture::on(Disk::memory(), options)
     }
 
-    pub(super) fn on(disk: Disk, options: LogOptions) -> Bench {
+    pub(super) fn on(disk: Disk, options: LogOptions) -> LogFixture {
         LogDirectory::format(&disk, Path::new("/logs"), CLUSTER, 1).unwrap();
         let clock = Clock::manual(1_000_000);
-        let mut bench = Bench { disk, clock, options: Arc::new(options), directory: None, log: None };
-        bench.open();
+        let mut fixture = LogFixture { disk, clock, options: Arc::new(options), directory: None, log: None };
+        fixture.open();
         let id = Uuid::from_bytes([7; 16]);
-        bench.log = Some(bench.directory.as_ref().unwrap().create_log(partition(), id, bench.options.clone()));
-        bench
+        fixture.log = Some(fixture.directory.as_ref().unwrap().create_log(partition(), id, fixture.options.clone()));
+        fixture
     }
 
     pub(super) fn log(&self) -> &Log {

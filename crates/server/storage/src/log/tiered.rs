@@ -190,14 +190,14 @@ impl Log {
         let state = self.state.load();
         let index = state.floor(offset).ok_or_else(|| state.out_of_range(offset))?;
         let offset = state.segments[index].base_offset;
-        let stored = self.home.read_if_there(&names::file_name(offset, names::SNAPSHOT))?;
+        let stored = self.dir.read_if_exists(&names::file_name(offset, names::SNAPSHOT))?;
         let producers = match stored.filter(|it| Producers::from_snapshot(it, offset, usize::MAX).is_ok()) {
             Some(snapshot) => snapshot,
             None => {
                 let segments = state.segments[..index].into();
-                let end = Mark::somewhere(offset);
+                let end = Mark::without_position(offset);
                 let before = LogState { segments, end, log_start: offset, ..state.without_tail() };
-                let rebuilt = load_producers(&self.home, &before, self.options.load().max_producers)?;
+                let rebuilt = load_producers(&self.dir, &before, self.options.load().max_producers)?;
                 if self.local_start_offset() != state.local_start() {
                     return Err(state.out_of_range(offset));
                 }
@@ -215,7 +215,7 @@ impl Log {
     pub fn start_from(&self, log_start: Offset, start: &StartState) -> Result<(), StorageError> {
         let offset = start.offset;
         let name = names::file_name(start.offset, names::SNAPSHOT);
-        let invalid = |reason: String| StorageError::Damaged { path: self.home.file(&name), position: 0, reason };
+        let invalid = |reason: String| StorageError::Damaged { path: self.dir.file(&name), position: 0, reason };
         let mut producers =
             Producers::from_snapshot(&start.producers, offset, self.options.load().max_producers).map_err(invalid)?;
         let mut epochs = Epochs::decode(&start.epochs).map_err(invalid)?;
@@ -227,15 +227,15 @@ impl Log {
             epochs.truncate_start(log_start);
             epochs.truncate_end(offset);
             self.remove_all(open, log_start)?;
-            self.home.sync_names()?;
-            self.home.announce_first_segment(offset);
-            self.home.write(&name, &start.producers, true)?;
-            self.home.write(names::EPOCHS, &epochs.encode(), true)?;
+            self.dir.sync_directory()?;
+            self.dir.announce_first_segment(offset);
+            self.dir.write(&name, &start.producers, true)?;
+            self.dir.write(names::EPOCHS, &epochs.encode(), true)?;
             // Nothing is published before the last step that a full disk can fail.
-            let segment = crate::segment::Segment::create(self.home.clone(), offset)?;
+            let segment = crate::segment::Segment::create(self.dir.clone(), offset)?;
             self.change_epochs(|own| (*own = epochs, true))?;
             self.publish(|state, transactions| {
-                state.end = Mark::somewhere(offset);
+                state.end = Mark::without_position(offset);
                 state.high_watermark = state.end;
                 transactions.reset(producers.open_transactions().map(|(first_offset, _)| first_offset));
             });
@@ -243,7 +243,7 @@ impl Log {
             producers.snapshots.insert(offset);
             open.producers = producers;
             self.count_memory(open);
-            self.home.sync_names()?;
+            self.dir.sync_directory()?;
             self.synced.store(offset, Ordering::Release);
             self.recovery_point.store(offset, Ordering::Release);
             Ok(())
@@ -265,18 +265,18 @@ impl Log {
             let mut paths = Vec::new();
             let pairs = state.segments.windows(2).take(MAX_DELETED_AT_ONCE);
             for pair in pairs.take_while(|pair| pair[1].base_offset <= offset.min(state.high_watermark.offset)) {
-                self.home.sync_file(&pair[1].name(names::SNAPSHOT))?;
+                self.dir.sync_file(&pair[1].name(names::SNAPSHOT))?;
                 // One at a time: if only an earlier segment came back, reads would skip the offsets of this one.
-                self.home.sync_names()?;
-                self.home.announce_first_segment(pair[1].base_offset);
+                self.dir.sync_directory()?;
+                self.dir.announce_first_segment(pair[1].base_offset);
                 open.producers.snapshots.remove(&pair[0].base_offset);
                 let marked = pair[0].mark_deleted(false);
                 self.publish(|state, _| state.segments = state.segments[1..].into());
-                paths.extend(marked?.iter().map(|name| self.home.file(name)));
+                paths.extend(marked?.iter().map(|name| self.dir.file(name)));
             }
             self.count_memory(open);
             let delay_ms = self.options.load().file_delete_delay_ms;
-            Ok((!paths.is_empty()).then(|| Removal::new(self.home.disk.clone(), self.home.health(), paths, delay_ms)))
+            Ok((!paths.is_empty()).then(|| Removal::new(self.dir.disk.clone(), self.dir.health(), paths, delay_ms)))
         })
     }
 }

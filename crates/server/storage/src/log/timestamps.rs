@@ -104,7 +104,7 @@ fn newest_in_segment(
             }
             Step::Batch(..) => {}
             Step::End => break,
-            Step::Broken(position, reason) => return Err(segment.damaged(position, reason)),
+            Step::Broken(position, reason) => return Err(segment.corrupt(position, reason)),
         }
     }
 
@@ -150,7 +150,7 @@ fn first_record(
             }
             Step::Batch(..) => {}
             Step::End => return Ok(None),
-            Step::Broken(position, reason) => return Err(segment.damaged(position, reason)),
+            Step::Broken(position, reason) => return Err(segment.corrupt(position, reason)),
         }
     }
 }

@@ -9,7 +9,7 @@ use types::Offset;
 use super::Log;
 use super::read::find_batch;
 use super::replay::load_producers;
-use super::state::{Mark, Place};
+use super::state::{FilePosition, Mark};
 use super::tail::Tail;
 use super::writer::OpenLog;
 use crate::error::StorageError;
@@ -59,7 +59,7 @@ impl Log {
                 // An epoch that began here and has no record must not stay: another leader may begin at the same
                 // offset.
                 self.change_epochs(|epochs| ((), epochs.truncate_end(state.end.offset)))?;
-                self.write_epochs_if_room()?;
+                self.write_epochs_if_possible()?;
                 return Ok(Truncated { log_end: state.end.offset, changed: false });
             }
             if state.segments.first().is_none_or(|first| first.base_offset > offset) {
@@ -108,7 +108,7 @@ impl Log {
         let mut writer = self.writer.lock();
         let result = work(self.opened(&mut writer)?);
         if result.is_err() {
-            writer.let_go();
+            writer.reset();
         }
         result
     }
@@ -120,28 +120,29 @@ impl Log {
         let size = state.size_of(index);
         let position = find_batch(&segment, offset, size)?.map_or(size, |(position, _)| position);
         let log_end = end_before(&segment, position)?;
-        let turn = self.sync_turn.lock();
-        self.leave_journal_in_turn(Offset::MAX)?;
+        let sync_guard = self.sync_lock.lock();
+        self.leave_journal_locked(Offset::MAX)?;
         self.lower(log_end);
         // Publish first, then remove the files, newest first, so that an interruption leaves a valid log.
         self.publish(|state, _| {
             state.segments = state.segments[..=index].to_vec().into();
-            state.end = Mark { offset: log_end, place: Some(Place { segment: segment.base_offset, position }) };
+            state.end =
+                Mark { offset: log_end, location: Some(FilePosition { segment: segment.base_offset, position }) };
             state.log_start = state.log_start.min(log_end);
             state.tail = Tail::at(log_end, position);
             state.high_watermark = if state.high_watermark.offset >= log_end {
                 state.end
             } else {
-                Mark::somewhere(state.high_watermark.offset)
+                Mark::without_position(state.high_watermark.offset)
             };
         });
-        drop(turn);
+        drop(sync_guard);
         for later in state.segments[index + 1..].iter().rev() {
             later.remove_files()?;
         }
         if index + 1 < state.segments.len() {
             // The removed segments must not reappear after new appends.
-            self.home.sync_names()?;
+            self.dir.sync_directory()?;
         }
         segment.truncate(log_end, position)?;
         // Otherwise a power loss could bring truncated batches back behind new ones, and recovery would keep them.
@@ -167,19 +168,19 @@ impl Log {
         self.synced.fetch_min(log_end - 1, Ordering::AcqRel);
         self.journaled.end.fetch_min(log_end - 1, Ordering::AcqRel);
         let before = self.recovery_point.fetch_min((log_end - 1).max(0), Ordering::AcqRel);
-        self.promised.fetch_max(before, Ordering::AcqRel);
+        self.max_recovery_point.fetch_max(before, Ordering::AcqRel);
         self.purged.cleaned_end.fetch_min(log_end, Ordering::Relaxed);
     }
 
     fn rebuild_producers(&self, open: &mut OpenLog, log_end: Offset) -> Result<(), StorageError> {
         let beyond: Vec<Offset> = open.producers.snapshots.range(log_end + 1..).copied().collect();
         for offset in beyond {
-            self.home.remove(&names::file_name(offset, names::SNAPSHOT))?;
+            self.dir.remove(&names::file_name(offset, names::SNAPSHOT))?;
         }
 
         let options = self.options.load();
         let state = self.state.load();
-        open.producers = load_producers(&self.home, &state, options.max_producers)?;
+        open.producers = load_producers(&self.dir, &state, options.max_producers)?;
         self.publish(|_, transactions| {
             transactions.reset(open.producers.open_transactions().map(|(offset, _)| offset));
         });
@@ -189,27 +190,27 @@ impl Log {
     /// Leaves a log without segments at this offset.
     pub(super) fn remove_all(&self, open: &mut OpenLog, offset: Offset) -> Result<(), StorageError> {
         let state = self.state.load();
-        let turn = self.sync_turn.lock();
-        self.leave_journal_in_turn(Offset::MAX)?;
+        let sync_guard = self.sync_lock.lock();
+        self.leave_journal_locked(Offset::MAX)?;
         self.lower(offset);
         self.publish(|state, transactions| {
             state.segments = Arc::new([]);
             state.log_start = offset;
-            state.end = Mark::somewhere(offset);
+            state.end = Mark::without_position(offset);
             state.high_watermark = state.end;
             transactions.reset(std::iter::empty());
         });
-        drop(turn);
+        drop(sync_guard);
         for segment in state.segments.iter().rev() {
             segment.remove_files()?;
             // If only a later segment came back, the records before it would count as remote.
             if self.is_tiered() {
-                self.home.sync_names()?;
+                self.dir.sync_directory()?;
             }
         }
 
         for &snapshot in &open.producers.snapshots {
-            self.home.remove(&names::file_name(snapshot, names::SNAPSHOT))?;
+            self.dir.remove(&names::file_name(snapshot, names::SNAPSHOT))?;
         }
         open.producers = Producers::new(offset, self.options.load().max_producers);
         self.change_epochs(|epochs| (epochs.clear(), true))
@@ -217,11 +218,11 @@ impl Log {
 
     fn begin_at(&self, open: &mut OpenLog, offset: Offset) -> Result<(), StorageError> {
         self.remove_all(open, offset)?;
-        self.home.announce_first_segment(offset);
+        self.dir.announce_first_segment(offset);
         open.active = self.begin_segment(offset, |segments, segment| segments.push(segment))?;
         // The removed segments must not reappear once the recovery point is above them.
-        self.home.sync_names()?;
-        self.write_epochs_if_room()?;
+        self.dir.sync_directory()?;
+        self.write_epochs_if_possible()?;
         // An empty log is durable as it is, and a log that begins above its old end has nothing to recover before that.
         self.synced.store(offset, Ordering::Release);
         self.recovery_point.store(offset, Ordering::Release);

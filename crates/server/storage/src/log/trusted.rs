@@ -33,12 +33,12 @@ pub(super) struct Files {
 
 impl Files {
     /// Do the files have exactly these entries? If so, they need no write.
-    pub(super) fn hold(&self, index: &MemoryIndex, aborted: &[AbortedTransaction]) -> bool {
+    pub(super) fn equal(&self, index: &MemoryIndex, aborted: &[AbortedTransaction]) -> bool {
         self.offsets == index.offsets && self.times == index.times && *self.aborted == *aborted
     }
 
     /// Do the files lack only the last index entries? If so, appending those is enough.
-    pub(super) fn lack_only_the_end(&self, index: &MemoryIndex, aborted: &[AbortedTransaction]) -> bool {
+    pub(super) fn are_prefix_of(&self, index: &MemoryIndex, aborted: &[AbortedTransaction]) -> bool {
         index.offsets.starts_with(&self.offsets) && index.times.starts_with(&self.times) && *self.aborted == *aborted
     }
 }

@@ -16,12 +16,12 @@ use crate::error::StorageError;
 use crate::format::txn_index;
 use crate::names;
 use crate::producers::Producers;
-use crate::segment::{Home, Segment, Step, WholeBatches};
+use crate::segment::{PartitionDirectory, Segment, Step, WholeBatches};
 
 /// Rebuilds the indexes that differ from their checksums, before recovery relies on their entries below the recovery
 /// point. `files` is the directory's listing, sorted by name.
 pub(super) fn repair_txn_indexes(
-    home: &Home,
+    dir: &PartitionDirectory,
     files: &[Entry],
     segments: &[Arc<Segment>],
     synced: Offset,
@@ -32,14 +32,14 @@ pub(super) fn repair_txn_indexes(
             continue;
         }
 
-        let mut replay = replay_before(home, &segments[..=index])?;
+        let mut replay = replay_before(dir, &segments[..=index])?;
         let next = segments.get(index + 1).map_or(Offset::MAX, |next| next.base_offset);
         let (end, broken) = walk(&mut replay, segment, segment.size(), next)?;
         // Recovery deals with what lies above the recovery point.
         if let Some(error) = broken.filter(|_| end < synced) {
             return Err(error);
         }
-        report(home, segment);
+        report(dir, segment);
         segment.set_aborted(replay.entries())?;
         segment.record_aborted_checksum()?;
     }
@@ -50,7 +50,7 @@ impl Log {
     /// Reads the segment that holds this offset, and rebuilds its `.txnindex` if that does not fit the batches. Returns
     /// true if it did. A log that is being compacted or moved is skipped.
     pub fn check_txn_index(&self, offset: Offset) -> Result<bool, StorageError> {
-        let Some(_turn) = self.maintenance.try_lock() else { return Ok(false) };
+        let Some(_maintenance_guard) = self.maintenance.try_lock() else { return Ok(false) };
         self.restore_txn_index(offset)
     }
 
@@ -58,7 +58,7 @@ impl Log {
     pub(super) fn restore_txn_index(&self, offset: Offset) -> Result<bool, StorageError> {
         let (state, truncations) = {
             // A truncation counts itself and publishes the shorter log under this lock.
-            let _turn = self.sync_turn.lock();
+            let _sync_guard = self.sync_lock.lock();
             (self.state.load(), self.truncations.load(Ordering::Acquire))
         };
 
@@ -67,11 +67,11 @@ impl Log {
         let end = state.segments.get(index + 1).map_or(state.end.offset, |next| next.base_offset);
         let walked =
             |mut replay: AbortReplay| walk(&mut replay, segment, state.size_of(index), end)?.1.map_or(Ok(replay), Err);
-        let start = replay_at(&self.home, segment)?;
+        let start = replay_at(&self.dir, segment)?;
         let has_start = start.is_some();
         let mut replay = walked(start.unwrap_or_default())?;
         let is_exact = has_start && self.gap_limits()?.known <= segment.base_offset;
-        let content = segment.read_beside(names::TXN_INDEX)?.unwrap_or_default();
+        let content = segment.read_index_file(names::TXN_INDEX)?.unwrap_or_default();
         let fits = txn_index::decode(&content, segment.base_offset).is_ok_and(|mut found| {
             // Appends continue meanwhile.
             found.retain(|entry| entry.last_offset < end);
@@ -81,7 +81,7 @@ impl Log {
             return segment.record_aborted_checksum().map(|()| false);
         }
         if !has_start {
-            replay = walked(replay_before(&self.home, &state.segments[..=index])?)?;
+            replay = walked(replay_before(&self.dir, &state.segments[..=index])?)?;
         }
         self.with_writer(|_| {
             let is_current = self.state.peek(|now| now.segments.iter().any(|it| Arc::ptr_eq(it, segment)));
@@ -91,35 +91,35 @@ impl Log {
             let mut entries = replay.entries();
             let appended = end..self.segment_range(segment.base_offset).map_or(end, |range| range.end);
             entries.extend(segment.readable_aborted()?.0.iter().filter(|entry| appended.contains(&entry.last_offset)));
-            report(&self.home, segment);
+            report(&self.dir, segment);
             segment.set_aborted(entries)?;
             segment.record_aborted_checksum().map(|()| true)
         })
     }
 }
 
-fn report(home: &Home, segment: &Segment) {
-    tracing::warn!(partition = %home.partition, segment = segment.base_offset, "rebuilding a missing or corrupt transaction index; check the disk");
+fn report(dir: &PartitionDirectory, segment: &Segment) {
+    tracing::warn!(partition = %dir.partition, segment = segment.base_offset, "rebuilding a missing or corrupt transaction index; check the disk");
 }
 
 /// The transactions that are open where a segment starts, if a snapshot has them.
-fn replay_at(home: &Home, segment: &Segment) -> Result<Option<AbortReplay>, StorageError> {
+fn replay_at(dir: &PartitionDirectory, segment: &Segment) -> Result<Option<AbortReplay>, StorageError> {
     if segment.base_offset == 0 {
         return Ok(Some(AbortReplay::default()));
     }
 
-    let content = home.read_if_there(&segment.name(names::SNAPSHOT))?;
+    let content = dir.read_if_exists(&segment.name(names::SNAPSHOT))?;
     let producers = content.and_then(|it| Producers::from_snapshot(&it, segment.base_offset, usize::MAX).ok());
     Ok(producers.map(|it| AbortReplay::new(it.open_transactions())))
 }
 
 /// The transactions that are open where the last of these segments starts, from the newest snapshot before it.
-fn replay_before(home: &Home, segments: &[Arc<Segment>]) -> Result<AbortReplay, StorageError> {
+fn replay_before(dir: &PartitionDirectory, segments: &[Arc<Segment>]) -> Result<AbortReplay, StorageError> {
     let mut first = segments.len();
     let mut start = None;
     while first > 0 && start.is_none() {
         first -= 1;
-        start = replay_at(home, &segments[first])?;
+        start = replay_at(dir, &segments[first])?;
     }
 
     let mut replay = start.unwrap_or_default();
@@ -153,6 +153,6 @@ fn walk(
             Step::Broken(position, reason) => (position, reason),
             Step::End => return Ok((end, None)),
         };
-        return Ok((end, Some(segment.damaged(position, reason))));
+        return Ok((end, Some(segment.corrupt(position, reason))));
     }
 }

@@ -34,7 +34,7 @@ impl Log {
                 let header = match headers.next().map_err(|error| segment.failed("read", error))? {
                     Step::Batch(_, header) => header,
                     Step::End => break,
-                    Step::Broken(position, reason) => return Err(segment.damaged(position, reason)),
+                    Step::Broken(position, reason) => return Err(segment.corrupt(position, reason)),
                 };
                 // The formats 0 and 1 have no transactions, and their headers may lack the first offset.
                 if header.is_legacy() {

@@ -109,7 +109,7 @@ impl Log {
     pub fn check_batches(&self, range: Range<Offset>, max_bytes: usize, gaps: Gaps) -> Result<Checked, StorageError> {
         // The open segment stays readable, so the scan would continue for minutes and keep its disk space in use.
         if self.is_deleted() {
-            return Err(StorageError::Deleted { partition: self.home.partition.to_string() });
+            return Err(StorageError::Deleted { partition: self.dir.partition.to_string() });
         }
         self.walk(range, max_bytes, gaps, None).map(|read| read.verified)
     }
@@ -132,10 +132,10 @@ impl Log {
         gaps: Gaps,
         records: Option<&mut Vec<u8>>,
     ) -> Result<Located<Checked>, StorageError> {
-        self.home.check()?;
+        self.dir.check()?;
         let (state, truncations) = {
             // A truncation counts itself and publishes the shorter log under this lock.
-            let _turn = self.sync_turn.lock();
+            let _sync_guard = self.sync_lock.lock();
             (self.state.load(), self.truncations.load(Ordering::Acquire))
         };
 

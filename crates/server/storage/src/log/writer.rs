@@ -7,10 +7,10 @@ use runtime::{Descriptors, File};
 use types::{CLUSTER_METADATA, NO_TIMESTAMP, Offset, TimestampMs, is_internal};
 
 use super::group::WriteQueue;
-use super::headroom::Headroom;
 use super::memory::Counted;
+use super::preallocation::Preallocation;
 use super::replay::load_producers;
-use super::state::{LogState, Place};
+use super::state::{FilePosition, LogState};
 use super::tail::Tail;
 use super::{Log, LogOptions, Origin};
 use crate::error::StorageError;
@@ -24,7 +24,7 @@ pub(crate) struct Writer {
     /// The log's options. While they are unchanged, a load is one comparison.
     options: Cache<Arc<ArcSwap<LogOptions>>, Arc<LogOptions>>,
     /// Never set together with `open`.
-    resting: Option<Box<Resting>>,
+    idle: Option<Box<IdleState>>,
     closed: bool,
     deleted: bool,
 }
@@ -32,7 +32,7 @@ pub(crate) struct Writer {
 /// What an idle log keeps while its files are closed. On disk alone, its producer state would neither count against
 /// the memory limit nor expire.
 #[derive(Debug)]
-pub(crate) struct Resting {
+pub(crate) struct IdleState {
     pub producers: Producers,
     pub counted: Option<Counted>,
 }
@@ -53,7 +53,7 @@ pub(crate) struct Active {
     pub segment: Arc<Segment>,
     pub file: File,
     pub size: u64,
-    pub headroom: Headroom,
+    pub preallocation: Preallocation,
     pub created_ms: TimestampMs,
     /// The maximum timestamp of the first batch, from which the segment's age counts.
     pub first_timestamp: Option<TimestampMs>,
@@ -63,7 +63,7 @@ pub(crate) struct Active {
 
 impl Writer {
     pub(super) fn new(options: Arc<ArcSwap<LogOptions>>) -> Writer {
-        Writer { open: None, options: Cache::new(options), resting: None, closed: false, deleted: false }
+        Writer { open: None, options: Cache::new(options), idle: None, closed: false, deleted: false }
     }
 
     /// The log, if it is open.
@@ -80,26 +80,26 @@ impl Writer {
     }
 
     /// The state that the log has kept, if it was closed as idle.
-    pub(crate) fn resting(&mut self) -> Option<&mut Resting> {
-        self.resting.as_deref_mut()
+    pub(crate) fn idle(&mut self) -> Option<&mut IdleState> {
+        self.idle.as_deref_mut()
     }
 
     /// Closes the files until the next use, and keeps the producer state.
-    pub(crate) fn rest(&mut self) {
+    pub(crate) fn close_idle(&mut self) {
         if let Some(open) = self.open.take() {
-            self.resting = Some(Box::new(Resting { producers: open.producers, counted: open.counted }));
+            self.idle = Some(Box::new(IdleState { producers: open.producers, counted: open.counted }));
         }
     }
 
     /// Drops all state. The next use loads it from the disk.
-    pub(crate) fn let_go(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.open = None;
-        self.resting = None;
+        self.idle = None;
     }
 
     /// Rejects all further writes, which would make the summary of a clean shutdown wrong.
     pub(crate) fn close(&mut self) {
-        self.let_go();
+        self.reset();
         self.closed = true;
     }
 
@@ -109,7 +109,7 @@ impl Writer {
 
     /// Marks the log as deleted. Returns false if it already was.
     pub(crate) fn delete(&mut self) -> bool {
-        self.let_go();
+        self.reset();
         !std::mem::replace(&mut self.deleted, true)
     }
 }
@@ -137,7 +137,7 @@ impl Log {
         let (open, options) = self.opened_for(writer, Origin::Replication)?;
         if !open.queue.is_empty() {
             self.write_queue(open, options);
-            self.home.check()?;
+            self.dir.check()?;
         }
         Ok((open, options))
     }
@@ -156,7 +156,7 @@ impl Log {
         origin: Origin,
     ) -> Result<(&'w mut OpenLog, &'w LogOptions), StorageError> {
         if writer.open.is_some() {
-            self.check_room_for(origin)?;
+            self.check_space_for(origin)?;
         } else {
             self.open_for(writer, origin)?;
         }
@@ -169,29 +169,29 @@ impl Log {
     #[cold]
     fn open_for(&self, writer: &mut Writer, origin: Origin) -> Result<(), StorageError> {
         if writer.deleted {
-            return Err(StorageError::Deleted { partition: self.home.partition.to_string() });
+            return Err(StorageError::Deleted { partition: self.dir.partition.to_string() });
         }
         if writer.closed {
             return Err(StorageError::Offline { reason: "the log is closed".into() });
         }
-        self.check_room_for(origin)?;
+        self.check_space_for(origin)?;
         self.check_descriptors(match origin {
-            _ if is_internal(&self.home.partition.topic) => Descriptors::Exhausted,
+            _ if is_internal(&self.dir.partition.topic) => Descriptors::Exhausted,
             Origin::Client => Descriptors::Few,
             _ => Descriptors::Scarce,
         })?;
 
-        let open = self.blocking(|| self.open_now(&mut writer.resting))?;
+        let open = self.blocking(|| self.open_now(&mut writer.idle))?;
         self.count_memory(writer.open.insert(Box::new(open)));
         Ok(())
     }
 
     /// Fails if file descriptors are this short. The metadata log may take the last ones.
-    pub(super) fn check_descriptors(&self, refused_at: Descriptors) -> Result<(), StorageError> {
-        if &*self.home.partition.topic == CLUSTER_METADATA { Ok(()) } else { self.home.check_descriptors(refused_at) }
+    pub(super) fn check_descriptors(&self, rejected_at: Descriptors) -> Result<(), StorageError> {
+        if &*self.dir.partition.topic == CLUSTER_METADATA { Ok(()) } else { self.dir.check_descriptors(rejected_at) }
     }
 
-    fn open_now(&self, resting: &mut Option<Box<Resting>>) -> Result<OpenLog, StorageError> {
+    fn open_now(&self, idle: &mut Option<Box<IdleState>>) -> Result<OpenLog, StorageError> {
         let state = self.state.load();
         let max_producers = self.options.load().max_producers;
         self.with_epochs(|_| ())?;
@@ -201,9 +201,9 @@ impl Log {
         segment.load_index()?;
         let active = self.open_active(segment.clone(), state.size_of(state.segments.len() - 1))?;
 
-        let Resting { producers, counted } = match resting.take() {
+        let IdleState { producers, counted } = match idle.take() {
             Some(kept) => *kept,
-            None => Resting { producers: load_producers(&self.home, &state, max_producers)?, counted: None },
+            None => IdleState { producers: load_producers(&self.dir, &state, max_producers)?, counted: None },
         };
         self.publish(|_, transactions| {
             transactions.reset(producers.open_transactions().map(|(offset, _)| offset));
@@ -213,8 +213,8 @@ impl Log {
 
     /// Creates the partition directory and the first segment.
     fn create_files(&self, base_offset: Offset, max_producers: usize) -> Result<OpenLog, StorageError> {
-        self.home.make()?;
-        self.home.write_identity(self.topic_id)?;
+        self.dir.create()?;
+        self.dir.write_identity(self.topic_id)?;
         self.create_gap_marker()?;
 
         let active = self.begin_segment(base_offset, |segments, segment| segments.push(segment))?;
@@ -226,7 +226,7 @@ impl Log {
         let file = segment.file()?;
         let length = file.len().map_err(|error| segment.failed("read", error))?;
         if length < size {
-            return Err(segment.damaged(length, format!("expected at least {size} bytes")));
+            return Err(segment.corrupt(length, format!("expected at least {size} bytes")));
         }
 
         // Bytes after the last batch were never part of the log. They are padding, or an incomplete append.
@@ -238,29 +238,29 @@ impl Log {
         Ok(Active::new(segment, file, size, self.clock.now_ms(), first_timestamp))
     }
 
-    /// Creates an empty segment and publishes it as the active one. `place` puts it into the list of segments.
+    /// Creates an empty segment and publishes it as the active one. `add_to_list` puts it into the list of segments.
     pub(super) fn begin_segment(
         &self,
         base_offset: Offset,
-        place: impl FnOnce(&mut Vec<Arc<Segment>>, Arc<Segment>),
+        add_to_list: impl FnOnce(&mut Vec<Arc<Segment>>, Arc<Segment>),
     ) -> Result<Active, StorageError> {
-        self.activate(Segment::create(self.home.clone(), base_offset)?, place)
+        self.activate(Segment::create(self.dir.clone(), base_offset)?, add_to_list)
     }
 
     /// The second step of [`Log::begin_segment`].
     pub(super) fn activate(
         &self,
         segment: Segment,
-        place: impl FnOnce(&mut Vec<Arc<Segment>>, Arc<Segment>),
+        add_to_list: impl FnOnce(&mut Vec<Arc<Segment>>, Arc<Segment>),
     ) -> Result<Active, StorageError> {
         let segment = Arc::new(segment);
         let file = segment.file()?;
 
         self.publish(|state, _| {
             let mut segments = state.segments.to_vec();
-            place(&mut segments, segment.clone());
+            add_to_list(&mut segments, segment.clone());
             state.segments = segments.into();
-            state.end.place = Some(Place { segment: segment.base_offset, position: 0 });
+            state.end.location = Some(FilePosition { segment: segment.base_offset, position: 0 });
             state.tail = Tail::at(state.end.offset, 0);
         });
         Ok(Active::new(segment, file, 0, self.clock.now_ms(), None))
@@ -275,7 +275,15 @@ impl Active {
         created_ms: TimestampMs,
         first_timestamp: Option<TimestampMs>,
     ) -> Active {
-        Active { segment, file, size, headroom: Headroom::default(), created_ms, first_timestamp, index_entries: None }
+        Active {
+            segment,
+            file,
+            size,
+            preallocation: Preallocation::default(),
+            created_ms,
+            first_timestamp,
+            index_entries: None,
+        }
     }
 
     /// Completes the time index, as recovery expects it at a snapshot.

@@ -157,7 +157,7 @@ impl ProducerEntry {
     }
 
     /// Copies the earlier batches from `known`, if it has the same epoch and the same last batch.
-    pub(super) fn recall(&mut self, known: &ProducerEntry) {
+    pub(super) fn restore_recent_batches(&mut self, known: &ProducerEntry) {
         if self.epoch == known.epoch && self.batches().last() == known.batches().last() {
             self.batches = known.batches;
             self.count = known.count;

@@ -140,10 +140,10 @@ impl Producers {
     }
 
     /// Restores the batches that precede each producer's last one from `known`.
-    pub(crate) fn recall(&mut self, known: &HashMap<i64, ProducerEntry>) {
+    pub(crate) fn restore_recent_batches(&mut self, known: &HashMap<i64, ProducerEntry>) {
         for (producer_id, entry) in &mut self.entries {
             if let Some(known) = known.get(producer_id) {
-                entry.recall(known);
+                entry.restore_recent_batches(known);
             }
         }
     }

@@ -18,9 +18,9 @@ impl Segment {
         }
         let mut parts = self.parts.write();
         let name = parts.name(self.base_offset, names::TXN_INDEX);
-        let content = self.home.read_if_there(&name)?.unwrap_or_default();
+        let content = self.dir.read_if_exists(&name)?.unwrap_or_default();
         let aborted: Arc<Vec<_>> = txn_index::decode(&content, self.base_offset)
-            .map_err(|reason| StorageError::Damaged { path: self.home.file(&name), position: 0, reason })?
+            .map_err(|reason| StorageError::Damaged { path: self.dir.file(&name), position: 0, reason })?
             .into();
         parts.aborted = Some(aborted.clone());
         Ok(aborted)
@@ -31,8 +31,8 @@ impl Segment {
         match self.aborted() {
             Ok(aborted) => Ok((aborted, true)),
             Err(StorageError::Damaged { .. }) => {
-                let content = self.home.read_if_there(&self.name(names::TXN_INDEX))?.unwrap_or_default();
-                Ok((txn_index::decode_until_broken(&content, self.base_offset).0.into(), false))
+                let content = self.dir.read_if_exists(&self.name(names::TXN_INDEX))?.unwrap_or_default();
+                Ok((txn_index::decode_valid_prefix(&content, self.base_offset).0.into(), false))
             }
             Err(error) => Err(error),
         }
@@ -43,11 +43,11 @@ impl Segment {
     pub(crate) fn set_aborted(&self, aborted: Vec<AbortedTransaction>) -> Result<(), StorageError> {
         let name = self.name(names::TXN_INDEX);
         if aborted.is_empty() {
-            self.home.remove(&name)?;
+            self.dir.remove(&name)?;
         } else {
-            self.home.write(&name, &txn_index::encode(&aborted), true)?;
+            self.dir.write(&name, &txn_index::encode(&aborted), true)?;
         }
-        self.home.remove(&self.name(names::TXN_CHECKSUM))?;
+        self.dir.remove(&self.name(names::TXN_CHECKSUM))?;
         let mut parts = self.parts.write();
         parts.aborted = Some(aborted.into());
         parts.aborted_unsynced = true;
@@ -78,9 +78,9 @@ impl Segment {
         let position = (known * txn_index::ENTRY_LENGTH) as u64;
         // `Create` costs an fsync of the directory.
         let how = if known == 0 { Open::Create } else { Open::ReadWrite };
-        let written = self.home.open(&name, how).and_then(|file| {
+        let written = self.dir.open(&name, how).and_then(|file| {
             let write = || file.write_all_at(&[IoSlice::new(&entry)], position);
-            self.home.insist(write).map_err(|error| self.home.failed("write", &self.home.file(&name), error))
+            self.dir.with_reserve_retry(write).map_err(|error| self.dir.failed("write", &self.dir.file(&name), error))
         });
         match written {
             Err(error) if error.is_full() => Ok(true),
@@ -97,7 +97,7 @@ impl Segment {
             return Ok(());
         }
         let Some(aborted) = &parts.aborted else { return Ok(()) };
-        self.home.write(&self.name(names::TXN_INDEX), &txn_index::encode(aborted), true)?;
+        self.dir.write(&self.name(names::TXN_INDEX), &txn_index::encode(aborted), true)?;
         parts.aborted_unwritten = false;
         Ok(())
     }

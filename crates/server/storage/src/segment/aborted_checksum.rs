@@ -18,11 +18,11 @@ fn line(content: &[u8]) -> String {
 impl Segment {
     /// Returns true if `.txnindex` starts with the bytes that the checksum describes, or if there is no checksum.
     pub(crate) fn aborted_match_checksum(&self) -> Result<bool, StorageError> {
-        let stored = self.home.read_if_there(&self.name(names::TXN_CHECKSUM))?.unwrap_or_default();
+        let stored = self.dir.read_if_exists(&self.name(names::TXN_CHECKSUM))?.unwrap_or_default();
         let stored = String::from_utf8_lossy(&stored);
         let length = stored.strip_suffix('\n').and_then(|it| it.split_once(' ')?.0.parse::<usize>().ok());
         let Some(length) = length else { return Ok(true) };
-        let content = self.read_beside(names::TXN_INDEX)?.unwrap_or_default();
+        let content = self.read_index_file(names::TXN_INDEX)?.unwrap_or_default();
         Ok(content.get(..length).is_some_and(|flushed| line(flushed) == stored))
     }
 
@@ -31,12 +31,12 @@ impl Segment {
         let aborted = self.aborted()?;
         let name = self.name(names::TXN_CHECKSUM);
         if aborted.is_empty() {
-            return self.home.remove(&name);
+            return self.dir.remove(&name);
         }
-        if self.home.read_if_there(&name)? == Some(line(&txn_index::encode(&aborted)).into_bytes()) {
+        if self.dir.read_if_exists(&name)? == Some(line(&txn_index::encode(&aborted)).into_bytes()) {
             return Ok(());
         }
-        self.home.sync_file(&self.name(names::TXN_INDEX))?;
+        self.dir.sync_file(&self.name(names::TXN_INDEX))?;
         self.write_aborted_checksum(&aborted)
     }
 
@@ -61,10 +61,10 @@ impl Segment {
         // Writers share the name of the temporary file.
         let _writing = self.index_files.lock();
         let name = self.name(names::TXN_CHECKSUM);
-        match self.home.write(&name, line(&txn_index::encode(flushed)).as_bytes(), false) {
+        match self.dir.write(&name, line(&txn_index::encode(flushed)).as_bytes(), false) {
             Err(error) if error.is_full() => Ok(()),
             // Appends are not locked out during the write, and so neither is a truncation.
-            Ok(()) if !is_current() => self.home.remove(&name),
+            Ok(()) if !is_current() => self.dir.remove(&name),
             written => written,
         }
     }

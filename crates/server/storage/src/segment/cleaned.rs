@@ -7,7 +7,7 @@ use batch::Header;
 use runtime::{File, Open};
 use types::Offset;
 
-use super::{Home, MemoryIndex};
+use super::{MemoryIndex, PartitionDirectory};
 use crate::error::StorageError;
 use crate::format::index;
 use crate::format::txn_index::{self, AbortedTransaction};
@@ -19,7 +19,7 @@ const FILES: [&str; 4] = [names::LOG, names::OFFSET_INDEX, names::TIME_INDEX, na
 
 /// A segment that is being written.
 pub(crate) struct CleanedSegment {
-    home: Arc<Home>,
+    dir: Arc<PartitionDirectory>,
     base_offset: Offset,
     file: File,
     /// Bytes in the file and in the buffer.
@@ -38,21 +38,25 @@ pub(crate) struct FinishedSegment {
 }
 
 impl CleanedSegment {
-    pub(crate) fn create(home: &Arc<Home>, base_offset: Offset, interval: u32) -> Result<CleanedSegment, StorageError> {
-        CleanedSegment::create_as(home, base_offset, interval, names::CLEANED)
+    pub(crate) fn create(
+        dir: &Arc<PartitionDirectory>,
+        base_offset: Offset,
+        interval: u32,
+    ) -> Result<CleanedSegment, StorageError> {
+        CleanedSegment::create_as(dir, base_offset, interval, names::CLEANED)
     }
 
     /// Like [`CleanedSegment::create`], with another file name suffix.
     pub(crate) fn create_as(
-        home: &Arc<Home>,
+        dir: &Arc<PartitionDirectory>,
         base_offset: Offset,
         interval: u32,
         suffix: &'static str,
     ) -> Result<CleanedSegment, StorageError> {
-        CleanedSegment::remove_as(home, base_offset, suffix)?;
-        let file = home.open(&name(base_offset, names::LOG, suffix), Open::Create)?;
+        CleanedSegment::remove_as(dir, base_offset, suffix)?;
+        let file = dir.open(&name(base_offset, names::LOG, suffix), Open::Create)?;
         Ok(CleanedSegment {
-            home: home.clone(),
+            dir: dir.clone(),
             base_offset,
             file,
             size: 0,
@@ -96,9 +100,9 @@ impl CleanedSegment {
     }
 
     fn write_at(&self, bytes: &[u8], position: u64) -> Result<(), StorageError> {
-        let path = || self.home.file(&name(self.base_offset, names::LOG, self.suffix));
+        let path = || self.dir.file(&name(self.base_offset, names::LOG, self.suffix));
         let written = self.file.write_all_at(&[IoSlice::new(bytes)], position);
-        written.map_err(|error| self.home.failed("write", &path(), error))
+        written.map_err(|error| self.dir.failed("write", &path(), error))
     }
 
     /// Writes the remaining batches and the index files, and fsyncs all files.
@@ -115,45 +119,45 @@ impl CleanedSegment {
                 continue;
             }
             let name = name(self.base_offset, kind, self.suffix);
-            let file = self.home.open(&name, Open::Create)?;
+            let file = self.dir.open(&name, Open::Create)?;
             file.write_all_at(&[IoSlice::new(&content)], 0)
                 .and_then(|()| file.sync_data())
-                .map_err(|error| self.home.failed("write", &self.home.file(&name), error))?;
+                .map_err(|error| self.dir.failed("write", &self.dir.file(&name), error))?;
         }
-        let path = self.home.file(&name(self.base_offset, names::LOG, self.suffix));
-        self.file.sync_data().map_err(|error| self.home.failed("sync", &path, error))?;
+        let path = self.dir.file(&name(self.base_offset, names::LOG, self.suffix));
+        self.file.sync_data().map_err(|error| self.dir.failed("sync", &path, error))?;
         Ok(FinishedSegment { base_offset: self.base_offset, size: self.size })
     }
 
     /// Removes the files of a segment that is not needed.
     pub(crate) fn discard(self) -> Result<(), StorageError> {
-        CleanedSegment::remove_as(&self.home, self.base_offset, self.suffix)
+        CleanedSegment::remove_as(&self.dir, self.base_offset, self.suffix)
     }
 
     /// Removes the files of an earlier attempt.
-    pub(crate) fn remove(home: &Home, base_offset: Offset) -> Result<(), StorageError> {
-        CleanedSegment::remove_as(home, base_offset, names::CLEANED)
+    pub(crate) fn remove(dir: &PartitionDirectory, base_offset: Offset) -> Result<(), StorageError> {
+        CleanedSegment::remove_as(dir, base_offset, names::CLEANED)
     }
 
-    pub(crate) fn remove_as(home: &Home, base_offset: Offset, suffix: &str) -> Result<(), StorageError> {
-        FILES.into_iter().try_for_each(|kind| home.remove(&name(base_offset, kind, suffix)))
+    pub(crate) fn remove_as(dir: &PartitionDirectory, base_offset: Offset, suffix: &str) -> Result<(), StorageError> {
+        FILES.into_iter().try_for_each(|kind| dir.remove(&name(base_offset, kind, suffix)))
     }
 }
 
 impl FinishedSegment {
     /// Gives the files another suffix.
-    pub(crate) fn rename(&self, home: &Home, from: &str, to: &str) -> Result<(), StorageError> {
+    pub(crate) fn rename(&self, dir: &PartitionDirectory, from: &str, to: &str) -> Result<(), StorageError> {
         for kind in FILES {
-            home.rename(&name(self.base_offset, kind, from), &name(self.base_offset, kind, to))?;
+            dir.rename(&name(self.base_offset, kind, from), &name(self.base_offset, kind, to))?;
         }
         Ok(())
     }
 
     /// Removes the files, even if they are partly renamed. If a crash interrupts this, the next start removes the rest,
     /// as long as one of them ends in `.cleaned`.
-    pub(crate) fn remove(&self, home: &Home) -> Result<(), StorageError> {
-        FILES.into_iter().try_for_each(|kind| home.remove(&name(self.base_offset, kind, names::SWAP)))?;
-        CleanedSegment::remove(home, self.base_offset)
+    pub(crate) fn remove(&self, dir: &PartitionDirectory) -> Result<(), StorageError> {
+        FILES.into_iter().try_for_each(|kind| dir.remove(&name(self.base_offset, kind, names::SWAP)))?;
+        CleanedSegment::remove(dir, self.base_offset)
     }
 }
 

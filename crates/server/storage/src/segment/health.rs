@@ -160,7 +160,7 @@ impl Health {
     }
 
     /// Runs an essential operation. If the disk is full, releases the reserve file and retries once.
-    pub(crate) fn insist<T, E>(
+    pub(crate) fn with_reserve_retry<T, E>(
         &self,
         is_full: impl Fn(&E) -> bool,
         mut work: impl FnMut() -> Result<T, E>,

@@ -31,9 +31,9 @@ impl Segment {
         });
         let Some((bytes, position, count)) = unwritten else { return Ok(()) };
         let name = self.name(kind);
-        let file = self.home.open(&name, Open::Create)?;
+        let file = self.dir.open(&name, Open::Create)?;
         let mut has_changed = !bytes.is_empty();
-        let written = self.home.insist(|| {
+        let written = self.dir.with_reserve_retry(|| {
             // Only if needed: ext4 flushes a file at once that was truncated to zero.
             if file.len()? != position {
                 has_changed = true;
@@ -42,7 +42,7 @@ impl Segment {
             file.write_all_at(&[IoSlice::new(&bytes)], position)
         });
         self.parts.write().indexes_unsynced |= has_changed;
-        written.map_err(|error| self.home.failed("write", &self.home.file(&name), error))?;
+        written.map_err(|error| self.dir.failed("write", &self.dir.file(&name), error))?;
         self.with_index(|index| *select(index).2 = count);
         Ok(())
     }
@@ -91,7 +91,7 @@ impl Segment {
         in_memory: &[E],
         evicted: usize,
     ) -> Result<Vec<E>, StorageError> {
-        let content = if evicted > 0 { self.home.read_if_there(&self.name(kind))? } else { None };
+        let content = if evicted > 0 { self.dir.read_if_exists(&self.name(kind))? } else { None };
         let mut all: Vec<E> = index::decode(&content.unwrap_or_default());
         all.truncate(evicted);
         all.extend_from_slice(in_memory);

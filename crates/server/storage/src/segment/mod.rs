@@ -8,10 +8,10 @@ mod aborted_checksum;
 mod checked;
 mod cleaned;
 mod health;
-mod home;
 mod index_files;
 mod lookup;
 mod memory_index;
+mod partition_directory;
 mod run_journal;
 mod scan;
 mod slowness;
@@ -28,8 +28,8 @@ pub(crate) use checked::FileVersion;
 pub(crate) use cleaned::{CleanedSegment, FinishedSegment};
 pub(crate) use health::Health;
 pub use health::Room;
-pub(crate) use home::Home;
 pub(crate) use memory_index::MemoryIndex;
+pub(crate) use partition_directory::PartitionDirectory;
 pub(crate) use scan::{Headers, Step, WholeBatches, Window};
 pub(crate) use slowness::Delay;
 
@@ -46,7 +46,7 @@ const ALL_FILES: [&str; 5] = [names::LOG, names::OFFSET_INDEX, names::TIME_INDEX
 #[derive(Debug)]
 pub(crate) struct Segment {
     pub(crate) base_offset: Offset,
-    home: Arc<Home>,
+    dir: Arc<PartitionDirectory>,
     /// Bytes of whole batches.
     size: AtomicU64,
     parts: RwLock<Parts>,
@@ -86,12 +86,12 @@ impl Parts {
 }
 
 impl Segment {
-    pub(crate) fn new(home: Arc<Home>, base_offset: Offset, size: u64) -> Segment {
+    pub(crate) fn new(dir: Arc<PartitionDirectory>, base_offset: Offset, size: u64) -> Segment {
         // An earlier process may have crashed before it fsynced these files.
         let parts = Parts { indexes_unsynced: true, aborted_unsynced: true, ..Parts::default() };
         Segment {
             base_offset,
-            home,
+            dir,
             size: AtomicU64::new(size),
             parts: RwLock::new(parts),
             index_files: Mutex::new(()),
@@ -100,17 +100,17 @@ impl Segment {
     }
 
     /// Creates the file of a new segment. A file left by an interrupted attempt holds no acknowledged records.
-    pub(crate) fn create(home: Arc<Home>, base_offset: Offset) -> Result<Segment, StorageError> {
-        let segment = Segment::new(home, base_offset, 0);
+    pub(crate) fn create(dir: Arc<PartitionDirectory>, base_offset: Offset) -> Result<Segment, StorageError> {
+        let segment = Segment::new(dir, base_offset, 0);
         let name = segment.name(names::LOG);
-        let file = segment.home.open(&name, Open::Create)?;
-        let failed = |error| segment.home.failed("truncate", &segment.home.file(&name), error);
+        let file = segment.dir.open(&name, Open::Create)?;
+        let failed = |error| segment.dir.failed("truncate", &segment.dir.file(&name), error);
         // Skip an empty file: after a truncation to zero, ext4 flushes the whole file when it is closed.
         if !file.is_empty().map_err(failed)? {
             file.set_len(0).map_err(failed)?;
         }
         for kind in [names::OFFSET_INDEX, names::TIME_INDEX, names::TXN_INDEX] {
-            segment.home.remove(&segment.name(kind))?;
+            segment.dir.remove(&segment.name(kind))?;
         }
         *segment.parts.write() =
             Parts { file: Some(file), index: Some(Box::default()), aborted: Some(Arc::default()), ..Parts::default() };
@@ -139,18 +139,18 @@ impl Segment {
             return Ok(file.clone());
         }
         let name = parts.name(self.base_offset, names::LOG);
-        let Some(file) = self.home.open_if_there(&name, Open::ReadWrite)? else {
+        let Some(file) = self.dir.open_if_exists(&name, Open::ReadWrite)? else {
             // The reader has outlasted `file.delete.delay.ms`. That is not a disk failure.
-            if parts.deleted || self.home.is_deleted() {
-                return Err(StorageError::Deleted { partition: self.home.partition.to_string() });
+            if parts.deleted || self.dir.is_deleted() {
+                return Err(StorageError::Deleted { partition: self.dir.partition.to_string() });
             }
             // One removed file is no failure of the disk. A node cannot run without its metadata log, however.
-            if *self.home.partition.topic != *types::CLUSTER_METADATA && self.home.disk.exists(&self.home.path()) {
-                return Err(self.damaged(0, "the file is missing".to_owned()));
+            if *self.dir.partition.topic != *types::CLUSTER_METADATA && self.dir.disk.exists(&self.dir.path()) {
+                return Err(self.corrupt(0, "the file is missing".to_owned()));
             }
-            return Err(self.home.failed("open", &self.home.file(&name), std::io::ErrorKind::NotFound.into()));
+            return Err(self.dir.failed("open", &self.dir.file(&name), std::io::ErrorKind::NotFound.into()));
         };
-        if parts.index.is_some() || self.home.disk.descriptors() == Descriptors::Plenty {
+        if parts.index.is_some() || self.dir.disk.descriptors() == Descriptors::Plenty {
             parts.file = Some(file.clone());
         }
         Ok(file)
@@ -161,7 +161,7 @@ impl Segment {
         if let Some(file) = &self.parts.read().file {
             return Ok(file.clone());
         }
-        self.home.check_descriptors(Descriptors::Exhausted)?;
+        self.dir.check_descriptors(Descriptors::Exhausted)?;
         self.file()
     }
 
@@ -199,12 +199,12 @@ impl Segment {
 
     /// Converts an I/O error on this segment's `.log` file.
     pub(crate) fn failed(&self, operation: &'static str, error: std::io::Error) -> StorageError {
-        self.home.failed(operation, &self.home.file(&self.name(names::LOG)), error)
+        self.dir.failed(operation, &self.dir.file(&self.name(names::LOG)), error)
     }
 
     /// Builds the error for corruption in the `.log` file.
-    pub(crate) fn damaged(&self, position: u64, reason: String) -> StorageError {
-        StorageError::Damaged { path: self.home.file(&self.name(names::LOG)), position, reason }
+    pub(crate) fn corrupt(&self, position: u64, reason: String) -> StorageError {
+        StorageError::Damaged { path: self.dir.file(&self.name(names::LOG)), position, reason }
     }
 
     /// Loads the indexes into memory, which makes this segment writable.
@@ -214,7 +214,7 @@ impl Segment {
             return Ok(());
         }
         let read = |kind: &str| -> Result<Vec<u8>, StorageError> {
-            Ok(self.home.read_if_there(&self.name(kind))?.unwrap_or_default())
+            Ok(self.dir.read_if_exists(&self.name(kind))?.unwrap_or_default())
         };
 
         let size = self.size();
@@ -338,12 +338,12 @@ impl Segment {
             }
         }
         let name = parts.name(self.base_offset, kind);
-        let Some(file) = self.home.open_if_there(&name, Open::Read)? else { return Ok(None) };
+        let Some(file) = self.dir.open_if_exists(&name, Open::Read)? else { return Ok(None) };
         drop(parts);
         match lookup::last_in_file(&file, is_before) {
             // A truncation has shortened the file. The start of the segment is always a valid result.
             Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => Ok(None),
-            found => found.map_err(|error| self.home.failed("read", &self.home.file(&name), error)),
+            found => found.map_err(|error| self.dir.failed("read", &self.dir.file(&name), error)),
         }
     }
 
@@ -356,8 +356,8 @@ impl Segment {
         }
         let length = |kind: &str| -> Result<u64, StorageError> {
             let name = parts.name(self.base_offset, kind);
-            let Some(file) = self.home.open_if_there(&name, Open::Read)? else { return Ok(0) };
-            file.len().map_err(|error| self.home.failed("read", &self.home.file(&name), error))
+            let Some(file) = self.dir.open_if_exists(&name, Open::Read)? else { return Ok(0) };
+            file.len().map_err(|error| self.dir.failed("read", &self.dir.file(&name), error))
         };
         Ok((length(names::OFFSET_INDEX)?, length(names::TIME_INDEX)?))
     }
@@ -373,9 +373,9 @@ impl Segment {
             return Ok(Some(absolute(largest)));
         }
         let name = parts.name(self.base_offset, names::TIME_INDEX);
-        let Some(file) = self.home.open_if_there(&name, Open::Read)? else { return Ok(None) };
+        let Some(file) = self.dir.open_if_exists(&name, Open::Read)? else { return Ok(None) };
         let last = lookup::last_of_file::<TimeEntry>(&file)
-            .map_err(|error| self.home.failed("read", &self.home.file(&name), error))?;
+            .map_err(|error| self.dir.failed("read", &self.dir.file(&name), error))?;
         parts.largest = last;
         Ok(last.map(absolute))
     }
@@ -430,7 +430,7 @@ impl Segment {
         // Keep the aborted transactions until the truncation of their batches is durable. Recovery trusts the index
         // below the recovery point.
         if kept < aborted.len() {
-            self.home.remove(&self.name(names::TXN_CHECKSUM))?;
+            self.dir.remove(&self.name(names::TXN_CHECKSUM))?;
             self.sync()?;
         }
 
@@ -442,14 +442,14 @@ impl Segment {
             (names::TXN_INDEX, kept * txn_index::ENTRY_LENGTH),
         ] {
             let name = self.name(kind);
-            let path = self.home.file(&name);
-            let truncate = || match self.home.disk.open(&path, Open::ReadWrite) {
+            let path = self.dir.file(&name);
+            let truncate = || match self.dir.disk.open(&path, Open::ReadWrite) {
                 // Fsync, or recovery could apply entries that reappear after a crash to the batches appended later.
                 Ok(file) if file.len()? > length as u64 => file.set_len(length as u64).and_then(|()| file.sync_data()),
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
                 _ => Ok(()),
             };
-            truncate().map_err(|error| self.home.failed("truncate", &path, error))?;
+            truncate().map_err(|error| self.dir.failed("truncate", &path, error))?;
         }
         let mut parts = self.parts.write();
         parts.aborted = Some(aborted[..kept].to_vec().into());
@@ -458,7 +458,7 @@ impl Segment {
     }
 
     /// Returns the content of an index file, if it exists. An index that is in memory is encoded from there.
-    pub(crate) fn read_beside(&self, kind: &str) -> Result<Option<Vec<u8>>, StorageError> {
+    pub(crate) fn read_index_file(&self, kind: &str) -> Result<Option<Vec<u8>>, StorageError> {
         let parts = self.parts.read();
         match (&parts.index, kind) {
             (Some(index), names::OFFSET_INDEX) => {
@@ -472,7 +472,7 @@ impl Segment {
             }
             _ => {}
         }
-        self.home.read_if_there(&parts.name(self.base_offset, kind))
+        self.dir.read_if_exists(&parts.name(self.base_offset, kind))
     }
 
     /// Renames the files so that the next start removes them, and returns the new names. Reads in progress are not
@@ -480,17 +480,17 @@ impl Segment {
     pub(crate) fn mark_deleted(&self, keeps_snapshot: bool) -> Result<Vec<String>, StorageError> {
         let mut parts = self.parts.write();
         parts.deleted = true;
-        self.home.remove(&self.name(names::TXN_CHECKSUM))?;
+        self.dir.remove(&self.name(names::TXN_CHECKSUM))?;
         let mut marked = Vec::new();
         for kind in ALL_FILES.into_iter().filter(|&kind| kind != names::SNAPSHOT || !keeps_snapshot) {
             let name = self.name(kind);
             let target = format!("{name}{}", names::DELETED);
-            match self.home.rename(&name, &target) {
+            match self.dir.rename(&name, &target) {
                 Ok(true) => marked.push(target),
                 Ok(false) => {}
                 // On a full disk even a rename can fail. Remove the file now to free space, although readers lose it
                 // early.
-                Err(StorageError::DiskFull { .. }) => self.home.remove(&name)?,
+                Err(StorageError::DiskFull { .. }) => self.dir.remove(&name)?,
                 Err(error) => return Err(error),
             }
         }
@@ -501,16 +501,16 @@ impl Segment {
     pub(crate) fn remove_files(&self) -> Result<(), StorageError> {
         let mut parts = self.parts.write();
         parts.deleted = true;
-        self.home.remove(&self.name(names::TXN_CHECKSUM))?;
-        ALL_FILES.into_iter().try_for_each(|kind| self.home.remove(&self.name(kind)))
+        self.dir.remove(&self.name(names::TXN_CHECKSUM))?;
+        ALL_FILES.into_iter().try_for_each(|kind| self.dir.remove(&self.name(kind)))
     }
 
     /// Fsyncs the files that recovery trusts: the transaction index, the offset index and the time index.
-    pub(crate) fn sync_beside(&self) -> Result<(), StorageError> {
+    pub(crate) fn sync_index_files(&self) -> Result<(), StorageError> {
         self.sync_aborted()?;
         if std::mem::take(&mut self.parts.write().indexes_unsynced) {
             let synced =
-                [names::OFFSET_INDEX, names::TIME_INDEX].iter().try_for_each(|it| self.home.sync_file(&self.name(it)));
+                [names::OFFSET_INDEX, names::TIME_INDEX].iter().try_for_each(|it| self.dir.sync_file(&self.name(it)));
             synced.inspect_err(|_| self.parts.write().indexes_unsynced = true)?;
         }
         Ok(())
@@ -520,7 +520,7 @@ impl Segment {
     pub(crate) fn sync_aborted(&self) -> Result<(), StorageError> {
         if std::mem::take(&mut self.parts.write().aborted_unsynced) {
             let flushed = self.unsynced_aborted().inspect_err(|_| self.parts.write().aborted_unsynced = true)?;
-            let synced = self.write_missing_aborted().and_then(|()| self.home.sync_file(&self.name(names::TXN_INDEX)));
+            let synced = self.write_missing_aborted().and_then(|()| self.dir.sync_file(&self.name(names::TXN_INDEX)));
             synced.inspect_err(|_| self.parts.write().aborted_unsynced = true)?;
             self.write_aborted_checksum(&flushed)?;
         }

@@ -128,7 +128,7 @@ impl Log {
         replaced: &dyn Fn(Removal),
     ) -> Result<Option<Cleaned>, StorageError> {
         let is_allowed = || cleanable.first_uncleanable <= self.cleanable_end();
-        let Some(_turn) = self.maintenance.try_lock().filter(|_| is_allowed()) else { return Ok(None) };
+        let Some(_maintenance_guard) = self.maintenance.try_lock().filter(|_| is_allowed()) else { return Ok(None) };
         match (Run { log: self, cleanable, options, now_ms, pace, replaced, stats: CleanStats::default() })
             .execute(replicated)
         {
@@ -202,8 +202,8 @@ impl Run<'_> {
 
     /// The maximum size of one group's copy. The remaining space is left for concurrent writes.
     fn space_for_copy(&self) -> u64 {
-        let home = &self.log.home;
-        let Ok(space) = home.disk.free_space(&home.path()) else { return u64::MAX };
+        let dir = &self.log.dir;
+        let Ok(space) = dir.disk.free_space(&dir.path()) else { return u64::MAX };
         space.available - (space.available / 2).min(MAX_SPARED_BYTES)
     }
 
@@ -230,7 +230,7 @@ impl Run<'_> {
             None => self.offsets_of(segment)?.end,
         };
         if found > expected && !self.log.allows_gap_before(found)? {
-            return Err(segment.damaged(position, format!("offsets {expected} to {} are missing", found - 1)).into());
+            return Err(segment.corrupt(position, format!("offsets {expected} to {} are missing", found - 1)).into());
         }
         Ok(())
     }
@@ -290,7 +290,7 @@ impl Run<'_> {
                     batch
                 }
                 Step::End => break,
-                Step::Broken(position, reason) => return Err(segment.damaged(position, reason).into()),
+                Step::Broken(position, reason) => return Err(segment.corrupt(position, reason).into()),
             };
             self.stats.map_bytes_read += batch.size() as u64;
             if !map_keys(batch, start, map, transactions, &mut scratch)? {
@@ -336,13 +336,13 @@ impl Run<'_> {
         rules: &Rules<'_>,
         transactions: &mut SeenTransactions,
     ) -> Result<Group, Halt> {
-        let snapshot = self.log.home.read_if_there(&group[0].name(names::SNAPSHOT))?;
+        let snapshot = self.log.dir.read_if_exists(&group[0].name(names::SNAPSHOT))?;
         if let Some(Ok(producers)) = snapshot.map(|it| Producers::from_snapshot(&it, group[0].base_offset, usize::MAX))
         {
             transactions.meet_snapshot(&producers);
         }
         let interval = self.log.options.load().index_interval_bytes;
-        let mut output = CleanedSegment::create(&self.log.home, group[0].base_offset, interval)?;
+        let mut output = CleanedSegment::create(&self.log.dir, group[0].base_offset, interval)?;
         let purged_before = rules.purged.get();
         let copied = self.copy_group(group, rules, transactions, &mut output);
         let copied = copied.and_then(|copy| Ok((copy, self.offsets_of(&group[group.len() - 1])?.end)));
@@ -370,7 +370,7 @@ impl Run<'_> {
         let finished = match recorded.and_then(|()| output.finish(aborted)) {
             Ok(finished) => finished,
             Err(error) => {
-                CleanedSegment::remove(&self.log.home, group[0].base_offset)?;
+                CleanedSegment::remove(&self.log.dir, group[0].base_offset)?;
                 return Err(error.into());
             }
         };
@@ -398,7 +398,7 @@ impl Run<'_> {
                 let (position, batch) = match batches.next().map_err(|error| segment.failed("read", error))? {
                     Step::Batch(position, batch) => (position, batch),
                     Step::End => break,
-                    Step::Broken(position, reason) => return Err(segment.damaged(position, reason).into()),
+                    Step::Broken(position, reason) => return Err(segment.corrupt(position, reason).into()),
                 };
                 self.check_gap(segment, position, offsets.start, Some(&batch))?;
                 check(segment, position, &batch, &mut offsets)?;
@@ -480,10 +480,10 @@ fn check(
 ) -> Result<(), StorageError> {
     // The CRC does not cover the base offset, which decides which value of a key is the latest.
     if !offsets.contains(&batch.base_offset()) || !offsets.contains(&batch.last_offset()) {
-        return Err(segment.damaged(position, format!("base offset {} is out of order", batch.base_offset())));
+        return Err(segment.corrupt(position, format!("base offset {} is out of order", batch.base_offset())));
     }
     offsets.start = batch.next_offset();
-    batch.check_crc().map_err(|error| segment.damaged(position, error.to_string()))
+    batch.check_crc().map_err(|error| segment.corrupt(position, error.to_string()))
 }
 
 /// Compaction examines a message of format 0 or 1 as a batch of format 2, and writes it as one if it changes it.

@@ -82,7 +82,7 @@ impl Log {
         if let Some(purged) = *content {
             return Ok(purged);
         }
-        let purged = match self.home.read_if_there(names::PURGED)? {
+        let purged = match self.dir.read_if_exists(names::PURGED)? {
             None => Purged::own(0),
             // If the file is corrupt, anything that compaction can reach may be missing.
             Some(bytes) => Purged::decode(&bytes).unwrap_or(Purged::own(self.closed_end().min(self.high_watermark()))),
@@ -98,7 +98,7 @@ impl Log {
             let mut purged = before;
             change(&mut purged);
             if purged != before {
-                self.home.write(names::PURGED, purged.encode().as_bytes(), true)?;
+                self.dir.write(names::PURGED, purged.encode().as_bytes(), true)?;
                 *self.purged.content.lock() = Some(purged);
                 self.purged.offset.store(purged.offset, Ordering::SeqCst);
             }

@@ -8,8 +8,8 @@
 //! ```
 //!
 //! While any of the files still ends in `.cleaned`, startup discards all of them. Kafka uses the same steps, so either
-//! broker can complete a replacement that the other began. Obsolete unsynced-segment markers (`seams`) are removed with
-//! the old segments.
+//! broker can complete a replacement that the other began. Obsolete unsynced-segment markers (`unsynced_markers`) are
+//! removed with the old segments.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -32,38 +32,38 @@ impl Log {
             Ok(open) => open,
             Err(StorageError::Deleted { .. }) => return Ok(None),
             Err(error) => {
-                finished.remove(&self.home)?;
+                finished.remove(&self.dir)?;
                 return Err(error);
             }
         };
         let state = self.state.load();
         let Some(first) = index_of(&state, old) else {
-            finished.remove(&self.home)?;
+            finished.remove(&self.dir)?;
             return Ok(None);
         };
         let next_base_offset = state.segments[first + old.len()].base_offset;
         self.leave_journal(next_base_offset)?;
-        if let Err(error) = finished.rename(&self.home, names::CLEANED, names::SWAP) {
-            finished.remove(&self.home)?;
+        if let Err(error) = finished.rename(&self.dir, names::CLEANED, names::SWAP) {
+            finished.remove(&self.dir)?;
             return Err(error);
         }
         // `vltava-run` gets the new length. If a power failure brought the shorter file back, it would look truncated.
         if finished.size > old[0].size() {
-            self.home.sync_names()?;
+            self.dir.sync_directory()?;
         }
         let mut paths = Vec::new();
         for (index, segment) in old.iter().enumerate() {
             // The producer state at the group's base offset is unchanged.
             let keeps_snapshot = index == 0;
-            paths.extend(segment.mark_deleted(keeps_snapshot)?.iter().map(|name| self.home.file(name)));
+            paths.extend(segment.mark_deleted(keeps_snapshot)?.iter().map(|name| self.dir.file(name)));
             if !keeps_snapshot {
                 open.producers.snapshots.remove(&segment.base_offset);
             }
             let next = old.get(index + 1).map_or(next_base_offset, |next| next.base_offset);
-            self.unmark_seam(next).inspect_err(|error| self.home.health().fail(error))?;
+            self.remove_unsynced_marker(next).inspect_err(|error| self.dir.health().fail(error))?;
         }
         self.complete_swap(&finished, &mut paths)?;
-        let segment = Arc::new(Segment::new(self.home.clone(), finished.base_offset, finished.size));
+        let segment = Arc::new(Segment::new(self.dir.clone(), finished.base_offset, finished.size));
         self.publish(|state, _| {
             let mut segments = state.segments.to_vec();
             segments.splice(first..first + old.len(), [segment.clone()]);
@@ -72,29 +72,29 @@ impl Log {
         });
         self.record_segments();
         // The segment is in place, and the scan stores a checksum that is missing.
-        segment.record_aborted_checksum().or_else(|_| self.home.check())?;
+        segment.record_aborted_checksum().or_else(|_| self.dir.check())?;
         drop(writer);
         // An idle log has no further fsync that would include the line.
-        self.home.health().run.sync();
+        self.dir.health().run.sync();
         let delay = self.options.load().file_delete_delay_ms;
-        Ok(Some(Removal::new(self.home.disk.clone(), self.home.health(), paths, delay)))
+        Ok(Some(Removal::new(self.dir.disk.clone(), self.dir.health(), paths, delay)))
     }
 
     /// Gives the cleaned segment its final name. The old segments are already renamed, so this cannot be undone. If the
     /// disk is full, removes their files immediately and retries.
     fn complete_swap(&self, finished: &FinishedSegment, paths: &mut Vec<PathBuf>) -> Result<(), StorageError> {
-        let rename = || finished.rename(&self.home, names::SWAP, "");
+        let rename = || finished.rename(&self.dir, names::SWAP, "");
         let renamed = match rename() {
             Err(error) if error.is_full() => {
-                let disk = self.home.disk.clone();
-                let health = self.home.health();
+                let disk = self.dir.disk.clone();
+                let health = self.dir.health();
                 Removal::new(disk, health, std::mem::take(paths), 0).run()?;
                 rename()
             }
             renamed => renamed,
         };
         // The next startup can still complete the rename.
-        renamed.inspect_err(|error| self.home.health().fail(error))
+        renamed.inspect_err(|error| self.dir.health().fail(error))
     }
 }
 
@@ -110,8 +110,8 @@ fn index_of(state: &LogState, old: &[Arc<Segment>]) -> Option<usize> {
 /// Clears cached file positions in the replaced segments, which are invalid in the new one.
 fn clear_positions(state: &mut LogState, old: &[Arc<Segment>]) {
     for mark in [&mut state.high_watermark, &mut state.last_stable] {
-        if mark.place.is_some_and(|place| old.iter().any(|segment| segment.base_offset == place.segment)) {
-            *mark = Mark::somewhere(mark.offset);
+        if mark.location.is_some_and(|location| old.iter().any(|segment| segment.base_offset == location.segment)) {
+            *mark = Mark::without_position(mark.offset);
         }
     }
 }

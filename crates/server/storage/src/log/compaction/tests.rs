@@ -14,7 +14,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use types::Offset;
 
-use super::super::tests::{Bench, trusted, unverified};
+use super::super::tests::{LogFixture, trusted, unverified};
 use super::super::{Append, Isolation, Origin, Removal};
 use super::{Cleaned, CleanerOptions};
 use crate::options::LogOptions;
@@ -44,22 +44,22 @@ fn keyed(records: &[(u8, Option<usize>)], codec: Codec) -> BatchBuilder {
     builder
 }
 
-fn append(bench: &Bench, batch: ValidatedBatch) {
-    bench.log().append(Append::from_client(batch, 0)).unwrap();
+fn append(fixture: &LogFixture, batch: ValidatedBatch) {
+    fixture.log().append(Append::from_client(batch, 0)).unwrap();
 }
 
-fn end_transaction(bench: &Bench, producer: i64, committed: bool) {
+fn end_transaction(fixture: &LogFixture, producer: i64, committed: bool) {
     let marker = EndTransactionMarker { committed, coordinator_epoch: 0 };
     let batch = trusted(BatchBuilder::end_transaction(producer, 0, 2000, marker));
     let origin = Origin::Coordinator { transaction_version: 1 };
-    bench.log().append(Append { batch, leader_epoch: 0, origin, guard: None }).unwrap();
+    fixture.log().append(Append { batch, leader_epoch: 0, origin, guard: None }).unwrap();
 }
 
 /// Runs compaction once and removes the replaced files.
-fn clean(bench: &Bench, cleaned_to: Option<Offset>, now_ms: i64, options: &CleanerOptions) -> Option<Cleaned> {
-    bench.log().advance_high_watermark(i64::MAX);
-    let cleanable = bench.log().cleanable(cleaned_to, now_ms).unwrap()?;
-    let cleaned = bench.log().clean(&cleanable, options, now_ms, &|_| true, &gone).unwrap()?;
+fn clean(fixture: &LogFixture, cleaned_to: Option<Offset>, now_ms: i64, options: &CleanerOptions) -> Option<Cleaned> {
+    fixture.log().advance_high_watermark(i64::MAX);
+    let cleanable = fixture.log().cleanable(cleaned_to, now_ms).unwrap()?;
+    let cleaned = fixture.log().clean(&cleanable, options, now_ms, &|_| true, &gone).unwrap()?;
     assert!(cleaned.end <= cleanable.first_uncleanable.max(cleanable.first_dirty));
     Some(cleaned)
 }
@@ -70,8 +70,8 @@ fn gone(removal: Removal) {
 }
 
 /// All batches that are in the log.
-fn batches(bench: &Bench) -> Vec<Bytes> {
-    let log = bench.log();
+fn batches(fixture: &LogFixture) -> Vec<Bytes> {
+    let log = fixture.log();
     let mut all = Vec::new();
     let mut from = log.log_start_offset();
     while let Some(slice) = log
@@ -91,8 +91,8 @@ fn batches(bench: &Bench) -> Vec<Bytes> {
 type Values = BTreeMap<Vec<u8>, Option<Bytes>>;
 
 /// The final state of a `read_committed` consumer: the last value of each key, without tombstones.
-fn values(bench: &Bench) -> Values {
-    let log = bench.log();
+fn values(fixture: &LogFixture) -> Values {
+    let log = fixture.log();
     log.advance_high_watermark(i64::MAX);
     let mut values = Values::new();
     let mut from = log.log_start_offset();
@@ -129,145 +129,148 @@ fn values(bench: &Bench) -> Values {
 
 #[test]
 fn last_record_of_each_key_keeps_its_offset() {
-    let bench = Bench::new(options());
+    let fixture = LogFixture::new(options());
     for round in 0..30 {
-        append(&bench, trusted(keyed(&[(round % 3, Some(100)), (round, Some(200))], Codec::None)));
+        append(&fixture, trusted(keyed(&[(round % 3, Some(100)), (round, Some(200))], Codec::None)));
     }
-    let before = values(&bench);
-    let size = bench.log().size();
-    let tail = batches(&bench).last().unwrap().clone();
-    let cleaned = clean(&bench, None, 0, &OPTIONS).unwrap();
-    assert!(bench.log().size() < size && cleaned.stats.records_written < cleaned.stats.records_read);
-    assert_eq!(values(&bench), before);
-    assert_eq!(batches(&bench).last(), Some(&tail), "the active segment is as it was");
-    assert_eq!(bench.log().log_end_offset(), 60);
-    let log = bench.log().state.load();
-    let again = clean(&bench, Some(cleaned.end), 0, &OPTIONS).unwrap();
+    let before = values(&fixture);
+    let size = fixture.log().size();
+    let tail = batches(&fixture).last().unwrap().clone();
+    let cleaned = clean(&fixture, None, 0, &OPTIONS).unwrap();
+    assert!(fixture.log().size() < size && cleaned.stats.records_written < cleaned.stats.records_read);
+    assert_eq!(values(&fixture), before);
+    assert_eq!(batches(&fixture).last(), Some(&tail), "the active segment is as it was");
+    assert_eq!(fixture.log().log_end_offset(), 60);
+    let log = fixture.log().state.load();
+    let again = clean(&fixture, Some(cleaned.end), 0, &OPTIONS).unwrap();
     assert_eq!(again.end, cleaned.end);
-    assert!(Arc::ptr_eq(&log.segments, &bench.log().state.load().segments), "there is nothing more to do");
-    assert!(!bench.names().iter().any(|name| name.ends_with(".cleaned") || name.ends_with(".swap")));
+    assert!(Arc::ptr_eq(&log.segments, &fixture.log().state.load().segments), "there is nothing more to do");
+    assert!(!fixture.names().iter().any(|name| name.ends_with(".cleaned") || name.ends_with(".swap")));
 }
 
 #[test]
 fn tombstones_are_removed_after_delete_retention() {
-    let bench = Bench::new(LogOptions { delete_retention_ms: DAY, ..options() });
-    append(&bench, trusted(keyed(&[(1, Some(10)), (2, Some(10))], Codec::Lz4)));
-    append(&bench, trusted(keyed(&[(1, None), (3, Some(10))], Codec::Lz4)));
-    bench.log().roll().unwrap();
-    append(&bench, trusted(keyed(&[(9, Some(10))], Codec::None)));
-    let tombstones = |bench: &Bench| {
-        let records = batches(bench).into_iter().flat_map(|batch| Records::new(&batch).unwrap().map(Result::unwrap));
+    let fixture = LogFixture::new(LogOptions { delete_retention_ms: DAY, ..options() });
+    append(&fixture, trusted(keyed(&[(1, Some(10)), (2, Some(10))], Codec::Lz4)));
+    append(&fixture, trusted(keyed(&[(1, None), (3, Some(10))], Codec::Lz4)));
+    fixture.log().roll().unwrap();
+    append(&fixture, trusted(keyed(&[(9, Some(10))], Codec::None)));
+    let tombstones = |fixture: &LogFixture| {
+        let records = batches(fixture).into_iter().flat_map(|batch| Records::new(&batch).unwrap().map(Result::unwrap));
         records.filter(|record| record.value.is_none()).count()
     };
-    let horizons = |bench: &Bench| -> Vec<_> {
-        batches(bench).iter().filter_map(|bytes| batch::BatchView::parse(bytes).unwrap().delete_horizon_ms()).collect()
+    let horizons = |fixture: &LogFixture| -> Vec<_> {
+        batches(fixture)
+            .iter()
+            .filter_map(|bytes| batch::BatchView::parse(bytes).unwrap().delete_horizon_ms())
+            .collect()
     };
-    let before = values(&bench);
-    let end = clean(&bench, None, 5000, &OPTIONS).unwrap().end;
-    assert_eq!((tombstones(&bench), horizons(&bench)), (1, vec![5000 + DAY]));
-    let end = clean_again(&bench, end, 5000 + DAY - 1);
-    assert_eq!((tombstones(&bench), horizons(&bench)), (1, vec![5000 + DAY]), "the delete horizon is unchanged");
-    clean_again(&bench, end, 5000 + DAY);
-    assert_eq!(tombstones(&bench), 0);
-    assert_eq!(values(&bench), before);
+    let before = values(&fixture);
+    let end = clean(&fixture, None, 5000, &OPTIONS).unwrap().end;
+    assert_eq!((tombstones(&fixture), horizons(&fixture)), (1, vec![5000 + DAY]));
+    let end = clean_again(&fixture, end, 5000 + DAY - 1);
+    assert_eq!((tombstones(&fixture), horizons(&fixture)), (1, vec![5000 + DAY]), "the delete horizon is unchanged");
+    clean_again(&fixture, end, 5000 + DAY);
+    assert_eq!(tombstones(&fixture), 0);
+    assert_eq!(values(&fixture), before);
 }
 
 /// Appends dirty records and compacts again. A log without dirty records is not cleaned.
-fn clean_again(bench: &Bench, cleaned_to: Offset, now_ms: i64) -> Offset {
-    append(bench, trusted(keyed(&[(9, Some(10))], Codec::None)));
-    bench.log().roll().unwrap();
-    append(bench, trusted(keyed(&[(9, Some(10))], Codec::None)));
-    clean(bench, Some(cleaned_to), now_ms, &OPTIONS).unwrap().end
+fn clean_again(fixture: &LogFixture, cleaned_to: Offset, now_ms: i64) -> Offset {
+    append(fixture, trusted(keyed(&[(9, Some(10))], Codec::None)));
+    fixture.log().roll().unwrap();
+    append(fixture, trusted(keyed(&[(9, Some(10))], Codec::None)));
+    clean(fixture, Some(cleaned_to), now_ms, &OPTIONS).unwrap().end
 }
 
 #[test]
 fn aborted_records_are_removed_before_their_markers() {
-    let bench = Bench::new(LogOptions { delete_retention_ms: DAY, ..options() });
+    let fixture = LogFixture::new(LogOptions { delete_retention_ms: DAY, ..options() });
     let transactional = |producer, sequence, key| {
         trusted(keyed(&[(key, Some(50))], Codec::None).producer(producer, 0, sequence).transactional())
     };
-    append(&bench, transactional(10, 0, 1));
-    append(&bench, transactional(11, 0, 2));
-    end_transaction(&bench, 10, false);
-    end_transaction(&bench, 11, true);
-    append(&bench, transactional(10, 1, 3));
-    append(&bench, transactional(11, 1, 3));
-    bench.log().roll().unwrap();
-    end_transaction(&bench, 10, true);
-    end_transaction(&bench, 11, true);
-    bench.log().roll().unwrap();
-    append(&bench, trusted(keyed(&[(9, Some(10))], Codec::None)));
-    let before = values(&bench);
-    let producers = bench.log().active_producers().unwrap();
-    let counts = |bench: &Bench| -> Vec<(Offset, i32)> {
+    append(&fixture, transactional(10, 0, 1));
+    append(&fixture, transactional(11, 0, 2));
+    end_transaction(&fixture, 10, false);
+    end_transaction(&fixture, 11, true);
+    append(&fixture, transactional(10, 1, 3));
+    append(&fixture, transactional(11, 1, 3));
+    fixture.log().roll().unwrap();
+    end_transaction(&fixture, 10, true);
+    end_transaction(&fixture, 11, true);
+    fixture.log().roll().unwrap();
+    append(&fixture, trusted(keyed(&[(9, Some(10))], Codec::None)));
+    let before = values(&fixture);
+    let producers = fixture.log().active_producers().unwrap();
+    let counts = |fixture: &LogFixture| -> Vec<(Offset, i32)> {
         let view = |bytes: &Bytes| {
             let batch = batch::BatchView::parse(bytes).unwrap();
             (batch.base_offset(), batch.count())
         };
-        batches(bench).iter().map(view).collect()
+        batches(fixture).iter().map(view).collect()
     };
-    let mut end = clean(&bench, None, 0, &OPTIONS).unwrap().end;
+    let mut end = clean(&fixture, None, 0, &OPTIONS).unwrap().end;
     // The aborted record is removed with its batch, because its producer has written since. The marker is retained.
-    assert_eq!(counts(&bench), [(1, 1), (2, 1), (3, 1), (4, 0), (5, 1), (6, 1), (7, 1), (8, 1)]);
+    assert_eq!(counts(&fixture), [(1, 1), (2, 1), (3, 1), (4, 0), (5, 1), (6, 1), (7, 1), (8, 1)]);
     for now in [1, DAY + 1, 2 * DAY + 2, 3 * DAY + 3] {
-        end = clean_again(&bench, end, now);
-        assert_eq!(values(&bench), before);
+        end = clean_again(&fixture, end, now);
+        assert_eq!(values(&fixture), before);
     }
     // The empty batch is retained for the producer state, and so is the marker of its transaction.
-    assert_eq!(counts(&bench), [(1, 1), (3, 1), (4, 0), (5, 1), (6, 1), (7, 1), (15, 1), (16, 1)]);
-    assert_eq!(bench.log().active_producers().unwrap(), producers);
+    assert_eq!(counts(&fixture), [(1, 1), (3, 1), (4, 0), (5, 1), (6, 1), (7, 1), (15, 1), (16, 1)]);
+    assert_eq!(fixture.log().active_producers().unwrap(), producers);
 }
 
 #[test]
 fn full_offset_map_needs_several_runs() {
-    let bench = Bench::new(options());
+    let fixture = LogFixture::new(options());
     for round in 0..200u16 {
-        append(&bench, trusted(keyed(&[((round % 100) as u8, Some(20))], Codec::None)));
+        append(&fixture, trusted(keyed(&[((round % 100) as u8, Some(20))], Codec::None)));
     }
-    let before = values(&bench);
+    let before = values(&fixture);
     let small = CleanerOptions { dedupe_bytes: 24 * 30, ..OPTIONS };
     let mut cleaned_to = None;
     let mut runs = 0;
-    let limit = bench.log().state.load().active().unwrap().base_offset;
+    let limit = fixture.log().state.load().active().unwrap().base_offset;
     while cleaned_to != Some(limit) {
-        cleaned_to = Some(clean(&bench, cleaned_to, 0, &small).unwrap().end);
-        assert_eq!(values(&bench), before);
+        cleaned_to = Some(clean(&fixture, cleaned_to, 0, &small).unwrap().end);
+        assert_eq!(values(&fixture), before);
         runs += 1;
         assert!(runs < 20);
     }
     assert!(runs > 3, "{runs}");
-    assert!(batches(&bench).len() <= 100 + 30, "what is dirty is in the active segment");
+    assert!(batches(&fixture).len() <= 100 + 30, "what is dirty is in the active segment");
 }
 
 #[test]
 fn interrupted_run_leaves_the_log_as_it_was() {
-    let bench = Bench::new(options());
+    let fixture = LogFixture::new(options());
     for round in 0..30 {
-        append(&bench, trusted(keyed(&[(round % 3, Some(100)), (round, Some(200))], Codec::None)));
+        append(&fixture, trusted(keyed(&[(round % 3, Some(100)), (round, Some(200))], Codec::None)));
     }
-    bench.log().advance_high_watermark(i64::MAX);
-    let before = batches(&bench);
-    let names = bench.names();
-    let cleanable = bench.log().cleanable(None, 0).unwrap().unwrap();
+    fixture.log().advance_high_watermark(i64::MAX);
+    let before = batches(&fixture);
+    let names = fixture.names();
+    let cleanable = fixture.log().cleanable(None, 0).unwrap().unwrap();
     let left = Cell::new(3000i64);
     let pace = |bytes: u64| {
         left.set(left.get() - bytes as i64);
         left.get() > 0
     };
-    assert!(bench.log().clean(&cleanable, &OPTIONS, 0, &pace, &gone).unwrap().is_none());
-    assert_eq!(batches(&bench), before);
-    assert_eq!(bench.names(), names);
+    assert!(fixture.log().clean(&cleanable, &OPTIONS, 0, &pace, &gone).unwrap().is_none());
+    assert_eq!(batches(&fixture), before);
+    assert_eq!(fixture.names(), names);
 }
 
 #[test]
 fn truncation_aborts_a_run() {
-    let bench = Bench::new(options());
+    let fixture = LogFixture::new(options());
     for round in 0..30 {
-        append(&bench, trusted(keyed(&[(round % 3, Some(100)), (round, Some(200))], Codec::None)));
+        append(&fixture, trusted(keyed(&[(round % 3, Some(100)), (round, Some(200))], Codec::None)));
     }
-    bench.log().advance_high_watermark(i64::MAX);
-    let cleanable = bench.log().cleanable(None, 0).unwrap().unwrap();
-    let log = bench.log.clone().unwrap();
+    fixture.log().advance_high_watermark(i64::MAX);
+    let cleanable = fixture.log().cleanable(None, 0).unwrap().unwrap();
+    let log = fixture.log.clone().unwrap();
     let done = Cell::new(false);
     let pace = |_| {
         if !done.replace(true) {
@@ -275,109 +278,110 @@ fn truncation_aborts_a_run() {
         }
         true
     };
-    let cleaned = bench.log().clean(&cleanable, &OPTIONS, 0, &pace, &gone).unwrap();
+    let cleaned = fixture.log().clean(&cleanable, &OPTIONS, 0, &pace, &gone).unwrap();
     assert!(cleaned.is_none());
-    assert_eq!((bench.log().log_end_offset(), batches(&bench).len()), (4, 2));
+    assert_eq!((fixture.log().log_end_offset(), batches(&fixture).len()), (4, 2));
 }
 
 #[test]
 fn in_flight_reads_survive_segment_replacement() {
-    let bench = Bench::new(options());
+    let fixture = LogFixture::new(options());
     for round in 0..30 {
-        append(&bench, trusted(keyed(&[(round % 3, Some(100)), (round, Some(200))], Codec::None)));
+        append(&fixture, trusted(keyed(&[(round % 3, Some(100)), (round, Some(200))], Codec::None)));
     }
-    bench.log().advance_high_watermark(i64::MAX);
-    bench.log().release_files();
-    let slice = bench.log().read(0, 1500, true, Isolation::LogEnd).unwrap().slice.unwrap();
-    let old = bench.log().state.load();
-    clean(&bench, None, 0, &OPTIONS).unwrap();
+    fixture.log().advance_high_watermark(i64::MAX);
+    fixture.log().release_files();
+    let slice = fixture.log().read(0, 1500, true, Isolation::LogEnd).unwrap().slice.unwrap();
+    let old = fixture.log().state.load();
+    clean(&fixture, None, 0, &OPTIONS).unwrap();
     assert_eq!(batch::Batches::new(&slice.read().unwrap()).next().unwrap().unwrap().base_offset(), 0);
     // Opening a replaced segment after its files were removed fails, but the directory stays online.
     old.segments[0].release();
     assert!(old.segments[0].file().is_err());
-    assert!(bench.directory.as_ref().unwrap().failure().is_none());
+    assert!(fixture.directory.as_ref().unwrap().failure().is_none());
 }
 
 #[test]
 fn lag_and_dirty_ratio_decide_when_to_clean() {
-    let bench = Bench::new(LogOptions { min_compaction_lag_ms: 500, max_compaction_lag_ms: 10_000, ..options() });
+    let fixture =
+        LogFixture::new(LogOptions { min_compaction_lag_ms: 500, max_compaction_lag_ms: 10_000, ..options() });
     for key in 0..10 {
-        append(&bench, trusted(keyed(&[(key, Some(300))], Codec::None)));
+        append(&fixture, trusted(keyed(&[(key, Some(300))], Codec::None)));
     }
-    assert!(bench.log().segment_count() > 1);
-    bench.log().advance_high_watermark(i64::MAX);
-    let at = |now| bench.log().cleanable(Some(0), now).unwrap().unwrap();
+    assert!(fixture.log().segment_count() > 1);
+    fixture.log().advance_high_watermark(i64::MAX);
+    let at = |now| fixture.log().cleanable(Some(0), now).unwrap().unwrap();
     assert_eq!((at(1400).first_uncleanable, at(1400).dirty_bytes, at(1400).overdue_ms), (0, 0, 0));
     let due = at(2000);
     assert!(due.first_uncleanable > 0 && due.dirty_ratio() == 1.0 && due.is_due(0.9) && !due.is_due(1.0));
     assert!(at(12_000).overdue_ms > 0 && at(12_000).is_due(1.0), "a record has waited for too long");
-    let cleaned = bench.log().cleanable(Some(due.first_uncleanable), 2000).unwrap().unwrap();
+    let cleaned = fixture.log().cleanable(Some(due.first_uncleanable), 2000).unwrap().unwrap();
     assert_eq!((cleaned.dirty_bytes, cleaned.dirty_ratio()), (0, 0.0));
-    let wrong = bench.log().cleanable(Some(1000), 2000).unwrap().unwrap();
+    let wrong = fixture.log().cleanable(Some(1000), 2000).unwrap().unwrap();
     assert!(wrong.is_reset && wrong.first_dirty == 0);
 }
 
 #[test]
 fn small_segments_are_merged_up_to_the_segment_size() {
-    let bench = Bench::new(options());
+    let fixture = LogFixture::new(options());
     for key in 0..20 {
-        append(&bench, trusted(keyed(&[(key, Some(300))], Codec::None)));
-        bench.log().roll().unwrap();
+        append(&fixture, trusted(keyed(&[(key, Some(300))], Codec::None)));
+        fixture.log().roll().unwrap();
     }
-    append(&bench, trusted(keyed(&[(0, Some(10))], Codec::None)));
-    let before = values(&bench);
-    let count = bench.log().segment_count();
-    clean(&bench, None, 0, &OPTIONS).unwrap();
-    let sizes: Vec<u64> = bench.log().state.load().segments.iter().map(|segment| segment.size()).collect();
+    append(&fixture, trusted(keyed(&[(0, Some(10))], Codec::None)));
+    let before = values(&fixture);
+    let count = fixture.log().segment_count();
+    clean(&fixture, None, 0, &OPTIONS).unwrap();
+    let sizes: Vec<u64> = fixture.log().state.load().segments.iter().map(|segment| segment.size()).collect();
     assert!(count == 21 && (4..8).contains(&sizes.len()), "{count} became {sizes:?}");
     assert!(sizes.iter().all(|&size| size <= 2000), "{sizes:?}");
-    assert_eq!(values(&bench), before);
+    assert_eq!(values(&fixture), before);
 }
 
 #[test]
 fn log_that_is_compacted_and_deleted_keeps_the_last_values_until_they_are_too_old() {
-    let bench = Bench::new(LogOptions { delete: true, retention_ms: 10_000, ..options() });
+    let fixture = LogFixture::new(LogOptions { delete: true, retention_ms: 10_000, ..options() });
     let put = |key: u8, bytes: usize, timestamp: i64| {
         let mut builder = BatchBuilder::new(0);
         builder.append(timestamp, Some(&[b'k', key]), Some(&vec![b'v'; bytes]), &[]);
-        append(&bench, trusted(builder));
+        append(&fixture, trusted(builder));
     };
     put(9, 1800, 1000);
     (0..20).for_each(|round| put(round % 2, 300, 20_000));
-    clean(&bench, None, 20_000, &OPTIONS).unwrap();
-    let keys = |bench: &Bench| values(bench).into_keys().map(|key| key[1]).collect::<Vec<_>>();
-    assert_eq!((keys(&bench), batches(&bench).len() < 21), (vec![0, 1, 9], true));
-    assert!(bench.log().retain(11_000).unwrap().is_none(), "exactly as old as allowed");
-    bench.log().retain(25_000).unwrap().unwrap().run().unwrap();
-    assert_eq!(keys(&bench), [0, 1]);
+    clean(&fixture, None, 20_000, &OPTIONS).unwrap();
+    let keys = |fixture: &LogFixture| values(fixture).into_keys().map(|key| key[1]).collect::<Vec<_>>();
+    assert_eq!((keys(&fixture), batches(&fixture).len() < 21), (vec![0, 1, 9], true));
+    assert!(fixture.log().retain(11_000).unwrap().is_none(), "exactly as old as allowed");
+    fixture.log().retain(25_000).unwrap().unwrap().run().unwrap();
+    assert_eq!(keys(&fixture), [0, 1]);
 }
 
 #[test]
 fn empty_segment_does_not_block_retention() {
-    let bench = Bench::new(LogOptions { delete: true, retention_ms: 10_000, ..options() });
+    let fixture = LogFixture::new(LogOptions { delete: true, retention_ms: 10_000, ..options() });
     // Two records fill a segment, and each makes the one before it superfluous.
-    (0..6).for_each(|_| append(&bench, trusted(keyed(&[(1, Some(900))], Codec::None))));
-    clean(&bench, None, 0, &OPTIONS).unwrap();
-    let sizes: Vec<u64> = bench.log().state.load().segments.iter().map(|segment| segment.size()).collect();
+    (0..6).for_each(|_| append(&fixture, trusted(keyed(&[(1, Some(900))], Codec::None))));
+    clean(&fixture, None, 0, &OPTIONS).unwrap();
+    let sizes: Vec<u64> = fixture.log().state.load().segments.iter().map(|segment| segment.size()).collect();
     assert!(sizes.len() == 3 && sizes[0] == 0 && sizes[1] > 0, "{sizes:?}");
-    bench.log().retain(30_000).unwrap().unwrap().run().unwrap();
-    assert_eq!((bench.log().log_start_offset(), bench.log().size()), (6, 0));
+    fixture.log().retain(30_000).unwrap().unwrap().run().unwrap();
+    assert_eq!((fixture.log().log_start_offset(), fixture.log().size()), (6, 0));
 }
 
 #[test]
 fn nothing_above_the_last_stable_offset_is_cleaned() {
-    let bench = Bench::new(options());
+    let fixture = LogFixture::new(options());
     for round in 0..10 {
-        append(&bench, trusted(keyed(&[(1, Some(300)), (round, Some(300))], Codec::None)));
+        append(&fixture, trusted(keyed(&[(1, Some(300)), (round, Some(300))], Codec::None)));
     }
-    bench.log().advance_high_watermark(5);
-    let cleanable = bench.log().cleanable(None, 0).unwrap().unwrap();
+    fixture.log().advance_high_watermark(5);
+    let cleanable = fixture.log().cleanable(None, 0).unwrap().unwrap();
     assert!(cleanable.first_uncleanable <= 5 && cleanable.first_uncleanable > 0, "{cleanable:?}");
 }
 
 /// The producer state, without the coordinator epoch, which is lost with the marker.
-fn known(bench: &Bench) -> Vec<(i64, i16, i32, Option<Offset>)> {
-    let active = bench.log().active_producers().unwrap();
+fn known(fixture: &LogFixture) -> Vec<(i64, i16, i32, Option<Offset>)> {
+    let active = fixture.log().active_producers().unwrap();
     active.iter().map(|it| (it.producer_id, it.epoch, it.last_sequence, it.transaction_start)).collect()
 }
 
@@ -415,56 +419,56 @@ proptest! {
 
     #[test]
     fn compaction_preserves_the_last_value_of_each_key(steps in steps()) {
-        let mut bench = Bench::new(LogOptions { delete_retention_ms: DAY, ..options() });
+        let mut fixture = LogFixture::new(LogOptions { delete_retention_ms: DAY, ..options() });
         let mut written: BTreeMap<Offset, (Vec<u8>, Option<Bytes>, i64)> = BTreeMap::new();
         let mut sequences: BTreeMap<i64, i32> = BTreeMap::new();
         let mut cleaned_to = None;
         let mut now = 0;
         for step in &steps {
-            let end = bench.log().log_end_offset();
+            let end = fixture.log().log_end_offset();
             let mut next = |producer: i64| { let next = sequences.entry(producer).or_insert(0); *next += 1; *next - 1 };
             match step {
-                Step::Append { records, codec } => append(&bench, trusted(keyed(records, Codec::from_id(*codec).unwrap()))),
+                Step::Append { records, codec } => append(&fixture, trusted(keyed(records, Codec::from_id(*codec).unwrap()))),
                 Step::Idempotent { producer, key } => {
-                    append(&bench, trusted(keyed(&[(*key, Some(30))], Codec::None).producer(*producer, 0, next(*producer))));
+                    append(&fixture, trusted(keyed(&[(*key, Some(30))], Codec::None).producer(*producer, 0, next(*producer))));
                 }
                 Step::Transactional { producer, key, tombstone } => {
                     let builder = keyed(&[(*key, (!tombstone).then_some(30))], Codec::None);
-                    append(&bench, trusted(builder.producer(*producer, 0, next(*producer)).transactional()));
+                    append(&fixture, trusted(builder.producer(*producer, 0, next(*producer)).transactional()));
                 }
-                Step::EndTransaction { producer, committed } => end_transaction(&bench, *producer, *committed),
-                Step::Roll => bench.log().roll().unwrap(),
+                Step::EndTransaction { producer, committed } => end_transaction(&fixture, *producer, *committed),
+                Step::Roll => fixture.log().roll().unwrap(),
                 Step::Clean { keys, later_ms } => {
                     now += later_ms;
-                    bench.log().advance_high_watermark(i64::MAX);
-                    let producers = bench.log().active_producers().unwrap();
-                    let (before, tail_from) = (values(&bench), bench.log().state.load().active().map_or(0, |it| it.base_offset));
-                    let tail = |bench: &Bench| -> Vec<Bytes> {
+                    fixture.log().advance_high_watermark(i64::MAX);
+                    let producers = fixture.log().active_producers().unwrap();
+                    let (before, tail_from) = (values(&fixture), fixture.log().state.load().active().map_or(0, |it| it.base_offset));
+                    let tail = |fixture: &LogFixture| -> Vec<Bytes> {
                         let above = |bytes: &Bytes| batch::BatchView::parse(bytes).unwrap().base_offset() >= tail_from;
-                        batches(bench).into_iter().filter(above).collect()
+                        batches(fixture).into_iter().filter(above).collect()
                     };
-                    let tail_before = tail(&bench);
+                    let tail_before = tail(&fixture);
                     let options = CleanerOptions { dedupe_bytes: keys * 24, syncs_first: keys % 2 == 0, ..OPTIONS };
-                    if let Some(cleaned) = clean(&bench, cleaned_to, now, &options) {
+                    if let Some(cleaned) = clean(&fixture, cleaned_to, now, &options) {
                         cleaned_to = Some(cleaned.end);
                     }
-                    prop_assert_eq!(values(&bench), before);
-                    prop_assert_eq!(tail(&bench), tail_before);
-                    prop_assert_eq!(bench.log().log_end_offset(), end);
-                    prop_assert_eq!(bench.log().active_producers().unwrap(), producers);
+                    prop_assert_eq!(values(&fixture), before);
+                    prop_assert_eq!(tail(&fixture), tail_before);
+                    prop_assert_eq!(fixture.log().log_end_offset(), end);
+                    prop_assert_eq!(fixture.log().active_producers().unwrap(), producers);
                 }
                 Step::Crash => {
-                    let before = values(&bench);
-                    let producers = known(&bench);
-                    prop_assert!(bench.crash().is_empty());
-                    if bench.log.is_none() { return Ok(()); }
-                    bench.log().advance_high_watermark(i64::MAX);
-                    prop_assert_eq!(values(&bench), before);
-                    prop_assert_eq!(known(&bench), producers);
+                    let before = values(&fixture);
+                    let producers = known(&fixture);
+                    prop_assert!(fixture.crash().is_empty());
+                    if fixture.log.is_none() { return Ok(()); }
+                    fixture.log().advance_high_watermark(i64::MAX);
+                    prop_assert_eq!(values(&fixture), before);
+                    prop_assert_eq!(known(&fixture), producers);
                 }
-                Step::Restart => bench.restart(),
+                Step::Restart => fixture.restart(),
             }
-            for bytes in batches(&bench) {
+            for bytes in batches(&fixture) {
                 if !batch::BatchView::parse(&bytes).unwrap().is_control() {
                     for record in Records::new(&bytes).unwrap() {
                         let record = record.unwrap();
@@ -483,37 +487,37 @@ proptest! {
 
 #[test]
 fn old_snapshot_does_not_reopen_a_transaction() {
-    let mut bench = Bench::new(LogOptions { delete_retention_ms: DAY, ..options() });
-    append(&bench, trusted(keyed(&[(7, Some(1800))], Codec::None)));
-    append(&bench, trusted(keyed(&[(1, Some(10))], Codec::None).producer(10, 0, 0).transactional()));
-    bench.log().roll().unwrap();
-    crate::log::tests::end_transaction(bench.log(), 10, 1, false).unwrap();
-    append(&bench, trusted(keyed(&[(8, Some(300))], Codec::None)));
-    let end = (0..4).fold(0, |end, round| clean_again(&bench, end, round * 2 * DAY));
-    bench.checkpoint();
-    bench.log().roll().unwrap();
-    clean_again(&bench, end, 10 * DAY);
-    assert!(bench.crash().is_empty());
-    bench.log().advance_high_watermark(i64::MAX);
-    assert_eq!(bench.log().last_stable_offset(), bench.log().log_end_offset());
+    let mut fixture = LogFixture::new(LogOptions { delete_retention_ms: DAY, ..options() });
+    append(&fixture, trusted(keyed(&[(7, Some(1800))], Codec::None)));
+    append(&fixture, trusted(keyed(&[(1, Some(10))], Codec::None).producer(10, 0, 0).transactional()));
+    fixture.log().roll().unwrap();
+    crate::log::tests::end_transaction(fixture.log(), 10, 1, false).unwrap();
+    append(&fixture, trusted(keyed(&[(8, Some(300))], Codec::None)));
+    let end = (0..4).fold(0, |end, round| clean_again(&fixture, end, round * 2 * DAY));
+    fixture.checkpoint();
+    fixture.log().roll().unwrap();
+    clean_again(&fixture, end, 10 * DAY);
+    assert!(fixture.crash().is_empty());
+    fixture.log().advance_high_watermark(i64::MAX);
+    assert_eq!(fixture.log().last_stable_offset(), fixture.log().log_end_offset());
 }
 
 #[test]
 fn highly_compressed_batch_is_cleaned() {
-    let bench = Bench::new(LogOptions { segment_bytes: 1 << 20, ..options() });
-    append(&bench, trusted(keyed(&[(1, Some(65 << 20))], Codec::Zstd)));
-    assert_eq!(clean_again(&bench, 0, 0), 2);
+    let fixture = LogFixture::new(LogOptions { segment_bytes: 1 << 20, ..options() });
+    append(&fixture, trusted(keyed(&[(1, Some(65 << 20))], Codec::Zstd)));
+    assert_eq!(clean_again(&fixture, 0, 0), 2);
 }
 
 #[test]
 fn delete_horizon_is_not_set_while_the_value_remains() {
-    let bench = Bench::new(LogOptions { segment_bytes: 1 << 20, delete_retention_ms: DAY, ..options() });
-    (0..100).for_each(|key| append(&bench, trusted(keyed(&[(key, Some(10))], Codec::None))));
-    append(&bench, trusted(keyed(&[(0, None)], Codec::None)));
-    bench.log().roll().unwrap();
-    let end = clean(&bench, None, 0, &CleanerOptions { dedupe_bytes: 24 * 30, ..OPTIONS }).unwrap().end;
+    let fixture = LogFixture::new(LogOptions { segment_bytes: 1 << 20, delete_retention_ms: DAY, ..options() });
+    (0..100).for_each(|key| append(&fixture, trusted(keyed(&[(key, Some(10))], Codec::None))));
+    append(&fixture, trusted(keyed(&[(0, None)], Codec::None)));
+    fixture.log().roll().unwrap();
+    let end = clean(&fixture, None, 0, &CleanerOptions { dedupe_bytes: 24 * 30, ..OPTIONS }).unwrap().end;
     assert!(end < 100, "the offset map was full");
-    clean_again(&bench, end, 2 * DAY);
-    let mut records = batches(&bench).into_iter().flat_map(|batch| Records::new(&batch).unwrap().map(Result::unwrap));
+    clean_again(&fixture, end, 2 * DAY);
+    let mut records = batches(&fixture).into_iter().flat_map(|batch| Records::new(&batch).unwrap().map(Result::unwrap));
     assert!(records.any(|record| record.value.is_none()), "a consumer may have read the value a moment ago");
 }

@@ -43,10 +43,10 @@ pub(super) enum Step {
     TruncateFully {
         ahead: i64,
     },
-    /// Moves the log to the other directory, and runs `beside` other steps during the copy.
+    /// Moves the log to the other directory, and runs `concurrent_steps` other steps during the copy.
     Move {
         seed: u64,
-        beside: usize,
+        concurrent_steps: usize,
     },
     Restart,
     Delete,
@@ -56,7 +56,7 @@ pub(super) enum Step {
 pub(super) fn with_moves(seed: u64, length: usize) -> Vec<Step> {
     let random = Random::seeded(seed ^ 0x30fe);
     let moves = |step| {
-        let moved = Step::Move { seed: random.next_u64(), beside: random.next_u64() as usize % 5 };
+        let moved = Step::Move { seed: random.next_u64(), concurrent_steps: random.next_u64() as usize % 5 };
         if random.next_u64().is_multiple_of(3) { vec![step, moved] } else { vec![step] }
     };
     script(seed, length).into_iter().flat_map(moves).collect()
@@ -114,7 +114,7 @@ pub(super) fn script(seed: u64, length: usize) -> Vec<Step> {
             33..=35 => Step::Truncate(below(256) as u8),
             36 => Step::TruncateFully { ahead: below(20) as i64 },
             37..=38 => Step::Restart,
-            39..=41 => Step::Move { seed: random.next_u64(), beside: below(8) as usize },
+            39..=41 => Step::Move { seed: random.next_u64(), concurrent_steps: below(8) as usize },
             _ => Step::Delete,
         })
         .collect()

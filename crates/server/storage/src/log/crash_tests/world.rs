@@ -171,12 +171,12 @@ impl World {
     }
 
     /// Moves the log to the other directory, and runs other steps during the copy.
-    fn relocate(&mut self, seed: u64, beside: usize) -> Result<(), StorageError> {
+    fn relocate(&mut self, seed: u64, concurrent_steps: usize) -> Result<(), StorageError> {
         let from = self.at;
         let target = 1 - self.at;
         let directories = self.directories.clone();
         let log = self.log().clone();
-        let mut steps = script(seed, beside);
+        let mut steps = script(seed, concurrent_steps);
         steps.retain(|step| !matches!(step, Step::Move { .. } | Step::Restart | Step::Delete));
         let steps = RefCell::new(steps.into_iter());
         let world = RefCell::new(&mut *self);
@@ -197,9 +197,9 @@ impl World {
                 }
             }
         };
-        let settled = || world.borrow_mut().at = target;
+        let on_moved = || world.borrow_mut().at = target;
         let progress = MoveProgress::default();
-        let how = Move { chunk_bytes: 400, rest_bytes: 200, ..Move::new(&progress, &pace, &settled) };
+        let how = Move { chunk_bytes: 400, final_round_bytes: 200, ..Move::new(&progress, &pace, &on_moved) };
         let moved = directories[target].take_over(&log, &directories[from], how);
         if let Some(error) = failed.take() {
             return Err(error);
@@ -305,7 +305,7 @@ impl World {
                 Ok(())
             }
             Step::Roll => self.log().roll(),
-            Step::Move { seed, beside } => self.relocate(seed, beside),
+            Step::Move { seed, concurrent_steps } => self.relocate(seed, concurrent_steps),
             _ => self.remove(step),
         }
     }

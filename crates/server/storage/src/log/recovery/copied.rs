@@ -14,25 +14,25 @@ use crate::error::StorageError;
 use crate::log::discarded::{Keep, intact_batches};
 use crate::log::gaps::GapLimits;
 use crate::names;
-use crate::segment::{Headers, Home, Segment, Step};
+use crate::segment::{Headers, PartitionDirectory, Segment, Step};
 
 /// Returns true if the directory has a segment that the log did not have at its clean shutdown. A second `rsync` leaves
 /// such segments behind.
-pub(super) fn has_added_segment(home: &Arc<Home>, files: &[Entry], closed: &[(Offset, u64)]) -> bool {
+pub(super) fn has_added_segment(dir: &Arc<PartitionDirectory>, files: &[Entry], closed: &[(Offset, u64)]) -> bool {
     let is_added = |segment: &Arc<Segment>| closed.binary_search_by_key(&segment.base_offset, |it| it.0).is_err();
-    !closed.is_empty() && find_segments(home, files).0.iter().any(is_added)
+    !closed.is_empty() && find_segments(dir, files).0.iter().any(is_added)
 }
 
 /// Leaves closed segments that end with a whole batch and do not overlap. Returns the offsets that are missing between
 /// them. `closed` has the segments of the last clean shutdown, if there was one; they win over the others.
 pub(super) fn join_segments(
-    home: &Arc<Home>,
+    dir: &Arc<PartitionDirectory>,
     files: &[Entry],
     closed: &[(Offset, u64)],
     log_start: Offset,
     keep: Keep<'_>,
 ) -> Result<Vec<Range<Offset>>, StorageError> {
-    let (mut segments, _) = find_segments(home, files);
+    let (mut segments, _) = find_segments(dir, files);
     let mut holes = Vec::new();
     // A log without limits may have gaps anywhere.
     let gaps_end = GapLimits::in_files(files).map_or(Offset::MAX, GapLimits::end);
@@ -43,13 +43,13 @@ pub(super) fn join_segments(
     while let [segment, next, ..] = &segments[index..] {
         // The indexes of a leftover segment can be from another moment than its batches, and no scan rebuilds them.
         if !closed.is_empty() && closed.binary_search_by_key(&segment.base_offset, |it| it.0).is_err() {
-            home.remove(&segment.name(names::OFFSET_INDEX))?;
-            home.remove(&segment.name(names::TIME_INDEX))?;
+            dir.remove(&segment.name(names::OFFSET_INDEX))?;
+            dir.remove(&segment.name(names::TIME_INDEX))?;
         }
 
         let (mut position, mut end) = whole_batches(segment, Offset::MAX)?;
         let is_incomplete = position < segment.size();
-        if is_incomplete && intact_batches(home, segment, position)?.is_some() {
+        if is_incomplete && intact_batches(dir, segment, position)?.is_some() {
             // Copying cannot cause this. The recovery scan reports the corruption.
             index += 1;
             continue;
@@ -58,8 +58,8 @@ pub(super) fn join_segments(
         if end > next.base_offset {
             let is_current = closed.binary_search(&(segment.base_offset, segment.size())).is_ok();
             if was_closed(next) && !was_closed(segment) {
-                keep_segment(home, segment, keep)?;
-                remove(home, segment)?;
+                keep_segment(dir, segment, keep)?;
+                remove(dir, segment)?;
                 segments.remove(index);
                 continue;
             }
@@ -81,9 +81,9 @@ pub(super) fn join_segments(
 
             if is_current || whole_batches(next, Offset::MAX)?.1 <= end {
                 if overlap == Overlap::Unconfirmed {
-                    keep_segment(home, next, keep)?;
+                    keep_segment(dir, next, keep)?;
                 }
-                remove(home, next)?;
+                remove(dir, next)?;
                 segments.remove(index + 1);
                 continue;
             }
@@ -115,11 +115,11 @@ fn whole_batches(segment: &Segment, limit: Offset) -> Result<(u64, Offset), Stor
     Ok(end)
 }
 
-fn remove(home: &Home, segment: &Segment) -> Result<(), StorageError> {
-    let partition = &home.partition;
+fn remove(dir: &PartitionDirectory, segment: &Segment) -> Result<(), StorageError> {
+    let partition = &dir.partition;
     tracing::warn!(%partition, segment = segment.base_offset, "removing a copied segment that another one has replaced");
     for kind in [names::LOG, names::OFFSET_INDEX, names::TIME_INDEX, names::TXN_INDEX, names::TXN_CHECKSUM] {
-        home.remove(&segment.name(kind))?;
+        dir.remove(&segment.name(kind))?;
     }
-    home.sync_names()
+    dir.sync_directory()
 }

@@ -55,7 +55,7 @@ impl Recovery<'_> {
         let written = segment.file()?.write_all_at(&[IoSlice::new(&expected.to_be_bytes())], position);
         written.map_err(|error| segment.failed("write", error))?;
         segment.sync()?;
-        let partition = &self.home.partition;
+        let partition = &self.dir.partition;
         tracing::warn!(%partition, segment = segment.base_offset, position, found, expected, "corrected a corrupt base offset; check the disk");
         Ok(true)
     }

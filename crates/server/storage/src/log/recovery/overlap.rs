@@ -8,7 +8,7 @@ use types::{NO_EPOCH, Offset};
 use super::read_topic_id;
 use crate::error::StorageError;
 use crate::log::discarded::{CopySource, Keep, intact_batches};
-use crate::segment::{Home, Segment, Step, WholeBatches};
+use crate::segment::{PartitionDirectory, Segment, Step, WholeBatches};
 
 /// Compaction often leaves a gap that a lower bit of the base offset would explain too.
 const FIRST_HIGH_BIT: u32 = 10;
@@ -66,12 +66,16 @@ pub(super) fn check_overlap(segment: &Segment, later: &[Arc<Segment>]) -> Result
 }
 
 /// Copies the intact batches of a segment that is about to be removed.
-pub(super) fn keep_segment(home: &Home, segment: &Arc<Segment>, keep: Keep<'_>) -> Result<(), StorageError> {
-    let Some((offsets, slice)) = intact_batches(home, segment, 0)? else { return Ok(()) };
+pub(super) fn keep_segment(
+    dir: &PartitionDirectory,
+    segment: &Arc<Segment>,
+    keep: Keep<'_>,
+) -> Result<(), StorageError> {
+    let Some((offsets, slice)) = intact_batches(dir, segment, 0)? else { return Ok(()) };
     let first_offset = offsets.start;
     keep(CopySource {
-        partition: &home.partition,
-        topic_id: read_topic_id(home)?,
+        partition: &dir.partition,
+        topic_id: read_topic_id(dir)?,
         epoch: NO_EPOCH,
         offsets,
         high_watermark: -1,

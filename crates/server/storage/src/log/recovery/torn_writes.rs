@@ -52,7 +52,7 @@ impl Recovery<'_> {
                 let written = segment.file()?.write_all_at(&[IoSlice::new(&bytes[..=MAGIC_AT])], position);
                 written.map_err(|error| segment.failed("write", error))?;
                 segment.sync()?;
-                let partition = &self.home.partition;
+                let partition = &self.dir.partition;
                 tracing::warn!(%partition, segment = segment.base_offset, position, "corrected a corrupt batch header; check the disk");
                 return Ok(true);
             }
@@ -64,7 +64,7 @@ impl Recovery<'_> {
     /// first part of its last write, followed by the end of the file or by padding.
     pub(super) fn is_corrupt(&self, index: usize, position: u64) -> Result<bool, StorageError> {
         // A voter fetches truncated records from the quorum again.
-        if !self.hints.is_same_boot || *self.home.partition.topic == *CLUSTER_METADATA {
+        if !self.hints.is_same_boot || *self.dir.partition.topic == *CLUSTER_METADATA {
             return Ok(false);
         }
         let segment = &self.segments[index];
@@ -73,7 +73,7 @@ impl Recovery<'_> {
         }
         let header = header_at(segment, position)?;
         let header = header.filter(|it| it.magic() == MAGIC && it.size() >= HEADER_LENGTH && it.base_offset() >= 0);
-        let first_intact = intact_batches(self.home, segment, position)?.map(|(offsets, _)| offsets.start);
+        let first_intact = intact_batches(self.dir, segment, position)?.map(|(offsets, _)| offsets.start);
         let Some(header) = header else { return Ok(first_intact.is_some()) };
         let end = position + header.size() as u64;
         let is_cut_short = end > segment.size() || {

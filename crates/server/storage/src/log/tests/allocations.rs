@@ -60,11 +60,11 @@ fn produce(log: &Log, append: &Append) {
 }
 
 /// A log whose next writes go into the tail cache.
-fn followed_log(tail_limit: usize) -> Bench {
-    let bench = Bench::new(unverified());
-    bench.options.memory.limit_tails(tail_limit);
-    bench.log().read(0, u32::MAX, true, Isolation::LogEnd).unwrap();
-    bench
+fn followed_log(tail_limit: usize) -> LogFixture {
+    let fixture = LogFixture::new(unverified());
+    fixture.options.memory.limit_tails(tail_limit);
+    fixture.log().read(0, u32::MAX, true, Isolation::LogEnd).unwrap();
+    fixture
 }
 
 #[test]
@@ -98,9 +98,9 @@ fn appends_to_a_leader_and_its_follower_allocate_nothing() {
 
 #[test]
 fn reads_of_one_fetch_share_their_allocations() {
-    let bench = followed_log(0);
+    let fixture = followed_log(0);
     for _ in 0..3 {
-        bench.append(1, 100);
+        fixture.append(1, 100);
     }
 
     // Offset 2 is one write behind, and the others need several writes in one piece.
@@ -109,7 +109,7 @@ fn reads_of_one_fetch_share_their_allocations() {
         let mut response = Vec::new();
         let mut allocations = 0;
         for _ in 0..200 {
-            let read = || bench.log().read_into(from, u32::MAX, true, Isolation::LogEnd, &mut buffer);
+            let read = || fixture.log().read_into(from, u32::MAX, true, Isolation::LogEnd, &mut buffer);
             response.push(count(&mut allocations, read).unwrap().slice.unwrap());
         }
         assert!(allocations < GROWTH, "{allocations} allocations from offset {from}");
@@ -123,13 +123,13 @@ fn reads_of_one_fetch_share_their_allocations() {
 
 #[test]
 fn reads_beyond_the_buffers_limit_come_from_the_file() {
-    let bench = followed_log(0);
-    bench.append(1, 100);
-    let batch = bench.log().read(0, u32::MAX, true, Isolation::LogEnd).unwrap().slice.unwrap().read().unwrap();
+    let fixture = followed_log(0);
+    fixture.append(1, 100);
+    let batch = fixture.log().read(0, u32::MAX, true, Isolation::LogEnd).unwrap().slice.unwrap().read().unwrap();
 
     let mut buffer = ReadBuffer::with_limit(3 * batch.len() + 1);
     for number in 0..5 {
-        let read = bench.log().read_into(0, u32::MAX, true, Isolation::LogEnd, &mut buffer);
+        let read = fixture.log().read_into(0, u32::MAX, true, Isolation::LogEnd, &mut buffer);
         let slice = read.unwrap().slice.unwrap();
         assert_eq!(slice.bytes.is_some(), number < 3, "read {number}");
         assert_eq!(slice.read().unwrap(), batch);

@@ -4,49 +4,49 @@ use super::*;
 
 #[test]
 fn unused_log_creates_no_files() {
-    let mut bench = Bench::new(LogOptions::default());
-    assert!(!bench.disk.exists(Path::new("/logs/orders-3")));
-    assert_eq!(bench.log().active_producers().unwrap(), []);
-    assert_eq!(bench.log().read(0, 1000, true, Isolation::LogEnd).unwrap().slice.map(|slice| slice.length), None);
-    assert_eq!(bench.log().retain(i64::MAX).unwrap().map(|removal| removal.delay()), None);
-    bench.checkpoint();
-    bench.restart();
-    assert!(!bench.disk.exists(Path::new("/logs/orders-3")));
-    assert_eq!(bench.log().topic_id(), Uuid::from_bytes([7; 16]), "and is known after a restart");
-    assert_eq!(bench.append(1, 10).base_offset, 0);
+    let mut fixture = LogFixture::new(LogOptions::default());
+    assert!(!fixture.disk.exists(Path::new("/logs/orders-3")));
+    assert_eq!(fixture.log().active_producers().unwrap(), []);
+    assert_eq!(fixture.log().read(0, 1000, true, Isolation::LogEnd).unwrap().slice.map(|slice| slice.length), None);
+    assert_eq!(fixture.log().retain(i64::MAX).unwrap().map(|removal| removal.delay()), None);
+    fixture.checkpoint();
+    fixture.restart();
+    assert!(!fixture.disk.exists(Path::new("/logs/orders-3")));
+    assert_eq!(fixture.log().topic_id(), Uuid::from_bytes([7; 16]), "and is known after a restart");
+    assert_eq!(fixture.append(1, 10).base_offset, 0);
     let names =
         ["00000000000000000000.log", "leader-epoch-checkpoint", "partition.metadata", "vltava-gaps-0-0.deleted"];
-    assert_eq!(bench.names(), names);
+    assert_eq!(fixture.names(), names);
 }
 
 #[test]
 fn file_holds_the_batches_as_they_are_with_offsets_and_epoch() {
-    let bench = Bench::new(LogOptions::default());
-    let log = bench.log();
+    let fixture = LogFixture::new(LogOptions::default());
+    let log = fixture.log();
     for (epoch, offset) in [(0, 0), (0, 3), (5, 6)] {
         let info = log.append(Append::from_client(plain(3, 20, 1000), epoch)).unwrap();
         assert_eq!((info.base_offset, info.last_offset), (offset, offset + 2));
     }
-    let content = bench.disk.read(&bench.path("00000000000000000000.log")).unwrap();
+    let content = fixture.disk.read(&fixture.path("00000000000000000000.log")).unwrap();
     let batches: Vec<_> = Batches::new(&content).map(Result::unwrap).collect();
     assert!(batches.iter().all(|batch| batch.crc_is_valid()));
     let placed: Vec<_> = batches.iter().map(|batch| (batch.base_offset(), batch.leader_epoch())).collect();
     assert_eq!(placed, [(0, 0), (3, 0), (6, 5)]);
-    assert_eq!(bench.disk.read(&bench.path("leader-epoch-checkpoint")).unwrap(), b"0\n2\n0 0\n5 6\n");
+    assert_eq!(fixture.disk.read(&fixture.path("leader-epoch-checkpoint")).unwrap(), b"0\n2\n0 0\n5 6\n");
 }
 
 #[test]
 fn remembered_producers_are_counted() {
-    let bench = Bench::new(unverified());
+    let fixture = LogFixture::new(unverified());
     for id in 0..3 {
-        bench.log().append(Append::from_client(from_producer(id, 0, 0, 1, false), 0)).unwrap();
+        fixture.log().append(Append::from_client(from_producer(id, 0, 0, 1, false), 0)).unwrap();
     }
-    assert_eq!(bench.log().producer_count(), 3);
+    assert_eq!(fixture.log().producer_count(), 3);
 }
 
 #[test]
 fn rejected_batch_does_not_affect_the_others() {
-    let bench = Bench::new(LogOptions { segment_bytes: 2000, ..unverified() });
+    let fixture = LogFixture::new(LogOptions { segment_bytes: 2000, ..unverified() });
     let batches = [
         plain(2, 10, 1),
         plain(1, 3000, 1),
@@ -56,7 +56,7 @@ fn rejected_batch_does_not_affect_the_others() {
         from_producer(1, 0, 0, 1, false),
     ];
     let appends: Vec<_> = batches.into_iter().map(|batch| Append::from_client(batch, 0)).collect();
-    let results: Vec<_> = bench
+    let results: Vec<_> = fixture
         .log()
         .append_all(&appends)
         .into_iter()
@@ -71,76 +71,76 @@ fn rejected_batch_does_not_affect_the_others() {
         Ok((2, true)),
     ];
     assert_eq!(results, expected);
-    assert_eq!(read_all(bench.log(), 0, Isolation::LogEnd), [0, 2, 3]);
+    assert_eq!(read_all(fixture.log(), 0, Isolation::LogEnd), [0, 2, 3]);
 }
 
 #[test]
 fn write_batch_continues_in_the_next_segment() {
-    let bench = Bench::new(LogOptions { segment_bytes: 1000, ..LogOptions::default() });
+    let fixture = LogFixture::new(LogOptions { segment_bytes: 1000, ..LogOptions::default() });
     let appends: Vec<_> = (0..10).map(|_| Append::from_client(plain(1, 300, 1), 0)).collect();
     let offsets: Vec<_> =
-        bench.log().append_all(&appends).into_iter().map(|result| result.unwrap().base_offset).collect();
+        fixture.log().append_all(&appends).into_iter().map(|result| result.unwrap().base_offset).collect();
     assert_eq!(offsets, (0..10).collect::<Vec<_>>());
-    assert_eq!(bench.log().segment_count(), 5);
-    assert_eq!(read_all(bench.log(), 0, Isolation::LogEnd), offsets);
+    assert_eq!(fixture.log().segment_count(), 5);
+    assert_eq!(read_all(fixture.log(), 0, Isolation::LogEnd), offsets);
     for base in [0, 2, 4, 6] {
         for kind in ["log", "index", "timeindex"] {
-            assert!(bench.disk.exists(&bench.path(&names::file_name(base, kind))), "{base} {kind}");
+            assert!(fixture.disk.exists(&fixture.path(&names::file_name(base, kind))), "{base} {kind}");
         }
-        assert!(bench.disk.exists(&bench.path(&names::file_name(base + 2, "snapshot"))));
+        assert!(fixture.disk.exists(&fixture.path(&names::file_name(base + 2, "snapshot"))));
     }
 }
 
 #[test]
 fn open_transaction_survives_every_kind_of_restart() {
-    let mut bench = Bench::new(unverified());
-    bench.append(3, 10);
-    bench.log().append(Append::from_client(from_producer(1, 0, 0, 2, true), 0)).unwrap();
-    bench.append(1, 10);
+    let mut fixture = LogFixture::new(unverified());
+    fixture.append(3, 10);
+    fixture.log().append(Append::from_client(from_producer(1, 0, 0, 2, true), 0)).unwrap();
+    fixture.append(1, 10);
     for round in 0..3 {
         match round {
-            0 => bench.restart(),
+            0 => fixture.restart(),
             1 => {
-                bench.stop();
-                bench.disk.remove_file(Path::new("/logs/vltava-logs-checkpoint")).unwrap();
-                assert!(bench.open().is_empty());
+                fixture.stop();
+                fixture.disk.remove_file(Path::new("/logs/vltava-logs-checkpoint")).unwrap();
+                assert!(fixture.open().is_empty());
             }
-            _ => assert!(bench.crash().is_empty()),
+            _ => assert!(fixture.crash().is_empty()),
         }
-        bench.log().advance_high_watermark(6);
-        assert_eq!(bench.log().last_stable_offset(), 3, "round {round}");
-        assert_eq!(bench.log().active_producers().unwrap()[0].transaction_start, Some(3));
-        assert!(bench.log().has_open_transaction(1, 0).unwrap());
+        fixture.log().advance_high_watermark(6);
+        assert_eq!(fixture.log().last_stable_offset(), 3, "round {round}");
+        assert_eq!(fixture.log().active_producers().unwrap()[0].transaction_start, Some(3));
+        assert!(fixture.log().has_open_transaction(1, 0).unwrap());
     }
-    let late = bench.log().append(Append::from_client(from_producer(1, 0, 1, 1, true), 0)).unwrap_err();
+    let late = fixture.log().append(Append::from_client(from_producer(1, 0, 1, 1, true), 0)).unwrap_err();
     assert_eq!(late.code(), ErrorCode::OutOfOrderSequenceNumber);
-    bench.log().append(Append::from_client(from_producer(1, 0, 2, 1, true), 0)).unwrap();
-    end_transaction(bench.log(), 1, 0, false).unwrap();
-    bench.log().advance_high_watermark(8);
-    assert_eq!(bench.log().last_stable_offset(), 8);
+    fixture.log().append(Append::from_client(from_producer(1, 0, 2, 1, true), 0)).unwrap();
+    end_transaction(fixture.log(), 1, 0, false).unwrap();
+    fixture.log().advance_high_watermark(8);
+    assert_eq!(fixture.log().last_stable_offset(), 8);
 }
 
 #[test]
 fn duplicate_returns_its_original_offsets_after_a_restart() {
-    let mut bench = Bench::new(LogOptions::default());
+    let mut fixture = LogFixture::new(LogOptions::default());
     for sequence in 0..3 {
-        bench.log().append(Append::from_client(from_producer(5, 1, sequence * 2, 2, false), 0)).unwrap();
+        fixture.log().append(Append::from_client(from_producer(5, 1, sequence * 2, 2, false), 0)).unwrap();
     }
-    let again = |bench: &Bench, sequence| {
-        let info = bench.log().append(Append::from_client(from_producer(5, 1, sequence, 2, false), 0)).unwrap();
+    let again = |fixture: &LogFixture, sequence| {
+        let info = fixture.log().append(Append::from_client(from_producer(5, 1, sequence, 2, false), 0)).unwrap();
         (info.base_offset, info.last_offset, info.duplicate)
     };
-    assert_eq!(again(&bench, 0), (0, 1, true));
-    assert_eq!(again(&bench, 4), (4, 5, true));
-    bench.restart();
-    assert_eq!(again(&bench, 4), (4, 5, true));
-    assert_eq!(bench.log().log_end_offset(), 6);
+    assert_eq!(again(&fixture, 0), (0, 1, true));
+    assert_eq!(again(&fixture, 4), (4, 5, true));
+    fixture.restart();
+    assert_eq!(again(&fixture, 4), (4, 5, true));
+    assert_eq!(fixture.log().log_end_offset(), 6);
 }
 
 #[test]
 fn transaction_needs_verification_unless_it_is_switched_off() {
-    let bench = Bench::new(LogOptions::default());
-    let log = bench.log();
+    let fixture = LogFixture::new(LogOptions::default());
+    let log = fixture.log();
     let batch = || from_producer(1, 0, 0, 1, true);
     assert_eq!(log.append(Append::from_client(batch(), 0)).unwrap_err().code(), ErrorCode::InvalidTxnState);
     let guard = log.begin_verification(1, 0, 0, true).unwrap();
@@ -152,38 +152,38 @@ fn transaction_needs_verification_unless_it_is_switched_off() {
 
 #[test]
 fn segments_roll_by_record_timestamps() {
-    let bench = Bench::new(LogOptions { segment_ms: 1000, ..LogOptions::default() });
-    let append = |timestamp| bench.log().append(Append::from_client(plain(1, 10, timestamp), 0)).unwrap();
+    let fixture = LogFixture::new(LogOptions { segment_ms: 1000, ..LogOptions::default() });
+    let append = |timestamp| fixture.log().append(Append::from_client(plain(1, 10, timestamp), 0)).unwrap();
     append(5000);
     append(6000);
-    assert_eq!(bench.log().segment_count(), 1);
-    bench.clock.advance(Duration::from_secs(3600));
+    assert_eq!(fixture.log().segment_count(), 1);
+    fixture.clock.advance(Duration::from_secs(3600));
     append(5500);
-    assert_eq!(bench.log().segment_count(), 1, "the clock does not matter where records have a time");
+    assert_eq!(fixture.log().segment_count(), 1, "the clock does not matter where records have a time");
     append(6001);
-    assert_eq!(bench.log().segment_count(), 2);
+    assert_eq!(fixture.log().segment_count(), 2);
 }
 
 #[test]
 fn segment_rolls_when_its_index_is_full() {
     let options = LogOptions { segment_index_bytes: 32, index_interval_bytes: 1, ..LogOptions::default() };
-    let bench = Bench::new(options);
+    let fixture = LogFixture::new(options);
     for timestamp in 0..20 {
-        bench.log().append(Append::from_client(plain(1, 10, timestamp), 0)).unwrap();
+        fixture.log().append(Append::from_client(plain(1, 10, timestamp), 0)).unwrap();
     }
-    assert!(bench.log().segment_count() > 4);
-    for entry in bench.disk.list(Path::new("/logs/orders-3")).unwrap() {
+    assert!(fixture.log().segment_count() > 4);
+    for entry in fixture.disk.list(Path::new("/logs/orders-3")).unwrap() {
         if entry.name.ends_with("index") {
             assert!(entry.length <= 32, "{}", entry.name);
         }
     }
-    assert_eq!(read_all(bench.log(), 0, Isolation::LogEnd).len(), 20);
+    assert_eq!(read_all(fixture.log(), 0, Isolation::LogEnd).len(), 20);
 }
 
 #[test]
 fn follower_takes_batches_as_they_are() {
-    let bench = Bench::new(LogOptions { segment_bytes: 1000, ..LogOptions::default() });
-    let log = bench.log();
+    let fixture = LogFixture::new(LogOptions { segment_bytes: 1000, ..LogOptions::default() });
+    let log = fixture.log();
     let batch = |offset, epoch| {
         let mut builder = BatchBuilder::new(offset).leader_epoch(epoch);
         builder.append(1, None, Some(&[1; 300]), &[]);
@@ -213,8 +213,8 @@ fn follower_takes_batches_as_they_are() {
 
 #[test]
 fn metadata_log_has_no_gaps_and_one_epoch_a_time() {
-    let bench = Bench::new(LogOptions::default());
-    let log = bench.log();
+    let fixture = LogFixture::new(LogOptions::default());
+    let log = fixture.log();
     let batch = |offset, epoch| {
         let mut builder = BatchBuilder::new(offset).leader_epoch(epoch);
         builder.append(1, None, Some(b"record"), &[]);
@@ -230,20 +230,20 @@ fn metadata_log_has_no_gaps_and_one_epoch_a_time() {
 
 #[test]
 fn incomplete_batch_is_truncated_at_the_next_append() {
-    let mut bench = Bench::new(LogOptions::default());
-    bench.append(1, 10);
-    bench.restart();
-    let file = bench.disk.open(&bench.path("00000000000000000000.log"), Open::ReadWrite).unwrap();
+    let mut fixture = LogFixture::new(LogOptions::default());
+    fixture.append(1, 10);
+    fixture.restart();
+    let file = fixture.disk.open(&fixture.path("00000000000000000000.log"), Open::ReadWrite).unwrap();
     let length = file.len().unwrap();
     file.write_all_at(&[IoSlice::new(&[1; 30])], length).unwrap();
-    assert_eq!(bench.append(1, 10).base_offset, 1);
-    assert_eq!(read_all(bench.log(), 0, Isolation::LogEnd), [0, 1]);
+    assert_eq!(fixture.append(1, 10).base_offset, 1);
+    assert_eq!(read_all(fixture.log(), 0, Isolation::LogEnd), [0, 1]);
 }
 
 #[test]
 fn queued_batches_become_visible_together() {
-    let bench = Bench::new(unverified());
-    let log = bench.log();
+    let fixture = LogFixture::new(unverified());
+    let log = fixture.log();
     let queue = |batch| log.queue(&Append::from_client(batch, 0)).unwrap();
     let first = queue(from_producer(1, 0, 0, 2, false));
     let again = queue(from_producer(1, 0, 0, 2, false));
@@ -254,7 +254,7 @@ fn queued_batches_become_visible_together() {
     assert_eq!(read_all(log, 0, Isolation::LogEnd), [0, 2]);
     let placed = |queued: Queued| queued.written().map(|info| (info.base_offset, info.duplicate)).unwrap();
     assert_eq!((placed(first), placed(again), placed(second)), ((0, false), (0, true), (2, false)));
-    assert_eq!(bench.append(1, 10).base_offset, 3);
+    assert_eq!(fixture.append(1, 10).base_offset, 3);
 }
 
 #[test]
@@ -268,17 +268,17 @@ fn other_operations_write_the_queue_first() {
         ("close", |log| drop(log.close().unwrap())),
     ];
     for (name, run) in operations {
-        let bench = Bench::new(unverified());
-        let queued = bench.log().queue(&Append::from_client(from_producer(1, 0, 0, 2, false), 0)).unwrap();
-        run(bench.log());
+        let fixture = LogFixture::new(unverified());
+        let queued = fixture.log().queue(&Append::from_client(from_producer(1, 0, 0, 2, false), 0)).unwrap();
+        run(fixture.log());
         assert_eq!(queued.written().unwrap().last_offset, 1, "{name}");
     }
 }
 
 #[test]
 fn queue_continues_in_the_next_segment() {
-    let bench = Bench::new(LogOptions { segment_bytes: 1000, ..LogOptions::default() });
-    let log = bench.log();
+    let fixture = LogFixture::new(LogOptions { segment_bytes: 1000, ..LogOptions::default() });
+    let log = fixture.log();
     let queued: Vec<_> = (0..10).map(|_| log.queue(&Append::from_client(plain(1, 300, 1), 0)).unwrap()).collect();
     log.write_queued();
     let offsets: Vec<_> = queued.into_iter().map(|queued| queued.written().unwrap().base_offset).collect();
@@ -288,14 +288,14 @@ fn queue_continues_in_the_next_segment() {
 
 #[test]
 fn full_queue_is_written_automatically() {
-    let bench = Bench::new(LogOptions::default());
-    let log = bench.log();
+    let fixture = LogFixture::new(LogOptions::default());
+    let log = fixture.log();
     let mut queued = Vec::new();
     while log.log_end_offset() == 0 {
         queued.push(log.queue(&Append::from_client(plain(1, 4_000, 1), 0)).unwrap());
         assert!(queued.len() < 100, "a queue has a limit in bytes");
     }
-    let many = bench.log();
+    let many = fixture.log();
     let end = many.log_end_offset();
     for _ in 0..1_000 {
         queued.push(many.queue(&Append::from_client(plain(1, 1, 1), 0)).unwrap());
@@ -307,9 +307,9 @@ fn full_queue_is_written_automatically() {
 
 #[test]
 fn new_options_apply_to_the_next_append() {
-    let bench = Bench::new(LogOptions::default());
-    let log = bench.log();
-    bench.append(1, 2_000);
+    let fixture = LogFixture::new(LogOptions::default());
+    let log = fixture.log();
+    fixture.append(1, 2_000);
 
     log.update_options(Arc::new(LogOptions { segment_bytes: 1_000, ..LogOptions::default() }));
     let rejected = log.queue(&Append::from_client(plain(1, 2_000, 1), 0));
@@ -318,16 +318,16 @@ fn new_options_apply_to_the_next_append() {
 
 #[test]
 fn queued_append_fails_when_the_log_is_deleted() {
-    let bench = Bench::new(LogOptions::default());
-    let queued = bench.log().queue(&Append::from_client(plain(1, 10, 1), 0)).unwrap();
-    drop(bench.log().delete().unwrap());
+    let fixture = LogFixture::new(LogOptions::default());
+    let queued = fixture.log().queue(&Append::from_client(plain(1, 10, 1), 0)).unwrap();
+    drop(fixture.log().delete().unwrap());
     assert_eq!(queued.written().unwrap_err().code(), ErrorCode::NotLeaderOrFollower);
 }
 
 #[test]
 fn batch_with_a_stale_leader_epoch_is_rejected() {
-    let bench = Bench::new(LogOptions::default());
-    let log = bench.log();
+    let fixture = LogFixture::new(LogOptions::default());
+    let log = fixture.log();
     let queue = |epoch| log.queue(&Append::from_client(plain(1, 10, 1), epoch));
     let first = queue(5).unwrap();
     assert_eq!(queue(4).unwrap_err().code(), ErrorCode::NotLeaderOrFollower, "after one that is queued");
@@ -339,10 +339,10 @@ fn batch_with_a_stale_leader_epoch_is_rejected() {
 
 #[test]
 fn queued_append_fails_when_the_directory_goes_offline() {
-    let bench = Bench::new(unverified());
-    let log = bench.log();
+    let fixture = LogFixture::new(unverified());
+    let log = fixture.log();
     let queued = log.queue(&Append::from_client(from_producer(1, 0, 0, 2, false), 0)).unwrap();
-    bench.directory.as_ref().unwrap().fail(&StorageError::Offline { reason: "the disk is gone".into() });
+    fixture.directory.as_ref().unwrap().fail(&StorageError::Offline { reason: "the disk is gone".into() });
     log.write_queued();
     assert_eq!(queued.written().unwrap_err().code(), ErrorCode::KafkaStorageError);
     assert_eq!((log.log_end_offset(), log.size()), (0, 0));
@@ -351,13 +351,13 @@ fn queued_append_fails_when_the_directory_goes_offline() {
 #[test]
 fn no_batch_overtakes_one_rejected_at_the_memory_limit() {
     let memory = LogMemory::new(1, usize::MAX);
-    let bench = Bench::new(LogOptions { memory: memory.clone(), ..LogOptions::default() });
+    let fixture = LogFixture::new(LogOptions { memory: memory.clone(), ..LogOptions::default() });
     let send = |id, sequence| {
-        let appended = bench.log().append(Append::from_client(from_producer(id, 0, sequence, 1, false), 0));
+        let appended = fixture.log().append(Append::from_client(from_producer(id, 0, sequence, 1, false), 0));
         appended.map(|info| info.base_offset).map_err(|error| error.code())
     };
     assert_eq!((send(1, 0), send(2, 0)), (Ok(0), Err(ErrorCode::KafkaStorageError)));
-    bench.log().expire_producers_after(0);
+    fixture.log().expire_producers_after(0);
     assert_eq!(memory.producer_bytes(), 0);
     assert_eq!((send(2, 1), send(2, 0), send(2, 1)), (Err(ErrorCode::KafkaStorageError), Ok(1), Ok(2)));
 }
@@ -365,13 +365,14 @@ fn no_batch_overtakes_one_rejected_at_the_memory_limit() {
 #[test]
 fn flood_on_one_partition_rejects_new_producers_of_its_topic_only() {
     let memory = LogMemory::new(30_000, usize::MAX);
-    let log_of = |topic| Bench::new(LogOptions { memory: memory.for_topic(topic), ..LogOptions::default() });
+    let log_of = |topic| LogFixture::new(LogOptions { memory: memory.for_topic(topic), ..LogOptions::default() });
     let [flooded, sibling, quiet] = ["flood", "flood", "quiet"].map(log_of);
-    let send = |bench: &Bench, id| bench.log().append(Append::from_client(from_producer(id, 0, 0, 1, false), 0));
+    let send =
+        |fixture: &LogFixture, id| fixture.log().append(Append::from_client(from_producer(id, 0, 0, 1, false), 0));
     assert!((0..1_000).any(|id| send(&flooded, id).is_err()));
-    for (bench, is_accepted) in [(&sibling, false), (&quiet, true)] {
-        assert_eq!(send(bench, 5_000).is_ok(), is_accepted);
-        assert_eq!(bench.log().begin_verification(5_001, 0, 0, false).is_ok(), is_accepted);
+    for (fixture, is_accepted) in [(&sibling, false), (&quiet, true)] {
+        assert_eq!(send(fixture, 5_000).is_ok(), is_accepted);
+        assert_eq!(fixture.log().begin_verification(5_001, 0, 0, false).is_ok(), is_accepted);
     }
     drop(flooded);
     assert!(send(&sibling, 5_000).is_ok());
@@ -381,83 +382,84 @@ fn flood_on_one_partition_rejects_new_producers_of_its_topic_only() {
 fn markers_add_producers_at_the_memory_limit_only_without_verification() {
     for (transaction_verification, remembered) in [(true, 1), (false, 3)] {
         let memory = LogMemory::new(1, usize::MAX);
-        let bench = Bench::new(LogOptions { memory, transaction_verification, ..LogOptions::default() });
-        let guard = bench.log().begin_verification(1, 0, 0, false).unwrap();
-        bench.log().append(Append { guard, ..Append::from_client(from_producer(1, 0, 0, 1, true), 0) }).unwrap();
+        let fixture = LogFixture::new(LogOptions { memory, transaction_verification, ..LogOptions::default() });
+        let guard = fixture.log().begin_verification(1, 0, 0, false).unwrap();
+        fixture.log().append(Append { guard, ..Append::from_client(from_producer(1, 0, 0, 1, true), 0) }).unwrap();
         for producer in [3, 2, 1] {
-            end_transaction(bench.log(), producer, 0, true).unwrap();
+            end_transaction(fixture.log(), producer, 0, true).unwrap();
         }
-        assert_eq!(bench.log().log_end_offset(), 4);
-        let known = bench.log().active_producers().unwrap();
+        assert_eq!(fixture.log().log_end_offset(), 4);
+        let known = fixture.log().active_producers().unwrap();
         assert!(known.len() == remembered && known.iter().all(|it| it.transaction_start.is_none()), "{known:?}");
     }
 }
 
 #[test]
 fn follower_remembers_the_epoch_of_a_marker_although_its_memory_is_full() {
-    let bench = Bench::new(LogOptions { memory: LogMemory::new(0, usize::MAX), ..LogOptions::default() });
-    let leader = Bench::new(LogOptions::default());
+    let fixture = LogFixture::new(LogOptions { memory: LogMemory::new(0, usize::MAX), ..LogOptions::default() });
+    let leader = LogFixture::new(LogOptions::default());
     end_transaction(leader.log(), 7, 3, false).unwrap();
     let fetched = leader.log().read(0, u32::MAX, true, Isolation::LogEnd).unwrap().slice.unwrap().read().unwrap();
-    bench.log().append_as_follower(&fetched, 0).unwrap();
-    assert_eq!(bench.log().active_producers().unwrap().len(), 1);
-    assert!(end_transaction(bench.log(), 7, 2, true).is_err(), "the new leader takes a fenced epoch");
+    fixture.log().append_as_follower(&fetched, 0).unwrap();
+    assert_eq!(fixture.log().active_producers().unwrap().len(), 1);
+    assert!(end_transaction(fixture.log(), 7, 2, true).is_err(), "the new leader takes a fenced epoch");
 }
 
 #[test]
 fn small_segments_do_not_roll_at_the_segment_limit() {
     let memory = LogMemory::new(usize::MAX, 5);
-    let bench = Bench::new(LogOptions { memory: memory.clone(), segment_ms: 1, ..LogOptions::default() });
+    let fixture = LogFixture::new(LogOptions { memory: memory.clone(), segment_ms: 1, ..LogOptions::default() });
     for number in 1..=20 {
-        bench.log().append(Append::from_client(plain(1, 10, number * 1_000), 0)).unwrap();
+        fixture.log().append(Append::from_client(plain(1, 10, number * 1_000), 0)).unwrap();
     }
-    assert_eq!((bench.log().log_end_offset(), bench.log().segment_count(), memory.segments()), (20, 5, 5));
+    assert_eq!((fixture.log().log_end_offset(), fixture.log().segment_count(), memory.segments()), (20, 5, 5));
 }
 
 #[test]
 fn closed_idle_log_resumes_with_its_state() {
-    let mut bench = Bench::new(unverified());
+    let mut fixture = LogFixture::new(unverified());
     let send =
         |log: &Log, sequence| log.append(Append::from_client(from_producer(1, 0, sequence, 1, true), 0)).unwrap();
-    (0..3).for_each(|sequence| assert!(!send(bench.log(), sequence).duplicate));
-    assert!(!bench.log().rest().unwrap(), "it was written since its checkpoint");
-    bench.checkpoint();
-    assert!(bench.log().rest().unwrap() && !bench.log().rest().unwrap());
-    bench.log().advance_high_watermark(3);
-    assert_eq!(bench.log().last_stable_offset(), 0, "its transaction is open");
-    assert!(send(bench.log(), 2).duplicate);
-    assert_eq!(send(bench.log(), 3).base_offset, 3);
-    bench.checkpoint();
-    assert!(bench.log().rest().unwrap());
-    assert!(bench.crash().is_empty());
-    assert_eq!(read_all(bench.log(), 0, Isolation::LogEnd), [0, 1, 2, 3]);
+    (0..3).for_each(|sequence| assert!(!send(fixture.log(), sequence).duplicate));
+    assert!(!fixture.log().rest().unwrap(), "it was written since its checkpoint");
+    fixture.checkpoint();
+    assert!(fixture.log().rest().unwrap() && !fixture.log().rest().unwrap());
+    fixture.log().advance_high_watermark(3);
+    assert_eq!(fixture.log().last_stable_offset(), 0, "its transaction is open");
+    assert!(send(fixture.log(), 2).duplicate);
+    assert_eq!(send(fixture.log(), 3).base_offset, 3);
+    fixture.checkpoint();
+    assert!(fixture.log().rest().unwrap());
+    assert!(fixture.crash().is_empty());
+    assert_eq!(read_all(fixture.log(), 0, Isolation::LogEnd), [0, 1, 2, 3]);
 }
 
 #[test]
 fn closed_idle_log_remembers_a_recent_rejection() {
-    let bench = Bench::new(LogOptions { memory: LogMemory::new(1, usize::MAX), ..LogOptions::default() });
-    let send = |id, sequence| bench.log().append(Append::from_client(from_producer(id, 0, sequence, 1, false), 0));
+    let fixture = LogFixture::new(LogOptions { memory: LogMemory::new(1, usize::MAX), ..LogOptions::default() });
+    let send = |id, sequence| fixture.log().append(Append::from_client(from_producer(id, 0, sequence, 1, false), 0));
     assert!(send(1, 0).is_ok() && send(2, 0).is_err());
-    bench.log().expire_producers_after(0);
-    bench.checkpoint();
-    assert!(bench.log().rest().unwrap());
+    fixture.log().expire_producers_after(0);
+    fixture.checkpoint();
+    assert!(fixture.log().rest().unwrap());
     assert!(matches!(send(2, 1), Err(StorageError::MayOvertake { .. })));
-    bench.clock.advance(Duration::from_secs(10));
+    fixture.clock.advance(Duration::from_secs(10));
     assert!(send(2, 1).is_ok(), "no batch is in flight for that long");
 }
 
 #[test]
 fn rejection_blocks_other_producers_only_after_many_rejections() {
     for (rejected_count, is_blocked) in [(16, false), (17, true)] {
-        let bench = Bench::new(LogOptions { memory: LogMemory::new(1, usize::MAX), ..LogOptions::default() });
-        let send = |id, sequence| bench.log().append(Append::from_client(from_producer(id, 0, sequence, 1, false), 0));
+        let fixture = LogFixture::new(LogOptions { memory: LogMemory::new(1, usize::MAX), ..LogOptions::default() });
+        let send =
+            |id, sequence| fixture.log().append(Append::from_client(from_producer(id, 0, sequence, 1, false), 0));
         assert!(send(0, 0).is_ok() && (1..=rejected_count).all(|id| send(id, 50).is_err()));
-        bench.log().expire_producers_after(0);
+        fixture.log().expire_producers_after(0);
         assert!(send(rejected_count, 51).is_err());
-        assert!(bench.log().begin_verification(98, 0, batch::NO_SEQUENCE, false).is_ok(), "offsets have no order");
-        bench.log().expire_producers_after(0);
+        assert!(fixture.log().begin_verification(98, 0, batch::NO_SEQUENCE, false).is_ok(), "offsets have no order");
+        fixture.log().expire_producers_after(0);
         assert_eq!(send(99, 7).is_err(), is_blocked, "{rejected_count}");
-        bench.log().expire_producers_after(0);
+        fixture.log().expire_producers_after(0);
         assert!(send(1, 50).is_ok() && send(1, 51).is_ok());
     }
 }
@@ -465,15 +467,15 @@ fn rejection_blocks_other_producers_only_after_many_rejections() {
 #[test]
 fn producers_of_a_closed_idle_log_use_memory_until_they_expire() {
     let memory = LogMemory::default();
-    let bench = Bench::new(LogOptions { memory: memory.clone(), ..LogOptions::default() });
-    bench.log().append(Append::from_client(from_producer(1, 0, 0, 1, false), 0)).unwrap();
-    bench.checkpoint();
+    let fixture = LogFixture::new(LogOptions { memory: memory.clone(), ..LogOptions::default() });
+    fixture.log().append(Append::from_client(from_producer(1, 0, 0, 1, false), 0)).unwrap();
+    fixture.checkpoint();
     let taken = memory.producer_bytes();
-    assert!(bench.log().rest().unwrap());
+    assert!(fixture.log().rest().unwrap());
     assert_eq!((memory.producer_bytes(), memory.segments(), memory.index_bytes()), (taken, 1, 0));
-    bench.log().expire_producers_after(0);
+    fixture.log().expire_producers_after(0);
     assert_eq!(memory.producer_bytes(), 0);
-    assert!(bench.log().active_producers().unwrap().is_empty());
+    assert!(fixture.log().active_producers().unwrap().is_empty());
 }
 
 #[test]
@@ -481,27 +483,28 @@ fn failed_close_of_an_idle_log_keeps_the_index() {
     // The disk is full at each operation in turn.
     for operation in 0.. {
         let simulated = SimulatedDisk::new(1);
-        let bench = Bench::on(simulated.disk(), LogOptions::default());
-        let send = |epoch, timestamp| bench.log().append(Append::from_client(plain(1, 10, timestamp), epoch)).unwrap();
+        let fixture = LogFixture::on(simulated.disk(), LogOptions::default());
+        let send =
+            |epoch, timestamp| fixture.log().append(Append::from_client(plain(1, 10, timestamp), epoch)).unwrap();
         for epoch in 0..3 {
             send(epoch, 1_000);
         }
-        bench.log().advance_high_watermark(3);
-        bench.checkpoint();
-        bench.log().delete_records_before(2).unwrap();
+        fixture.log().advance_high_watermark(3);
+        fixture.checkpoint();
+        fixture.log().delete_records_before(2).unwrap();
         simulated.fail_after(operation, Fault::Full);
-        let _ = bench.log().rest();
+        let _ = fixture.log().rest();
         if !simulated.faulted() {
             break;
         }
         simulated.clear_faults();
         simulated.set_full(false);
-        if bench.directory.as_ref().unwrap().failure().is_some() {
+        if fixture.directory.as_ref().unwrap().failure().is_some() {
             continue;
         }
         send(2, 5_000);
-        bench.log().advance_high_watermark(4);
-        let found = bench.log().offset_for_timestamp(5_000, u64::MAX).unwrap();
+        fixture.log().advance_high_watermark(4);
+        let found = fixture.log().offset_for_timestamp(5_000, u64::MAX).unwrap();
         assert_eq!(found.map(|it| it.offset), Some(3), "operation {operation}");
     }
 }

@@ -6,8 +6,8 @@ use super::*;
 fn truncation_removes_whole_batches_with_their_epochs_and_producers() {
     let options = LogOptions { segment_bytes: 1000, index_interval_bytes: 100, ..unverified() };
     for target in 0..=40 {
-        let bench = Bench::new(options.clone());
-        let log = bench.log();
+        let fixture = LogFixture::new(options.clone());
+        let log = fixture.log();
         for round in 0..20 {
             log.append(Append::from_client(from_producer(1, 0, round * 2, 2, false), round / 5)).unwrap();
         }
@@ -32,25 +32,25 @@ fn truncation_removes_whole_batches_with_their_epochs_and_producers() {
 
 #[test]
 fn full_truncation_restarts_the_log_at_the_given_offset() {
-    let mut bench = Bench::new(LogOptions { segment_bytes: 1000, ..LogOptions::default() });
+    let mut fixture = LogFixture::new(LogOptions { segment_bytes: 1000, ..LogOptions::default() });
     for _ in 0..10 {
-        bench.append(1, 300);
+        fixture.append(1, 300);
     }
-    bench.checkpoint();
-    bench.log().truncate_fully_and_start_at(500).unwrap();
-    let log = bench.log();
+    fixture.checkpoint();
+    fixture.log().truncate_fully_and_start_at(500).unwrap();
+    let log = fixture.log();
     assert_eq!((log.log_start_offset(), log.log_end_offset(), log.high_watermark()), (500, 500, 500));
     assert_eq!((log.size(), log.segment_count(), log.latest_epoch()), (0, 1, None));
-    assert_eq!(bench.append(1, 10).base_offset, 500);
-    bench.directory.as_ref().unwrap().lower_recovery_points(&[bench.log.clone().unwrap()]).unwrap();
-    assert!(bench.crash().is_empty());
-    assert_eq!((bench.log().log_start_offset(), bench.log().log_end_offset()), (500, 501));
+    assert_eq!(fixture.append(1, 10).base_offset, 500);
+    fixture.directory.as_ref().unwrap().lower_recovery_points(&[fixture.log.clone().unwrap()]).unwrap();
+    assert!(fixture.crash().is_empty());
+    assert_eq!((fixture.log().log_start_offset(), fixture.log().log_end_offset()), (500, 501));
 }
 
 #[test]
 fn epoch_without_records_does_not_outlive_a_truncation() {
-    let bench = Bench::new(LogOptions::default());
-    let log = bench.log();
+    let fixture = LogFixture::new(LogOptions::default());
+    let log = fixture.log();
     log.append(Append::from_client(plain(5, 1, 1), 1)).unwrap();
     log.append(Append::from_client(plain(5, 1, 1), 4)).unwrap();
     let end = |epoch| log.epoch_end_offset(epoch).map(|end| (end.epoch, end.end_offset)).unwrap();
@@ -63,11 +63,11 @@ fn epoch_without_records_does_not_outlive_a_truncation() {
 #[test]
 fn old_segments_are_deleted_and_the_rest_stays() {
     let options = LogOptions { segment_bytes: 1000, retention_ms: 5000, ..LogOptions::default() };
-    let mut bench = Bench::new(options.clone());
+    let mut fixture = LogFixture::new(options.clone());
     for n in 0..10 {
-        bench.log().append(Append::from_client(plain(1, 600, n * 1000), 0)).unwrap();
+        fixture.log().append(Append::from_client(plain(1, 600, n * 1000), 0)).unwrap();
     }
-    let log = bench.log();
+    let log = fixture.log();
     log.sync().unwrap();
     assert!(log.retain(7_500).unwrap().is_none(), "nothing is deleted above the high watermark");
     log.advance_high_watermark(10);
@@ -76,28 +76,29 @@ fn old_segments_are_deleted_and_the_rest_stays() {
     assert_eq!(removal.delay(), Duration::from_secs(60));
     assert_eq!((log.log_start_offset(), log.segment_count()), (3, 7));
     assert_eq!(read_all(log, 3, Isolation::LogEnd), (3..10).collect::<Vec<_>>());
-    let waiting =
-        |bench: &Bench| bench.names().iter().filter(|name| name.ends_with(".deleted") && !is_gap_marker(name)).count();
-    assert!(waiting(&bench) >= 3);
+    let waiting = |fixture: &LogFixture| {
+        fixture.names().iter().filter(|name| name.ends_with(".deleted") && !is_gap_marker(name)).count()
+    };
+    assert!(waiting(&fixture) >= 3);
     removal.run().unwrap();
-    assert_eq!(waiting(&bench), 0);
+    assert_eq!(waiting(&fixture), 0);
 
-    bench.log().update_options(Arc::new(LogOptions { retention_bytes: 1500, retention_ms: -1, ..options.clone() }));
-    bench.log().retain(0).unwrap().unwrap().run().unwrap();
-    assert_eq!(bench.log().log_start_offset(), 7, "as few as keep at least 1500 bytes");
+    fixture.log().update_options(Arc::new(LogOptions { retention_bytes: 1500, retention_ms: -1, ..options.clone() }));
+    fixture.log().retain(0).unwrap().unwrap().run().unwrap();
+    assert_eq!(fixture.log().log_start_offset(), 7, "as few as keep at least 1500 bytes");
 
-    bench.log().update_options(Arc::new(LogOptions { delete: false, ..options.clone() }));
-    assert!(bench.log().retain(i64::MAX).unwrap().is_none(), "cleanup.policy=compact");
-    bench.log().delete_records_before(9).unwrap();
-    bench.log().retain(0).unwrap().unwrap().run().unwrap();
-    assert_eq!((bench.log().log_start_offset(), bench.log().segment_count()), (9, 1));
+    fixture.log().update_options(Arc::new(LogOptions { delete: false, ..options.clone() }));
+    assert!(fixture.log().retain(i64::MAX).unwrap().is_none(), "cleanup.policy=compact");
+    fixture.log().delete_records_before(9).unwrap();
+    fixture.log().retain(0).unwrap().unwrap().run().unwrap();
+    assert_eq!((fixture.log().log_start_offset(), fixture.log().segment_count()), (9, 1));
 
-    bench.log().update_options(Arc::new(options));
-    bench.log().retain(i64::MAX).unwrap().unwrap().run().unwrap();
-    let log = bench.log();
+    fixture.log().update_options(Arc::new(options));
+    fixture.log().retain(i64::MAX).unwrap().unwrap().run().unwrap();
+    let log = fixture.log();
     assert_eq!((log.log_start_offset(), log.log_end_offset(), log.size()), (10, 10, 0), "even the active one");
-    bench.restart();
-    assert_eq!((bench.log().log_start_offset(), bench.append(1, 1).base_offset), (10, 10));
+    fixture.restart();
+    assert_eq!((fixture.log().log_start_offset(), fixture.append(1, 1).base_offset), (10, 10));
 }
 
 #[test]
@@ -137,49 +138,49 @@ fn min_compaction_lag_counts_from_the_file_for_records_without_timestamps() {
 
 #[test]
 fn records_are_deleted_up_to_the_high_watermark_only() {
-    let mut bench = Bench::new(LogOptions::default());
-    bench.append(10, 10);
-    bench.log().advance_high_watermark(8);
-    assert_eq!(bench.log().delete_records_before(9).unwrap_err().code(), ErrorCode::OffsetOutOfRange);
-    assert_eq!(bench.log().delete_records_before(5).unwrap(), 5);
-    assert_eq!(bench.log().delete_records_before(2).unwrap(), 5, "it never goes back");
-    assert_eq!(bench.log().read(4, 1, true, Isolation::LogEnd).unwrap_err().code(), ErrorCode::OffsetOutOfRange);
-    assert_eq!(read_all(bench.log(), 5, Isolation::LogEnd), [0], "the read returns the whole batch");
-    bench.restart();
-    assert_eq!(bench.log().log_start_offset(), 5);
-    assert!(bench.crash().is_empty());
-    assert_eq!(bench.log().log_start_offset(), 5);
+    let mut fixture = LogFixture::new(LogOptions::default());
+    fixture.append(10, 10);
+    fixture.log().advance_high_watermark(8);
+    assert_eq!(fixture.log().delete_records_before(9).unwrap_err().code(), ErrorCode::OffsetOutOfRange);
+    assert_eq!(fixture.log().delete_records_before(5).unwrap(), 5);
+    assert_eq!(fixture.log().delete_records_before(2).unwrap(), 5, "it never goes back");
+    assert_eq!(fixture.log().read(4, 1, true, Isolation::LogEnd).unwrap_err().code(), ErrorCode::OffsetOutOfRange);
+    assert_eq!(read_all(fixture.log(), 5, Isolation::LogEnd), [0], "the read returns the whole batch");
+    fixture.restart();
+    assert_eq!(fixture.log().log_start_offset(), 5);
+    assert!(fixture.crash().is_empty());
+    assert_eq!(fixture.log().log_start_offset(), 5);
 }
 
 #[test]
 fn deleted_log_frees_its_directory_name_immediately() {
-    let bench = Bench::new(LogOptions::default());
-    bench.append(1, 10);
-    let slice = bench.log().read(0, 1000, true, Isolation::LogEnd).unwrap().slice.unwrap();
-    let removal = bench.log().delete().unwrap().unwrap();
-    assert!(!bench.disk.exists(Path::new("/logs/orders-3")));
+    let fixture = LogFixture::new(LogOptions::default());
+    fixture.append(1, 10);
+    let slice = fixture.log().read(0, 1000, true, Isolation::LogEnd).unwrap().slice.unwrap();
+    let removal = fixture.log().delete().unwrap().unwrap();
+    assert!(!fixture.disk.exists(Path::new("/logs/orders-3")));
     assert!(slice.read().is_ok(), "a read in flight continues");
-    let rejected = bench.log().append(Append::from_client(plain(1, 1, 1), 0)).unwrap_err();
+    let rejected = fixture.log().append(Append::from_client(plain(1, 1, 1), 0)).unwrap_err();
     assert_eq!(rejected.code(), ErrorCode::NotLeaderOrFollower);
-    let directory = bench.directory.as_ref().unwrap();
+    let directory = fixture.directory.as_ref().unwrap();
     assert_eq!(directory.log_count(), 0);
-    let again = directory.create_log(partition(), Uuid::from_bytes([8; 16]), bench.options.clone());
+    let again = directory.create_log(partition(), Uuid::from_bytes([8; 16]), fixture.options.clone());
     again.append(Append::from_client(plain(1, 1, 1), 0)).unwrap();
     removal.run().unwrap();
     assert!(directory.leftovers().unwrap().removal.is_none());
-    assert!(bench.disk.exists(Path::new("/logs/orders-3")), "the new one is untouched");
+    assert!(fixture.disk.exists(Path::new("/logs/orders-3")), "the new one is untouched");
 }
 
 #[test]
 fn flushed_offset_and_flush_intervals_are_tracked() {
-    let bench = Bench::new(LogOptions { flush_messages: 5, flush_ms: 1000, ..LogOptions::default() });
-    let log = bench.log();
-    bench.append(3, 10);
+    let fixture = LogFixture::new(LogOptions { flush_messages: 5, flush_ms: 1000, ..LogOptions::default() });
+    let log = fixture.log();
+    fixture.append(3, 10);
     assert_eq!(log.synced_offset(), 0);
-    assert!(!log.needs_sync(bench.clock.now_ms()));
-    assert!(log.needs_sync(bench.clock.now_ms() + 1000), "flush.ms");
-    bench.append(2, 10);
-    assert!(log.needs_sync(bench.clock.now_ms()), "flush.messages");
+    assert!(!log.needs_sync(fixture.clock.now_ms()));
+    assert!(log.needs_sync(fixture.clock.now_ms() + 1000), "flush.ms");
+    fixture.append(2, 10);
+    assert!(log.needs_sync(fixture.clock.now_ms()), "flush.messages");
     assert_eq!(log.sync_up_to(2).unwrap(), 5);
     assert_eq!((log.synced_offset(), log.recovery_point()), (5, 0));
     assert!(!log.needs_sync(i64::MAX));
@@ -190,18 +191,19 @@ fn flushed_offset_and_flush_intervals_are_tracked() {
 
 #[test]
 fn epoch_begins_at_the_end_before_it_has_records() {
-    let mut bench = Bench::new(LogOptions::default());
-    let end =
-        |bench: &Bench, epoch| bench.log().epoch_end_offset(epoch).map(|end| (end.epoch, end.end_offset)).unwrap();
-    bench.log().begin_epoch(3).unwrap();
-    assert_eq!((bench.log().latest_epoch(), end(&bench, 3)), (Some(3), (3, 0)));
-    bench.log().append(Append::from_client(plain(5, 1, 1), 3)).unwrap();
-    bench.log().begin_epoch(7).unwrap();
-    assert_eq!((end(&bench, 3), end(&bench, 7)), ((3, 5), (7, 5)));
-    bench.restart();
-    assert_eq!((bench.log().latest_epoch(), end(&bench, 3)), (Some(3), (3, 5)));
-    bench.log().begin_epoch(9).unwrap();
-    bench.log().append(Append::from_client(plain(5, 1, 1), 9)).unwrap();
-    assert!(bench.crash().is_empty());
-    assert_eq!((end(&bench, 3), end(&bench, 9)), ((3, 5), (9, 10)));
+    let mut fixture = LogFixture::new(LogOptions::default());
+    let end = |fixture: &LogFixture, epoch| {
+        fixture.log().epoch_end_offset(epoch).map(|end| (end.epoch, end.end_offset)).unwrap()
+    };
+    fixture.log().begin_epoch(3).unwrap();
+    assert_eq!((fixture.log().latest_epoch(), end(&fixture, 3)), (Some(3), (3, 0)));
+    fixture.log().append(Append::from_client(plain(5, 1, 1), 3)).unwrap();
+    fixture.log().begin_epoch(7).unwrap();
+    assert_eq!((end(&fixture, 3), end(&fixture, 7)), ((3, 5), (7, 5)));
+    fixture.restart();
+    assert_eq!((fixture.log().latest_epoch(), end(&fixture, 3)), (Some(3), (3, 5)));
+    fixture.log().begin_epoch(9).unwrap();
+    fixture.log().append(Append::from_client(plain(5, 1, 1), 9)).unwrap();
+    assert!(fixture.crash().is_empty());
+    assert_eq!((end(&fixture, 3), end(&fixture, 9)), ((3, 5), (9, 10)));
 }

@@ -9,9 +9,9 @@ fn checkpoint_takes_one_fsync_per_quiet_log_and_under_two_per_busy_log() {
     const LOGS: usize = 16;
     for (bytes, fsyncs) in [(1_000, LOGS..=LOGS), (70_000, LOGS..=2 * LOGS)] {
         let simulated = SimulatedDisk::new(1);
-        let bench = Bench::on(simulated.disk(), unverified());
-        let directory = bench.directory.as_ref().unwrap();
-        let create = |n| directory.create_log(TopicPartition::new("t", n as i32), Uuid::ZERO, bench.options.clone());
+        let fixture = LogFixture::on(simulated.disk(), unverified());
+        let directory = fixture.directory.as_ref().unwrap();
+        let create = |n| directory.create_log(TopicPartition::new("t", n as i32), Uuid::ZERO, fixture.options.clone());
         let logs: Vec<_> = (0..LOGS).map(create).collect();
         for round in 0..14 {
             for log in &logs {
@@ -25,7 +25,7 @@ fn checkpoint_takes_one_fsync_per_quiet_log_and_under_two_per_busy_log() {
             assert!(logs.iter().all(|log| log.recovery_point() == round + 1));
         }
         for log in &logs {
-            let has_snapshot = bench.disk.list(&log.path()).unwrap().iter().any(|it| it.name.ends_with(".snapshot"));
+            let has_snapshot = fixture.disk.list(&log.path()).unwrap().iter().any(|it| it.name.ends_with(".snapshot"));
             assert_eq!(has_snapshot, bytes > 1_000);
         }
     }
@@ -33,12 +33,12 @@ fn checkpoint_takes_one_fsync_per_quiet_log_and_under_two_per_busy_log() {
 
 #[test]
 fn clean_stop_after_a_recovery_leaves_a_snapshot_at_the_log_end() {
-    let mut bench = Bench::new(unverified());
-    bench.log().append(Append::from_client(from_producer(1, 0, 0, 2, true), 0)).unwrap();
-    bench.checkpoint();
-    assert!(bench.crash().is_empty());
-    bench.stop();
-    let snapshot = bench.disk.read(&bench.path("00000000000000000002.snapshot")).unwrap();
+    let mut fixture = LogFixture::new(unverified());
+    fixture.log().append(Append::from_client(from_producer(1, 0, 0, 2, true), 0)).unwrap();
+    fixture.checkpoint();
+    assert!(fixture.crash().is_empty());
+    fixture.stop();
+    let snapshot = fixture.disk.read(&fixture.path("00000000000000000002.snapshot")).unwrap();
     assert!(crate::producers::Producers::from_snapshot(&snapshot, 2, 10).unwrap().has_open_transaction(1, 0));
 }
 
@@ -47,15 +47,15 @@ fn check_indexes_under_power_cuts(seed: u64) {
     let simulated = SimulatedDisk::new(seed);
     let random = Random::seeded(seed);
     let below = |limit: usize| (random.next_u64() % limit as u64) as usize;
-    let mut bench = Bench::on(simulated.disk(), LogOptions { index_interval_bytes: 0, ..unverified() });
+    let mut fixture = LogFixture::on(simulated.disk(), LogOptions { index_interval_bytes: 0, ..unverified() });
     let mut times = vec![1000];
     let mut durable = 1;
-    bench.append(1, 10);
-    bench.checkpoint();
+    fixture.append(1, 10);
+    fixture.checkpoint();
     for step in 0..40 {
-        let log = bench.log.clone().unwrap();
+        let log = fixture.log.clone().unwrap();
         let action = below(12);
-        let directory = bench.directory.as_ref().unwrap();
+        let directory = fixture.directory.as_ref().unwrap();
         let logs = std::slice::from_ref(&log);
         let cuts_power = action < 8 && below(3) == 0;
         if cuts_power {
@@ -85,13 +85,13 @@ fn check_indexes_under_power_cuts(seed: u64) {
             simulated.restore_power();
         }
         if cuts_power || action == 7 || below(8) == 0 {
-            assert!(bench.crash().is_empty(), "seed {seed}, step {step}");
+            assert!(fixture.crash().is_empty(), "seed {seed}, step {step}");
         }
-        let end = bench.log().log_end_offset() as usize;
+        let end = fixture.log().log_end_offset() as usize;
         assert!((durable..=times.len()).contains(&end), "seed {seed}, step {step}");
         times.truncate(end);
         for time in (0..8).map(|_| times[below(end)]).chain(times.iter().copied().max()) {
-            let found = bench.log().offset_for_timestamp(time, u64::MAX).unwrap().map(|it| it.offset as usize);
+            let found = fixture.log().offset_for_timestamp(time, u64::MAX).unwrap().map(|it| it.offset as usize);
             assert_eq!(found, times.iter().position(|&it| it >= time), "seed {seed}, step {step}");
         }
     }
@@ -111,23 +111,23 @@ fn indexes_are_right_under_many_seeds() {
 #[test]
 fn eviction_frees_memory_and_changes_no_index_file() {
     let files = [false, true].map(|evicts| {
-        let mut bench = Bench::new(LogOptions { index_interval_bytes: 0, ..unverified() });
+        let mut fixture = LogFixture::new(LogOptions { index_interval_bytes: 0, ..unverified() });
         for time in 1..=600 {
-            bench.log().append(Append::from_client(plain(1, 10, time), 0)).unwrap();
+            fixture.log().append(Append::from_client(plain(1, 10, time), 0)).unwrap();
             if evicts && time % 100 == 0 {
-                bench.log().evict_index().unwrap();
-                assert!(bench.options.memory.index_bytes() < 400);
+                fixture.log().evict_index().unwrap();
+                assert!(fixture.options.memory.index_bytes() < 400);
             }
             match time {
-                210 => moves::there_and_back(&bench),
-                410 => assert!(bench.log().truncate_to(250).unwrap().changed),
+                210 => moves::move_and_move_back(&fixture),
+                410 => assert!(fixture.log().truncate_to(250).unwrap().changed),
                 _ => {}
             }
         }
-        assert_eq!((bench.log().segment_count(), read_all(bench.log(), 7, Isolation::LogEnd).len()), (1, 433));
-        bench.stop();
+        assert_eq!((fixture.log().segment_count(), read_all(fixture.log(), 7, Isolation::LogEnd).len()), (1, 433));
+        fixture.stop();
         [names::OFFSET_INDEX, names::TIME_INDEX]
-            .map(|it| bench.disk.read(&bench.path(&names::file_name(0, it))).unwrap())
+            .map(|it| fixture.disk.read(&fixture.path(&names::file_name(0, it))).unwrap())
     });
     assert!(files[0] == files[1]);
 }

@@ -9,9 +9,9 @@ use super::*;
 fn an_append_does_not_wait_for_the_snapshot_of_a_checkpoint() {
     let simulated = SimulatedDisk::new(1);
     simulated.disk().create_dir_all(Path::new("/logs")).unwrap();
-    let bench = Bench::on(simulated.disk(), unverified());
-    bench.append(1, 10);
-    let log = bench.log();
+    let fixture = LogFixture::on(simulated.disk(), unverified());
+    fixture.append(1, 10);
+    let log = fixture.log();
     simulated.hold_writes_to(".snapshot");
     std::thread::scope(|scope| {
         let checkpoint = scope.spawn(|| log.checkpoint().unwrap());

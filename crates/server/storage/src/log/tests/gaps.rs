@@ -12,23 +12,23 @@ const CLEANER: CleanerOptions =
     CleanerOptions { dedupe_bytes: 1 << 12, load_factor: 0.9, io_bytes: 1000, syncs_first: true };
 
 /// Two segments of committed batches with two records each, and the size of a batch.
-fn filled() -> (Bench, usize) {
+fn filled() -> (LogFixture, usize) {
     let size = plain(2, 20, 1000).size();
     let segment_bytes = (PER_SEGMENT * size) as u32;
-    let bench =
-        Bench::new(LogOptions { segment_bytes, index_interval_bytes: 2 * size as u32, ..LogOptions::default() });
+    let fixture =
+        LogFixture::new(LogOptions { segment_bytes, index_interval_bytes: 2 * size as u32, ..LogOptions::default() });
     for number in 0..BATCHES {
-        bench.log().append(Append::from_client(plain(2, 20, 1000 + number as i64), number as i32 / 4)).unwrap();
+        fixture.log().append(Append::from_client(plain(2, 20, 1000 + number as i64), number as i32 / 4)).unwrap();
     }
-    bench.log().advance_high_watermark(Offset::MAX);
-    (bench, size)
+    fixture.log().advance_high_watermark(Offset::MAX);
+    (fixture, size)
 }
 
-fn flip(bench: &Bench, size: usize, batch: usize, bit: usize) {
-    let path = bench.path(&names::file_name((batch / PER_SEGMENT * PER_SEGMENT * 2) as Offset, names::LOG));
+fn flip(fixture: &LogFixture, size: usize, batch: usize, bit: usize) {
+    let path = fixture.path(&names::file_name((batch / PER_SEGMENT * PER_SEGMENT * 2) as Offset, names::LOG));
     let position = batch % PER_SEGMENT * size + bit / 8;
-    let byte = bench.disk.read(&path).unwrap()[position] ^ 1 << (bit % 8);
-    bench.disk.open(&path, Open::ReadWrite).unwrap().write_all_at(&[IoSlice::new(&[byte])], position as u64).unwrap();
+    let byte = fixture.disk.read(&path).unwrap()[position] ^ 1 << (bit % 8);
+    fixture.disk.open(&path, Open::ReadWrite).unwrap().write_all_at(&[IoSlice::new(&[byte])], position as u64).unwrap();
 }
 
 /// Returns the bytes that a consumer reads from an offset on, and whether it then gets CORRUPT_MESSAGE.
@@ -45,11 +45,11 @@ fn consume(log: &Log, mut from: Offset, max_bytes: usize) -> (Vec<u8>, bool) {
     }
 }
 
-fn remove_marker(bench: &Bench) {
-    let [marker] = &Vec::from_iter(bench.names().into_iter().filter(|it| is_gap_marker(it)))[..] else {
-        panic!("{:?}", bench.names())
+fn remove_marker(fixture: &LogFixture) {
+    let [marker] = &Vec::from_iter(fixture.names().into_iter().filter(|it| is_gap_marker(it)))[..] else {
+        panic!("{:?}", fixture.names())
     };
-    bench.disk.remove_file(&bench.path(marker)).unwrap();
+    fixture.disk.remove_file(&fixture.path(marker)).unwrap();
 }
 
 fn batch_at(offset: Offset) -> Bytes {
@@ -61,16 +61,16 @@ fn batch_at(offset: Offset) -> Bytes {
 #[test]
 fn no_read_returns_or_skips_a_batch_with_a_flipped_header_bit() {
     for is_inherited in [false, true] {
-        let (mut bench, size) = filled();
-        let intact = consume(bench.log(), 0, usize::MAX).0;
+        let (mut fixture, size) = filled();
+        let intact = consume(fixture.log(), 0, usize::MAX).0;
         if is_inherited {
-            bench.stop();
-            remove_marker(&bench);
-            bench.open();
+            fixture.stop();
+            remove_marker(&fixture);
+            fixture.open();
         }
         for (batch, bit) in (0..BATCHES).flat_map(|batch| (0..HEADER_BITS).map(move |bit| (batch, bit))) {
-            flip(&bench, size, batch, bit);
-            let (log, case) = (bench.log(), format!("bit {bit} of batch {batch}, inherited: {is_inherited}"));
+            flip(&fixture, size, batch, bit);
+            let (log, case) = (fixture.log(), format!("bit {bit} of batch {batch}, inherited: {is_inherited}"));
             for max_bytes in [1, 3 * size, usize::MAX] {
                 assert!(consume(log, 0, max_bytes) == (intact[..batch * size].to_vec(), true), "{case}");
             }
@@ -81,7 +81,7 @@ fn no_read_returns_or_skips_a_batch_with_a_flipped_header_bit() {
             assert!(bit >= 64 || found.is_none_or(|it| it.offset == batch as Offset * 2), "{case}");
             let restored = log.restore_header(batch as Offset * 2..batch as Offset * 2 + 2, size).unwrap();
             assert!(restored.as_deref() == Some(&intact[batch * size..][..size]), "{case}");
-            flip(&bench, size, batch, bit);
+            flip(&fixture, size, batch, bit);
         }
     }
 }
@@ -93,19 +93,19 @@ fn recovery_corrects_a_flipped_base_offset() {
         [0, 5, 6, 9, 11].into_iter().flat_map(|batch| [0, 33, 56, 57, 58, 59, 63].map(|bit| (batch, bit)))
     {
         for is_clean in [false, true] {
-            let (mut bench, size) = filled();
-            let intact = consume(bench.log(), 0, usize::MAX).0;
+            let (mut fixture, size) = filled();
+            let intact = consume(fixture.log(), 0, usize::MAX).0;
             if is_clean {
-                bench.stop();
+                fixture.stop();
             }
-            flip(&bench, size, batch, bit);
-            assert!(bench.crash().is_empty());
-            bench.log().advance_high_watermark(Offset::MAX);
+            flip(&fixture, size, batch, bit);
+            assert!(fixture.crash().is_empty());
+            fixture.log().advance_high_watermark(Offset::MAX);
             // After a clean stop, recovery reads at most the end of the log, and a read finds the rest.
-            let found = consume(bench.log(), 0, usize::MAX);
+            let found = consume(fixture.log(), 0, usize::MAX);
             let is_reported = is_clean && found == (intact[..batch * size].to_vec(), true);
             assert!(found == (intact, false) || is_reported, "bit {bit} of batch {batch}, clean: {is_clean}");
-            assert_eq!(bench.log().log_end_offset(), 2 * BATCHES as Offset);
+            assert_eq!(fixture.log().log_end_offset(), 2 * BATCHES as Offset);
         }
     }
 }
@@ -113,77 +113,77 @@ fn recovery_corrects_a_flipped_base_offset() {
 #[test]
 fn recovery_does_not_fit_an_intact_batch_to_the_flipped_one_at_which_it_starts() {
     for bit in 0..5 {
-        let mut bench = Bench::new(LogOptions { index_interval_bytes: 0, ..LogOptions::default() });
-        (0..12).for_each(|_| _ = bench.append(2, 20));
-        bench.restart();
-        bench.append(2, 20);
+        let mut fixture = LogFixture::new(LogOptions { index_interval_bytes: 0, ..LogOptions::default() });
+        (0..12).for_each(|_| _ = fixture.append(2, 20));
+        fixture.restart();
+        fixture.append(2, 20);
         let name = names::file_name(0, names::LOG);
         let size = plain(2, 20, 1000).size();
-        let intact = bench.disk.read(&bench.path(&name)).unwrap();
-        bench.tamper(&name, |bytes| bytes[11 * size + 7] ^= 1 << bit);
-        assert!(bench.crash().is_empty(), "bit {bit}");
-        assert!(bench.disk.read(&bench.path(&name)).unwrap()[..13 * size] == intact[..13 * size], "bit {bit}");
+        let intact = fixture.disk.read(&fixture.path(&name)).unwrap();
+        fixture.tamper(&name, |bytes| bytes[11 * size + 7] ^= 1 << bit);
+        assert!(fixture.crash().is_empty(), "bit {bit}");
+        assert!(fixture.disk.read(&fixture.path(&name)).unwrap()[..13 * size] == intact[..13 * size], "bit {bit}");
     }
 }
 
 #[test]
 fn recovery_does_not_move_a_batch_that_the_next_segment_confirms() {
-    let mut bench = Bench::new(LogOptions::default());
-    bench.log().append_as_follower(&[batch_at(0), batch_at(3)].concat().into(), 5).unwrap();
-    bench.log().roll().unwrap();
-    remove_marker(&bench);
-    bench.disk.write_durably(&bench.path("vltava-gaps-0-0.deleted"), b"").unwrap();
-    bench.crash();
-    let stored = bench.disk.read(&bench.path(&names::file_name(0, names::LOG))).unwrap();
+    let mut fixture = LogFixture::new(LogOptions::default());
+    fixture.log().append_as_follower(&[batch_at(0), batch_at(3)].concat().into(), 5).unwrap();
+    fixture.log().roll().unwrap();
+    remove_marker(&fixture);
+    fixture.disk.write_durably(&fixture.path("vltava-gaps-0-0.deleted"), b"").unwrap();
+    fixture.crash();
+    let stored = fixture.disk.read(&fixture.path(&names::file_name(0, names::LOG))).unwrap();
     assert!(Batches::stored(&stored).all(|batch| batch.unwrap().base_offset() != 1));
 }
 
 #[test]
 fn compacted_segment_that_is_copied_into_a_stopped_log_opens_whole() {
-    let mut bench = Bench::new(LogOptions::default());
-    bench.log().append_as_follower(&batch_at(0), 5).unwrap();
-    bench.stop();
-    bench.tamper(&names::file_name(0, names::LOG), |bytes| *bytes = [0, 3, 9, 11].map(batch_at).concat());
-    assert!(bench.open().is_empty());
-    assert_eq!(read_all(bench.log(), 0, Isolation::LogEnd), [0, 3, 9, 11]);
+    let mut fixture = LogFixture::new(LogOptions::default());
+    fixture.log().append_as_follower(&batch_at(0), 5).unwrap();
+    fixture.stop();
+    fixture.tamper(&names::file_name(0, names::LOG), |bytes| *bytes = [0, 3, 9, 11].map(batch_at).concat());
+    assert!(fixture.open().is_empty());
+    assert_eq!(read_all(fixture.log(), 0, Isolation::LogEnd), [0, 3, 9, 11]);
 }
 
 #[test]
 fn epochs_of_a_log_in_a_recreated_topic_are_no_corruption_at_segment_boundaries() {
     let size = plain(2, 20, 1000).size();
-    let bench = Bench::new(LogOptions { segment_bytes: size as u32, ..LogOptions::default() });
+    let fixture = LogFixture::new(LogOptions { segment_bytes: size as u32, ..LogOptions::default() });
     for epoch in [0, 3, 4, 4, 0] {
-        bench.log().begin_epoch(epoch).unwrap();
-        bench.log().append(Append::from_client(plain(2, 20, 1000), epoch)).unwrap();
+        fixture.log().begin_epoch(epoch).unwrap();
+        fixture.log().append(Append::from_client(plain(2, 20, 1000), epoch)).unwrap();
     }
-    bench.log().advance_high_watermark(Offset::MAX);
-    let (bytes, is_corrupt) = consume(bench.log(), 0, usize::MAX);
+    fixture.log().advance_high_watermark(Offset::MAX);
+    let (bytes, is_corrupt) = consume(fixture.log(), 0, usize::MAX);
     assert_eq!((bytes.len(), is_corrupt), (5 * size, false));
 }
 
 #[test]
 fn recovery_keeps_the_leader_epochs_despite_a_flipped_one() {
     for (batch, bit) in (0..BATCHES - 1).flat_map(|batch| [120, 121, 126].map(|bit| (batch, bit))) {
-        let (mut bench, size) = filled();
-        let epochs = bench.log().epoch_starts().unwrap();
-        flip(&bench, size, batch, bit);
-        assert!(bench.crash().is_empty());
-        assert_eq!(bench.log().epoch_starts().unwrap(), epochs, "bit {bit} of batch {batch}");
+        let (mut fixture, size) = filled();
+        let epochs = fixture.log().epoch_starts().unwrap();
+        flip(&fixture, size, batch, bit);
+        assert!(fixture.crash().is_empty());
+        assert_eq!(fixture.log().epoch_starts().unwrap(), epochs, "bit {bit} of batch {batch}");
     }
 }
 
 #[test]
 fn follower_takes_only_explained_gaps_and_remembers_them() {
-    let mut bench = Bench::new(LogOptions::default());
-    let append = |offset, limits| bench.log().append_with_gaps(&batch_at(offset), 5, |_| limits).is_ok();
+    let mut fixture = LogFixture::new(LogOptions::default());
+    let append = |offset, limits| fixture.log().append_with_gaps(&batch_at(offset), 5, |_| limits).is_ok();
     let limits = GapLimits { known: 4, inherited: 7 };
     assert_eq!(
         [append(0, None), append(7, None), append(8, Some(limits)), append(7, Some(limits))],
         [true, false, false, true]
     );
-    assert!(bench.crash().is_empty());
-    assert_eq!(bench.log().gap_limits().unwrap(), limits);
-    assert_eq!(read_all(bench.log(), 1, Isolation::LogEnd), [7]);
+    assert!(fixture.crash().is_empty());
+    assert_eq!(fixture.log().gap_limits().unwrap(), limits);
+    assert_eq!(read_all(fixture.log(), 1, Isolation::LogEnd), [7]);
 }
 
 #[test]
@@ -194,44 +194,45 @@ fn log_without_a_valid_marker_may_have_gaps_up_to_its_end() {
         "vltava-gaps--1-0.deleted",
         "vltava-gaps-0-99999999999999999999.deleted",
     ] {
-        let mut bench = Bench::new(LogOptions::default());
-        bench.log().append_as_follower(&[batch_at(0), batch_at(7)].concat().into(), 5).unwrap();
-        bench.stop();
-        remove_marker(&bench);
-        bench.disk.write_durably(&bench.path(other), b"").unwrap();
-        assert!(bench.open().is_empty());
-        assert_eq!(read_all(bench.log(), 0, Isolation::LogEnd), [0, 7]);
-        bench.log().append_as_follower(&batch_at(8), 5).unwrap();
-        bench.restart();
-        assert_eq!(bench.log().gap_limits().unwrap(), GapLimits { known: 0, inherited: 8 }, "{other}");
+        let mut fixture = LogFixture::new(LogOptions::default());
+        fixture.log().append_as_follower(&[batch_at(0), batch_at(7)].concat().into(), 5).unwrap();
+        fixture.stop();
+        remove_marker(&fixture);
+        fixture.disk.write_durably(&fixture.path(other), b"").unwrap();
+        assert!(fixture.open().is_empty());
+        assert_eq!(read_all(fixture.log(), 0, Isolation::LogEnd), [0, 7]);
+        fixture.log().append_as_follower(&batch_at(8), 5).unwrap();
+        fixture.restart();
+        assert_eq!(fixture.log().gap_limits().unwrap(), GapLimits { known: 0, inherited: 8 }, "{other}");
     }
 }
 
 #[test]
 fn gaps_of_compaction_stay_valid_under_another_policy() {
-    let mut bench = Bench::new(LogOptions { segment_bytes: 200, ..LogOptions::default() });
-    (0..7).for_each(|offset| _ = bench.log().append_as_follower(&batch_at(offset), 5).unwrap());
-    bench.log().advance_high_watermark(Offset::MAX);
-    bench.log().update_options(Arc::new(LogOptions { compact: true, ..LogOptions::default() }));
-    let cleanable = bench.log().cleanable(None, 2000).unwrap().unwrap();
-    bench.log().clean(&cleanable, &CLEANER, 2000, &|_| true, &drop).unwrap();
-    assert!(bench.crash().is_empty());
-    assert_eq!(bench.log().gap_limits().unwrap(), GapLimits { known: 6, inherited: 0 });
-    assert_eq!(read_all(bench.log(), 0, Isolation::LogEnd), [5, 6]);
+    let mut fixture = LogFixture::new(LogOptions { segment_bytes: 200, ..LogOptions::default() });
+    (0..7).for_each(|offset| _ = fixture.log().append_as_follower(&batch_at(offset), 5).unwrap());
+    fixture.log().advance_high_watermark(Offset::MAX);
+    fixture.log().update_options(Arc::new(LogOptions { compact: true, ..LogOptions::default() }));
+    let cleanable = fixture.log().cleanable(None, 2000).unwrap().unwrap();
+    fixture.log().clean(&cleanable, &CLEANER, 2000, &|_| true, &drop).unwrap();
+    assert!(fixture.crash().is_empty());
+    assert_eq!(fixture.log().gap_limits().unwrap(), GapLimits { known: 6, inherited: 0 });
+    assert_eq!(read_all(fixture.log(), 0, Isolation::LogEnd), [5, 6]);
 }
 
 #[test]
 fn removed_segment_is_neither_skipped_nor_hidden_by_compaction() {
-    let (mut bench, size) = filled();
-    bench.log().roll().unwrap();
-    bench.log().append(Append::from_client(plain(2, 20, 1000), 9)).unwrap();
-    bench.log().advance_high_watermark(Offset::MAX);
-    bench.stop();
-    bench.disk.remove_file(&bench.path(&names::file_name(12, names::LOG))).unwrap();
-    assert!(bench.open().is_empty());
-    let (bytes, is_corrupt) = consume(bench.log(), 0, usize::MAX);
+    let (mut fixture, size) = filled();
+    fixture.log().roll().unwrap();
+    fixture.log().append(Append::from_client(plain(2, 20, 1000), 9)).unwrap();
+    fixture.log().advance_high_watermark(Offset::MAX);
+    fixture.stop();
+    fixture.disk.remove_file(&fixture.path(&names::file_name(12, names::LOG))).unwrap();
+    assert!(fixture.open().is_empty());
+    let (bytes, is_corrupt) = consume(fixture.log(), 0, usize::MAX);
     assert_eq!((bytes.len(), is_corrupt), (PER_SEGMENT * size, true));
-    bench.log().update_options(Arc::new(LogOptions { compact: true, ..LogOptions::default() }));
-    let cleaned = bench.log().clean(&bench.log().cleanable(None, 0).unwrap().unwrap(), &CLEANER, 0, &|_| true, &drop);
+    fixture.log().update_options(Arc::new(LogOptions { compact: true, ..LogOptions::default() }));
+    let cleaned =
+        fixture.log().clean(&fixture.log().cleanable(None, 0).unwrap().unwrap(), &CLEANER, 0, &|_| true, &drop);
     assert!(matches!(cleaned, Err(StorageError::Damaged { .. })), "{cleaned:?}");
 }

@@ -310,7 +310,7 @@ fn compacted_segment_is_not_overwritten() {
         let options = CleanerOptions { dedupe_bytes: 4096, load_factor: 0.9, io_bytes: 4096, syncs_first: false };
         let cleanable = log.cleanable(None, 1_000_000).unwrap().unwrap();
         log.clean(&cleanable, &options, 1_000_000, &|_| true, &|it| it.run().unwrap()).unwrap().unwrap();
-        log.home.sync_names().unwrap();
+        log.dir.sync_directory().unwrap();
         drop(log);
         node.cut_power();
         assert_eq!(read_all(&node.logs[0], 0, Isolation::LogEnd), [3], "seed {seed}");

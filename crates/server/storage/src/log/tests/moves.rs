@@ -6,43 +6,43 @@ use std::sync::atomic::AtomicBool;
 use super::*;
 use crate::{CleanerOptions, Move, MoveProgress, Pace, settle_duplicates};
 
-/// The bench's directory and another one on the same disk.
-fn other(bench: &Bench) -> LogDirectory {
-    if !bench.disk.exists(Path::new("/others")) {
-        LogDirectory::format(&bench.disk, Path::new("/others"), CLUSTER, 1).unwrap();
+/// The fixture's directory and another one on the same disk.
+fn other(fixture: &LogFixture) -> LogDirectory {
+    if !fixture.disk.exists(Path::new("/others")) {
+        LogDirectory::format(&fixture.disk, Path::new("/others"), CLUSTER, 1).unwrap();
     }
-    LogDirectory::open(&bench.disk, Path::new("/others"), CLUSTER, 1, bench.clock.clone()).unwrap()
+    LogDirectory::open(&fixture.disk, Path::new("/others"), CLUSTER, 1, fixture.clock.clone()).unwrap()
 }
 
 fn small() -> LogOptions {
     LogOptions { segment_bytes: 2000, retention_ms: -1, ..unverified() }
 }
 
-fn fill(bench: &Bench, batches: usize) {
+fn fill(fixture: &LogFixture, batches: usize) {
     for _ in 0..batches {
-        bench.append(3, 100);
+        fixture.append(3, 100);
     }
 }
 
-/// Moves the log, and calls `beside` before each chunk is copied.
+/// Moves the log, and calls `before_chunk` before each chunk is copied.
 fn take_over(
     log: &Log,
     from: &LogDirectory,
     to: &LogDirectory,
-    beside: impl Fn() -> Pace,
+    before_chunk: impl Fn() -> Pace,
 ) -> Result<Result<Option<Removal>, Pace>, StorageError> {
     let progress = MoveProgress::default();
-    let pace = |_| beside();
-    let settled = || {};
-    to.take_over(log, from, Move { chunk_bytes: 500, rest_bytes: 300, ..Move::new(&progress, &pace, &settled) })
+    let pace = |_| before_chunk();
+    let on_moved = || {};
+    to.take_over(log, from, Move { chunk_bytes: 500, final_round_bytes: 300, ..Move::new(&progress, &pace, &on_moved) })
 }
 
 /// Moves the log there and back.
-pub(in crate::log) fn there_and_back(bench: &Bench) {
-    let source = bench.directory.as_ref().unwrap();
-    let target = other(bench);
+pub(in crate::log) fn move_and_move_back(fixture: &LogFixture) {
+    let source = fixture.directory.as_ref().unwrap();
+    let target = other(fixture);
     for (from, to) in [(source, &target), (&target, source)] {
-        let removal = take_over(bench.log(), from, to, || Pace::GoOn).unwrap().unwrap();
+        let removal = take_over(fixture.log(), from, to, || Pace::GoOn).unwrap().unwrap();
         removal.map_or(Ok(()), Removal::run).unwrap();
     }
 }
@@ -58,104 +58,104 @@ fn read_all(log: &Log) -> Vec<u8> {
     read
 }
 
-fn names(bench: &Bench, directory: &str) -> Vec<String> {
-    bench.disk.list(Path::new(directory)).unwrap().into_iter().filter(|it| it.is_dir).map(|it| it.name).collect()
+fn names(fixture: &LogFixture, directory: &str) -> Vec<String> {
+    fixture.disk.list(Path::new(directory)).unwrap().into_iter().filter(|it| it.is_dir).map(|it| it.name).collect()
 }
 
-fn content(bench: &Bench, path: &str) -> String {
-    String::from_utf8(bench.disk.read(Path::new(path)).unwrap()).unwrap()
+fn content(fixture: &LogFixture, path: &str) -> String {
+    String::from_utf8(fixture.disk.read(Path::new(path)).unwrap()).unwrap()
 }
 
 #[test]
 fn moved_log_is_unchanged_and_accepts_appends() {
-    let bench = Bench::new(small());
-    let source = bench.directory.as_ref().unwrap();
-    let target = other(&bench);
-    fill(&bench, 20);
-    bench.log().advance_high_watermark(50);
-    bench.log().delete_records_before(10).unwrap();
-    source.set_cleaned_to(bench.log(), 7).unwrap();
-    let before = read_all(bench.log());
-    let reading = bench.log().read(12, 700, true, Isolation::LogEnd).unwrap();
-    let removal = take_over(bench.log(), source, &target, || Pace::GoOn).unwrap().unwrap().unwrap();
-    assert!(read_all(bench.log()) == before);
+    let fixture = LogFixture::new(small());
+    let source = fixture.directory.as_ref().unwrap();
+    let target = other(&fixture);
+    fill(&fixture, 20);
+    fixture.log().advance_high_watermark(50);
+    fixture.log().delete_records_before(10).unwrap();
+    source.set_cleaned_to(fixture.log(), 7).unwrap();
+    let before = read_all(fixture.log());
+    let reading = fixture.log().read(12, 700, true, Isolation::LogEnd).unwrap();
+    let removal = take_over(fixture.log(), source, &target, || Pace::GoOn).unwrap().unwrap().unwrap();
+    assert!(read_all(fixture.log()) == before);
     assert!(!reading.slice.unwrap().read().unwrap().is_empty(), "an in-flight read keeps its files open");
     assert_eq!(
-        (names(&bench, "/others"), bench.log().path()),
+        (names(&fixture, "/others"), fixture.log().path()),
         (vec!["orders-3".to_owned()], "/others/orders-3".into())
     );
     assert_eq!((source.log_count(), target.log_count()), (0, 1));
-    assert_eq!((bench.log().recovery_point(), bench.log().synced_offset()), (60, 60));
+    assert_eq!((fixture.log().recovery_point(), fixture.log().synced_offset()), (60, 60));
     for (file, line) in [
         ("recovery-point-offset-checkpoint", "60"),
         ("log-start-offset-checkpoint", "10"),
         ("replication-offset-checkpoint", "50"),
         ("cleaner-offset-checkpoint", "7"),
     ] {
-        assert_eq!(content(&bench, &format!("/others/{file}")), format!("0\n1\norders 3 {line}\n"));
-        assert!(!bench.disk.read(&Path::new("/logs").join(file)).is_ok_and(|file| file.len() > 4), "{file}");
+        assert_eq!(content(&fixture, &format!("/others/{file}")), format!("0\n1\norders 3 {line}\n"));
+        assert!(!fixture.disk.read(&Path::new("/logs").join(file)).is_ok_and(|file| file.len() > 4), "{file}");
     }
     removal.run().unwrap();
-    assert!(names(&bench, "/logs").is_empty());
-    assert_eq!(bench.append(1, 10).base_offset, 60);
+    assert!(names(&fixture, "/logs").is_empty());
+    assert_eq!(fixture.append(1, 10).base_offset, 60);
     // A checkpoint of the old directory that still lists the log does not corrupt either directory's files.
-    let log = bench.log.clone().unwrap();
+    let log = fixture.log.clone().unwrap();
     source.checkpoint(std::slice::from_ref(&log)).unwrap();
     target.write_log_starts(&[]).unwrap();
-    assert!(!bench.disk.read(Path::new("/logs/recovery-point-offset-checkpoint")).is_ok_and(|file| file.len() > 4));
-    assert_eq!(content(&bench, "/others/log-start-offset-checkpoint"), "0\n1\norders 3 10\n");
+    assert!(!fixture.disk.read(Path::new("/logs/recovery-point-offset-checkpoint")).is_ok_and(|file| file.len() > 4));
+    assert_eq!(content(&fixture, "/others/log-start-offset-checkpoint"), "0\n1\norders 3 10\n");
     target.checkpoint(&[log]).unwrap();
-    assert_eq!(content(&bench, "/others/recovery-point-offset-checkpoint"), "0\n1\norders 3 61\n");
+    assert_eq!(content(&fixture, "/others/recovery-point-offset-checkpoint"), "0\n1\norders 3 61\n");
 }
 
 #[test]
 fn log_without_files_moves_in_memory_alone() {
-    let bench = Bench::new(small());
-    let target = other(&bench);
-    let moved = take_over(bench.log(), bench.directory.as_ref().unwrap(), &target, || Pace::GoOn).unwrap();
-    assert!(moved.unwrap().is_none() && names(&bench, "/others").is_empty());
-    bench.append(1, 10);
-    assert_eq!((names(&bench, "/others"), names(&bench, "/logs")), (vec!["orders-3".to_owned()], vec![]));
+    let fixture = LogFixture::new(small());
+    let target = other(&fixture);
+    let moved = take_over(fixture.log(), fixture.directory.as_ref().unwrap(), &target, || Pace::GoOn).unwrap();
+    assert!(moved.unwrap().is_none() && names(&fixture, "/others").is_empty());
+    fixture.append(1, 10);
+    assert_eq!((names(&fixture, "/others"), names(&fixture, "/logs")), (vec!["orders-3".to_owned()], vec![]));
 }
 
 #[test]
 fn changes_during_a_move_reach_the_copy() {
     for truncates in [false, true] {
-        let bench = Bench::new(small());
-        fill(&bench, 10);
+        let fixture = LogFixture::new(small());
+        fill(&fixture, 10);
         let round = RefCell::new(0);
-        let beside = || {
+        let before_chunk = || {
             *round.borrow_mut() += 1;
             match *round.borrow() {
-                2 => fill(&bench, 1),
+                2 => fill(&fixture, 1),
                 3 if truncates => {
-                    assert!(bench.log().truncate_to(4).unwrap().changed);
-                    fill(&bench, 10);
+                    assert!(fixture.log().truncate_to(4).unwrap().changed);
+                    fill(&fixture, 10);
                 }
-                4 => bench.log().roll().unwrap(),
+                4 => fixture.log().roll().unwrap(),
                 5 => {
-                    bench.log().advance_high_watermark(bench.log().log_end_offset());
-                    bench.log().delete_records_before(bench.log().log_end_offset()).unwrap();
-                    let removal = bench.log().retain(0).unwrap();
+                    fixture.log().advance_high_watermark(fixture.log().log_end_offset());
+                    fixture.log().delete_records_before(fixture.log().log_end_offset()).unwrap();
+                    let removal = fixture.log().retain(0).unwrap();
                     removal.map_or(Ok(()), Removal::run).unwrap();
-                    bench.append(2, 100);
+                    fixture.append(2, 100);
                 }
                 _ => {}
             }
             Pace::GoOn
         };
-        let source = bench.directory.as_ref().unwrap();
-        let target = other(&bench);
-        let removal = take_over(bench.log(), source, &target, beside).unwrap().unwrap().unwrap();
+        let source = fixture.directory.as_ref().unwrap();
+        let target = other(&fixture);
+        let removal = take_over(fixture.log(), source, &target, before_chunk).unwrap().unwrap().unwrap();
         assert!(*round.borrow() >= 5, "all of it happened");
-        let end = bench.log().log_end_offset();
-        let read = read_all(bench.log());
-        let start = bench.log().log_start_offset();
-        drop((bench.log(), removal));
+        let end = fixture.log().log_end_offset();
+        let read = read_all(fixture.log());
+        let start = fixture.log().log_start_offset();
+        drop((fixture.log(), removal));
         // A restart finds the same log.
-        let options = bench.options.clone();
+        let options = fixture.options.clone();
         drop(target);
-        let loaded = other(&bench).load(&|_| options.clone(), 1).unwrap();
+        let loaded = other(&fixture).load(&|_| options.clone(), 1).unwrap();
         let log = &loaded.logs[0];
         assert_eq!((log.log_start_offset(), log.log_end_offset()), (start, end));
         assert!(read_all(log) == read);
@@ -164,62 +164,63 @@ fn changes_during_a_move_reach_the_copy() {
 
 #[test]
 fn cancelled_move_leaves_no_files_and_stopped_move_leaves_a_removable_copy() {
-    let bench = Bench::new(small());
-    fill(&bench, 10);
-    let source = bench.directory.as_ref().unwrap();
-    let target = other(&bench);
-    assert_eq!(take_over(bench.log(), source, &target, || Pace::GiveUp).unwrap().unwrap_err(), Pace::GiveUp);
-    assert!(names(&bench, "/others").is_empty() && bench.log().path() == Path::new("/logs/orders-3"));
+    let fixture = LogFixture::new(small());
+    fill(&fixture, 10);
+    let source = fixture.directory.as_ref().unwrap();
+    let target = other(&fixture);
+    assert_eq!(take_over(fixture.log(), source, &target, || Pace::GiveUp).unwrap().unwrap_err(), Pace::GiveUp);
+    assert!(names(&fixture, "/others").is_empty() && fixture.log().path() == Path::new("/logs/orders-3"));
     let looked = || {
         assert!(target.leftovers().unwrap().removal.is_none(), "a copy that is made now is no leftover");
         Pace::Stop
     };
-    assert_eq!(take_over(bench.log(), source, &target, looked).unwrap().unwrap_err(), Pace::Stop);
+    assert_eq!(take_over(fixture.log(), source, &target, looked).unwrap().unwrap_err(), Pace::Stop);
     let left = target.leftovers().unwrap();
     assert_eq!(left.moving, [partition()]);
     left.removal.unwrap().run().unwrap();
-    assert!(names(&bench, "/others").is_empty());
-    bench.append(1, 10);
+    assert!(names(&fixture, "/others").is_empty());
+    fixture.append(1, 10);
 }
 
 #[test]
 fn deletion_ends_a_move() {
-    let bench = Bench::new(small());
-    fill(&bench, 10);
-    let target = other(&bench);
+    let fixture = LogFixture::new(small());
+    fill(&fixture, 10);
+    let target = other(&fixture);
     let delete = || {
-        let _ = bench.log().delete().unwrap();
+        let _ = fixture.log().delete().unwrap();
         Pace::GoOn
     };
-    let error = take_over(bench.log(), bench.directory.as_ref().unwrap(), &target, delete).unwrap_err();
+    let error = take_over(fixture.log(), fixture.directory.as_ref().unwrap(), &target, delete).unwrap_err();
     assert!(matches!(error, StorageError::Deleted { .. }), "{error}");
-    assert!(names(&bench, "/others").is_empty() && target.failure().is_none());
+    assert!(names(&fixture, "/others").is_empty() && target.failure().is_none());
 }
 
 #[test]
 fn move_fails_if_the_target_directory_exists() {
-    let bench = Bench::new(small());
-    bench.append(1, 10);
-    let target = other(&bench);
-    bench.disk.create_dir_all(Path::new("/others/orders-3")).unwrap();
-    let error = take_over(bench.log(), bench.directory.as_ref().unwrap(), &target, || Pace::GoOn).unwrap_err();
+    let fixture = LogFixture::new(small());
+    fixture.append(1, 10);
+    let target = other(&fixture);
+    fixture.disk.create_dir_all(Path::new("/others/orders-3")).unwrap();
+    let error = take_over(fixture.log(), fixture.directory.as_ref().unwrap(), &target, || Pace::GoOn).unwrap_err();
     assert!(matches!(error, StorageError::Occupied { .. }) && error.code() == ErrorCode::KafkaStorageError);
-    assert!(target.failure().is_none() && bench.directory.as_ref().unwrap().failure().is_none());
-    bench.append(1, 10);
+    assert!(target.failure().is_none() && fixture.directory.as_ref().unwrap().failure().is_none());
+    fixture.append(1, 10);
 }
 
 #[test]
 fn compaction_waits_while_a_log_moves() {
-    let bench = Bench::new(LogOptions { compact: true, delete: false, min_cleanable_dirty_ratio: 0.0, ..small() });
-    fill(&bench, 10);
-    bench.log().advance_high_watermark(30);
+    let fixture =
+        LogFixture::new(LogOptions { compact: true, delete: false, min_cleanable_dirty_ratio: 0.0, ..small() });
+    fill(&fixture, 10);
+    fixture.log().advance_high_watermark(30);
     let clean = || {
-        let cleanable = bench.log().cleanable(None, 1 << 40).unwrap().unwrap();
+        let cleanable = fixture.log().cleanable(None, 1 << 40).unwrap().unwrap();
         let options = CleanerOptions { dedupe_bytes: 1 << 16, load_factor: 0.9, io_bytes: 1000, syncs_first: true };
-        assert!(bench.log().clean(&cleanable, &options, 0, &|_| true, &drop).unwrap().is_none());
+        assert!(fixture.log().clean(&cleanable, &options, 0, &|_| true, &drop).unwrap().is_none());
         Pace::GoOn
     };
-    take_over(bench.log(), bench.directory.as_ref().unwrap(), &other(&bench), clean)
+    take_over(fixture.log(), fixture.directory.as_ref().unwrap(), &other(&fixture), clean)
         .unwrap()
         .unwrap()
         .unwrap()
@@ -230,10 +231,10 @@ fn compaction_waits_while_a_log_moves() {
 #[test]
 fn longer_of_two_copies_is_used_and_the_other_is_kept() {
     for ahead in ["/logs", "/others"] {
-        let bench = Bench::new(small());
-        drop(other(&bench));
-        bench.append(3, 100);
-        let Bench { disk, clock, options, directory, log } = bench;
+        let fixture = LogFixture::new(small());
+        drop(other(&fixture));
+        fixture.append(3, 100);
+        let LogFixture { disk, clock, options, directory, log } = fixture;
         let behind = if ahead == "/logs" { "/others" } else { "/logs" };
         drop((log, directory));
         let open = |root: &str| LogDirectory::open(&disk, Path::new(root), CLUSTER, 1, clock.clone()).unwrap();
@@ -272,12 +273,12 @@ impl Drop for Ended<'_> {
 
 #[test]
 fn writers_and_readers_do_not_notice_moves() {
-    let bench = Bench::new(LogOptions { segment_bytes: 20_000, ..small() });
-    let source = bench.directory.as_ref().unwrap();
-    let target = other(&bench);
-    let log = bench.log();
+    let fixture = LogFixture::new(LogOptions { segment_bytes: 20_000, ..small() });
+    let source = fixture.directory.as_ref().unwrap();
+    let target = other(&fixture);
+    let log = fixture.log();
     let done = AtomicBool::new(false);
-    bench.append(1, 10);
+    fixture.append(1, 10);
     std::thread::scope(|scope| {
         scope.spawn(|| {
             let _ended = Ended(&done);

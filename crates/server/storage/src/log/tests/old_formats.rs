@@ -40,12 +40,12 @@ fn old_messages() -> Vec<Vec<u8>> {
 }
 
 /// A log whose first segment was written by an old Kafka.
-fn with_old_segment(options: LogOptions) -> Bench {
-    let mut bench = Bench::new(options);
-    bench.disk.create_dir_all(&bench.path("")).unwrap();
-    bench.disk.write_durably(&bench.path(FIRST), &old_messages().concat()).unwrap();
-    assert!(bench.crash().is_empty());
-    bench
+fn with_old_segment(options: LogOptions) -> LogFixture {
+    let mut fixture = LogFixture::new(options);
+    fixture.disk.create_dir_all(&fixture.path("")).unwrap();
+    fixture.disk.write_durably(&fixture.path(FIRST), &old_messages().concat()).unwrap();
+    assert!(fixture.crash().is_empty());
+    fixture
 }
 
 fn bytes_from(log: &Log, mut from: Offset, max_bytes: u32) -> Vec<u8> {
@@ -62,50 +62,50 @@ fn bytes_from(log: &Log, mut from: Offset, max_bytes: u32) -> Vec<u8> {
 
 #[test]
 fn old_messages_survive_every_kind_of_start_and_are_served_unchanged() {
-    let mut bench = with_old_segment(LogOptions { index_interval_bytes: 1, ..LogOptions::default() });
-    assert_eq!(bench.append(5, 3).base_offset, 10);
-    let content = bench.disk.read(&bench.path(FIRST)).unwrap();
+    let mut fixture = with_old_segment(LogOptions { index_interval_bytes: 1, ..LogOptions::default() });
+    assert_eq!(fixture.append(5, 3).base_offset, 10);
+    let content = fixture.disk.read(&fixture.path(FIRST)).unwrap();
     assert!(content.starts_with(&old_messages().concat()));
     for start in ["crash", "clean", "clean stop of Kafka"] {
         if start == "crash" {
-            assert!(bench.crash().is_empty());
+            assert!(fixture.crash().is_empty());
         } else {
-            bench.stop();
+            fixture.stop();
             if start != "clean" {
-                bench.disk.remove_file(Path::new("/logs/vltava-logs-checkpoint")).unwrap();
+                fixture.disk.remove_file(Path::new("/logs/vltava-logs-checkpoint")).unwrap();
             }
-            assert!(bench.open().is_empty());
+            assert!(fixture.open().is_empty());
         }
         for max_bytes in (1..400).step_by(13) {
-            assert_eq!(bytes_from(bench.log(), 0, max_bytes), content, "{start}, {max_bytes}");
+            assert_eq!(bytes_from(fixture.log(), 0, max_bytes), content, "{start}, {max_bytes}");
         }
         let from_wrapper = &content[old_messages()[..2].concat().len()..];
-        assert_eq!(bytes_from(bench.log(), 3, u32::MAX), from_wrapper, "{start}");
+        assert_eq!(bytes_from(fixture.log(), 3, u32::MAX), from_wrapper, "{start}");
     }
-    let report = verify_segment(&bench.disk, &bench.path(FIRST), |_, _| {}).unwrap();
+    let report = verify_segment(&fixture.disk, &fixture.path(FIRST), |_, _| {}).unwrap();
     assert_eq!((report.records, report.offsets, report.damages), (15, Some((0, 14)), vec![]));
 }
 
 #[test]
 fn timestamps_are_found_inside_old_messages() {
-    let bench = with_old_segment(LogOptions::default());
-    let found = |time| bench.log().offset_for_timestamp(time, u64::MAX).unwrap().map(|it| (it.offset, it.timestamp));
+    let fixture = with_old_segment(LogOptions::default());
+    let found = |time| fixture.log().offset_for_timestamp(time, u64::MAX).unwrap().map(|it| (it.offset, it.timestamp));
     assert_eq!([found(0), found(1007), found(1010)], [Some((5, 1005)), Some((7, 1007)), None]);
-    assert_eq!(bench.log().offset_of_max_timestamp(u64::MAX).unwrap().unwrap().offset, 9);
+    assert_eq!(fixture.log().offset_of_max_timestamp(u64::MAX).unwrap().unwrap().offset, 9);
 }
 
 #[test]
 fn corrupt_old_message_ends_the_log() {
-    let mut bench = with_old_segment(LogOptions::default());
-    bench.disk.remove_file(&bench.path("00000000000000000010.snapshot")).unwrap();
-    bench.tamper(FIRST, |content| *content.last_mut().unwrap() ^= 1);
-    assert!(bench.crash().is_empty());
-    assert_eq!(bench.log().log_end_offset(), 9);
+    let mut fixture = with_old_segment(LogOptions::default());
+    fixture.disk.remove_file(&fixture.path("00000000000000000010.snapshot")).unwrap();
+    fixture.tamper(FIRST, |content| *content.last_mut().unwrap() ^= 1);
+    assert!(fixture.crash().is_empty());
+    assert_eq!(fixture.log().log_end_offset(), 9);
 }
 
 #[test]
 fn follower_appends_and_truncates_old_messages() {
-    let mut bench = Bench::new(LogOptions { segment_bytes: 140, ..LogOptions::default() });
+    let mut fixture = LogFixture::new(LogOptions { segment_bytes: 140, ..LogOptions::default() });
     let current = |offset| {
         let mut builder = BatchBuilder::new(offset).leader_epoch(3);
         builder.append(2000, None, Some(b"new"), &[]);
@@ -114,27 +114,27 @@ fn follower_appends_and_truncates_old_messages() {
     // A topic's format could be lowered again, so an old message may follow a batch that has an epoch.
     let all = [old_messages().concat(), current(10), record(1, 11, 11)].concat();
     let fetched = Bytes::from([&all[..], &record(1, 12, 12)[..30]].concat());
-    assert_eq!(bench.log().append_as_follower(&fetched, 3).unwrap().unwrap().last_offset, 11);
-    assert!(bench.names().contains(&"00000000000000000002.log".to_owned()), "a segment starts at its first record");
-    assert!(bench.log().append_as_follower(&wrapper(1, 6..9).into(), 3).is_err());
-    assert_eq!(bytes_from(bench.log(), 0, u32::MAX), all);
-    assert!(bench.crash().is_empty());
-    assert_eq!(bytes_from(bench.log(), 0, u32::MAX), all);
-    assert_eq!(bench.log().latest_epoch(), Some(3));
-    assert_eq!(bench.log().truncate_to(7).unwrap().log_end, 6);
+    assert_eq!(fixture.log().append_as_follower(&fetched, 3).unwrap().unwrap().last_offset, 11);
+    assert!(fixture.names().contains(&"00000000000000000002.log".to_owned()), "a segment starts at its first record");
+    assert!(fixture.log().append_as_follower(&wrapper(1, 6..9).into(), 3).is_err());
+    assert_eq!(bytes_from(fixture.log(), 0, u32::MAX), all);
+    assert!(fixture.crash().is_empty());
+    assert_eq!(bytes_from(fixture.log(), 0, u32::MAX), all);
+    assert_eq!(fixture.log().latest_epoch(), Some(3));
+    assert_eq!(fixture.log().truncate_to(7).unwrap().log_end, 6);
 }
 
 #[test]
 fn compaction_removes_superseded_records_from_old_messages() {
-    let mut bench = with_old_segment(LogOptions { compact: true, delete: false, ..LogOptions::default() });
-    let log = bench.log();
+    let mut fixture = with_old_segment(LogOptions { compact: true, delete: false, ..LogOptions::default() });
+    let log = fixture.log();
     log.roll().unwrap();
     log.advance_high_watermark(10);
     let options = CleanerOptions { dedupe_bytes: 1 << 16, load_factor: 0.9, io_bytes: 1000, syncs_first: true };
     let cleanable = log.cleanable(None, 0).unwrap().unwrap();
     log.clean(&cleanable, &options, 0, &|_| true, &|removal| removal.run().unwrap()).unwrap().unwrap();
-    assert!(bench.crash().is_empty());
-    let bytes = bench.log().read(0, u32::MAX, true, Isolation::LogEnd).unwrap().slice.unwrap().read().unwrap();
+    assert!(fixture.crash().is_empty());
+    let bytes = fixture.log().read(0, u32::MAX, true, Isolation::LogEnd).unwrap().slice.unwrap().read().unwrap();
     let batches: Vec<_> = Batches::stored(&bytes).map(Result::unwrap).collect();
     assert_eq!(batches.iter().map(|batch| batch.magic()).collect::<Vec<_>>(), [0, 2, 1, 1, 1]);
     let records = batches.iter().flat_map(|batch| Records::new(&bytes.slice_ref(batch.bytes())).unwrap());

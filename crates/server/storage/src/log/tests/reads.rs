@@ -4,15 +4,15 @@ use super::*;
 
 #[test]
 fn reads_give_whole_batches_that_fit() {
-    let bench = Bench::new(LogOptions { index_interval_bytes: 300, ..LogOptions::default() });
+    let fixture = LogFixture::new(LogOptions { index_interval_bytes: 300, ..LogOptions::default() });
     let sizes: Vec<u64> = (0..50)
         .map(|n| {
-            let before = bench.log().size();
-            bench.append(2, 50 + n * 7);
-            bench.log().size() - before
+            let before = fixture.log().size();
+            fixture.append(2, 50 + n * 7);
+            fixture.log().size() - before
         })
         .collect();
-    let log = bench.log();
+    let log = fixture.log();
     for from in 0..100i64 {
         let first = (from / 2) as usize;
         for max_bytes in [0u32, 1, 200, 1000, 3000, 100_000] {
@@ -43,11 +43,11 @@ fn reads_give_whole_batches_that_fit() {
 
 #[test]
 fn consumers_see_up_to_the_high_watermark() {
-    let bench = Bench::new(LogOptions { segment_bytes: 1000, ..LogOptions::default() });
+    let fixture = LogFixture::new(LogOptions { segment_bytes: 1000, ..LogOptions::default() });
     for _ in 0..30 {
-        bench.append(1, 200);
+        fixture.append(1, 200);
     }
-    let log = bench.log();
+    let log = fixture.log();
     assert_eq!(read_all(log, 0, Isolation::HighWatermark), [0i64; 0]);
     for high_watermark in [1, 2, 5, 17, 30] {
         assert!(log.advance_high_watermark(high_watermark));
@@ -60,8 +60,8 @@ fn consumers_see_up_to_the_high_watermark() {
 
 #[test]
 fn read_committed_stops_at_the_first_open_transaction_and_names_the_aborted() {
-    let bench = Bench::new(LogOptions { segment_bytes: 200, ..unverified() });
-    let log = bench.log();
+    let fixture = LogFixture::new(LogOptions { segment_bytes: 200, ..unverified() });
+    let log = fixture.log();
     let append = |batch| log.append(Append::from_client(batch, 0)).unwrap().base_offset;
     assert_eq!(append(from_producer(1, 0, 0, 2, true)), 0);
     assert_eq!(append(from_producer(2, 0, 0, 1, true)), 2);
@@ -86,7 +86,7 @@ fn read_committed_stops_at_the_first_open_transaction_and_names_the_aborted() {
 #[test]
 fn offsets_are_found_by_time_also_inside_compressed_batches() {
     let options = LogOptions { segment_bytes: 2000, index_interval_bytes: 200, ..LogOptions::default() };
-    let mut bench = Bench::new(options);
+    let mut fixture = LogFixture::new(options);
     for base in 0..40i64 {
         let codec = Codec::ALL[(base % 5) as usize];
         let mut builder = BatchBuilder::new(0).compression(Compression::new(codec));
@@ -94,10 +94,10 @@ fn offsets_are_found_by_time_also_inside_compressed_batches() {
             // Inside a batch the times go down and up: 4 0 1 2 3.
             builder.append(base * 100 + (record + 4) % 5, None, Some(&[base as u8; 40]), &[]);
         }
-        bench.log().append(Append::from_client(trusted(builder), 7)).unwrap();
+        fixture.log().append(Append::from_client(trusted(builder), 7)).unwrap();
     }
     for _ in 0..2 {
-        let log = bench.log();
+        let log = fixture.log();
         assert!(log.segment_count() > 2);
         let offset = |timestamp| {
             log.offset_for_timestamp(timestamp, u64::MAX).unwrap().map(|found| (found.offset, found.timestamp))
@@ -109,12 +109,12 @@ fn offsets_are_found_by_time_also_inside_compressed_batches() {
         assert_eq!(offset(3905), None);
         let last = log.offset_of_max_timestamp(u64::MAX).unwrap().unwrap();
         assert_eq!((last.offset, last.timestamp, last.leader_epoch), (195, 3904, 7));
-        bench.restart();
+        fixture.restart();
     }
-    bench.log().advance_high_watermark(200);
-    bench.log().delete_records_before(87).unwrap();
+    fixture.log().advance_high_watermark(200);
+    fixture.log().delete_records_before(87).unwrap();
     assert_eq!(
-        bench.log().offset_for_timestamp(0, u64::MAX).unwrap().unwrap().offset,
+        fixture.log().offset_for_timestamp(0, u64::MAX).unwrap().unwrap().offset,
         87,
         "deleted records are not found"
     );
@@ -122,13 +122,13 @@ fn offsets_are_found_by_time_also_inside_compressed_batches() {
 
 #[test]
 fn batch_is_never_altered_between_append_and_read() {
-    let bench = Bench::new(LogOptions::default());
+    let fixture = LogFixture::new(LogOptions::default());
     let mut builder = BatchBuilder::new(0).compression(Compression::new(Codec::Zstd));
     builder.append(17, Some(b"key"), Some(b"value"), &[(b"header", Some(b"x"))]);
     let bytes = builder.build().unwrap();
-    bench.append(4, 1);
-    bench.log().append(Append::from_client(ValidatedBatch::trusted(&bytes).unwrap(), 3)).unwrap();
-    let slice = bench.log().read(4, 1000, true, Isolation::LogEnd).unwrap().slice.unwrap();
+    fixture.append(4, 1);
+    fixture.log().append(Append::from_client(ValidatedBatch::trusted(&bytes).unwrap(), 3)).unwrap();
+    let slice = fixture.log().read(4, 1000, true, Isolation::LogEnd).unwrap().slice.unwrap();
     let read = slice.read().unwrap();
     assert_eq!(read[16..], bytes[16..], "all but offset and epoch");
     let record = Records::new(&read).unwrap().next().unwrap().unwrap();
@@ -138,26 +138,26 @@ fn batch_is_never_altered_between_append_and_read() {
 /// The CRC does not cover a batch's base offset, and startup does not scan flushed data.
 #[test]
 fn corrupt_base_offset_never_moves_a_reader_backwards() {
-    let mut bench = Bench::new(LogOptions::default());
+    let mut fixture = LogFixture::new(LogOptions::default());
     for _ in 0..4 {
-        bench.append(2, 10);
+        fixture.append(2, 10);
     }
-    let size = bench.log().size() as u32 / 4;
-    bench.stop();
+    let size = fixture.log().size() as u32 / 4;
+    fixture.stop();
     // Write in place, like bit rot, so that startup does not detect a changed file.
-    let file = bench.disk.open(&bench.path("00000000000000000000.log"), Open::ReadWrite).unwrap();
+    let file = fixture.disk.open(&fixture.path("00000000000000000000.log"), Open::ReadWrite).unwrap();
     file.write_all_at(&[IoSlice::new(&(1i64 << 40).to_be_bytes())], 0).unwrap();
-    bench.open();
-    let read = bench.log().read(2, 2 * size, true, Isolation::LogEnd).unwrap();
+    fixture.open();
+    let read = fixture.log().read(2, 2 * size, true, Isolation::LogEnd).unwrap();
     assert_eq!((read.slice.unwrap().position, read.next_offset), (size.into(), 6), "the other batches are whole");
-    let error = bench.log().read(0, 2 * size, true, Isolation::LogEnd).unwrap_err();
+    let error = fixture.log().read(0, 2 * size, true, Isolation::LogEnd).unwrap_err();
     assert!(matches!(error, StorageError::Damaged { .. }), "{error}");
 }
 
 #[test]
 fn aborts_written_together_are_both_reported() {
-    let bench = Bench::new(unverified());
-    let log = bench.log();
+    let fixture = LogFixture::new(unverified());
+    let log = fixture.log();
     for (id, sequence) in [(1, 0), (2, 0), (2, 1), (2, 2)] {
         log.append(Append::from_client(from_producer(id, 0, sequence, 1, true), 0)).unwrap();
     }
@@ -181,28 +181,28 @@ fn aborts_written_together_are_both_reported() {
 }
 
 /// Ten indexed batches, with one corrupt byte in the sixth. Also returns the size of a batch.
-fn corrupt_at(byte: usize) -> (Bench, u32) {
-    let mut bench = Bench::new(LogOptions { index_interval_bytes: 1, ..LogOptions::default() });
-    (0..10).for_each(|_| _ = bench.append(1, 100));
-    let size = bench.log().size() as usize / 10;
-    bench.restart();
-    bench.tamper("00000000000000000000.log", |content| content[5 * size + byte] ^= 0x40);
-    (bench, size as u32)
+fn corrupt_at(byte: usize) -> (LogFixture, u32) {
+    let mut fixture = LogFixture::new(LogOptions { index_interval_bytes: 1, ..LogOptions::default() });
+    (0..10).for_each(|_| _ = fixture.append(1, 100));
+    let size = fixture.log().size() as usize / 10;
+    fixture.restart();
+    fixture.tamper("00000000000000000000.log", |content| content[5 * size + byte] ^= 0x40);
+    (fixture, size as u32)
 }
 
 #[test]
 fn read_returns_the_batches_before_a_corrupt_header() {
     const MAGIC: usize = 16;
-    let (bench, size) = corrupt_at(MAGIC);
-    let read = |from| bench.log().read(from, 5 * size + 1, true, Isolation::LogEnd);
+    let (fixture, size) = corrupt_at(MAGIC);
+    let read = |from| fixture.log().read(from, 5 * size + 1, true, Isolation::LogEnd);
     assert_eq!(read(0).unwrap().next_offset, 5);
     assert_eq!(read(5).unwrap_err().code(), ErrorCode::CorruptMessage);
 }
 
 #[test]
 fn crc_mismatch_is_reported_on_a_first_or_repeated_read() {
-    let (bench, size) = corrupt_at(100);
-    let read = |from| bench.log().read(from, size, true, Isolation::LogEnd).map(drop).map_err(|error| error.code());
+    let (fixture, size) = corrupt_at(100);
+    let read = |from| fixture.log().read(from, size, true, Isolation::LogEnd).map(drop).map_err(|error| error.code());
     let corrupt = Err(ErrorCode::CorruptMessage);
     assert_eq!([5, 4, 5, 5, 6].map(read), [corrupt, Ok(()), Ok(()), corrupt, Ok(())]);
 }

@@ -5,16 +5,16 @@ use super::*;
 const ACTIVE: &str = "00000000000000000000.log";
 
 /// A log with small segments, producers, increasing leader epochs, and committed and aborted transactions.
-fn populated_log() -> Bench {
+fn populated_log() -> LogFixture {
     let options = LogOptions { segment_bytes: 1200, index_interval_bytes: 300, ..unverified() };
-    let bench = Bench::new(options);
-    fill(&bench, 0..30);
-    bench
+    let fixture = LogFixture::new(options);
+    fill(&fixture, 0..30);
+    fixture
 }
 
-fn fill(bench: &Bench, rounds: std::ops::Range<i32>) {
+fn fill(fixture: &LogFixture, rounds: std::ops::Range<i32>) {
     for round in rounds {
-        let log = bench.log();
+        let log = fixture.log();
         log.append(Append::from_client(from_producer(1, 0, round * 2, 2, false), round / 10)).unwrap();
         log.append(Append::from_client(from_producer(2, 0, round, 1, true), round / 10)).unwrap();
         let marker = EndTransactionMarker { committed: round % 2 == 0, coordinator_epoch: 0 };
@@ -44,127 +44,127 @@ fn query_all(log: &Log) -> impl PartialEq + std::fmt::Debug {
 
 #[test]
 fn segment_whose_swap_was_not_completed_is_not_missing() {
-    let mut bench = populated_log();
+    let mut fixture = populated_log();
     let run = crate::Run::new(EPOCH, false, Vec::new());
-    let logs = || bench.log.iter().cloned().collect();
-    bench.directory.as_ref().unwrap().record_run(&run, &logs).unwrap();
-    bench.disk.rename(&bench.path(ACTIVE), &bench.path(&format!("{ACTIVE}.swap"))).unwrap();
-    assert!(bench.crash().is_empty());
-    assert!(bench.directory.as_ref().unwrap().missing_segments().unwrap().is_empty());
-    assert_eq!(bench.log().log_start_offset(), 0);
+    let logs = || fixture.log.iter().cloned().collect();
+    fixture.directory.as_ref().unwrap().record_run(&run, &logs).unwrap();
+    fixture.disk.rename(&fixture.path(ACTIVE), &fixture.path(&format!("{ACTIVE}.swap"))).unwrap();
+    assert!(fixture.crash().is_empty());
+    assert!(fixture.directory.as_ref().unwrap().missing_segments().unwrap().is_empty());
+    assert_eq!(fixture.log().log_start_offset(), 0);
 }
 
 #[test]
 fn corrupt_closed_segment_above_the_recovery_point_is_not_truncated_after_a_kill() {
-    let mut bench = populated_log();
+    let mut fixture = populated_log();
     let run = crate::Run::new(EPOCH, false, Vec::new());
-    let logs = || bench.log.iter().cloned().collect();
-    bench.directory.as_ref().unwrap().record_run(&run, &logs).unwrap();
-    bench.tamper(ACTIVE, |bytes| bytes[30] ^= 1);
-    let segments = |bench: &Bench| bench.names().iter().filter(|name| name.ends_with(".log")).count();
-    let before = segments(&bench);
+    let logs = || fixture.log.iter().cloned().collect();
+    fixture.directory.as_ref().unwrap().record_run(&run, &logs).unwrap();
+    fixture.tamper(ACTIVE, |bytes| bytes[30] ^= 1);
+    let segments = |fixture: &LogFixture| fixture.names().iter().filter(|name| name.ends_with(".log")).count();
+    let before = segments(&fixture);
     for _ in 0..2 {
-        assert_eq!(bench.crash().len(), 1);
-        assert_eq!(segments(&bench), before);
+        assert_eq!(fixture.crash().len(), 1);
+        assert_eq!(segments(&fixture), before);
     }
 }
 
 #[test]
 fn epochs_cover_the_log_when_a_crash_takes_back_its_start_offset() {
-    let mut bench = populated_log();
-    let before = bench.log().epoch_starts().unwrap();
-    bench.checkpoint();
-    bench.log().advance_high_watermark(i64::MAX);
-    bench.log().advance_log_start(120).unwrap();
-    bench.log().write_epochs(true).unwrap();
-    bench.crash();
-    assert_eq!((bench.log().log_start_offset(), bench.log().epoch_starts().unwrap()), (0, before));
+    let mut fixture = populated_log();
+    let before = fixture.log().epoch_starts().unwrap();
+    fixture.checkpoint();
+    fixture.log().advance_high_watermark(i64::MAX);
+    fixture.log().advance_log_start(120).unwrap();
+    fixture.log().write_epochs(true).unwrap();
+    fixture.crash();
+    assert_eq!((fixture.log().log_start_offset(), fixture.log().epoch_starts().unwrap()), (0, before));
 }
 
 #[test]
 fn every_kind_of_restart_gives_the_same_log() {
-    let mut bench = populated_log();
-    let before = format!("{:?}", query_all(bench.log()));
-    bench.restart();
-    assert_eq!(format!("{:?}", query_all(bench.log())), before, "clean");
-    bench.stop();
-    bench.disk.remove_file(Path::new("/logs/vltava-logs-checkpoint")).unwrap();
-    bench.open();
-    assert_eq!(format!("{:?}", query_all(bench.log())), before, "clean shutdown by Kafka");
-    assert!(bench.crash().is_empty());
-    assert_eq!(format!("{:?}", query_all(bench.log())), before, "crashed");
-    assert!(bench.crash().is_empty());
-    assert_eq!(format!("{:?}", query_all(bench.log())), before, "crashed again");
-    fill(&bench, 30..40);
-    bench.checkpoint();
-    fill(&bench, 40..50);
-    let before = format!("{:?}", query_all(bench.log()));
-    assert!(bench.crash().is_empty());
-    assert_eq!(format!("{:?}", query_all(bench.log())), before, "crashed after a checkpoint");
+    let mut fixture = populated_log();
+    let before = format!("{:?}", query_all(fixture.log()));
+    fixture.restart();
+    assert_eq!(format!("{:?}", query_all(fixture.log())), before, "clean");
+    fixture.stop();
+    fixture.disk.remove_file(Path::new("/logs/vltava-logs-checkpoint")).unwrap();
+    fixture.open();
+    assert_eq!(format!("{:?}", query_all(fixture.log())), before, "clean shutdown by Kafka");
+    assert!(fixture.crash().is_empty());
+    assert_eq!(format!("{:?}", query_all(fixture.log())), before, "crashed");
+    assert!(fixture.crash().is_empty());
+    assert_eq!(format!("{:?}", query_all(fixture.log())), before, "crashed again");
+    fill(&fixture, 30..40);
+    fixture.checkpoint();
+    fill(&fixture, 40..50);
+    let before = format!("{:?}", query_all(fixture.log()));
+    assert!(fixture.crash().is_empty());
+    assert_eq!(format!("{:?}", query_all(fixture.log())), before, "crashed after a checkpoint");
 }
 
 #[test]
 fn clean_start_reads_no_file_of_an_unchanged_partition() {
-    let mut bench = populated_log();
-    let end = bench.log().log_end_offset();
-    bench.stop();
+    let mut fixture = populated_log();
+    let end = fixture.log().log_end_offset();
+    fixture.stop();
     // A disk in memory has no modification times, so the start sees this only if it reads the files.
-    for entry in bench.disk.list(&bench.path("")).unwrap() {
-        let file = bench.disk.open(&bench.path(&entry.name), Open::ReadWrite).unwrap();
+    for entry in fixture.disk.list(&fixture.path("")).unwrap() {
+        let file = fixture.disk.open(&fixture.path(&entry.name), Open::ReadWrite).unwrap();
         file.write_all_at(&[IoSlice::new(&vec![0xab; entry.length as usize])], 0).unwrap();
     }
-    assert!(bench.open().is_empty());
-    assert_eq!(bench.log().log_end_offset(), end);
-    assert_eq!(bench.log().latest_epoch(), Some(2));
-    assert!(!bench.disk.exists(Path::new("/logs/.kafka_cleanshutdown")), "startup removes the marker");
+    assert!(fixture.open().is_empty());
+    assert_eq!(fixture.log().log_end_offset(), end);
+    assert_eq!(fixture.log().latest_epoch(), Some(2));
+    assert!(!fixture.disk.exists(Path::new("/logs/.kafka_cleanshutdown")), "startup removes the marker");
 }
 
 #[test]
 fn logs_checkpoint_is_ignored_with_another_shutdown_marker() {
-    let mut bench = populated_log();
-    bench.stop();
+    let mut fixture = populated_log();
+    fixture.stop();
     let mark = Path::new("/logs/.kafka_cleanshutdown");
-    bench.disk.write_durably(mark, br#"{"version":0,"brokerEpoch":43}"#).unwrap();
+    fixture.disk.write_durably(mark, br#"{"version":0,"brokerEpoch":43}"#).unwrap();
     // Kafka appends a batch in the meantime.
     let mut builder = BatchBuilder::new(150).leader_epoch(2);
     builder.append(1, None, Some(b"x"), &[]);
-    let last = bench.names().into_iter().rfind(|name| name.ends_with(".log")).unwrap();
-    bench.tamper(&last, |content| content.extend_from_slice(&builder.build().unwrap()));
-    bench.open();
-    assert_eq!(bench.log().log_end_offset(), 151);
+    let last = fixture.names().into_iter().rfind(|name| name.ends_with(".log")).unwrap();
+    fixture.tamper(&last, |content| content.extend_from_slice(&builder.build().unwrap()));
+    fixture.open();
+    assert_eq!(fixture.log().log_end_offset(), 151);
 }
 
 #[test]
 fn torn_tail_is_truncated_to_the_last_whole_batch() {
     let build = || {
-        let bench = Bench::new(LogOptions::default());
+        let fixture = LogFixture::new(LogOptions::default());
         let ends: Vec<usize> = (0..4)
             .map(|n| {
-                bench.append(2, 40 + n);
+                fixture.append(2, 40 + n);
                 if n == 1 {
-                    bench.checkpoint();
+                    fixture.checkpoint();
                 }
-                bench.log().size() as usize
+                fixture.log().size() as usize
             })
             .collect();
-        (bench, ends)
+        (fixture, ends)
     };
-    let (bench, ends) = build();
-    let good = bench.disk.read(&bench.path(ACTIVE)).unwrap();
+    let (fixture, ends) = build();
+    let good = fixture.disk.read(&fixture.path(ACTIVE)).unwrap();
     for cut in ends[1]..=ends[3] {
         for zeros in [0, 1, 60, 500] {
-            let (mut bench, _) = build();
+            let (mut fixture, _) = build();
             let mut torn = good[..cut].to_vec();
             torn.resize(cut + zeros, 0);
             // A batch may end in zeros, in which case the added zeros complete it.
             let whole = ends.iter().filter(|&&end| torn.starts_with(&good[..end])).count() as i64;
-            bench.tamper(ACTIVE, |content| *content = torn);
-            assert!(bench.crash().is_empty());
-            assert_eq!(bench.log().log_end_offset(), whole * 2, "cut at {cut}, {zeros} zeros");
-            assert_eq!(bench.disk.read(&bench.path(ACTIVE)).unwrap().len(), ends[whole as usize - 1]);
-            assert_eq!(bench.append(1, 10).base_offset, whole * 2);
-            assert!(bench.crash().is_empty());
-            assert_eq!(bench.log().log_end_offset(), whole * 2 + 1, "and again");
+            fixture.tamper(ACTIVE, |content| *content = torn);
+            assert!(fixture.crash().is_empty());
+            assert_eq!(fixture.log().log_end_offset(), whole * 2, "cut at {cut}, {zeros} zeros");
+            assert_eq!(fixture.disk.read(&fixture.path(ACTIVE)).unwrap().len(), ends[whole as usize - 1]);
+            assert_eq!(fixture.append(1, 10).base_offset, whole * 2);
+            assert!(fixture.crash().is_empty());
+            assert_eq!(fixture.log().log_end_offset(), whole * 2 + 1, "and again");
         }
     }
 }
@@ -172,23 +172,23 @@ fn torn_tail_is_truncated_to_the_last_whole_batch() {
 #[test]
 fn flipped_bit_above_the_recovery_point_truncates_the_log() {
     let build = || {
-        let bench = Bench::new(LogOptions::default());
-        bench.append(2, 30);
-        bench.checkpoint();
-        let start = bench.log().size() as usize;
-        bench.append(2, 30);
-        let end = bench.log().size() as usize;
-        bench.append(2, 30);
-        (bench, start, end)
+        let fixture = LogFixture::new(LogOptions::default());
+        fixture.append(2, 30);
+        fixture.checkpoint();
+        let start = fixture.log().size() as usize;
+        fixture.append(2, 30);
+        let end = fixture.log().size() as usize;
+        fixture.append(2, 30);
+        (fixture, start, end)
     };
     let (_, start, end) = build();
     for at in start..end {
-        let (mut bench, ..) = build();
-        bench.tamper(ACTIVE, |content| content[at] ^= 0x40);
-        assert!(bench.crash().is_empty());
+        let (mut fixture, ..) = build();
+        fixture.tamper(ACTIVE, |content| content[at] ^= 0x40);
+        assert!(fixture.crash().is_empty());
         // The CRC does not cover the base offset or the epoch. Kafka also accepts a log in which one of them is too
         // high.
-        let log_end = bench.log().log_end_offset();
+        let log_end = fixture.log().log_end_offset();
         let uncovered = at < start + 8 || (start + 12..start + 16).contains(&at);
         let is_restored = (start + 8..start + 12).contains(&at) || at == start + 16;
         assert!(log_end == if is_restored { 6 } else { 2 } || uncovered, "byte {}: {log_end}", at - start);
@@ -197,39 +197,39 @@ fn flipped_bit_above_the_recovery_point_truncates_the_log() {
 }
 
 /// Three batches above the recovery point, in a directory that knows the boot id. Returns also the size of one.
-fn running() -> (Bench, usize) {
-    let bench = Bench::new(LogOptions::default());
-    bench.directory.as_ref().unwrap().record_boot().unwrap();
-    (0..3).for_each(|_| _ = bench.append(2, 30));
-    let size = bench.log().size() as usize / 3;
-    (bench, size)
+fn running() -> (LogFixture, usize) {
+    let fixture = LogFixture::new(LogOptions::default());
+    fixture.directory.as_ref().unwrap().record_boot().unwrap();
+    (0..3).for_each(|_| _ = fixture.append(2, 30));
+    let size = fixture.log().size() as usize / 3;
+    (fixture, size)
 }
 
 #[test]
 fn flipped_length_or_magic_byte_is_corrected_after_a_kill() {
     for (batch, bit) in (0..3).flat_map(|batch| (64..96).chain(128..136).map(move |bit| (batch, bit))) {
-        let (mut bench, size) = running();
-        let intact = bench.disk.read(&bench.path(ACTIVE)).unwrap();
-        bench.tamper(ACTIVE, |bytes| bytes[batch * size + bit / 8] ^= 1 << (bit % 8));
-        assert!(bench.crash().is_empty(), "batch {batch}, bit {bit}");
-        assert!(bench.disk.read(&bench.path(ACTIVE)).unwrap() == intact, "batch {batch}, bit {bit}");
-        assert_eq!(bench.log().log_end_offset(), 6);
+        let (mut fixture, size) = running();
+        let intact = fixture.disk.read(&fixture.path(ACTIVE)).unwrap();
+        fixture.tamper(ACTIVE, |bytes| bytes[batch * size + bit / 8] ^= 1 << (bit % 8));
+        assert!(fixture.crash().is_empty(), "batch {batch}, bit {bit}");
+        assert!(fixture.disk.read(&fixture.path(ACTIVE)).unwrap() == intact, "batch {batch}, bit {bit}");
+        assert_eq!(fixture.log().log_end_offset(), 6);
     }
 }
 
 #[test]
 fn corrupt_batch_is_not_truncated_after_a_kill_or_a_later_reboot() {
     for (batch, at) in [(0, 70), (1, 9), (1, 16), (1, 30), (2, 70)] {
-        let (mut bench, size) = running();
-        bench.tamper(ACTIVE, |bytes| bytes[batch * size + at] ^= 0x30);
-        assert_eq!(bench.crash().len(), 1, "batch {batch}, byte {at}");
-        bench.disk.remove_file(Path::new("/logs/vltava-boot")).unwrap();
-        assert_eq!(bench.crash().len(), 1, "batch {batch}, byte {at}");
-        assert_eq!(bench.disk.read(&bench.path(ACTIVE)).unwrap().len(), 3 * size);
+        let (mut fixture, size) = running();
+        fixture.tamper(ACTIVE, |bytes| bytes[batch * size + at] ^= 0x30);
+        assert_eq!(fixture.crash().len(), 1, "batch {batch}, byte {at}");
+        fixture.disk.remove_file(Path::new("/logs/vltava-boot")).unwrap();
+        assert_eq!(fixture.crash().len(), 1, "batch {batch}, byte {at}");
+        assert_eq!(fixture.disk.read(&fixture.path(ACTIVE)).unwrap().len(), 3 * size);
         // The operator discards the records.
-        bench.tamper(ACTIVE, |bytes| bytes.truncate(batch * size));
-        assert!(bench.crash().is_empty());
-        assert_eq!(bench.append(1, 10).base_offset, 2 * batch as i64);
+        fixture.tamper(ACTIVE, |bytes| bytes.truncate(batch * size));
+        assert!(fixture.crash().is_empty());
+        assert_eq!(fixture.append(1, 10).base_offset, 2 * batch as i64);
     }
 }
 
@@ -240,227 +240,229 @@ fn write_that_a_kill_interrupts_is_truncated_also_if_its_records_are_batches() {
     outer.append(1000, Some(&inner.build().unwrap()), Some(b"value"), &[]);
     let last = outer.build().unwrap();
     for (cut, zeros) in (0..last.len() - 1).flat_map(|cut| [(cut, 0), (cut, 500)]) {
-        let (mut bench, _) = running();
-        bench.tamper(ACTIVE, |bytes| bytes.extend([&last[..cut], &vec![0; zeros]].concat()));
-        assert!(bench.crash().is_empty(), "cut at {cut}, {zeros} zeros");
-        assert_eq!(bench.log().log_end_offset(), 6);
+        let (mut fixture, _) = running();
+        fixture.tamper(ACTIVE, |bytes| bytes.extend([&last[..cut], &vec![0; zeros]].concat()));
+        assert!(fixture.crash().is_empty(), "cut at {cut}, {zeros} zeros");
+        assert_eq!(fixture.log().log_end_offset(), 6);
     }
 }
 
 #[test]
 fn corruption_below_the_recovery_point_is_reported_and_not_truncated() {
     let options = LogOptions { segment_bytes: 1200, ..LogOptions::default() };
-    let mut bench = Bench::new(options);
+    let mut fixture = LogFixture::new(options);
     for _ in 0..6 {
-        bench.append(1, 300);
+        fixture.append(1, 300);
     }
-    bench.checkpoint();
-    bench.append(1, 300);
-    let before = bench.disk.read(&bench.path("00000000000000000003.log")).unwrap();
-    bench.tamper("00000000000000000003.log", |content| content[100] ^= 1);
+    fixture.checkpoint();
+    fixture.append(1, 300);
+    let before = fixture.disk.read(&fixture.path("00000000000000000003.log")).unwrap();
+    fixture.tamper("00000000000000000003.log", |content| content[100] ^= 1);
     // Without the snapshots, recovery must read from the beginning.
-    for name in bench.names() {
+    for name in fixture.names() {
         if name.ends_with(".snapshot") {
-            bench.disk.remove_file(&bench.path(&name)).unwrap();
+            fixture.disk.remove_file(&fixture.path(&name)).unwrap();
         }
     }
-    let failed = bench.crash();
+    let failed = fixture.crash();
     assert_eq!((failed.len(), failed[0].error.code()), (1, ErrorCode::CorruptMessage));
-    assert_eq!(bench.disk.read(&bench.path("00000000000000000003.log")).unwrap().len(), before.len());
-    bench.tamper("00000000000000000003.log", |content| content[100] ^= 1);
-    assert!(bench.crash().is_empty());
-    assert_eq!(bench.log().log_end_offset(), 7, "all records are readable after the repair");
+    assert_eq!(fixture.disk.read(&fixture.path("00000000000000000003.log")).unwrap().len(), before.len());
+    fixture.tamper("00000000000000000003.log", |content| content[100] ^= 1);
+    assert!(fixture.crash().is_empty());
+    assert_eq!(fixture.log().log_end_offset(), 7, "all records are readable after the repair");
 }
 
 #[test]
 fn corruption_at_a_segment_boundary_is_reported_at_every_start() {
-    let mut bench = Bench::new(LogOptions { segment_bytes: 500, ..LogOptions::default() });
+    let mut fixture = LogFixture::new(LogOptions { segment_bytes: 500, ..LogOptions::default() });
     for _ in 0..2 {
-        bench.append(3, 100);
+        fixture.append(3, 100);
     }
-    bench.checkpoint();
+    fixture.checkpoint();
     // No checksum covers the base offset: the second segment's batch seems to repeat the first one's offset.
-    bench.tamper("00000000000000000003.log", |content| content[7] = 0);
-    for name in bench.names().iter().filter(|name| name.ends_with(".snapshot")) {
-        bench.disk.remove_file(&bench.path(name)).unwrap();
+    fixture.tamper("00000000000000000003.log", |content| content[7] = 0);
+    for name in fixture.names().iter().filter(|name| name.ends_with(".snapshot")) {
+        fixture.disk.remove_file(&fixture.path(name)).unwrap();
     }
     for start in 0..2 {
-        let codes: Vec<_> = bench.crash().iter().map(|failed| failed.error.code()).collect();
+        let codes: Vec<_> = fixture.crash().iter().map(|failed| failed.error.code()).collect();
         assert_eq!(codes, [ErrorCode::CorruptMessage], "start {start}");
     }
 }
 
 #[test]
 fn recovery_reads_only_what_was_written_since_the_checkpoint() {
-    let mut bench = Bench::new(LogOptions { index_interval_bytes: 100, ..LogOptions::default() });
+    let mut fixture = LogFixture::new(LogOptions { index_interval_bytes: 100, ..LogOptions::default() });
     for _ in 0..20 {
-        bench.append(1, 300);
+        fixture.append(1, 300);
     }
-    bench.log().checkpoint().unwrap();
-    bench.checkpoint();
-    bench.append(1, 300);
+    fixture.log().checkpoint().unwrap();
+    fixture.checkpoint();
+    fixture.append(1, 300);
     // Recovery does not see a flipped bit below the checkpoint: it checks CRCs only where a write may be torn.
-    bench.tamper(ACTIVE, |content| content[100] ^= 1);
-    assert!(bench.crash().is_empty());
-    assert_eq!(bench.log().log_end_offset(), 21);
+    fixture.tamper(ACTIVE, |content| content[100] ^= 1);
+    assert!(fixture.crash().is_empty());
+    assert_eq!(fixture.log().log_end_offset(), 21);
 }
 
 #[test]
 fn lost_or_corrupt_indexes_snapshots_and_epochs_are_rebuilt() {
     for kind in ["index", "timeindex", "txnindex", "snapshot", "leader-epoch-checkpoint"] {
         for how in ["lost", "empty", "garbage", "zeros"] {
-            let mut bench = populated_log();
-            bench.checkpoint();
-            fill(&bench, 30..33);
-            let before = format!("{:?}", query_all(bench.log()));
-            let active = bench.names().into_iter().rfind(|name| name.ends_with(".log")).unwrap();
-            for name in bench.names() {
+            let mut fixture = populated_log();
+            fixture.checkpoint();
+            fill(&fixture, 30..33);
+            let before = format!("{:?}", query_all(fixture.log()));
+            let active = fixture.names().into_iter().rfind(|name| name.ends_with(".log")).unwrap();
+            for name in fixture.names() {
                 // A segment without aborted transactions has no such file, so its loss in a closed segment is not
                 // tested here.
                 let rebuilt = kind != "txnindex" || name.starts_with(&active[..20]);
                 if name.rsplit('.').next() == Some(kind) && rebuilt {
                     match how {
-                        "lost" => bench.disk.remove_file(&bench.path(&name)).unwrap(),
-                        "empty" => bench.tamper(&name, Vec::clear),
-                        "garbage" => bench.tamper(&name, |content| content.fill(0xab)),
-                        _ => bench.tamper(&name, |content| content.fill(0)),
+                        "lost" => fixture.disk.remove_file(&fixture.path(&name)).unwrap(),
+                        "empty" => fixture.tamper(&name, Vec::clear),
+                        "garbage" => fixture.tamper(&name, |content| content.fill(0xab)),
+                        _ => fixture.tamper(&name, |content| content.fill(0)),
                     }
                 }
             }
-            let failed = bench.crash();
+            let failed = fixture.crash();
             assert!(failed.is_empty(), "{kind} {how}: {failed:?}");
             // An index whose entries do not increase is unusable, but reads still find the records.
-            let after = format!("{:?}", query_all(bench.log()));
+            let after = format!("{:?}", query_all(fixture.log()));
             let exact = kind != "timeindex";
             assert!(!exact || after == before, "{kind} {how}");
-            assert_eq!(bench.log().log_end_offset(), 165, "{kind} {how}");
+            assert_eq!(fixture.log().log_end_offset(), 165, "{kind} {how}");
         }
     }
 }
 
 #[test]
 fn interrupted_removals_and_compactions_are_finished_or_undone() {
-    let mut bench = populated_log();
-    bench.log().allow_gaps(GapLimits { known: 150, inherited: 0 }).unwrap();
-    bench.stop();
-    let first = bench.disk.read(&bench.path(ACTIVE)).unwrap();
-    let put = |bench: &Bench, name: &str, content: &[u8]| bench.disk.write_durably(&bench.path(name), content).unwrap();
-    put(&bench, "00000000000000000900.log.deleted", b"x");
-    put(&bench, "00000000000000000900.index.cleaned", b"x");
-    put(&bench, "00000000000000000950.log.swap", b"x");
-    put(&bench, "leader-epoch-checkpoint.tmp", b"x");
-    put(&bench, "00000000000000000777.index", b"x");
-    put(&bench, "00000000000000000000-0000000001.checkpoint.deleted", b"x");
+    let mut fixture = populated_log();
+    fixture.log().allow_gaps(GapLimits { known: 150, inherited: 0 }).unwrap();
+    fixture.stop();
+    let first = fixture.disk.read(&fixture.path(ACTIVE)).unwrap();
+    let put = |fixture: &LogFixture, name: &str, content: &[u8]| {
+        fixture.disk.write_durably(&fixture.path(name), content).unwrap()
+    };
+    put(&fixture, "00000000000000000900.log.deleted", b"x");
+    put(&fixture, "00000000000000000900.index.cleaned", b"x");
+    put(&fixture, "00000000000000000950.log.swap", b"x");
+    put(&fixture, "leader-epoch-checkpoint.tmp", b"x");
+    put(&fixture, "00000000000000000777.index", b"x");
+    put(&fixture, "00000000000000000000-0000000001.checkpoint.deleted", b"x");
     // A finished compaction whose first segment has not been renamed yet.
     let kept = Batches::new(&first).last().unwrap().unwrap();
-    put(&bench, "00000000000000000000.log.swap", kept.bytes());
-    put(&bench, "00000000000000000000.index.swap", b"");
+    put(&fixture, "00000000000000000000.log.swap", kept.bytes());
+    put(&fixture, "00000000000000000000.index.swap", b"");
     let expected = kept.base_offset();
-    bench.disk.remove_file(Path::new("/logs/vltava-logs-checkpoint")).unwrap();
-    assert!(bench.open().is_empty());
-    let names = bench.names();
+    fixture.disk.remove_file(Path::new("/logs/vltava-logs-checkpoint")).unwrap();
+    assert!(fixture.open().is_empty());
+    let names = fixture.names();
     for suffix in [".cleaned", ".swap", ".tmp", ".log.deleted"] {
         assert!(!names.iter().any(|name| name.ends_with(suffix)), "{suffix}: {names:?}");
     }
     assert!(!names.contains(&"00000000000000000777.index".to_owned()), "an index without a segment");
     assert!(names.contains(&"00000000000000000000-0000000001.checkpoint.deleted".to_owned()), "not this crate's");
-    assert_eq!(read_all(bench.log(), 0, Isolation::LogEnd)[0], expected);
-    assert_eq!(bench.log().log_end_offset(), 150);
+    assert_eq!(read_all(fixture.log(), 0, Isolation::LogEnd)[0], expected);
+    assert_eq!(fixture.log().log_end_offset(), 150);
 }
 
 #[test]
 fn torn_tail_after_a_clean_shutdown_is_reported() {
-    let mut bench = populated_log();
-    bench.stop();
-    bench.disk.remove_file(Path::new("/logs/vltava-logs-checkpoint")).unwrap();
-    let last = bench.names().into_iter().rfind(|name| name.ends_with(".log")).unwrap();
-    bench.tamper(&last, |content| content.truncate(content.len() - 1));
-    let failed = bench.open();
+    let mut fixture = populated_log();
+    fixture.stop();
+    fixture.disk.remove_file(Path::new("/logs/vltava-logs-checkpoint")).unwrap();
+    let last = fixture.names().into_iter().rfind(|name| name.ends_with(".log")).unwrap();
+    fixture.tamper(&last, |content| content.truncate(content.len() - 1));
+    let failed = fixture.open();
     assert_eq!(failed.len(), 1, "the truncated batch was flushed, so this is corruption");
 }
 
 #[test]
 fn log_that_ends_before_its_start_offset_is_reset() {
-    let mut bench = populated_log();
-    bench.log().advance_high_watermark(i64::MAX);
-    bench.log().delete_records_before(140).unwrap();
-    bench.stop();
-    bench.disk.remove_file(Path::new("/logs/vltava-logs-checkpoint")).unwrap();
-    for name in bench.names() {
+    let mut fixture = populated_log();
+    fixture.log().advance_high_watermark(i64::MAX);
+    fixture.log().delete_records_before(140).unwrap();
+    fixture.stop();
+    fixture.disk.remove_file(Path::new("/logs/vltava-logs-checkpoint")).unwrap();
+    for name in fixture.names() {
         if name.ends_with(".log") && names::parse_file_name(&name).is_some_and(|(offset, _)| offset > 50) {
-            bench.disk.remove_file(&bench.path(&name)).unwrap();
+            fixture.disk.remove_file(&fixture.path(&name)).unwrap();
         }
     }
-    assert!(bench.open().is_empty());
-    let log = bench.log();
+    assert!(fixture.open().is_empty());
+    let log = fixture.log();
     assert_eq!((log.log_start_offset(), log.log_end_offset(), log.segment_count()), (140, 140, 0));
-    assert_eq!(bench.append(1, 1).base_offset, 140);
+    assert_eq!(fixture.append(1, 1).base_offset, 140);
 }
 
 #[test]
 fn snapshots_beyond_the_end_are_removed() {
-    let mut bench = populated_log();
-    bench.checkpoint();
-    let content = bench.disk.read(&bench.path("00000000000000000150.snapshot")).unwrap();
-    bench.disk.write_durably(&bench.path("00000000000000009999.snapshot"), &content).unwrap();
-    assert!(bench.crash().is_empty());
-    assert!(!bench.names().contains(&"00000000000000009999.snapshot".to_owned()));
-    assert!(bench.names().contains(&"00000000000000000150.snapshot".to_owned()));
+    let mut fixture = populated_log();
+    fixture.checkpoint();
+    let content = fixture.disk.read(&fixture.path("00000000000000000150.snapshot")).unwrap();
+    fixture.disk.write_durably(&fixture.path("00000000000000009999.snapshot"), &content).unwrap();
+    assert!(fixture.crash().is_empty());
+    assert!(!fixture.names().contains(&"00000000000000009999.snapshot".to_owned()));
+    assert!(fixture.names().contains(&"00000000000000000150.snapshot".to_owned()));
 }
 
 #[test]
 fn producers_of_deleted_segments_are_known_after_a_crash() {
-    let mut bench = Bench::new(LogOptions { segment_bytes: 1000, retention_bytes: 2000, ..unverified() });
-    bench.log().append(Append::from_client(from_producer(7, 0, 0, 3, false), 0)).unwrap();
+    let mut fixture = LogFixture::new(LogOptions { segment_bytes: 1000, retention_bytes: 2000, ..unverified() });
+    fixture.log().append(Append::from_client(from_producer(7, 0, 0, 3, false), 0)).unwrap();
     for n in 0..10 {
-        bench.log().append(Append::from_client(plain(1, 600, n), 0)).unwrap();
+        fixture.log().append(Append::from_client(plain(1, 600, n), 0)).unwrap();
     }
-    bench.log().advance_high_watermark(13);
+    fixture.log().advance_high_watermark(13);
     // There was no checkpoint yet, so the recovery point is below the log start offset.
-    bench.log().retain(0).unwrap().unwrap().run().unwrap();
-    assert!(bench.log().log_start_offset() > 3);
-    let before = bench.log().active_producers().unwrap();
+    fixture.log().retain(0).unwrap().unwrap().run().unwrap();
+    assert!(fixture.log().log_start_offset() > 3);
+    let before = fixture.log().active_producers().unwrap();
     assert_eq!(before.len(), 1);
-    assert!(bench.crash().is_empty());
-    assert_eq!(bench.log().active_producers().unwrap(), before);
+    assert!(fixture.crash().is_empty());
+    assert_eq!(fixture.log().active_producers().unwrap(), before);
 }
 
 #[test]
 fn torn_txn_index_entry_loses_no_flushed_entry() {
-    let mut bench = Bench::new(unverified());
-    bench.log().append(Append::from_client(from_producer(1, 0, 0, 2, true), 0)).unwrap();
-    end_transaction(bench.log(), 1, 0, false).unwrap();
-    bench.checkpoint();
-    bench.append(1, 10);
+    let mut fixture = LogFixture::new(unverified());
+    fixture.log().append(Append::from_client(from_producer(1, 0, 0, 2, true), 0)).unwrap();
+    end_transaction(fixture.log(), 1, 0, false).unwrap();
+    fixture.checkpoint();
+    fixture.append(1, 10);
     // The file length includes the next entry, but its content did not reach the disk.
-    bench.tamper("00000000000000000000.txnindex", |content| content.resize(2 * content.len(), 0));
-    assert!(bench.crash().is_empty());
-    bench.log().advance_high_watermark(4);
-    let read = bench.log().read(0, 10_000, true, Isolation::LastStable).unwrap();
+    fixture.tamper("00000000000000000000.txnindex", |content| content.resize(2 * content.len(), 0));
+    assert!(fixture.crash().is_empty());
+    fixture.log().advance_high_watermark(4);
+    let read = fixture.log().read(0, 10_000, true, Isolation::LastStable).unwrap();
     assert_eq!(read.aborted, [(1, 0)]);
 }
 
 /// The broker stopped before it acknowledged the last batches, so the producer retries all of them.
 #[test]
 fn retried_batches_are_duplicates_after_a_restart() {
-    let mut bench = Bench::new(LogOptions { segment_bytes: 400, ..unverified() });
+    let mut fixture = LogFixture::new(LogOptions { segment_bytes: 400, ..unverified() });
     let batch = |sequence| Append::from_client(from_producer(1, 0, sequence, 1, false), 0);
-    let offsets: Vec<_> = (0..7).map(|sequence| bench.log().append(batch(sequence)).unwrap().base_offset).collect();
-    assert!(bench.log().segment_count() > 1);
+    let offsets: Vec<_> = (0..7).map(|sequence| fixture.log().append(batch(sequence)).unwrap().base_offset).collect();
+    assert!(fixture.log().segment_count() > 1);
     for clean in [false, true, false] {
         if clean {
-            bench.restart()
+            fixture.restart()
         } else {
-            assert!(bench.crash().is_empty())
+            assert!(fixture.crash().is_empty())
         }
         for sequence in 2..7 {
-            let again = bench.log().append(batch(sequence)).unwrap();
+            let again = fixture.log().append(batch(sequence)).unwrap();
             assert_eq!((again.base_offset, again.duplicate), (offsets[sequence as usize], true), "clean: {clean}");
         }
-        assert_eq!(bench.log().append(batch(1)).unwrap_err().code(), ErrorCode::OutOfOrderSequenceNumber);
-        bench.checkpoint();
+        assert_eq!(fixture.log().append(batch(1)).unwrap_err().code(), ErrorCode::OutOfOrderSequenceNumber);
+        fixture.checkpoint();
     }
-    assert_eq!(read_all(bench.log(), 0, Isolation::LogEnd), offsets);
+    assert_eq!(read_all(fixture.log(), 0, Isolation::LogEnd), offsets);
 }
 
 /// The writes of a killed process are only in the page cache. The next process must fsync them before it reports them
@@ -469,20 +471,20 @@ fn retried_batches_are_duplicates_after_a_restart() {
 fn writes_of_a_killed_process_are_fsynced_by_the_next() {
     for seed in 0..16 {
         let simulated = SimulatedDisk::new(seed);
-        let mut bench = Bench::on(simulated.disk(), unverified());
-        bench.log().append(Append::from_client(from_producer(1, 0, 0, 2, true), 0)).unwrap();
-        end_transaction(bench.log(), 1, 0, false).unwrap();
-        assert!(bench.crash().is_empty());
+        let mut fixture = LogFixture::on(simulated.disk(), unverified());
+        fixture.log().append(Append::from_client(from_producer(1, 0, 0, 2, true), 0)).unwrap();
+        end_transaction(fixture.log(), 1, 0, false).unwrap();
+        assert!(fixture.crash().is_empty());
         match seed % 3 {
-            0 => bench.checkpoint(),
-            1 => bench.restart(),
-            _ => assert_eq!(bench.log().sync().unwrap(), 3),
+            0 => fixture.checkpoint(),
+            1 => fixture.restart(),
+            _ => assert_eq!(fixture.log().sync().unwrap(), 3),
         }
         simulated.restore_power();
-        assert!(bench.crash().is_empty());
-        assert_eq!(bench.log.as_ref().map(|log| log.log_end_offset()), Some(3), "seed {seed}");
-        bench.log().advance_high_watermark(3);
-        let read = bench.log().read(0, 10_000, true, Isolation::LastStable).unwrap();
+        assert!(fixture.crash().is_empty());
+        assert_eq!(fixture.log.as_ref().map(|log| log.log_end_offset()), Some(3), "seed {seed}");
+        fixture.log().advance_high_watermark(3);
+        let read = fixture.log().read(0, 10_000, true, Isolation::LastStable).unwrap();
         assert_eq!(read.aborted, [(1, 0)], "seed {seed}");
     }
 }
@@ -492,21 +494,21 @@ fn writes_of_a_killed_process_are_fsynced_by_the_next() {
 fn power_cut_during_recovery_loses_no_flushed_data() {
     for (seed, cut) in (0..8).flat_map(|seed| (0..16).map(move |cut| (seed, cut))) {
         let simulated = SimulatedDisk::new(seed);
-        let mut bench = Bench::on(simulated.disk(), unverified());
-        bench.log().append(Append::from_client(from_producer(1, 0, 0, 2, true), 0)).unwrap();
-        end_transaction(bench.log(), 1, 0, false).unwrap();
-        bench.checkpoint();
-        bench.log().append(Append::from_client(plain(1, 10, 3000), 0)).unwrap();
-        bench.log = None;
-        bench.directory = None;
+        let mut fixture = LogFixture::on(simulated.disk(), unverified());
+        fixture.log().append(Append::from_client(from_producer(1, 0, 0, 2, true), 0)).unwrap();
+        end_transaction(fixture.log(), 1, 0, false).unwrap();
+        fixture.checkpoint();
+        fixture.log().append(Append::from_client(plain(1, 10, 3000), 0)).unwrap();
+        fixture.log = None;
+        fixture.directory = None;
         simulated.fail_after(cut, Fault::PowerCut);
         // Recovery may finish before the power cut.
-        let _ = bench.try_open();
+        let _ = fixture.try_open();
         simulated.clear_faults();
         simulated.restore_power();
-        assert!(bench.crash().is_empty(), "seed {seed}, cut {cut}");
-        bench.log().advance_high_watermark(3);
-        let read = bench.log().read(0, 10_000, true, Isolation::LastStable).unwrap();
+        assert!(fixture.crash().is_empty(), "seed {seed}, cut {cut}");
+        fixture.log().advance_high_watermark(3);
+        let read = fixture.log().read(0, 10_000, true, Isolation::LastStable).unwrap();
         assert_eq!(read.aborted, [(1, 0)], "seed {seed}, cut {cut}");
     }
 }
@@ -517,50 +519,50 @@ fn power_cut_during_recovery_loses_no_flushed_data() {
 fn power_cut_gap_truncates_the_log_but_compaction_gap_does_not() {
     let is_marker = |name: &String| name.ends_with(".unsynced.deleted");
     for (how, left) in [("lost", vec![0]), ("synced", vec![0, 2, 3, 4, 5]), ("opened by Kafka", vec![0, 2, 3, 4, 5])] {
-        let mut bench = Bench::new(LogOptions { segment_bytes: 1000, ..LogOptions::default() });
+        let mut fixture = LogFixture::new(LogOptions { segment_bytes: 1000, ..LogOptions::default() });
         for _ in 0..6 {
-            bench.append(1, 300);
+            fixture.append(1, 300);
         }
         assert_eq!(
-            bench.names().iter().filter(|name| is_marker(name)).count(),
+            fixture.names().iter().filter(|name| is_marker(name)).count(),
             2,
             "one for each segment but the first"
         );
         match how {
             "synced" => {
-                bench.log().sync().unwrap();
-                bench.log().allow_gaps(GapLimits { known: 2, inherited: 0 }).unwrap();
+                fixture.log().sync().unwrap();
+                fixture.log().allow_gaps(GapLimits { known: 2, inherited: 0 }).unwrap();
             }
             // Kafka removes all `.deleted` files when it opens a log, before it compacts.
             "opened by Kafka" => {
-                for name in bench.names().iter().filter(|name| name.ends_with(".deleted")) {
-                    bench.disk.remove_file(&bench.path(name)).unwrap();
+                for name in fixture.names().iter().filter(|name| name.ends_with(".deleted")) {
+                    fixture.disk.remove_file(&fixture.path(name)).unwrap();
                 }
             }
             _ => {}
         }
-        bench.tamper(ACTIVE, |content| content.truncate(content.len() / 2));
+        fixture.tamper(ACTIVE, |content| content.truncate(content.len() / 2));
         for _ in 0..2 {
-            assert!(bench.crash().is_empty());
-            assert_eq!(read_all(bench.log(), 0, Isolation::LogEnd), left, "{how}");
-            assert_eq!(bench.log().log_end_offset(), left.last().unwrap() + 1, "{how}");
-            assert!(!bench.names().iter().any(is_marker), "{how}: recovery removes the markers");
+            assert!(fixture.crash().is_empty());
+            assert_eq!(read_all(fixture.log(), 0, Isolation::LogEnd), left, "{how}");
+            assert_eq!(fixture.log().log_end_offset(), left.last().unwrap() + 1, "{how}");
+            assert!(!fixture.names().iter().any(is_marker), "{how}: recovery removes the markers");
         }
     }
 }
 
 #[test]
 fn gap_of_the_leaders_log_between_two_segments_is_no_loss() {
-    let mut bench = Bench::new(LogOptions { segment_bytes: 1000, ..LogOptions::default() });
+    let mut fixture = LogFixture::new(LogOptions { segment_bytes: 1000, ..LogOptions::default() });
     let offsets = [0, 1, 7, 8, 20];
     for offset in offsets {
         let mut builder = BatchBuilder::new(offset).leader_epoch(0);
         builder.append(1000, None, Some(&[b'x'; 300]), &[]);
-        bench.log().append_as_follower(&builder.build().unwrap(), 0).unwrap();
+        fixture.log().append_as_follower(&builder.build().unwrap(), 0).unwrap();
     }
-    assert_eq!(bench.log().segment_count(), 3);
-    assert!(bench.crash().is_empty());
-    assert_eq!(read_all(bench.log(), 0, Isolation::LogEnd), offsets);
+    assert_eq!(fixture.log().segment_count(), 3);
+    assert!(fixture.crash().is_empty());
+    assert_eq!(read_all(fixture.log(), 0, Isolation::LogEnd), offsets);
 }
 
 /// One fsync per log would make a startup with ten thousand logs slow.
@@ -568,32 +570,33 @@ fn gap_of_the_leaders_log_between_two_segments_is_no_loss() {
 fn recovery_of_a_whole_log_syncs_none_of_its_files() {
     for checkpoint_after in [None, Some(1), Some(8), Some(9), Some(10)] {
         let simulated = SimulatedDisk::new(0);
-        let mut bench = Bench::on(simulated.disk(), LogOptions { index_interval_bytes: 400, ..LogOptions::default() });
+        let mut fixture =
+            LogFixture::on(simulated.disk(), LogOptions { index_interval_bytes: 400, ..LogOptions::default() });
         for time in 1..20 {
-            bench.log().append(Append::from_client(plain(1, 100, time), 0)).unwrap();
+            fixture.log().append(Append::from_client(plain(1, 100, time), 0)).unwrap();
             if checkpoint_after == Some(time) {
-                bench.checkpoint();
+                fixture.checkpoint();
             }
         }
-        let before = format!("{:?}", query_all(bench.log()));
+        let before = format!("{:?}", query_all(fixture.log()));
         let operations = simulated.trace().len();
-        assert!(bench.crash().is_empty());
+        assert!(fixture.crash().is_empty());
         let recovery = simulated.trace().split_off(operations);
         let syncs_a_file = |line: &String| line.contains("sync ") && !line.ends_with('/');
         assert!(!recovery.iter().any(syncs_a_file), "{checkpoint_after:?}: {recovery:#?}");
-        assert_eq!(format!("{:?}", query_all(bench.log())), before);
+        assert_eq!(format!("{:?}", query_all(fixture.log())), before);
     }
 }
 
 #[test]
 fn five_large_retried_batches_are_duplicates_after_a_crash() {
-    let mut bench = Bench::new(LogOptions { segment_bytes: 1 << 24, ..unverified() });
-    let send = |bench: &Bench, sequence| {
+    let mut fixture = LogFixture::new(LogOptions { segment_bytes: 1 << 24, ..unverified() });
+    let send = |fixture: &LogFixture, sequence| {
         let mut builder = BatchBuilder::new(0).producer(7, 0, sequence);
         builder.append(1000, None, Some(&vec![b'v'; 900_000]), &[]);
-        bench.log().append(Append::from_client(trusted(builder), 0)).unwrap()
+        fixture.log().append(Append::from_client(trusted(builder), 0)).unwrap()
     };
-    assert!((0..5).all(|sequence| !send(&bench, sequence).duplicate));
-    assert!(bench.crash().is_empty());
-    assert!((0..5).all(|sequence| send(&bench, sequence).duplicate));
+    assert!((0..5).all(|sequence| !send(&fixture, sequence).duplicate));
+    assert!(fixture.crash().is_empty());
+    assert!((0..5).all(|sequence| send(&fixture, sequence).duplicate));
 }

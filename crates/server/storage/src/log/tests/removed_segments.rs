@@ -5,27 +5,27 @@ use super::*;
 #[test]
 fn segment_that_is_removed_just_after_a_compaction_is_missed_after_a_kill() {
     for (is_removed, has_failed) in [(false, false), (true, false), (false, true), (true, true)] {
-        let mut bench = Bench::new(LogOptions { segment_bytes: 200, compact: true, ..LogOptions::default() });
+        let mut fixture = LogFixture::new(LogOptions { segment_bytes: 200, compact: true, ..LogOptions::default() });
         for key in 0..5 {
             let mut builder = BatchBuilder::new(0);
             (0..2).for_each(|_| _ = builder.append(1000, Some(&[key]), Some(&[7; 50]), &[]));
-            bench.log().append(Append::from_client(trusted(builder), 0)).unwrap();
+            fixture.log().append(Append::from_client(trusted(builder), 0)).unwrap();
         }
-        bench.log().advance_high_watermark(Offset::MAX);
+        fixture.log().advance_high_watermark(Offset::MAX);
         let run = crate::Run::new(EPOCH, false, Vec::new());
-        let logs = || bench.log.iter().cloned().collect();
-        bench.directory.as_ref().unwrap().record_run(&run, &logs).unwrap();
-        let size = bench.log().size();
-        bench.compact();
-        assert!(bench.log().size() < size);
+        let logs = || fixture.log.iter().cloned().collect();
+        fixture.directory.as_ref().unwrap().record_run(&run, &logs).unwrap();
+        let size = fixture.log().size();
+        fixture.compact();
+        assert!(fixture.log().size() < size);
         if is_removed {
-            bench.disk.remove_file(&bench.path(&names::file_name(2, names::LOG))).unwrap();
+            fixture.disk.remove_file(&fixture.path(&names::file_name(2, names::LOG))).unwrap();
         }
         if has_failed {
-            bench.directory.as_ref().unwrap().fail(&"a file is not found");
+            fixture.directory.as_ref().unwrap().fail(&"a file is not found");
         }
-        assert!(bench.crash().is_empty());
-        let missing = bench.directory.as_ref().unwrap().missing_segments().unwrap();
+        assert!(fixture.crash().is_empty());
+        let missing = fixture.directory.as_ref().unwrap().missing_segments().unwrap();
         assert_eq!(missing.get(&partition()), is_removed.then_some(&2));
     }
 }
@@ -33,44 +33,44 @@ fn segment_that_is_removed_just_after_a_compaction_is_missed_after_a_kill() {
 #[test]
 fn segment_that_is_removed_from_a_running_log_is_corruption_and_no_failure_of_the_directory() {
     for is_directory_gone in [false, true] {
-        let mut bench = Bench::new(LogOptions { segment_bytes: 200, ..LogOptions::default() });
+        let mut fixture = LogFixture::new(LogOptions { segment_bytes: 200, ..LogOptions::default() });
         for _ in 0..3 {
             let mut builder = BatchBuilder::new(0);
             (0..2).for_each(|_| _ = builder.append(1000, None, Some(&[7; 50]), &[]));
-            bench.log().append(Append::from_client(trusted(builder), 0)).unwrap();
+            fixture.log().append(Append::from_client(trusted(builder), 0)).unwrap();
         }
-        bench.log().advance_high_watermark(Offset::MAX);
-        bench.log().sync().unwrap();
+        fixture.log().advance_high_watermark(Offset::MAX);
+        fixture.log().sync().unwrap();
         // After a start, no closed segment is open.
-        assert!(bench.crash().is_empty());
-        bench.log().advance_high_watermark(Offset::MAX);
-        bench.log().state.load().segments[0].forget_files();
+        assert!(fixture.crash().is_empty());
+        fixture.log().advance_high_watermark(Offset::MAX);
+        fixture.log().state.load().segments[0].forget_files();
         for kind in [names::LOG, names::OFFSET_INDEX, names::TIME_INDEX] {
-            _ = bench.disk.remove_file(&bench.path(&names::file_name(0, kind)));
+            _ = fixture.disk.remove_file(&fixture.path(&names::file_name(0, kind)));
         }
         if is_directory_gone {
-            bench.disk.remove_dir_all(&bench.log().path()).unwrap();
+            fixture.disk.remove_dir_all(&fixture.log().path()).unwrap();
         }
 
-        let read = bench.log().read(0, 1000, true, Isolation::LogEnd);
+        let read = fixture.log().read(0, 1000, true, Isolation::LogEnd);
         assert_eq!(matches!(read, Err(StorageError::Damaged { .. })), !is_directory_gone);
         if !is_directory_gone {
-            let checked = bench.log().check_batches(0..6, 1000, Gaps::Allowed).unwrap();
+            let checked = fixture.log().check_batches(0..6, 1000, Gaps::Allowed).unwrap();
             assert_eq!((checked.corruption.is_some(), checked.next_offset), (true, 2));
-            assert_eq!(bench.log().missing_start_end(), Some(2));
-            assert!(bench.log().retain(i64::MAX / 2).unwrap().is_some());
+            assert_eq!(fixture.log().missing_start_end(), Some(2));
+            assert!(fixture.log().retain(i64::MAX / 2).unwrap().is_some());
         }
-        assert_eq!(bench.directory.as_ref().unwrap().failure().is_some(), is_directory_gone);
+        assert_eq!(fixture.directory.as_ref().unwrap().failure().is_some(), is_directory_gone);
     }
 }
 
 #[test]
 fn scan_ends_when_its_log_is_deleted() {
-    let bench = Bench::new(unverified());
-    bench.append(2, 10);
-    let check = || bench.log().check_batches(0..2, 1000, Gaps::Allowed);
+    let fixture = LogFixture::new(unverified());
+    fixture.append(2, 10);
+    let check = || fixture.log().check_batches(0..2, 1000, Gaps::Allowed);
     assert_eq!(check().unwrap().next_offset, 2);
 
-    assert!(bench.log().delete().unwrap().is_some());
+    assert!(fixture.log().delete().unwrap().is_some());
     assert!(matches!(check(), Err(StorageError::Deleted { .. })));
 }

@@ -9,16 +9,16 @@ const CLEANER: CleanerOptions =
     CleanerOptions { dedupe_bytes: 1 << 12, load_factor: 0.9, io_bytes: 1000, syncs_first: true };
 
 /// A flushed log with several epochs and segments. The seed decides its batches.
-fn filled(disk: Disk, seed: u64) -> Bench {
+fn filled(disk: Disk, seed: u64) -> LogFixture {
     let options = LogOptions { segment_bytes: 1500, index_interval_bytes: 300, ..LogOptions::default() };
-    let bench = Bench::on(disk, options);
+    let fixture = LogFixture::on(disk, options);
     let random = Random::seeded(seed);
     for number in 0..30 {
         let batch = plain(1 + random.next_u64() as usize % 3, random.next_u64() as usize % 80, 1000);
-        bench.log().append(Append::from_client(batch, number / 7)).unwrap();
+        fixture.log().append(Append::from_client(batch, number / 7)).unwrap();
     }
-    bench.checkpoint();
-    bench
+    fixture.checkpoint();
+    fixture
 }
 
 fn bytes_in(disk: &Disk, directory: &Path) -> Vec<u8> {
@@ -26,15 +26,15 @@ fn bytes_in(disk: &Disk, directory: &Path) -> Vec<u8> {
     segments.flat_map(|it| disk.read(&directory.join(it.name)).unwrap()).collect()
 }
 
-fn bytes_of(bench: &Bench) -> Vec<u8> {
-    bytes_in(&bench.disk, Path::new("/logs/orders-3"))
+fn bytes_of(fixture: &LogFixture) -> Vec<u8> {
+    bytes_in(&fixture.disk, Path::new("/logs/orders-3"))
 }
 
 /// Changes the first segment in place.
-fn corrupt(bench: &Bench, change: impl FnOnce(&mut Vec<u8>)) {
-    let path = bench.path(&names::file_name(0, names::LOG));
-    let mut bytes = bench.disk.read(&path).unwrap();
-    let file = bench.disk.open(&path, Open::ReadWrite).unwrap();
+fn corrupt(fixture: &LogFixture, change: impl FnOnce(&mut Vec<u8>)) {
+    let path = fixture.path(&names::file_name(0, names::LOG));
+    let mut bytes = fixture.disk.read(&path).unwrap();
+    let file = fixture.disk.open(&path, Open::ReadWrite).unwrap();
     change(&mut bytes);
     file.write_all_at(&[IoSlice::new(&bytes)], 0).unwrap();
     file.set_len(bytes.len() as u64).unwrap();
@@ -71,27 +71,27 @@ fn patches(log: &Log, other: &Log, gaps: Gaps) -> Option<Patches> {
     Some(patches)
 }
 
-fn repair(bench: &Bench, other: &Bench, gaps: Gaps) -> Result<(), StorageError> {
-    let patches = patches(bench.log(), other.log(), gaps).expect("the other log has the batches");
+fn repair(fixture: &LogFixture, other: &LogFixture, gaps: Gaps) -> Result<(), StorageError> {
+    let patches = patches(fixture.log(), other.log(), gaps).expect("the other log has the batches");
     assert!(!patches.is_empty(), "the corruption was not found");
-    bench.log().repair(0, &patches, gaps)?.unwrap().run()
+    fixture.log().repair(0, &patches, gaps)?.unwrap().run()
 }
 
 #[test]
 fn every_flipped_bit_of_a_segment_is_found_and_repaired() {
-    let bench = filled(Disk::memory(), 1);
+    let fixture = filled(Disk::memory(), 1);
     let other = filled(Disk::memory(), 1);
     let intact = bytes_of(&other);
     let mut position = 0;
-    assert_eq!(patches(bench.log(), other.log(), Gaps::Rejected), Some(Patches::new()));
-    let end = bench.log().segment_range(0).unwrap().end;
+    assert_eq!(patches(fixture.log(), other.log(), Gaps::Rejected), Some(Patches::new()));
+    let end = fixture.log().segment_range(0).unwrap().end;
     for batch in Batches::new(&intact).map(Result::unwrap).take_while(|it| it.base_offset() < end) {
         // Every bit outside the CRC, and one bit of each byte inside.
         for bit in (0..17 * 8).chain((17 * 8..batch.size() * 8).step_by(7)) {
-            corrupt(&bench, |bytes| bytes[position + bit / 8] ^= 1 << (bit % 8));
+            corrupt(&fixture, |bytes| bytes[position + bit / 8] ^= 1 << (bit % 8));
             println!("bit {bit} of the batch at {position}");
-            repair(&bench, &other, Gaps::Allowed).unwrap();
-            assert!(bytes_of(&bench) == intact);
+            repair(&fixture, &other, Gaps::Allowed).unwrap();
+            assert!(bytes_of(&fixture) == intact);
         }
         position += batch.size();
     }
@@ -103,8 +103,8 @@ fn two_corrupt_replicas_are_restored_exactly_or_left_unchanged() {
     for seed in 0..300 {
         let (benches, random) = ([0, 1].map(|_| filled(Disk::memory(), seed)), Random::seeded(!seed));
         let (intact, below) = (bytes_of(&benches[0]), |limit: usize| random.next_u64() as usize % limit);
-        for bench in &benches {
-            corrupt(bench, |bytes| match (below(4), below(bytes.len())) {
+        for fixture in &benches {
+            corrupt(fixture, |bytes| match (below(4), below(bytes.len())) {
                 (0, at) => bytes.truncate(at),
                 (1, at) => bytes.iter_mut().skip(at).take(below(300)).for_each(|byte| *byte = 0),
                 (_, at) => bytes[at] ^= 1 << below(8),
@@ -121,50 +121,51 @@ fn two_corrupt_replicas_are_restored_exactly_or_left_unchanged() {
 
 #[test]
 fn patch_that_lacks_a_batch_or_has_another_epoch_is_rejected() {
-    let bench = filled(Disk::memory(), 2);
+    let fixture = filled(Disk::memory(), 2);
     let other = filled(Disk::memory(), 2);
-    corrupt(&bench, |bytes| bytes[30] ^= 1);
-    let before = bytes_of(&bench);
-    let mut foreign = patches(bench.log(), other.log(), Gaps::Allowed).unwrap();
+    corrupt(&fixture, |bytes| bytes[30] ^= 1);
+    let before = bytes_of(&fixture);
+    let mut foreign = patches(fixture.log(), other.log(), Gaps::Allowed).unwrap();
     batch::set_leader_epoch(foreign.get_mut(&0).unwrap(), 9);
     for patches in [Patches::new(), Patches::from([(0, Vec::new())]), foreign] {
         for gaps in [Gaps::Allowed, Gaps::Rejected] {
-            assert!(matches!(bench.log().repair(0, &patches, gaps), Err(StorageError::Damaged { .. })));
-            assert!(bytes_of(&bench) == before);
+            assert!(matches!(fixture.log().repair(0, &patches, gaps), Err(StorageError::Damaged { .. })));
+            assert!(bytes_of(&fixture) == before);
         }
     }
 }
 
 #[test]
 fn compaction_stops_at_a_corrupt_base_offset() {
-    let bench = filled(Disk::memory(), 4);
-    bench.log().update_options(Arc::new(LogOptions { compact: true, ..LogOptions::default() }));
-    bench.log().advance_high_watermark(Offset::MAX);
-    corrupt(&bench, |bytes| bytes[7] ^= 4);
-    let cleaned = bench.log().clean(&bench.log().cleanable(None, 0).unwrap().unwrap(), &CLEANER, 0, &|_| true, &drop);
+    let fixture = filled(Disk::memory(), 4);
+    fixture.log().update_options(Arc::new(LogOptions { compact: true, ..LogOptions::default() }));
+    fixture.log().advance_high_watermark(Offset::MAX);
+    corrupt(&fixture, |bytes| bytes[7] ^= 4);
+    let cleaned =
+        fixture.log().clean(&fixture.log().cleanable(None, 0).unwrap().unwrap(), &CLEANER, 0, &|_| true, &drop);
     assert!(matches!(cleaned, Err(StorageError::Damaged { .. })), "{cleaned:?}");
 }
 
 /// Runs `work` with a power cut at each of its disk operations and after the last, and checks the recovered log.
 fn cut_power_everywhere(
-    prepare: impl Fn(&Bench),
-    work: impl Fn(&Bench, u64) -> Result<(), StorageError>,
-    check: impl Fn(&Bench, u64, bool),
+    prepare: impl Fn(&LogFixture),
+    work: impl Fn(&LogFixture, u64) -> Result<(), StorageError>,
+    check: impl Fn(&LogFixture, u64, bool),
 ) {
     for seed in types::test_size::seeds(0..6) {
         for operation in 0.. {
             println!("seed {seed}, operation {operation}");
             let simulated = SimulatedDisk::new(seed << 16 | operation);
-            let mut bench = filled(simulated.disk(), seed);
-            prepare(&bench);
+            let mut fixture = filled(simulated.disk(), seed);
+            prepare(&fixture);
             simulated.fail_after(operation, Fault::PowerCut);
-            let is_done = work(&bench, seed).is_ok();
-            bench.log = None;
-            bench.directory = None;
+            let is_done = work(&fixture, seed).is_ok();
+            fixture.log = None;
+            fixture.directory = None;
             simulated.clear_faults();
             simulated.restore_power();
-            assert!(bench.open().is_empty());
-            check(&bench, seed, is_done);
+            assert!(fixture.open().is_empty());
+            check(&fixture, seed, is_done);
             if is_done {
                 break;
             }
@@ -180,41 +181,41 @@ fn repair_survives_a_power_cut_at_any_operation() {
         Patches::from([(0, Batches::new(&intact).next().unwrap().unwrap().bytes().to_vec())])
     };
     cut_power_everywhere(
-        |bench| corrupt(bench, |bytes| bytes[62] ^= 1),
-        |bench, seed| bench.log().repair(0, &patch(seed), Gaps::Rejected).map(drop),
-        |bench, seed, is_done| {
+        |fixture| corrupt(fixture, |bytes| bytes[62] ^= 1),
+        |fixture, seed| fixture.log().repair(0, &patch(seed), Gaps::Rejected).map(drop),
+        |fixture, seed, is_done| {
             let other = &others[seed as usize];
-            let mut found = bytes_of(bench);
+            let mut found = bytes_of(fixture);
             let intact = bytes_of(other);
             if !is_done {
                 found[62] = intact[62];
             }
             assert!(found == intact);
-            assert_eq!(read_all(bench.log(), 9, Isolation::LogEnd), read_all(other.log(), 9, Isolation::LogEnd));
+            assert_eq!(read_all(fixture.log(), 9, Isolation::LogEnd), read_all(other.log(), 9, Isolation::LogEnd));
         },
     );
 }
 
 #[test]
 fn truncated_records_are_in_the_log_or_in_a_copy_after_a_power_cut_at_any_operation() {
-    let truncate = |bench: &Bench, seed: u64| {
-        let directory = bench.directory.as_ref().unwrap();
+    let truncate = |fixture: &LogFixture, seed: u64| {
+        let directory = fixture.directory.as_ref().unwrap();
         let offset = seed as Offset * 7;
         directory.limit_copies(1 << 20);
-        directory.keep_copy(bench.log(), offset, Truncation::Committed)?;
-        bench.log().truncate_to(offset).map(drop)
+        directory.keep_copy(fixture.log(), offset, Truncation::Committed)?;
+        fixture.log().truncate_to(offset).map(drop)
     };
     cut_power_everywhere(
         |_| {},
         truncate,
-        |bench, seed, _| {
-            if bench.log().log_end_offset() > seed as Offset * 7 {
-                truncate(bench, seed).unwrap();
+        |fixture, seed, _| {
+            if fixture.log().log_end_offset() > seed as Offset * 7 {
+                truncate(fixture, seed).unwrap();
             }
-            let strays = bench.directory.as_ref().unwrap().strays().unwrap();
+            let strays = fixture.directory.as_ref().unwrap().strays().unwrap();
             let copy = strays.iter().max_by_key(|it| it.bytes).unwrap();
             assert_eq!((copy.truncation, &copy.partition), (Some(Truncation::Committed), &partition()));
-            let all = [bytes_of(bench), bytes_in(&bench.disk, &copy.path)].concat();
+            let all = [bytes_of(fixture), bytes_in(&fixture.disk, &copy.path)].concat();
             assert!(all == bytes_of(&filled(Disk::memory(), seed)));
         },
     );
@@ -222,29 +223,29 @@ fn truncated_records_are_in_the_log_or_in_a_copy_after_a_power_cut_at_any_operat
 
 #[test]
 fn copies_keep_to_their_limit_and_leave_a_note_beyond_it() {
-    let bench = filled(Disk::memory(), 3);
-    let directory = bench.directory.as_ref().unwrap();
-    let all = bytes_of(&bench);
+    let fixture = filled(Disk::memory(), 3);
+    let directory = fixture.directory.as_ref().unwrap();
+    let all = bytes_of(&fixture);
     directory.limit_copies(2000);
-    let (path, omitted) = directory.keep_copy(bench.log(), 0, Truncation::Committed).unwrap();
-    let kept = bytes_in(&bench.disk, &path);
+    let (path, omitted) = directory.keep_copy(fixture.log(), 0, Truncation::Committed).unwrap();
+    let kept = bytes_in(&fixture.disk, &path);
     assert!((1600..=2000).contains(&kept.len()) && all.starts_with(&kept) && Batches::new(&kept).all(|it| it.is_ok()));
     assert_eq!(kept.len() + omitted as usize, all.len());
     for offset in 1..5 {
-        directory.keep_copy(bench.log(), offset, Truncation::Committed).unwrap();
+        directory.keep_copy(fixture.log(), offset, Truncation::Committed).unwrap();
     }
     let sizes: Vec<_> = directory.strays().unwrap().iter().map(|it| it.bytes as usize).collect();
     assert_eq!(sizes, [0, kept.len()]);
-    directory.strays().unwrap().iter().for_each(|it| bench.disk.remove_dir_all(&it.path).unwrap());
-    bench.clock.advance(Duration::from_secs(60));
-    assert_eq!(directory.keep_copy(bench.log(), 0, Truncation::Committed).unwrap().1, omitted);
+    directory.strays().unwrap().iter().for_each(|it| fixture.disk.remove_dir_all(&it.path).unwrap());
+    fixture.clock.advance(Duration::from_secs(60));
+    assert_eq!(directory.keep_copy(fixture.log(), 0, Truncation::Committed).unwrap().1, omitted);
 }
 
 #[test]
 fn truncating_an_empty_log_creates_no_directory() {
-    let bench = Bench::new(LogOptions::default());
-    assert!(!bench.log().truncate_to(0).unwrap().changed);
-    assert!(!bench.disk.exists(&bench.log().path()));
+    let fixture = LogFixture::new(LogOptions::default());
+    assert!(!fixture.log().truncate_to(0).unwrap().changed);
+    assert!(!fixture.disk.exists(&fixture.log().path()));
 }
 
 #[test]
@@ -253,26 +254,26 @@ fn tombstone_is_never_gone_above_the_purged_offset_after_a_power_cut() {
         let cleanable = log.cleanable(cleaned_to, now_ms)?.unwrap();
         log.clean_replica(&cleanable, Some(log.log_end_offset()), &CLEANER, now_ms, &|_| true, &drop).map(drop)
     };
-    let append = |bench: &Bench, key: &[u8], value| {
+    let append = |fixture: &LogFixture, key: &[u8], value| {
         let mut builder = BatchBuilder::new(0);
         builder.append(1000, Some(key), value, &[]);
-        bench.log().append(Append::from_client(trusted(builder), 9)).unwrap();
-        bench.log().roll().unwrap();
-        bench.log().advance_high_watermark(Offset::MAX);
+        fixture.log().append(Append::from_client(trusted(builder), 9)).unwrap();
+        fixture.log().roll().unwrap();
+        fixture.log().advance_high_watermark(Offset::MAX);
     };
     cut_power_everywhere(
-        |bench| {
-            bench.log().update_options(Arc::new(LogOptions { compact: true, ..LogOptions::default() }));
-            append(bench, b"deleted", None);
-            clean(bench.log(), None, 0).unwrap();
-            append(bench, b"other", Some(&b"value"[..]));
-            bench.checkpoint();
+        |fixture| {
+            fixture.log().update_options(Arc::new(LogOptions { compact: true, ..LogOptions::default() }));
+            append(fixture, b"deleted", None);
+            clean(fixture.log(), None, 0).unwrap();
+            append(fixture, b"other", Some(&b"value"[..]));
+            fixture.checkpoint();
         },
-        |bench, _| clean(bench.log(), Some(bench.log().log_end_offset() - 1), 1 << 40),
-        |bench, _, is_done| {
-            let tombstone = bench.log().log_end_offset() - 2;
-            let is_there = read_all(bench.log(), 0, Isolation::LogEnd).contains(&tombstone);
-            assert!((is_there && !is_done) || bench.log().purged_offset().unwrap() == tombstone + 1);
+        |fixture, _| clean(fixture.log(), Some(fixture.log().log_end_offset() - 1), 1 << 40),
+        |fixture, _, is_done| {
+            let tombstone = fixture.log().log_end_offset() - 2;
+            let is_there = read_all(fixture.log(), 0, Isolation::LogEnd).contains(&tombstone);
+            assert!((is_there && !is_done) || fixture.log().purged_offset().unwrap() == tombstone + 1);
         },
     );
 }

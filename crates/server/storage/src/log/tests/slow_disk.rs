@@ -4,11 +4,11 @@ use std::sync::mpsc;
 
 use super::*;
 
-fn filled() -> (SimulatedDisk, Bench) {
+fn filled() -> (SimulatedDisk, LogFixture) {
     let simulated = SimulatedDisk::new(1);
-    let bench = Bench::on(simulated.disk(), LogOptions { index_interval_bytes: 0, ..unverified() });
-    (0..100).for_each(|_| _ = bench.append(1, 10));
-    (simulated, bench)
+    let fixture = LogFixture::on(simulated.disk(), LogOptions { index_interval_bytes: 0, ..unverified() });
+    (0..100).for_each(|_| _ = fixture.append(1, 10));
+    (simulated, fixture)
 }
 
 fn append(log: &Log) {
@@ -17,15 +17,15 @@ fn append(log: &Log) {
 
 /// Runs `blocked` on the only worker until the disk blocks it. Returns true if a task that runs `other` finishes
 /// meanwhile.
-fn runs_beside(simulated: &SimulatedDisk, bench: &Bench, blocked: fn(&Log), other: fn(&Log)) -> bool {
+fn runs_concurrently(simulated: &SimulatedDisk, fixture: &LogFixture, blocked: fn(&Log), other: fn(&Log)) -> bool {
     let workers = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
-    let log = bench.log.clone().unwrap();
+    let log = fixture.log.clone().unwrap();
     let first = workers.spawn(async move { blocked(&log) });
     while simulated.blocked_threads() == 0 {
         assert!(!first.is_finished(), "the disk held nothing");
         std::thread::yield_now();
     }
-    let ((done, finished), log) = (mpsc::channel(), bench.log.clone().unwrap());
+    let ((done, finished), log) = (mpsc::channel(), fixture.log.clone().unwrap());
     workers.spawn(async move {
         other(&log);
         done.send(())
@@ -46,12 +46,12 @@ fn cold_searches_block_no_other_task() {
     ];
     for (number, search) in searches.into_iter().enumerate() {
         for file in [".log", "index"] {
-            let (simulated, bench) = filled();
+            let (simulated, fixture) = filled();
             if file == "index" {
-                bench.log().roll().unwrap();
+                fixture.log().roll().unwrap();
             }
             simulated.hold_reads_of(file);
-            assert!(runs_beside(&simulated, &bench, search, append), "search {number} in {file}");
+            assert!(runs_concurrently(&simulated, &fixture, search, append), "search {number} in {file}");
         }
     }
 }
@@ -59,51 +59,56 @@ fn cold_searches_block_no_other_task() {
 #[test]
 fn first_append_and_roll_block_no_other_task() {
     let simulated = SimulatedDisk::new(1);
-    let bench = Bench::on(simulated.disk(), LogOptions { segment_bytes: 100, ..unverified() });
+    let fixture = LogFixture::on(simulated.disk(), LogOptions { segment_bytes: 100, ..unverified() });
     for file in ["/logs", ".index"] {
         simulated.hold_writes_to(file);
-        assert!(runs_beside(&simulated, &bench, append, |log| assert!(log.is_slow())), "{file}");
-        assert!(!bench.log().is_slow());
+        assert!(runs_concurrently(&simulated, &fixture, append, |log| assert!(log.is_slow())), "{file}");
+        assert!(!fixture.log().is_slow());
     }
 }
 
 #[test]
 fn append_does_not_wait_for_the_index_writes_of_a_checkpoint() {
-    let (simulated, bench) = filled();
+    let (simulated, fixture) = filled();
     simulated.hold_writes_to(".index");
-    assert!(runs_beside(&simulated, &bench, |log| _ = Disk::block_in_place(|| log.checkpoint()).unwrap(), append));
+    assert!(runs_concurrently(
+        &simulated,
+        &fixture,
+        |log| _ = Disk::block_in_place(|| log.checkpoint()).unwrap(),
+        append
+    ));
 }
 
 #[test]
 fn fetch_does_not_wait_for_the_leader_epochs_that_a_checkpoint_writes() {
-    let (simulated, bench) = filled();
-    bench.log().begin_epoch(1).unwrap();
+    let (simulated, fixture) = filled();
+    fixture.log().begin_epoch(1).unwrap();
     simulated.hold_writes_to("leader-epoch-checkpoint");
 
     let checkpoint = |log: &Log| _ = Disk::block_in_place(|| log.checkpoint()).unwrap();
     let fetch = |log: &Log| assert!(log.read(3, 500, true, Isolation::LogEnd).unwrap().slice.is_some());
-    assert!(runs_beside(&simulated, &bench, checkpoint, fetch));
+    assert!(runs_concurrently(&simulated, &fixture, checkpoint, fetch));
 }
 
 /// Linux throttles writers in this way: a few writes sleep, and all others are fast.
 #[test]
 fn writes_that_sleep_now_and_then_keep_the_whole_directory_slow() {
-    let (simulated, bench) = filled();
-    let directory = bench.directory.as_ref().unwrap();
-    let other = directory.create_log(TopicPartition::new("other", 0), Uuid::ZERO, bench.options.clone());
-    bench.clock.advance(Duration::from_secs(60));
+    let (simulated, fixture) = filled();
+    let directory = fixture.directory.as_ref().unwrap();
+    let other = directory.create_log(TopicPartition::new("other", 0), Uuid::ZERO, fixture.options.clone());
+    fixture.clock.advance(Duration::from_secs(60));
     for _ in 0..2 {
         assert!(!other.is_slow());
         simulated.hold_writes_to(".log");
         let pause = |log: &Log| log.clock.advance(Duration::from_millis(20));
-        assert!(runs_beside(&simulated, &bench, |log| Disk::block_in_place(|| append(log)), pause));
-        (0..100).for_each(|_| append(bench.log()));
+        assert!(runs_concurrently(&simulated, &fixture, |log| Disk::block_in_place(|| append(log)), pause));
+        (0..100).for_each(|_| append(fixture.log()));
     }
     assert!(other.is_slow());
 
     simulated.hold_writes_to(".log");
-    assert!(runs_beside(&simulated, &bench, append, |_| ()));
+    assert!(runs_concurrently(&simulated, &fixture, append, |_| ()));
 
-    bench.clock.advance(Duration::from_secs(10));
+    fixture.clock.advance(Duration::from_secs(10));
     assert!(!other.is_slow());
 }

@@ -8,15 +8,15 @@ use crate::log::tail::LEASED_BYTES;
 #[test]
 fn append_is_one_write_and_readers_at_the_tail_do_not_use_the_file() {
     let simulated = SimulatedDisk::new(1);
-    let bench = Bench::on(simulated.disk(), unverified());
-    bench.options.memory.limit_tails(1 << 20);
-    let log = bench.log();
+    let fixture = LogFixture::on(simulated.disk(), unverified());
+    fixture.options.memory.limit_tails(1 << 20);
+    let log = fixture.log();
     log.read(0, u32::MAX, true, Isolation::LogEnd).unwrap();
-    (0..10).for_each(|_| _ = bench.append(1, 1000));
-    let file = bench.disk.open(&bench.path("00000000000000000000.log"), Open::ReadWrite).unwrap();
+    (0..10).for_each(|_| _ = fixture.append(1, 1000));
+    let file = fixture.disk.open(&fixture.path("00000000000000000000.log"), Open::ReadWrite).unwrap();
     for end in 11..60 {
         let before = simulated.operations();
-        bench.append(1, 1000);
+        fixture.append(1, 1000);
         assert_eq!(simulated.operations(), before + 1);
         // A search or a read of the file would now fail.
         file.set_len(0).unwrap();
@@ -25,9 +25,9 @@ fn append_is_one_write_and_readers_at_the_tail_do_not_use_the_file() {
             assert_eq!(read_all(log, end - 11, isolation), Vec::from_iter(end - 11..end - 11 + count));
         }
     }
-    assert_eq!(bench.options.memory.tail_bytes(), LEASED_BYTES);
-    (0..2).for_each(|_| bench.checkpoint());
-    assert_eq!(bench.options.memory.tail_bytes(), 0, "an idle log caches nothing");
+    assert_eq!(fixture.options.memory.tail_bytes(), LEASED_BYTES);
+    (0..2).for_each(|_| fixture.checkpoint());
+    assert_eq!(fixture.options.memory.tail_bytes(), 0, "an idle log caches nothing");
 }
 
 #[test]
@@ -36,9 +36,9 @@ fn cached_bytes_equal_the_file_and_stay_within_the_limit() {
         let random = Random::seeded(seed);
         let limit = (seed as usize % 2) << 20;
         let below = |limit: u64| (random.next_u64() % limit) as i64;
-        let bench = Bench::new(LogOptions { segment_bytes: 200_000, ..unverified() });
-        bench.options.memory.limit_tails(limit);
-        let log = bench.log();
+        let fixture = LogFixture::new(LogOptions { segment_bytes: 200_000, ..unverified() });
+        fixture.options.memory.limit_tails(limit);
+        let log = fixture.log();
         let mut hits = 0;
         for time in 0..400 {
             let near_end = || (log.log_end_offset() - below(5)).max(0);
@@ -63,7 +63,7 @@ fn cached_bytes_equal_the_file_and_stay_within_the_limit() {
                 Batches::new(&stored).map(|it| it.unwrap().base_offset()).eq(from..read.next_offset),
                 "seed {seed}"
             );
-            assert!(read.next_offset <= end && bench.options.memory.tail_bytes() <= limit);
+            assert!(read.next_offset <= end && fixture.options.memory.tail_bytes() <= limit);
             hits += usize::from(cached.is_some());
             assert!(cached.is_none_or(|it| it == stored && (limit > 0 || it.len() <= 4096)), "seed {seed}");
         }

@@ -3,28 +3,28 @@
 use super::*;
 
 /// Five segments of one batch each, in five leader epochs.
-fn filled(disk: Disk) -> Bench {
-    let bench = Bench::on(disk, LogOptions { retention_ms: 1, ..unverified() });
-    bench.log().set_tiering(Tiering::Copying);
+fn filled(disk: Disk) -> LogFixture {
+    let fixture = LogFixture::on(disk, LogOptions { retention_ms: 1, ..unverified() });
+    fixture.log().set_tiering(Tiering::Copying);
     for index in 0..5 {
-        bench.log().roll().unwrap();
-        bench.log().append(Append::from_client(from_producer(index.into(), 0, 0, 1, false), index)).unwrap();
+        fixture.log().roll().unwrap();
+        fixture.log().append(Append::from_client(from_producer(index.into(), 0, 0, 1, false), index)).unwrap();
     }
-    bench.log().advance_high_watermark(5);
-    bench
+    fixture.log().advance_high_watermark(5);
+    fixture
 }
 
 /// Returns whether the last stop counts as clean.
-fn reopen(bench: &mut Bench) -> bool {
-    bench.log = None;
-    bench.directory = None;
-    let directory = LogDirectory::open(&bench.disk, Path::new("/logs"), CLUSTER, 1, bench.clock.clone()).unwrap();
+fn reopen(fixture: &mut LogFixture) -> bool {
+    fixture.log = None;
+    fixture.directory = None;
+    let directory = LogDirectory::open(&fixture.disk, Path::new("/logs"), CLUSTER, 1, fixture.clock.clone()).unwrap();
     directory.expect_tiered_logs();
-    let loaded = directory.load(&|_| bench.options.clone(), 1).unwrap();
+    let loaded = directory.load(&|_| fixture.options.clone(), 1).unwrap();
     assert!(loaded.failed.is_empty() && directory.missing_segments().unwrap().is_empty());
-    bench.log = loaded.logs.first().cloned();
-    bench.directory = Some(directory);
-    bench.log().set_tiering(Tiering::Copying);
+    fixture.log = loaded.logs.first().cloned();
+    fixture.directory = Some(directory);
+    fixture.log().set_tiering(Tiering::Copying);
     loaded.clean_broker_epoch.is_some()
 }
 
@@ -40,28 +40,28 @@ fn check(log: &Log) {
 
 #[test]
 fn remote_range_survives_retention_moves_and_restarts() {
-    let mut bench = filled(Disk::memory());
-    bench.log().delete_local_before(2, 0).unwrap().unwrap().run().unwrap();
-    assert!(bench.log().retain(i64::MAX).unwrap().is_none());
-    let state = bench.log().start_state(4).unwrap();
-    moves::there_and_back(&bench);
-    bench.stop();
+    let mut fixture = filled(Disk::memory());
+    fixture.log().delete_local_before(2, 0).unwrap().unwrap().run().unwrap();
+    assert!(fixture.log().retain(i64::MAX).unwrap().is_none());
+    let state = fixture.log().start_state(4).unwrap();
+    moves::move_and_move_back(&fixture);
+    fixture.stop();
     for is_clean in [true, false] {
-        assert_eq!(reopen(&mut bench), is_clean);
-        check(bench.log());
+        assert_eq!(reopen(&mut fixture), is_clean);
+        check(fixture.log());
     }
-    bench.tamper(&names::file_name(4, names::SNAPSHOT), Vec::clear);
-    assert_eq!(bench.log().start_state(4).unwrap().producers.len(), state.producers.len());
-    bench.log().set_tiering(Tiering::Off);
-    assert_eq!(bench.log().log_start_offset(), 2);
+    fixture.tamper(&names::file_name(4, names::SNAPSHOT), Vec::clear);
+    assert_eq!(fixture.log().start_state(4).unwrap().producers.len(), state.producers.len());
+    fixture.log().set_tiering(Tiering::Off);
+    assert_eq!(fixture.log().log_start_offset(), 2);
 }
 
 #[test]
 fn truncation_into_the_remote_range_keeps_the_log_start() {
-    let bench = filled(Disk::memory());
-    drop(bench.log().delete_local_before(3, 0).unwrap());
-    assert_eq!(bench.log().truncate_to(2).unwrap().log_end, 0);
-    check(bench.log());
+    let fixture = filled(Disk::memory());
+    drop(fixture.log().delete_local_before(3, 0).unwrap());
+    assert_eq!(fixture.log().truncate_to(2).unwrap().log_end, 0);
+    check(fixture.log());
 }
 
 #[test]
@@ -70,23 +70,23 @@ fn power_cut_at_any_step_leaves_a_consistent_log() {
     for seed in 0..6 {
         for operations in 0.. {
             let disk = SimulatedDisk::new(seed * 1_000 + operations);
-            let mut bench = filled(disk.disk());
-            bench.log().truncate_to(3 + 2 * (seed as i64 % 2)).unwrap();
-            bench.log().sync().unwrap();
+            let mut fixture = filled(disk.disk());
+            fixture.log().truncate_to(3 + 2 * (seed as i64 % 2)).unwrap();
+            fixture.log().sync().unwrap();
             disk.fail_after(operations, Fault::PowerCut);
             let result = if seed % 2 == 0 {
-                bench.log().start_from(0, &state)
+                fixture.log().start_from(0, &state)
             } else {
-                bench.log().delete_local_before(4, 0).map(drop)
+                fixture.log().delete_local_before(4, 0).map(drop)
             };
-            bench.log = None;
-            bench.directory = None;
+            fixture.log = None;
+            fixture.directory = None;
             disk.clear_faults();
             disk.restore_power();
-            reopen(&mut bench);
-            check(bench.log());
+            reopen(&mut fixture);
+            check(fixture.log());
             if result.is_ok() {
-                assert_eq!(bench.log().log_end_offset(), 4 + seed as i64 % 2);
+                assert_eq!(fixture.log().log_end_offset(), 4 + seed as i64 % 2);
                 break;
             }
         }
@@ -97,15 +97,15 @@ fn power_cut_at_any_step_leaves_a_consistent_log() {
 fn epochs_of_remote_records_survive_a_power_cut_after_an_election() {
     for seed in 0..20 {
         let disk = SimulatedDisk::new(seed);
-        let mut bench = filled(disk.disk());
-        drop(bench.log().delete_local_before(3, 0).unwrap());
-        bench.log().append(Append::from_client(from_producer(5, 0, 0, 1, false), 5)).unwrap();
-        bench.log().roll().unwrap();
-        bench.log().sync().unwrap();
-        bench.log = None;
-        bench.directory = None;
+        let mut fixture = filled(disk.disk());
+        drop(fixture.log().delete_local_before(3, 0).unwrap());
+        fixture.log().append(Append::from_client(from_producer(5, 0, 0, 1, false), 5)).unwrap();
+        fixture.log().roll().unwrap();
+        fixture.log().sync().unwrap();
+        fixture.log = None;
+        fixture.directory = None;
         disk.restore_power();
-        reopen(&mut bench);
-        check(bench.log());
+        reopen(&mut fixture);
+        check(fixture.log());
     }
 }

@@ -37,18 +37,18 @@ fn fill(log: &Log, mut seed: u64) -> Vec<bool> {
 #[test]
 fn the_search_skips_exactly_markers_and_aborted_records_and_resumes_at_its_limit() {
     for seed in 0..8 {
-        let bench = Bench::new(LogOptions { segment_bytes: 1024, ..unverified() });
-        let is_record = fill(bench.log(), seed);
+        let fixture = LogFixture::new(LogOptions { segment_bytes: 1024, ..unverified() });
+        let is_record = fill(fixture.log(), seed);
         let end = is_record.len() as Offset;
         for from in 0..=end {
             let first = (from..end).find(|offset| is_record[*offset as usize]);
             let expected = (first.unwrap_or(end), first.map(|_| 1000));
-            assert_eq!(bench.log().first_unread(from, &mut 1000).unwrap(), expected, "seed {seed}, from {from}");
+            assert_eq!(fixture.log().first_unread(from, &mut 1000).unwrap(), expected, "seed {seed}, from {from}");
 
             let mut resumed = (from, None);
             for _ in from..end {
                 if resumed.1.is_none() {
-                    resumed = bench.log().first_unread(resumed.0, &mut 1).unwrap();
+                    resumed = fixture.log().first_unread(resumed.0, &mut 1).unwrap();
                 }
             }
             assert_eq!(resumed, expected, "seed {seed}, from {from}, in steps");

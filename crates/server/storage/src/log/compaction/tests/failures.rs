@@ -7,17 +7,17 @@ use runtime::{Fault, SimulatedDisk};
 use super::*;
 
 /// A flushed log with plain, committed and aborted records on a simulated disk.
-fn on_simulated_disk(seed: u64) -> (SimulatedDisk, Bench) {
+fn on_simulated_disk(seed: u64) -> (SimulatedDisk, LogFixture) {
     let simulated = SimulatedDisk::new(seed);
-    let bench = Bench::on(simulated.disk(), options());
+    let fixture = LogFixture::on(simulated.disk(), options());
     for round in 0..12u8 {
-        append(&bench, trusted(keyed(&[(round % 3, Some(300)), (round, Some(400))], Codec::None)));
+        append(&fixture, trusted(keyed(&[(round % 3, Some(300)), (round, Some(400))], Codec::None)));
         let transactional = keyed(&[(round % 5, Some(50))], Codec::None);
-        append(&bench, trusted(transactional.producer(10, 0, i32::from(round)).transactional()));
-        end_transaction(&bench, 10, round % 2 == 0);
+        append(&fixture, trusted(transactional.producer(10, 0, i32::from(round)).transactional()));
+        end_transaction(&fixture, 10, round % 2 == 0);
     }
-    bench.checkpoint();
-    (simulated, bench)
+    fixture.checkpoint();
+    (simulated, fixture)
 }
 
 #[test]
@@ -25,15 +25,15 @@ fn power_cut_at_any_operation_of_a_run_loses_nothing() {
     let mut cuts = 0;
     for seed in 0..3 {
         for cut in 0.. {
-            let (simulated, mut bench) = on_simulated_disk(seed);
-            let before = values(&bench);
-            let producers = known(&bench);
-            let end = bench.log().log_end_offset();
-            let cleanable = bench.log().cleanable(None, 0).unwrap().unwrap();
+            let (simulated, mut fixture) = on_simulated_disk(seed);
+            let before = values(&fixture);
+            let producers = known(&fixture);
+            let end = fixture.log().log_end_offset();
+            let cleanable = fixture.log().cleanable(None, 0).unwrap().unwrap();
             simulated.fail_after(cut, Fault::PowerCut);
             let replaced = Cell::new(0);
             let count = |_| replaced.set(replaced.get() + 1);
-            let cleaned = bench.log().clean(&cleanable, &OPTIONS, 0, &|_| true, &count);
+            let cleaned = fixture.log().clean(&cleanable, &OPTIONS, 0, &|_| true, &count);
             if simulated.is_powered() {
                 assert!(cleaned.unwrap().is_some() && replaced.get() > 1, "several groups were replaced");
                 break;
@@ -42,22 +42,22 @@ fn power_cut_at_any_operation_of_a_run_loses_nothing() {
             simulated.restore_power();
             // Cut the power again during recovery.
             simulated.fail_after(cut % 7, Fault::PowerCut);
-            bench.log = None;
-            bench.directory = None;
-            let _ = bench.try_open();
+            fixture.log = None;
+            fixture.directory = None;
+            let _ = fixture.try_open();
             simulated.clear_faults();
             simulated.restore_power();
-            let failed = bench.crash();
+            let failed = fixture.crash();
             assert!(failed.is_empty(), "seed {seed}, cut {cut}: {failed:?}");
-            assert!(!bench.names().iter().any(|name| name.ends_with(".cleaned") || name.ends_with(".swap")));
-            assert_eq!(values(&bench), before, "seed {seed}, cut {cut}");
+            assert!(!fixture.names().iter().any(|name| name.ends_with(".cleaned") || name.ends_with(".swap")));
+            assert_eq!(values(&fixture), before, "seed {seed}, cut {cut}");
             assert_eq!(
-                (known(&bench), bench.log().log_end_offset()),
+                (known(&fixture), fixture.log().log_end_offset()),
                 (producers.clone(), end),
                 "seed {seed}, cut {cut}"
             );
-            clean(&bench, None, 0, &OPTIONS).unwrap();
-            assert_eq!((values(&bench), known(&bench)), (before, producers), "seed {seed}, cut {cut}");
+            clean(&fixture, None, 0, &OPTIONS).unwrap();
+            assert_eq!((values(&fixture), known(&fixture)), (before, producers), "seed {seed}, cut {cut}");
         }
     }
     assert!(cuts > 100, "{cuts}");
@@ -68,37 +68,37 @@ fn power_cut_at_any_operation_of_a_run_loses_nothing() {
 fn power_cut_after_a_merge_leaves_no_segment_missing() {
     for seed in 0..30 {
         let simulated = SimulatedDisk::new(seed);
-        let mut bench = Bench::on(simulated.disk(), options());
+        let mut fixture = LogFixture::on(simulated.disk(), options());
         for key in 0..3 {
-            append(&bench, trusted(keyed(&[(key, Some(10))], Codec::None)));
-            bench.log().roll().unwrap();
+            append(&fixture, trusted(keyed(&[(key, Some(10))], Codec::None)));
+            fixture.log().roll().unwrap();
         }
-        bench.checkpoint();
-        clean(&bench, None, 0, &OPTIONS).unwrap();
+        fixture.checkpoint();
+        clean(&fixture, None, 0, &OPTIONS).unwrap();
         let run = crate::Run::new(1, false, Vec::new());
-        let logs = || bench.log.iter().cloned().collect();
-        bench.directory.as_ref().unwrap().record_run(&run, &logs).unwrap();
+        let logs = || fixture.log.iter().cloned().collect();
+        fixture.directory.as_ref().unwrap().record_run(&run, &logs).unwrap();
         simulated.restore_power();
-        assert!(bench.crash().is_empty());
-        assert!(bench.directory.as_ref().unwrap().missing_segments().unwrap().is_empty(), "seed {seed}");
+        assert!(fixture.crash().is_empty());
+        assert!(fixture.directory.as_ref().unwrap().missing_segments().unwrap().is_empty(), "seed {seed}");
     }
 }
 
 #[test]
 fn failure_at_any_operation_of_a_run_loses_nothing() {
     for operation in 0.. {
-        let (simulated, mut bench) = on_simulated_disk(operation);
-        let before = values(&bench);
-        let cleanable = bench.log().cleanable(None, 0).unwrap().unwrap();
+        let (simulated, mut fixture) = on_simulated_disk(operation);
+        let before = values(&fixture);
+        let cleanable = fixture.log().cleanable(None, 0).unwrap().unwrap();
         simulated.fail_after(operation, Fault::Io);
-        let cleaned = bench.log().clean(&cleanable, &OPTIONS, 0, &|_| true, &drop);
+        let cleaned = fixture.log().clean(&cleanable, &OPTIONS, 0, &|_| true, &drop);
         if !simulated.faulted() {
             break;
         }
-        assert!(cleaned.is_err() && bench.directory.as_ref().unwrap().failure().is_some(), "{operation}");
+        assert!(cleaned.is_err() && fixture.directory.as_ref().unwrap().failure().is_some(), "{operation}");
         simulated.restore_power();
-        assert!(bench.crash().is_empty());
-        assert_eq!(values(&bench), before, "{operation}");
+        assert!(fixture.crash().is_empty());
+        assert_eq!(values(&fixture), before, "{operation}");
     }
 }
 
@@ -106,31 +106,31 @@ fn failure_at_any_operation_of_a_run_loses_nothing() {
 fn full_disk_at_any_operation_only_aborts_the_run() {
     let mut ended_early = 0;
     for operation in 0.. {
-        let (simulated, mut bench) = on_simulated_disk(operation);
-        let before = values(&bench);
-        let cleanable = bench.log().cleanable(None, 0).unwrap().unwrap();
+        let (simulated, mut fixture) = on_simulated_disk(operation);
+        let before = values(&fixture);
+        let cleanable = fixture.log().cleanable(None, 0).unwrap().unwrap();
         simulated.fail_after(operation, Fault::Full);
-        let cleaned = bench.log().clean(&cleanable, &OPTIONS, 0, &|_| true, &gone);
+        let cleaned = fixture.log().clean(&cleanable, &OPTIONS, 0, &|_| true, &gone);
         if !simulated.faulted() && simulated.operations() < operation {
             break;
         }
         simulated.clear_faults();
         ended_early += u64::from(cleaned.is_err());
-        assert_eq!(values(&bench), before, "{operation}");
-        assert!(bench.directory.as_ref().unwrap().failure().is_none(), "{operation}");
+        assert_eq!(values(&fixture), before, "{operation}");
+        assert!(fixture.directory.as_ref().unwrap().failure().is_none(), "{operation}");
         if operation % 2 == 0 {
             // The next startup trusts the file list of the clean shutdown.
-            bench.restart();
-            assert_eq!(values(&bench), before, "{operation}");
+            fixture.restart();
+            assert_eq!(values(&fixture), before, "{operation}");
             let left = |name: &String| [".deleted", ".cleaned", ".swap"].iter().any(|end| name.ends_with(end));
             let stays = |name: &String| crate::log::is_gap_marker(name) || name.ends_with(crate::names::TXN_CHECKSUM);
-            assert_eq!(bench.names().into_iter().filter(|it| !stays(it)).find(left), None, "{operation}");
+            assert_eq!(fixture.names().into_iter().filter(|it| !stays(it)).find(left), None, "{operation}");
         }
         // With free space, the next run succeeds.
-        clean(&bench, None, 0, &OPTIONS).unwrap();
-        assert_eq!(values(&bench), before, "{operation}");
-        assert!(bench.crash().is_empty());
-        assert_eq!(values(&bench), before, "{operation}");
+        clean(&fixture, None, 0, &OPTIONS).unwrap();
+        assert_eq!(values(&fixture), before, "{operation}");
+        assert!(fixture.crash().is_empty());
+        assert_eq!(values(&fixture), before, "{operation}");
     }
     assert!(ended_early > 10, "{ended_early}");
 }
@@ -138,33 +138,34 @@ fn full_disk_at_any_operation_only_aborts_the_run() {
 #[test]
 fn segment_whose_copy_does_not_fit_is_skipped_until_space_is_free() {
     let simulated = SimulatedDisk::new(1);
-    let bench = Bench::on(simulated.disk(), LogOptions { segment_bytes: 100_000, delete_retention_ms: 0, ..options() });
+    let fixture =
+        LogFixture::on(simulated.disk(), LogOptions { segment_bytes: 100_000, delete_retention_ms: 0, ..options() });
     // The first segment loses only the value of key 0, and the others lose nearly all.
-    (0..9).for_each(|key| append(&bench, trusted(keyed(&[(key, Some(10_000))], Codec::None))));
-    bench.log().roll().unwrap();
-    append(&bench, trusted(keyed(&[(0, None)], Codec::None)));
-    (0..60).for_each(|_| append(&bench, trusted(keyed(&[(20, Some(10_000))], Codec::None))));
-    bench.log().roll().unwrap();
-    let before = values(&bench);
+    (0..9).for_each(|key| append(&fixture, trusted(keyed(&[(key, Some(10_000))], Codec::None))));
+    fixture.log().roll().unwrap();
+    append(&fixture, trusted(keyed(&[(0, None)], Codec::None)));
+    (0..60).for_each(|_| append(&fixture, trusted(keyed(&[(20, Some(10_000))], Codec::None))));
+    fixture.log().roll().unwrap();
+    let before = values(&fixture);
     let leave_free = |bytes| {
-        let space = simulated.disk().free_space(&bench.log().path()).unwrap();
+        let space = simulated.disk().free_space(&fixture.log().path()).unwrap();
         simulated.set_capacity(space.total - space.available + bytes);
     };
 
     // The second run would be past the tombstone's horizon.
     for now_ms in [0, DAY] {
         leave_free(60_000);
-        assert_eq!(clean(&bench, None, now_ms, &OPTIONS).unwrap().end, 0);
-        assert!(bench.log().size() < 110_000, "{}", bench.log().size());
-        assert_eq!(values(&bench), before);
-        assert_eq!(bench.log().gap_limits().unwrap().known, 70);
+        assert_eq!(clean(&fixture, None, now_ms, &OPTIONS).unwrap().end, 0);
+        assert!(fixture.log().size() < 110_000, "{}", fixture.log().size());
+        assert_eq!(values(&fixture), before);
+        assert_eq!(fixture.log().gap_limits().unwrap().known, 70);
     }
 
     leave_free(500_000);
-    assert_eq!(clean(&bench, None, DAY, &OPTIONS).unwrap().end, 70);
-    assert!(bench.log().size() < 95_000, "{}", bench.log().size());
-    assert_eq!(values(&bench), before);
-    assert_eq!(bench.log().purged_offset().unwrap(), 0, "the tombstone outlives its value");
+    assert_eq!(clean(&fixture, None, DAY, &OPTIONS).unwrap().end, 70);
+    assert!(fixture.log().size() < 95_000, "{}", fixture.log().size());
+    assert_eq!(values(&fixture), before);
+    assert_eq!(fixture.log().purged_offset().unwrap(), 0, "the tombstone outlives its value");
 }
 
 /// The log is unflushed when the run begins. Older records must not be removed for records that a power cut can lose.
@@ -174,22 +175,22 @@ fn power_cut_during_a_run_loses_only_the_unflushed_tail() {
     for seed in types::test_size::seeds(0..4) {
         for cut in 0.. {
             let simulated = SimulatedDisk::new(seed);
-            let mut bench = Bench::on(simulated.disk(), options());
+            let mut fixture = LogFixture::on(simulated.disk(), options());
             for &(key, length) in &written {
-                append(&bench, trusted(keyed(&[(key, Some(length))], Codec::None)));
+                append(&fixture, trusted(keyed(&[(key, Some(length))], Codec::None)));
             }
-            bench.log().advance_high_watermark(i64::MAX);
-            let cleanable = bench.log().cleanable(None, 0).unwrap().unwrap();
+            fixture.log().advance_high_watermark(i64::MAX);
+            let cleanable = fixture.log().cleanable(None, 0).unwrap().unwrap();
             simulated.fail_after(cut, Fault::PowerCut);
-            let cleaned = bench.log().clean(&cleanable, &OPTIONS, 0, &|_| true, &drop);
+            let cleaned = fixture.log().clean(&cleanable, &OPTIONS, 0, &|_| true, &drop);
             let is_over = simulated.is_powered();
             simulated.clear_faults();
             simulated.restore_power();
-            assert!(bench.crash().is_empty(), "seed {seed}, cut {cut}");
-            let end = bench.log().log_end_offset();
+            assert!(fixture.crash().is_empty(), "seed {seed}, cut {cut}");
+            let end = fixture.log().log_end_offset();
             let value = |&(key, length): &(u8, usize)| (vec![b'k', key], Some(Bytes::from(vec![b'v'; length])));
             let expected: Values = written[..end as usize].iter().map(value).collect();
-            assert_eq!(values(&bench), expected, "seed {seed}, cut {cut}: the log ends at {end}");
+            assert_eq!(values(&fixture), expected, "seed {seed}, cut {cut}: the log ends at {end}");
             if is_over {
                 assert!(cleaned.unwrap().is_some() && end >= cleanable.first_uncleanable);
                 break;

@@ -114,10 +114,10 @@ fn copy(moments: &[Files], random: &Random) -> Files {
 fn served_by_kafka(files: &Files, partition: &TopicPartition) -> Served {
     let starts = files.get(Path::new("/logs/log-start-offset-checkpoint")).map(|it| offset_checkpoint::decode(it));
     let mut next = starts.and_then(|it| it.unwrap().get(partition).copied()).unwrap_or(0);
-    let home = Path::new(ROOT).join(partition.to_string());
+    let dir = Path::new(ROOT).join(partition.to_string());
 
     let mut served = Served::new();
-    for (_, content) in files.iter().filter(|(it, _)| it.starts_with(&home) && it.extension() == Some("log".as_ref())) {
+    for (_, content) in files.iter().filter(|(it, _)| it.starts_with(&dir) && it.extension() == Some("log".as_ref())) {
         for batch in Batches::new(content).map_while(Result::ok) {
             if batch.base_offset() >= next {
                 next = batch.next_offset();

@@ -1,4 +1,4 @@
-//! Markers for segment boundaries (seams) whose preceding records are not fsynced yet.
+//! Markers for segment boundaries whose preceding records are not fsynced yet.
 //!
 //! A power failure may lose the end of an unsynced segment but keep the next segment. Recovery must remove everything
 //! after such a gap. Otherwise a producer that retries its unacknowledged batches would get an out-of-order error, or
@@ -23,10 +23,10 @@ use types::Offset;
 use super::Log;
 use crate::error::StorageError;
 use crate::names;
-use crate::segment::{Home, Segment};
+use crate::segment::{PartitionDirectory, Segment};
 
 /// The base offsets of the segments that have a marker.
-pub(super) type Seams = BTreeSet<Offset>;
+pub(super) type UnsyncedMarkers = BTreeSet<Offset>;
 
 fn marker_name(offset: Offset) -> String {
     names::file_name(offset, names::UNSYNCED)
@@ -35,72 +35,76 @@ fn marker_name(offset: Offset) -> String {
 impl Log {
     /// Creates the marker, if needed, for a segment that is about to start at this offset. With `has_gap`, the gap
     /// comes from the leader's log, and the caller has fsynced everything before it.
-    pub(super) fn mark_seam(&self, offset: Offset, has_gap: bool) -> Result<(), StorageError> {
+    pub(super) fn create_unsynced_marker(&self, offset: Offset, has_gap: bool) -> Result<(), StorageError> {
         if has_gap {
             // An existing marker belongs to a segment that a truncation removed.
-            self.home.remove(&marker_name(offset))?;
+            self.dir.remove(&marker_name(offset))?;
         } else if self.flushed_offset() < offset {
-            self.home.open(&marker_name(offset), Open::Create)?;
-            self.seams.lock().insert(offset);
+            self.dir.open(&marker_name(offset), Open::Create)?;
+            self.unsynced_markers.lock().insert(offset);
         }
         Ok(())
     }
 
-    /// Removes the markers up to this fsynced offset. The caller holds `sync_turn`, and fsyncs the directory next.
-    fn unmark_seams(&self, synced: Offset) -> Result<(), StorageError> {
-        let first = || self.seams.lock().first().copied().filter(|&first| first <= synced);
+    /// Removes the markers up to this fsynced offset. The caller holds `sync_lock`, and fsyncs the directory next.
+    fn remove_unsynced_markers(&self, synced: Offset) -> Result<(), StorageError> {
+        let first = || self.unsynced_markers.lock().first().copied().filter(|&first| first <= synced);
         while let Some(offset) = first() {
-            self.home.remove(&marker_name(offset))?;
-            self.seams.lock().remove(&offset);
+            self.dir.remove(&marker_name(offset))?;
+            self.unsynced_markers.lock().remove(&offset);
         }
         Ok(())
     }
 
-    /// Like `unmark_seams`, but ignores a full disk: a marker that stays longer is harmless.
-    pub(super) fn unmark_seams_if_possible(&self, synced: Offset) -> Result<(), StorageError> {
-        match self.unmark_seams(synced) {
+    /// Like `remove_unsynced_markers`, but ignores a full disk: a marker that stays longer is harmless.
+    pub(super) fn remove_unsynced_markers_if_possible(&self, synced: Offset) -> Result<(), StorageError> {
+        match self.remove_unsynced_markers(synced) {
             Err(StorageError::DiskFull { .. }) => Ok(()),
             unmarked => unmarked,
         }
     }
 
     /// Removes the marker at this offset, because a durable segment is replacing the one before it.
-    pub(super) fn unmark_seam(&self, offset: Offset) -> Result<(), StorageError> {
-        if self.seams.lock().contains(&offset) {
-            self.home.remove(&marker_name(offset))?;
-            self.seams.lock().remove(&offset);
+    pub(super) fn remove_unsynced_marker(&self, offset: Offset) -> Result<(), StorageError> {
+        if self.unsynced_markers.lock().contains(&offset) {
+            self.dir.remove(&marker_name(offset))?;
+            self.unsynced_markers.lock().remove(&offset);
         }
         Ok(())
     }
 
     /// Durably removes all markers of a closed, fsynced log. The next startup may trust it without listing the
     /// directory.
-    pub(super) fn close_seams(&self) -> Result<(), StorageError> {
-        if self.seams.lock().is_empty() {
+    pub(super) fn close_unsynced_markers(&self) -> Result<(), StorageError> {
+        if self.unsynced_markers.lock().is_empty() {
             return Ok(());
         }
 
-        let _turn = self.sync_turn.lock();
-        self.unmark_seams(Offset::MAX)?;
-        self.home.sync_names()
+        let _sync_guard = self.sync_lock.lock();
+        self.remove_unsynced_markers(Offset::MAX)?;
+        self.dir.sync_directory()
     }
 }
 
 /// Removes the marker at this offset, when recovery completes an interrupted compaction.
-pub(super) fn unmark(home: &Home, offset: Offset) -> Result<(), StorageError> {
-    home.remove(&marker_name(offset))
+pub(super) fn remove_marker_file(dir: &PartitionDirectory, offset: Offset) -> Result<(), StorageError> {
+    dir.remove(&marker_name(offset))
 }
 
 /// After recovery, fsyncs the segments that an earlier process left unsynced, and removes their markers.
-pub(super) fn settle(home: &Home, segments: &[Arc<Segment>], seams: &Seams) -> Result<(), StorageError> {
-    if seams.is_empty() {
+pub(super) fn sync_marked_segments(
+    dir: &PartitionDirectory,
+    segments: &[Arc<Segment>],
+    unsynced_markers: &UnsyncedMarkers,
+) -> Result<(), StorageError> {
+    if unsynced_markers.is_empty() {
         return Ok(());
     }
 
-    for &offset in seams {
+    for &offset in unsynced_markers {
         let before = segments.partition_point(|segment| segment.base_offset < offset).checked_sub(1);
         before.map_or(Ok(()), |index| segments[index].sync())?;
-        home.remove(&marker_name(offset))?;
+        dir.remove(&marker_name(offset))?;
     }
-    home.sync_names()
+    dir.sync_directory()
 }

@@ -18,7 +18,7 @@ const MIN_BATCHES: usize = 60;
 const LOOK_BACK_BYTES: [u64; 3] = [1 << 20, 8 << 20, 64 << 20];
 
 /// Adds their recent batches from the log to producers that were loaded from a snapshot.
-pub(super) fn recall(state: &LogState, producers: &mut Producers) -> Result<(), StorageError> {
+pub(super) fn restore_recent_batches(state: &LogState, producers: &mut Producers) -> Result<(), StorageError> {
     for bytes in LOOK_BACK_BYTES {
         if look_back(state, producers, bytes)? {
             break;
@@ -63,6 +63,6 @@ fn look_back(state: &LogState, producers: &mut Producers, bytes: u64) -> Result<
             }
         }
     }
-    producers.recall(&known);
+    producers.restore_recent_batches(&known);
     Ok(left > 0 || seen >= MIN_BATCHES)
 }

@@ -38,7 +38,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// The preallocation and padding of the active segment, and its write rate.
 #[derive(Debug, Default)]
-pub(crate) struct Headroom {
+pub(crate) struct Preallocation {
     /// The end position of the preallocated blocks.
     reserved: u64,
     /// Blocks were preallocated, and have not been freed.
@@ -51,7 +51,7 @@ pub(crate) struct Headroom {
     is_busy: bool,
 }
 
-impl Headroom {
+impl Preallocation {
     fn count_write(&mut self, now: Duration, busy_from: u32) {
         if self.writes == 0 {
             self.since = now;
@@ -69,13 +69,13 @@ impl Headroom {
 
     /// Resets the state after the file was truncated to its last batch.
     pub(super) fn forget(&mut self) {
-        *self = Headroom::default();
+        *self = Preallocation::default();
     }
 }
 
 impl Log {
     /// Prepares a write that ends at position `end`. Returns the number of zeros to write after its batches.
-    pub(super) fn make_headroom(
+    pub(super) fn preallocate_and_pad(
         &self,
         active: &mut Active,
         end: u64,
@@ -85,45 +85,45 @@ impl Log {
         let length = self.padded_length(active, end, now, options).unwrap_or(end);
         self.reserve(active, length)?;
         if length > end {
-            active.headroom.padded = length;
+            active.preallocation.padded = length;
             self.is_padded.store(true, Ordering::Release);
-            self.home.health().note_padding();
+            self.dir.health().note_padding();
         }
         Ok(length - end)
     }
 
     /// The file's new length, if it needs more padding.
     fn padded_length(&self, active: &mut Active, end: u64, now: Duration, options: &LogOptions) -> Option<u64> {
-        active.headroom.count_write(now, options.padding_writes_per_second?);
+        active.preallocation.count_write(now, options.padding_writes_per_second?);
         let written = end - active.size;
-        if end <= active.headroom.padded || !active.headroom.is_busy || written >= LARGE_WRITE {
+        if end <= active.preallocation.padded || !active.preallocation.is_busy || written >= LARGE_WRITE {
             return None;
         }
 
-        let stride = (written * PADDED_WRITES).next_power_of_two().clamp(padding::UNIT, padding::MOST);
+        let stride = (written * PADDED_WRITES).next_power_of_two().clamp(padding::UNIT, padding::MAX_BYTES);
         let length = end.next_multiple_of(stride);
         let fits = length <= u64::from(options.segment_bytes).max(padding::UNIT);
-        (fits && self.home.health().room() == Room::Enough).then_some(length)
+        (fits && self.dir.health().room() == Room::Enough).then_some(length)
     }
 
     /// Preallocates blocks up to `end`, and some more for later writes.
     fn reserve(&self, active: &mut Active, end: u64) -> Result<(), StorageError> {
-        if end < MIN_PREALLOCATION_POSITION || end <= active.headroom.reserved {
+        if end < MIN_PREALLOCATION_POSITION || end <= active.preallocation.reserved {
             return Ok(());
         }
 
         let has_free_space =
-            |disk: &Disk| disk.free_space(&self.home.path()).is_ok_and(|space| space.available > MIN_FREE_BYTES);
-        if !has_free_space(&self.home.disk) {
+            |disk: &Disk| disk.free_space(&self.dir.path()).is_ok_and(|space| space.available > MIN_FREE_BYTES);
+        if !has_free_space(&self.dir.disk) {
             // Avoid a `statvfs` call for every write.
-            active.headroom.reserved = end + MIN_PREALLOCATION_POSITION;
+            active.preallocation.reserved = end + MIN_PREALLOCATION_POSITION;
             return Ok(());
         }
 
         let limit = u64::from(self.options.load().segment_bytes);
         let until = (end + (end / 4).min(MAX_PREALLOCATED_BYTES)).min(limit).max(end);
-        let from = active.headroom.reserved.max(active.size);
-        active.headroom.reserved = match active.file.reserve(from, until - from) {
+        let from = active.preallocation.reserved.max(active.size);
+        active.preallocation.reserved = match active.file.reserve(from, until - from) {
             Ok(()) => until,
             // Do not try again for this segment, and free any partial preallocation. If the disk is too full, the write
             // itself reports that.
@@ -132,18 +132,18 @@ impl Log {
                 u64::MAX
             }
         };
-        active.headroom.has_reserve = true;
+        active.preallocation.has_reserve = true;
         Ok(())
     }
 
     /// Frees the preallocated blocks of a log that has not grown for a while.
-    pub(super) fn give_back_reserve(&self) -> Result<(), StorageError> {
+    pub(super) fn release_idle_preallocation(&self) -> Result<(), StorageError> {
         // If another thread holds the lock, the next checkpoint tries again.
         if let Some(mut writer) = self.writer.try_lock()
             && let Some(open) = writer.opened()
-            && open.active.headroom.has_reserve
+            && open.active.preallocation.has_reserve
         {
-            open.active.give_back()?;
+            open.active.release_preallocation()?;
         }
         Ok(())
     }
@@ -156,13 +156,13 @@ impl Log {
         }
 
         let mut writer = self.writer.lock();
-        self.home.check()?;
+        self.dir.check()?;
         if let Some(open) = writer.opened() {
-            if !open.active.headroom.is_quiet(self.clock.monotonic()) {
-                self.home.health().note_padding();
+            if !open.active.preallocation.is_quiet(self.clock.monotonic()) {
+                self.dir.health().note_padding();
                 return Ok(());
             }
-            open.active.give_back()?;
+            open.active.release_preallocation()?;
         }
         self.is_padded.store(false, Ordering::Release);
         Ok(())
@@ -172,11 +172,11 @@ impl Log {
 impl Active {
     /// Truncates the file to its last batch. This frees unused preallocated blocks, including those of an earlier
     /// process.
-    pub(super) fn give_back(&mut self) -> Result<(), StorageError> {
-        if self.size >= MIN_PREALLOCATION_POSITION || self.headroom.padded > self.size {
+    pub(super) fn release_preallocation(&mut self) -> Result<(), StorageError> {
+        if self.size >= MIN_PREALLOCATION_POSITION || self.preallocation.padded > self.size {
             self.file.set_len(self.size).map_err(|error| self.segment.failed("truncate", error))?;
         }
-        self.headroom.forget();
+        self.preallocation.forget();
         Ok(())
     }
 }

@@ -10,21 +10,21 @@ use crate::segment::Room;
 const MARKS: RoomMarks = RoomMarks { warn: 10_000, refuse: 5_000, read_only: 2_000, reserve: 1_000 };
 const COORDINATOR: Origin = Origin::Coordinator { transaction_version: 1 };
 
-struct Bench {
+struct DirectoryFixture {
     simulated: SimulatedDisk,
     directory: LogDirectory,
     logs: Vec<Arc<Log>>,
 }
 
-impl Bench {
-    fn new() -> Bench {
+impl DirectoryFixture {
+    fn new() -> DirectoryFixture {
         let simulated = SimulatedDisk::new(1);
         simulated.set_capacity(1_000_000);
         LogDirectory::format(&simulated.disk(), Path::new("/d"), "c", 1).unwrap();
         let directory = open(&simulated.disk(), "c", 1).unwrap();
         let options = LogOptions { transaction_verification: false, ..LogOptions::default() };
         let logs = vec![directory.create_log(TopicPartition::new("t", 0), Uuid::ZERO, Arc::new(options))];
-        Bench { simulated, directory, logs }
+        DirectoryFixture { simulated, directory, logs }
     }
 
     fn append(&self, builder: BatchBuilder, origin: Origin) -> Result<(), StorageError> {
@@ -52,9 +52,9 @@ impl Bench {
 
 #[test]
 fn producers_then_coordinators_are_rejected_until_space_is_freed() {
-    let bench = Bench::new();
-    assert_eq!(bench.check_space(), Room::Enough);
-    assert!(bench.directory.has_reserve());
+    let fixture = DirectoryFixture::new();
+    assert_eq!(fixture.check_space(), Room::Enough);
+    assert!(fixture.directory.has_reserve());
     for (left, room, producers, coordinators) in [
         (9_000, Room::Little, true, true),
         (4_000, Room::Scarce, false, true),
@@ -64,9 +64,9 @@ fn producers_then_coordinators_are_rejected_until_space_is_freed() {
         (3_000, Room::Scarce, false, true),
         (50_000, Room::Enough, true, true),
     ] {
-        bench.leave_free(left);
-        assert_eq!(bench.check_space(), room, "{left}");
-        let accepts = |origin| match bench.write(origin) {
+        fixture.leave_free(left);
+        assert_eq!(fixture.check_space(), room, "{left}");
+        let accepts = |origin| match fixture.write(origin) {
             Ok(()) => true,
             Err(error) => {
                 assert!(matches!(error, StorageError::NearlyFull { .. }) && error.code().is_retriable(), "{error}");
@@ -81,20 +81,20 @@ fn producers_then_coordinators_are_rejected_until_space_is_freed() {
 fn no_batch_overtakes_one_rejected_on_a_full_disk() {
     // The batch is rejected either before the write or by the write.
     for is_detected_early in [true, false] {
-        let bench = Bench::new();
+        let fixture = DirectoryFixture::new();
         let send = |sequence| {
             let mut builder = BatchBuilder::new(0).producer(1, 0, sequence);
             builder.append(1, None, Some(b"v"), &[]);
-            bench.append(builder, Origin::Client).map_err(|error| error.code())
+            fixture.append(builder, Origin::Client).map_err(|error| error.code())
         };
-        bench.write(Origin::Client).unwrap();
-        bench.leave_free(0);
+        fixture.write(Origin::Client).unwrap();
+        fixture.leave_free(0);
         if is_detected_early {
-            bench.check_space();
+            fixture.check_space();
         }
         assert_eq!(send(0), Err(ErrorCode::KafkaStorageError));
-        bench.leave_free(50_000);
-        bench.check_space();
+        fixture.leave_free(50_000);
+        fixture.check_space();
         assert_eq!(
             (send(1), send(0), send(1)),
             (Err(ErrorCode::KafkaStorageError), Ok(()), Ok(())),
@@ -113,36 +113,36 @@ fn thresholds_are_capped_on_a_small_disk() {
 
 #[test]
 fn checkpoint_releases_the_reserve_and_it_is_recreated() {
-    let bench = Bench::new();
-    bench.check_space();
-    bench.write(Origin::Client).unwrap();
-    bench.leave_free(0);
+    let fixture = DirectoryFixture::new();
+    fixture.check_space();
+    fixture.write(Origin::Client).unwrap();
+    fixture.leave_free(0);
     // Free space has not been checked yet, so the write itself fails and is rolled back.
-    assert!(matches!(bench.write(Origin::Client), Err(StorageError::DiskFull { .. })));
-    assert!(bench.directory.has_reserve(), "not for producers");
-    bench.directory.checkpoint(&bench.logs).unwrap();
-    assert!(!bench.directory.has_reserve());
+    assert!(matches!(fixture.write(Origin::Client), Err(StorageError::DiskFull { .. })));
+    assert!(fixture.directory.has_reserve(), "not for producers");
+    fixture.directory.checkpoint(&fixture.logs).unwrap();
+    assert!(!fixture.directory.has_reserve());
     assert!(
-        matches!(bench.write(COORDINATOR), Err(StorageError::NearlyFull { .. })),
+        matches!(fixture.write(COORDINATOR), Err(StorageError::NearlyFull { .. })),
         "the freed space is not for coordinators"
     );
-    assert_eq!(bench.check_space(), Room::Exhausted);
-    let removal = bench.logs[0].delete().unwrap().unwrap();
+    assert_eq!(fixture.check_space(), Room::Exhausted);
+    let removal = fixture.logs[0].delete().unwrap().unwrap();
     removal.run().unwrap();
-    bench.leave_free(20_000);
-    assert_eq!(bench.check_space(), Room::Enough);
-    assert!(bench.directory.has_reserve() && bench.directory.failure().is_none());
+    fixture.leave_free(20_000);
+    assert_eq!(fixture.check_space(), Room::Enough);
+    assert!(fixture.directory.has_reserve() && fixture.directory.failure().is_none());
 }
 
 #[test]
 fn start_on_a_full_disk_uses_the_reserve_of_the_previous_process() {
-    let bench = Bench::new();
-    bench.check_space();
-    bench.write(Origin::Client).unwrap();
-    bench.directory.checkpoint(&bench.logs).unwrap();
-    bench.write(Origin::Client).unwrap();
-    bench.leave_free(0);
-    let Bench { simulated, directory, logs } = bench;
+    let fixture = DirectoryFixture::new();
+    fixture.check_space();
+    fixture.write(Origin::Client).unwrap();
+    fixture.directory.checkpoint(&fixture.logs).unwrap();
+    fixture.write(Origin::Client).unwrap();
+    fixture.leave_free(0);
+    let DirectoryFixture { simulated, directory, logs } = fixture;
     drop((directory, logs));
     let directory = open(&simulated.disk(), "c", 1).unwrap();
     let loaded = directory.load(&|_| Arc::default(), 1).unwrap();
@@ -152,47 +152,47 @@ fn start_on_a_full_disk_uses_the_reserve_of_the_previous_process() {
 
 #[test]
 fn space_blocked_by_a_quota_does_not_count_as_free() {
-    let bench = Bench::new();
+    let fixture = DirectoryFixture::new();
     // The check first creates the reserve file, which a quota prevents.
-    bench.simulated.fail_after(1, Fault::Full);
-    assert_eq!(bench.check_space(), Room::Scarce);
-    assert!(!bench.simulated.disk().exists(Path::new("/d/vltava-reserve")));
-    assert_eq!(bench.check_space(), Room::Enough);
+    fixture.simulated.fail_after(1, Fault::Full);
+    assert_eq!(fixture.check_space(), Room::Scarce);
+    assert!(!fixture.simulated.disk().exists(Path::new("/d/vltava-reserve")));
+    assert_eq!(fixture.check_space(), Room::Enough);
 }
 
 #[test]
 fn aborted_transaction_on_a_full_disk_is_indexed_once_space_is_freed() {
-    let bench = Bench::new();
+    let fixture = DirectoryFixture::new();
     let transactional = |producer| {
         let mut builder = BatchBuilder::new(0).producer(producer, 0, 0).transactional();
         builder.append(1, None, Some(b"v"), &[]);
-        bench.append(builder, Origin::Client).unwrap();
+        fixture.append(builder, Origin::Client).unwrap();
     };
     let abort = |producer| {
         let marker = batch::EndTransactionMarker { committed: false, coordinator_epoch: 0 };
-        bench.append(BatchBuilder::end_transaction(producer, 0, 2, marker), COORDINATOR).unwrap();
+        fixture.append(BatchBuilder::end_transaction(producer, 0, 2, marker), COORDINATOR).unwrap();
     };
     (1..=3).for_each(transactional);
     abort(1);
     // The marker fits on the disk, but the transaction index entry does not.
-    bench.simulated.fail_after(1, Fault::Full);
+    fixture.simulated.fail_after(1, Fault::Full);
     abort(2);
     abort(3);
-    assert!(bench.directory.failure().is_none());
+    assert!(fixture.directory.failure().is_none());
     let aborted = |log: &Log| {
         log.advance_high_watermark(i64::MAX);
         log.read(0, u32::MAX, true, Isolation::LastStable).unwrap().aborted
     };
     let all = vec![(1, 0), (2, 1), (3, 2)];
-    assert_eq!(aborted(&bench.logs[0]), all);
-    bench.logs[0].release_files();
-    bench.simulated.set_full(true);
-    assert!(bench.directory.checkpoint(&bench.logs).is_err(), "recovery would trust the file");
-    assert_eq!(bench.logs[0].recovery_point(), 0);
-    bench.simulated.set_full(false);
-    bench.directory.checkpoint(&bench.logs).unwrap();
-    assert_eq!(bench.logs[0].recovery_point(), 6);
-    let Bench { simulated, directory, logs } = bench;
+    assert_eq!(aborted(&fixture.logs[0]), all);
+    fixture.logs[0].release_files();
+    fixture.simulated.set_full(true);
+    assert!(fixture.directory.checkpoint(&fixture.logs).is_err(), "recovery would trust the file");
+    assert_eq!(fixture.logs[0].recovery_point(), 0);
+    fixture.simulated.set_full(false);
+    fixture.directory.checkpoint(&fixture.logs).unwrap();
+    assert_eq!(fixture.logs[0].recovery_point(), 6);
+    let DirectoryFixture { simulated, directory, logs } = fixture;
     drop((directory, logs));
     let directory = open(&simulated.disk(), "c", 1).unwrap();
     assert_eq!(aborted(&directory.load(&|_| Arc::default(), 1).unwrap().logs[0]), all);

@@ -146,13 +146,13 @@ impl LogDirectory {
 
     /// Runs an essential operation. If the disk is full, releases the reserve file and retries.
     pub fn insist<T>(&self, work: impl FnMut() -> Result<T, StorageError>) -> Result<T, StorageError> {
-        self.health.insist(StorageError::is_full, work)
+        self.health.with_reserve_retry(StorageError::is_full, work)
     }
 
     /// Replaces a file of this directory atomically and durably. If the disk is full, releases the reserve file and
     /// retries.
     pub fn write_durably(&self, path: &std::path::Path, content: &[u8]) -> Result<(), StorageError> {
-        let written = self.health.insist(crate::error::is_full, || self.disk.write_durably(path, content));
+        let written = self.health.with_reserve_retry(crate::error::is_full, || self.disk.write_durably(path, content));
         written.map_err(|error| self.failed("write", path, error))
     }
 }

@@ -18,7 +18,7 @@ use crate::names;
 /// directory's location, so a move to another log directory happens entirely before or after it.
 #[derive(Debug)]
 #[repr(C)]
-pub(crate) struct Home {
+pub(crate) struct PartitionDirectory {
     /// The health in `location` until the log moves. Appends read it without a lock.
     first_health: Arc<Health>,
     has_moved: AtomicBool,
@@ -50,9 +50,9 @@ struct Location {
     health: Arc<Health>,
 }
 
-impl Home {
-    pub(crate) fn new(disk: Disk, partition: TopicPartition, path: PathBuf, health: Arc<Health>) -> Home {
-        Home {
+impl PartitionDirectory {
+    pub(crate) fn new(disk: Disk, partition: TopicPartition, path: PathBuf, health: Arc<Health>) -> PartitionDirectory {
+        PartitionDirectory {
             first_health: health.clone(),
             has_moved: AtomicBool::new(false),
             disk,
@@ -97,7 +97,7 @@ impl Home {
     }
 
     /// Fails if the log directory is offline, or if its free-space level has reached `rejected_at`.
-    pub(crate) fn check_room(&self, rejected_at: Room) -> Result<(), StorageError> {
+    pub(crate) fn check_space(&self, rejected_at: Room) -> Result<(), StorageError> {
         let room = self.with_health(|health| health.check().map(|()| health.room()))?;
         if room < rejected_at { Ok(()) } else { Err(StorageError::NearlyFull { path: self.path() }) }
     }
@@ -130,8 +130,8 @@ impl Home {
     }
 
     /// Runs an essential operation. If the disk is full, releases the log directory's reserve file and retries.
-    pub(crate) fn insist<T>(&self, work: impl FnMut() -> io::Result<T>) -> io::Result<T> {
-        self.health().insist(is_full, work)
+    pub(crate) fn with_reserve_retry<T>(&self, work: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+        self.health().with_reserve_retry(is_full, work)
     }
 
     /// Runs `work` on the file with this name. The directory cannot move meanwhile.
@@ -143,7 +143,7 @@ impl Home {
     ) -> Result<T, StorageError> {
         let location = self.location.read();
         let path = location.path.join(name);
-        let done = location.health.insist(is_full, || work(&self.disk, &path));
+        let done = location.health.with_reserve_retry(is_full, || work(&self.disk, &path));
         done.map_err(|error| self.failed_in(&location, operation, &path, error))
     }
 
@@ -164,12 +164,12 @@ impl Home {
     }
 
     /// Opens a file that need not exist.
-    pub(crate) fn open_if_there(&self, name: &str, how: Open) -> Result<Option<File>, StorageError> {
+    pub(crate) fn open_if_exists(&self, name: &str, how: Open) -> Result<Option<File>, StorageError> {
         Disk::block_in_place(|| self.with_file("open", name, |disk, path| if_exists(disk.open(path, how))))
     }
 
     /// Reads a file that need not exist.
-    pub(crate) fn read_if_there(&self, name: &str) -> Result<Option<Vec<u8>>, StorageError> {
+    pub(crate) fn read_if_exists(&self, name: &str) -> Result<Option<Vec<u8>>, StorageError> {
         Disk::block_in_place(|| self.with_file("read", name, |disk, path| if_exists(disk.read(path))))
     }
 
@@ -184,7 +184,7 @@ impl Home {
         written
     }
 
-    /// Writes the topic id. It becomes durable with the next [`Home::sync_names`].
+    /// Writes the topic id. It becomes durable with the next [`PartitionDirectory::sync_directory`].
     pub(crate) fn write_identity(&self, topic_id: Uuid) -> Result<(), StorageError> {
         self.write(names::PARTITION_METADATA, &partition_metadata::encode(topic_id), false)?;
         self.identity_changed.store(true, Ordering::Release);
@@ -239,10 +239,10 @@ impl Home {
     }
 
     /// Creates the directory and fsyncs its parent.
-    pub(crate) fn make(&self) -> Result<(), StorageError> {
+    pub(crate) fn create(&self) -> Result<(), StorageError> {
         let location = self.location.read();
         let Location { path, .. } = &*location;
-        let made = location.health.insist(is_full, || self.disk.create_dir_all(path));
+        let made = location.health.with_reserve_retry(is_full, || self.disk.create_dir_all(path));
         made.map_err(|error| self.failed_in(&location, "create", path, error))?;
         self.sync_parent(&location)
     }
@@ -259,7 +259,7 @@ impl Home {
     }
 
     /// Renames the directory and marks the log as deleted.
-    pub(crate) fn move_away(&self, name: &str) -> Result<PathBuf, StorageError> {
+    pub(crate) fn rename_as_deleted(&self, name: &str) -> Result<PathBuf, StorageError> {
         let mut location = self.location.write();
         self.rename_in(&mut location, name)?;
         self.deleted.store(true, Ordering::Release);
@@ -270,28 +270,28 @@ impl Home {
     /// Moves the directory away as a stray.
     pub(crate) fn set_aside(&self) -> Result<PathBuf, StorageError> {
         let id = Uuid::from_bytes(runtime::random_bytes());
-        let moved = self.move_away(&names::stray_directory(&self.partition, id));
+        let moved = self.rename_as_deleted(&names::stray_directory(&self.partition, id));
         self.health().strays_added.fetch_add(1, Ordering::Release);
         moved
     }
 
     /// Renames the directory durably. A failed fsync takes the log directory offline, even on a full disk, because the
     /// name on disk is then unknown.
-    pub(crate) fn call(&self, name: &str) -> Result<(), StorageError> {
+    pub(crate) fn rename_durably(&self, name: &str) -> Result<(), StorageError> {
         let mut location = self.location.write();
         self.rename_in(&mut location, name)?;
         self.sync_parent(&location).inspect_err(|error| location.health.fail(error))
     }
 
     /// Changes the name of a directory that has not been created yet.
-    pub(crate) fn will_be(&self, name: &str) {
+    pub(crate) fn set_future_name(&self, name: &str) {
         let mut location = self.location.write();
         location.path.set_file_name(name);
     }
 
     fn rename_in(&self, location: &mut Location, name: &str) -> Result<(), StorageError> {
         let target = location.path.with_file_name(name);
-        let renamed = location.health.insist(is_full, || self.disk.rename(&location.path, &target));
+        let renamed = location.health.with_reserve_retry(is_full, || self.disk.rename(&location.path, &target));
         renamed.map_err(|error| self.failed_in(location, "rename", &location.path, error))?;
         location.path = target;
         Ok(())
@@ -299,7 +299,7 @@ impl Home {
 
     /// Switches to the location of `other`, which has the same files, all fsynced. Returns the previous location, for
     /// its removal.
-    pub(crate) fn settle_in(&self, other: &Home) -> Home {
+    pub(crate) fn switch_to(&self, other: &PartitionDirectory) -> PartitionDirectory {
         let (path, health) = {
             let other = other.location.read();
             (other.path.clone(), other.health.clone())
@@ -312,7 +312,7 @@ impl Home {
         self.names_changed.store(false, Ordering::Release);
         self.identity_changed.store(false, Ordering::Release);
         drop(location);
-        Home::new(self.disk.clone(), self.partition.clone(), former.path, former.health)
+        PartitionDirectory::new(self.disk.clone(), self.partition.clone(), former.path, former.health)
     }
 
     /// Fsyncs a file that need not exist.
@@ -322,8 +322,8 @@ impl Home {
         self.with_file("sync", name, sync).map(|_| ())
     }
 
-    /// Returns true if [`Home::sync_names`] has nothing to do or to wait for.
-    pub(crate) fn are_names_synced(&self) -> bool {
+    /// Returns true if [`PartitionDirectory::sync_directory`] has nothing to do or to wait for.
+    pub(crate) fn is_directory_synced(&self) -> bool {
         let Some(_guard) = self.directory_sync.try_lock() else { return false };
         let flags = [&self.names_changed, &self.identity_changed, &self.has_unsynced_line];
         !flags.iter().any(|flag| flag.load(Ordering::Acquire)) && self.check().is_ok()
@@ -331,10 +331,10 @@ impl Home {
 
     /// Fsyncs the directory if its entries have changed. A failure is never retried, so it takes the log directory
     /// offline, even if the disk is only full.
-    pub(crate) fn sync_names(&self) -> Result<(), StorageError> {
+    pub(crate) fn sync_directory(&self) -> Result<(), StorageError> {
         let _guard = self.directory_sync.lock();
         self.check()?;
-        self.sync_new_names().inspect_err(|error| {
+        self.sync_new_entries().inspect_err(|error| {
             if !matches!(error, StorageError::Deleted { .. }) {
                 self.health().fail(error);
             }
@@ -346,7 +346,7 @@ impl Home {
         Ok(())
     }
 
-    fn sync_new_names(&self) -> Result<(), StorageError> {
+    fn sync_new_entries(&self) -> Result<(), StorageError> {
         if self.identity_changed.swap(false, Ordering::AcqRel) {
             self.sync_file(names::PARTITION_METADATA)?;
         }
@@ -379,13 +379,13 @@ mod tests {
     #[test]
     fn second_caller_waits_for_a_running_directory_fsync() {
         let simulated = SimulatedDisk::new(1);
-        let home = Home::new(simulated.disk(), TopicPartition::new("t", 0), "/t-0".into(), Arc::default());
-        home.make().unwrap();
+        let dir = PartitionDirectory::new(simulated.disk(), TopicPartition::new("t", 0), "/t-0".into(), Arc::default());
+        dir.create().unwrap();
         simulated.hold_writes_to("t-0");
         let (done, synced) = mpsc::channel();
         std::thread::scope(|scope| {
             for _ in 0..2 {
-                scope.spawn(|| done.send(home.sync_names()));
+                scope.spawn(|| done.send(dir.sync_directory()));
             }
             let early = synced.recv_timeout(Duration::from_millis(100));
             simulated.let_writes_go();
