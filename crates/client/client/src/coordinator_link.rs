@@ -31,8 +31,9 @@ pub enum CoordinatorError {
 
 /// A connection to the coordinator of one group. Clones share it.
 ///
-/// It finds the coordinator with the first request, and again after a request has failed. It does not retry, and it does
-/// not read responses: call [`forget`](CoordinatorLink::forget) after `NOT_COORDINATOR` or `COORDINATOR_NOT_AVAILABLE`.
+/// It finds the coordinator with the first request, and again after a request has failed. It does not retry, and it
+/// does not read responses: call [`forget`](CoordinatorLink::forget) after `NOT_COORDINATOR` or
+/// `COORDINATOR_NOT_AVAILABLE`.
 #[derive(Clone, Debug)]
 pub struct CoordinatorLink {
     pub(crate) cluster: Cluster,
@@ -72,7 +73,7 @@ impl CoordinatorLink {
     ) -> Result<R::Response, CoordinatorError> {
         let connection = self.connection(purpose).await?;
         let version = connection.version::<R>(at_most)?;
-        Ok(connection.ask_version(version, request, timeout).await.inspect_err(|_| self.forget())?)
+        Ok(connection.request_version(version, request, timeout).await.inspect_err(|_| self.forget())?)
     }
 
     /// Makes the next request find the coordinator again.
@@ -81,7 +82,7 @@ impl CoordinatorLink {
         self.cluster.refresh();
     }
 
-    /// What passes through its connections.
+    /// The traffic counters of this link's connections.
     #[doc(hidden)]
     pub fn traffic(&self) -> Arc<Traffic> {
         self.cluster.traffic()

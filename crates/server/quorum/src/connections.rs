@@ -1,16 +1,16 @@
-//! Which peers have a request on the way and which are left alone for a while.
+//! Tracks the in-flight request and the retry backoff of each peer.
 //!
-//! At most one request is on the way to a peer. A transition forgets all of them, so that an answer that belongs to an
-//! earlier role finds nobody waiting: answers are known by the peer and a number that is never used twice.
+//! A peer has at most one request in flight. A role transition clears all of them, so responses to an earlier role are
+//! ignored. Responses are matched by peer and by a correlation id that is never reused.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use types::NodeId;
 
-/// What was asked.
+/// The type of an in-flight request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Asked {
+pub(crate) enum RequestKind {
     PreVote,
     Vote,
     BeginQuorumEpoch,
@@ -25,11 +25,11 @@ pub(crate) enum Asked {
 
 #[derive(Clone, Copy, Debug)]
 enum State {
-    Waiting { correlation: u64, asked: Asked, until: Duration },
+    Waiting { correlation: u64, kind: RequestKind, until: Duration },
     BackingOff { until: Duration },
 }
 
-/// The state of every peer that is not simply ready.
+/// The peers that have a request in flight or are backing off.
 #[derive(Debug)]
 pub(crate) struct Connections {
     states: BTreeMap<NodeId, State>,
@@ -57,60 +57,60 @@ impl Connections {
         }
     }
 
-    /// A request goes out; its number is returned.
-    pub(crate) fn sent(&mut self, id: NodeId, asked: Asked, now: Duration) -> u64 {
+    /// Records a sent request and returns its correlation id.
+    pub(crate) fn sent(&mut self, id: NodeId, kind: RequestKind, now: Duration) -> u64 {
         self.last_correlation += 1;
-        let state = State::Waiting { correlation: self.last_correlation, asked, until: now + self.request_timeout };
+        let state = State::Waiting { correlation: self.last_correlation, kind, until: now + self.request_timeout };
         self.states.insert(id, state);
         self.last_correlation
     }
 
-    /// An answer came: what had been asked, or `None` if nobody waits for it. The peer is ready afterwards.
-    pub(crate) fn answered(&mut self, id: NodeId, number: u64) -> Option<Asked> {
+    /// Completes a request and makes the peer ready. Returns the request type, or `None` if it is not in flight.
+    pub(crate) fn complete(&mut self, id: NodeId, number: u64) -> Option<RequestKind> {
         match self.states.get(&id) {
-            Some(State::Waiting { correlation, asked, .. }) if *correlation == number => {
-                let asked = *asked;
+            Some(State::Waiting { correlation, kind, .. }) if *correlation == number => {
+                let kind = *kind;
                 self.states.remove(&id);
-                Some(asked)
+                Some(kind)
             }
             _ => None,
         }
     }
 
-    /// Leaves the peer alone for a while, unless a newer request is already on the way to it.
+    /// Starts the retry backoff, unless a newer request to the peer is in flight.
     pub(crate) fn back_off(&mut self, id: NodeId, now: Duration) {
         if !matches!(self.states.get(&id), Some(State::Waiting { .. })) {
             self.states.insert(id, State::BackingOff { until: now + self.retry_backoff });
         }
     }
 
-    /// Did the request to this peer go unanswered for too long?
+    /// Has the request to this peer timed out?
     pub(crate) fn has_timed_out(&self, id: NodeId, now: Duration) -> bool {
         matches!(self.states.get(&id), Some(State::Waiting { until, .. }) if *until <= now)
     }
 
-    /// Is the peer left alone?
+    /// Is the peer in its retry backoff?
     pub(crate) fn is_backing_off(&self, id: NodeId, now: Duration) -> bool {
         matches!(self.states.get(&id), Some(State::BackingOff { until }) if *until > now)
     }
 
-    /// Is any request on the way? Fetches go out only when none is, so that no offset is fetched twice.
-    pub(crate) fn any_on_the_way(&self, now: Duration) -> bool {
+    /// Is any request in flight? A fetch is sent only if none is, so that no offset is fetched twice.
+    pub(crate) fn any_in_flight(&self, now: Duration) -> bool {
         self.states.values().any(|state| matches!(state, State::Waiting { until, .. } if *until > now))
     }
 
-    /// Forgets one peer's state.
+    /// Clears the state of one peer.
     pub(crate) fn reset(&mut self, id: NodeId) {
         self.states.remove(&id);
     }
 
-    /// Forgets everything; numbers go on.
+    /// Clears the state of all peers. Correlation ids keep increasing.
     pub(crate) fn reset_all(&mut self) {
         self.states.clear();
     }
 
-    /// The moments at which some peer's state ends.
-    pub(crate) fn moments(&self) -> impl Iterator<Item = Duration> + '_ {
+    /// The deadlines of all request timeouts and backoffs.
+    pub(crate) fn deadlines(&self) -> impl Iterator<Item = Duration> + '_ {
         self.states.values().map(|state| match state {
             State::Waiting { until, .. } | State::BackingOff { until } => *until,
         })
@@ -126,35 +126,35 @@ mod tests {
     }
 
     #[test]
-    fn answer_is_taken_once_and_from_whom_it_was_asked() {
+    fn response_matches_once_by_peer_and_correlation_id() {
         let mut connections = Connections::new(2_000, 20);
-        let number = connections.sent(1, Asked::Fetch, ms(0));
-        assert_eq!(connections.answered(2, number), None);
-        assert_eq!(connections.answered(1, number + 1), None);
-        assert_eq!(connections.answered(1, number), Some(Asked::Fetch));
-        assert_eq!(connections.answered(1, number), None);
+        let number = connections.sent(1, RequestKind::Fetch, ms(0));
+        assert_eq!(connections.complete(2, number), None);
+        assert_eq!(connections.complete(1, number + 1), None);
+        assert_eq!(connections.complete(1, number), Some(RequestKind::Fetch));
+        assert_eq!(connections.complete(1, number), None);
     }
 
     #[test]
-    fn answer_of_an_earlier_role_is_ignored() {
+    fn response_to_an_earlier_role_is_ignored() {
         let mut connections = Connections::new(2_000, 20);
-        let number = connections.sent(1, Asked::Vote, ms(0));
+        let number = connections.sent(1, RequestKind::Vote, ms(0));
         connections.reset_all();
-        assert_eq!(connections.answered(1, number), None);
-        assert_ne!(connections.sent(1, Asked::Vote, ms(0)), number);
+        assert_eq!(connections.complete(1, number), None);
+        assert_ne!(connections.sent(1, RequestKind::Vote, ms(0)), number);
     }
 
     #[test]
     fn silent_peer_is_ready_again_after_the_timeout() {
         let mut connections = Connections::new(2_000, 20);
-        connections.sent(1, Asked::Fetch, ms(0));
-        assert!(!connections.is_ready(1, ms(1_999)) && connections.any_on_the_way(ms(1_999)));
+        connections.sent(1, RequestKind::Fetch, ms(0));
+        assert!(!connections.is_ready(1, ms(1_999)) && connections.any_in_flight(ms(1_999)));
         assert!(connections.has_timed_out(1, ms(2_000)) && connections.is_ready(1, ms(2_000)));
-        assert!(!connections.any_on_the_way(ms(2_000)));
+        assert!(!connections.any_in_flight(ms(2_000)));
     }
 
     #[test]
-    fn failed_peer_is_left_alone_for_the_backoff() {
+    fn failed_peer_is_not_ready_during_the_backoff() {
         let mut connections = Connections::new(2_000, 20);
         connections.back_off(1, ms(5));
         assert!(connections.is_backing_off(1, ms(24)) && !connections.is_ready(1, ms(24)));

@@ -1,8 +1,8 @@
-//! News of a leader, from whatever message: believed when it fits what is known, reported when it contradicts it.
+//! Handles the leader and epoch that any message reports.
 //!
-//! Apache Kafka's node stops when it hears of two leaders of one epoch. This one keeps what it knows, raises an alarm and
-//! leaves the peer alone for a moment: one broken peer must not take the quorum down. What it says itself never gives cause:
-//! a leader is only named together with an address, and only the one of the epoch.
+//! Apache Kafka stops when it sees two leaders for one epoch. Vltava keeps its state, raises an alarm and backs off
+//! from the peer, so that one faulty peer cannot take down the quorum. Its own messages never stop an Apache Kafka
+//! node: they name only the leader of the epoch, and only together with its address.
 
 use machine::Now;
 use types::{ErrorCode, LeaderEpoch, NodeId};
@@ -14,27 +14,27 @@ use crate::quorum::Quorum;
 use crate::replica::ReplicaKey;
 use crate::role::{Role, RoleName};
 
-/// What remains to be done with an answer once its news of the leadership was considered.
-pub(crate) enum Answer {
-    /// Nothing. Says whether something was learned; if not, the peer is left alone for a moment.
+/// The result of the handling that is common to all responses.
+pub(crate) enum Handling {
+    /// The response is fully handled. False means no progress, which starts the retry backoff.
     Done(bool),
-    /// It concerns the role of now.
-    Concerns,
+    /// The current role must handle the response.
+    ForRole,
 }
 
-/// What became of news of a leader.
+/// The effect of a reported leader and epoch.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum News {
-    /// It led to a transition.
+pub(crate) enum LeaderReport {
+    /// The report caused a transition.
     Learned,
-    /// It was known.
+    /// The report is stale or already known.
     Known,
-    /// It contradicts what is known.
-    Contradiction,
+    /// The report conflicts with the local state.
+    Conflict,
 }
 
 impl Quorum {
-    /// What this replica says of the leadership to somebody who asks through `listener`.
+    /// The leader and epoch to return for a request that arrived on `listener`.
     pub(crate) fn leader_hint(&self, listener: &str) -> LeaderHint {
         let endpoint = self.leader_endpoints.of(listener);
         let address = endpoint.map(|endpoint| Address { host: endpoint.host.clone(), port: endpoint.port });
@@ -51,38 +51,39 @@ impl Quorum {
         }
     }
 
-    /// Considers what every answer says of the leadership and the errors that all answers share.
-    pub(crate) fn consider_answer(
+    /// Handles the leader and epoch in a response, and the errors that are common to all responses.
+    pub(crate) fn handle_common_response(
         &mut self,
         now: Now,
         from: NodeId,
         error: ErrorCode,
         hint: &LeaderHint,
         out: &mut Vec<Output>,
-    ) -> Answer {
+    ) -> Handling {
         if hint.epoch < self.election.epoch || error == ErrorCode::UnknownLeaderEpoch {
-            return Answer::Done(false);
+            return Handling::Done(false);
         }
+
         let same_epoch = hint.epoch == self.election.epoch;
         let stale = matches!(error, ErrorCode::FencedLeaderEpoch | ErrorCode::NotLeaderOrFollower);
         let endpoints = self.hinted_endpoints(hint);
-        let news = self.hear_of_leader(now, from, hint.leader_id, hint.epoch, endpoints, out);
-        match (news, error) {
-            (News::Contradiction, _) => Answer::Done(false),
-            // An observer finds its leader and the first records in one answer.
-            (News::Learned, ErrorCode::None) if same_epoch && self.role.name() == RoleName::Follower => {
-                Answer::Concerns
+        let report = self.on_leader_report(now, from, hint.leader_id, hint.epoch, endpoints, out);
+        match (report, error) {
+            (LeaderReport::Conflict, _) => Handling::Done(false),
+            // An observer finds its leader and the first records in one response.
+            (LeaderReport::Learned, ErrorCode::None) if same_epoch && self.role.name() == RoleName::Follower => {
+                Handling::ForRole
             }
-            (News::Learned, _) => Answer::Done(true),
-            (News::Known, _) if stale => Answer::Done(false),
-            (News::Known, ErrorCode::BrokerNotAvailable | ErrorCode::InvalidVoterKey) => Answer::Done(false),
-            (News::Known, ErrorCode::InvalidRequest) => Answer::Done(self.unexpected(from, error, out)),
-            (News::Known, _) => Answer::Concerns,
+            (LeaderReport::Learned, _) => Handling::Done(true),
+            (LeaderReport::Known, _) if stale => Handling::Done(false),
+            (LeaderReport::Known, ErrorCode::BrokerNotAvailable | ErrorCode::InvalidVoterKey) => Handling::Done(false),
+            (LeaderReport::Known, ErrorCode::InvalidRequest) => Handling::Done(self.unexpected(from, error, out)),
+            (LeaderReport::Known, _) => Handling::ForRole,
         }
     }
 
-    /// A message says that `leader_id`, or somebody unknown, leads `epoch`.
-    pub(crate) fn hear_of_leader(
+    /// Handles a report that `leader_id` leads `epoch`. `None` means that the leader is unknown.
+    pub(crate) fn on_leader_report(
         &mut self,
         now: Now,
         from: NodeId,
@@ -90,43 +91,47 @@ impl Quorum {
         epoch: LeaderEpoch,
         endpoints: Endpoints,
         out: &mut Vec<Output>,
-    ) -> News {
+    ) -> LeaderReport {
         let known = self.election.leader_id;
         let same_epoch = epoch == self.election.epoch;
         if epoch < self.election.epoch {
-            return News::Known;
+            return LeaderReport::Known;
         }
+
         let Some(named) = leader_id else {
             if same_epoch {
-                return News::Known;
+                return LeaderReport::Known;
             }
             self.become_unattached(now, epoch, None, out);
-            return News::Learned;
+            return LeaderReport::Learned;
         };
-        let itself = named == self.options.local.id;
-        if itself && same_epoch && known == Some(named) {
-            // It leads, or has led and resigned.
-            return News::Known;
+
+        let is_local = named == self.options.local.id;
+        if is_local && same_epoch && known == Some(named) {
+            // This replica is the leader, or has resigned.
+            return LeaderReport::Known;
         }
-        if !itself && self.has_committed_alone() {
+        if !is_local && self.has_committed_alone() {
             out.push(Output::Alarm(Alarm::ForeignLeader { leader_id: named, epoch }));
-            return News::Contradiction;
+            return LeaderReport::Conflict;
         }
-        if itself || (same_epoch && known.is_some_and(|known| known != named)) {
+
+        if is_local || (same_epoch && known.is_some_and(|known| known != named)) {
             out.push(Output::Alarm(Alarm::InconsistentLeader { from, named, epoch, known }));
-            return News::Contradiction;
+            return LeaderReport::Conflict;
         }
+
         let reachable = endpoints.of(&self.options.listener).is_some();
         if same_epoch && known.is_some() && !(reachable && endpoints.len() > self.leader_endpoints.len()) {
-            return News::Known;
+            return LeaderReport::Known;
         }
         if reachable {
             self.follow(now, epoch, named, endpoints, out);
         } else {
-            // The leader is remembered, so that nobody else is voted for, and looked for by way of the others.
+            // Record the leader, so that no vote is granted in this epoch, and discover its address from other nodes.
             self.become_unattached(now, epoch, Some(named), out);
         }
-        News::Learned
+        LeaderReport::Learned
     }
 
     /// Is this replica the only voter, with a log that ends in an epoch that it committed alone?
@@ -143,10 +148,10 @@ impl Quorum {
     /// Then this node was formatted as a quorum of its own. Its epoch and leader must stay out of the response, because
     /// they would depose the leader of the sender's quorum.
     pub(crate) fn is_from_foreign_quorum(&self, voter: &Option<ReplicaKey>, epoch: LeaderEpoch) -> bool {
-        epoch < self.election.epoch && !self.is_meant(voter) && self.has_committed_alone()
+        epoch < self.election.epoch && !self.is_addressed_to_local(voter) && self.has_committed_alone()
     }
 
-    /// Follows a leader; where it is followed already, only the better knowledge of its listeners is taken over.
+    /// Becomes a follower. If this replica already follows that leader, only updates the leader's endpoints.
     fn follow(&mut self, now: Now, epoch: LeaderEpoch, leader_id: NodeId, endpoints: Endpoints, out: &mut Vec<Output>) {
         if matches!(self.role, Role::Follower(_)) && epoch == self.election.epoch {
             self.leader_endpoints = endpoints;

@@ -3,17 +3,17 @@
 //! ```text
 //!            timeout                majority of pre-votes          majority of votes
 //! Unattached ───────▶ Prospective ───────────────────▶ Candidate ─────────────────▶ Leader
-//!   ▲  ▲ ▲              │    ▲                            │  ▲ (epoch + 1)             │ majority silent,
-//!   │  │ └──────────────┘    └────────────────────────────┘  │                         │ told to, shut down
+//!   ▲  ▲ ▲              │    ▲                            │  ▲ (epoch + 1)             │ check-quorum,
+//!   │  │ └──────────────┘    └────────────────────────────┘  │                         │ Resign, Shutdown
 //!   │  │   lost, no leader known       timeout               │                         ▼
 //!   │  └──────────────────────────────────────────────── Resigned ◀────────────────────┘
 //!   │ a higher epoch, leader unknown       (epoch + 1)
 //!   └── any role ──▶ Follower: a leader of this or a higher epoch is known; on a fetch timeout ──▶ Prospective
 //! ```
 //!
-//! Every step handles its input and then polls the role: timers that are due, requests that can be sent. Transitions are in
-//! `transition.rs`, what all roles do with news of a leader in `leadership.rs`, what must be durable when in `persist.rs`.
-//! `failover.rs` shortens the timers after the loss of a leader.
+//! Each step handles its input and then polls the role for expired timers and requests to send. See `transition.rs` for
+//! role transitions, `leadership.rs` for leader discovery and `persist.rs` for the durability rules. `failover.rs`
+//! shortens the timers after the loss of a leader.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ use machine::{Machine, Now};
 use types::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
 use crate::checkpoint::SnapshotId;
-use crate::connections::{Asked, Connections};
+use crate::connections::{Connections, RequestKind};
 use crate::eligibility::Eligibility;
 use crate::endpoints::{Destination, Endpoints};
 use crate::failover::Failover;
@@ -37,10 +37,10 @@ use crate::role::{Role, RoleName};
 use crate::state::QuorumState;
 use crate::voters::VoterSet;
 
-/// More transitions than this follow from one step only when something is wrong; the rest waits for the next tick.
+/// Only a bug causes more transitions in one step. The rest are deferred to the next tick.
 const MAX_TRANSITIONS_PER_STEP: usize = 16;
 
-/// What a replica promised: exactly what `quorum-state` keeps.
+/// The election state, as stored in `quorum-state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Election {
     pub(crate) epoch: LeaderEpoch,
@@ -64,9 +64,9 @@ pub struct Quorum {
     pub(crate) membership: Membership,
     pub(crate) connections: Connections,
     pub(crate) random: Random,
-    /// What was said to be committed; never goes back while the process lives.
+    /// The last reported high watermark. It never decreases while the process runs.
     pub(crate) committed: Option<Offset>,
-    /// A downloaded snapshot is taking the place of the log: no fetch, no candidacy until that is over.
+    /// The snapshot that is being installed. Meanwhile the replica neither fetches nor becomes a candidate.
     pub(crate) installing: Option<SnapshotId>,
     pub(crate) persisted: Option<QuorumState>,
     pub(crate) sync_requested: Option<(Offset, LeaderEpoch)>,
@@ -77,14 +77,14 @@ pub struct Quorum {
     pub(crate) transitions: u64,
     announced: (LeaderEpoch, Option<NodeId>),
     polled_at: Duration,
-    unsettled: bool,
+    needs_poll: bool,
 }
 
 impl Quorum {
-    /// Begins where the disk says the replica was: `stored` is the content of `quorum-state`, if there is one.
+    /// Starts a replica from its state on disk. `stored` is the content of `quorum-state`, if that file exists.
     ///
-    /// A replica that led its epoch starts as resigned and never leads that epoch again: records it had written may be lost,
-    /// and no two records may have the same offset and epoch. A sole voter leads when this returns, one epoch higher.
+    /// A former leader starts as resigned and never leads the same epoch again: it may have lost records, and no two
+    /// records may have the same offset and epoch. A sole voter is the leader of the next epoch when this returns.
     pub fn start(
         options: QuorumOptions,
         stored: Option<QuorumState>,
@@ -94,15 +94,16 @@ impl Quorum {
     ) -> Quorum {
         assert!(
             options.local.id >= 0 && options.local.directory_id.is_some(),
-            "a replica knows its id and its directory"
+            "a replica needs a node id and a directory id"
         );
         let view = LogView::new(log);
         let found = stored.clone().unwrap_or_default();
         let mut election = Election { epoch: found.epoch, leader_id: found.leader_id, voted: found.voted };
         if election.epoch < view.last_epoch() {
-            // The log is ahead of the file: whatever was promised was promised in an older epoch.
+            // The log is ahead of the file, so the stored vote and leader belong to an older epoch.
             election = Election { epoch: view.last_epoch(), leader_id: None, voted: None };
         }
+
         let mut quorum = Quorum {
             election,
             leader_endpoints: Endpoints::default(),
@@ -122,16 +123,17 @@ impl Quorum {
             transitions: 0,
             announced: (types::NO_EPOCH, None),
             polled_at: now.monotonic,
-            unsettled: false,
+            needs_poll: false,
             eligibility: Eligibility::new(&options, log),
             options,
         };
+
         quorum.resume(now, out);
         quorum.poll(now, out);
         quorum
     }
 
-    /// Takes up the role that the stored promises call for.
+    /// Enters the role that matches the stored election state.
     fn resume(&mut self, now: Now, out: &mut Vec<Output>) {
         let Election { leader_id, voted, .. } = self.election;
         let local = self.options.local;
@@ -151,6 +153,7 @@ impl Quorum {
         } else {
             self.role = self.unattached_role(now);
         }
+
         self.persist(out);
         if self.membership.voters().is_only(&local) {
             match self.role.name() {
@@ -160,9 +163,9 @@ impl Quorum {
         }
     }
 
-    /// Handles what is due in the role of now, until nothing changes any more.
+    /// Polls the current role until no further transition occurs.
     fn poll(&mut self, now: Now, out: &mut Vec<Output>) {
-        self.unsettled = true;
+        self.needs_poll = true;
         self.complete_if_caught_up();
         for _ in 0..MAX_TRANSITIONS_PER_STEP {
             let before = self.transitions;
@@ -175,16 +178,17 @@ impl Quorum {
                 RoleName::Resigned => self.poll_resigned(now, out),
             }
             if self.transitions == before {
-                self.unsettled = false;
+                self.needs_poll = false;
                 break;
             }
         }
+
         self.polled_at = now.monotonic;
         self.request_sync(out);
-        let news = (self.election.epoch, self.election.leader_id);
-        if news != self.announced {
-            self.announced = news;
-            out.push(Output::LeaderChanged { epoch: news.0, leader_id: news.1 });
+        let report = (self.election.epoch, self.election.leader_id);
+        if report != self.announced {
+            self.announced = report;
+            out.push(Output::LeaderChanged { epoch: report.0, leader_id: report.1 });
         }
     }
 
@@ -196,35 +200,45 @@ impl Quorum {
         reply: Result<Response, ErrorCode>,
         out: &mut Vec<Output>,
     ) {
-        let Some(asked) = self.connections.answered(from, correlation) else { return };
+        let Some(kind) = self.connections.complete(from, correlation) else { return };
         if reply.is_err() {
             self.confirm_leader_loss(now, from);
         }
-        let progress = match (asked, reply) {
-            (Asked::PreVote | Asked::Vote, Ok(Response::Vote(answer))) => self.on_vote_answer(now, from, &answer, out),
-            (Asked::BeginQuorumEpoch, Ok(Response::BeginQuorumEpoch(answer))) => {
-                self.on_begin_answer(now, from, &answer, out)
+
+        let progress = match (kind, reply) {
+            (RequestKind::PreVote | RequestKind::Vote, Ok(Response::Vote(response))) => {
+                self.on_vote_response(now, from, &response, out)
             }
-            (Asked::EndQuorumEpoch, Ok(Response::EndQuorumEpoch(answer))) => {
-                self.on_end_answer(now, from, &answer, out)
+            (RequestKind::BeginQuorumEpoch, Ok(Response::BeginQuorumEpoch(response))) => {
+                self.on_begin_epoch_response(now, from, &response, out)
             }
-            (Asked::Fetch, Ok(Response::Fetch(answer))) => self.on_fetch_answer(now, from, answer, out),
-            (Asked::FetchSnapshot, Ok(Response::FetchSnapshot(answer))) => {
-                self.on_fetch_snapshot_answer(now, from, answer, out)
+            (RequestKind::EndQuorumEpoch, Ok(Response::EndQuorumEpoch(response))) => {
+                self.on_end_epoch_response(now, from, &response, out)
             }
-            (Asked::AddVoter, Ok(Response::AddVoter(answer))) => self.on_join_answer(from, answer.error, out),
-            (Asked::RemoveVoter, Ok(Response::RemoveVoter(answer))) => self.on_join_answer(from, answer.error, out),
-            (Asked::UpdateVoter, Ok(Response::UpdateVoter(answer))) => self.on_update_answer(now, from, &answer, out),
-            (Asked::UpdateVoter, Err(ErrorCode::UnsupportedVersion)) => self.leader_needs_no_update(),
-            (Asked::ApiVersions, Ok(Response::ApiVersions(answer))) => {
-                self.on_api_versions(now, from, Ok(answer.kraft_version), out)
+            (RequestKind::Fetch, Ok(Response::Fetch(response))) => self.on_fetch_response(now, from, response, out),
+            (RequestKind::FetchSnapshot, Ok(Response::FetchSnapshot(response))) => {
+                self.on_fetch_snapshot_response(now, from, response, out)
             }
-            (Asked::ApiVersions, Err(error)) => self.on_api_versions(now, from, Err(error), out),
-            (Asked::PreVote, Err(ErrorCode::UnsupportedVersion)) => self.campaign_without_pre_vote(now, out),
+            (RequestKind::AddVoter, Ok(Response::AddVoter(response))) => {
+                self.on_join_response(from, response.error, out)
+            }
+            (RequestKind::RemoveVoter, Ok(Response::RemoveVoter(response))) => {
+                self.on_join_response(from, response.error, out)
+            }
+            (RequestKind::UpdateVoter, Ok(Response::UpdateVoter(response))) => {
+                self.on_update_response(now, from, &response, out)
+            }
+            (RequestKind::UpdateVoter, Err(ErrorCode::UnsupportedVersion)) => self.leader_needs_no_update(),
+            (RequestKind::ApiVersions, Ok(Response::ApiVersions(response))) => {
+                self.on_api_versions(now, from, Ok(response.kraft_version), out)
+            }
+            (RequestKind::ApiVersions, Err(error)) => self.on_api_versions(now, from, Err(error), out),
+            (RequestKind::PreVote, Err(ErrorCode::UnsupportedVersion)) => self.campaign_without_pre_vote(now, out),
             (_, Err(ErrorCode::BrokerNotAvailable)) => false,
             (_, Err(error)) => self.unexpected(from, error, out),
             (_, Ok(_)) => self.unexpected(from, ErrorCode::CorruptMessage, out),
         };
+
         if !progress {
             self.connections.back_off(from, now.monotonic);
         }
@@ -253,7 +267,7 @@ impl Quorum {
         out.push(Output::Respond { ticket, response });
     }
 
-    /// An answer that no rule foresees: the peer is left alone for a moment.
+    /// Raises an alarm for an unexpected response. Returns false, which starts the retry backoff.
     pub(crate) fn unexpected(&self, from: NodeId, error: ErrorCode, out: &mut Vec<Output>) -> bool {
         out.push(Output::Alarm(Alarm::UnexpectedAnswer { from, error }));
         false
@@ -271,13 +285,13 @@ impl Quorum {
             return false;
         }
         let request = request(&*self);
-        let Some(asked) = request.asked() else { return false };
-        let correlation = self.connections.sent(to.id, asked, now.monotonic);
+        let Some(kind) = request.kind() else { return false };
+        let correlation = self.connections.sent(to.id, kind, now.monotonic);
         out.push(Output::Send { correlation, to, request });
         true
     }
 
-    /// A moment between one and two election timeouts ahead; earlier during a failover.
+    /// A random deadline one to two election timeouts from now; earlier during a failover.
     pub(crate) fn election_deadline(&mut self, now: Now) -> Duration {
         let timeout = self.options.election_timeout_ms.max(0);
         let configured_ms = timeout + self.random.below(timeout as u64) as i64;
@@ -294,13 +308,13 @@ impl Quorum {
         self.membership.voters().destination(id, &self.options.listener)
     }
 
-    /// Does the request come from this cluster, or does it not say?
+    /// Is the request's cluster id absent or equal to the local one?
     pub(crate) fn is_this_cluster(&self, cluster_id: &Option<types::Str>) -> bool {
         cluster_id.as_ref().is_none_or(|id| *id == self.options.cluster_id)
     }
 }
 
-/// What the driver may ask at any time.
+/// Accessors for the driver.
 impl Quorum {
     /// The epoch the replica is in.
     pub fn epoch(&self) -> LeaderEpoch {
@@ -327,7 +341,7 @@ impl Quorum {
         self.role.name()
     }
 
-    /// The epoch in which the driver may append records: `None` unless this replica leads and goes on leading.
+    /// The epoch in which the driver may append; `None` unless this replica is the leader and is not resigning.
     pub fn append_epoch(&self) -> Option<LeaderEpoch> {
         match &self.role {
             Role::Leader(leader) if !leader.resigning && !self.shutting_down => Some(self.election.epoch),
@@ -335,12 +349,12 @@ impl Quorum {
         }
     }
 
-    /// Everything below is committed.
+    /// The high watermark: all records below it are committed.
     pub fn high_watermark(&self) -> Option<Offset> {
         self.committed
     }
 
-    /// The end of the log, as the machine and the driver both see it.
+    /// The log end offset.
     pub fn log_end_offset(&self) -> Offset {
         self.log.end_offset()
     }
@@ -350,7 +364,7 @@ impl Quorum {
         self.log.last_epoch()
     }
 
-    /// The voters of now.
+    /// The current voter set.
     pub fn voters(&self) -> &VoterSet {
         self.membership.voters()
     }
@@ -360,12 +374,12 @@ impl Quorum {
         if let Role::Leader(leader) = &self.role { leader.observers.len() } else { 0 }
     }
 
-    /// The level of kraft.version of now.
+    /// The current kraft.version.
     pub fn kraft_version(&self) -> i16 {
         self.membership.kraft_version()
     }
 
-    /// After `Input::Shutdown`: nothing is gained by waiting longer.
+    /// Returns true when the graceful shutdown that `Input::Shutdown` started is complete.
     pub fn may_stop(&self) -> bool {
         let remote_leader = self.election.leader_id.is_some_and(|id| id != self.options.local.id);
         self.shutting_down && (!self.is_voter() || self.membership.voters().len() == 1 || remote_leader)
@@ -404,12 +418,12 @@ impl Machine for Quorum {
         self.poll(now, out);
     }
 
-    /// The next moment at which a timer ends. What was due at the last step and could not be done waits for an input.
+    /// The next timer deadline. Work that was due but blocked at the last step waits for an input.
     fn deadline(&self) -> Option<Duration> {
-        if self.unsettled {
+        if self.needs_poll {
             return Some(self.polled_at);
         }
-        let timers = self.role.timers(self.is_voter()).into_iter().chain(self.connections.moments());
-        timers.filter(|moment| *moment > self.polled_at).min()
+        let timers = self.role.timers(self.is_voter()).into_iter().chain(self.connections.deadlines());
+        timers.filter(|instant| *instant > self.polled_at).min()
     }
 }

@@ -1,8 +1,8 @@
-//! `quorum-state`: the promises a replica must remember over a crash: its epoch, its vote, and the leader of the epoch.
+//! The `quorum-state` file: the epoch, vote and leader that must survive a crash.
 //!
-//! One JSON object on one line. With kraft.version 0 (`data_version` 0) the vote is a node id; with kraft.version 1
-//! (`data_version` 1) it is a node id and a directory id. −1 and the zero id stand for none. Whoever writes the file writes
-//! a temporary one, syncs it, renames it over the old one and syncs the directory.
+//! The file is one line of JSON. The vote is a node id with kraft.version 0 (`data_version` 0), and a node id and a
+//! directory id with kraft.version 1 (`data_version` 1). −1 and the zero id mean none. The driver writes a temporary
+//! file, fsyncs it, renames it over the old one and fsyncs the directory.
 
 use serde_json::{Map, Value};
 use types::{LeaderEpoch, NodeId, Uuid};
@@ -12,25 +12,25 @@ use crate::voters::MAX_VOTERS;
 
 /// The file's name in the directory of the metadata log.
 pub const QUORUM_STATE_FILE: &str = "quorum-state";
-/// More bytes than any valid file has; a longer one need not be read.
+/// The size limit of a valid file. A longer file need not be read.
 pub const MAX_QUORUM_STATE_BYTES: usize = 64 * 1024;
 
-/// What the file says.
+/// The content of the file.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct QuorumState {
     /// The epoch the replica is in; 0 before the first election.
     pub epoch: LeaderEpoch,
     /// The leader of that epoch, where it is known.
     pub leader_id: Option<NodeId>,
-    /// Whom the replica voted for in that epoch.
+    /// The candidate that the replica voted for in that epoch.
     pub voted: Option<ReplicaKey>,
     /// How the file is written: 0 (kraft.version 0) or 1.
     pub data_version: i16,
-    /// The voters, written with `data_version` 0 only and for people's eyes.
+    /// The voters. Informational, and written only with `data_version` 0.
     pub voters: Vec<NodeId>,
 }
 
-/// The file cannot be understood.
+/// The file cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidQuorumState {
     /// Not JSON, or not an object.
@@ -39,7 +39,7 @@ pub enum InvalidQuorumState {
     /// A field is missing or of the wrong kind.
     #[error("field '{0}' is missing or invalid")]
     Field(&'static str),
-    /// A version of the future.
+    /// An unsupported `data_version`.
     #[error("data_version {0} is not supported: expected 0 or 1")]
     Version(i64),
     /// Longer than any valid file.
@@ -74,22 +74,26 @@ impl QuorumState {
         if text.len() > MAX_QUORUM_STATE_BYTES {
             return Err(InvalidQuorumState::TooLong(text.len()));
         }
+
         let value: Value =
             serde_json::from_str(text.trim()).map_err(|error| InvalidQuorumState::NotAnObject(error.to_string()))?;
         let Value::Object(fields) = value else {
             return Err(InvalidQuorumState::NotAnObject("found another JSON type".to_owned()));
         };
+
         let data_version = match fields.get("data_version").and_then(Value::as_i64) {
             Some(0) => 0,
             Some(1) => 1,
             Some(other) => return Err(InvalidQuorumState::Version(other)),
             None => return Err(InvalidQuorumState::Field("data_version")),
         };
+
         let leader_id = some_node(number(&fields, "leaderId")?);
         let epoch = number(&fields, "leaderEpoch")?;
         if epoch < 0 {
             return Err(InvalidQuorumState::Field("leaderEpoch"));
         }
+
         let directory = if data_version == 1 { directory(&fields)? } else { Uuid::ZERO };
         let voted = some_node(number(&fields, "votedId")?).map(|id| ReplicaKey::new(id, directory));
         let voters = if data_version == 0 { voters(&fields)? } else { Vec::new() };
@@ -157,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_the_file_is_refused() {
+    fn invalid_content_is_rejected() {
         for wrong in [
             "",
             "[]",

@@ -1,4 +1,4 @@
-//! Access control lists: who may do what, to what, from where (KIP-140, KIP-290).
+//! Describes, creates and deletes ACLs (KIP-140, KIP-290).
 
 use std::collections::BTreeMap;
 
@@ -10,44 +10,44 @@ use wire::create_acls_request::Creation;
 use wire::delete_acls_request::Filter;
 use wire::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 
-use super::rounds::{Call, Route, answer, controller_moves};
+use super::rounds::{Call, Route, is_controller_retry, key_result};
 use super::{Admin, AdminError, Each, only};
-use crate::cluster::refusal_of;
-use crate::together::Boxed;
+use crate::cluster::error_of;
+use crate::join_all::Boxed;
 
-/// Kafka's number for "any" in every part of a filter.
+/// The wire code of `ANY`, which is the same for every field of a filter.
 const ANY: i8 = 1;
-/// Kafka's number for patterns that a name falls under.
+/// The wire code of the pattern type `MATCH`.
 const MATCH: i8 = 2;
 
-/// Which entries are meant: those that fit every part that is given.
+/// Selects the ACLs that match all fields, like Java's `AclBindingFilter`. A field that is `None` matches any value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct AclFilter {
-    /// The kind of resource.
+    /// The resource type.
     pub kind: Option<AclResourceType>,
-    /// The resource's name, or its beginning for patterns of that type.
+    /// The resource name, or the prefix of a prefixed pattern.
     pub name: Option<String>,
-    /// How the name in the entry is meant.
+    /// The pattern type.
     pub pattern: PatternFilter,
-    /// Who, as `User:alice`.
+    /// The principal, such as `User:alice`.
     pub principal: Option<String>,
-    /// From where.
+    /// The client host.
     pub host: Option<String>,
-    /// What.
+    /// The operation.
     pub operation: Option<Granted>,
-    /// May it or may it not?
+    /// Whether the ACL allows or denies the operation.
     pub permission: Option<AclPermission>,
 }
 
-/// Which patterns a filter means.
+/// The pattern types that an [`AclFilter`] selects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum PatternFilter {
-    /// Of whatever type.
+    /// Any pattern type.
     #[default]
     Any,
-    /// Those that the filter's name falls under: itself, its beginnings, and `*`.
+    /// All patterns that apply to the filter's resource name: the literal name, its prefixes, and the wildcard `*`.
     Match,
-    /// Of this type.
+    /// Only this pattern type.
     Exactly(PatternType),
 }
 
@@ -62,7 +62,9 @@ impl PatternFilter {
 }
 
 impl Admin {
-    /// The entries that a filter means.
+    /// Returns the ACLs that match the filter.
+    ///
+    /// Java's equivalent is `Admin.describeAcls`.
     pub async fn describe_acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, AdminError> {
         self.describe_acls_boxed(filter).await
     }
@@ -92,9 +94,10 @@ impl Admin {
                     ..DescribeAclsRequest::default()
                 })
             };
+
             let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
-                if let Some(refusal) = refusal_of(response.error_code, response.error_message.as_ref()) {
-                    return vec![((), Err(refusal))];
+                if let Some(rejection) = error_of(response.error_code, response.error_message.as_ref()) {
+                    return vec![((), Err(rejection))];
                 }
                 let found = response.resources.iter().flat_map(|resource| {
                     let entries = resource.acls.iter();
@@ -110,7 +113,9 @@ impl Admin {
         })
     }
 
-    /// Adds entries. One that is there already is a success.
+    /// Creates ACLs. Creating an ACL that already exists succeeds.
+    ///
+    /// Java's equivalent is `Admin.createAcls`.
     pub async fn create_acls(&self, acls: impl IntoIterator<Item = Acl>) -> Each<Acl, ()> {
         self.create_acls_boxed(acls.into_iter().collect()).await
     }
@@ -130,17 +135,20 @@ impl Admin {
                 });
                 Ok(CreateAclsRequest { creations: creations.collect(), ..CreateAclsRequest::default() })
             };
-            let call = Call::new("create_acls", controller_moves);
+
+            let call = Call::new("create_acls", is_controller_retry);
             self.rounds(call, Route::Any, acls, build, |acls, response| {
                 let results = response.results.into_iter();
-                let answers = results.map(|it| answer(it.error_code, it.error_message.as_ref(), ()));
-                acls.iter().cloned().zip(answers).collect()
+                let outcomes = results.map(|it| key_result(it.error_code, it.error_message.as_ref(), ()));
+                acls.iter().cloned().zip(outcomes).collect()
             })
             .await
         })
     }
 
-    /// Removes the entries that filters mean, and says for each filter which they were.
+    /// Deletes the ACLs that match the filters, and returns the deleted ACLs for each filter.
+    ///
+    /// Java's equivalent is `Admin.deleteAcls`.
     pub async fn delete_acls(&self, filters: impl IntoIterator<Item = AclFilter>) -> Each<AclFilter, Vec<Acl>> {
         self.delete_acls_boxed(filters.into_iter().collect()).await
     }
@@ -150,23 +158,24 @@ impl Admin {
             let build = |filters: &[AclFilter], _| {
                 Ok(DeleteAclsRequest { filters: filters.iter().map(raw).collect(), ..DeleteAclsRequest::default() })
             };
-            let call = Call::new("delete_acls", controller_moves);
+
+            let call = Call::new("delete_acls", is_controller_retry);
             self.rounds(call, Route::Any, filters, build, |filters, response| {
-                let answers = response.filter_results.into_iter().map(|result| {
-                    let gone = result.matching_acls.iter().filter_map(|it| {
+                let outcomes = response.filter_results.into_iter().map(|result| {
+                    let deleted = result.matching_acls.iter().filter_map(|it| {
                         let numbers = [it.resource_type, it.pattern_type, it.operation, it.permission_type];
                         acl(numbers, &it.resource_name, &it.principal, &it.host)
                     });
-                    let gone = gone.collect();
-                    // One that could not be removed speaks for its filter.
+                    let deleted = deleted.collect();
+                    // If one ACL could not be deleted, the whole filter fails with its error.
                     let failed = result.matching_acls.iter().find(|it| it.error_code != 0);
                     let (code, message) = match failed {
                         Some(it) if result.error_code == 0 => (it.error_code, it.error_message.as_ref()),
                         _ => (result.error_code, result.error_message.as_ref()),
                     };
-                    answer(code, message, gone)
+                    key_result(code, message, deleted)
                 });
-                filters.iter().cloned().zip(answers).collect::<BTreeMap<_, _>>().into_iter().collect()
+                filters.iter().cloned().zip(outcomes).collect::<BTreeMap<_, _>>().into_iter().collect()
             })
             .await
         })
@@ -186,7 +195,7 @@ fn raw(filter: &AclFilter) -> Filter {
     }
 }
 
-/// An entry from its numbers (kind, pattern, operation, permission); none where a newer server says what is not known here.
+/// Builds an ACL from its wire codes. Returns `None` if a newer broker sent a code that this client does not know.
 fn acl([kind, pattern, operation, permission]: [i8; 4], name: &Str, principal: &Str, host: &Str) -> Option<Acl> {
     Some(Acl {
         kind: AclResourceType::from_code(kind)?,

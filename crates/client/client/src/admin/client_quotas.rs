@@ -1,4 +1,4 @@
-//! Quotas of users, clients and addresses (KIP-546).
+//! Describes and alters the quotas of users, client ids and IP addresses (KIP-546).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,19 +8,19 @@ use wire::describe_client_quotas_request::Component;
 use wire::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
 
 use super::collect::CollectMap;
-use super::rounds::{Call, Route, answer, controller_moves};
+use super::rounds::{Call, Route, is_controller_retry, key_result};
 use super::{Admin, AdminError, Each, Execution, only};
-use crate::cluster::refusal_of;
-use crate::together::Boxed;
+use crate::cluster::error_of;
+use crate::join_all::Boxed;
 
-/// What a quota can be about. The order is that in which Kafka's tools name them.
+/// The entity type of a quota. The variants sort in the order in which Kafka's tools print them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum QuotaEntityKind {
-    /// A user.
+    /// A user principal.
     User,
-    /// What clients call themselves.
+    /// A `client.id`.
     ClientId,
-    /// An address.
+    /// A client IP address.
     Ip,
 }
 
@@ -41,51 +41,55 @@ impl QuotaEntityKind {
     }
 }
 
-/// Whom a quota limits: a user, a client id, both together, or an address; without a name all that have no quota of their own.
+/// The entity that a quota applies to, like Java's `ClientQuotaEntity`: a user, a client id, both, or an IP address.
+///
+/// The name `None` is the default entity, which applies to all clients without a more specific quota.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct QuotaEntity(pub BTreeMap<QuotaEntityKind, Option<String>>);
 
 impl fmt::Display for QuotaEntity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (place, (kind, name)) in self.0.iter().enumerate() {
-            let gap = if place == 0 { "" } else { ", " };
+        for (index, (kind, name)) in self.0.iter().enumerate() {
+            let separator = if index == 0 { "" } else { ", " };
             match name {
-                Some(name) => write!(f, "{gap}{} {name}", kind.name())?,
-                None => write!(f, "{gap}any {}", kind.name())?,
+                Some(name) => write!(f, "{separator}{} {name}", kind.name())?,
+                None => write!(f, "{separator}any {}", kind.name())?,
             }
         }
         Ok(())
     }
 }
 
-/// What a filter asks of an entity's name.
+/// How a [`QuotaFilter`] matches the name of an entity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QuotaMatch {
-    /// It is this one.
+    /// Matches this name.
     Exactly(String),
-    /// It is the default.
+    /// Matches the default entity.
     Default,
-    /// It has one, or is the default.
+    /// Matches any name, and the default entity.
     Any,
 }
 
-/// Which quotas are meant: those whose entities fit every part.
+/// Selects the quotas whose entities match every component, like Java's `ClientQuotaFilter`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QuotaFilter {
-    /// What is asked of each kind.
+    /// The condition for each entity type.
     pub parts: BTreeMap<QuotaEntityKind, QuotaMatch>,
-    /// Entities of other kinds as well are left out.
+    /// Whether to exclude entities that also have a type that is not in `parts`.
     pub is_strict: bool,
 }
 
-/// The limits of an entity, by Kafka's names.
+/// The quota values of an entity, by key, such as `producer_byte_rate`.
 pub type Quotas = BTreeMap<String, f64>;
 
 /// The new value of each quota; `None` removes it.
 type QuotaChanges = Vec<(String, Option<f64>)>;
 
 impl Admin {
-    /// The quotas that a filter means.
+    /// Returns the quotas of the entities that match the filter.
+    ///
+    /// Java's equivalent is `Admin.describeClientQuotas`.
     pub async fn describe_client_quotas(
         &self,
         filter: &QuotaFilter,
@@ -114,9 +118,10 @@ impl Admin {
                     ..DescribeClientQuotasRequest::default()
                 })
             };
+
             let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
-                if let Some(refusal) = refusal_of(response.error_code, response.error_message.as_ref()) {
-                    return vec![((), Err(refusal))];
+                if let Some(rejection) = error_of(response.error_code, response.error_message.as_ref()) {
+                    return vec![((), Err(rejection))];
                 }
                 let found = response.entries.into_iter().flatten().filter_map(|entry| {
                     let parts = entry.entity.into_iter();
@@ -132,7 +137,9 @@ impl Admin {
         })
     }
 
-    /// Sets limits, and removes those without a value; what is not named stays.
+    /// Sets quotas. The value `None` removes a quota, and keys that are not listed keep their values.
+    ///
+    /// Java's equivalent is `Admin.alterClientQuotas`.
     pub async fn alter_client_quotas(
         &self,
         changes: impl IntoIterator<Item = (QuotaEntity, Vec<(String, Option<f64>)>)>,
@@ -160,7 +167,8 @@ impl Admin {
                     ..AlterClientQuotasRequest::default()
                 })
             };
-            let call = Call::new("alter_client_quotas", controller_moves);
+
+            let call = Call::new("alter_client_quotas", is_controller_retry);
             self.rounds(call, Route::Any, changes.keys().cloned(), build, |_, response| {
                 let altered = response.entries.into_iter().filter_map(|entry| {
                     let parts = entry.entity.into_iter();
@@ -168,7 +176,7 @@ impl Admin {
                         Some((QuotaEntityKind::named(&part.entity_type)?, part.entity_name.map(Into::into)))
                     });
                     let entity = QuotaEntity(parts.collect::<Option<_>>()?);
-                    Some((entity, answer(entry.error_code, entry.error_message.as_ref(), ())))
+                    Some((entity, key_result(entry.error_code, entry.error_message.as_ref(), ())))
                 });
                 altered.collect()
             })

@@ -1,4 +1,4 @@
-//! The cluster: its nodes, what they speak, its features.
+//! Describes the cluster, its API versions and its features. Updates features and unregisters nodes.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -11,90 +11,93 @@ use wire::{
 };
 
 use super::collect::CollectMap;
-use super::rounds::{Call, Route, answer, controller_moves};
+use super::rounds::{Call, Route, is_controller_retry, key_result};
 use super::{Admin, AdminError, Each, Execution, only};
-use crate::cluster::{Node, Purpose, refusal_of};
+use crate::cluster::{Node, Purpose, error_of};
 use crate::connection::{Connection, Features, ServerKind};
-use crate::together::Boxed;
+use crate::join_all::Boxed;
 
-/// In DescribeCluster: brokers, or controllers.
+/// The endpoint types of DescribeCluster.
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
-/// The first version of DescribeCluster that knows of kinds of nodes, and the first that tells of fenced brokers.
+/// The first versions of DescribeCluster that support the endpoint type and fenced brokers.
 const KINDS_SINCE: i16 = 1;
 const FENCED_SINCE: i16 = 2;
-/// The first version of UpdateFeatures with types of upgrades.
+/// The first version of UpdateFeatures that supports upgrade types.
 const UPGRADE_TYPES_SINCE: i16 = 1;
 
-/// The cluster.
+/// The result of [`Admin::describe_cluster`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterDescription {
-    /// Its id.
+    /// The cluster id.
     pub cluster_id: String,
-    /// Whom to send changes to: with brokers one of them, with controllers the active one.
+    /// The node that accepts changes: one of the brokers, or the active controller if the client connects to
+    /// controllers.
     pub controller: Option<NodeId>,
-    /// Its brokers, or its controllers if this admin was made for controllers.
+    /// The brokers, or the controllers if the client connects to controllers.
     pub nodes: Vec<DescribedNode>,
 }
 
 /// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedNode {
-    /// Its address and rack.
+    /// The address and rack.
     pub node: Node,
-    /// Is it registered, but not alive?
+    /// Whether the broker is fenced: registered, but not active.
     pub is_fenced: bool,
 }
 
-/// What a node speaks.
+/// The API versions and features that a node supports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeApiVersions {
-    /// Where it is.
+    /// The node's address.
     pub address: String,
-    /// By API number, the versions it has. [`wire::Api`] names those that this client knows.
+    /// The supported versions, by API key. [`wire::Api`] lists the APIs that this client knows.
     pub versions: BTreeMap<i16, RangeInclusive<i16>>,
-    /// Its features.
+    /// The node's supported features and the cluster's finalized features.
     pub features: Features,
 }
 
 impl NodeApiVersions {
-    /// Kafka's name of an API, where this client knows it.
+    /// Returns Kafka's name for an API key, or `None` if this client does not know the key.
     pub fn api_name(api: i16) -> Option<&'static str> {
         Api::from_code(api).map(Api::name)
     }
 
-    /// The version of an API that this client would use.
+    /// Returns the highest version of an API that both the node and this client support, if there is one.
     pub fn usable(&self, api: i16) -> Option<i16> {
-        let served = self.versions.get(&api)?;
-        let ours = Api::from_code(api)?.stable_versions();
-        let version = (*served.end()).min(*ours.end());
-        (version >= *served.start() && ours.contains(&version)).then_some(version)
+        let supported = self.versions.get(&api)?;
+        let client_versions = Api::from_code(api)?.stable_versions();
+        let version = (*supported.end()).min(*client_versions.end());
+        (version >= *supported.start() && client_versions.contains(&version)).then_some(version)
     }
 }
 
-/// How a feature may change. The numbers are Kafka's.
+/// The level changes that a [`FeatureUpdate`] allows. The discriminants are Kafka's wire codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(i8)]
 pub enum UpgradeType {
-    /// To a higher level only.
+    /// Allows only an upgrade.
     Upgrade = 1,
-    /// Also to a lower level, where nothing is lost by it.
+    /// Also allows a downgrade that loses no metadata.
     SafeDowngrade = 2,
-    /// Also to a lower level that loses something.
+    /// Also allows a downgrade that may lose metadata.
     UnsafeDowngrade = 3,
 }
 
-/// The level that a feature shall have.
+/// A change of a feature's finalized level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FeatureUpdate {
-    /// The level; 0 turns the feature off.
+    /// The new level; 0 disables the feature.
     pub level: i16,
-    /// How it may change.
+    /// Whether a downgrade is allowed.
     pub upgrade_type: UpgradeType,
 }
 
 impl Admin {
-    /// The cluster and its nodes; with `fenced` also the brokers that are registered and not alive (KIP-1073).
+    /// Returns the cluster id, the controller and the nodes. With `fenced`, includes fenced brokers (KIP-1073).
+    ///
+    /// Java's equivalent is `Admin.describeCluster`.
     pub async fn describe_cluster(&self, fenced: bool) -> Result<ClusterDescription, AdminError> {
         self.describe_cluster_boxed(fenced).await
     }
@@ -107,8 +110,9 @@ impl Admin {
                 _ => CONTROLLERS,
             };
             let build = |_: &[()], version| {
-                let unknown = (version < KINDS_SINCE && endpoint_type != BROKERS) || (version < FENCED_SINCE && fenced);
-                if unknown {
+                let is_unsupported =
+                    (version < KINDS_SINCE && endpoint_type != BROKERS) || (version < FENCED_SINCE && fenced);
+                if is_unsupported {
                     return Err(AdminError::refused(types::ErrorCode::UnsupportedVersion));
                 }
                 Ok(DescribeClusterRequest {
@@ -117,6 +121,7 @@ impl Admin {
                     ..DescribeClusterRequest::default()
                 })
             };
+
             let call = Call::new(CALL, |code| code.is_retriable());
             let outcome = self.rounds(call, Route::Any, [()], build, |_, response| {
                 let nodes = response.brokers.into_iter().map(|it| DescribedNode {
@@ -128,13 +133,13 @@ impl Admin {
                     controller: Some(response.controller_id).filter(|id| *id >= 0),
                     nodes: nodes.collect(),
                 };
-                vec![((), answer(response.error_code, response.error_message.as_ref(), description))]
+                vec![((), key_result(response.error_code, response.error_message.as_ref(), description))]
             });
             only(CALL, outcome.await)
         })
     }
 
-    /// What each node speaks.
+    /// Returns the API versions that each node supports, like `kafka-broker-api-versions.sh`.
     pub async fn api_versions(&self) -> Result<Each<NodeId, NodeApiVersions>, AdminError> {
         self.api_versions_boxed().await
     }
@@ -143,19 +148,21 @@ impl Admin {
         Box::pin(async move {
             let nodes = self.nodes().await?;
             let deadline = tokio::time::Instant::now() + self.timeout();
-            let asked = nodes.iter().map(|node| -> Boxed<'_, _> {
+            let queries = nodes.iter().map(|node| -> Boxed<'_, _> {
                 Box::pin(async move {
                     let broker = self.cluster().broker(node.id, Purpose::Data)?;
                     let connection = self.cluster().connect(&broker, deadline).await?;
-                    Ok(spoken(&connection))
+                    Ok(node_api_versions(&connection))
                 })
             });
-            let answers = crate::together::together(asked.collect()).await;
-            Ok(nodes.iter().map(|node| node.id).zip(answers).collect_map())
+            let results = crate::join_all::join_all(queries.collect()).await;
+            Ok(nodes.iter().map(|node| node.id).zip(results).collect_map())
         })
     }
 
-    /// The features of the cluster, as one node tells them: `None` asks any.
+    /// Returns the supported and finalized features as `node` reports them. With `None`, queries any node.
+    ///
+    /// Java's equivalent is `Admin.describeFeatures`.
     pub async fn describe_features(&self, node: Option<NodeId>) -> Result<Features, AdminError> {
         self.describe_features_boxed(node).await
     }
@@ -169,16 +176,18 @@ impl Admin {
                 None => self.cluster().responsive_broker(self.cluster().working_broker(), deadline).await?,
             };
             let connection = self.cluster().connect(&broker, deadline).await?;
-            // What the connection heard when it was made may be old.
-            let answer = connection.ask(&crate::connection::api_versions_request()).await?;
-            match refusal_of(answer.error_code, None) {
+            // The ApiVersions response from the connection's handshake may be stale.
+            let response = connection.request(&crate::connection::api_versions_request()).await?;
+            match error_of(response.error_code, None) {
                 Some((code, message)) => Err(AdminError::Refused { code, message }),
-                None => Ok(crate::connection::Versions::new(&answer).features().clone()),
+                None => Ok(crate::connection::Versions::new(&response).features().clone()),
             }
         })
     }
 
-    /// Changes the levels of features (KIP-584). All of them or none.
+    /// Changes the finalized levels of features (KIP-584). Either all updates are applied, or none.
+    ///
+    /// Java's equivalent is `Admin.updateFeatures`.
     pub async fn update_features(
         &self,
         updates: BTreeMap<String, FeatureUpdate>,
@@ -214,10 +223,11 @@ impl Admin {
                     ..UpdateFeaturesRequest::default()
                 })
             };
-            let call = Call::new("update_features", controller_moves);
+
+            let call = Call::new("update_features", is_controller_retry);
             self.rounds(call, Route::Controller, updates.keys().cloned(), build, |names, response| {
-                // From version 2 on there is one outcome for all of them.
-                let all = answer(response.error_code, response.error_message.as_ref(), ());
+                // From version 2, the response has one result for all features.
+                let all = key_result(response.error_code, response.error_message.as_ref(), ());
                 let mut outcomes: BTreeMap<String, _> =
                     names.iter().map(|name| (name.clone(), all.clone())).collect_map();
                 if all.is_ok() {
@@ -225,7 +235,7 @@ impl Admin {
                         response
                             .results
                             .into_iter()
-                            .map(|it| (it.feature.into(), answer(it.error_code, it.error_message.as_ref(), ()))),
+                            .map(|it| (it.feature.into(), key_result(it.error_code, it.error_message.as_ref(), ()))),
                     );
                 }
                 outcomes.into_iter().collect()
@@ -234,7 +244,9 @@ impl Admin {
         })
     }
 
-    /// Forgets a broker that will not come back.
+    /// Removes the registration of a broker that has left the cluster permanently.
+    ///
+    /// Java's equivalent is `Admin.unregisterBroker`.
     pub async fn unregister_broker(&self, broker_id: NodeId) -> Result<(), AdminError> {
         self.unregister_broker_boxed(broker_id).await
     }
@@ -243,9 +255,9 @@ impl Admin {
         Box::pin(async move {
             const CALL: &str = "unregister_broker";
             let build = |_: &[()], _| Ok(UnregisterBrokerRequest { broker_id, ..UnregisterBrokerRequest::default() });
-            let call = Call::new(CALL, controller_moves);
+            let call = Call::new(CALL, is_controller_retry);
             let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| {
-                vec![((), answer(response.error_code, response.error_message.as_ref(), ()))]
+                vec![((), key_result(response.error_code, response.error_message.as_ref(), ()))]
             });
             only(CALL, outcome.await)
         })
@@ -261,22 +273,22 @@ impl Admin {
         Box::pin(async move {
             const CALL: &str = "unregister_controller";
             let build = |_: &[()], _| Ok(UnregisterControllerRequest { controller_id, ..Default::default() });
-            let call = Call::new(CALL, controller_moves);
+            let call = Call::new(CALL, is_controller_retry);
             let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| match response.error_code {
                 UnregisterControllerResponse::CONTROLLER_ID_NOT_REGISTERED => vec![((), Ok(false))],
-                code => vec![((), answer(code, response.error_message.as_ref(), true))],
+                code => vec![((), key_result(code, response.error_message.as_ref(), true))],
             });
             only(CALL, outcome.await)
         })
     }
 
-    /// Was this admin made for controllers?
+    /// Returns whether this client connects to controllers (`bootstrap.controllers`) instead of brokers.
     pub fn is_for_controllers(&self) -> bool {
         self.cluster().kind() == ServerKind::Controller
     }
 }
 
-fn spoken(connection: &Connection) -> NodeApiVersions {
+fn node_api_versions(connection: &Connection) -> NodeApiVersions {
     NodeApiVersions {
         address: connection.peer().address.clone(),
         versions: connection.versions().all().collect_map(),

@@ -1,4 +1,4 @@
-//! Where epochs of leaders ended, for consumers whose records may have been truncated (KIP-320).
+//! Queries the end offsets of leader epochs, with which the consumer detects log truncation (KIP-320).
 
 use std::collections::BTreeMap;
 
@@ -7,20 +7,21 @@ use wire::OffsetForLeaderEpochRequest;
 use wire::offset_for_leader_epoch_request::{Partition, Topic};
 
 use super::collect::CollectMap;
-use super::rounds::{Call, Route, answer, by_topic, key, whatever_passes};
+use super::rounds::{Call, Route, by_topic, is_retriable, key, key_result};
 use super::{Admin, Each};
 
 /// The end of an epoch in a leader's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EpochEnd {
-    /// The epoch that was asked for, or the last one before it that the log has.
+    /// The requested epoch, or the latest earlier epoch in the log.
     pub(crate) epoch: LeaderEpoch,
     /// The offset after its last record.
     pub(crate) offset: Offset,
 }
 
 impl Admin {
-    /// Where these epochs ended, as the leaders of now know it; `None` where a log has neither the epoch nor one before it.
+    /// Queries the current leaders for the end offsets of these epochs. The result is `None` if a log has neither the
+    /// epoch nor an earlier one.
     pub(crate) async fn epoch_ends(
         &self,
         epochs: impl IntoIterator<Item = (TopicPartition, LeaderEpoch)>,
@@ -43,19 +44,20 @@ impl Admin {
                 ..Topic::default()
             });
             Ok(OffsetForLeaderEpochRequest {
-                // Not a replica's question: those need the right to act for the cluster.
+                // A request with a replica id would need the ClusterAction permission.
                 replica_id: NO_NODE,
                 topics: topics.collect(),
                 ..OffsetForLeaderEpochRequest::default()
             })
         };
-        let call = Call::new("epoch_ends", whatever_passes);
+
+        let call = Call::new("epoch_ends", is_retriable);
         self.rounds(call, Route::Leader(TopicPartition::clone), epochs.keys().cloned(), build, |_, response| {
             let ends = response.topics.into_iter().flat_map(|topic| {
                 topic.partitions.into_iter().map(move |it| {
                     let is_known = it.leader_epoch >= 0 && it.end_offset >= 0;
                     let end = is_known.then_some(EpochEnd { epoch: it.leader_epoch, offset: it.end_offset });
-                    (key(&topic.topic, it.partition), answer(it.error_code, None, end))
+                    (key(&topic.topic, it.partition), key_result(it.error_code, None, end))
                 })
             });
             ends.collect()

@@ -1,12 +1,12 @@
-//! Who votes in the quorum of controllers: add one, remove one (KIP-853).
+//! Adds and removes voters of the metadata quorum (KIP-853).
 
 use types::{ErrorCode, NodeId, Uuid};
 use wire::add_raft_voter_request::Listener;
 use wire::{AddRaftVoterRequest, RemoveRaftVoterRequest};
 
-use super::rounds::{Call, Route, answer, controller_moves};
+use super::rounds::{Call, Route, is_controller_retry, key_result};
 use super::{Admin, AdminError, only};
-use crate::together::Boxed;
+use crate::join_all::Boxed;
 
 /// A voter's listener: its name, host and port.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub struct VoterEndpoint {
 }
 
 impl Admin {
-    /// Adds a controller to the voters; its log must be nearly as long as the leader's.
+    /// Adds a controller to the voters, like Java's `Admin.addRaftVoter`. It must have caught up with the leader.
     ///
     /// The request is repeated after an election, and then fails with DUPLICATE_VOTER if the first one took effect.
     pub async fn add_raft_voter(
@@ -57,15 +57,16 @@ impl Admin {
                     ..AddRaftVoterRequest::default()
                 })
             };
-            let call = Call::new(CALL, leader_moves);
+
+            let call = Call::new(CALL, is_quorum_leader_change);
             let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| {
-                vec![((), answer(response.error_code, response.error_message.as_ref(), ()))]
+                vec![((), key_result(response.error_code, response.error_message.as_ref(), ()))]
             });
             only(CALL, outcome.await)
         })
     }
 
-    /// Removes a controller from the voters.
+    /// Removes a controller from the voters, like Java's `Admin.removeRaftVoter`.
     ///
     /// The request is repeated after an election, and then fails with VOTER_NOT_FOUND if the first one took effect.
     pub async fn remove_raft_voter(&self, voter_id: NodeId, voter_directory_id: Uuid) -> Result<(), AdminError> {
@@ -83,9 +84,10 @@ impl Admin {
                     ..RemoveRaftVoterRequest::default()
                 })
             };
-            let call = Call::new(CALL, leader_moves);
+
+            let call = Call::new(CALL, is_quorum_leader_change);
             let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| {
-                vec![((), answer(response.error_code, response.error_message.as_ref(), ()))]
+                vec![((), key_result(response.error_code, response.error_message.as_ref(), ()))]
             });
             only(CALL, outcome.await)
         })
@@ -93,6 +95,6 @@ impl Admin {
 }
 
 /// A quorum leader that resigns fails its pending change of the voters with NOT_LEADER_OR_FOLLOWER.
-fn leader_moves(code: ErrorCode) -> bool {
-    code == ErrorCode::NotLeaderOrFollower || controller_moves(code)
+fn is_quorum_leader_change(code: ErrorCode) -> bool {
+    code == ErrorCode::NotLeaderOrFollower || is_controller_retry(code)
 }

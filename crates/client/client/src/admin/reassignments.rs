@@ -1,4 +1,4 @@
-//! Where replicas stand and who leads: reassignments and elections.
+//! Partition reassignments and leader elections.
 
 use std::collections::BTreeMap;
 
@@ -9,37 +9,40 @@ use wire::list_partition_reassignments_request::Topic as ListedTopic;
 use wire::{AlterPartitionReassignmentsRequest, ElectLeadersRequest, ListPartitionReassignmentsRequest};
 
 use super::collect::CollectMap;
-use super::rounds::{Call, Route, answer, by_topic, controller_moves, key};
+use super::rounds::{Call, Route, by_topic, is_controller_retry, key, key_result};
 use super::{Admin, AdminError, Each, only};
-use crate::cluster::refusal_of;
-use crate::together::Boxed;
+use crate::cluster::error_of;
+use crate::join_all::Boxed;
 
 /// The first version of AlterPartitionReassignments that can forbid a change of the replication factor.
 const FACTOR_CHECK_SINCE: i16 = 1;
 
-/// A partition whose replicas are on the move.
+/// A reassignment in progress, like Java's `PartitionReassignment`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reassignment {
-    /// All nodes that hold it or shall hold it.
+    /// All replicas, including those being added or removed.
     pub replicas: Vec<NodeId>,
-    /// Those that come.
+    /// The replicas being added.
     pub adding: Vec<NodeId>,
-    /// Those that go.
+    /// The replicas being removed.
     pub removing: Vec<NodeId>,
 }
 
-/// How a leader is chosen. The numbers are Kafka's.
+/// The type of a leader election. The discriminants are Kafka's wire codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(i8)]
 pub enum ElectionType {
-    /// The first replica of the assignment, if it is in sync.
+    /// Elects the first replica of the assignment, if it is in the ISR.
     Preferred = 0,
-    /// Any replica where none that is in sync is left: records may be lost.
+    /// Elects any live replica if no in-sync replica is available. Records may be lost.
     Unclean = 1,
 }
 
 impl Admin {
-    /// Moves partitions to these nodes, the preferred leader first (KIP-455); `None` cancels a move under way.
+    /// Starts reassigning partitions to these replicas, with the preferred leader first (KIP-455). `None` cancels a
+    /// reassignment in progress.
+    ///
+    /// Java's equivalent is `Admin.alterPartitionReassignments`.
     pub async fn alter_partition_reassignments(
         &self,
         targets: impl IntoIterator<Item = (TopicPartition, Option<Vec<NodeId>>)>,
@@ -94,14 +97,15 @@ impl Admin {
                 ..Default::default()
             })
         };
-        let call = Call::new("alter_partition_reassignments", controller_moves);
+
+        let call = Call::new("alter_partition_reassignments", is_controller_retry);
         self.rounds(call, Route::Controller, targets.keys().cloned(), build, |keys, response| {
-            if let Some(refusal) = refusal_of(response.error_code, response.error_message.as_ref()) {
-                return keys.iter().map(|key| (key.clone(), Err(refusal.clone()))).collect();
+            if let Some(rejection) = error_of(response.error_code, response.error_message.as_ref()) {
+                return keys.iter().map(|key| (key.clone(), Err(rejection.clone()))).collect();
             }
             let outcomes = response.responses.iter().flat_map(|topic| {
                 topic.partitions.iter().map(|it| {
-                    let outcome = answer(it.error_code, it.error_message.as_ref(), ());
+                    let outcome = key_result(it.error_code, it.error_message.as_ref(), ());
                     (key(&topic.name, it.partition_index), outcome)
                 })
             });
@@ -110,7 +114,10 @@ impl Admin {
         .await
     }
 
-    /// The moves under way, of these partitions or (`None`) of all. A partition that does not move is left out.
+    /// Lists the reassignments in progress for these partitions, or for all partitions with `None`. A partition that is
+    /// not being reassigned is omitted.
+    ///
+    /// Java's equivalent is `Admin.listPartitionReassignments`.
     pub async fn list_partition_reassignments(
         &self,
         partitions: Option<&[TopicPartition]>,
@@ -138,7 +145,8 @@ impl Admin {
                 });
                 Ok(ListPartitionReassignmentsRequest { timeout_ms, topics, ..Default::default() })
             };
-            let call = Call::new(CALL, controller_moves);
+
+            let call = Call::new(CALL, is_controller_retry);
             let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| {
                 let moving = response.topics.iter().flat_map(|topic| {
                     topic.partitions.iter().map(|it| {
@@ -150,14 +158,18 @@ impl Admin {
                         (key(&topic.name, it.partition_index), reassignment)
                     })
                 });
-                vec![((), answer(response.error_code, response.error_message.as_ref(), moving.collect_map()))]
+                vec![((), key_result(response.error_code, response.error_message.as_ref(), moving.collect_map()))]
             });
             only(CALL, outcome.await)
         })
     }
 
-    /// Elects leaders of these partitions or (`None`) of all (KIP-183, KIP-460). Where all are asked for, only those appear
-    /// whose leader changed or could not; a partition that has the right leader already is ELECTION_NOT_NEEDED.
+    /// Elects leaders for these partitions, or for all partitions with `None` (KIP-183, KIP-460).
+    ///
+    /// A listed partition that already has the right leader fails with ELECTION_NOT_NEEDED. With `None`, the result has
+    /// only the partitions whose leader changed or whose election failed.
+    ///
+    /// Java's equivalent is `Admin.electLeaders`.
     pub async fn elect_leaders(
         &self,
         election: ElectionType,
@@ -192,16 +204,17 @@ impl Admin {
                     ..ElectLeadersRequest::default()
                 })
             };
-            let call = Call::new(CALL, controller_moves);
+
+            let call = Call::new(CALL, is_controller_retry);
             let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| {
                 let elected = response.replica_election_results.iter().flat_map(|topic| {
                     topic.partition_result.iter().map(|it| {
-                        let refusal = |(code, message)| AdminError::Refused { code, message };
-                        let outcome = answer(it.error_code, it.error_message.as_ref(), ()).map_err(refusal);
+                        let rejection = |(code, message)| AdminError::Refused { code, message };
+                        let outcome = key_result(it.error_code, it.error_message.as_ref(), ()).map_err(rejection);
                         (key(&topic.topic, it.partition_id), outcome)
                     })
                 });
-                vec![((), answer(response.error_code, None, elected.collect_map()))]
+                vec![((), key_result(response.error_code, None, elected.collect_map()))]
             });
             only(CALL, outcome.await)
         })

@@ -1,12 +1,12 @@
-//! How every call is carried out: in rounds, until each thing it is about has an answer or the time is over.
+//! The retry loop of all admin calls. It runs in rounds until each key has a result or the call times out.
 //!
 //! ```text
 //!  keys ──locate──▶ broker of each ──build──▶ one request per broker, all at once ──read──▶ outcome of each
-//!    ▲                                                                                        │ may be tried again
-//!    └───────────────────────────── pause, locate anew ◀──────────────────────────────────────┘
+//!    ▲                                                                                        │ retriable error
+//!    └───────────────────────── back off, locate again ◀──────────────────────────────────────┘
 //! ```
 //!
-//! A [`Route`] says where a key belongs: to the leader of a partition, the coordinator of a group, the controller, any broker.
+//! A [`Route`] selects the node for a key: a partition leader, a coordinator, the controller, or any broker.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,29 +18,29 @@ use wire::Request;
 
 use super::error::AdminError;
 use super::{Admin, Each};
-use crate::cluster::{Broker, CoordinatorKind, Metadata, Purpose, refusal_of};
+use crate::cluster::{Broker, CoordinatorKind, Metadata, Purpose, error_of};
 use crate::connection::{Connection, RequestError, ServerKind};
+use crate::join_all::{Boxed, join_all};
 use crate::long_wait;
-use crate::together::{Boxed, together};
 
-/// A topic that is missing may have been created a moment ago on another broker: so often it is looked for.
+/// The number of retries for an unknown topic. A topic that was just created may not be in a broker's metadata yet.
 const MISSING_TOPIC_ROUNDS: u32 = 4;
-/// How long the metadata of a topic that a call was about is kept.
+/// How long the client keeps the metadata of a topic that a call has used.
 const KEEP_METADATA: Duration = Duration::from_mins(1);
 
-/// A refusal, or success.
-pub(crate) type Answer<V> = Result<V, (ErrorCode, Option<String>)>;
+/// A value, or the error code and message from a response.
+pub(crate) type KeyResult<V> = Result<V, (ErrorCode, Option<String>)>;
 
-/// How one call behaves.
+/// The settings of one admin call.
 #[derive(Clone, Copy)]
 pub(crate) struct Call {
-    /// For messages: the method's name.
+    /// The method's name, for error messages.
     pub(super) name: &'static str,
-    /// The newest version of the request that is used.
+    /// The highest request version to use.
     pub(super) at_most: i16,
-    /// How many keys go into one request.
+    /// The maximum number of keys in one request.
     pub(super) keys_per_request: usize,
-    /// Which refusals are tried again.
+    /// Returns whether an error code is retried.
     pub(super) retries: fn(ErrorCode) -> bool,
 }
 
@@ -60,30 +60,30 @@ impl Call {
     }
 }
 
-/// Refusals that a controller's change and its quota cause.
-pub(super) fn controller_moves(code: ErrorCode) -> bool {
+/// Whether the error is caused by a controller change or by the controller mutation quota.
+pub(super) fn is_controller_retry(code: ErrorCode) -> bool {
     matches!(code, ErrorCode::NotController | ErrorCode::ThrottlingQuotaExceeded)
 }
 
-/// Refusals that a coordinator's change causes.
-pub(super) fn coordinator_moves(code: ErrorCode) -> bool {
+/// Whether the error is caused by a coordinator change.
+pub(super) fn is_coordinator_change(code: ErrorCode) -> bool {
     use ErrorCode::*;
     matches!(code, CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator)
 }
 
-/// Everything that may go away by itself.
-pub(crate) fn whatever_passes(code: ErrorCode) -> bool {
+/// Whether the error is retriable.
+pub(crate) fn is_retriable(code: ErrorCode) -> bool {
     code.is_retriable()
 }
 
-/// Who answers for a key.
+/// Selects the node that receives the request for a key.
 #[derive(Clone, Copy)]
 pub(crate) enum Route<K> {
     /// Any broker.
     Any,
-    /// The controller; a broker passes the request on.
+    /// The controller. A broker forwards the request to it.
     Controller,
-    /// The node with this id; any broker where there is none.
+    /// The node with this id, or any broker for `None`.
     Node(fn(&K) -> Option<i32>),
     /// The leader of this partition.
     Leader(fn(&K) -> TopicPartition),
@@ -91,21 +91,21 @@ pub(crate) enum Route<K> {
     Coordinator(CoordinatorKind, fn(&K) -> String),
 }
 
-/// Where a key belongs, or why that is not known.
-pub(crate) type Place = Result<Broker, Trouble>;
+/// The broker for a key, or the error of the lookup.
+pub(crate) type Destination = Result<Broker, Failure>;
 
-/// A failure, and whether it may pass.
+/// An error, classified by whether the call retries it.
 #[derive(Clone, Debug)]
-pub(crate) enum Trouble {
-    Passing(AdminError),
-    Lasting(AdminError),
+pub(crate) enum Failure {
+    Retriable(AdminError),
+    Fatal(AdminError),
 }
 
-impl From<RequestError> for Trouble {
-    fn from(error: RequestError) -> Trouble {
+impl From<RequestError> for Failure {
+    fn from(error: RequestError) -> Failure {
         let retriable = error.is_retriable();
         let error = AdminError::Request(error);
-        if retriable { Trouble::Passing(error) } else { Trouble::Lasting(error) }
+        if retriable { Failure::Retriable(error) } else { Failure::Fatal(error) }
     }
 }
 
@@ -131,26 +131,26 @@ impl<K> Route<K> {
 }
 
 /// What the response reports for each key of a request: `None` if it omits the key.
-type Statuses = Vec<Option<Answer<()>>>;
+type Statuses = Vec<Option<KeyResult<()>>>;
 
 /// Sends one request for the keys with these ascending indices, with a timeout, and stores the successful results.
 ///
 /// This is the only part of a call that depends on its types. The retry loop works on indices and is compiled once.
-type Exchange<'a> = dyn Fn(Connection, Vec<usize>, Duration) -> Boxed<'a, Result<Statuses, Trouble>> + Sync + 'a;
+type Exchange<'a> = dyn Fn(Connection, Vec<usize>, Duration) -> Boxed<'a, Result<Statuses, Failure>> + Sync + 'a;
 
 /// Keys that failed, by index.
 type Failures<E> = Vec<(usize, E)>;
 
 impl Admin {
-    /// Carries a call out for all keys. `build` gets the keys of one broker and the version; `read` gives an answer for each of
-    /// them.
+    /// Runs a call for all keys. `build` creates the request from the keys of one broker and the request version.
+    /// `read` extracts the result of each key from the response.
     pub(crate) async fn rounds<K, V, R>(
         &self,
         call: Call,
         route: Route<K>,
         keys: impl IntoIterator<Item = K>,
         build: impl Fn(&[K], i16) -> Result<R, AdminError> + Sync,
-        read: impl Fn(&[K], R::Response) -> Vec<(K, Answer<V>)> + Sync,
+        read: impl Fn(&[K], R::Response) -> Vec<(K, KeyResult<V>)> + Sync,
     ) -> Each<K, V>
     where
         K: Clone + Ord + Send + Sync,
@@ -160,15 +160,18 @@ impl Admin {
         let keys = sorted(keys.into_iter().collect());
         let done: Mutex<Each<K, V>> = Mutex::new(BTreeMap::new());
         let failures = {
-            let (keys, done, build, read) = (&keys, &done, &build, &read);
+            let keys = &keys;
+            let done = &done;
+            let build = &build;
+            let read = &read;
             let exchange = move |connection: Connection, indices: Vec<usize>, timeout| -> Boxed<'_, _> {
                 Box::pin(async move {
                     let keys = select(keys, &indices);
                     let version = connection.version::<R>(call.at_most)?;
-                    let request = build(&keys, version).map_err(Trouble::Lasting)?;
-                    let response = connection.ask_version(version, &request, timeout).await?;
-                    let answers = read(&keys, response);
-                    Ok(store(&keys, answers, &mut done.lock()))
+                    let request = build(&keys, version).map_err(Failure::Fatal)?;
+                    let response = connection.request_version(version, &request, timeout).await?;
+                    let results = read(&keys, response);
+                    Ok(store(&keys, results, &mut done.lock()))
                 })
             };
             self.retry(call, route.targets(keys), keys.len(), &exchange).await
@@ -176,8 +179,8 @@ impl Admin {
         with_failures(done.into_inner(), &keys, failures)
     }
 
-    /// Runs rounds until each of `count` keys has succeeded or has failed for good. The future is boxed so that it is
-    /// compiled in this crate, not in each crate that calls it.
+    /// Runs rounds until each of `count` keys has succeeded or has failed permanently. The future is boxed so that it
+    /// is compiled in this crate, not in each crate that calls it.
     fn retry<'a>(
         &'a self,
         call: Call,
@@ -186,39 +189,39 @@ impl Admin {
         exchange: &'a Exchange<'a>,
     ) -> Boxed<'a, Failures<AdminError>> {
         let all_rounds = Box::pin(async move {
-            let began = Instant::now();
-            let deadline = began + self.timeout();
+            let start = Instant::now();
+            let deadline = start + self.timeout();
             let mut failed = Vec::new();
             let mut pending: Vec<usize> = (0..count).collect();
             let mut rounds = 0;
             let mut retried = Vec::new();
             while !pending.is_empty() {
-                let places = self.places(&targets, &pending, rounds, deadline).await;
-                let (groups, mut lost) = group(pending, places, call.keys_per_request);
+                let destinations = self.destinations(&targets, &pending, rounds, deadline).await;
+                let (groups, mut unrouted) = group(pending, destinations, call.keys_per_request);
                 if Instant::now() >= deadline {
-                    restore_causes(&mut lost, &retried);
+                    restore_causes(&mut unrouted, &retried);
                 }
-                let attempts = groups.into_iter().map(|(broker, keys)| -> Boxed<'_, Failures<Trouble>> {
+                let attempts = groups.into_iter().map(|(broker, keys)| -> Boxed<'_, Failures<Failure>> {
                     Box::pin(self.attempt(call, broker, keys, deadline, exchange))
                 });
-                let troubles = together(attempts.collect()).await;
+                let round_failures = join_all(attempts.collect()).await;
                 retried.clear();
-                for (key, trouble) in lost.into_iter().chain(troubles.into_iter().flatten()) {
-                    match trouble {
-                        Trouble::Lasting(error) => failed.push((key, error)),
-                        Trouble::Passing(error) => retried.push((key, error)),
+                for (key, failure) in unrouted.into_iter().chain(round_failures.into_iter().flatten()) {
+                    match failure {
+                        Failure::Fatal(error) => failed.push((key, error)),
+                        Failure::Retriable(error) => retried.push((key, error)),
                     }
                 }
 
                 rounds += 1;
-                let next = Instant::now() + self.cluster().retry_pause(rounds);
+                let next = Instant::now() + self.cluster().retry_backoff(rounds);
                 if next >= deadline || rounds as usize > self.config().retries {
                     failed.extend(retried.into_iter().map(|(key, last)| (key, self.timed_out(call.name, last))));
                     break;
                 }
                 pending = sorted(retried.iter().map(|(key, _)| *key).collect());
                 if let Some((_, cause)) = retried.first() {
-                    long_wait::report(began, "complete a request", &format_args!("{}: {cause}", call.name));
+                    long_wait::report(start, "complete a request", &format_args!("{}: {cause}", call.name));
                     tokio::time::sleep_until(next).await;
                 }
             }
@@ -231,7 +234,7 @@ impl Admin {
         AdminError::TimedOut { call, after: self.timeout(), last: Some(Box::new(last)) }
     }
 
-    /// One request to one broker.
+    /// Sends one request to one broker, and returns the keys that failed.
     async fn attempt(
         &self,
         call: Call,
@@ -239,32 +242,39 @@ impl Admin {
         keys: Vec<usize>,
         deadline: Instant,
         exchange: &Exchange<'_>,
-    ) -> Failures<Trouble> {
-        let asked = async {
+    ) -> Failures<Failure> {
+        let exchanged = async {
             let connection = self.cluster().connect(&broker, deadline).await?;
             let left = deadline.saturating_duration_since(Instant::now());
             exchange(connection, keys.clone(), left.min(self.cluster().config().request_timeout)).await
         };
-        let statuses = match asked.await {
+        let statuses = match exchanged.await {
             Ok(statuses) => statuses,
-            Err(trouble) => return keys.into_iter().map(|key| (key, trouble.clone())).collect(),
+            Err(failure) => return keys.into_iter().map(|key| (key, failure.clone())).collect(),
         };
+
         let failures = keys.into_iter().zip(statuses).filter_map(|(key, status)| {
-            let trouble = match status {
-                None => Trouble::Lasting(AdminError::Unanswered(call.name)),
+            let failure = match status {
+                None => Failure::Fatal(AdminError::Unanswered(call.name)),
                 Some(Ok(())) => return None,
                 Some(Err((code, message))) => {
                     let error = AdminError::Refused { code, message };
-                    if (call.retries)(code) { Trouble::Passing(error) } else { Trouble::Lasting(error) }
+                    if (call.retries)(code) { Failure::Retriable(error) } else { Failure::Fatal(error) }
                 }
             };
-            Some((key, trouble))
+            Some((key, failure))
         });
         failures.collect()
     }
 
-    /// Where each key belongs; after a failed round that is asked anew.
-    async fn places(&self, targets: &Targets, keys: &[usize], rounds: u32, deadline: Instant) -> Vec<Place> {
+    /// Finds the broker for each key. After a failed round, refreshes the metadata and coordinators first.
+    async fn destinations(
+        &self,
+        targets: &Targets,
+        keys: &[usize],
+        rounds: u32,
+        deadline: Instant,
+    ) -> Vec<Destination> {
         let cluster = self.cluster();
         if let Targets::Leader(partitions) = targets {
             return self.at_leaders(&select(partitions, keys), rounds, deadline).await;
@@ -278,12 +288,12 @@ impl Admin {
             Targets::Controller => {
                 let controller = cluster.broker(metadata.controller, Purpose::Data);
                 let first = controller.unwrap_or_else(|_| cluster.any_broker());
-                let place = match cluster.kind() {
+                let destination = match cluster.kind() {
                     ServerKind::Controller => Ok(first),
                     // Every broker forwards the request to the controller.
-                    ServerKind::Broker => cluster.responsive_broker(first, deadline).await.map_err(Trouble::from),
+                    ServerKind::Broker => cluster.responsive_broker(first, deadline).await.map_err(Failure::from),
                 };
-                vec![place; keys.len()]
+                vec![destination; keys.len()]
             }
             Targets::Node(nodes) => {
                 if rounds == 0 && nodes.iter().flatten().any(|id| !metadata.nodes.contains_key(id)) {
@@ -295,17 +305,17 @@ impl Admin {
                 if rounds == 0 {
                     cluster.prefetch_coordinators(*kind, names, deadline).await;
                 }
-                let found = keys.iter().map(|&key| -> Boxed<'_, Place> {
+                let found = keys.iter().map(|&key| -> Boxed<'_, Destination> {
                     Box::pin(self.coordinator(*kind, &names[key], rounds, deadline))
                 });
-                together(found.collect()).await
+                join_all(found.collect()).await
             }
             Targets::Leader(_) => Vec::new(),
         }
     }
 
     /// Any broker, or else the active controller: a standby controller forwards nothing (KIP-919).
-    async fn any_node(&self, deadline: Instant) -> Place {
+    async fn any_node(&self, deadline: Instant) -> Destination {
         let cluster = self.cluster();
         let active = (cluster.kind() == ServerKind::Controller).then(|| cluster.metadata().controller);
         match active.and_then(|id| cluster.broker(id, Purpose::Data).ok()) {
@@ -323,18 +333,18 @@ impl Admin {
     }
 
     /// The keys without a node all go to the same broker.
-    async fn at_nodes(&self, nodes: &[Option<i32>], deadline: Instant) -> Vec<Place> {
+    async fn at_nodes(&self, nodes: &[Option<i32>], deadline: Instant) -> Vec<Destination> {
         let any = if nodes.contains(&None) { Some(self.any_node(deadline).await) } else { None };
         nodes.iter().filter_map(|node| node.map(|id| self.at_node(id)).or_else(|| any.clone())).collect()
     }
 
-    fn at_node(&self, node: i32) -> Place {
+    fn at_node(&self, node: i32) -> Destination {
         // A node that fresh metadata lacks is down or does not exist, so the call does not wait for it.
-        self.cluster().broker(node, Purpose::Data).map_err(|error| Trouble::Lasting(error.into()))
+        self.cluster().broker(node, Purpose::Data).map_err(|error| Failure::Fatal(error.into()))
     }
 
-    /// The leaders of partitions.
-    async fn at_leaders(&self, keys: &[TopicPartition], rounds: u32, deadline: Instant) -> Vec<Place> {
+    /// Finds the leader of each partition.
+    async fn at_leaders(&self, keys: &[TopicPartition], rounds: u32, deadline: Instant) -> Vec<Destination> {
         let cluster = self.cluster();
         cluster.want_topics(keys.iter().map(|key| &key.topic), Some(KEEP_METADATA));
         let known = self.metadata(rounds, deadline).await;
@@ -350,7 +360,7 @@ impl Admin {
         }
     }
 
-    fn leader(&self, metadata: &Metadata, key: &TopicPartition, rounds: u32) -> Place {
+    fn leader(&self, metadata: &Metadata, key: &TopicPartition, rounds: u32) -> Destination {
         let topic = metadata.topic(&key.topic);
         let code = match topic {
             None => ErrorCode::UnknownTopicOrPartition,
@@ -363,12 +373,12 @@ impl Admin {
             },
         };
         let missing = matches!(code, ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId);
-        let passes = code.is_retriable() && !(missing && rounds >= MISSING_TOPIC_ROUNDS);
+        let is_retried = code.is_retriable() && !(missing && rounds >= MISSING_TOPIC_ROUNDS);
         let error = AdminError::refused(code);
-        Err(if passes { Trouble::Passing(error) } else { Trouble::Lasting(error) })
+        Err(if is_retried { Failure::Retriable(error) } else { Failure::Fatal(error) })
     }
 
-    async fn coordinator(&self, kind: CoordinatorKind, key: &str, rounds: u32, deadline: Instant) -> Place {
+    async fn coordinator(&self, kind: CoordinatorKind, key: &str, rounds: u32, deadline: Instant) -> Destination {
         if rounds > 0 {
             self.cluster().forget_coordinator(kind, key);
         }
@@ -377,12 +387,12 @@ impl Admin {
             Err(Ok(error)) => Err(error.into()),
             Err(Err((code, message))) => {
                 let error = AdminError::Refused { code, message };
-                Err(if code.is_retriable() { Trouble::Passing(error) } else { Trouble::Lasting(error) })
+                Err(if code.is_retriable() { Failure::Retriable(error) } else { Failure::Fatal(error) })
             }
         }
     }
 
-    /// Metadata for a first attempt as it is known, for a later one fresh.
+    /// Returns cached metadata in the first round, and fresh metadata in later rounds.
     async fn metadata(&self, rounds: u32, deadline: Instant) -> Result<std::sync::Arc<Metadata>, RequestError> {
         match rounds {
             0 => self.cluster().known_metadata(deadline).await,
@@ -391,41 +401,46 @@ impl Admin {
     }
 }
 
-/// A lookup that the deadline cuts short says nothing about why the call has failed, so the broker's rejection in the
-/// previous round takes its place.
-fn restore_causes(lost: &mut [(usize, Trouble)], previous: &[(usize, AdminError)]) {
+/// A lookup that hits the deadline hides the reason why the call failed. Replaces its timeout error with the broker's
+/// error from the previous round.
+fn restore_causes(unrouted: &mut [(usize, Failure)], previous: &[(usize, AdminError)]) {
     let causes: BTreeMap<usize, &AdminError> = previous.iter().map(|(key, cause)| (*key, cause)).collect();
-    for (key, trouble) in lost {
-        let (Trouble::Passing(error) | Trouble::Lasting(error)) = &*trouble;
+    for (key, failure) in unrouted {
+        let (Failure::Retriable(error) | Failure::Fatal(error)) = &*failure;
         if error.code() == Some(ErrorCode::RequestTimedOut)
             && let Some(cause @ AdminError::Refused { .. }) = causes.get(key).copied()
         {
-            *trouble = Trouble::Passing(cause.clone());
+            *failure = Failure::Retriable(cause.clone());
         }
     }
 }
 
-/// Waiting for metadata goes on until the deadline by itself: trying again cannot help.
-fn without_metadata(error: RequestError) -> Trouble {
-    Trouble::Lasting(error.into())
+/// The metadata lookup already retries until the deadline, so its error is final.
+fn without_metadata(error: RequestError) -> Failure {
+    Failure::Fatal(error.into())
 }
 
-/// Keys by the broker they belong to, no more than so many together; and those that belong nowhere.
-fn group(keys: Vec<usize>, places: Vec<Place>, most: usize) -> (Vec<(Broker, Vec<usize>)>, Failures<Trouble>) {
+/// Groups the keys by broker, with at most `max_keys` in a group. Also returns the keys whose lookup failed.
+fn group(
+    keys: Vec<usize>,
+    destinations: Vec<Destination>,
+    max_keys: usize,
+) -> (Vec<(Broker, Vec<usize>)>, Failures<Failure>) {
     let mut groups: Vec<(Broker, Vec<usize>)> = Vec::new();
-    let mut lost = Vec::new();
-    for (key, place) in keys.into_iter().zip(places) {
-        match place {
-            Err(trouble) => lost.push((key, trouble)),
+    let mut unrouted = Vec::new();
+    for (key, destination) in keys.into_iter().zip(destinations) {
+        match destination {
+            Err(failure) => unrouted.push((key, failure)),
             Ok(broker) => {
-                match groups.iter_mut().rfind(|(known, _)| known.is(&broker)).filter(|(_, keys)| keys.len() < most) {
+                match groups.iter_mut().rfind(|(known, _)| known.is(&broker)).filter(|(_, keys)| keys.len() < max_keys)
+                {
                     Some((_, keys)) => keys.push(key),
                     None => groups.push((broker, vec![key])),
                 }
             }
         }
     }
-    (groups, lost)
+    (groups, unrouted)
 }
 
 /// The keys in ascending order, each once.
@@ -442,13 +457,13 @@ fn select<K: Clone>(keys: &[K], indices: &[usize]) -> Vec<K> {
 
 /// Moves the successful results for the sorted `keys` into `done`. Results for other keys are ignored. If the response
 /// has a key twice, the last result counts.
-fn store<K: Clone + Ord, V>(keys: &[K], answers: Vec<(K, Answer<V>)>, done: &mut Each<K, V>) -> Statuses {
+fn store<K: Clone + Ord, V>(keys: &[K], results: Vec<(K, KeyResult<V>)>, done: &mut Each<K, V>) -> Statuses {
     let mut statuses: Statuses = vec![None; keys.len()];
-    for (key, answer) in answers.into_iter().rev() {
+    for (key, result) in results.into_iter().rev() {
         if let Ok(index) = keys.binary_search(&key)
             && statuses[index].is_none()
         {
-            statuses[index] = Some(answer.map(|value| drop(done.insert(keys[index].clone(), Ok(value)))));
+            statuses[index] = Some(result.map(|value| drop(done.insert(keys[index].clone(), Ok(value)))));
         }
     }
     statuses
@@ -462,7 +477,7 @@ fn with_failures<K: Clone + Ord, V>(mut done: Each<K, V>, keys: &[K], failures: 
     done
 }
 
-/// Partitions by their topics.
+/// Groups partitions by topic.
 pub(crate) fn by_topic<'a>(keys: impl IntoIterator<Item = &'a TopicPartition>) -> BTreeMap<Str, Vec<i32>> {
     let mut topics: BTreeMap<Str, Vec<i32>> = BTreeMap::new();
     for key in keys {
@@ -471,15 +486,15 @@ pub(crate) fn by_topic<'a>(keys: impl IntoIterator<Item = &'a TopicPartition>) -
     topics
 }
 
-/// Success with this value, or the refusal that code and message say.
-pub(crate) fn answer<V>(code: i16, message: Option<&Str>, value: V) -> Answer<V> {
-    match refusal_of(code, message) {
+/// Returns `value` if the error code is 0, and otherwise the code and message.
+pub(crate) fn key_result<V>(code: i16, message: Option<&Str>, value: V) -> KeyResult<V> {
+    match error_of(code, message) {
         None => Ok(value),
-        Some(refusal) => Err(refusal),
+        Some(rejection) => Err(rejection),
     }
 }
 
-/// A partition's key from an answer.
+/// Builds a partition key from the fields of a response.
 pub(crate) fn key(topic: &Str, partition: i32) -> TopicPartition {
     TopicPartition::new(topic.as_str(), partition)
 }
@@ -491,10 +506,10 @@ mod tests {
     #[test]
     fn store_takes_the_last_result_of_each_requested_key() {
         let rejected = (ErrorCode::NotController, None);
-        let answers =
+        let results =
             vec![(3, Ok("first")), (9, Ok("other")), (1, Ok("first")), (1, Err(rejected.clone())), (3, Ok("last"))];
         let mut done = BTreeMap::new();
-        let statuses = store(&[1, 2, 3], answers, &mut done);
+        let statuses = store(&[1, 2, 3], results, &mut done);
         assert_eq!(statuses, [Some(Err(rejected)), None, Some(Ok(()))]);
         assert_eq!(done, BTreeMap::from([(3, Ok("last"))]));
     }

@@ -1,6 +1,6 @@
-//! SCRAM credentials of users (KIP-554). Passwords stay here: what is sent is derived from them.
+//! SCRAM credentials (KIP-554). The client sends only the salted password, never the password itself.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use security::sasl::{DEFAULT_ITERATIONS, ScramHash};
@@ -10,13 +10,13 @@ use wire::describe_user_scram_credentials_request::User;
 use wire::{AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest};
 
 use super::collect::CollectMap;
-use super::rounds::{Call, Route, answer, controller_moves};
+use super::rounds::{Call, Route, is_controller_retry, key_result};
 use super::{Admin, AdminError, Each, only};
-use crate::cluster::refusal_of;
+use crate::cluster::error_of;
 use crate::config::Secret;
-use crate::together::Boxed;
+use crate::join_all::Boxed;
 
-/// A mechanism of SCRAM.
+/// A SCRAM mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum ScramMechanism {
     /// `SCRAM-SHA-256`.
@@ -26,10 +26,10 @@ pub enum ScramMechanism {
 }
 
 impl ScramMechanism {
-    /// Both.
+    /// All mechanisms.
     pub const ALL: [ScramMechanism; 2] = [ScramMechanism::Sha256, ScramMechanism::Sha512];
 
-    /// Kafka's name for it.
+    /// Returns the SASL name, such as `SCRAM-SHA-256`.
     pub fn name(self) -> &'static str {
         match self {
             ScramMechanism::Sha256 => "SCRAM-SHA-256",
@@ -37,7 +37,7 @@ impl ScramMechanism {
         }
     }
 
-    /// The mechanism of this name.
+    /// Returns the mechanism with this SASL name, if there is one.
     pub fn named(name: &str) -> Option<ScramMechanism> {
         ScramMechanism::ALL.into_iter().find(|mechanism| mechanism.name() == name)
     }
@@ -50,19 +50,19 @@ impl ScramMechanism {
     }
 }
 
-/// What shall happen to a user's credential.
+/// A change of a user's credential, like Java's `UserScramCredentialAlteration`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ScramChange {
-    /// It is made, or gets a new password.
+    /// Creates or replaces the credential.
     Set {
         /// The mechanism.
         mechanism: ScramMechanism,
         /// The password.
         password: Secret,
-        /// The rounds; Kafka allows 4096 to 16384. `None`: 4096.
+        /// The iteration count, from 4096 to 16384. `None` means 4096.
         iterations: Option<u32>,
     },
-    /// It goes.
+    /// Deletes the credential for this mechanism.
     Delete(ScramMechanism),
 }
 
@@ -70,7 +70,9 @@ pub enum ScramChange {
 type Iterations = BTreeMap<ScramMechanism, u32>;
 
 impl Admin {
-    /// The credentials of users, as mechanisms with their rounds; without names those of all users.
+    /// Returns the mechanisms and iteration counts of these users, or of all users if `users` is empty.
+    ///
+    /// Java's equivalent is `Admin.describeUserScramCredentials`.
     pub async fn describe_scram_credentials<N: Into<String>>(
         &self,
         users: impl IntoIterator<Item = N>,
@@ -90,9 +92,10 @@ impl Admin {
                 let users = (!users.is_empty()).then_some(users);
                 Ok(DescribeUserScramCredentialsRequest { users, ..DescribeUserScramCredentialsRequest::default() })
             };
+
             let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
-                if let Some(refusal) = refusal_of(response.error_code, response.error_message.as_ref()) {
-                    return vec![((), Err(refusal))];
+                if let Some(rejection) = error_of(response.error_code, response.error_message.as_ref()) {
+                    return vec![((), Err(rejection))];
                 }
                 let described = response.results.into_iter().map(|result| {
                     let credentials = result.credential_infos.iter().filter_map(|info| {
@@ -101,7 +104,7 @@ impl Admin {
                         Some((mechanism, u32::try_from(info.iterations).ok()?))
                     });
                     let credentials = credentials.collect_map();
-                    let outcome = match refusal_of(result.error_code, result.error_message.as_ref()) {
+                    let outcome = match error_of(result.error_code, result.error_message.as_ref()) {
                         Some((code, message)) => Err(AdminError::Refused { code, message }),
                         None => Ok(credentials),
                     };
@@ -113,7 +116,10 @@ impl Admin {
         })
     }
 
-    /// Changes credentials. Each user may have several changes, one for each mechanism; they are made one after the other.
+    /// Creates, replaces or deletes credentials. A user's changes are applied in the given order, in separate
+    /// requests, and the first error skips the user's remaining changes.
+    ///
+    /// Java's equivalent is `Admin.alterUserScramCredentials`.
     pub async fn alter_scram_credentials(
         &self,
         changes: impl IntoIterator<Item = (String, ScramChange)>,
@@ -123,13 +129,15 @@ impl Admin {
 
     fn alter_scram_credentials_boxed(&self, changes: Vec<(String, ScramChange)>) -> Boxed<'_, Each<String, ()>> {
         Box::pin(async move {
-            let mut left: BTreeMap<String, Vec<ScramChange>> = BTreeMap::new();
-            changes.into_iter().for_each(|(user, change)| left.entry(user).or_default().push(change));
+            let mut left: BTreeMap<String, VecDeque<ScramChange>> = BTreeMap::new();
+            changes.into_iter().for_each(|(user, change)| left.entry(user).or_default().push_back(change));
             let mut outcomes: Each<String, ()> = left.keys().map(|user| (user.clone(), Ok(()))).collect_map();
-            // A request takes one change of a user.
+            // A request may contain only one change for each user.
             while !left.is_empty() {
-                let round: BTreeMap<String, ScramChange> =
-                    left.iter_mut().filter_map(|(user, changes)| Some((user.clone(), changes.pop()?))).collect_map();
+                let round: BTreeMap<String, ScramChange> = left
+                    .iter_mut()
+                    .filter_map(|(user, changes)| Some((user.clone(), changes.pop_front()?)))
+                    .collect_map();
                 for (user, outcome) in self.alter_one_each(&round).await {
                     if outcome.is_err() {
                         left.remove(&user);
@@ -160,10 +168,11 @@ impl Admin {
             }
             Ok(request)
         };
-        let call = Call::new("alter_scram_credentials", controller_moves);
+
+        let call = Call::new("alter_scram_credentials", is_controller_retry);
         self.rounds(call, Route::Any, changes.keys().cloned(), build, |_, response| {
             let altered = response.results.into_iter();
-            altered.map(|it| (it.user.into(), answer(it.error_code, it.error_message.as_ref(), ()))).collect()
+            altered.map(|it| (it.user.into(), key_result(it.error_code, it.error_message.as_ref(), ()))).collect()
         })
         .await
     }
@@ -175,7 +184,7 @@ impl Admin {
         password: &Secret,
         iterations: u32,
     ) -> Result<Upsertion, AdminError> {
-        // Deriving takes time for every round: what the server will not take is refused before.
+        // Key derivation is slow, so reject an iteration count that the broker would reject before starting it.
         if iterations > security::sasl::MAX_ITERATIONS {
             return Err(AdminError::Refused {
                 code: ErrorCode::UnacceptableCredential,

@@ -11,11 +11,11 @@ use wire::{
     describe_share_group_offsets_response as listed, share_group_describe_response as described,
 };
 
-use super::group_offsets::refused_error;
-use super::rounds::{Answer, Call, Route, answer, by_topic, coordinator_moves, key};
+use super::group_offsets::response_error;
+use super::rounds::{Call, KeyResult, Route, by_topic, is_coordinator_change, key, key_result};
 use super::{Admin, AdminError, Each, GroupDescription, GroupKind, GroupMember, OffsetTarget, PlannedOffset};
 use crate::cluster::CoordinatorKind;
-use crate::together::Boxed;
+use crate::join_all::Boxed;
 
 const COORDINATOR: Route<String> = Route::Coordinator(CoordinatorKind::Group, String::clone);
 
@@ -39,7 +39,7 @@ impl Admin {
 
     fn describe_share_groups_boxed<'a>(&'a self, groups: &'a [String]) -> Boxed<'a, Each<String, GroupDescription>> {
         Box::pin(async move {
-            let call = Call::new("describe_share_groups", coordinator_moves);
+            let call = Call::new("describe_share_groups", is_coordinator_change);
             let build = |groups: &[String], _| {
                 Ok(ShareGroupDescribeRequest {
                     group_ids: groups.iter().map(Into::into).collect(),
@@ -72,7 +72,7 @@ impl Admin {
         })
     }
 
-    /// The same for several groups, with one request for each coordinator.
+    /// Like [`Admin::list_share_group_offsets`] for several groups, with one request for each coordinator.
     pub async fn list_offsets_of_share_groups(
         &self,
         groups: &[String],
@@ -85,12 +85,13 @@ impl Admin {
         groups: &'a [String],
     ) -> Boxed<'a, Each<String, Each<TopicPartition, ShareOffset>>> {
         Box::pin(async move {
-            let call = Call::new("list_share_group_offsets", coordinator_moves);
+            let call = Call::new("list_share_group_offsets", is_coordinator_change);
             let build = |groups: &[String], _| {
                 let groups =
                     groups.iter().map(|id| list::Group { group_id: id.into(), topics: None, ..Default::default() });
                 Ok(DescribeShareGroupOffsetsRequest { groups: groups.collect(), ..Default::default() })
             };
+
             self.rounds(call, COORDINATOR, groups.to_vec(), build, |_, it| it.groups.iter().map(offsets).collect())
                 .await
         })
@@ -151,7 +152,7 @@ impl Admin {
         offsets: &'a BTreeMap<TopicPartition, Offset>,
     ) -> Boxed<'a, Result<Each<TopicPartition, ()>, AdminError>> {
         Box::pin(async move {
-            let call = Call::new("alter_share_group_offsets", coordinator_moves);
+            let call = Call::new("alter_share_group_offsets", is_coordinator_change);
             let build = |_: &[String], _| {
                 let topics = by_topic(offsets.keys()).into_iter().map(|(topic_name, partitions)| {
                     let partitions = partitions.into_iter().map(|partition_index| alter::Partition {
@@ -167,6 +168,7 @@ impl Admin {
                     ..Default::default()
                 })
             };
+
             self.for_group(call, group, build, |response: wire::AlterShareGroupOffsetsResponse| {
                 let mut results = unanswered(call, offsets.keys());
                 for topic in &response.responses {
@@ -175,7 +177,7 @@ impl Admin {
                         results.insert(key(&topic.topic_name, it.partition_index), result);
                     }
                 }
-                answer(response.error_code, response.error_message.as_ref(), results)
+                key_result(response.error_code, response.error_message.as_ref(), results)
             })
             .await
         })
@@ -196,7 +198,7 @@ impl Admin {
         topics: &'a [String],
     ) -> Boxed<'a, Result<Each<String, ()>, AdminError>> {
         Box::pin(async move {
-            let call = Call::new("delete_share_group_offsets", coordinator_moves);
+            let call = Call::new("delete_share_group_offsets", is_coordinator_change);
             let build = |_: &[String], _| {
                 let topics = topics.iter().map(|name| delete::Topic { topic_name: name.into(), ..Default::default() });
                 Ok(DeleteShareGroupOffsetsRequest {
@@ -205,13 +207,14 @@ impl Admin {
                     ..Default::default()
                 })
             };
+
             self.for_group(call, group, build, |response: wire::DeleteShareGroupOffsetsResponse| {
                 let mut results = unanswered(call, topics.iter());
                 for it in &response.responses {
-                    let result = answer(it.error_code, it.error_message.as_ref(), ()).map_err(refused_error);
+                    let result = key_result(it.error_code, it.error_message.as_ref(), ()).map_err(response_error);
                     results.insert(it.topic_name.to_string(), result);
                 }
-                answer(response.error_code, response.error_message.as_ref(), results)
+                key_result(response.error_code, response.error_message.as_ref(), results)
             })
             .await
         })
@@ -223,14 +226,14 @@ fn unanswered<'a, K: Clone + Ord + 'a>(call: Call, keys: impl Iterator<Item = &'
 }
 
 /// The result of one partition. If its share coordinator is moving, the outer error makes the call retry.
-fn part<V>(code: i16, message: Option<&Str>, value: V) -> Answer<Result<V, AdminError>> {
-    match answer(code, message, value) {
-        Err(error) if coordinator_moves(error.0) => Err(error),
-        result => Ok(result.map_err(refused_error)),
+fn part<V>(code: i16, message: Option<&Str>, value: V) -> KeyResult<Result<V, AdminError>> {
+    match key_result(code, message, value) {
+        Err(error) if is_coordinator_change(error.0) => Err(error),
+        result => Ok(result.map_err(response_error)),
     }
 }
 
-fn offsets(group: &listed::Group) -> (String, Answer<Each<TopicPartition, ShareOffset>>) {
+fn offsets(group: &listed::Group) -> (String, KeyResult<Each<TopicPartition, ShareOffset>>) {
     let mut found = Each::new();
     for topic in &group.topics {
         for it in &topic.partitions {
@@ -239,14 +242,14 @@ fn offsets(group: &listed::Group) -> (String, Answer<Each<TopicPartition, ShareO
                 leader_epoch: (it.leader_epoch >= 0).then_some(it.leader_epoch),
                 lag: (it.lag >= 0).then_some(it.lag),
             };
-            let result = answer(it.error_code, it.error_message.as_ref(), offset).map_err(refused_error);
+            let result = key_result(it.error_code, it.error_message.as_ref(), offset).map_err(response_error);
             found.insert(key(&topic.topic_name, it.partition_index), result);
         }
     }
-    (group.group_id.to_string(), answer(group.error_code, group.error_message.as_ref(), found))
+    (group.group_id.to_string(), key_result(group.error_code, group.error_message.as_ref(), found))
 }
 
-fn description(group: described::Group) -> (String, Answer<GroupDescription>) {
+fn description(group: described::Group) -> (String, KeyResult<GroupDescription>) {
     let members = group.members.into_iter().map(|member| {
         let topics = member.assignment.topic_partitions.iter();
         GroupMember {
@@ -273,5 +276,5 @@ fn description(group: described::Group) -> (String, Answer<GroupDescription>) {
         epoch: Some(group.group_epoch),
         assignment_epoch: Some(group.assignment_epoch),
     };
-    (description.group_id.clone(), answer(group.error_code, group.error_message.as_ref(), description))
+    (description.group_id.clone(), key_result(group.error_code, group.error_message.as_ref(), description))
 }

@@ -7,10 +7,10 @@ use types::{NodeId, Str, TopicPartition};
 use wire::StreamsGroupDescribeRequest;
 use wire::streams_group_describe_response as response;
 
-use super::rounds::{Answer, Call, Route, answer, coordinator_moves};
+use super::rounds::{Call, KeyResult, Route, is_coordinator_change, key_result};
 use super::{Admin, Each, GroupDescription, GroupKind, GroupMember};
 use crate::cluster::CoordinatorKind;
-use crate::together::Boxed;
+use crate::join_all::Boxed;
 
 /// The protocol type with which brokers list streams groups.
 const PROTOCOL_TYPE: &str = "streams";
@@ -21,11 +21,11 @@ const ASSIGNOR: &str = "sticky";
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StreamsGroupDescription {
-    /// Its id, which is the application id.
+    /// The group id, which is the application id.
     pub group_id: String,
     /// "Empty", "NotReady", "Assigning", "Reconciling" or "Stable".
     pub state: String,
-    /// The broker that coordinates it, if known.
+    /// The group coordinator, if known.
     pub coordinator: Option<NodeId>,
     /// The group epoch.
     pub epoch: i32,
@@ -35,9 +35,9 @@ pub struct StreamsGroupDescription {
     pub assignor: String,
     /// The epoch of the topology.
     pub topology_epoch: i32,
-    /// The parts of its topology.
+    /// The subtopologies of the topology.
     pub subtopologies: Vec<StreamsSubtopology>,
-    /// Its members.
+    /// The members.
     pub members: Vec<StreamsGroupMember>,
 }
 
@@ -45,7 +45,7 @@ pub struct StreamsGroupDescription {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StreamsSubtopology {
-    /// Its id.
+    /// The subtopology id.
     pub id: String,
     /// The user's topics that it reads.
     pub source_topics: Vec<String>,
@@ -61,21 +61,21 @@ pub struct StreamsSubtopology {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StreamsGroupMember {
-    /// Its id.
+    /// The member id.
     pub member_id: String,
-    /// Its epoch.
+    /// The member epoch.
     pub epoch: i32,
-    /// Its `client.id`.
+    /// The `client.id`.
     pub client_id: String,
     /// The host that it connects from.
     pub host: String,
-    /// The id of its instance.
+    /// The process id of the member's instance.
     pub process_id: String,
     /// The host and port at which the instance serves interactive queries.
     pub endpoint: Option<(String, u16)>,
-    /// Its current tasks.
+    /// The current tasks.
     pub assignment: StreamsTasks,
-    /// Its tasks in the target assignment.
+    /// The tasks in the target assignment.
     pub target: StreamsTasks,
 }
 
@@ -85,7 +85,7 @@ pub struct StreamsGroupMember {
 pub struct StreamsTasks {
     /// The tasks that the member runs.
     pub active: Vec<(String, Vec<i32>)>,
-    /// The tasks whose changelogs it follows.
+    /// The standby tasks, whose state the member replicates from the changelogs.
     pub standby: Vec<(String, Vec<i32>)>,
 }
 
@@ -103,10 +103,11 @@ impl Admin {
     }
 
     async fn request_streams_groups(&self, groups: Vec<String>) -> Each<String, StreamsGroupDescription> {
-        let call = Call::new("describe_streams_groups", coordinator_moves);
+        let call = Call::new("describe_streams_groups", is_coordinator_change);
         let build = |groups: &[String], _| {
             Ok(StreamsGroupDescribeRequest { group_ids: groups.iter().map(Into::into).collect(), ..Default::default() })
         };
+
         let route = Route::Coordinator(CoordinatorKind::Group, String::clone);
         let described = self.rounds(call, route, groups, build, |_, it| it.groups.into_iter().map(group).collect());
         let mut described = described.await;
@@ -190,7 +191,7 @@ macro_rules! tasks {
     };
 }
 
-fn group(group: response::Group) -> (String, Answer<StreamsGroupDescription>) {
+fn group(group: response::Group) -> (String, KeyResult<StreamsGroupDescription>) {
     let names = |names: Vec<Str>| names.into_iter().map(Into::into).collect();
     let topology = group.topology.unwrap_or_default();
     let subtopologies = topology.subtopologies.into_iter().flatten().map(|it| StreamsSubtopology {
@@ -221,5 +222,5 @@ fn group(group: response::Group) -> (String, Answer<StreamsGroupDescription>) {
         subtopologies: subtopologies.collect(),
         members: members.collect(),
     };
-    (description.group_id.clone(), answer(group.error_code, group.error_message.as_ref(), description))
+    (description.group_id.clone(), key_result(group.error_code, group.error_message.as_ref(), description))
 }

@@ -1,4 +1,4 @@
-//! Delegation tokens: with them others act for a user, without his password (KIP-48).
+//! Delegation tokens, with which a client authenticates as a user without that user's credentials (KIP-48).
 
 use std::fmt;
 use std::time::Duration;
@@ -14,33 +14,36 @@ use wire::{
     RenewDelegationTokenRequest,
 };
 
-use super::rounds::{Call, Route, answer, controller_moves};
+use super::rounds::{Call, Route, is_controller_retry, key_result};
 use super::{Admin, AdminError, only};
-use crate::together::Boxed;
+use crate::join_all::Boxed;
 
-/// A delegation token. It logs in by SCRAM: its id is the user, [its secret](Self::password) the password, with `tokenauth="true"`.
+/// A delegation token.
+///
+/// To authenticate with it, use SCRAM with `tokenauth="true"`, the token id as the username, and
+/// [`password`](Self::password) as the password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct DelegationToken {
-    /// Its id.
+    /// The token id.
     pub id: String,
-    /// Its secret.
+    /// The HMAC, which is the token's secret.
     pub hmac: Vec<u8>,
-    /// For whom it stands, as `User:alice`.
+    /// The principal that the token authenticates as, such as `User:alice`.
     pub owner: String,
-    /// Who made it; empty where the server does not tell.
+    /// The principal that requested the token; empty if the broker does not report it.
     pub requester: String,
-    /// Who else may renew and end it.
+    /// The other principals that may renew or expire the token.
     pub renewers: Vec<String>,
-    /// When it was made.
+    /// The issue time, in milliseconds since the Unix epoch.
     pub issued_ms: TimestampMs,
-    /// Until when it is valid.
+    /// The expiry time, in milliseconds since the Unix epoch.
     pub expires_ms: TimestampMs,
-    /// Until when it can be renewed.
+    /// The latest expiry time that a renewal can set, like Java's `maxTimestamp`.
     pub last_ms: TimestampMs,
 }
 
 impl DelegationToken {
-    /// Its secret as a password.
+    /// Returns the HMAC in Base64, which is the SCRAM password.
     pub fn password(&self) -> String {
         STANDARD.encode(&self.hmac)
     }
@@ -52,19 +55,21 @@ impl fmt::Debug for DelegationToken {
     }
 }
 
-/// A token that shall be made.
+/// The options of [`Admin::create_delegation_token`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewDelegationToken {
-    /// For whom, as `User:alice`; `None`: for whoever asks.
+    /// The owner, such as `User:alice`; `None` means the caller's principal.
     pub owner: Option<String>,
-    /// Who else may renew and end it.
+    /// The other principals that may renew or expire the token.
     pub renewers: Vec<String>,
-    /// How long it can be renewed; `None`: as long as the server allows.
+    /// The maximum lifetime, including renewals; `None` means the broker's `delegation.token.max.lifetime.ms`.
     pub max_lifetime: Option<Duration>,
 }
 
 impl Admin {
-    /// Makes a token. The connection must have shown who the client is, and not by a token.
+    /// Creates a delegation token. The client must be authenticated, and not with a delegation token.
+    ///
+    /// Java's equivalent is `Admin.createDelegationToken`.
     pub async fn create_delegation_token(&self, token: NewDelegationToken) -> Result<DelegationToken, AdminError> {
         self.create_delegation_token_boxed(token).await
     }
@@ -91,8 +96,9 @@ impl Admin {
                     ..CreateDelegationTokenRequest::default()
                 })
             };
-            let outcome = self.rounds(Call::new(CALL, controller_moves), Route::Any, [()], build, |_, it| {
-                let made = DelegationToken {
+
+            let outcome = self.rounds(Call::new(CALL, is_controller_retry), Route::Any, [()], build, |_, it| {
+                let created = DelegationToken {
                     id: it.token_id.into(),
                     hmac: it.hmac.to_vec(),
                     owner: format!("{}:{}", it.principal_type, it.principal_name),
@@ -102,13 +108,16 @@ impl Admin {
                     expires_ms: it.expiry_timestamp_ms,
                     last_ms: it.max_timestamp_ms,
                 };
-                vec![((), answer(it.error_code, None, made))]
+                vec![((), key_result(it.error_code, None, created))]
             });
             only(CALL, outcome.await)
         })
     }
 
-    /// Makes a token valid for longer, from now on; `None`: for as long as the server allows. The answer is until when.
+    /// Renews a token for `period` from now, or for the broker's `delegation.token.expiry.time.ms` with `None`. Returns
+    /// the new expiry time.
+    ///
+    /// Java's equivalent is `Admin.renewDelegationToken`.
     pub async fn renew_delegation_token(
         &self,
         hmac: &[u8],
@@ -125,17 +134,21 @@ impl Admin {
         Box::pin(async move {
             const CALL: &str = "renew_delegation_token";
             let build = |_: &[()], _| {
-                let (hmac, renew_period_ms) = (Bytes::copy_from_slice(hmac), period.map_or(-1, millis));
+                let hmac = Bytes::copy_from_slice(hmac);
+                let renew_period_ms = period.map_or(-1, millis);
                 Ok(RenewDelegationTokenRequest { hmac, renew_period_ms, ..RenewDelegationTokenRequest::default() })
             };
-            let outcome = self.rounds(Call::new(CALL, controller_moves), Route::Any, [()], build, |_, response| {
-                vec![((), answer(response.error_code, None, response.expiry_timestamp_ms))]
+
+            let outcome = self.rounds(Call::new(CALL, is_controller_retry), Route::Any, [()], build, |_, response| {
+                vec![((), key_result(response.error_code, None, response.expiry_timestamp_ms))]
             });
             only(CALL, outcome.await)
         })
     }
 
-    /// Ends a token after a while; `None`: at once. The answer is until when it is valid.
+    /// Makes a token expire after `period`, or immediately with `None`. Returns the new expiry time.
+    ///
+    /// Java's equivalent is `Admin.expireDelegationToken`.
     pub async fn expire_delegation_token(
         &self,
         hmac: &[u8],
@@ -152,21 +165,26 @@ impl Admin {
         Box::pin(async move {
             const CALL: &str = "expire_delegation_token";
             let build = |_: &[()], _| {
-                let (hmac, expiry_time_period_ms) = (Bytes::copy_from_slice(hmac), period.map_or(-1, millis));
+                let hmac = Bytes::copy_from_slice(hmac);
+                let expiry_time_period_ms = period.map_or(-1, millis);
                 Ok(ExpireDelegationTokenRequest {
                     hmac,
                     expiry_time_period_ms,
                     ..ExpireDelegationTokenRequest::default()
                 })
             };
-            let outcome = self.rounds(Call::new(CALL, controller_moves), Route::Any, [()], build, |_, response| {
-                vec![((), answer(response.error_code, None, response.expiry_timestamp_ms))]
+
+            let outcome = self.rounds(Call::new(CALL, is_controller_retry), Route::Any, [()], build, |_, response| {
+                vec![((), key_result(response.error_code, None, response.expiry_timestamp_ms))]
             });
             only(CALL, outcome.await)
         })
     }
 
-    /// The tokens of these owners and renewers that the client may see; without any all that it may see.
+    /// Returns the tokens that these principals own or may renew, or all tokens if `owners` is empty. The result has
+    /// only the tokens that the caller is authorized to describe.
+    ///
+    /// Java's equivalent is `Admin.describeDelegationToken`.
     pub async fn describe_delegation_tokens(
         &self,
         owners: impl IntoIterator<Item = &str>,
@@ -191,6 +209,7 @@ impl Admin {
                 let owners = (!owners.is_empty()).then_some(owners);
                 Ok(DescribeDelegationTokenRequest { owners, ..DescribeDelegationTokenRequest::default() })
             };
+
             let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
                 let tokens = response.tokens.into_iter().map(|it| DelegationToken {
                     id: it.token_id.into(),
@@ -206,7 +225,7 @@ impl Admin {
                     expires_ms: it.expiry_timestamp,
                     last_ms: it.max_timestamp,
                 });
-                vec![((), answer(response.error_code, None, tokens.collect()))]
+                vec![((), key_result(response.error_code, None, tokens.collect()))]
             });
             only(CALL, outcome.await)
         })

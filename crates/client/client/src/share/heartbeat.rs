@@ -9,7 +9,7 @@ use types::{Backoff, ErrorCode, Str};
 use wire::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 
 use super::{Assignment, LEAVE_TIMEOUT, Member, Topics};
-use crate::cluster::refusal_of;
+use crate::cluster::error_of;
 use crate::consumer::ConsumerError;
 use crate::coordinator_link::{CoordinatorError, CoordinatorLink};
 use crate::long_wait::LongWait;
@@ -88,7 +88,7 @@ impl Heartbeats {
                     self.assignment.send_modify(|it| *it = Err(error));
                 }
                 self.failures = self.failures.saturating_add(1);
-                return self.member.cluster.retry_pause(self.failures);
+                return self.member.cluster.retry_backoff(self.failures);
             }
         };
         self.wait.succeeded();
@@ -97,7 +97,10 @@ impl Heartbeats {
             let assigned = assigned.map(|topic| (topic.topic_id, topic.partitions)).collect();
             self.assignment.send_modify(|it| *it = Ok(assigned));
         }
-        (self.epoch, self.confirmed, self.failures) = (response.member_epoch, Some(topics), 0);
+
+        self.epoch = response.member_epoch;
+        self.confirmed = Some(topics);
+        self.failures = 0;
         self.successes = if is_full { 1 } else { self.successes.saturating_add(1) };
         let interval = Duration::from_millis(response.heartbeat_interval_ms.max(0) as u64).max(FIRST_INTERVAL);
         Backoff::new(FIRST_INTERVAL, interval).delay(self.successes, self.member.cluster.random().next_u64())
@@ -110,14 +113,15 @@ impl Heartbeats {
         self.reset();
         let attempts = async {
             while self.send(LEAVE_EPOCH, None).await.is_err_and(|error| is_retriable(&error)) {
-                sleep(self.member.cluster.retry_pause(1)).await;
+                sleep(self.member.cluster.retry_backoff(1)).await;
             }
         };
         let _ = timeout(LEAVE_TIMEOUT, attempts).await;
     }
 
     fn reset(&mut self) {
-        (self.epoch, self.confirmed) = (JOIN_EPOCH, None);
+        self.epoch = JOIN_EPOCH;
+        self.confirmed = None;
         self.assignment.send_modify(|it| *it = Ok(BTreeMap::new()));
     }
 
@@ -132,7 +136,7 @@ impl Heartbeats {
             ..Default::default()
         };
         let (code, message) = match self.link.send(&request, i16::MAX, self.link.request_timeout()).await {
-            Ok(response) => match refusal_of(response.error_code, response.error_message.as_ref()) {
+            Ok(response) => match error_of(response.error_code, response.error_message.as_ref()) {
                 Some(error) => error,
                 None => return Ok(response),
             },

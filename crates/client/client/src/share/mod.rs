@@ -1,4 +1,4 @@
-//! The share consumer (KIP-932): reads topics as a queue, and acknowledges each record by itself.
+//! The share consumer (KIP-932): reads topics as a queue, and acknowledges each record individually.
 //!
 //! ```text
 //!  heartbeat.rs ──assignment──▶ ShareConsumer::poll ──fetch──▶ session.rs, one task for each broker
@@ -99,20 +99,44 @@ impl Drop for SessionHandle {
     }
 }
 
-/// A member of a share group. Delivery is at least once, and there is no order between batches.
+/// A member of a share group, like Java's `KafkaShareConsumer` with explicit acknowledgement. Delivery is at least
+/// once, and there is no order between batches.
 ///
 /// The group's `share.auto.offset.reset` sets where a new group starts; the default is the end of the log.
 ///
+/// This worker releases a job on its first delivery, as it would after a failure, and accepts it on the second:
+///
 /// ```
-/// # async fn example(servers: &str) -> Result<(), Box<dyn std::error::Error>> {
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let broker = testkit::TestBroker::in_memory_with(&[("group.initial.rebalance.delay.ms", "0")]).await;
+/// # let servers = broker.address().to_string();
+/// # let servers = servers.as_str();
+/// # use vltava_client::{Execution, NewTopic, Producer, ProducerConfig, ProducerRecord, TopicPartition};
+/// # let producer = Producer::new(ProducerConfig::new(servers))?;
+/// # let admin = producer.admin();
+/// # assert!(admin.create_topics([NewTopic::new("jobs", 1, 1)], Execution::Apply).await["jobs"].is_ok());
+/// # producer.send(ProducerRecord::to("jobs").value("resize photo 7")).await?.await?;
+/// # let start = std::collections::BTreeMap::from([(TopicPartition::new("jobs", 0), 0)]);
+/// # assert!(admin.alter_share_group_offsets("workers", &start).await?.values().all(Result::is_ok));
+/// # let started = std::time::Instant::now();
 /// use std::time::Duration;
 /// use vltava_client::{ShareConsumer, ShareConsumerConfig};
 ///
 /// let mut consumer = ShareConsumer::new(ShareConsumerConfig::new(servers, "workers"))?;
 /// consumer.subscribe(["jobs"]);
-/// for record in consumer.poll(Duration::from_secs(1)).await? {
-///     if record.value.is_some() { record.accept() } else { record.reject() }
+///
+/// let mut deliveries = Vec::new();
+/// while deliveries.len() < 2 {
+/// #   assert!(started.elapsed() < Duration::from_secs(60), "deliveries: {deliveries:?}");
+///     for record in consumer.poll(Duration::from_secs(1)).await? {
+///         assert_eq!(record.value.as_deref(), Some(&b"resize photo 7"[..]));
+///         deliveries.push(record.delivery_count());
+///         if record.delivery_count() == 1 { record.release() } else { record.accept() }
+///     }
+///     consumer.commit().await?;
 /// }
+/// assert_eq!(deliveries, [1, 2]);
 /// consumer.close().await?;
 /// # Ok(())
 /// # }
@@ -147,7 +171,9 @@ impl ShareConsumer {
     /// Creates a consumer, which joins the group when it subscribes. Call this within a tokio runtime.
     pub fn new(config: ShareConsumerConfig) -> Result<ShareConsumer, ConfigError> {
         config.check()?;
-        let (client, creates_topics) = (&config.client, config.allow_auto_create_topics);
+
+        let client = &config.client;
+        let creates_topics = config.allow_auto_create_topics;
         let cluster = Cluster::new(client, &client.bootstrap_servers, ServerKind::Broker, creates_topics);
         let member = Arc::new(Member {
             group_id: Str::from(&config.group_id),

@@ -1,7 +1,7 @@
-//! Candidate: has voted for itself in a new epoch and asks the others to do the same.
+//! Candidate: has voted for itself in a new epoch and requests votes from the other voters.
 //!
-//! A majority makes it the leader. Without one it waits until its election timeout ends, also when all hope is gone, and then
-//! becomes prospective. This file also holds the other side: whose vote is asked, and what it answers.
+//! With a majority it becomes the leader. Otherwise it waits for its election timeout, even if the election is already
+//! lost, and becomes prospective. This file also handles incoming Vote requests.
 
 use std::time::Duration;
 
@@ -16,11 +16,11 @@ use crate::replica::ReplicaKey;
 use crate::role::Role;
 use crate::votes::Votes;
 
-/// What a candidate keeps.
+/// The state of a candidate.
 #[derive(Debug)]
 pub(crate) struct Candidate {
     pub(crate) votes: Votes,
-    /// When it stands back.
+    /// When it becomes prospective again.
     pub(crate) election_deadline: Duration,
 }
 
@@ -31,10 +31,10 @@ impl Quorum {
             self.become_prospective(now, out);
             return;
         }
-        self.ask_for_votes(now, false, out);
+        self.request_votes(now, false, out);
     }
 
-    /// Somebody asks for this replica's vote.
+    /// Handles a Vote request.
     pub(crate) fn on_vote(
         &mut self,
         now: Now,
@@ -45,18 +45,21 @@ impl Quorum {
         if !self.is_this_cluster(&request.cluster_id) {
             return Err(ErrorCode::InconsistentClusterId);
         }
-        // A candidate has seen no leader in the epoch it stands for; a prospective replica may have.
+
+        // A candidate has no records of its new epoch. A prospective replica may have records of its current one.
         let epoch_below =
             if request.pre_vote { request.last_epoch > request.epoch } else { request.last_epoch >= request.epoch };
         let is_foreign = self.is_from_foreign_quorum(&request.voter, request.epoch);
         if request.end_offset < 0 || request.last_epoch < 0 || epoch_below || is_foreign {
             return Err(ErrorCode::InvalidRequest);
         }
-        let answer = |quorum: &Quorum, error, granted| {
+
+        let respond = |quorum: &Quorum, error, granted| {
             Ok(Response::Vote(VoteResponse { error, leader: quorum.leader_hint(listener), granted }))
         };
+
         if request.epoch < self.election.epoch {
-            return answer(self, ErrorCode::FencedLeaderEpoch, false);
+            return respond(self, ErrorCode::FencedLeaderEpoch, false);
         }
         if request.candidate.id < 0 || request.candidate.id == self.options.local.id {
             return Err(ErrorCode::InvalidRequest);
@@ -64,9 +67,11 @@ impl Quorum {
         if request.epoch > self.election.epoch {
             self.become_unattached(now, request.epoch, None, out);
         }
-        if !self.is_meant(&request.voter) {
-            return answer(self, ErrorCode::InvalidVoterKey, false);
+
+        if !self.is_addressed_to_local(&request.voter) {
+            return respond(self, ErrorCode::InvalidVoterKey, false);
         }
+
         let own = (self.log.last_epoch(), self.log.end_offset());
         let up_to_date = self.supports(request) && (request.last_epoch, request.end_offset) >= own;
         let granted = self.role.grants(&self.election, &request.candidate, up_to_date, request.pre_vote);
@@ -76,13 +81,15 @@ impl Quorum {
                 self.eligibility.leave_new(Completeness::Complete);
             }
         }
+
         if granted && request.pre_vote {
             self.yield_to_better_candidate(now, request);
         }
-        answer(self, ErrorCode::None, granted)
+        respond(self, ErrorCode::None, granted)
     }
 
-    /// The vote is durable before it is given. The timer starts anew: the candidate has as good a chance as this replica.
+    /// Persists the vote before the response is sent, and restarts the election timer to give the candidate time to
+    /// win.
     fn vote_for(&mut self, now: Now, candidate: ReplicaKey, out: &mut Vec<Output>) {
         self.election.voted = Some(candidate);
         self.persist(out);
@@ -96,8 +103,8 @@ impl Quorum {
         }
     }
 
-    /// Is the request meant for this replica, and not for one that had its address or its disk before?
-    pub(crate) fn is_meant(&self, voter: &Option<ReplicaKey>) -> bool {
+    /// Is the request addressed to this replica, rather than to an earlier one with the same address or node id?
+    pub(crate) fn is_addressed_to_local(&self, voter: &Option<ReplicaKey>) -> bool {
         voter.is_none_or(|voter| voter.means(&self.options.local))
     }
 }

@@ -1,7 +1,7 @@
-//! Prospective: asks every voter whether it would be elected, before it disturbs anybody with a higher epoch (KIP-996).
+//! Prospective: requests pre-votes before it disrupts the quorum with a higher epoch (KIP-996).
 //!
-//! A majority makes it a candidate. Without one it goes back to the leader it knows, or to waiting; its epoch never rises
-//! here. Votes of others are still granted, once in the epoch.
+//! With a majority it becomes a candidate. Otherwise it follows the known leader again or becomes unattached. This role
+//! never raises the epoch. It can still grant one vote per epoch to another replica.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -10,18 +10,18 @@ use machine::Now;
 use types::NodeId;
 
 use crate::io::Output;
-use crate::leadership::Answer;
+use crate::leadership::Handling;
 use crate::message::{Request, VoteRequest, VoteResponse};
 use crate::quorum::Quorum;
 use crate::replica::ReplicaKey;
 use crate::role::Role;
 use crate::votes::Votes;
 
-/// What a prospective replica keeps.
+/// The state of a prospective replica.
 #[derive(Debug)]
 pub(crate) struct Prospective {
     pub(crate) votes: Votes,
-    /// When it gives up.
+    /// When the pre-vote round times out.
     pub(crate) election_deadline: Duration,
     /// It leaves this round to a better candidate.
     pub(crate) yielded: bool,
@@ -34,12 +34,12 @@ impl Quorum {
             if self.is_failing_over(now) {
                 self.become_prospective(now, out);
             } else {
-                self.give_up_prospect(now, out);
+                self.abandon_pre_vote(now, out);
             }
             return;
         }
         if !prospective.yielded {
-            self.ask_for_votes(now, true, out);
+            self.request_votes(now, true, out);
         }
     }
 
@@ -57,8 +57,8 @@ impl Quorum {
         }
     }
 
-    /// Back to the leader that is known and reachable, else to waiting.
-    fn give_up_prospect(&mut self, now: Now, out: &mut Vec<Output>) {
+    /// Follows the known leader again if its endpoints are known. Otherwise becomes unattached.
+    fn abandon_pre_vote(&mut self, now: Now, out: &mut Vec<Output>) {
         let epoch = self.election.epoch;
         match self.election.leader_id {
             Some(leader_id) if !self.leader_endpoints.is_empty() => {
@@ -69,8 +69,8 @@ impl Quorum {
         }
     }
 
-    /// Sends a request to every voter that has not spoken yet, while there is something to be won.
-    pub(crate) fn ask_for_votes(&mut self, now: Now, pre_vote: bool, out: &mut Vec<Output>) {
+    /// Sends Vote to each voter that has not responded yet, unless the round is already lost.
+    pub(crate) fn request_votes(&mut self, now: Now, pre_vote: bool, out: &mut Vec<Output>) {
         let votes = match &self.role {
             Role::Prospective(prospective) => &prospective.votes,
             Role::Candidate(candidate) => &candidate.votes,
@@ -98,34 +98,36 @@ impl Quorum {
         })
     }
 
-    /// A voter answered, in this election: answers to earlier ones find nobody waiting.
-    pub(crate) fn on_vote_answer(
+    /// Handles a Vote response of the current round. Responses of earlier rounds were already dropped.
+    pub(crate) fn on_vote_response(
         &mut self,
         now: Now,
         from: NodeId,
-        answer: &VoteResponse,
+        response: &VoteResponse,
         out: &mut Vec<Output>,
     ) -> bool {
-        match self.consider_answer(now, from, answer.error, &answer.leader, out) {
-            Answer::Done(learned) => return learned,
-            Answer::Concerns if answer.error.is_none() => {}
-            Answer::Concerns => return self.unexpected(from, answer.error, out),
+        match self.handle_common_response(now, from, response.error, &response.leader, out) {
+            Handling::Done(learned) => return learned,
+            Handling::ForRole if response.error.is_none() => {}
+            Handling::ForRole => return self.unexpected(from, response.error, out),
         }
-        if !answer.granted && matches!(self.role, Role::Prospective(_)) && self.is_failing_over(now) {
+        if !response.granted && matches!(self.role, Role::Prospective(_)) && self.is_failing_over(now) {
             return self.on_failover_rejection(now, from, out);
         }
+
         match &mut self.role {
             Role::Prospective(prospective) => {
-                prospective.votes.record(from, answer.granted);
+                prospective.votes.record(from, response.granted);
                 if prospective.votes.is_won() {
                     self.become_candidate(now, out);
                 } else if prospective.votes.is_lost() {
-                    self.give_up_prospect(now, out);
+                    self.abandon_pre_vote(now, out);
                 }
             }
             Role::Candidate(candidate) => {
-                // A lost election is waited out, so that two candidates do not chase each other.
-                candidate.votes.record(from, answer.granted);
+                // After a lost election, wait for the timeout, so that two candidates do not keep disrupting each
+                // other.
+                candidate.votes.record(from, response.granted);
                 self.lead_if_elected(now, out);
             }
             Role::Unattached(_) | Role::Leader(_) | Role::Follower(_) | Role::Resigned(_) => {}
@@ -139,12 +141,12 @@ impl Quorum {
         let leader_is_alive = self.suspects(from);
         if leader_is_alive {
             self.end_failover();
-            self.give_up_prospect(now, out);
+            self.abandon_pre_vote(now, out);
         }
         leader_is_alive
     }
 
-    /// A voter is too old to know pre-votes: the election is held without them.
+    /// Skips the pre-vote because a voter does not support it.
     pub(crate) fn campaign_without_pre_vote(&mut self, now: Now, out: &mut Vec<Output>) -> bool {
         if matches!(self.role, Role::Prospective(_)) {
             self.become_candidate(now, out);

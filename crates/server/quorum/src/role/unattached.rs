@@ -1,7 +1,7 @@
 //! Unattached: no leader is known, or none that can be reached.
 //!
-//! Looks for the leader by fetching from one bootstrap server after the other, each of which names the leader it knows. A
-//! voter gives its vote here, and becomes prospective when nobody was elected for an election timeout.
+//! The replica discovers the leader by fetching from the bootstrap servers, one at a time. A voter can grant its vote,
+//! and becomes prospective if no leader is elected within the election timeout.
 
 use std::time::Duration;
 
@@ -14,10 +14,10 @@ use crate::message::{FetchRequest, Request};
 use crate::quorum::Quorum;
 use crate::role::Role;
 
-/// What an unattached replica keeps.
+/// The state of an unattached replica.
 #[derive(Debug)]
 pub(crate) struct Unattached {
-    /// When a voter becomes prospective; nothing for an observer.
+    /// When a voter becomes prospective; `None` for an observer.
     pub(crate) election_deadline: Option<Duration>,
 }
 
@@ -32,7 +32,7 @@ impl Quorum {
                 }
                 Some(_) => {}
                 None => {
-                    // It was an observer until its voters changed.
+                    // This replica was an observer until the voter set changed.
                     let deadline = self.election_deadline(now);
                     self.role = Role::unattached(Some(deadline));
                 }
@@ -41,21 +41,23 @@ impl Quorum {
         self.fetch_from_bootstrap(now, out);
     }
 
-    /// Fetches from any bootstrap server that is ready, unless an answer is still awaited from anybody.
+    /// Fetches from a random bootstrap server that is ready, unless a request is in flight.
     pub(crate) fn fetch_from_bootstrap(&mut self, now: Now, out: &mut Vec<Output>) {
         if self.is_failing_over(now) {
             self.probe(now, self.bootstrap_servers(), out);
             return;
         }
-        if !self.may_fetch() || self.connections.any_on_the_way(now.monotonic) {
+        if !self.may_fetch() || self.connections.any_in_flight(now.monotonic) {
             return;
         }
+
         let servers = self.bootstrap_servers();
         let ready: Vec<&Destination> =
             servers.iter().filter(|server| self.connections.is_ready(server.id, now.monotonic)).collect();
         if ready.is_empty() {
             return;
         }
+
         let index = self.random.below(ready.len() as u64) as usize;
         if let Some(server) = ready.get(index) {
             self.send(now, (*server).clone(), Quorum::fetch_request, out);
@@ -79,11 +81,13 @@ impl Quorum {
             let same_address = own.is_some_and(|own| own.host == server.host && own.port == server.port);
             server.id == self.options.local.id || same_address
         };
+
         let configured: Vec<Destination> =
             self.options.bootstrap_servers.iter().filter(|server| !is_own(server)).cloned().collect();
         if !configured.is_empty() {
             return configured;
         }
+
         let voters = self.membership.voters();
         let ids: Vec<NodeId> = self.options.static_voters.ids().chain(voters.ids()).collect();
         let mut servers: Vec<Destination> = Vec::new();

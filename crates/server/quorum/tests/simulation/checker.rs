@@ -1,4 +1,4 @@
-//! The invariants, by name, checked while things happen.
+//! Checks the named invariants during a simulation run.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use types::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
 use crate::simulation::disk::{Batch, Disk};
 
-/// What is known of the whole cluster.
+/// The history of the whole cluster.
 #[derive(Default)]
 pub struct Checker {
     leaders: BTreeMap<LeaderEpoch, NodeId>,
@@ -18,10 +18,10 @@ pub struct Checker {
     epochs: BTreeMap<NodeId, LeaderEpoch>,
     /// Everything ever committed, in order.
     committed: Vec<Batch>,
-    /// Every batch ever written, by its place, with the epoch of the batch before it.
+    /// Every batch ever written, by offset and epoch, with the epoch of the previous batch.
     written: BTreeMap<(Offset, LeaderEpoch), (Batch, LeaderEpoch)>,
-    /// What each node, since it started, was told to be committed.
-    told: BTreeMap<NodeId, Offset>,
+    /// The high watermark that each node has reported since it started.
+    reported: BTreeMap<NodeId, Offset>,
     lost_disks: Vec<NodeId>,
     pub commits: u64,
     /// A node has or had an unrelated log.
@@ -39,7 +39,7 @@ impl Checker {
     }
 
     pub fn started(&mut self, node: NodeId) {
-        self.told.insert(node, 0);
+        self.reported.insert(node, 0);
     }
 
     /// The node has lost its epoch with its disk.
@@ -67,11 +67,15 @@ impl Checker {
         assert_eq!(first, candidate, "R3 VoteOncePerEpoch: node {node} in epoch {epoch}");
     }
 
-    /// A vote leaves the node: its promise must be on disk.
+    /// Checks that a vote was persisted before it is sent.
     pub fn granted(&mut self, node: NodeId, disk: &Disk, epoch: LeaderEpoch, candidate: NodeId) {
-        let state = disk.state.as_ref().expect("a promise is on disk before the vote is given");
-        let promised = state.voted.map(|key| key.id);
-        assert_eq!((state.epoch, promised), (epoch, Some(candidate)), "R3: node {node} votes without a promise");
+        let state = disk.state.as_ref().expect("the vote is persisted before it is sent");
+        let voted_id = state.voted.map(|key| key.id);
+        assert_eq!(
+            (state.epoch, voted_id),
+            (epoch, Some(candidate)),
+            "R3: node {node} sends a vote that is not persisted"
+        );
         self.voted(node, epoch, candidate);
     }
 
@@ -80,11 +84,11 @@ impl Checker {
         assert_eq!(leader, node, "R1 OneLeaderPerEpoch: epoch {epoch}");
         let again = self.epoch_starts.insert(epoch, start);
         assert_eq!(again, None, "R1: node {node} leads epoch {epoch} a second time");
-        let held = disk.log.get(..self.committed.len());
-        assert_eq!(held, Some(&self.committed[..]), "R5 LeaderCompleteness: node {node} in epoch {epoch}");
+        let prefix = disk.log.get(..self.committed.len());
+        assert_eq!(prefix, Some(&self.committed[..]), "R5 LeaderCompleteness: node {node} in epoch {epoch}");
     }
 
-    /// A batch was appended anywhere: equal place and epoch mean equal content and equal history.
+    /// Checks log matching after an append: the same offset and epoch imply the same content and history.
     pub fn appended(&mut self, node: NodeId, disk: &Disk) {
         let [.., before, batch] = &disk.log[..] else {
             if let [batch] = &disk.log[..] {
@@ -96,17 +100,20 @@ impl Checker {
     }
 
     fn entered(&mut self, node: NodeId, batch: &Batch, epoch_before: LeaderEpoch) {
-        let place = (batch.base_offset, batch.epoch);
-        let first = self.written.entry(place).or_insert_with(|| (batch.clone(), epoch_before));
+        let position = (batch.base_offset, batch.epoch);
+        let first = self.written.entry(position).or_insert_with(|| (batch.clone(), epoch_before));
         assert_eq!((&first.0, first.1), (batch, epoch_before), "R4 LogMatching: node {node}");
     }
 
     pub fn truncated(&mut self, node: NodeId, end_offset: Offset) {
-        let told = self.told.get(&node).copied().unwrap_or(0);
-        assert!(end_offset >= told, "R6: node {node} cuts at {end_offset}, below its high watermark {told}");
+        let reported = self.reported.get(&node).copied().unwrap_or(0);
+        assert!(
+            end_offset >= reported,
+            "R6: node {node} truncates at {end_offset}, below its high watermark {reported}"
+        );
     }
 
-    /// A node was told that everything below `high_watermark` is committed.
+    /// Checks a high watermark that a node reports.
     pub fn committed(
         &mut self,
         node: NodeId,
@@ -115,19 +122,20 @@ impl Checker {
         disks: &BTreeMap<NodeId, Disk>,
     ) {
         self.commits += 1;
-        let told = self.told.insert(node, high_watermark).unwrap_or(0);
-        assert!(high_watermark >= told, "R7 HWMonotonic: node {node} went from {told} to {high_watermark}");
+        let reported = self.reported.insert(node, high_watermark).unwrap_or(0);
+        assert!(high_watermark >= reported, "R7 HWMonotonic: node {node} went from {reported} to {high_watermark}");
         let log = &disks[&node].log;
         if let Some((epoch, voters)) = leads {
             let start = self.epoch_starts[&epoch];
             assert!(high_watermark > start, "R8 NoCommitBeforeOwnEpoch: node {node}, epoch {epoch}");
             self.check_durable(high_watermark, log, voters, disks);
             let known = self.committed.len();
-            let news = log.iter().skip(known).take_while(|batch| batch.end_offset() <= high_watermark);
-            self.committed.extend(news.cloned());
+            let new_batches = log.iter().skip(known).take_while(|batch| batch.end_offset() <= high_watermark);
+            self.committed.extend(new_batches.cloned());
         }
+
         assert!(high_watermark <= self.committed_end(), "R7: node {node} is ahead of every leader");
-        let first_new = log.partition_point(|batch| batch.end_offset() <= told);
+        let first_new = log.partition_point(|batch| batch.end_offset() <= reported);
         let behind = log.partition_point(|batch| batch.end_offset() <= high_watermark);
         let same = log.get(first_new..behind) == self.committed.get(first_new..behind);
         assert!(same, "R6 CommittedNeverChanged, R12 ListenerSeesCommittedInOrder: node {node} up to {high_watermark}");
@@ -138,7 +146,7 @@ impl Checker {
         let last = count.checked_sub(1).and_then(|index| log.get(index));
         let holds = |id: &NodeId| {
             let disk = &disks[id];
-            // By R4 the last batch stands for all before it.
+            // By R4, a match of the last batch implies a match of all earlier ones.
             disk.synced_end >= high_watermark && count.checked_sub(1).and_then(|index| disk.log.get(index)) == last
         };
         let durable = voters.ids().filter(holds).count();
@@ -150,7 +158,7 @@ impl Checker {
         assert!(before.overlaps(after), "R9 OneVoterChangeAtATime: {before:?} to {after:?}");
     }
 
-    /// R13 NoOutputFatalToJvm: what is sent must not stop Apache Kafka's node.
+    /// R13 NoOutputFatalToJvm: no message may be fatal to an Apache Kafka node.
     pub fn output(&self, node: NodeId, output: &Output) {
         match output {
             Output::Respond { response: Ok(response), .. } => {
@@ -168,15 +176,15 @@ impl Checker {
                 leader.into_iter().for_each(|leader| self.hint(node, leader));
             }
             Output::Send { request: Request::BeginQuorumEpoch(begin), .. } => {
-                assert!(!begin.endpoints.is_empty(), "R13: node {node} introduces itself without an address");
-                assert_eq!(begin.leader_id, node, "R13: node {node} speaks for itself only");
+                assert!(!begin.endpoints.is_empty(), "R13: node {node} sends BeginQuorumEpoch without endpoints");
+                assert_eq!(begin.leader_id, node, "R13: node {node} announces another node as leader");
             }
             Output::Alarm(Alarm::QuorumLost(_)) => {}
             Output::Alarm(Alarm::UnrelatedLog { .. }) if self.expects_unrelated_logs => {}
-            // It has forgotten that it led.
+            // The node lost the record of its leadership with its disk.
             Output::Alarm(Alarm::InconsistentLeader { named, .. })
                 if *named == node && self.lost_disks.contains(&node) => {}
-            Output::Alarm(alarm) => panic!("among honest nodes nothing is alarming, but at node {node}: {alarm}"),
+            Output::Alarm(alarm) => panic!("unexpected alarm at node {node}: {alarm}"),
             _ => {}
         }
     }

@@ -22,7 +22,7 @@ const MAX_REPLAY_BYTES: u64 = 16 * 1024 * 1024;
 /// Between these limits, one in this many checkpoints is full.
 const FULL_INTERVAL: u8 = 8;
 
-/// What the directory's checkpoint files say about a log.
+/// A log's entries in the checkpoint files of its log directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
     /// Recovery after a crash truncates nothing below this offset.
@@ -37,7 +37,8 @@ impl Log {
     /// Takes a full checkpoint: fsyncs the log, its indexes, its leader epochs and a producer snapshot. An unchanged
     /// log costs nothing.
     pub fn checkpoint(&self) -> Result<Checkpoint, StorageError> {
-        let (log_start, high_watermark) = (self.log_start_offset(), self.high_watermark());
+        let log_start = self.log_start_offset();
+        let high_watermark = self.high_watermark();
         self.raise_recovery_point(false)?;
         Ok(Checkpoint { recovery_point: self.recovery_point(), log_start, high_watermark })
     }
@@ -51,12 +52,12 @@ impl Log {
         let mut count = self.checkpoints.lock();
         if !self.needs_checkpoint() {
             self.release_tail();
-            return self.give_back_reserve();
+            return self.release_idle_preallocation();
         }
         self.check_journal_marker()?;
         *count = count.wrapping_add(1);
         // The logs of a node take their full checkpoints in different rounds.
-        let phase = self.topic_id.to_bytes()[15].wrapping_add(self.home.partition.partition as u8);
+        let phase = self.topic_id.to_bytes()[15].wrapping_add(self.dir.partition.partition as u8);
         let is_due = count.wrapping_add(phase).is_multiple_of(FULL_INTERVAL);
         if may_be_light && self.light_checkpoint(if is_due { MIN_REPLAY_BYTES } else { MAX_REPLAY_BYTES })? {
             return Ok(());
@@ -77,11 +78,11 @@ impl Log {
         self.sync_up_to(end)?;
         segment.sync_aborted()?;
         self.write_epochs(true)?;
-        self.home.sync_names()?;
+        self.dir.sync_directory()?;
         self.with_writer(|open| {
             let is_valid = self.truncation_count() == truncations && open.replay_start() == start;
             if is_valid {
-                self.promise(end);
+                self.raise_max_recovery_point(end);
             }
             Ok(is_valid)
         })
@@ -95,24 +96,26 @@ impl Log {
         })?;
         self.sync_up_to(end)?;
         self.unless_truncated(truncations, || active.write_index())?;
-        let (state, recovery_point) = (self.state.load(), self.recovery_point());
+        let state = self.state.load();
+        let recovery_point = self.recovery_point();
         for segment in state.segments.iter().skip(state.floor(recovery_point).unwrap_or(0)) {
-            segment.sync_beside()?;
+            segment.sync_index_files()?;
             if segment.base_offset > recovery_point {
-                self.home.sync_file(&segment.name(names::SNAPSHOT))?;
+                self.dir.sync_file(&segment.name(names::SNAPSHOT))?;
             }
         }
         self.write_epochs(true)?;
         let is_valid = || self.truncation_count() == truncations;
-        if !self.place_snapshot(end, &snapshot, &is_valid)? {
+        if !self.install_snapshot(end, &snapshot, &is_valid)? {
             return Ok(());
         }
+
         let stray = self.with_writer(|open| {
             if is_valid() {
                 // These two have work only if the log has just rolled or been compacted.
                 self.seal_before(end)?;
-                self.home.sync_names()?;
-                self.promise(end);
+                self.dir.sync_directory()?;
+                self.raise_max_recovery_point(end);
             }
             Ok(self.stray_snapshots(open))
         })?;
@@ -137,32 +140,37 @@ impl Log {
         truncations: u64,
         change: impl FnOnce() -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        let _turn = self.sync_turn.lock();
+        let _sync_guard = self.sync_lock.lock();
         if self.truncation_count() == truncations { change() } else { Ok(()) }
     }
 
-    /// Writes a snapshot of the producers durably; false where it has no place any more. Those who append wait for its new name only,
-    /// and not for the disk.
-    fn place_snapshot(&self, end: Offset, snapshot: &[u8], is_valid: &dyn Fn() -> bool) -> Result<bool, StorageError> {
+    /// Writes a producer snapshot durably. Returns false if the log was truncated or moved meanwhile. Appends wait only
+    /// for the rename, not for the fsync.
+    fn install_snapshot(
+        &self,
+        end: Offset,
+        snapshot: &[u8],
+        is_valid: &dyn Fn() -> bool,
+    ) -> Result<bool, StorageError> {
         let name = names::file_name(end, names::SNAPSHOT);
-        // A start that finds it under this name removes it.
-        let unplaced = format!("{name}.new{}", names::TEMPORARY);
-        self.home.write(&unplaced, snapshot, false)?;
-        self.home.sync_file(&unplaced)?;
-        let is_placed = self.with_writer(|open| {
+        // Recovery removes a file with this name.
+        let temporary = format!("{name}.new{}", names::TEMPORARY);
+        self.dir.write(&temporary, snapshot, false)?;
+        self.dir.sync_file(&temporary)?;
+        let is_installed = self.with_writer(|open| {
             // The log may have moved to another directory meanwhile, without the file.
-            let is_placed = is_valid() && self.home.rename(&unplaced, &name)?;
-            if is_placed {
+            let is_installed = is_valid() && self.dir.rename(&temporary, &name)?;
+            if is_installed {
                 open.producers.snapshots.insert(end);
             }
-            Ok(is_placed)
+            Ok(is_installed)
         })?;
-        if is_placed {
-            self.home.sync_names()?;
+        if is_installed {
+            self.dir.sync_directory()?;
         } else {
-            self.home.remove(&unplaced)?;
+            self.dir.remove(&temporary)?;
         }
-        Ok(is_placed)
+        Ok(is_installed)
     }
 
     /// Snapshots that are neither the newest nor at the base offset of a segment.
@@ -173,10 +181,10 @@ impl Log {
     }
 
     pub(super) fn remove_snapshots(&self, offsets: &[Offset]) -> Result<(), StorageError> {
-        offsets.iter().try_for_each(|&offset| self.home.remove(&names::file_name(offset, names::SNAPSHOT)))
+        offsets.iter().try_for_each(|&offset| self.dir.remove(&names::file_name(offset, names::SNAPSHOT)))
     }
 
-    /// Writes a snapshot that the recovery point covers already, after what light checkpoints have left out.
+    /// Writes a snapshot at or below the recovery point. First flushes the indexes, which light checkpoints skip.
     pub(super) fn write_covered_snapshot(
         &self,
         active: &Segment,
@@ -184,9 +192,9 @@ impl Log {
         snapshot: &[u8],
     ) -> Result<(), StorageError> {
         active.write_index()?;
-        active.sync_beside()?;
-        self.home.write(name, snapshot, false)?;
-        self.home.sync_file(name)
+        active.sync_index_files()?;
+        self.dir.write(name, snapshot, false)?;
+        self.dir.sync_file(name)
     }
 }
 

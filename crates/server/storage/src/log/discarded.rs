@@ -11,9 +11,9 @@ use types::{LeaderEpoch, Offset, TopicPartition, Uuid};
 use crate::error::StorageError;
 use crate::inspect::{BatchFile, Found};
 use crate::names;
-use crate::segment::{Home, Segment};
+use crate::segment::{PartitionDirectory, Segment};
 
-/// Takes a part of a segment, with its first offset.
+/// A callback that receives a slice of a segment and its first offset.
 type Visit<'v> = &'v mut dyn FnMut(Offset, FileSlice) -> Result<(), StorageError>;
 /// Stores a copy durably.
 pub(crate) type Keep<'k> = &'k dyn Fn(CopySource<'_>) -> Result<(), StorageError>;
@@ -31,14 +31,15 @@ pub(crate) struct CopySource<'s> {
 
 /// The offsets and the bytes from the first intact batch at or after `position` to the last one.
 pub(super) fn intact_batches(
-    home: &Home,
+    dir: &PartitionDirectory,
     segment: &Arc<Segment>,
     position: u64,
 ) -> Result<Option<(Range<Offset>, FileSlice)>, StorageError> {
     let failed = |error| segment.failed("read", error);
-    let mut file = BatchFile::open(&home.disk, &home.file(&segment.name(names::LOG))).map_err(failed)?;
+    let mut file = BatchFile::open(&dir.disk, &dir.file(&segment.name(names::LOG))).map_err(failed)?;
     file.seek(position);
-    let (mut first, mut end) = (None, (0, 0));
+    let mut first = None;
+    let mut end = (0, 0);
     while let (position, Some(found)) = (file.position(), file.next_found().map_err(failed)?) {
         if let Found::Batch { bytes, .. } = found
             && let Ok(batch) = BatchView::parse_stored(&bytes)
@@ -52,6 +53,7 @@ pub(super) fn intact_batches(
             file.seek(next);
         }
     }
+
     let Some((offset, position)) = first else { return Ok(None) };
     let slice = FileSlice { file: segment.file()?, position, length: (end.1 - position) as u32, bytes: None };
     Ok(Some((offset..end.0, slice)))

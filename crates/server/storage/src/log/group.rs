@@ -9,7 +9,7 @@ use runtime::{Disk, File};
 use types::{Offset, canary};
 
 use super::memory::Counted;
-use super::state::{BatchEnd, Mark, Place, Transactions};
+use super::state::{BatchEnd, FilePosition, Mark, Transactions};
 use super::tail::{MAX_CACHED_WRITE, Tail};
 use super::writer::OpenLog;
 use super::{Log, Origin};
@@ -84,6 +84,7 @@ impl OpenLog {
         } else {
             (Applied::Plain, None)
         };
+
         let last_stable = match &applied {
             Applied::Completed(completed) => Some(self.producers.last_stable_after(completed)),
             Applied::Plain | Applied::Started => None,
@@ -112,7 +113,7 @@ impl Log {
         if open.queue.is_empty() {
             return;
         }
-        match self.home.check() {
+        match self.dir.check() {
             Ok(()) => drop(self.write_group(open, options)),
             Err(error) => open.reject_queue(error),
         }
@@ -132,13 +133,13 @@ impl Log {
     fn write_and_publish(&self, open: &mut OpenLog, options: &LogOptions) -> Result<(), StorageError> {
         if let Err(error) = self.write_to_segment(open, options) {
             for batch in open.queue.batches() {
-                self.note_refused_batch(&batch.header, &error);
+                self.note_failed_batch(&batch.header, &error);
             }
             open.reject_queue(error.clone());
             return Err(error);
         }
 
-        // From here on the batches are part of the log, even if a file beside the segment fails.
+        // From here on the batches are part of the log, even if an index or epoch update fails.
         let result = self.update_epochs_and_aborts(open);
         self.publish_written(open, options);
         match &result {
@@ -160,7 +161,7 @@ impl Log {
         let start = open.active.size;
         let end = open.next_position();
         let began = self.begin_write();
-        let zeros = self.make_headroom(&mut open.active, end, began.time, options)?;
+        let zeros = self.preallocate_and_pad(&mut open.active, end, began.time, options)?;
 
         if let Err(error) = write_batches(&open.active.file, open.queue.batches(), zeros, start) {
             return Err(self.truncate_failed_write(open, error));
@@ -176,9 +177,9 @@ impl Log {
         if let Err(error) = open.active.file.set_len(open.active.size) {
             // The content of the file is unknown now.
             let error = open.active.segment.failed("truncate", error);
-            self.home.health().fail(&error);
+            self.dir.health().fail(&error);
         }
-        open.active.headroom.forget();
+        open.active.preallocation.forget();
         let error = open.active.segment.failed("append to", error);
 
         // Only an fsync of the segment keeps those bytes from coming back. Its failure takes the directory offline.
@@ -198,7 +199,7 @@ impl Log {
 
         let assigned = self.assign_epochs(batches);
         let indexed = index_aborted_transactions(open);
-        assigned.and(indexed).inspect_err(|error| self.home.health().fail(error))
+        assigned.and(indexed).inspect_err(|error| self.dir.health().fail(error))
     }
 
     fn assign_epochs(&self, batches: &[PendingBatch]) -> Result<(), StorageError> {
@@ -214,16 +215,16 @@ impl Log {
             }
             ((), has_changed)
         })?;
-        self.write_epochs_if_room()
+        self.write_epochs_if_possible()
     }
 
-    /// Indexes the batches that were just written, and shows them to readers.
+    /// Indexes the batches that were just written, and makes them visible to readers.
     fn publish_written(&self, open: &mut OpenLog, options: &LogOptions) {
         let batches = open.queue.batches();
         let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return };
         let active = &mut open.active;
-        let start = Place { segment: active.segment.base_offset, position: active.size };
-        let end = Place { position: last.end_position(), ..start };
+        let start = FilePosition { segment: active.segment.base_offset, position: active.size };
+        let end = FilePosition { position: last.end_position(), ..start };
         let end_offset = last.header.next_offset();
         debug_assert_eq!(first.position, start.position, "the segment has changed under its queue");
 
@@ -241,7 +242,10 @@ impl Log {
         let cached: &[PendingBatch] = if self.should_cache(end.position - start.position) { batches } else { &[] };
         let segment_count = self.publish(|state, transactions| {
             debug_assert!(first.header.base_offset() >= state.end.offset, "an append overlaps the log");
-            debug_assert!(state.end.place.is_none_or(|place| place == start), "an append is not at the log end");
+            debug_assert!(
+                state.end.location.is_none_or(|location| location == start),
+                "an append is not at the log end"
+            );
 
             if state.tail.is_empty() {
                 state.tail = Tail::at(state.end.offset, start.position);
@@ -251,8 +255,8 @@ impl Log {
             }
 
             active.segment.set_size(end.position);
-            state.end = Mark { offset: end_offset, place: Some(end) };
-            state.last_append = Some(BatchEnd { place: end, batch: BatchId::of(&last.header) });
+            state.end = Mark { offset: end_offset, location: Some(end) };
+            state.last_append = Some(BatchEnd { location: end, batch: BatchId::of(&last.header) });
             let pieces = cached.iter().flat_map(PendingBatch::pieces);
             state.tail.push((end_offset, end.position), pieces, state.high_watermark.offset, &options.memory);
             state.segments.len()
@@ -261,7 +265,7 @@ impl Log {
     }
 }
 
-/// Writes the batches, and this many zeros behind them, with one system call.
+/// Writes the batches, followed by `zeros` bytes of padding, with one system call.
 fn write_batches(file: &File, batches: &[PendingBatch], zeros: u64, position: u64) -> io::Result<()> {
     if let ([only], 0) = (batches, zeros) {
         return file.write_all_at(&only.pieces().map(IoSlice::new), position);
@@ -286,6 +290,7 @@ fn index_aborted_transactions(open: &OpenLog) -> Result<(), StorageError> {
     if canary::planted("aborted-entry-skipped") {
         return Ok(());
     }
+
     for batch in open.queue.batches() {
         if let Applied::Completed(completed) = batch.applied
             && completed.aborted
@@ -306,7 +311,7 @@ fn track_transaction(transactions: &mut Transactions, batch: &PendingBatch, segm
     match batch.applied {
         Applied::Plain => {}
         Applied::Started => {
-            transactions.begin(batch.header.base_offset(), Some(Place { segment, position: batch.position }));
+            transactions.begin(batch.header.base_offset(), Some(FilePosition { segment, position: batch.position }));
         }
         Applied::Completed(completed) => transactions.end(completed.first_offset, completed.last_offset),
     }
@@ -318,6 +323,7 @@ pub(super) fn end_marker(header: &Header, body: &[u8]) -> Result<Option<(EndTran
     if !header.is_control() || header.count() == 0 {
         return Ok(None);
     }
+
     let record = first_record(header, body)?;
     let marker = EndTransactionMarker::parse(record.key, record.value)?;
     Ok(marker.map(|marker| (marker, record.timestamp(header))))

@@ -12,15 +12,15 @@ use crate::error::StorageError;
 use crate::format::index::{IndexEntry, OffsetEntry, TimeEntry};
 use crate::names;
 use crate::options::LogOptions;
-use crate::segment::{Headers, Home, MemoryIndex, Segment, Step};
+use crate::segment::{Headers, MemoryIndex, PartitionDirectory, Segment, Step};
 
 /// No batch of any record format is smaller, so an offset index has at most one entry for this many bytes.
 const SMALLEST_BATCH: u64 = 26;
 
-/// Rebuilds both indexes of a segment unless their files look valid. `files` is the directory's listing, sorted by name,
-/// and `next_offset` is the base offset of the next segment.
+/// Rebuilds both indexes of a segment unless their files look valid. `files` is the directory's listing, sorted by
+/// name, and `next_offset` is the base offset of the next segment.
 pub(super) fn repair_indexes(
-    home: &Home,
+    dir: &PartitionDirectory,
     files: &[Entry],
     segment: &Segment,
     next_offset: Offset,
@@ -30,22 +30,30 @@ pub(super) fn repair_indexes(
         let name = segment.name(kind);
         files.binary_search_by(|file| file.name.cmp(&name)).ok().map(|index| files[index].length)
     };
+
     let (Some(offsets), Some(times)) = (length(names::OFFSET_INDEX), length(names::TIME_INDEX)) else {
         return rebuild(segment, options);
     };
+
     let entry_length = OffsetEntry::LENGTH as u64;
     let offsets_fit = offsets.is_multiple_of(entry_length) && offsets / entry_length <= segment.size() / SMALLEST_BATCH;
-    if offsets_fit && time_index_is_valid(home, segment, times, next_offset)? {
+    if offsets_fit && time_index_is_valid(dir, segment, times, next_offset)? {
         return Ok(());
     }
+
     // A power failure leaves an index that was not fsynced empty, which is as harmless as a missing one.
     if !offsets_fit || times > 0 {
-        tracing::warn!(partition = %home.partition, segment = segment.base_offset, "rebuilding an invalid index");
+        tracing::warn!(partition = %dir.partition, segment = segment.base_offset, "rebuilding an invalid index");
     }
     rebuild(segment, options)
 }
 
-fn time_index_is_valid(home: &Home, segment: &Segment, length: u64, next_offset: Offset) -> Result<bool, StorageError> {
+fn time_index_is_valid(
+    dir: &PartitionDirectory,
+    segment: &Segment,
+    length: u64,
+    next_offset: Offset,
+) -> Result<bool, StorageError> {
     if length == 0 {
         // Only batches without timestamps leave the index empty.
         return Ok(segment.size() == 0 || first_timestamp(segment, &segment.file()?, segment.size())?.is_none());
@@ -53,11 +61,12 @@ fn time_index_is_valid(home: &Home, segment: &Segment, length: u64, next_offset:
     if !length.is_multiple_of(TimeEntry::LENGTH as u64) {
         return Ok(false);
     }
+
     let name = segment.name(names::TIME_INDEX);
     let mut tail = vec![0; length.min(2 * TimeEntry::LENGTH as u64) as usize];
     let position = length - tail.len() as u64;
-    let read = home.open(&name, Open::Read)?.read_exact_at(&mut tail, position);
-    read.map_err(|error| home.failed("read", &home.file(&name), error))?;
+    let read = dir.open(&name, Open::Read)?.read_exact_at(&mut tail, position);
+    read.map_err(|error| dir.failed("read", &dir.file(&name), error))?;
     let entries: Vec<_> = tail.chunks_exact(TimeEntry::LENGTH).map(TimeEntry::decode).collect();
     let is_possible = |entry: &TimeEntry| {
         entry.timestamp > NO_TIMESTAMP && i64::from(entry.relative_offset) < next_offset - segment.base_offset
@@ -65,6 +74,7 @@ fn time_index_is_valid(home: &Home, segment: &Segment, length: u64, next_offset:
     if !entries.iter().all(is_possible) || !entries.is_sorted_by(|before, after| after.follows(*before)) {
         return Ok(false);
     }
+
     // An entry of zeros is valid only if the first batch really has timestamp 0.
     let ends_in_zeros = entries.last() == Some(&TimeEntry { timestamp: 0, relative_offset: 0 });
     Ok(!ends_in_zeros || first_timestamp(segment, &segment.file()?, segment.size())? == Some(0))
@@ -82,5 +92,5 @@ fn rebuild(segment: &Segment, options: &LogOptions) -> Result<(), StorageError> 
     }
     segment.replace_index(index)?;
     // No checkpoint returns to a segment below the recovery point.
-    segment.sync_beside()
+    segment.sync_index_files()
 }

@@ -1,21 +1,22 @@
-//! Brings a log's directory into order before it is opened, and tells what it holds.
+//! Log recovery: makes a partition directory consistent before the log is opened, and returns a summary of it.
 //!
-//! After a clean stop the files are as they were left; only the end of the last segment is looked at. Otherwise:
+//! After a clean shutdown, only the end of the last segment is checked. Otherwise:
 //!
-//! 1. Reading begins at the newest producer snapshot that is not above the recovery point, which is where the last full checkpoint
-//!    took one. Segments before that are left alone, apart from indexes that are missing or invalid.
-//! 2. Every batch from there on is read: format, length, CRC, and offsets without an overlap or an unrecorded gap. The first one that is not as
-//!    it should be ends the log, and so do a tail of zeros and a gap that a loss of power left between two segments (`seams`); later
-//!    segments are removed. Intact batches behind a corrupt one are copied first (`discarded`).
-//! 3. That end is never before the recovery point, because everything before it was synced: damage there is reported, the
-//!    partition stays out of use, and another replica can repair it. Nothing is cut off. The exception is a last segment that
-//!    was replaced after a clean stop: a copy taken from a running node may end in an incomplete batch.
-//!    If the machine has not restarted, the same holds for everything but an interrupted last write (`torn_writes`).
+//! 1. The scan starts at the newest producer snapshot at or below the recovery point, which the last full checkpoint
+//!    wrote. Earlier segments are not changed, except that missing or invalid indexes are rebuilt.
+//! 2. Every batch from there on is checked: format, length, CRC, and offsets without an overlap or an unrecorded gap.
+//!    The log ends at the first invalid batch, at trailing zeros, or at a gap that a power failure left between two
+//!    segments (`unsynced_markers`). Later segments are removed. Intact batches after a corrupt one are copied first
+//!    (`discarded`).
+//! 3. The log is never truncated below the recovery point, because those records were fsynced. Corruption there is
+//!    reported, the partition stays offline, and another replica can repair it. The exception is a last segment that
+//!    was replaced after a clean shutdown: a copy taken from a running node may end in an incomplete batch. If the
+//!    machine has not restarted, nothing but an interrupted last write is truncated (`torn_writes`).
 //! 4. Indexes, aborted transactions, leader epochs and producers are rebuilt from what was read.
 //!
 //! A copy of a running node's directory has files from different moments, so all of it is read (`copied`).
 //!
-//! Recovering twice, or being interrupted in between, ends in the same state.
+//! Recovery is idempotent, and can be interrupted at any step.
 
 mod copied;
 mod header_fields;
@@ -34,12 +35,12 @@ use super::gaps::GapLimits;
 use super::index_check::repair_indexes;
 use super::leader_epochs::{read_epochs, with_earlier_epochs};
 use super::replay::{apply, newest_snapshot, snapshot_offsets};
-use super::seams::{self, Seams};
 use super::state::{LogState, Mark};
 use super::swap;
 use super::tail::Tail;
 use super::trusted::{Trusted, trusted_part};
 use super::txn_index_check::repair_txn_indexes;
+use super::unsynced_markers::{self, UnsyncedMarkers};
 use crate::epochs::Epochs;
 use crate::error::StorageError;
 use crate::format::logs_checkpoint::Summary;
@@ -48,12 +49,12 @@ use crate::format::{padding, partition_metadata};
 use crate::names;
 use crate::options::LogOptions;
 use crate::producers::{Applied, Producers};
-use crate::segment::{Home, Segment, Step, WholeBatches};
+use crate::segment::{PartitionDirectory, Segment, Step, WholeBatches};
 
-/// What the log directory's checkpoints say about a log.
+/// What the log directory's checkpoint files record about a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Hints {
-    /// Everything before this offset is synced.
+    /// Everything before this offset is fsynced.
     pub recovery_point: Offset,
     /// The segments before this offset were closed, and the machine has not restarted since, so none is incomplete.
     pub closed_end: Offset,
@@ -78,50 +79,53 @@ pub(crate) enum Changes {
     None,
     /// Files were added, removed or modified, but the last segment has the same base offset and length.
     OtherFiles,
-    /// The last segment differs, so the recovery point says nothing about it.
+    /// The last segment differs, so the recovery point does not apply to it.
     LastSegment,
 }
 
-/// Brings the directory into order. `closed` has the base offsets and lengths of the segments at a clean stop, if known.
+/// Recovers the log. `closed` has the base offsets and lengths of the segments at a clean shutdown, if known.
 pub(crate) fn load(
-    home: &Arc<Home>,
+    dir: &Arc<PartitionDirectory>,
     options: &LogOptions,
     mut hints: Hints,
     closed: &[(Offset, u64)],
     keep: Keep<'_>,
 ) -> Result<Summary, StorageError> {
-    let topic_id = read_topic_id(home)?;
-    let mut files = swap::tidy(home)?;
-    let is_topic = *home.partition.topic != *CLUSTER_METADATA;
+    let topic_id = read_topic_id(dir)?;
+    let mut files = swap::clean_up(dir)?;
+    let is_topic = *dir.partition.topic != *CLUSTER_METADATA;
     let is_copied_topic = is_topic && hints.is_copy;
-    if is_copied_topic || is_topic && copied::has_added_segment(home, &files, closed) {
-        let holes = copied::join_segments(home, &files, closed, hints.log_start, keep)?;
-        // After a clean shutdown, the summary tells which segments are missing.
+    if is_copied_topic || is_topic && copied::has_added_segment(dir, &files, closed) {
+        let holes = copied::join_segments(dir, &files, closed, hints.log_start, keep)?;
+        // After a clean shutdown, the summary shows which segments are missing.
         for hole in holes.into_iter().filter(|_| hints.is_copy) {
-            home.health().run.note_hole(&home.partition, hole);
+            dir.health().run.note_hole(&dir.partition, hole);
         }
-        files = home.list()?;
+        files = dir.list()?;
     }
-    let (segments, seams) = find_segments(home, &files);
+
+    let (segments, unsynced_markers) = find_segments(dir, &files);
     for (index, segment) in segments.iter().enumerate() {
         let next_offset = segments.get(index + 1).map(|next| next.base_offset);
-        // After a crash the last one is scanned, and gets its indexes by that.
+        // After a crash, the scan rebuilds the indexes of the last segment.
         if next_offset.is_some() || hints.clean || hints.changes == Changes::OtherFiles {
-            repair_indexes(home, &files, segment, next_offset.unwrap_or(Offset::MAX), options)?;
+            repair_indexes(dir, &files, segment, next_offset.unwrap_or(Offset::MAX), options)?;
         }
     }
+
     let synced = hints.recovery_point;
     if is_copied_topic {
         hints.recovery_point = 0;
     } else if hints.is_copy || hints.changes == Changes::LastSegment {
         hints.recovery_point = synced.min(segments.last().map_or(0, |last| last.base_offset));
     }
-    repair_txn_indexes(home, &files, &segments, hints.recovery_point)?;
-    let (epochs, file_epochs) = read_epochs(home, &segments)?;
+    repair_txn_indexes(dir, &files, &segments, hints.recovery_point)?;
+    let (epochs, file_epochs) = read_epochs(dir, &segments)?;
     let epochs = with_earlier_epochs(epochs, &segments, hints.log_start)?;
-    let (snapshots, end) = (snapshot_offsets(&files), hints.log_start);
+    let snapshots = snapshot_offsets(&files);
+    let end = hints.log_start;
     let mut recovery = Recovery {
-        home,
+        dir,
         options,
         keep,
         hints,
@@ -130,65 +134,68 @@ pub(crate) fn load(
         epochs,
         file_epochs,
         segments,
-        seams,
+        unsynced_markers,
         snapshots,
         end,
         epoch: NO_EPOCH,
     };
+
     let scanned = if hints.clean && recovery.clean_end()? { None } else { Some(recovery.scan()?) };
-    seams::settle(home, &recovery.segments, &recovery.seams)?;
+    unsynced_markers::sync_marked_segments(dir, &recovery.segments, &recovery.unsynced_markers)?;
     recovery.summarize(topic_id, scanned)
 }
 
-/// The epochs of a log that is in order.
-pub(super) fn load_epochs(home: &Home, state: &LogState) -> Result<Epochs, StorageError> {
-    let (mut epochs, _) = read_epochs(home, &state.segments)?;
+/// Loads the leader epochs of a recovered log.
+pub(super) fn load_epochs(dir: &PartitionDirectory, state: &LogState) -> Result<Epochs, StorageError> {
+    let (mut epochs, _) = read_epochs(dir, &state.segments)?;
     epochs.truncate_start(state.log_start);
     epochs.truncate_end(state.end.offset);
     Ok(epochs)
 }
 
-fn read_topic_id(home: &Home) -> Result<Uuid, StorageError> {
-    let topic_id = match home.read_if_there(names::PARTITION_METADATA)? {
+fn read_topic_id(dir: &PartitionDirectory) -> Result<Uuid, StorageError> {
+    let topic_id = match dir.read_if_exists(names::PARTITION_METADATA)? {
         None => Uuid::ZERO,
-        // It was never synced, and so nothing else in the directory was.
+        // The file was never fsynced, so nothing else in the directory was either.
         Some(content) if content.iter().all(|&byte| byte == 0) => {
-            tracing::warn!(partition = %home.partition, "the topic id in partition.metadata was lost in a power failure");
+            tracing::warn!(partition = %dir.partition, "the topic id in partition.metadata was lost in a power failure");
             Uuid::ZERO
         }
         Some(content) => partition_metadata::decode(&content).map_err(|reason| StorageError::Damaged {
-            path: home.file(names::PARTITION_METADATA),
+            path: dir.file(names::PARTITION_METADATA),
             position: 0,
             reason,
         })?,
     };
-    // A directory that was only formatted has a snapshot of the metadata and no id. Kafka does not start on one whose id is
-    // wrong, so it is set right before anything is appended.
-    if topic_id == Uuid::ZERO && *home.partition.topic == *CLUSTER_METADATA {
-        home.write_identity(Uuid::METADATA_TOPIC)?;
+
+    // A newly formatted directory has a metadata snapshot but no topic id. Kafka does not start if the id is wrong, so
+    // write it before the first append.
+    if topic_id == Uuid::ZERO && *dir.partition.topic == *CLUSTER_METADATA {
+        dir.write_identity(Uuid::METADATA_TOPIC)?;
         return Ok(Uuid::METADATA_TOPIC);
     }
     Ok(topic_id)
 }
 
-/// The segments that have a file, in order, each as large as its file; and those that are marked.
-fn find_segments(home: &Arc<Home>, files: &[Entry]) -> (Vec<Arc<Segment>>, Seams) {
-    let (mut segments, mut seams) = (Vec::new(), Seams::new());
+/// The segments in offset order, each with the size of its file, and the offsets of the unsynced-segment markers.
+fn find_segments(dir: &Arc<PartitionDirectory>, files: &[Entry]) -> (Vec<Arc<Segment>>, UnsyncedMarkers) {
+    let mut segments = Vec::new();
+    let mut unsynced_markers = UnsyncedMarkers::new();
     for entry in files {
         match names::parse_file_name(&entry.name) {
-            Some((offset, names::LOG)) => segments.push(Arc::new(Segment::new(home.clone(), offset, entry.length))),
+            Some((offset, names::LOG)) => segments.push(Arc::new(Segment::new(dir.clone(), offset, entry.length))),
             Some((offset, names::UNSYNCED)) => {
-                seams.insert(offset);
+                unsynced_markers.insert(offset);
             }
             _ => {}
         }
     }
     segments.shared_sort_by_key(|segment| segment.base_offset);
-    (segments, seams)
+    (segments, unsynced_markers)
 }
 
 struct Recovery<'a> {
-    home: &'a Arc<Home>,
+    dir: &'a Arc<PartitionDirectory>,
     options: &'a LogOptions,
     keep: Keep<'a>,
     hints: Hints,
@@ -197,11 +204,11 @@ struct Recovery<'a> {
     /// The recovery point in the checkpoint file. Above the one in `hints` if the last segment was replaced.
     synced: Offset,
     epochs: Epochs,
-    /// What the file holds; `None` where it cannot be read.
+    /// The epochs in `leader-epoch-checkpoint`, or `None` if it cannot be read.
     file_epochs: Option<Epochs>,
     segments: Vec<Arc<Segment>>,
-    seams: Seams,
-    /// Offsets of the snapshots of producers that have a file.
+    unsynced_markers: UnsyncedMarkers,
+    /// The offsets of the producer snapshot files.
     snapshots: BTreeSet<Offset>,
     /// Offset after the last batch.
     end: Offset,
@@ -209,19 +216,20 @@ struct Recovery<'a> {
     epoch: LeaderEpoch,
 }
 
-/// Snapshots of producers: offset and content.
+/// Producer snapshots, as offset and content.
 type Snapshots = Vec<(Offset, Vec<u8>)>;
 
-/// What the scan of one segment came to.
+/// The result of scanning one segment.
 struct SegmentEnd {
     /// Position after the last good batch.
     position: u64,
-    /// What is wrong with the bytes behind it.
+    /// Why the bytes after that position are invalid, if there are any.
     broken: Option<String>,
 }
 
 impl Recovery<'_> {
-    /// After a clean stop: the log's end, where the last batches are whole. False: the log must be scanned after all.
+    /// Finds the log end after a clean shutdown. Returns false if the last batches are invalid, so that a scan is
+    /// needed.
     fn clean_end(&mut self) -> Result<bool, StorageError> {
         let Some(segment) = self.segments.last() else { return Ok(true) };
         let size = segment.size();
@@ -242,18 +250,19 @@ impl Recovery<'_> {
         Ok(self.gap_limits.is_none() || end == self.hints.recovery_point)
     }
 
-    /// Reads everything from the newest usable snapshot on, and cuts off what is not whole.
+    /// Scans the log from the newest usable snapshot on, and truncates an invalid end.
     fn scan(&mut self) -> Result<Producers, StorageError> {
         let first_offset = self.segments.first().map_or(0, |segment| segment.base_offset);
         let limit = self.options.max_producers;
         if self.segments.is_empty() {
             return Ok(Producers::new(self.end, limit));
         }
-        // Segments are deleted only below the high watermark, so nothing before the first one is ever truncated: its snapshot is
-        // right, though the log may have been deleted faster than checkpoints are taken.
+
+        // Segments are deleted only below the high watermark, so nothing before the first one is ever truncated. Its
+        // snapshot is therefore valid, even if retention has overtaken the recovery point.
         let mut at_most = self.hints.recovery_point.max(first_offset);
         loop {
-            let snapshot = newest_snapshot(self.home, &mut self.snapshots, first_offset, at_most, limit)?;
+            let snapshot = newest_snapshot(self.dir, &mut self.snapshots, first_offset, at_most, limit)?;
             let mut producers = snapshot.unwrap_or_else(|| Producers::new(first_offset, limit));
             let from = producers.end();
             let snapshots = self.scan_from(from, &mut producers)?;
@@ -262,24 +271,27 @@ impl Recovery<'_> {
                 producers.set_end(self.end);
                 return Ok(producers);
             }
-            // The disk has lost what it had promised to keep: the snapshot knows more than the log.
-            let (partition, log_end) = (&self.home.partition, self.end);
+            // The disk has lost fsynced data: the snapshot is ahead of the log.
+            let partition = &self.dir.partition;
+            let log_end = self.end;
             tracing::error!(%partition, log_end, snapshot = from, "the log ends before its last checkpoint");
             at_most = self.end;
         }
     }
 
-    /// Each further segment gets a snapshot of the producers: the one that is there may be torn, and once the segments before are deleted nothing
-    /// else knows their producers. It is written when a batch behind it was found good, since the next recovery begins there and would pass over
-    /// damage that shows between the two segments. Returns those that are not written yet.
+    /// Scans the segments from `from` on, and writes a new producer snapshot for each later segment. The existing one
+    /// may be incomplete, and once the earlier segments are deleted it is the only record of their producers. A
+    /// snapshot is written only after a valid batch has followed it, because the next recovery starts there and would
+    /// miss corruption at the segment boundary. Returns the snapshots that are not written yet.
     fn scan_from(&mut self, from: Offset, producers: &mut Producers) -> Result<Snapshots, StorageError> {
         let mut snapshots = Vec::new();
-        (self.end, self.epoch) = (from, NO_EPOCH);
+        self.end = from;
+        self.epoch = NO_EPOCH;
         let first = self.segments.partition_point(|segment| segment.base_offset <= from).saturating_sub(1);
         for index in first..self.segments.len() {
             let segment = self.segments[index].clone();
             if index > first && segment.base_offset < self.end {
-                // A truncation that did not reach the disk, unlike what was appended after it.
+                // A truncation did not reach the disk, but the appends after it did.
                 let reason = format!("the segment starts before offset {}, where the previous segment ends", self.end);
                 return self.cut(index - 1, self.segments[index - 1].size(), reason).map(|()| snapshots);
             }
@@ -301,18 +313,18 @@ impl Recovery<'_> {
         Ok(snapshots)
     }
 
-    /// Did the power go before the end of the last segment was on the disk, while this one was? The metadata log has no other gaps.
+    /// Did a power failure lose the end of the previous segment, but keep this one? The metadata log has no other gaps.
     fn has_lost_before(&self, segment: &Segment) -> bool {
-        // In a copy, the mark can be older than a compaction.
-        let is_marked = self.seams.contains(&segment.base_offset) && !self.hints.is_copy;
-        let is_whole = is_marked || *self.home.partition.topic == *CLUSTER_METADATA;
-        // Of what is deleted nobody misses anything.
+        // In a copy, the marker can be older than a compaction.
+        let is_marked = self.unsynced_markers.contains(&segment.base_offset) && !self.hints.is_copy;
+        let is_whole = is_marked || *self.dir.partition.topic == *CLUSTER_METADATA;
+        // A gap below the log start offset is no loss.
         is_whole && segment.base_offset > self.end.max(self.hints.log_start)
     }
 
     fn write_snapshots(&mut self, snapshots: Snapshots, producers: &mut Producers) -> Result<(), StorageError> {
         for (offset, content) in snapshots {
-            self.home.write(&names::file_name(offset, names::SNAPSHOT), &content, false)?;
+            self.dir.write(&names::file_name(offset, names::SNAPSHOT), &content, false)?;
             producers.snapshots.insert(offset);
             self.snapshots.insert(offset);
         }
@@ -343,19 +355,19 @@ impl Recovery<'_> {
                 Step::Broken(_, reason) => break Some(reason),
             };
             let header = *batch.header();
-            let place = (&**segment, position);
+            let location = (&**segment, position);
             // The first batch after an index entry has no known predecessor.
             if header.base_offset() != expected && (position > start || start == 0) && batch.crc_is_valid() {
-                if self.restore_base_offset(place, &header, expected)? {
+                if self.restore_base_offset(location, &header, expected)? {
                     batches = WholeBatches::new(segment.file()?, position, size);
                     continue;
                 }
-                if let Some(reason) = self.check_gap(place, &header, expected)? {
+                if let Some(reason) = self.check_gap(location, &header, expected)? {
                     break Some(reason);
                 }
             }
             // Epochs fall in a partition that was copied into a recreated topic, and Kafka keeps such batches.
-            let min_epoch = if *self.home.partition.topic == *CLUSTER_METADATA { epoch } else { LeaderEpoch::MIN };
+            let min_epoch = if *self.dir.partition.topic == *CLUSTER_METADATA { epoch } else { LeaderEpoch::MIN };
             if let Err(reason) = check(&batch, segment.base_offset, expected, min_epoch) {
                 if !batch.crc_is_valid() && self.restore_framing(segment, position, expected)? {
                     batches = WholeBatches::new(segment.file()?, position, size);
@@ -367,36 +379,37 @@ impl Recovery<'_> {
             position += batch.size() as u64;
             expected = batch.next_offset();
             epoch = batch.leader_epoch();
-            // Of the epochs before the log's start nothing is kept, and what is kept must not suffer from them.
+            // Epochs below the log start offset are dropped, and must not displace later entries.
             let counts = batch.last_offset() >= self.hints.log_start;
             if counts
                 && self.epochs.epoch_of(batch.base_offset().max(self.hints.log_start)) != Some(epoch)
-                && !self.has_corrupt_epoch(place, &header)?
+                && !self.has_corrupt_epoch(location, &header)?
             {
                 self.epochs.assign(epoch, batch.base_offset());
             }
             if batch.last_offset() >= from {
-                take_in(producers, &batch, &mut aborted)?;
+                apply_batch(producers, &batch, &mut aborted)?;
             }
         };
-        (self.end, self.epoch) = (expected, epoch);
+        self.end = expected;
+        self.epoch = epoch;
         index.add_largest();
         let is_last = broken.is_none() && self.segments.last().is_some_and(|last| Arc::ptr_eq(last, segment));
-        if files.as_ref().is_some_and(|files| files.hold(&index, &aborted)) {
+        if files.as_ref().is_some_and(|files| files.equal(&index, &aborted)) {
             segment.unload_index();
-        } else if is_last && files.is_some_and(|files| files.lack_only_the_end(&index, &aborted)) {
-            // What every log that was written to looks like after a kill. A checkpoint adds such entries without a sync, too.
+        } else if is_last && files.is_some_and(|files| files.are_prefix_of(&index, &aborted)) {
+            // The usual state of a written log after a kill. A checkpoint also adds such entries without an fsync.
             segment.extend_index(index)?;
         } else {
             segment.replace_index(index)?;
             segment.set_aborted(aborted)?;
-            // The next checkpoint promises that they are there.
-            segment.sync_beside()?;
+            // The next checkpoint relies on these files being durable.
+            segment.sync_index_files()?;
         }
         Ok(SegmentEnd { position, broken })
     }
 
-    /// Where the log has only padding from here on, as a busy one has after a kill, that goes. Nothing is torn.
+    /// Truncates the log here if only padding follows, as in a busy log after a kill. Returns true if it did.
     fn cut_padding(&self, segment: &Arc<Segment>, position: u64, offset: Offset) -> Result<bool, StorageError> {
         let is_last = self.segments.last().is_some_and(|last| Arc::ptr_eq(last, segment));
         let file = segment.file()?;
@@ -407,17 +420,18 @@ impl Recovery<'_> {
             file.set_len(position).map_err(|error| segment.failed("truncate", error))?;
             segment.set_size(position);
         }
-        // With nothing else to sync, not even a clean stop would look at this file again.
+
+        // With no records to fsync, not even a clean shutdown would fsync this file again.
         if is_padding && offset == self.hints.recovery_point {
             segment.sync()?;
         }
         Ok(is_padding)
     }
 
-    /// The log ends at this position of this segment: what lies behind it goes, unless it was synced.
+    /// Truncates the log at this position of this segment. Fails if that would remove fsynced or complete data.
     fn cut(&mut self, index: usize, position: u64, reason: String) -> Result<(), StorageError> {
         let segment = self.segments[index].clone();
-        // What lies before the log's start is deleted, and may be damaged.
+        // Records below the log start offset are deleted, so corruption there is harmless.
         let is_below = |point: Offset| self.end < point && self.hints.log_start < point;
         let next_offset = self.segments.get(index + 1).map(|next| next.base_offset);
         // Only the last segment of a copy can have changed while it was read.
@@ -426,54 +440,58 @@ impl Recovery<'_> {
         let was_synced = is_below(self.synced) && !(self.hints.is_copy && next_offset.is_none());
         let is_corrupt = !is_below(self.hints.recovery_point) && self.is_corrupt(index, position)?;
         if is_corrupt {
-            self.home.health().run.note_corrupt_batch(&self.home.partition, self.end.max(self.hints.log_start));
+            self.dir.health().run.note_corrupt_batch(&self.dir.partition, self.end.max(self.hints.log_start));
         }
         if was_complete || is_corrupt {
             // The recovery point will be raised. The next start must not skip this segment by a later snapshot.
             let scanned_from = segment.base_offset.max(self.hints.recovery_point);
             for &offset in self.snapshots.iter().filter(|&&offset| offset > scanned_from) {
-                self.home.remove(&names::file_name(offset, names::SNAPSHOT))?;
+                self.dir.remove(&names::file_name(offset, names::SNAPSHOT))?;
             }
-            self.home.sync_names()?;
+            self.dir.sync_directory()?;
         }
         if was_complete
             || is_corrupt
             || is_below(self.hints.recovery_point)
-            || (was_synced && intact_batches(self.home, &segment, position)?.is_some())
+            || (was_synced && intact_batches(self.dir, &segment, position)?.is_some())
         {
-            return Err(segment.damaged(position, reason));
+            return Err(segment.corrupt(position, reason));
         }
-        let partition = &self.home.partition;
+
+        let partition = &self.dir.partition;
         tracing::warn!(%partition, segment = segment.base_offset, position, reason, log_end = self.end, "truncating an incomplete or corrupt batch at the end of the log");
         if *partition.topic != *CLUSTER_METADATA {
-            self.home.health().run.note_torn_log();
+            self.dir.health().run.note_torn_log();
             // Also if the segment merely ends early: the next one may have been removed.
             self.keep_intact_batches(index, position)?;
         }
-        // The latest first: whenever this is interrupted, what is left is a log.
+
+        // Remove the newest segment first, so that an interruption leaves a valid log.
         for later in self.segments.drain(index + 1..).rev() {
             for kind in [names::LOG, names::OFFSET_INDEX, names::TIME_INDEX, names::TXN_INDEX, names::TXN_CHECKSUM] {
-                self.home.remove(&later.name(kind))?;
+                self.dir.remove(&later.name(kind))?;
             }
         }
-        // For good, before the reason for it is gone: behind a whole segment they would be taken for its continuation.
-        self.home.sync_names()?;
+
+        // Make the removals durable first. After a valid segment, restored files would count as its continuation.
+        self.dir.sync_directory()?;
         segment.file()?.set_len(position).map_err(|error| segment.failed("truncate", error))?;
         segment.set_size(position);
-        // Before another segment begins at this end: then nobody looks at this one any more.
+        // Fsync now: once another segment starts at this offset, this one is not checked again.
         segment.sync()
     }
 
     fn keep_intact_batches(&self, index: usize, mut position: u64) -> Result<(), StorageError> {
         let mut found = Vec::new();
         for segment in &self.segments[index..] {
-            found.extend(intact_batches(self.home, segment, std::mem::take(&mut position))?);
+            found.extend(intact_batches(self.dir, segment, std::mem::take(&mut position))?);
         }
+
         let Some((last, _)) = found.last() else { return Ok(()) };
-        self.home.health().run.note_discarded_batches();
+        self.dir.health().run.note_discarded_batches();
         (self.keep)(CopySource {
-            partition: &self.home.partition,
-            topic_id: read_topic_id(self.home)?,
+            partition: &self.dir.partition,
+            topic_id: read_topic_id(self.dir)?,
             epoch: self.epoch,
             offsets: self.end..last.end,
             high_watermark: -1,
@@ -481,7 +499,7 @@ impl Recovery<'_> {
         })
     }
 
-    /// Writes what was rebuilt, and says what the directory holds.
+    /// Writes the rebuilt epochs and snapshot, and returns the log's summary.
     fn summarize(mut self, topic_id: Uuid, scanned: Option<Producers>) -> Result<Summary, StorageError> {
         let first_offset = self.segments.first().map_or(self.hints.log_start, |segment| segment.base_offset);
         let log_start = self.hints.log_start.max(if self.hints.may_be_tiered { 0 } else { first_offset });
@@ -494,10 +512,11 @@ impl Recovery<'_> {
         let producers = match scanned {
             Some(mut producers) => {
                 if self.file_epochs.as_ref() != Some(&self.epochs) {
-                    self.home.write(names::EPOCHS, &self.epochs.encode(), true)?;
+                    self.dir.write(names::EPOCHS, &self.epochs.encode(), true)?;
                 }
-                self.tidy_snapshots()?;
-                // The next recovery would trust the indexes up to a snapshot at the recovery point, and they are not fsynced.
+                self.clean_up_snapshots()?;
+                // The next recovery would trust the indexes up to a snapshot at the recovery point, and they are not
+                // fsynced.
                 let is_covered =
                     self.end <= self.hints.recovery_point && self.segments.last().is_some_and(|it| it.size() > 0);
                 if !self.segments.is_empty() && !is_covered && !producers.snapshots.contains(&self.end) {
@@ -507,9 +526,9 @@ impl Recovery<'_> {
             }
             None => {
                 if self.file_epochs.as_ref() != Some(&self.epochs) {
-                    self.home.write(names::EPOCHS, &self.epochs.encode(), true)?;
+                    self.dir.write(names::EPOCHS, &self.epochs.encode(), true)?;
                 }
-                super::replay::load_producers(self.home, &state, self.options.max_producers)?
+                super::replay::load_producers(self.dir, &state, self.options.max_producers)?
             }
         };
         Ok(Summary {
@@ -527,46 +546,49 @@ impl Recovery<'_> {
         LogState {
             segments: self.segments.clone().into(),
             log_start,
-            end: Mark::somewhere(self.end),
-            high_watermark: Mark::somewhere(log_start),
-            last_stable: Mark::somewhere(log_start),
+            end: Mark::without_position(self.end),
+            high_watermark: Mark::without_position(log_start),
+            last_stable: Mark::without_position(log_start),
             tail: Tail::default(),
             last_append: None,
         }
     }
 
-    /// Snapshots beyond the end belong to batches that are gone; of those that are at no segment's beginning, only the newest is
-    /// of use.
-    fn tidy_snapshots(&self) -> Result<(), StorageError> {
-        // Until the next checkpoint a recovery begins where this one began.
+    /// Removes snapshots beyond the log end, and those that are neither at a segment's base offset nor needed for
+    /// recovery.
+    fn clean_up_snapshots(&self) -> Result<(), StorageError> {
+        // Until the next checkpoint, another recovery starts where this one did.
         let last_before = |limit: Offset| self.snapshots.range(..=limit).next_back().copied();
         let needed = if self.segments.is_empty() {
             [None; 2]
         } else {
             [last_before(self.end), last_before(self.hints.recovery_point)]
         };
+
         let at_segment = |offset: Offset| self.segments.iter().any(|segment| segment.base_offset == offset);
         for &offset in &self.snapshots {
             if offset > self.end || !(needed.contains(&Some(offset)) || at_segment(offset)) {
-                self.home.remove(&names::file_name(offset, names::SNAPSHOT))?;
+                self.dir.remove(&names::file_name(offset, names::SNAPSHOT))?;
             }
         }
         Ok(())
     }
 
-    /// Every record of the log is deleted: it begins anew where it may begin.
+    /// All records are below the log start offset. Removes them, and restarts the log at that offset.
     fn restart(self, topic_id: Uuid, log_start: Offset) -> Result<Summary, StorageError> {
-        let (partition, log_end) = (&self.home.partition, self.end);
+        let partition = &self.dir.partition;
+        let log_end = self.end;
         tracing::warn!(%partition, log_start, log_end, "the log end offset is below the log start offset; restarting the log at its start offset");
         for segment in self.segments.iter().rev() {
             for kind in [names::LOG, names::OFFSET_INDEX, names::TIME_INDEX, names::TXN_INDEX, names::TXN_CHECKSUM] {
-                self.home.remove(&segment.name(kind))?;
+                self.dir.remove(&segment.name(kind))?;
             }
         }
+
         for &offset in &self.snapshots {
-            self.home.remove(&names::file_name(offset, names::SNAPSHOT))?;
+            self.dir.remove(&names::file_name(offset, names::SNAPSHOT))?;
         }
-        self.home.write(names::EPOCHS, &Epochs::default().encode(), false)?;
+        self.dir.write(names::EPOCHS, &Epochs::default().encode(), false)?;
         Ok(Summary {
             topic_id,
             log_start,
@@ -579,8 +601,8 @@ impl Recovery<'_> {
     }
 }
 
-/// Is this batch one that was appended here? The CRC does not cover offsets, length and epoch, so they are compared with what
-/// came before.
+/// Validates a batch. The CRC does not cover the offsets, length and epoch, so they are compared with the previous
+/// batch.
 fn check(batch: &BatchView<'_>, base_offset: Offset, expected: Offset, epoch: LeaderEpoch) -> Result<(), String> {
     if !canary::planted("recovery-keeps-torn-batch") {
         batch.check_crc().map_err(|error| error.to_string())?;
@@ -591,6 +613,7 @@ fn check(batch: &BatchView<'_>, base_offset: Offset, expected: Offset, epoch: Le
     if batch.last_offset() - base_offset > i64::from(i32::MAX) {
         return Err(format!("offset {} is too far from the segment's base offset", batch.last_offset()));
     }
+
     // Record formats 0 and 1 have no epoch, and neither have the batches that compaction makes of them.
     if batch.leader_epoch() < epoch && batch.leader_epoch() != NO_EPOCH {
         return Err(format!("leader epoch {} comes after {epoch}", batch.leader_epoch()));
@@ -598,7 +621,7 @@ fn check(batch: &BatchView<'_>, base_offset: Offset, expected: Offset, epoch: Le
     Ok(())
 }
 
-fn take_in(
+fn apply_batch(
     producers: &mut Producers,
     batch: &BatchView<'_>,
     aborted: &mut Vec<AbortedTransaction>,

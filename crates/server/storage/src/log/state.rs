@@ -1,4 +1,4 @@
-//! What readers see of a log: one value that stays as it is for whoever has loaded it, so that nobody waits for a write.
+//! The state that readers see. A loaded copy does not change, so a read never waits for a write to the disk.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -52,39 +52,39 @@ impl Published {
     }
 }
 
-/// A place in a segment's file.
+/// A position in a segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct FilePosition {
     /// First offset of the segment.
     pub segment: Offset,
-    /// Where in its file.
+    /// The byte position in its file.
     pub position: u64,
 }
 
-/// The place after a batch.
+/// The position after a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchEnd {
-    pub place: Place,
+    pub location: FilePosition,
     pub batch: BatchId,
 }
 
-/// An offset, with its place where that is known without searching.
+/// An offset, with its file position if that is known without a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark {
     pub offset: Offset,
-    pub place: Option<Place>,
+    pub location: Option<FilePosition>,
 }
 
 impl Mark {
-    pub(crate) fn somewhere(offset: Offset) -> Mark {
-        Mark { offset, place: None }
+    pub(crate) fn without_position(offset: Offset) -> Mark {
+        Mark { offset, location: None }
     }
 }
 
 /// The published state of a log.
 #[derive(Debug)]
 pub(crate) struct LogState {
-    /// In order; the last one is written. Empty until the first append.
+    /// In offset order. The last one is the active segment. Empty until the first append.
     pub segments: Arc<[Arc<Segment>]>,
     pub log_start: Offset,
     pub end: Mark,
@@ -118,7 +118,7 @@ impl LogState {
 
     /// The batch with which the active segment ends, if this process has appended it.
     pub(crate) fn last_batch(&self) -> Option<BatchEnd> {
-        self.last_append.filter(|last| Some(last.place) == self.end.place)
+        self.last_append.filter(|last| Some(last.location) == self.end.location)
     }
 
     pub(crate) fn active(&self) -> Option<&Arc<Segment>> {
@@ -128,19 +128,20 @@ impl LogState {
     /// Bytes of whole batches in the segment with this index.
     pub(crate) fn size_of(&self, index: usize) -> u64 {
         let segment = &self.segments[index];
-        match self.end.place {
-            Some(place) if place.segment == segment.base_offset => place.position,
+        match self.end.location {
+            Some(location) if location.segment == segment.base_offset => location.position,
             _ => segment.size(),
         }
     }
 
-    /// The mark of an offset, with its place where that is at hand.
+    /// An offset with its file position, if that is known without I/O.
     pub(crate) fn mark(&self, offset: Offset) -> Mark {
         if offset == self.end.offset {
             return self.end;
         }
-        let place = self.tail.position_of(offset).zip(self.end.place);
-        Mark { offset, place: place.map(|(position, end)| Place { position, ..end }) }
+
+        let location = self.tail.position_of(offset).zip(self.end.location);
+        Mark { offset, location: location.map(|(position, end)| FilePosition { position, ..end }) }
     }
 }
 
@@ -148,22 +149,22 @@ impl LogState {
 #[derive(Debug, Default)]
 pub(crate) struct Transactions {
     /// Neither committed nor aborted.
-    open: BTreeMap<Offset, Option<Place>>,
+    open: BTreeMap<Offset, Option<FilePosition>>,
     /// Ended by a marker (at the offset) that is not yet below the high watermark.
-    ended: BTreeMap<Offset, (Offset, Option<Place>)>,
+    ended: BTreeMap<Offset, (Offset, Option<FilePosition>)>,
 }
 
 impl Transactions {
-    pub(crate) fn begin(&mut self, first_offset: Offset, place: Option<Place>) {
-        self.open.insert(first_offset, place);
+    pub(crate) fn begin(&mut self, first_offset: Offset, location: Option<FilePosition>) {
+        self.open.insert(first_offset, location);
     }
 
     pub(crate) fn end(&mut self, first_offset: Offset, marker_offset: Offset) {
-        let place = self.open.remove(&first_offset).flatten();
-        self.ended.insert(first_offset, (marker_offset, place));
+        let location = self.open.remove(&first_offset).flatten();
+        self.ended.insert(first_offset, (marker_offset, location));
     }
 
-    /// Replaces the open transactions by those that the producers have.
+    /// Replaces the open transactions with those of the producer state.
     pub(crate) fn reset(&mut self, open: impl Iterator<Item = Offset>) {
         self.ended.clear();
         self.open = open.map(|offset| (offset, None)).collect();
@@ -183,13 +184,15 @@ impl Transactions {
         let high_watermark = state.high_watermark;
         self.ended.retain(|_, (marker, _)| *marker >= high_watermark.offset);
 
-        let open = self.open.first_key_value().map(|(&offset, &place)| Mark { offset, place });
-        let ended = self.ended.first_key_value().map(|(&offset, &(_, place))| Mark { offset, place });
+        let open = self.open.first_key_value().map(|(&offset, &location)| Mark { offset, location });
+        let ended = self.ended.first_key_value().map(|(&offset, &(_, location))| Mark { offset, location });
         let first = open.into_iter().chain(ended).min_by_key(|mark| mark.offset);
         match first {
-            Some(mark) if mark.offset < state.log_start => Mark::somewhere(state.log_start.min(high_watermark.offset)),
+            Some(mark) if mark.offset < state.log_start => {
+                Mark::without_position(state.log_start.min(high_watermark.offset))
+            }
             Some(mark) if mark.offset < high_watermark.offset && canary::planted("last-stable-offset-one-ahead") => {
-                Mark::somewhere(mark.offset + 1)
+                Mark::without_position(mark.offset + 1)
             }
             Some(mark) if mark.offset < high_watermark.offset => mark,
             _ => high_watermark,

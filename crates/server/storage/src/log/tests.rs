@@ -1,11 +1,11 @@
-//! What a log promises, one promise a test; the bench they all work on is here.
+//! Tests of the log's guarantees, one per test, and the fixture that they share.
 
 mod allocations;
 mod appends;
-mod beside;
 mod changes;
 mod checkpoints;
 mod concurrent;
+mod derived_files;
 mod epochs;
 mod gaps;
 mod journal;
@@ -37,8 +37,8 @@ use crate::LogDirectory;
 pub(super) const CLUSTER: &str = "cluster";
 pub(super) const EPOCH: i64 = 42;
 
-/// A directory with one log, which is opened again and again.
-pub(super) struct Bench {
+/// A log directory with one log, which a test can reopen.
+pub(super) struct LogFixture {
     pub disk: Disk,
     pub clock: Clock,
     pub options: Arc<LogOptions>,
@@ -50,19 +50,19 @@ pub(super) fn partition() -> TopicPartition {
     TopicPartition::new("orders", 3)
 }
 
-impl Bench {
-    pub(super) fn new(options: LogOptions) -> Bench {
-        Bench::on(Disk::memory(), options)
+impl LogFixture {
+    pub(super) fn new(options: LogOptions) -> LogFixture {
+        LogFixture::on(Disk::memory(), options)
     }
 
-    pub(super) fn on(disk: Disk, options: LogOptions) -> Bench {
+    pub(super) fn on(disk: Disk, options: LogOptions) -> LogFixture {
         LogDirectory::format(&disk, Path::new("/logs"), CLUSTER, 1).unwrap();
         let clock = Clock::manual(1_000_000);
-        let mut bench = Bench { disk, clock, options: Arc::new(options), directory: None, log: None };
-        bench.open();
+        let mut fixture = LogFixture { disk, clock, options: Arc::new(options), directory: None, log: None };
+        fixture.open();
         let id = Uuid::from_bytes([7; 16]);
-        bench.log = Some(bench.directory.as_ref().unwrap().create_log(partition(), id, bench.options.clone()));
-        bench
+        fixture.log = Some(fixture.directory.as_ref().unwrap().create_log(partition(), id, fixture.options.clone()));
+        fixture
     }
 
     pub(super) fn log(&self) -> &Log {
@@ -101,14 +101,14 @@ impl Bench {
         self.directory.take().unwrap().close(&logs, EPOCH, 2).unwrap();
     }
 
-    /// Stops without a word and starts again.
+    /// Restarts without a clean shutdown.
     pub(super) fn crash(&mut self) -> Vec<crate::FailedLog> {
         self.log = None;
         self.directory = None;
         self.open()
     }
 
-    /// Changes a file behind the log's back.
+    /// Changes a file directly on disk.
     pub(super) fn tamper(&self, name: &str, change: impl FnOnce(&mut Vec<u8>)) {
         let path = self.path(name);
         let mut content = self.disk.read(&path).unwrap();
@@ -116,7 +116,7 @@ impl Bench {
         self.disk.write_durably(&path, &content).unwrap();
     }
 
-    /// Appends a batch of so many records, each with so many bytes.
+    /// Appends a batch of `count` records with values of `bytes` bytes.
     pub(super) fn append(&self, count: usize, bytes: usize) -> AppendInfo {
         self.log().append(Append::from_client(plain(count, bytes, 1000), 0)).unwrap()
     }
@@ -162,9 +162,9 @@ pub(super) fn end_transaction(log: &Log, id: i64, epoch: i16, committed: bool) -
     log.append(Append { batch, leader_epoch: 0, origin: Origin::Coordinator { transaction_version: 1 }, guard: None })
 }
 
-/// Everything that is visible from this offset on, as base offsets of batches.
-pub(super) fn read_all(log: &Log, from: Offset, isolation: Isolation) -> Vec<Offset> {
-    let (mut offsets, mut from) = (Vec::new(), from);
+/// The base offsets of all visible batches from this offset on.
+pub(super) fn read_all(log: &Log, mut from: Offset, isolation: Isolation) -> Vec<Offset> {
+    let mut offsets = Vec::new();
     loop {
         let read = log.read(from, u32::MAX, true, isolation).unwrap();
         let Some(slice) = read.slice else { return offsets };

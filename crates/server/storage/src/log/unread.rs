@@ -12,8 +12,8 @@ impl Log {
     /// Skips transaction markers, aborted transactions and compacted batches from `from` on. Returns the offset that it
     /// has reached and, if a batch with records is there, the largest timestamp of that batch.
     ///
-    /// The search ends without a timestamp at the high watermark, when it has skipped `max_skipped` batches, and at once
-    /// if `from` is not on the local disk. It subtracts the skipped batches from `max_skipped`.
+    /// The search ends without a timestamp at the high watermark, when it has skipped `max_skipped` batches, and at
+    /// once if `from` is not on the local disk. It subtracts the skipped batches from `max_skipped`.
     pub fn first_unread(
         &self,
         from: Offset,
@@ -34,7 +34,7 @@ impl Log {
                 let header = match headers.next().map_err(|error| segment.failed("read", error))? {
                     Step::Batch(_, header) => header,
                     Step::End => break,
-                    Step::Broken(position, reason) => return Err(segment.damaged(position, reason)),
+                    Step::Broken(position, reason) => return Err(segment.corrupt(position, reason)),
                 };
                 // The formats 0 and 1 have no transactions, and their headers may lack the first offset.
                 if header.is_legacy() {

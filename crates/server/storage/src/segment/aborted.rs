@@ -1,4 +1,4 @@
-//! The aborted transactions that end in a segment: in memory once somebody has asked, and in `.txnindex`.
+//! The aborted transactions that end in a segment. They are stored in `.txnindex`, and cached on first use.
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -18,43 +18,45 @@ impl Segment {
         }
         let mut parts = self.parts.write();
         let name = parts.name(self.base_offset, names::TXN_INDEX);
-        let content = self.home.read_if_there(&name)?.unwrap_or_default();
+        let content = self.dir.read_if_exists(&name)?.unwrap_or_default();
         let aborted: Arc<Vec<_>> = txn_index::decode(&content, self.base_offset)
-            .map_err(|reason| StorageError::Damaged { path: self.home.file(&name), position: 0, reason })?
+            .map_err(|reason| StorageError::Damaged { path: self.dir.file(&name), position: 0, reason })?
             .into();
         parts.aborted = Some(aborted.clone());
         Ok(aborted)
     }
 
-    /// The same as far as the file can be read, and whether that is all of it.
+    /// Returns the aborted transactions that can be decoded, and whether the whole file was valid.
     pub(crate) fn readable_aborted(&self) -> Result<(Arc<Vec<AbortedTransaction>>, bool), StorageError> {
         match self.aborted() {
             Ok(aborted) => Ok((aborted, true)),
             Err(StorageError::Damaged { .. }) => {
-                let content = self.home.read_if_there(&self.name(names::TXN_INDEX))?.unwrap_or_default();
-                Ok((txn_index::decode_until_broken(&content, self.base_offset).0.into(), false))
+                let content = self.dir.read_if_exists(&self.name(names::TXN_INDEX))?.unwrap_or_default();
+                Ok((txn_index::decode_valid_prefix(&content, self.base_offset).0.into(), false))
             }
             Err(error) => Err(error),
         }
     }
 
-    /// Replaces the aborted transactions, in memory and in the file. That is synced before it takes the place of the old one, some entries of
-    /// which may have been promised.
+    /// Replaces the aborted transactions, in memory and in the file. The new file is fsynced before it replaces the old
+    /// one, whose entries may already be covered by a checkpoint.
     pub(crate) fn set_aborted(&self, aborted: Vec<AbortedTransaction>) -> Result<(), StorageError> {
         let name = self.name(names::TXN_INDEX);
         if aborted.is_empty() {
-            self.home.remove(&name)?;
+            self.dir.remove(&name)?;
         } else {
-            self.home.write(&name, &txn_index::encode(&aborted), true)?;
+            self.dir.write(&name, &txn_index::encode(&aborted), true)?;
         }
-        self.home.remove(&self.name(names::TXN_CHECKSUM))?;
+        self.dir.remove(&self.name(names::TXN_CHECKSUM))?;
         let mut parts = self.parts.write();
-        (parts.aborted, parts.aborted_unsynced, parts.aborted_unwritten) = (Some(aborted.into()), true, false);
+        parts.aborted = Some(aborted.into());
+        parts.aborted_unsynced = true;
+        parts.aborted_unwritten = false;
         Ok(())
     }
 
-    /// Adds an aborted transaction, in memory and in the file. A full disk is no reason to stop: recovery finds the transaction in the
-    /// batches, and no checkpoint is taken before the file has it.
+    /// Adds an aborted transaction, in memory and in the file. A full disk is not an error: recovery finds the
+    /// transaction in the batches, and no checkpoint is taken until the file has it.
     pub(crate) fn add_aborted(&self, transaction: AbortedTransaction) -> Result<(), StorageError> {
         let known = self.aborted()?;
         let unwritten = self.parts.read().aborted_unwritten || self.append_aborted(known.len(), transaction)?;
@@ -63,11 +65,12 @@ impl Segment {
         // With the old reference gone, the list is copied only while a reader holds it.
         parts.aborted = None;
         Arc::make_mut(parts.aborted.insert(known)).push(transaction);
-        (parts.aborted_unsynced, parts.aborted_unwritten) = (true, unwritten);
+        parts.aborted_unsynced = true;
+        parts.aborted_unwritten = unwritten;
         Ok(())
     }
 
-    /// True: there was no room.
+    /// Appends an entry to the file. Returns true if the disk was full.
     fn append_aborted(&self, known: usize, transaction: AbortedTransaction) -> Result<bool, StorageError> {
         let name = self.name(names::TXN_INDEX);
         let mut entry = Vec::with_capacity(txn_index::ENTRY_LENGTH);
@@ -75,9 +78,9 @@ impl Segment {
         let position = (known * txn_index::ENTRY_LENGTH) as u64;
         // `Create` costs an fsync of the directory.
         let how = if known == 0 { Open::Create } else { Open::ReadWrite };
-        let written = self.home.open(&name, how).and_then(|file| {
+        let written = self.dir.open(&name, how).and_then(|file| {
             let write = || file.write_all_at(&[IoSlice::new(&entry)], position);
-            self.home.insist(write).map_err(|error| self.home.failed("write", &self.home.file(&name), error))
+            self.dir.with_reserve_retry(write).map_err(|error| self.dir.failed("write", &self.dir.file(&name), error))
         });
         match written {
             Err(error) if error.is_full() => Ok(true),
@@ -85,15 +88,16 @@ impl Segment {
         }
     }
 
-    /// Writes the aborted transactions that found no room before.
+    /// Writes the aborted transactions that a full disk kept out of the file.
     pub(super) fn write_missing_aborted(&self) -> Result<(), StorageError> {
-        // Under the lock: what is added meanwhile must not be lost, and a replaced segment's name is another's by now.
+        // Hold the lock: concurrent additions must not be lost, and a replaced segment's file name now belongs to
+        // another segment.
         let mut parts = self.parts.write();
         if !parts.aborted_unwritten || parts.deleted {
             return Ok(());
         }
         let Some(aborted) = &parts.aborted else { return Ok(()) };
-        self.home.write(&self.name(names::TXN_INDEX), &txn_index::encode(aborted), true)?;
+        self.dir.write(&self.name(names::TXN_INDEX), &txn_index::encode(aborted), true)?;
         parts.aborted_unwritten = false;
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! A segment that a cleaner writes: its files end in `.cleaned` until it takes the place of others.
+//! A segment that the log cleaner writes. Its files end in `.cleaned` until it replaces the original segments.
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -7,19 +7,19 @@ use batch::Header;
 use runtime::{File, Open};
 use types::Offset;
 
-use super::{Home, MemoryIndex};
+use super::{MemoryIndex, PartitionDirectory};
 use crate::error::StorageError;
 use crate::format::index;
 use crate::format::txn_index::{self, AbortedTransaction};
 use crate::names;
 
-/// The files, in the order in which they get their names. The batches first: as long as they have not, the next start takes what has the
-/// names of indexes for that of the replaced segments, and removes it.
+/// The files, in rename order. The `.log` file comes first: until it is renamed, the next start treats index files with
+/// final names as those of the replaced segments, and removes them.
 const FILES: [&str; 4] = [names::LOG, names::OFFSET_INDEX, names::TIME_INDEX, names::TXN_INDEX];
 
 /// A segment that is being written.
 pub(crate) struct CleanedSegment {
-    home: Arc<Home>,
+    dir: Arc<PartitionDirectory>,
     base_offset: Offset,
     file: File,
     /// Bytes in the file and in the buffer.
@@ -27,7 +27,7 @@ pub(crate) struct CleanedSegment {
     buffer: Vec<u8>,
     index: MemoryIndex,
     interval: u32,
-    /// Ends the names of its files.
+    /// The suffix of its file names.
     suffix: &'static str,
 }
 
@@ -38,21 +38,25 @@ pub(crate) struct FinishedSegment {
 }
 
 impl CleanedSegment {
-    pub(crate) fn create(home: &Arc<Home>, base_offset: Offset, interval: u32) -> Result<CleanedSegment, StorageError> {
-        CleanedSegment::create_as(home, base_offset, interval, names::CLEANED)
+    pub(crate) fn create(
+        dir: &Arc<PartitionDirectory>,
+        base_offset: Offset,
+        interval: u32,
+    ) -> Result<CleanedSegment, StorageError> {
+        CleanedSegment::create_as(dir, base_offset, interval, names::CLEANED)
     }
 
-    /// The same with another ending of the files' names.
+    /// Like [`CleanedSegment::create`], with another file name suffix.
     pub(crate) fn create_as(
-        home: &Arc<Home>,
+        dir: &Arc<PartitionDirectory>,
         base_offset: Offset,
         interval: u32,
         suffix: &'static str,
     ) -> Result<CleanedSegment, StorageError> {
-        CleanedSegment::remove_as(home, base_offset, suffix)?;
-        let file = home.open(&name(base_offset, names::LOG, suffix), Open::Create)?;
+        CleanedSegment::remove_as(dir, base_offset, suffix)?;
+        let file = dir.open(&name(base_offset, names::LOG, suffix), Open::Create)?;
         Ok(CleanedSegment {
-            home: home.clone(),
+            dir: dir.clone(),
             base_offset,
             file,
             size: 0,
@@ -67,20 +71,20 @@ impl CleanedSegment {
         self.size
     }
 
-    /// Adds a batch; writes when so many bytes have come together.
-    pub(crate) fn add(&mut self, batch: &[u8], at_once: usize) -> Result<(), StorageError> {
+    /// Adds a batch. Writes the buffer once it has `flush_bytes` bytes.
+    pub(crate) fn add(&mut self, batch: &[u8], flush_bytes: usize) -> Result<(), StorageError> {
         if let Ok(header) = Header::parse_stored(batch) {
             self.index.add(self.base_offset, self.size, &header, self.interval);
         }
-        // A large batch goes straight from the buffer of its reader.
-        if batch.len() >= at_once {
+        // A large batch is written directly from the reader's buffer.
+        if batch.len() >= flush_bytes {
             self.flush()?;
             self.write_at(batch, self.size)?;
         } else {
             self.buffer.extend_from_slice(batch);
         }
         self.size += batch.len() as u64;
-        if self.buffer.len() >= at_once {
+        if self.buffer.len() >= flush_bytes {
             self.flush()?;
         }
         Ok(())
@@ -96,64 +100,64 @@ impl CleanedSegment {
     }
 
     fn write_at(&self, bytes: &[u8], position: u64) -> Result<(), StorageError> {
-        let path = || self.home.file(&name(self.base_offset, names::LOG, self.suffix));
+        let path = || self.dir.file(&name(self.base_offset, names::LOG, self.suffix));
         let written = self.file.write_all_at(&[IoSlice::new(bytes)], position);
-        written.map_err(|error| self.home.failed("write", &path(), error))
+        written.map_err(|error| self.dir.failed("write", &path(), error))
     }
 
-    /// Writes what is left and the files beside it, and syncs all of them.
+    /// Writes the remaining batches and the index files, and fsyncs all files.
     pub(crate) fn finish(mut self, aborted: Vec<AbortedTransaction>) -> Result<FinishedSegment, StorageError> {
         self.flush()?;
         self.index.add_largest();
-        let beside = [
+        let indexes = [
             (names::OFFSET_INDEX, index::encode(&self.index.offsets)),
             (names::TIME_INDEX, index::encode(&self.index.times)),
             (names::TXN_INDEX, txn_index::encode(&aborted)),
         ];
-        for (kind, content) in beside {
+        for (kind, content) in indexes {
             if kind == names::TXN_INDEX && content.is_empty() {
                 continue;
             }
             let name = name(self.base_offset, kind, self.suffix);
-            let file = self.home.open(&name, Open::Create)?;
+            let file = self.dir.open(&name, Open::Create)?;
             file.write_all_at(&[IoSlice::new(&content)], 0)
                 .and_then(|()| file.sync_data())
-                .map_err(|error| self.home.failed("write", &self.home.file(&name), error))?;
+                .map_err(|error| self.dir.failed("write", &self.dir.file(&name), error))?;
         }
-        let path = self.home.file(&name(self.base_offset, names::LOG, self.suffix));
-        self.file.sync_data().map_err(|error| self.home.failed("sync", &path, error))?;
+        let path = self.dir.file(&name(self.base_offset, names::LOG, self.suffix));
+        self.file.sync_data().map_err(|error| self.dir.failed("sync", &path, error))?;
         Ok(FinishedSegment { base_offset: self.base_offset, size: self.size })
     }
 
-    /// It is not needed.
+    /// Removes the files of a segment that is not needed.
     pub(crate) fn discard(self) -> Result<(), StorageError> {
-        CleanedSegment::remove_as(&self.home, self.base_offset, self.suffix)
+        CleanedSegment::remove_as(&self.dir, self.base_offset, self.suffix)
     }
 
-    /// Removes what is left of an attempt.
-    pub(crate) fn remove(home: &Home, base_offset: Offset) -> Result<(), StorageError> {
-        CleanedSegment::remove_as(home, base_offset, names::CLEANED)
+    /// Removes the files of an earlier attempt.
+    pub(crate) fn remove(dir: &PartitionDirectory, base_offset: Offset) -> Result<(), StorageError> {
+        CleanedSegment::remove_as(dir, base_offset, names::CLEANED)
     }
 
-    pub(crate) fn remove_as(home: &Home, base_offset: Offset, suffix: &str) -> Result<(), StorageError> {
-        FILES.into_iter().try_for_each(|kind| home.remove(&name(base_offset, kind, suffix)))
+    pub(crate) fn remove_as(dir: &PartitionDirectory, base_offset: Offset, suffix: &str) -> Result<(), StorageError> {
+        FILES.into_iter().try_for_each(|kind| dir.remove(&name(base_offset, kind, suffix)))
     }
 }
 
 impl FinishedSegment {
     /// Gives the files another suffix.
-    pub(crate) fn rename(&self, home: &Home, from: &str, to: &str) -> Result<(), StorageError> {
+    pub(crate) fn rename(&self, dir: &PartitionDirectory, from: &str, to: &str) -> Result<(), StorageError> {
         for kind in FILES {
-            home.rename(&name(self.base_offset, kind, from), &name(self.base_offset, kind, to))?;
+            dir.rename(&name(self.base_offset, kind, from), &name(self.base_offset, kind, to))?;
         }
         Ok(())
     }
 
-    /// Removes the files, however far their renaming has come. As long as one of them is `.cleaned`, a start that comes in between
-    /// removes the others.
-    pub(crate) fn remove(&self, home: &Home) -> Result<(), StorageError> {
-        FILES.into_iter().try_for_each(|kind| home.remove(&name(self.base_offset, kind, names::SWAP)))?;
-        CleanedSegment::remove(home, self.base_offset)
+    /// Removes the files, even if they are partly renamed. If a crash interrupts this, the next start removes the rest,
+    /// as long as one of them ends in `.cleaned`.
+    pub(crate) fn remove(&self, dir: &PartitionDirectory) -> Result<(), StorageError> {
+        FILES.into_iter().try_for_each(|kind| dir.remove(&name(self.base_offset, kind, names::SWAP)))?;
+        CleanedSegment::remove(dir, self.base_offset)
     }
 }
 

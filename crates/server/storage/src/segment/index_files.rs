@@ -31,9 +31,9 @@ impl Segment {
         });
         let Some((bytes, position, count)) = unwritten else { return Ok(()) };
         let name = self.name(kind);
-        let file = self.home.open(&name, Open::Create)?;
+        let file = self.dir.open(&name, Open::Create)?;
         let mut has_changed = !bytes.is_empty();
-        let written = self.home.insist(|| {
+        let written = self.dir.with_reserve_retry(|| {
             // Only if needed: ext4 flushes a file at once that was truncated to zero.
             if file.len()? != position {
                 has_changed = true;
@@ -42,7 +42,7 @@ impl Segment {
             file.write_all_at(&[IoSlice::new(&bytes)], position)
         });
         self.parts.write().indexes_unsynced |= has_changed;
-        written.map_err(|error| self.home.failed("write", &self.home.file(&name), error))?;
+        written.map_err(|error| self.dir.failed("write", &self.dir.file(&name), error))?;
         self.with_index(|index| *select(index).2 = count);
         Ok(())
     }
@@ -51,7 +51,9 @@ impl Segment {
     pub(crate) fn evict_index(&self) {
         fn evict<E: Copy>(entries: &mut Vec<E>, evicted: &mut usize, written: &mut usize) {
             let count = written.saturating_sub(KEPT_ENTRIES);
-            (*entries, *evicted, *written) = (entries[count..].to_vec(), *evicted + count, *written - count);
+            *entries = entries[count..].to_vec();
+            *evicted += count;
+            *written -= count;
         }
         let _writing = self.index_files.lock();
         self.with_index(|it| {
@@ -77,7 +79,8 @@ impl Segment {
         // A file that has lost entries is rewritten from there on.
         let found = all.len() - entries.len();
         *written = if found == *evicted { found + *written } else { found };
-        (*entries, *evicted) = (all, 0);
+        *entries = all;
+        *evicted = 0;
         Ok(())
     }
 
@@ -88,7 +91,7 @@ impl Segment {
         in_memory: &[E],
         evicted: usize,
     ) -> Result<Vec<E>, StorageError> {
-        let content = if evicted > 0 { self.home.read_if_there(&self.name(kind))? } else { None };
+        let content = if evicted > 0 { self.dir.read_if_exists(&self.name(kind))? } else { None };
         let mut all: Vec<E> = index::decode(&content.unwrap_or_default());
         all.truncate(evicted);
         all.extend_from_slice(in_memory);

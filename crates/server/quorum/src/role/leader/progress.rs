@@ -1,4 +1,4 @@
-//! How far a replica is, as its fetches tell the leader.
+//! The replication progress that the leader derives from a replica's fetches.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use crate::replica::ReplicaKey;
 #[derive(Clone, Debug)]
 pub(crate) struct Progress {
     pub(crate) key: ReplicaKey,
-    /// The end of its durable log: the offset of its last fetch. It may go back when the replica lost what it had not synced.
+    /// The offset of its last fetch. It may decrease if the replica lost records that it had not fsynced.
     pub(crate) end_offset: Option<Offset>,
     pub(crate) last_fetch: Option<Duration>,
-    /// When it last had everything the leader had at that time.
+    /// When it was last caught up with the leader's log end offset.
     last_caught_up: Option<Duration>,
     leader_end_at_last_fetch: Offset,
 }
@@ -29,7 +29,7 @@ impl Progress {
         if fetch_offset >= leader_end {
             self.last_caught_up = Some(now.monotonic);
         } else if self.leader_end_at_last_fetch > 0 && fetch_offset >= self.leader_end_at_last_fetch {
-            // It has what there was at its last fetch: it was caught up then.
+            // The replica has reached the leader's end offset as of its previous fetch, so it was caught up then.
             self.last_caught_up = self.last_caught_up.max(self.last_fetch);
         }
         self.leader_end_at_last_fetch = leader_end;
@@ -40,10 +40,10 @@ impl Progress {
     /// Did it fetch less than this time ago?
     pub(crate) fn fetched_within(&self, ms: i64, now: Now) -> bool {
         let span = Duration::from_millis(ms.max(0) as u64);
-        self.last_fetch.is_some_and(|moment| now.monotonic.saturating_sub(moment) < span)
+        self.last_fetch.is_some_and(|instant| now.monotonic.saturating_sub(instant) < span)
     }
 
-    /// Has it ever had everything the leader had?
+    /// Has the replica ever caught up with the leader?
     pub(crate) fn was_caught_up(&self) -> bool {
         self.last_caught_up.is_some()
     }
@@ -58,8 +58,8 @@ impl Progress {
 }
 
 /// Clients subtract these times from the leader's own, so they count back from the wall clock as it is now.
-fn timestamp(moment: Option<Duration>, now: Now) -> TimestampMs {
-    moment.map_or(NO_TIMESTAMP, |it| now.wall_ms.saturating_sub(now.monotonic.saturating_sub(it).as_millis() as i64))
+fn timestamp(instant: Option<Duration>, now: Now) -> TimestampMs {
+    instant.map_or(NO_TIMESTAMP, |it| now.wall_ms.saturating_sub(now.monotonic.saturating_sub(it).as_millis() as i64))
 }
 
 #[cfg(test)]
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn caught_up_when_it_has_what_there_was_at_its_last_fetch() {
+    fn replica_is_caught_up_at_the_leader_end_of_its_previous_fetch() {
         let mut progress = Progress::new(ReplicaKey::without_directory(1));
         progress.fetched(Now::at_ms(1_000), 5, 10);
         assert!(!progress.was_caught_up());

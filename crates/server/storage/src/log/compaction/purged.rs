@@ -13,7 +13,7 @@ use super::super::Log;
 use crate::error::StorageError;
 use crate::names;
 
-/// What a log may lack.
+/// The range in which a log may lack tombstones and markers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Purged {
     /// The log has every tombstone and marker from this offset on.
@@ -52,7 +52,7 @@ pub(in crate::log) struct PurgedFile {
     content: Mutex<Option<Purged>>,
     /// A copy for fetches; -1 until the file is read.
     offset: AtomicI64,
-    /// Where the last compaction ended, as far as the cleaner has looked at this log.
+    /// The end offset of the last compaction, as of the cleaner's last check of this log.
     pub(in crate::log) cleaned_end: AtomicI64,
 }
 
@@ -82,7 +82,7 @@ impl Log {
         if let Some(purged) = *content {
             return Ok(purged);
         }
-        let purged = match self.home.read_if_there(names::PURGED)? {
+        let purged = match self.dir.read_if_exists(names::PURGED)? {
             None => Purged::own(0),
             // If the file is corrupt, anything that compaction can reach may be missing.
             Some(bytes) => Purged::decode(&bytes).unwrap_or(Purged::own(self.closed_end().min(self.high_watermark()))),
@@ -98,7 +98,7 @@ impl Log {
             let mut purged = before;
             change(&mut purged);
             if purged != before {
-                self.home.write(names::PURGED, purged.encode().as_bytes(), true)?;
+                self.dir.write(names::PURGED, purged.encode().as_bytes(), true)?;
                 *self.purged.content.lock() = Some(purged);
                 self.purged.offset.store(purged.offset, Ordering::SeqCst);
             }
