@@ -111,6 +111,15 @@ pub fn read_ahead(slice: &FileSlice) -> io::Result<()> {
     Ok(())
 }
 
+/// While a socket is corked, it sends only full packets (`TCP_CORK`). This replaces `MSG_MORE` for `sendfile`, which has no
+/// such flag. It does nothing outside Linux.
+pub fn set_cork(stream: &TcpStream, is_corked: bool) -> io::Result<()> {
+    #[cfg(target_os = "linux")]
+    socket2::SockRef::from(stream).set_tcp_cork(is_corked)?;
+    let _ = (stream, is_corked);
+    Ok(())
+}
+
 /// Sends bytes with `MSG_MORE`, so that the kernel can put them into one packet with the bytes that follow.
 pub fn try_send_more(stream: &TcpStream, pieces: &[io::IoSlice<'_>]) -> io::Result<usize> {
     #[cfg(target_os = "linux")]

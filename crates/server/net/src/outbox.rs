@@ -48,6 +48,8 @@ pub(crate) struct Outbox {
     cursor: Cursor,
     /// Loads the slice at the front on a thread that may wait for the disk.
     warming: Option<Load>,
+    /// Only during [`Outbox::poll_send`].
+    is_corked: bool,
 }
 
 /// The send progress. Positions count all bytes of the connection.
@@ -161,6 +163,18 @@ impl Outbox {
 
     /// Sends until everything is out (`Ready(Ok(()))`) or the socket takes no more (`Pending`).
     pub(crate) fn poll_send(&mut self, stream: &mut Transport, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let sent = self.poll_send_segments(stream, context);
+
+        // Also before a wait, or the kernel would hold the last bytes back for 200 ms.
+        if std::mem::take(&mut self.is_corked)
+            && let Some(plain) = stream.plain()
+        {
+            socket::set_cork(plain, false)?;
+        }
+        sent
+    }
+
+    fn poll_send_segments(&mut self, stream: &mut Transport, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while let Some(front) = self.segments.front() {
             if let Some(warming) = &mut self.warming {
                 let done = ready!(Pin::new(warming).poll(context));
@@ -205,6 +219,11 @@ impl Outbox {
                 Poll::Ready(Ok(0))
             }
             (Next::Sendfile(slice), Some(plain)) if pieces.is_empty() => {
+                // A response continues after its records. In a packet of its own, that end would wake the client again.
+                if !self.is_corked && self.segments.len() > 1 {
+                    self.is_corked = socket::set_cork(plain, true).is_ok();
+                }
+
                 let sent = self.cursor.sent as u32;
                 let part = FileSlice { length: slice.length.min(sent.saturating_add(MAX_SLICE)), ..slice.clone() };
                 poll_write_with(plain, context, || socket::try_send_slice(plain, &part, sent))

@@ -101,3 +101,22 @@ async fn a_truncated_file_ends_the_connection_without_stale_bytes() {
     assert!(poll_fn(|context| outbox.poll_send(&mut stream, context)).await.is_err());
     assert_eq!(outbox.bytes(), 100);
 }
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn socket_is_corked_for_a_slice_that_bytes_follow_but_never_while_it_waits() {
+    let is_corked = |stream: &Transport| socket2::SockRef::from(stream.plain().unwrap()).tcp_cork().unwrap();
+    let (mut stream, mut client) = connection().await;
+
+    let (mut outbox, expected) = response(&Disk::memory(), &[40_000, 1]);
+    poll_fn(|context| outbox.poll_send_segments(&mut stream, context)).await.unwrap();
+    assert!(is_corked(&stream));
+    poll_fn(|context| outbox.poll_send(&mut stream, context)).await.unwrap();
+    assert!(!is_corked(&stream));
+    client.read_exact(&mut vec![0; expected.len()]).await.unwrap();
+
+    // The client reads no more, so the socket fills.
+    let (mut outbox, _) = response(&Disk::memory(), &[190_000; 40]);
+    assert!(poll_fn(|context| Poll::Ready(outbox.poll_send(&mut stream, context))).await.is_pending());
+    assert!(outbox.total_sent() > 0 && !is_corked(&stream));
+}
