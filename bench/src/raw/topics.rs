@@ -137,7 +137,10 @@ pub fn request_deletion(connection: &mut Connection, names: &[String]) -> Result
     let request = DeleteTopicsRequest { topic_names, timeout_ms: TIMEOUT_MS, ..Default::default() };
     let response = connection.call(DELETE_VERSION, &request)?;
     let codes = response.responses.iter().map(|topic| ErrorCode::from_code(topic.error_code));
-    if let Some(code) = codes.into_iter().find(|code| *code != ErrorCode::None) {
+    // A saturated disk can cause an election. The broker then forwards the request again, when the topic is gone already.
+    if let Some(code) =
+        codes.into_iter().find(|code| !matches!(code, ErrorCode::None | ErrorCode::UnknownTopicOrPartition))
+    {
         return Err(Failure::new(format!("DeleteTopics failed with {code}")));
     }
     Ok(())
