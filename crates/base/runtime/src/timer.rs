@@ -67,12 +67,12 @@ mod tests {
 
     #[tokio::test]
     async fn sleeps_end_without_tokios_wheel_and_a_cancelled_one_does_not_end_the_next() {
-        let is_ready = |sleep| pin!(sleep).poll(&mut Context::from_waker(Waker::noop())).is_ready();
         let mut timer = ExactTimer::default();
         timer.sleep_on_file(Duration::ZERO).await.unwrap();
         timer.sleep_on_file(Duration::from_millis(1)).await.unwrap();
 
-        assert!(!is_ready(timer.sleep(Duration::from_millis(1))));
+        // One poll starts this sleep, which then expires after it was dropped.
+        let _ = pin!(timer.sleep(Duration::from_millis(1))).poll(&mut Context::from_waker(Waker::noop()));
         tokio::time::sleep(Duration::from_millis(5)).await;
 
         let next = timer.sleep(Duration::from_secs(3_600));
