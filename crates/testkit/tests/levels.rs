@@ -346,7 +346,7 @@ fn command_line_modules_import_from_lower_layers_only() {
 }
 
 const CLIENT: Layers = &[
-    &["group", "isolation", "long_wait", "stream", "together", "watch"],
+    &["group", "isolation", "join_all", "long_wait", "stream", "watch"],
     &["environment"],
     &["config"],
     &["connection"],
