@@ -1,9 +1,9 @@
-// In rustdoc, these link targets replace those of the README, because the first definition of a label applies.
 //! [avro-example]: Codec#avro
 //! [protobuf-example]: Codec#protobuf
 //! [json-example]: Codec#json-schema
 //! [check-example]: schema::Schema::check
 //!
+// In rustdoc, the link targets above replace those of the README, because the first definition of a label applies.
 #![doc = include_str!("../README.md")]
 
 pub mod avro;

@@ -44,7 +44,8 @@ impl FailureDetector {
         }
     }
 
-    /// Returns at the tick that is nearest to the end of this many intervals. A timer for each probe would cost system calls.
+    /// Returns at the tick that is nearest to the end of this many intervals. A timer for each probe would cost
+    /// system calls.
     async fn after_intervals(&self, intervals: u32) {
         let earliest = self.clock.monotonic() + self.interval * intervals - self.interval / 2;
         while self.clock.monotonic() < earliest {

@@ -4,9 +4,7 @@
 //! The checks run on a thread of their own and never wait for what they check. Ages are sums of the intervals between
 //! checks, so a pause of the whole process is no symptom.
 //!
-//! The checks run twice a second. `runtime/disk/calls.rs` counts the calls in flight in each directory. A late read or
-//! write is a symptom, and so is a late fsync while the device's statistics show no saturation. A late fsync also
-//! starts a probe that fsyncs one byte.
+//! `runtime/disk/calls.rs` counts the calls in flight in each directory, and `disks.rs` decides which of them are symptoms.
 
 mod disks;
 mod moved_leaders;
