@@ -96,7 +96,9 @@ impl IsrManager {
             tasks::sleep((max_lag / CHECKS_PER_LAG_TIME).max(Duration::from_millis(10))).await;
             if self.cluster.image().brokers().len() > 1 && self.partitions.activity().lag.take() {
                 let now = self.clock.monotonic();
-                self.partitions.all().iter().for_each(|it| it.change_leader(|leader| leader.check_lag(max_lag, now)));
+                for partition in self.partitions.all().iter() {
+                    partition.update_isr_and_high_watermark(|leader| leader.check_lag(max_lag, now));
+                }
             }
         }
     }
@@ -111,7 +113,7 @@ impl IsrManager {
             self.partitions
                 .all()
                 .iter()
-                .for_each(|it| it.change_leader(|leader| leader.disconnected(follower, connection)));
+                .for_each(|it| it.update_isr_and_high_watermark(|leader| leader.disconnected(follower, connection)));
         });
     }
 
@@ -125,7 +127,9 @@ impl IsrManager {
         let since = self.clock.monotonic();
         tasks::spawn(async move {
             tasks::sleep(WITHDRAWAL_GRACE).await;
-            partitions.iter().for_each(|it| it.change_leader(|leader| leader.withdrew(follower, since)));
+            for partition in partitions.iter() {
+                partition.update_isr_and_high_watermark(|leader| leader.withdrew(follower, since));
+            }
         });
     }
 
@@ -206,7 +210,7 @@ impl IsrManager {
                 self.metrics.failed_isr_updates.add(1);
                 match code {
                     ErrorCode::IneligibleReplica | ErrorCode::OperationNotAttempted => {
-                        partition.change_leader(|leader| leader.change_rejected(&change));
+                        partition.update_isr_and_high_watermark(|leader| leader.change_rejected(&change));
                     }
                     // An earlier attempt may have been applied. The change stays pending until the metadata says.
                     ErrorCode::FencedLeaderEpoch
@@ -228,7 +232,8 @@ impl IsrManager {
             state.isr.len() == change.isr.len() && change.isr.iter().all(|it| state.isr.contains(&it.0));
         if is_as_proposed && state.leader_epoch == change.leader_epoch {
             let now = self.clock.monotonic();
-            partition.change_leader(|leader| leader.change_accepted(change, state.partition_epoch, now));
+            partition
+                .update_isr_and_high_watermark(|leader| leader.change_accepted(change, state.partition_epoch, now));
         }
         let counter = match change.reason {
             IsrReason::CaughtUp(_) => &self.metrics.isr_expands,

@@ -112,6 +112,6 @@ impl TopicClient {
         topic.counts().bytes_in.add(batch.len() as u64);
         let needs_disk = partition.log().needs_sync(from.now_ms);
         let records = Unacknowledged { term: appended.term, end: appended.end_offset, needs_isr: true, needs_disk };
-        check(partition.acknowledged(records, tasks::now() + TIMEOUT).await).map(|()| appended.base_offset)
+        check(partition.wait_for_isr_and_disk(records, tasks::now() + TIMEOUT).await).map(|()| appended.base_offset)
     }
 }

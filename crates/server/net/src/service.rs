@@ -163,9 +163,9 @@ pub trait Service: Send + Sync + 'static {
         None
     }
 
-    /// Called when the requests that arrived together have been started, to do the work that they share, such as one
-    /// write for all their batches. Those that are still running are polled again afterwards, without a wake-up.
-    fn settle(&self, session: &Arc<Self::Session>);
+    /// Writes the batches that the connection's requests have queued. Called when the requests that arrived together
+    /// have had their first poll. Those that are still running must be polled again afterwards, without a wake-up.
+    fn flush_appends(&self, session: &Arc<Self::Session>);
 
     /// Counts received bytes.
     fn received(&self, bytes: usize);

@@ -144,7 +144,8 @@ struct InFlight {
 }
 
 /// The node's end, which keeps to the rules of `net::Connection`: requests that are at hand together are started one
-/// after the other unless the service is behind, and then settled; responses keep the order of the requests.
+/// after the other unless the service is behind, and then their appends are flushed; responses keep the order of
+/// the requests.
 async fn serve(router: &Router, info: ConnectionInfo, mut end: End, stop: &CancellationToken, is_strict: bool) {
     // A controller closes its quorum connections when it stops, and a broker those that its stale metadata would mislead.
     let mut may_close = router.for_controllers || !is_strict;
@@ -190,7 +191,7 @@ async fn serve(router: &Router, info: ConnectionInfo, mut end: End, stop: &Cance
                 }
             }
             if started > 0 {
-                router.settle(&session);
+                router.flush_appends(&session);
             }
             if has_closed {
                 router.closed(&session);

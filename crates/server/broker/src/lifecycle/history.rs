@@ -119,7 +119,7 @@ async fn append_here(node: &Node, batch: &Bytes) -> ErrorCode {
         Ok(appended) => {
             let records =
                 Unacknowledged { term: appended.term, end: appended.end_offset, needs_isr: true, needs_disk: false };
-            partition.acknowledged(records, tasks::now() + TIMEOUT).await
+            partition.wait_for_isr_and_disk(records, tasks::now() + TIMEOUT).await
         }
         Err(error) => error.code(),
     }

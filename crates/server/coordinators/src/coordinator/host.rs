@@ -522,12 +522,13 @@ impl<L: Hosted> Host<L> {
 
     /// Waits until the records before `end` are safe, and then lets the responses go.
     async fn release_at(self: Arc<Host<L>>, end: Offset) {
-        let committed = self.partition.committed(self.term, end, tasks::now() + self.commit_timeout).await;
+        let committed = self.partition.wait_for_commit(self.term, end, tasks::now() + self.commit_timeout).await;
         let records = Unacknowledged { term: self.term, end, needs_isr: false, needs_disk: true };
         let is_unsynced = committed != Err(ErrorCode::RequestTimedOut) && self.safe_end() < end;
         // The term is over, or the directory is offline, so nothing more is acknowledged.
         if self.epoch().is_none()
-            || is_unsynced && !self.partition.acknowledged(records, tasks::now() + SYNC_TIMEOUT).await.is_none()
+            || is_unsynced
+                && !self.partition.wait_for_isr_and_disk(records, tasks::now() + SYNC_TIMEOUT).await.is_none()
         {
             return self.resign();
         }

@@ -355,7 +355,7 @@ impl MarkerWriter {
         for written in written {
             codes.push(match written {
                 Written::Refused(code) => code,
-                Written::Appended(partition, records) => partition.acknowledged(records, deadline).await,
+                Written::Appended(partition, records) => partition.wait_for_isr_and_disk(records, deadline).await,
                 Written::Asked(asked) => match asked.answer().await {
                     GroupAnswer::Done(code) => code,
                     _ => ErrorCode::UnknownServerError,

@@ -135,7 +135,7 @@ impl<S: Service> Connection<'_, S> {
         // Produce requests have only queued their batches so far. They are written together, even if an invalid frame
         // follows, and the second poll finds the results.
         if started > 0 {
-            self.service.settle(&self.session);
+            self.service.flush_appends(&self.session);
             self.in_flight.poll_new(first_new, context);
         }
 

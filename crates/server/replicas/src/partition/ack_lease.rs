@@ -15,7 +15,7 @@ use observe::{Counter, Seldom};
 use replication::Leader;
 use types::{ErrorCode, Offset, canary};
 
-use super::lease::millis;
+use super::append_lease::millis;
 use super::role::Role;
 use super::{Partition, Unacknowledged};
 
@@ -68,7 +68,7 @@ impl AckLease {
 }
 
 impl Partition {
-    /// Must the acknowledgement of these records pass [`Partition::lease_state`]? If not, it counts as given.
+    /// Must the acknowledgement of these records pass [`Partition::ack_lease_state`]? If not, it counts as given.
     #[inline]
     pub fn needs_ack_lease(&self, records: Unacknowledged) -> bool {
         let is_enabled = self.context.lease.acks.is_enabled();
@@ -79,7 +79,7 @@ impl Partition {
     }
 
     /// The error code for the producer, or `None` while the response must wait.
-    pub fn lease_state(&self, records: Unacknowledged, now: Duration) -> Option<ErrorCode> {
+    pub fn ack_lease_state(&self, records: Unacknowledged, now: Duration) -> Option<ErrorCode> {
         let (lease, Unacknowledged { term, end, needs_isr, .. }) = (&self.context.lease.acks, records);
         // Read before the role, because a new lease starts after the metadata that has ended the term.
         let holds = lease.holds(now);
@@ -102,9 +102,11 @@ impl Partition {
         }
     }
 
-    /// Returns early if replication or the end of the term decides. Nothing signals a renewal of the lease.
-    pub async fn lease_decided(&self, records: Unacknowledged) {
-        self.commits.wait(records.end, || self.lease_state(records, self.context.clock.monotonic()).is_some()).await;
+    /// Waits until [`Partition::ack_lease_state`] has a result. Only replication or the end of the term wakes it.
+    /// Nothing signals a renewal of the lease, so the caller needs a timeout.
+    pub async fn wait_for_ack_lease_state(&self, records: Unacknowledged) {
+        let has_result = || self.ack_lease_state(records, self.context.clock.monotonic()).is_some();
+        self.commits.wait(records.end, has_result).await;
     }
 
     fn note_acknowledged(&self, records: Unacknowledged) {

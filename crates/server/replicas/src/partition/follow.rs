@@ -4,13 +4,13 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use batch::BatchView;
 use bytes::Bytes;
 use replication::{Position, truncation_offset};
 use storage::{GapLimits, LogDirectory, Purged, Room, StorageError};
 use types::{LeaderEpoch, NO_EPOCH, Offset, canary};
 use wire::fetch_response;
 
+use super::reconcile::FetchedData;
 use super::role::Role;
 use super::{AppendError, LogStart, Partition, compacted_copy, gaps};
 
@@ -57,15 +57,14 @@ impl Partition {
         let before = (self.high_watermark(), self.log_start());
         // A full disk stops the records, but not the log start offset, whose move can free it.
         let space = if records.is_empty() { Ok(()) } else { self.check_free_space(directory) };
+        let records = (!records.is_empty() && space.is_ok()).then_some(records);
 
         let appended = self.as_follower(epoch, || {
-            self.checkpoint_truncation()?;
-            self.keep_lost_start(directory, leader.start)?;
-            if !records.is_empty() && space.is_ok() {
-                if !self.follow_purged_offset(directory, leader.start.offset, leader.purged)? {
-                    return Ok(());
-                }
-                self.restart_at_first_batch(directory, records)?;
+            if self.reconcile_with_leader(directory, records, leader.start, leader.purged)? == FetchedData::Discard {
+                return Ok(());
+            }
+
+            if let Some(records) = records {
                 self.append_from_leader(epoch, records, leader.gap_limits, leader.high_watermark)?;
                 self.truncations.fetched_end.store(self.log_end(), Ordering::Relaxed);
             }
@@ -85,21 +84,6 @@ impl Partition {
         appended?;
         self.note_fetched();
         Ok(space?)
-    }
-
-    /// DeleteRecords can leave the leader's log start offset inside a batch, which is fetched whole. An empty log then
-    /// restarts at that batch.
-    fn restart_at_first_batch(&self, directory: &Arc<LogDirectory>, records: &Bytes) -> Result<(), StorageError> {
-        if let Ok(first) = BatchView::parse_stored(records)
-            && (0..self.log_end()).contains(&first.base_offset())
-            && self.log.size() == 0
-            && !self.is_remote(self.log_start())
-        {
-            first.check_crc()?;
-            self.restart_log(directory, first.base_offset())?;
-            self.checkpoint_truncation()?;
-        }
-        Ok(())
     }
 
     /// A follower stops at the free-space threshold at which a leader would, which leaves the rest to the metadata log.

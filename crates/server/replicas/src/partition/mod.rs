@@ -15,9 +15,10 @@
 //! | choose a read's source | `read.rs` | A tiered topic reads old offsets from the object store. |
 //! | interpret and clean up the log | checks, lookups, compaction | A mirror's batches keep the source's gaps and epochs. |
 
+mod ack_conditions;
 mod ack_lease;
-mod acknowledge;
 mod activity;
+mod append_lease;
 mod compacted_copy;
 mod durability;
 mod errors;
@@ -25,30 +26,30 @@ mod features;
 mod follow;
 pub mod gaps;
 mod integrity;
-mod lease;
 mod log_start;
 mod lookups;
 mod placement;
 mod produce;
 mod read;
 mod read_data;
+mod reconcile;
 mod registry;
 mod replica_fetches;
 mod role;
 mod truncation;
 mod waiters;
 
-pub use acknowledge::Unacknowledged;
+pub use ack_conditions::Unacknowledged;
 pub use activity::Activity;
+pub use append_lease::Lease;
 pub use durability::Durability;
 pub use errors::{AppendError, ReadError};
 pub use features::{Diskless, Mirrored, RemoteRead, RemoteReads, StoreContext, Tier, TierRules, Tiered, Uploads};
 pub use handover::{Precedence, SyncTurns, Waiter, Waiters};
 pub use integrity::Awaited;
-pub use lease::Lease;
 pub use log_start::{LaterStart, LogStart};
 pub use lookups::Found;
-pub use produce::{Appended, ProduceFrom, QueuedBatch, TopicRules};
+pub use produce::{AppendedBatch, ProduceFrom, QueuedBatch, TopicRules};
 pub use read::{Isolation, Read, ReadRequest};
 pub use read_data::ReadData;
 pub use registry::{LocalReplicas, Partitions, Topic};
@@ -157,7 +158,7 @@ impl Partition {
 
     /// The topic's configuration has changed.
     pub fn set_rules(self: &Arc<Partition>, rules: Arc<TopicRules>) {
-        self.change_leader(|leader| leader.set_min_in_sync(rules.min_in_sync));
+        self.update_isr_and_high_watermark(|leader| leader.set_min_in_sync(rules.min_in_sync));
         self.rules.store(rules);
     }
 

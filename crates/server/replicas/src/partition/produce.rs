@@ -38,7 +38,7 @@ pub struct ProduceFrom {
 
 /// Where records were appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Appended {
+pub struct AppendedBatch {
     pub term: Term,
     pub base_offset: Offset,
     /// The offset after the last record.
@@ -76,9 +76,9 @@ impl QueuedBatch {
 
     /// Where it is, after [`Partition::write_queued`].
     #[inline]
-    pub fn written(self) -> Result<Appended, AppendError> {
+    pub fn written(self) -> Result<AppendedBatch, AppendError> {
         let info = self.queued.written()?;
-        Ok(Appended {
+        Ok(AppendedBatch {
             term: self.term,
             base_offset: info.base_offset,
             end_offset: info.last_offset + 1,
@@ -253,7 +253,7 @@ impl Partition {
         batch: &Bytes,
         origin: Origin,
         guard: Option<VerificationGuard>,
-    ) -> Result<Appended, AppendError> {
+    ) -> Result<AppendedBatch, AppendError> {
         let batch = ValidatedBatch::trusted(batch)?;
         let mut append = Append { batch, leader_epoch: types::NO_EPOCH, origin, guard };
 
@@ -268,7 +268,7 @@ impl Partition {
             Role::Follower { .. } => Err(AppendError::NotLeader),
             Role::Leader(current, _) if term.is_some_and(|term| term != *current) => Err(AppendError::NotLeader),
             Role::Leader(_, leader) if needs_isr && !leader.has_enough_in_sync() => Err(not_enough(leader)),
-            Role::Leader(_, leader) if term.is_none() && !self.has_lease(leader, needs_isr) => {
+            Role::Leader(_, leader) if term.is_none() && !self.has_append_lease(leader, needs_isr) => {
                 Err(AppendError::NotLeader)
             }
             Role::Leader(current, leader) => Ok((*current, leader.epoch())),

@@ -175,10 +175,10 @@ impl Partition {
     ) -> Result<bool, ReadError> {
         self.check_follower_position(fetch, leader_epoch, last_fetched_epoch)?;
 
-        // The closure returns the new high watermark. `change_leader` publishes it, and wakes the consumers and the
-        // Produce requests that wait for it.
+        // The closure returns the new high watermark. Its move wakes the consumers and the Produce requests that wait
+        // for it.
         let mut is_in_sync = false;
-        self.change_leader(|leader| {
+        self.update_isr_and_high_watermark(|leader| {
             // The role was not locked during the check.
             if leader.epoch() != leader_epoch {
                 return None;

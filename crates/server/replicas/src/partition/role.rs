@@ -63,7 +63,7 @@ impl Partition {
     pub fn become_leader(self: &Arc<Partition>, view: LeaderView) -> Option<Term> {
         let now = self.context.clock.monotonic();
         if self.check_leader(view.epoch).is_ok() {
-            self.change_leader(|leader| leader.update(view, now));
+            self.update_isr_and_high_watermark(|leader| leader.update(view, now));
             return None;
         }
         let gate = self.write_gate.lock();
@@ -83,7 +83,7 @@ impl Partition {
         drop(role);
         let has_grown = self.append_opening_batches(epoch);
         drop(gate);
-        self.change_leader(|leader| Some(leader.high_watermark()));
+        self.update_isr_and_high_watermark(|leader| Some(leader.high_watermark()));
         if has_grown {
             self.log_has_grown(&Precedence::default());
         }
@@ -131,9 +131,11 @@ impl Partition {
         was_leader
     }
 
-    /// Changes the leader's state, if this broker leads, and carries out what follows. `change` returns the high
-    /// watermark if it moved.
-    pub fn change_leader(self: &Arc<Partition>, change: impl FnOnce(&mut Leader) -> Option<Offset>) {
+    /// Applies `change` to the leader's record of its followers, if this broker leads. The leadership stays as it is.
+    ///
+    /// `change` returns the high watermark if it moved. This function then advances the log's high watermark, and wakes
+    /// the consumers and the Produce requests that wait for it. It also submits the ISR change that `change` proposed.
+    pub fn update_isr_and_high_watermark(self: &Arc<Partition>, change: impl FnOnce(&mut Leader) -> Option<Offset>) {
         let mut role = self.role.lock();
         let Role::Leader(_, leader) = &mut *role else { return };
         let partition_epoch = leader.view().partition_epoch;

@@ -1,5 +1,6 @@
 //! The APIs that carry records, offsets and transactions. `broker/api/mod.rs` has the other APIs, and the rules of a handler.
 
+mod first_poll;
 pub mod groups;
 mod records;
 pub mod serve;
@@ -12,7 +13,7 @@ use self::serve::Row;
 
 /// The APIs of this crate. Only a broker's listeners serve them.
 pub static ROWS: &[Row] = &[
-    Row::pipelined(Api::Produce, |request| request.start(records::produce::handle)),
+    Row::pipelined(Api::Produce, |request| request.start_with_first_poll(records::produce::handle)),
     Row::pipelined(Api::Fetch, |request| request.start(records::fetch::handle)),
     Row::pipelined(Api::OffsetCommit, |request| request.start(groups::offset_commit::handle)),
     Row::pipelined(Api::ShareFetch, |request| request.start(share_records::share_fetch::handle)),

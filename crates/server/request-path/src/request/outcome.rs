@@ -106,7 +106,7 @@ pub struct Finish {
     bytes: usize,
     max_response_bytes: usize,
     started: Duration,
-    /// Its first wait is for the connection's shared write ([`Session::settled`]), which counts as local time.
+    /// Its first wait is for the connection's shared write (`api/first_poll.rs`), which counts as local time.
     writes_with_others: bool,
     /// The time until the request first waited, if it has: Kafka's local time.
     worked: Option<Duration>,

@@ -1,10 +1,8 @@
 //! `Session`: what the node remembers of a connection.
 
-use std::future::poll_fn;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
-use std::task::Poll;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
@@ -47,7 +45,7 @@ pub struct Session {
     cache: Mutex<ConnectionCache>,
     /// What the client says it is, from its ApiVersions request.
     software: OnceLock<Introduced>,
-    /// [`Session::settle`] writes them.
+    /// [`Session::flush_appends`] writes them.
     pending_writes: Mutex<PendingWrites>,
     /// The nanoseconds that writing them took, if a request quota exists. The next response is charged with them.
     write_time: AtomicU64,
@@ -81,8 +79,8 @@ pub struct Postponed<'s>(&'s Session);
 
 impl Drop for Postponed<'_> {
     fn drop(&mut self) {
-        // The connection's own call of `settle` may be over, so the batches that were queued since are written here.
-        self.0.settle();
+        // The connection's own flush may be over, so the batches that were queued since are written here.
+        self.0.flush_appends();
         self.0.postponed.fetch_sub(1, Ordering::Relaxed);
     }
 }
@@ -279,13 +277,13 @@ impl Session {
         self.fetches_released.notified()
     }
 
-    /// A request has queued records on these partitions. It must wait for [`Session::settled`] before it looks at the result.
-    pub(crate) fn has_queued_on<'p>(&self, partitions: impl Iterator<Item = &'p Arc<Partition>>) {
+    /// A request has queued batches on these partitions. The next [`Session::flush_appends`] writes them.
+    pub(crate) fn add_pending_writes<'p>(&self, partitions: impl Iterator<Item = &'p Arc<Partition>>) {
         self.pending_writes.lock().add(partitions);
     }
 
     /// Writes the batches that the connection's requests have queued.
-    pub fn settle(&self) {
+    pub fn flush_appends(&self) {
         // A write can wait for the disk, so the list leaves its lock meanwhile. Only this connection's task adds to it.
         let mut writes = match &mut *self.pending_writes.lock() {
             writes if writes.is_empty() => return,
@@ -295,25 +293,6 @@ impl Session {
 
         let added_meanwhile = std::mem::replace(&mut *self.pending_writes.lock(), writes);
         debug_assert!(added_meanwhile.is_empty(), "no request starts during the write");
-    }
-
-    /// Waits until the batches that this request has queued are written.
-    ///
-    /// It checks nothing and registers no waker. It only returns `Pending` once, which lets the connection start the
-    /// other requests that it has read. The connection then writes the batches of all ([`net::Service::settle`]) and
-    /// polls each request again, so the second poll always comes after the write.
-    ///
-    /// This works only in a request's first poll. A request that has already waited must write its batches itself.
-    pub async fn settled(&self) {
-        let mut has_yielded = false;
-        poll_fn(|_| {
-            if has_yielded {
-                return Poll::Ready(());
-            }
-            has_yielded = true;
-            Poll::Pending
-        })
-        .await;
     }
 
     /// The consumers and followers that this connection's writes have woken.
@@ -383,6 +362,6 @@ impl Connected for Session {
 impl Drop for Session {
     /// After a panic in a request, batches may still be queued. They block other producers until they are written.
     fn drop(&mut self) {
-        self.settle();
+        self.flush_appends();
     }
 }

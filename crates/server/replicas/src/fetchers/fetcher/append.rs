@@ -17,7 +17,7 @@ use crate::peers::PeerError;
 
 /// The logs have the records of a response. What remains is done once for all partitions, and the lists are usually empty.
 #[derive(Default)]
-pub(super) struct Appended {
+pub(super) struct AppendedResponse {
     bytes: usize,
     max_lag: i64,
     truncated: Vec<Arc<Partition>>,
@@ -26,9 +26,9 @@ pub(super) struct Appended {
 }
 
 impl Fetcher {
-    pub(super) async fn append_partitions(&mut self, downloaded: Downloaded) -> Result<Appended, PeerError> {
+    pub(super) async fn append_partitions(&mut self, downloaded: Downloaded) -> Result<AppendedResponse, PeerError> {
         let Downloaded { response, referrals, mut resolved } = downloaded;
-        let mut appended = Appended::default();
+        let mut appended = AppendedResponse::default();
         let mut time_slice = TimeSlice::default();
 
         for topic in response.responses {
@@ -63,7 +63,7 @@ impl Fetcher {
     }
 
     /// Stores what the next fetch must not confirm before it is on the disk, and updates the throttle and the metrics.
-    pub(super) fn finish_response(&mut self, appended: Appended) {
+    pub(super) fn finish_response(&mut self, appended: AppendedResponse) {
         for partition in &appended.truncated {
             partition.finish_truncation();
         }
@@ -130,7 +130,7 @@ impl Fetcher {
     /// `result` has the bytes appended.
     fn note_partition(
         &mut self,
-        appended: &mut Appended,
+        appended: &mut AppendedResponse,
         key: Key,
         followed: Followed,
         high_watermark: Offset,

@@ -9,14 +9,19 @@
 //! | −1 (`all`) | When the high watermark has passed them, so that the whole ISR has them. |
 //!
 //! `acks=all` also waits for the leader's fsync if `vltava.durability` requires one: by default, while the ISR is only
-//! the leader. `flush.messages` and `flush.ms` can add an fsync to either response. A leader that may have been
-//! replaced delays it (`lease.rs`). `acknowledge.rs` lists the errors that end these waits.
+//! the leader. `flush.messages` and `flush.ms` can add an fsync to either response. `wait_for_acks.rs` lists the errors
+//! that end these waits.
+//!
+//! Two leases restrain a leader that may have been replaced:
+//!
+//! - Without the append lease, it rejects a batch that no follower must confirm (`replicas/partition/append_lease.rs`).
+//! - Without the much shorter acknowledgement lease, it delays the response (`wait_for_ack_lease.rs`).
 //!
 //! Version notes: zstd needs 7; 8+ errors for single records; 10+ the current leader; 13 topics by id.
 //! Authorization: Write on each topic, and on the transactional id. Clients may not write to internal topics.
 //!
-//! Each step returns a type that says what is now true: `AuthorizedTopics`, `Verified`, `Queued`, `Appended` and
-//! `Acknowledged`. A partition that fails keeps its error in `Results`, and the later steps skip it.
+//! Each step returns a type that says what is now true: `AuthorizedTopics`, `Verified`, `Queued`, `AppendedRequest`
+//! and `Acknowledged`. A partition that fails keeps its error in `Results`, and the later steps skip it.
 //!
 //! Only small batches are copied in user space. The offset and epoch go into a copy of the header, where the CRC does
 //! not cover them. The broker rebuilds a batch only for another `compression.type`, for offsets out of order, or if
@@ -26,18 +31,18 @@
 //! throttled, the requests behind it wait.
 //!
 //! Requests that arrive together are written together, with one system call per partition. Each queues its batches and
-//! yields once, without a waker (`Session::settled`). The connection then writes the queues and polls the requests
+//! yields once, without a waker (`api/first_poll.rs`). The connection then writes the queues and polls the requests
 //! again. Any other request flushes the queued appends first, so a client reads its own writes. A queue also flushes at
 //! 128 KiB, while the data is still in the CPU cache.
 
-mod acknowledge;
 mod authorize;
-mod lease;
 mod order;
 mod queue;
 mod results;
 mod sequences;
 mod transaction;
+mod wait_for_ack_lease;
+mod wait_for_acks;
 mod write;
 
 use wire::{ProduceRequest, ProduceResponse};
@@ -46,11 +51,16 @@ use self::authorize::authorize;
 use self::order::RequestOrder;
 use self::queue::queue_batches;
 use self::transaction::verify_transaction;
+use crate::api::first_poll::FirstPoll;
 use crate::request::{Context, Outcome};
 
 /// A partition that fails in one step keeps its error, and the later steps skip it.
-pub(crate) async fn handle(mut context: Context, request: ProduceRequest) -> Outcome<ProduceResponse> {
-    let mut order = RequestOrder::of(&context.session);
+pub(crate) async fn handle(
+    mut context: Context,
+    request: ProduceRequest,
+    first_poll: FirstPoll,
+) -> Outcome<ProduceResponse> {
+    let mut order = RequestOrder::of(&context.session, first_poll);
     order.wait_for_leader_handover(&context).await;
 
     let authorized = authorize(&context, &request);

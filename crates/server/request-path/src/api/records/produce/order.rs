@@ -2,27 +2,38 @@
 //!
 //! Such a request waits for a transaction coordinator, or during a controlled shutdown. It then writes its own batches.
 
+use crate::api::first_poll::FirstPoll;
 use crate::request::{Context, Postponed, Session};
 
 /// A request's position among those of its connection.
 pub(super) struct RequestOrder<'s> {
     session: &'s Session,
-    postponed: Option<Postponed<'s>>,
+    progress: Progress<'s>,
+}
+
+/// Whether a request has waited, which decides who writes its batches.
+pub(super) enum Progress<'s> {
+    /// It has not, so the connection writes its batches with those of the other requests.
+    FirstPoll(FirstPoll),
+    /// It has, and the connection has written the batches of the other requests without it.
+    Waited(Postponed<'s>),
 }
 
 impl<'s> RequestOrder<'s> {
-    pub(super) fn of(session: &'s Session) -> RequestOrder<'s> {
-        RequestOrder { session, postponed: None }
+    pub(super) fn of(session: &'s Session, first_poll: FirstPoll) -> RequestOrder<'s> {
+        RequestOrder { session, progress: Progress::FirstPoll(first_poll) }
     }
 
-    /// The connection starts no further request until `self` is dropped. Every wait before the write needs this.
+    /// Gives up the shared write, and keeps the connection from starting further requests until this one has written
+    /// its batches. Every wait before the write needs this.
     pub(super) fn block_later_requests(&mut self) {
-        self.postponed.get_or_insert_with(|| self.session.postpone());
+        if matches!(self.progress, Progress::FirstPoll(_)) {
+            self.progress = Progress::Waited(self.session.postpone());
+        }
     }
 
-    /// Has the request waited? The connection has then written the batches of its other requests without it.
-    pub(super) fn has_waited(&self) -> bool {
-        self.postponed.is_some()
+    pub(super) fn into_progress(self) -> Progress<'s> {
+        self.progress
     }
 
     /// A broker in a controlled shutdown appends nothing while it hands over its leaderships, so that its followers catch up.

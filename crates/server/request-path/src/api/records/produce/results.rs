@@ -2,7 +2,7 @@
 
 use batch::BatchError;
 use observe::Seldom;
-use replicas::partition::{AppendError, Appended as AppendedBatch, Partition};
+use replicas::partition::{AppendError, AppendedBatch, Partition};
 use storage::StorageError;
 use types::{ErrorCode, NO_OFFSET, NO_TIMESTAMP, Str, Uuid};
 use wire::produce_response::{CurrentLeader, PartitionResponse, RecordError, Response};

@@ -5,30 +5,33 @@
 
 use std::sync::Arc;
 
-use replicas::partition::{Appended as AppendedBatch, Partition, ProduceFrom, Unacknowledged};
+use replicas::partition::{AppendedBatch, Partition, ProduceFrom, Unacknowledged};
 
-use super::acknowledge::{Appended, Pending};
 use super::authorize::AuthorizedTopic;
-use super::order::RequestOrder;
+use super::order::{Progress, RequestOrder};
 use super::queue::{Queued, QueuedEntry, counts_of};
 use super::results::Slot;
+use super::wait_for_acks::{AppendedRequest, Pending};
 use crate::api::records::leader_hints::is_failure;
 use crate::request::Context;
 
 impl Queued {
-    pub(super) async fn write(self, context: &Context, order: RequestOrder<'_>) -> Appended {
+    pub(super) async fn write(self, context: &Context, order: RequestOrder<'_>) -> AppendedRequest {
         let session = &context.session;
-        if order.has_waited() {
-            // The connection's shared write is over, so this request writes its own batches.
-            for entry in &self.batches {
-                entry.partition.write_queued(session.readers());
+        match order.into_progress() {
+            Progress::FirstPoll(_) if self.batches.is_empty() => {}
+            Progress::FirstPoll(first_poll) => {
+                let written = first_poll.join_shared_write(session, self.batches.iter().map(|entry| &entry.partition));
+                written.await;
             }
-        } else if !self.batches.is_empty() {
-            // Yields once. The connection writes the batches of all its requests before it polls this one again.
-            session.has_queued_on(self.batches.iter().map(|entry| &entry.partition));
-            session.settled().await;
+            Progress::Waited(postponed) => {
+                // The connection's shared write is over, so this request writes its own batches.
+                for entry in &self.batches {
+                    entry.partition.write_queued(session.readers());
+                }
+                drop(postponed);
+            }
         }
-        drop(order);
 
         // The write has woken consumers and followers on this thread. They run first, because the rest of this request
         // would delay them.
@@ -36,9 +39,9 @@ impl Queued {
         self.into_appended(context)
     }
 
-    fn into_appended(self, context: &Context) -> Appended {
+    fn into_appended(self, context: &Context) -> AppendedRequest {
         let Queued { topics, batches, results, options, .. } = self;
-        let mut appended = Appended::new(results, batches.len());
+        let mut appended = AppendedRequest::new(results, batches.len());
         let mut totals = TopicTotals::default();
 
         for QueuedEntry { slot, partition, batch, bytes } in batches {
@@ -67,7 +70,7 @@ impl Queued {
 
 /// Notes what must happen before a written batch may be acknowledged.
 fn note_requirements(
-    appended: &mut Appended,
+    appended: &mut AppendedRequest,
     slot: Slot,
     partition: Arc<Partition>,
     batch: &AppendedBatch,

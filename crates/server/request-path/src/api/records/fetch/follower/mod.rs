@@ -9,7 +9,7 @@
 //! wakes the parked fetch, which reads only the marked partitions. A moved high watermark goes out with the next
 //! response, or after 2 ms if consumers may read from followers.
 
-mod acknowledge;
+mod fetch_offsets;
 mod read;
 mod respond;
 mod session;
@@ -18,7 +18,7 @@ mod wait;
 
 use wire::{FetchRequest, FetchResponse};
 
-use self::acknowledge::acknowledge_fetch_offsets;
+use self::fetch_offsets::acknowledge_fetch_offsets;
 use self::respond::respond;
 use self::session::open_session;
 use self::wait::read_until_ready;

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use super::acknowledge::{Acknowledged, acknowledge_unchecked};
+use super::fetch_offsets::{AcknowledgedFetch, acknowledge_unchecked};
 use super::read::read_active;
 use super::session::ReplicaFetch;
 use crate::api::records::fetch::response::PartitionResult;
@@ -27,8 +27,8 @@ pub(super) struct FinalRead<'c> {
     pub(super) results: Vec<PartitionResult>,
 }
 
-pub(super) async fn read_until_ready(acknowledged: Acknowledged<'_>) -> FinalRead<'_> {
-    let Acknowledged { mut fetch, mut metadata_offset } = acknowledged;
+pub(super) async fn read_until_ready(acknowledged: AcknowledgedFetch<'_>) -> FinalRead<'_> {
+    let AcknowledgedFetch { mut fetch, mut metadata_offset } = acknowledged;
     let context = fetch.context;
     let node = &*context.node;
     let follower = fetch.follower;

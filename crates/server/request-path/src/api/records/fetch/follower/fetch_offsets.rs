@@ -17,20 +17,20 @@ use types::{ErrorCode, Offset};
 use super::session::{Follower, ReplicaFetch};
 
 /// A fetch whose offsets the leader has counted. Each active slot has the result in [`Slot::checked`].
-pub(super) struct Acknowledged<'c> {
+pub(super) struct AcknowledgedFetch<'c> {
     pub(super) fetch: ReplicaFetch<'c>,
     /// The metadata offset before the partitions were looked up. A later one may resolve their errors.
     pub(super) metadata_offset: Offset,
 }
 
-pub(super) fn acknowledge_fetch_offsets(mut fetch: ReplicaFetch<'_>) -> Acknowledged<'_> {
+pub(super) fn acknowledge_fetch_offsets(mut fetch: ReplicaFetch<'_>) -> AcknowledgedFetch<'_> {
     let context = fetch.context;
     let now = context.node.clock.monotonic();
     let metadata_offset = context.node.cluster.published_offset();
 
     fetch.session.changed.note_fetch(fetch.follower.id, fetch.max_wait, now);
     acknowledge_unchecked(&mut fetch, now);
-    Acknowledged { fetch, metadata_offset }
+    AcknowledgedFetch { fetch, metadata_offset }
 }
 
 /// A slot is checked once for each request, and again after an error that newer metadata may resolve.

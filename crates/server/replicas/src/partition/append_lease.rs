@@ -1,4 +1,4 @@
-//! The leader's lease: a leader that may have been replaced takes no write that it would acknowledge on its own.
+//! The append lease: a leader that may have been replaced takes no write that it would acknowledge on its own.
 //!
 //! The lease holds while the broker hears from the active controller. Without a controller it holds for each partition
 //! whose possible successors all still fetch it from here, because a replica that leads does not fetch.
@@ -19,6 +19,7 @@ use super::ack_lease::AckLease;
 pub struct Lease {
     by_heartbeat: AtomicU64,
     by_probe: AtomicU64,
+    /// The acknowledgement lease. The two fields above are the append lease.
     pub acks: AckLease,
 }
 
@@ -62,7 +63,7 @@ impl Partition {
     }
 
     /// May the leader take a producer's write? One that a follower must confirm needs no lease.
-    pub(super) fn has_lease(&self, leader: &Leader, needs_isr: bool) -> bool {
+    pub(super) fn has_append_lease(&self, leader: &Leader, needs_isr: bool) -> bool {
         if leader.followers().is_empty() || needs_isr && leader.in_sync().len() > 1 {
             return true;
         }

@@ -1,7 +1,8 @@
 //! When appended records may be acknowledged: they are committed in the term of their append, and on disk where
 //! `vltava.durability` or the topic requires that. A term is one unbroken period in which this broker leads the partition.
 //!
-//! [`Partition::acknowledged`] is the whole rule. [`Partition::decided`] is its first wait without a timer.
+//! [`Partition::wait_for_isr_and_disk`] is the whole rule, and [`Partition::wait_for_commit`] its first half.
+//! [`Partition::wait_for_commit_or_term_end`] is that half for a caller that has its own timer.
 
 use std::sync::Arc;
 
@@ -25,11 +26,11 @@ pub struct Unacknowledged {
 
 impl Partition {
     /// Waits until the records may be acknowledged.
-    pub async fn acknowledged(self: &Arc<Partition>, records: Unacknowledged, deadline: Instant) -> ErrorCode {
+    pub async fn wait_for_isr_and_disk(self: &Arc<Partition>, records: Unacknowledged, deadline: Instant) -> ErrorCode {
         let Unacknowledged { term, end, needs_isr, mut needs_disk } = records;
 
         if needs_isr {
-            match self.committed(term, end, deadline).await {
+            match self.wait_for_commit(term, end, deadline).await {
                 // The ISR may have shrunk since the append.
                 Ok(in_sync) => needs_disk |= self.context.durability.needs_sync(in_sync),
                 Err(code) => return code,
@@ -49,7 +50,7 @@ impl Partition {
     }
 
     /// Waits until the records of this term before `end` are committed. Returns the size of the ISR.
-    pub async fn committed(&self, term: Term, end: Offset, deadline: Instant) -> Result<usize, ErrorCode> {
+    pub async fn wait_for_commit(&self, term: Term, end: Offset, deadline: Instant) -> Result<usize, ErrorCode> {
         let check = || self.commit_state(term, end);
         // A sole replica commits with the write, and needs no timer.
         if let Some(result) = check() {
@@ -61,7 +62,7 @@ impl Partition {
     }
 
     /// Waits until the records of this term before `end` are committed, or no longer can be.
-    pub async fn decided(&self, term: Term, end: Offset) {
+    pub async fn wait_for_commit_or_term_end(&self, term: Term, end: Offset) {
         self.commits.wait(end, || self.commit_state(term, end).is_some()).await;
     }
 

@@ -5,9 +5,9 @@
 //! 1. With `acks=all`, for the high watermark to pass it. The followers' Fetch requests move the high watermark
 //!    (`replicas/partition/replica_fetches.rs`).
 //! 2. For an fsync, if `vltava.durability` or the topic requires one.
-//! 3. For the acknowledgement lease, if a replica that lacks the batch could become leader (`lease.rs`).
+//! 3. For the acknowledgement lease, if a replica that lacks the batch could become leader (`wait_for_ack_lease.rs`).
 //!
-//! `Partition::acknowledged` in `replicas/partition/acknowledge.rs` is the rule for the first two.
+//! `Partition::wait_for_isr_and_disk` in `replicas/partition/ack_conditions.rs` is the rule for the first two.
 //!
 //! An error replaces the partition's result, although the batch may stay in the log:
 //!
@@ -23,12 +23,12 @@ use tokio::time::Instant;
 use types::ErrorCode;
 use wire::ProduceResponse;
 
-use super::lease;
 use super::results::{Results, Slot};
+use super::wait_for_ack_lease::{check_ack_lease, wait_for_ack_lease};
 use crate::request::{Context, Outcome};
 
 /// A request whose batches are in the leader's log, or rejected.
-pub(super) struct Appended {
+pub(super) struct AppendedRequest {
     pub(super) results: Results,
     pending: Vec<Pending>,
     /// The most entries that `pending` can get.
@@ -46,9 +46,9 @@ pub(super) struct Pending {
 /// A request whose results are final.
 pub(super) struct Acknowledged(Results);
 
-impl Appended {
-    pub(super) fn new(results: Results, batch_count: usize) -> Appended {
-        Appended { results, pending: Vec::new(), batch_count }
+impl AppendedRequest {
+    pub(super) fn new(results: Results, batch_count: usize) -> AppendedRequest {
+        AppendedRequest { results, pending: Vec::new(), batch_count }
     }
 
     pub(super) fn add(&mut self, pending: Pending) {
@@ -73,7 +73,7 @@ impl Appended {
     /// True in the usual case of `acks=1`: no batch waits for the ISR or an fsync, and the lease holds.
     fn is_ready(&mut self, context: &Context) -> bool {
         !self.pending.iter().any(Pending::needs_isr_or_disk)
-            && lease::check(context, &mut self.pending, &mut self.results)
+            && check_ack_lease(context, &mut self.pending, &mut self.results)
     }
 
     async fn wait(&mut self, context: &Context) {
@@ -96,8 +96,8 @@ impl Appended {
         }
 
         self.pending.retain(|pending| pending.needs_lease);
-        if !lease::check(context, &mut self.pending, &mut self.results) {
-            Box::pin(lease::wait(context, &mut self.pending, &mut self.results)).await;
+        if !check_ack_lease(context, &mut self.pending, &mut self.results) {
+            Box::pin(wait_for_ack_lease(context, &mut self.pending, &mut self.results)).await;
         }
     }
 }
@@ -108,15 +108,15 @@ impl Pending {
     }
 
     async fn replicated_and_synced(&self, context: &Context, deadline: Instant) -> ErrorCode {
-        // `acknowledged` waits for the ISR too, but with a new timer. Waiting here first reuses the connection's timer.
+        // The last call waits for the ISR too, but with a new timer. Waiting here first reuses the connection's timer.
         if self.records.needs_isr {
             tokio::select! {
                 biased;
-                () = self.partition.decided(self.records.term, self.records.end) => {}
+                () = self.partition.wait_for_commit_or_term_end(self.records.term, self.records.end) => {}
                 () = context.session.alarm().at(deadline) => {}
             }
         }
-        self.partition.acknowledged(self.records, deadline).await
+        self.partition.wait_for_isr_and_disk(self.records, deadline).await
     }
 }
 

@@ -1,7 +1,7 @@
 //! The last wait of a Produce response: for the leader's acknowledgement lease.
 //!
-//! While the lease holds, the controller cannot have elected another leader (`replicas/partition/ack_lease.rs`). Without it, a
-//! leader that is cut off would keep acknowledging records that its successor lacks.
+//! While the lease holds, the controller cannot have elected another leader (`replicas/partition/ack_lease.rs`).
+//! Without it, a leader that is cut off would keep acknowledging records that its successor lacks.
 //!
 //! All partitions of a request pass in one check just before the response, so that a wait for one does not outdate the
 //! result of another.
@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use types::{Backoff, ErrorCode};
 
-use super::acknowledge::Pending;
 use super::results::Results;
+use super::wait_for_acks::Pending;
 use crate::request::Context;
 
 /// The pauses between checks. They double.
@@ -24,12 +24,12 @@ const MIN_TIMEOUT_MS: i32 = 10_000;
 const MAX_REJECTING_CHECKS: u32 = 12;
 
 /// Returns true if no batch must wait. Batches that fail get their error, and leave the list.
-pub(super) fn check(context: &Context, batches: &mut Vec<Pending>, results: &mut Results) -> bool {
+pub(super) fn check_ack_lease(context: &Context, batches: &mut Vec<Pending>, results: &mut Results) -> bool {
     batches.is_empty() || first_undecided(context, batches, results, |_| None).is_none()
 }
 
 /// Waits until each batch has passed or failed.
-pub(super) async fn wait(context: &Context, batches: &mut Vec<Pending>, results: &mut Results) {
+pub(super) async fn wait_for_ack_lease(context: &Context, batches: &mut Vec<Pending>, results: &mut Results) {
     context.node.detector.lease.acks.delayed_responses.add(1);
     let deadline = context.node.deadline_in(results.timeout_ms().max(MIN_TIMEOUT_MS));
     let mut backoff = Backoff::new(FIRST_PAUSE, MAX_PAUSE);
@@ -48,7 +48,7 @@ pub(super) async fn wait(context: &Context, batches: &mut Vec<Pending>, results:
         let undecided = &batches[index];
         rejecting_checks = if is_rejecting_writes(undecided) { rejecting_checks + 1 } else { 0 };
         let pause = backoff.next_delay(context.node.random.next_u64());
-        tasks::timeout(pause, undecided.partition.lease_decided(undecided.records)).await;
+        tasks::timeout(pause, undecided.partition.wait_for_ack_lease_state(undecided.records)).await;
     }
 }
 
@@ -68,7 +68,7 @@ fn first_undecided(
     let mut undecided = None;
 
     batches.retain(|batch| {
-        match batch.partition.lease_state(batch.records, now).or_else(|| give_up(batch)) {
+        match batch.partition.ack_lease_state(batch.records, now).or_else(|| give_up(batch)) {
             Some(ErrorCode::None) => {}
             Some(code) => {
                 results.revoke(context, batch.slot, &batch.partition, code);

@@ -1,0 +1,56 @@
+//! The rare work before a follower's append: after a truncation, an election of an incomplete log, a compaction on the
+//! leader that has passed this replica, or DeleteRecords. Usually each step only finds that it has nothing to do.
+
+use std::sync::Arc;
+
+use batch::BatchView;
+use bytes::Bytes;
+use storage::{LogDirectory, Purged, StorageError};
+
+use super::{LogStart, Partition};
+
+/// What a follower does with the leader's response.
+#[derive(PartialEq, Eq)]
+pub(super) enum FetchedData {
+    Apply,
+    /// It takes neither the records nor the offsets, and fetches again.
+    Discard,
+}
+
+impl Partition {
+    /// Makes the log ready for a response of the leader. `records` is `None` if nothing will be appended. The caller
+    /// holds the write gate.
+    #[inline]
+    pub(super) fn reconcile_with_leader(
+        &self,
+        directory: &Arc<LogDirectory>,
+        records: Option<&Bytes>,
+        leader_start: LogStart,
+        leader_purged: Purged,
+    ) -> Result<FetchedData, StorageError> {
+        self.checkpoint_truncation()?;
+        self.keep_lost_start(directory, leader_start)?;
+
+        let Some(records) = records else { return Ok(FetchedData::Apply) };
+        if !self.follow_purged_offset(directory, leader_start.offset, leader_purged)? {
+            return Ok(FetchedData::Discard);
+        }
+        self.restart_at_first_batch(directory, records)?;
+        Ok(FetchedData::Apply)
+    }
+
+    /// DeleteRecords can leave the leader's log start offset inside a batch, which is fetched whole. An empty log then
+    /// restarts at that batch.
+    fn restart_at_first_batch(&self, directory: &Arc<LogDirectory>, records: &Bytes) -> Result<(), StorageError> {
+        if let Ok(first) = BatchView::parse_stored(records)
+            && (0..self.log_end()).contains(&first.base_offset())
+            && self.log.size() == 0
+            && !self.is_remote(self.log_start())
+        {
+            first.check_crc()?;
+            self.restart_log(directory, first.base_offset())?;
+            self.checkpoint_truncation()?;
+        }
+        Ok(())
+    }
+}
