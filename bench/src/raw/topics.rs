@@ -136,12 +136,17 @@ pub fn request_deletion(connection: &mut Connection, names: &[String]) -> Result
     let topic_names = names.iter().map(|name| name.as_str().into()).collect();
     let request = DeleteTopicsRequest { topic_names, timeout_ms: TIMEOUT_MS, ..Default::default() };
     let response = connection.call(DELETE_VERSION, &request)?;
-    let codes = response.responses.iter().map(|topic| ErrorCode::from_code(topic.error_code));
-    // A saturated disk can cause an election. The broker then forwards the request again, when the topic is gone already.
-    if let Some(code) =
-        codes.into_iter().find(|code| !matches!(code, ErrorCode::None | ErrorCode::UnknownTopicOrPartition))
-    {
-        return Err(Failure::new(format!("DeleteTopics failed with {code}")));
+
+    for topic in &response.responses {
+        match ErrorCode::from_code(topic.error_code) {
+            ErrorCode::None => {}
+            // A saturated disk can cause an election. The broker then forwards the request again, when the topic is gone.
+            ErrorCode::UnknownTopicOrPartition => eprintln!(
+                "warning: a topic was gone before its deletion, so the controller has probably changed during this load; \
+                 its figures may include an election"
+            ),
+            code => return Err(Failure::new(format!("DeleteTopics failed with {code}"))),
+        }
     }
     Ok(())
 }
