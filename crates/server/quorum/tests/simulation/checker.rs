@@ -33,9 +33,9 @@ impl Checker {
         self.committed.last().map_or(0, Batch::end_offset)
     }
 
-    /// Was this client record ever committed?
-    pub fn has_committed(&self, number: u64) -> bool {
-        self.committed.iter().any(|batch| batch.data.contains(&number))
+    /// The number of epochs that have had a leader.
+    pub fn elections(&self) -> usize {
+        self.leaders.len()
     }
 
     pub fn started(&mut self, node: NodeId) {

@@ -138,9 +138,11 @@ fn partitioned_voter_does_not_depose_the_leader() {
 /// Regression test for record loss: a leader crashes before its log is durable and restarts first.
 #[test]
 fn crashed_leader_that_restarts_first_leads_no_old_epoch() {
+    let mut reelections = 0;
     for seed in types::test_size::seeds(0..20) {
-        let plan = Plan { crashes: true, ..fault_free(3) };
-        let world = run(seed, plan);
-        assert!(world.checker.has_committed(1) || world.checker.commits > 0);
+        // The checker asserts at each step that no node leads an epoch twice, and that no commit is lost.
+        let world = run(seed, Plan { crashes: true, ..fault_free(3) });
+        reelections += world.checker.elections() - 1;
     }
+    assert!(reelections > 0, "no crash has hit a leader");
 }
