@@ -3,7 +3,10 @@
 use std::error::Error;
 use std::path::PathBuf;
 
-use schema::{Kind, Message, Section, Target, Union, emit_messages, emit_probes, emit_union, parse};
+use schema::{
+    Kind, Message, Section, Target, Union, emit_messages, emit_probes, emit_tags, emit_union, parse, private_tag_names,
+    protocol_sections,
+};
 
 /// A log, by the word in its section's heading; the kind of message; the enum over these.
 const UNIONS: &[(&str, Kind, Union<'_>)] = &[
@@ -48,8 +51,12 @@ fn main() -> Result<(), Box<dyn Error>> {
     for (log, kind, union) in UNIONS {
         source += &emit_union(union, &members(&sections, log, *kind)?, &target)?;
     }
-    let directory = std::env::var_os("OUT_DIR").ok_or("OUT_DIR is not set")?;
-    std::fs::write(PathBuf::from(directory).join("records.rs"), source)?;
+    // Messages and records share one space of private tags.
+    private_tag_names(protocol_sections()?.iter().chain(&sections))?;
+
+    let directory = PathBuf::from(std::env::var_os("OUT_DIR").ok_or("OUT_DIR is not set")?);
+    std::fs::write(directory.join("records.rs"), source)?;
+    std::fs::write(directory.join("tags.rs"), emit_tags(&sections, &target)?)?;
     Ok(())
 }
 

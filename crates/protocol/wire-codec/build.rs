@@ -1,10 +1,11 @@
-//! Generates the table of APIs, and the messages of the request path.
+//! Generates the table of APIs, the messages of the request path, and the module `tags`.
 
 use std::error::Error;
 use std::path::PathBuf;
 
 use schema::{
-    Target, emit_api_keys, emit_api_table, emit_messages, emit_requests, has_api_key, is_in_request_path, protocol,
+    Target, emit_api_keys, emit_api_table, emit_messages, emit_requests, emit_tags, has_api_key, is_in_request_path,
+    protocol, protocol_sections,
 };
 
 #[expect(clippy::disallowed_methods, reason = "a build script writes the file that it generates")]
@@ -20,7 +21,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     source += &emit_messages(&messages, &target)?;
     source += &emit_requests(&messages, &target)?;
 
-    let directory = std::env::var_os("OUT_DIR").ok_or("OUT_DIR is not set")?;
-    std::fs::write(PathBuf::from(directory).join("messages.rs"), source)?;
+    let directory = PathBuf::from(std::env::var_os("OUT_DIR").ok_or("OUT_DIR is not set")?);
+    std::fs::write(directory.join("messages.rs"), source)?;
+    std::fs::write(directory.join("tags.rs"), emit_tags(&protocol_sections()?, &target)?)?;
     Ok(())
 }

@@ -7,13 +7,12 @@ use security::{Operation, ResourceType};
 use testkit::{Client, TestBroker};
 use types::ErrorCode;
 use wire::DescribeActivityRequest;
-use wire::tags::{CONDITIONS_REPORT_TAG, CONDITIONS_TAG};
 
 async fn list(client: &mut Client, filter: &Subject) -> Listing {
     let mut request = DescribeActivityRequest::default();
-    request.unknown_tags.push(CONDITIONS_TAG, serde_json::to_vec(filter).unwrap().into());
+    request.set_conditions_filter(serde_json::to_vec(filter).unwrap());
     let response = client.ask(0, &request).await;
-    serde_json::from_str(wire::activity_tags::text(&response.unknown_tags, CONDITIONS_TAG).unwrap()).unwrap()
+    serde_json::from_str(response.conditions().unwrap()).unwrap()
 }
 
 async fn names(client: &mut Client) -> Vec<String> {
@@ -22,7 +21,7 @@ async fn names(client: &mut Client) -> Vec<String> {
 
 async fn report(client: &mut Client, json: Vec<u8>) -> ErrorCode {
     let mut request = DescribeActivityRequest::default();
-    request.unknown_tags.push(CONDITIONS_REPORT_TAG, json.into());
+    request.set_conditions_report(json);
     ErrorCode::from_code(client.ask(0, &request).await.error_code)
 }
 

@@ -1,11 +1,11 @@
-//! Some jobs have one home in the source: the backoff, the private tag numbers and the enum of APIs.
+//! Some jobs have one home in the source: the backoff, the codec of private tags and the enum of APIs.
 #![allow(clippy::disallowed_methods, reason = "the test reads the source tree")]
 
 use std::path::{Path, PathBuf};
 
 const BACKOFF_FILE: &str = "protocol/types/src/backoff.rs";
-const TAGS_FILE: &str = "protocol/wire/src/tags.rs";
-const FIRST_PRIVATE_TAG: u32 = 10_000;
+/// The generator and the codec.
+const TAG_CRATES: [&str; 2] = ["protocol/schema/", "protocol/wire-codec/"];
 
 fn crates() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
@@ -38,14 +38,10 @@ fn doubles_a_delay(line: &str) -> bool {
     ["backoff", "pause", "delay"].iter().any(|it| line.contains(it)) && DOUBLING.iter().any(|it| line.contains(it))
 }
 
-/// The number in the definition of a tag's constant, or in a call that adds a tagged field.
-fn tag_number(line: &str) -> Option<u32> {
-    let (_, rest) = line.split_once("TAG: u32 = ").or_else(|| line.split_once("tags.push("))?;
-    let digits = rest.split([';', ',']).next()?.replace('_', "");
-    match digits.strip_prefix("0x") {
-        Some(hex) => u32::from_str_radix(hex, 16).ok(),
-        None => digits.parse().ok(),
-    }
+/// Any use of a struct's unknown tags, except to clear them.
+fn handles_tags_by_hand(line: &str) -> bool {
+    let clears = line.contains("Default::default()") && !line.contains("unknown_tags.");
+    line.contains("UnknownTags") || (line.contains("unknown_tags") && !clears)
 }
 
 #[test]
@@ -57,23 +53,12 @@ fn delays_double_only_in_the_backoff() {
 }
 
 #[test]
-fn private_tags_are_defined_only_in_the_table() {
-    let mut found = find("", |line| tag_number(line).is_some_and(|number| number >= FIRST_PRIVATE_TAG));
-    found.retain(|line| !line.starts_with(TAGS_FILE));
-    assert_eq!(found, [""; 0], "add the number to {TAGS_FILE}");
-}
-
-/// With one constant for each number, no message can have a number twice.
-#[test]
-fn private_tags_are_unique_and_in_rising_order() {
-    let rows = find(TAGS_FILE, |line| line.contains("const "));
-    assert!(!rows.is_empty());
-    let mut lowest = FIRST_PRIVATE_TAG;
-    for row in rows {
-        let number = tag_number(&row).unwrap_or_else(|| panic!("expected `NAME_TAG: u32 = NUMBER` in {row}"));
-        assert!(number >= lowest, "the number is used twice or is out of order in {row}");
-        lowest = number + 1;
-    }
+fn private_tags_are_read_and_written_only_by_generated_accessors() {
+    assert!(handles_tags_by_hand("request.unknown_tags.push(10_999, Default::default());"));
+    assert!(handles_tags_by_hand("decode(&response.unknown_tags)"));
+    let mut found = find("", handles_tags_by_hand);
+    found.retain(|line| !TAG_CRATES.iter().any(|it| line.starts_with(it)));
+    assert_eq!(found, [""; 0], "declare the tag in the schema: see the head of protocol/schema/protocol.txt");
 }
 
 /// `ApiKey` and `Request::API` classify a newer request as an older one.

@@ -23,3 +23,10 @@ mod generated {
 
 #[doc(inline)]
 pub use generated::*;
+
+/// The numbers and `fixed` structs of the private tagged fields in records, beside those of [`wire::tags`].
+pub mod tags {
+    pub use wire::tags::*;
+
+    include!(concat!(env!("OUT_DIR"), "/tags.rs"));
+}

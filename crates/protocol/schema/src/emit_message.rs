@@ -6,8 +6,9 @@ use crate::Target;
 use crate::emit_codec::emit_codec;
 use crate::emit_errors::{emit_errors, has_error_codes};
 use crate::emit_struct::{emit_sample, emit_struct};
-use crate::model::{Field, Kind, Message, Type, Versions};
+use crate::model::{Field, Kind, Message, PrivateTag, Type, Versions};
 use crate::naming::{StructNames, snake_case};
+use crate::private_tags::emit_accessors;
 use crate::size::minimum_sizes;
 
 /// A struct that is to be emitted: the message itself or one nested in it.
@@ -16,6 +17,7 @@ pub(crate) struct Shape<'a> {
     pub name: String,
     pub versions: Versions,
     pub fields: Vec<Member<'a>>,
+    pub private_tags: &'a [PrivateTag],
     pub sizes: Vec<(Versions, usize)>,
 }
 
@@ -114,11 +116,12 @@ fn emit_module(out: &mut String, message: &Message, module: &str, target: &Targe
     writeln!(out, "pub mod {module} {{\n    use {} as g;", target.runtime)?;
     let mut shapes = Vec::new();
     let mut names = StructNames::of(message);
-    collect(message, name.clone(), &message.fields, message.versions, &mut names, &mut shapes);
+    collect(message, name.clone(), &message.fields, &message.private_tags, message.versions, &mut names, &mut shapes);
     let tells_errors = message.kind == Kind::Response && has_error_codes(&message.fields);
     for shape in &shapes {
         emit_struct(out, shape)?;
         emit_codec(out, shape)?;
+        emit_accessors(out, shape)?;
         emit_sample(out, shape)?;
         if tells_errors {
             emit_errors(out, shape)?;
@@ -148,17 +151,18 @@ fn collect<'a>(
     message: &'a Message,
     name: String,
     fields: &'a [Field],
+    private_tags: &'a [PrivateTag],
     versions: Versions,
     names: &mut StructNames,
     shapes: &mut Vec<Shape<'a>>,
 ) {
     let place = shapes.len();
     let sizes = minimum_sizes(message, fields, versions);
-    shapes.push(Shape { message, name, versions, fields: Vec::new(), sizes });
+    shapes.push(Shape { message, name, versions, fields: Vec::new(), private_tags, sizes });
     for field in fields {
         let holds = if field.holds_struct() { names.take() } else { String::new() };
         if field.holds_struct() {
-            collect(message, holds.clone(), &field.children, field.versions, names, shapes);
+            collect(message, holds.clone(), &field.children, &field.private_tags, field.versions, names, shapes);
         }
         shapes[place].fields.push(Member { field, name: snake_case(&field.name), holds });
     }

@@ -13,16 +13,18 @@ mod emit_union;
 mod model;
 mod naming;
 mod parse;
+mod private_tags;
 mod protocol;
 mod size;
 
 pub use emit_api::{emit_api_keys, emit_api_table, emit_request_decoder, emit_requests};
 pub use emit_message::{emit_messages, emit_probes};
 pub use emit_union::{Union, emit_union};
-pub use model::{Field, Kind, Message, Section, Type, Versions};
+pub use model::{Field, Kind, Layout, Message, Part, PrivateTag, PrivateType, Section, Type, Versions};
 pub use naming::{pascal_case, singular, snake_case};
 pub use parse::{ParseError, parse};
-pub use protocol::{has_api_key, is_in_request_path, protocol};
+pub use private_tags::{emit_tags, private_tag_names};
+pub use protocol::{has_api_key, is_in_request_path, protocol, protocol_sections};
 
 /// Where the emitted code will stand.
 #[derive(Clone, Debug)]

@@ -93,6 +93,8 @@ pub struct Field {
     pub never_compact: bool,
     /// The fields of the nested struct.
     pub children: Vec<Field>,
+    /// The private tagged fields of the nested struct.
+    pub private_tags: Vec<PrivateTag>,
 }
 
 impl Field {
@@ -159,6 +161,68 @@ pub struct Message {
     pub latest_unstable: bool,
     /// The fields of the message.
     pub fields: Vec<Field>,
+    /// Its private tagged fields.
+    pub private_tags: Vec<PrivateTag>,
+}
+
+/// A tagged field that only Vltava knows. It gets accessors instead of a Rust field.
+#[derive(Clone, Debug)]
+pub struct PrivateTag {
+    /// The name of the field in this struct.
+    pub name: String,
+    /// The tag number.
+    pub number: u32,
+    /// The name of the number, which is the same in all structs.
+    pub tag_name: String,
+    /// The type of the value.
+    pub kind: PrivateType,
+    /// Whether bytes after the value make it malformed.
+    pub is_exact: bool,
+    /// The maximum number of array elements and unknown tagged fields in a `data` value.
+    pub max_elements: Option<usize>,
+    /// The comment above its line.
+    pub comment: String,
+}
+
+/// The type of a private tagged field.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PrivateType {
+    /// Written empty, and true if present.
+    Flag,
+    /// Written empty, and true if present with valid UTF-8.
+    Utf8Flag,
+    /// UTF-8 without a length.
+    String,
+    /// Bytes without a length.
+    Bytes,
+    /// An integer or a [`Layout`], by its Rust type.
+    Fixed(String),
+    /// Version 0 of a `data` message, by its Rust type.
+    Data(String),
+}
+
+/// A `fixed` struct: big-endian integers without any framing.
+#[derive(Clone, Debug)]
+pub struct Layout {
+    /// The name as the table writes it.
+    pub name: String,
+    /// The comment above its line.
+    pub comment: String,
+    /// The integers in their order. The optional ones come last.
+    pub parts: Vec<Part>,
+}
+
+/// One integer of a [`Layout`].
+#[derive(Clone, Debug)]
+pub struct Part {
+    /// The name as the table writes it.
+    pub name: String,
+    /// The Rust type.
+    pub kind: &'static str,
+    /// Whether the value may end before this part.
+    pub is_optional: bool,
+    /// The comment above its line.
+    pub comment: String,
 }
 
 /// Messages that stand under one heading; their numbers are unique among one kind only within it.
@@ -168,4 +232,6 @@ pub struct Section {
     pub title: String,
     /// The messages, removed ones left out.
     pub messages: Vec<Message>,
+    /// The `fixed` structs.
+    pub layouts: Vec<Layout>,
 }

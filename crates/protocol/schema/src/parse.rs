@@ -2,11 +2,12 @@
 //!
 //! A heading line starts with `## `, a comment with `#`, a message in the first column, a field with two blanks for each
 //! level. A field's line is name, type, versions, then attributes parted by `;`. A tagged field may leave its versions
-//! out: it has those of its tag.
+//! out: it has those of its tag. `private_tags.rs` parses the lines of private tagged fields and of `fixed` structs.
 
 use std::fmt;
 
-use crate::model::{Field, Kind, Message, Section, Type, Versions};
+use crate::model::{Field, Kind, Layout, Message, Section, Type, Versions};
+use crate::private_tags::{parse_part, parse_tag};
 
 /// A line that is not the notation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,37 +29,57 @@ impl std::error::Error for ParseError {}
 /// Reads a whole table.
 pub fn parse(text: &str) -> Result<Vec<Section>, ParseError> {
     let mut sections = vec![Section::default()];
-    let mut current: Option<Message> = None;
+    let mut current: Option<Item> = None;
+    let mut comments = Vec::new();
     for (index, line) in text.lines().enumerate() {
         let at = |reason: String| ParseError { line: index + 1, reason };
         let content = line.trim();
+        if line.starts_with('#') && !line.starts_with("## ") {
+            comments.push(content[1..].trim());
+            continue;
+        }
+        let comment = std::mem::take(&mut comments).join(" ");
         if content.is_empty() {
             continue;
         }
-        if line.starts_with('#') {
-            if let Some(title) = line.strip_prefix("## ") {
-                finish(&mut sections, current.take());
-                sections.push(Section { title: title.trim().to_owned(), messages: Vec::new() });
-            }
-        } else if line.starts_with(' ') {
+        if line.starts_with(' ') {
             let depth = (line.len() - line.trim_start().len()) / 2;
-            let field = parse_field(content).map_err(at)?;
-            let message = current.as_mut().ok_or_else(|| at("a field outside a message".to_owned()))?;
-            siblings(&mut message.fields, depth).map_err(at)?.push(field);
+            match &mut current {
+                Some(Item::Message(message)) => add_field(message, depth, content, &comment).map_err(at)?,
+                Some(Item::Layout(layout)) => parse_part(layout, content, &comment).map_err(at)?,
+                None => return Err(at("a field outside a message".to_owned())),
+            }
+            continue;
+        }
+
+        finish(&mut sections, current.take());
+        if let Some(title) = line.strip_prefix("## ") {
+            sections.push(Section { title: title.trim().to_owned(), ..Section::default() });
+        } else if let Some(name) = content.strip_prefix("fixed ") {
+            current = Some(Item::Layout(Layout { name: name.trim().to_owned(), comment, parts: Vec::new() }));
         } else {
-            finish(&mut sections, current.take());
-            current = parse_message(content).map_err(at)?;
+            current = parse_message(content).map_err(at)?.map(Item::Message);
         }
     }
     finish(&mut sections, current);
-    sections.retain(|section| !section.messages.is_empty());
+    sections.retain(|section| !section.messages.is_empty() || !section.layouts.is_empty());
     Ok(sections)
 }
 
-fn finish(sections: &mut [Section], message: Option<Message>) {
-    if let (Some(section), Some(mut message)) = (sections.last_mut(), message) {
-        clip(&mut message.fields, message.versions);
-        section.messages.push(message);
+/// What the indented lines belong to.
+enum Item {
+    Message(Message),
+    Layout(Layout),
+}
+
+fn finish(sections: &mut [Section], item: Option<Item>) {
+    match (sections.last_mut(), item) {
+        (Some(section), Some(Item::Message(mut message))) => {
+            clip(&mut message.fields, message.versions);
+            section.messages.push(message);
+        }
+        (Some(section), Some(Item::Layout(layout))) => section.layouts.push(layout),
+        _ => {}
     }
 }
 
@@ -73,16 +94,22 @@ fn clip(fields: &mut Vec<Field>, parent: Versions) {
     fields.retain(|field| !field.versions.is_empty());
 }
 
-fn siblings(fields: &mut Vec<Field>, depth: usize) -> Result<&mut Vec<Field>, String> {
-    let mut level = fields;
+fn add_field(message: &mut Message, depth: usize, content: &str, comment: &str) -> Result<(), String> {
+    let mut fields = &mut message.fields;
+    let mut private_tags = &mut message.private_tags;
     for _ in 1..depth {
-        let parent = level.last_mut().ok_or("indented below nothing")?;
+        let parent = fields.last_mut().ok_or("indented below nothing")?;
         if !parent.holds_struct() {
             return Err(format!("'{}' is no struct and has no fields", parent.name));
         }
-        level = &mut parent.children;
+        fields = &mut parent.children;
+        private_tags = &mut parent.private_tags;
     }
-    Ok(level)
+    match parse_tag(content, comment)? {
+        Some(tag) => private_tags.push(tag),
+        None => fields.push(parse_field(content)?),
+    }
+    Ok(())
 }
 
 /// `None` for a message that has been removed.
@@ -103,6 +130,7 @@ fn parse_message(content: &str) -> Result<Option<Message>, String> {
         listeners: Vec::new(),
         latest_unstable: false,
         fields: Vec::new(),
+        private_tags: Vec::new(),
     };
     let mut words = rest.iter().filter(|word| !word.starts_with('('));
     while let Some(word) = words.next() {
@@ -159,6 +187,7 @@ fn parse_field(content: &str) -> Result<Field, String> {
         always: false,
         never_compact: false,
         children: Vec::new(),
+        private_tags: Vec::new(),
     };
     for attribute in attributes.split(';') {
         parse_attribute(&mut field, attribute.trim())?;

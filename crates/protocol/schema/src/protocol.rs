@@ -1,6 +1,6 @@
 //! The messages of the wire protocol, from `protocol.txt`. The crates `wire-codec` and `wire` each generate a part of them.
 
-use crate::model::Message;
+use crate::model::{Message, Section};
 use crate::parse::{ParseError, parse};
 
 /// The APIs whose handlers are in the broker's crate `request-path`.
@@ -18,8 +18,12 @@ const REQUEST_PATH: [&str; 9] = [
 
 /// Every message of the protocol.
 pub fn protocol() -> Result<Vec<Message>, ParseError> {
-    let sections = parse(include_str!("../protocol.txt"))?;
-    Ok(sections.into_iter().flat_map(|section| section.messages).collect())
+    Ok(protocol_sections()?.into_iter().flat_map(|section| section.messages).collect())
+}
+
+/// The whole table, with its `fixed` structs.
+pub fn protocol_sections() -> Result<Vec<Section>, ParseError> {
+    parse(include_str!("../protocol.txt"))
 }
 
 /// Whether a steady load sends this message all the time. `wire-codec` generates these, and is optimized for speed.

@@ -8,6 +8,7 @@ pub use types::{Str, Uuid};
 pub use crate::api_key::ApiRow;
 pub use crate::error::{DecodeError, EncodeError};
 pub use crate::message::{Message, Request};
+pub use crate::private_tags::Fixed;
 #[cfg(any(test, feature = "arbitrary"))]
 pub use crate::probe::Probe;
 use crate::reader::MAX_TEXT_LENGTH;
@@ -18,6 +19,11 @@ pub use crate::sampler::{Sample, Sampler};
 pub use crate::unknown_tags::UnknownTags;
 pub use crate::value::{TaggedStruct, Value, Writable};
 pub use crate::writer::Writer;
+
+/// What the accessors of private tagged fields call.
+pub mod private {
+    pub use crate::private_tags::{bytes, data, fixed, set_bytes, set_data, set_fixed, text};
+}
 
 /// A field that the version lacks must have its default.
 pub fn absent(is_default: bool, field: &'static str, version: i16) -> Result<(), EncodeError> {

@@ -11,6 +11,7 @@ mod encoded;
 mod error;
 pub mod frame;
 mod message;
+mod private_tags;
 #[cfg(any(test, feature = "arbitrary"))]
 mod probe;
 mod reader;
@@ -41,3 +42,8 @@ mod generated {
 
 #[doc(inline)]
 pub use generated::*;
+
+/// The numbers of Vltava's private tagged fields, for tests, and the `fixed` structs that some of the fields hold.
+pub mod tags {
+    include!(concat!(env!("OUT_DIR"), "/tags.rs"));
+}

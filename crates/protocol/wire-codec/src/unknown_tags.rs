@@ -27,4 +27,12 @@ impl UnknownTags {
         let index = fields.partition_point(|(number, _)| *number <= tag);
         fields.insert(index, (tag, value));
     }
+
+    pub(crate) fn remove(&mut self, tag: u32) {
+        // Equality needs one form for "no fields".
+        self.0.take_if(|fields| {
+            fields.retain(|(number, _)| *number != tag);
+            fields.is_empty()
+        });
+    }
 }

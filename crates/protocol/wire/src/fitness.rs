@@ -5,12 +5,10 @@ use std::collections::BTreeMap;
 
 use types::{NodeId, Str, Uuid};
 
-pub use crate::tags::FITNESS_TAG;
-use crate::{FitnessData, Message, Reader, UnknownTags, fitness_data};
+use crate::{FitnessData, fitness_data};
+
 /// The problems of one node that are kept.
 pub const MAX_PROBLEMS: usize = 64;
-/// The nodes and problems of one message together.
-const MAX_ELEMENTS: usize = 100_000;
 const MAX_PATH_BYTES: usize = 4_096;
 
 /// Why a node is unfit. The numbers are sent between nodes.
@@ -171,24 +169,6 @@ impl FitnessData {
         });
         reports.collect()
     }
-
-    /// Does a request or a response have the field?
-    pub fn is_in(tags: &UnknownTags) -> bool {
-        tags.as_slice().iter().any(|(tag, _)| *tag == FITNESS_TAG)
-    }
-
-    /// `None` if the field is absent or invalid.
-    pub fn from_tags(tags: &UnknownTags) -> Option<FitnessData> {
-        let (_, bytes) = tags.as_slice().iter().find(|(tag, _)| *tag == FITNESS_TAG)?;
-        let mut reader = Reader::new(bytes.clone());
-        reader.limit_elements(MAX_ELEMENTS);
-        FitnessData::decode(&mut reader, 0).ok()
-    }
-
-    /// Adds the field.
-    pub fn add_to(&self, tags: &mut UnknownTags) {
-        tags.push(FITNESS_TAG, self.to_bytes(0).unwrap_or_default());
-    }
 }
 
 #[cfg(test)]
@@ -203,8 +183,8 @@ mod tests {
         let reports = Reports::from([(3, report)]);
         let mut data = FitnessData::of(&reports);
         data.nodes[0].problems.push(fitness_data::Problem { cause: 100, ..Default::default() });
-        let mut tags = UnknownTags::default();
-        data.add_to(&mut tags);
-        assert_eq!(FitnessData::from_tags(&tags).unwrap().reports(), reports);
+        let mut request = crate::ApiVersionsRequest::default();
+        request.set_fitness(&data);
+        assert_eq!(request.fitness().unwrap().reports(), reports);
     }
 }

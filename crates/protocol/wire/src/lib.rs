@@ -3,15 +3,11 @@
 //! The messages are generated from `protocol.txt` in the crate `schema`: one module each, their top-level structs re-exported here.
 //! So is all of `wire-codec`, which has the [`Reader`], the [`Writer`] and the messages of the request path.
 
-pub mod activity_tags;
 pub mod fitness;
-pub mod mirrors;
 mod newer_apis;
-pub mod tags;
 #[cfg(test)]
 mod tests;
 
-pub use tags::{CLIENT_METRICS_TAG, LOG_ALERTS_TAG};
 #[doc(inline)]
 pub use wire_codec::*;
 

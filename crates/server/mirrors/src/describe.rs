@@ -3,7 +3,6 @@
 use metadata::image::mirror::{TopicState, key};
 use types::{NO_OFFSET, Offset, Str};
 use wire::mirror_response::{Mirror, Partition, Setting, Topic};
-use wire::tags::{MIRROR_CONDITIONS_TAG, MIRROR_SKIPPED_TAG};
 
 use super::gather::Gathered;
 use super::view::{LocalTopic, PAUSED, View};
@@ -26,9 +25,7 @@ pub(super) fn describe(view: &View, status: &Gathered) -> Mirror {
         topics: view.topics.values().map(|topic| describe_topic(topic, view.state(), status)).collect(),
         ..Mirror::default()
     };
-    if !status.lacks_conditions {
-        mirror.unknown_tags.push(MIRROR_CONDITIONS_TAG, Default::default());
-    }
+    mirror.set_raises_conditions(!status.lacks_conditions);
     mirror
 }
 
@@ -86,12 +83,7 @@ pub(super) fn describe_topic(topic: &LocalTopic, mirror_state: &str, status: &Ga
         }
         state => (state.name(), Some(stored.text(key::ERROR).into())),
     };
-    let mut unknown_tags = wire::UnknownTags::default();
-    if let count @ 1.. = stored.number(holes::SKIPPED) {
-        unknown_tags.push(MIRROR_SKIPPED_TAG, count.to_string().into());
-    }
-    Topic {
-        unknown_tags,
+    let mut described = Topic {
         name: topic.image.name.clone(),
         state: Str::from_static(state),
         error: error.unwrap_or_default(),
@@ -101,5 +93,9 @@ pub(super) fn describe_topic(topic: &LocalTopic, mirror_state: &str, status: &Ga
         stopped_at_ms: if is_stopped { stored.number(key::COMPLETE_MS) } else { -1 },
         partitions,
         ..Topic::default()
+    };
+    if let count @ 1.. = stored.number(holes::SKIPPED) {
+        described.set_skipped_offsets(count.to_string());
     }
+    described
 }

@@ -8,8 +8,7 @@ use metadata::image::mirror::{TopicState, key};
 use types::{ErrorCode, Offset, Str};
 use wire::mirror_response::{Mirror, Topic as Described};
 use wire::mirror_update::Topic as TopicUpdate;
-use wire::mirrors::Tagged;
-use wire::{DescribeActivityRequest, MirrorRequest, MirrorResponse};
+use wire::{DescribeActivityRequest, MirrorRequest};
 
 use super::describe::describe_topic;
 use super::gather::{Gathered, task};
@@ -30,11 +29,12 @@ pub(super) async fn is_failback(source: &mut Source, view: &View, cluster_id: &S
 }
 
 async fn read_origins(source: &mut Source, cluster_id: &Str) -> Result<Vec<Described>> {
-    let request = MirrorRequest { action: "origins".into(), name: cluster_id.clone(), ..Default::default() };
-    let request = DescribeActivityRequest { unknown_tags: request.to_tags(), ..Default::default() };
+    let origins = MirrorRequest { action: "origins".into(), name: cluster_id.clone(), ..Default::default() };
+    let mut request = DescribeActivityRequest::default();
+    request.set_mirror_request(&origins);
     match source.ask(&source.any.clone(), &request).await {
         Ok(response) => {
-            let mirrors = MirrorResponse::from_tags(&response.unknown_tags).unwrap_or_default().mirrors;
+            let mirrors = response.mirror_response().unwrap_or_default().mirrors;
             Ok(mirrors.into_iter().flat_map(|it| it.topics).collect())
         }
         Err(error) if error.code == ErrorCode::UnsupportedVersion => Ok(Vec::new()),

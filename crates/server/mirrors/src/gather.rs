@@ -8,9 +8,7 @@ use replicas::peers::{Address, PeerError};
 use tasks::BoxFuture;
 use types::{ErrorCode, NodeId, Offset, Str};
 use wire::mirror_report::Replica;
-use wire::mirrors::Tagged;
-use wire::tags::MIRROR_CONDITIONS_TAG;
-use wire::{DescribeActivityRequest, MirrorReport, MirrorTask, activity_tags};
+use wire::{DescribeActivityRequest, MirrorReport, MirrorTask};
 
 use super::local::{DOWNLOADED, NOT_REWOUND, STATUS};
 use super::resets::RESETS;
@@ -47,7 +45,7 @@ impl Gathered {
     }
 
     pub(super) fn add(&mut self, view: &View, node: NodeId, report: MirrorReport) {
-        self.lacks_conditions |= activity_tags::text(&report.unknown_tags, MIRROR_CONDITIONS_TAG).is_none();
+        self.lacks_conditions |= !report.raises_conditions();
         let polled = report.source_ends.iter().map(|it| (&it.topic, it.partition, it.offset));
         let fetched = report.replicas.iter().map(|it| (&it.topic, it.partition, it.source_end_offset));
         for (topic, number, offset) in polled.chain(fetched).filter(|it| it.2 >= 0) {
@@ -122,9 +120,10 @@ impl Mirrors {
         if !lease.connection.is_vltava() {
             return Ok(None);
         }
-        let request = DescribeActivityRequest { unknown_tags: task.to_tags(), ..Default::default() };
+        let mut request = DescribeActivityRequest::default();
+        request.set_mirror_task(task);
         let response = lease.connection.ask_version(0, &request).await?;
         self.brokers.release(lease);
-        Ok(MirrorReport::from_tags(&response.unknown_tags).ok())
+        Ok(response.mirror_report().ok())
     }
 }

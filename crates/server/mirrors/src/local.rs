@@ -12,7 +12,6 @@ use replicas::mirror_state::StoreStep;
 use replicas::partition::{AppendError, Mirrored, Partition, Unacknowledged};
 use types::{ErrorCode, NO_OFFSET, Offset, Str};
 use wire::mirror_report::Replica;
-use wire::tags::MIRROR_CONDITIONS_TAG;
 use wire::{MirrorReport, MirrorTask};
 
 use super::discard::DISCARD;
@@ -73,7 +72,7 @@ impl Mirrors {
                 report.problems.extend(running.local_problems.lock().values().map(|it| it.text.clone()));
                 // Every command ends with this task, so its effect on the conditions is visible when it returns.
                 self.review(&running);
-                report.unknown_tags.push(MIRROR_CONDITIONS_TAG, Default::default());
+                report.set_raises_conditions(true);
             }
             FLUSH | SEAL => report.replicas = self.commit_logs(task, &running, partitions).await?,
             COMMIT | COMMIT_FINAL => report = self.commit_copied(task).await?,

@@ -8,8 +8,6 @@ use std::sync::Arc;
 
 use records::{RemoteLogRecord, RemoteLogSegmentMetadataRecord, RemoteLogSegmentMetadataUpdateRecord};
 use types::{LeaderEpoch, NO_EPOCH, Offset, TimestampMs, Uuid};
-use wire::UnknownTags;
-use wire::tags::{SEGMENT_IF_UNFINISHED_TAG, SEGMENT_LEADER_EPOCH_TAG, SEGMENT_METADATA_OFFSET_TAG};
 
 use crate::events::{self, COPY_FINISHED, DELETE_FINISHED, DELETE_STARTED};
 use crate::{Chain, Event, PartitionId, PartitionKey, Segment};
@@ -75,10 +73,9 @@ impl Catalog {
             version: 0,
             segments: BTreeMap::new(),
         });
-        partition.note_leader(&record.unknown_tags);
+        partition.note_leader(record.writer_epoch());
         partition.leader_epoch = partition.leader_epoch.max(segment.last_epoch().unwrap_or(NO_EPOCH));
-        partition.created_by =
-            partition.created_by.max(events::tagged(&record.unknown_tags, SEGMENT_METADATA_OFFSET_TAG));
+        partition.created_by = partition.created_by.max(record.metadata_offset());
         partition.copied_ms = partition.copied_ms.max(record.event_timestamp_ms);
         partition.segments.entry(segment.id).or_insert_with(|| (Arc::new(segment), State::Copying));
         Some(partition)
@@ -87,8 +84,8 @@ impl Catalog {
     fn update(&mut self, record: &RemoteLogSegmentMetadataUpdateRecord) -> Option<&mut PartitionCatalog> {
         let (id, named) = (record.remote_log_segment_id.id, &record.remote_log_segment_id.topic_id_partition);
         let partition = self.partitions.get_mut(&(named.id, named.partition))?;
-        partition.note_leader(&record.unknown_tags);
-        let is_conditional = events::tagged(&record.unknown_tags, SEGMENT_IF_UNFINISHED_TAG).is_some();
+        partition.note_leader(record.writer_epoch());
+        let is_conditional = record.if_unfinished().is_some();
         let (segment, state) = partition.segments.get_mut(&id)?;
         match (*state, record.remote_log_segment_state) {
             (State::Copying, COPY_FINISHED) => {
@@ -117,8 +114,8 @@ impl Catalog {
 }
 
 impl PartitionCatalog {
-    fn note_leader(&mut self, tags: &UnknownTags) {
-        let epoch = events::tagged(tags, SEGMENT_LEADER_EPOCH_TAG).and_then(|epoch| epoch.try_into().ok());
+    fn note_leader(&mut self, writer_epoch: Option<i64>) {
+        let epoch = writer_epoch.and_then(|epoch| epoch.try_into().ok());
         self.leader_epoch = self.leader_epoch.max(epoch.unwrap_or(NO_EPOCH));
     }
 

@@ -4,11 +4,7 @@ use bytes::Bytes;
 use records::remote_log_segment_metadata_record::SegmentLeaderEpoch;
 use records::{RemoteLogRecord, RemoteLogSegmentMetadataRecord, RemoteLogSegmentMetadataUpdateRecord};
 use types::{LeaderEpoch, NodeId, Offset, TimestampMs};
-use wire::tags::{
-    SEGMENT_CLEANED_TO_TAG, SEGMENT_GENERATION_TAG, SEGMENT_IF_UNFINISHED_TAG, SEGMENT_LEADER_EPOCH_TAG,
-    SEGMENT_METADATA_OFFSET_TAG,
-};
-use wire::{Reader, UnknownTags, Writer};
+use wire::{Reader, Writer};
 
 use crate::{PartitionId, Segment};
 
@@ -49,38 +45,27 @@ pub struct Author {
 impl Author {
     /// The record of an event.
     pub fn record(&self, partition: &PartitionId, segment: &Segment, event: Event) -> RemoteLogRecord {
-        let mut unknown_tags = UnknownTags::default();
-        push(&mut unknown_tags, SEGMENT_LEADER_EPOCH_TAG, self.leader_epoch.into());
         let state = match event {
-            Event::CopyStarted => return self.started(partition, segment, unknown_tags),
+            Event::CopyStarted => return self.started(partition, segment),
             Event::CopyFinished => COPY_FINISHED,
             Event::CopyAborted | Event::DeleteStarted => DELETE_STARTED,
             Event::DeleteFinished => DELETE_FINISHED,
         };
-        if event == Event::CopyAborted {
-            push(&mut unknown_tags, SEGMENT_IF_UNFINISHED_TAG, 1);
-        }
         let mut record = RemoteLogSegmentMetadataUpdateRecord {
             broker_id: self.broker,
             event_timestamp_ms: self.now_ms,
             remote_log_segment_state: state,
-            unknown_tags,
             ..Default::default()
         };
+        record.set_writer_epoch(i64::from(self.leader_epoch));
+        record.set_if_unfinished((event == Event::CopyAborted).then_some(1));
         record.remote_log_segment_id.id = segment.id;
         let named = &mut record.remote_log_segment_id.topic_id_partition;
         (named.name, named.id, named.partition) = ((&*partition.topic).into(), partition.topic_id, partition.partition);
         RemoteLogRecord::RemoteLogSegmentMetadataUpdate(record)
     }
 
-    fn started(&self, partition: &PartitionId, segment: &Segment, mut unknown_tags: UnknownTags) -> RemoteLogRecord {
-        if self.metadata_offset >= 0 {
-            push(&mut unknown_tags, SEGMENT_METADATA_OFFSET_TAG, self.metadata_offset);
-        }
-        if segment.generation > 0 {
-            push(&mut unknown_tags, SEGMENT_GENERATION_TAG, segment.generation as i64);
-            push(&mut unknown_tags, SEGMENT_CLEANED_TO_TAG, segment.cleaned_to);
-        }
+    fn started(&self, partition: &PartitionId, segment: &Segment) -> RemoteLogRecord {
         let epoch = |(leader_epoch, offset)| SegmentLeaderEpoch { leader_epoch, offset, ..Default::default() };
         let mut record = RemoteLogSegmentMetadataRecord {
             start_offset: segment.start,
@@ -93,23 +78,21 @@ impl Author {
             remote_log_segment_state: COPY_STARTED,
             txn_index_empty: !segment.has_aborted,
             custom_metadata: segment.location.as_deref().and_then(custom_metadata_of),
-            unknown_tags,
             ..Default::default()
         };
+        record.set_writer_epoch(i64::from(self.leader_epoch));
+        if self.metadata_offset >= 0 {
+            record.set_metadata_offset(self.metadata_offset);
+        }
+        if segment.generation > 0 {
+            record.set_generation(segment.generation as i64);
+            record.set_cleaned_to(segment.cleaned_to);
+        }
         record.remote_log_segment_id.id = segment.id;
         let named = &mut record.remote_log_segment_id.topic_id_partition;
         (named.name, named.id, named.partition) = ((&*partition.topic).into(), partition.topic_id, partition.partition);
         RemoteLogRecord::RemoteLogSegmentMetadata(record)
     }
-}
-
-fn push(tags: &mut UnknownTags, tag: u32, value: i64) {
-    tags.push(tag, Bytes::copy_from_slice(&value.to_be_bytes()));
-}
-
-pub(crate) fn tagged(tags: &UnknownTags, tag: u32) -> Option<i64> {
-    let (_, bytes) = tags.as_slice().iter().find(|field| field.0 == tag)?;
-    bytes.first_chunk().copied().map(i64::from_be_bytes)
 }
 
 /// `None` if the record describes no possible segment.
@@ -124,8 +107,8 @@ pub(crate) fn segment_of(record: &RemoteLogSegmentMetadataRecord) -> Option<Segm
         max_timestamp: record.max_timestamp_ms,
         epochs,
         has_aborted: !record.txn_index_empty,
-        generation: tagged(&record.unknown_tags, SEGMENT_GENERATION_TAG).unwrap_or(0).try_into().ok()?,
-        cleaned_to: tagged(&record.unknown_tags, SEGMENT_CLEANED_TO_TAG).unwrap_or(0),
+        generation: record.generation().unwrap_or(0).try_into().ok()?,
+        cleaned_to: record.cleaned_to().unwrap_or(0),
         location: record.custom_metadata.as_ref().and_then(location_of),
     };
     segment.is_valid().then_some(segment)

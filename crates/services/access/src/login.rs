@@ -14,8 +14,7 @@ use vltava_client::raw::{RawConnection, RawDialer, Stream};
 use vltava_client::{ClientConfig, ConnectError, ConnectFailure, SecurityProtocol};
 use vltava_http::{Credentials, HttpError};
 use wire::frame::{LENGTH_SIZE, decode_response, frame_length, request_frame};
-use wire::tags::{PRINCIPAL_GROUPS_TAG, PRINCIPAL_TAG};
-use wire::{Api, Request, SaslAuthenticateRequest, SaslHandshakeRequest, UnknownTags, activity_tags};
+use wire::{Api, Request, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest};
 
 const SOFTWARE_NAME: &str = "vltava-access";
 /// The time that one broker gets before the next is tried.
@@ -144,24 +143,21 @@ async fn present_token(mut connection: RawConnection, token: &str) -> Result<Opt
     }
     let auth_bytes = bearer_token(token, &BTreeMap::new()).map_err(|_| Failure::Rejected)?.into();
     let mut request = SaslAuthenticateRequest { auth_bytes, ..SaslAuthenticateRequest::default() };
-    request.unknown_tags.push(PRINCIPAL_TAG, Default::default());
     let mut apis = connection.api_versions.api_keys.iter();
     // Version 2 has tagged fields. Brokers have supported version 1 since Kafka 2.2.
     let has_tags = apis.any(|api| api.api_key == Api::SaslAuthenticate.code() && api.max_version >= 2);
-    if !has_tags {
-        request.unknown_tags = Default::default();
-    }
+    request.set_wants_principal(has_tags);
     let response = call(&mut *connection.stream, if has_tags { 2 } else { 1 }, &request).await?;
     // A broker reports a bad token as a challenge, without an error code (RFC 7628 §3.2.2).
     match ErrorCode::from_code(response.error_code).is_none() && response.auth_bytes.is_empty() {
-        true => reported_principal(&response.unknown_tags),
+        true => reported_principal(&response),
         false => Err(Failure::Rejected),
     }
 }
 
-fn reported_principal(tags: &UnknownTags) -> Result<Option<Principal>, Failure> {
-    let Some(name) = activity_tags::text(tags, PRINCIPAL_TAG) else { return Ok(None) };
-    let groups = activity_tags::text(tags, PRINCIPAL_GROUPS_TAG).unwrap_or("[]");
+fn reported_principal(response: &SaslAuthenticateResponse) -> Result<Option<Principal>, Failure> {
+    let Some(name) = response.principal() else { return Ok(None) };
+    let groups = response.principal_groups().unwrap_or("[]");
     let principal = Principal::parse(name).ok().and_then(|it| it.with_encoded_groups(groups.as_bytes()));
     principal.map(Some).ok_or_else(|| Failure::Unavailable("the response has an invalid principal".to_owned()))
 }

@@ -7,7 +7,6 @@ use traffic::{Query, Report};
 use types::{ErrorCode, NodeId, TimestampMs};
 use vltava_client::{Admin, AdminError};
 use wire::DescribeActivityRequest;
-use wire::tags::TRAFFIC_TAG;
 
 /// A broker that hangs delays a command by no more than this.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -49,7 +48,7 @@ pub async fn ask_all(admin: &Admin, query: &Query, has_section: fn(&Report) -> b
 
 pub(crate) async fn ask(admin: &Admin, brokers: &[NodeId], query: &Query, has_section: fn(&Report) -> bool) -> Reports {
     let mut request = DescribeActivityRequest::default();
-    request.unknown_tags.push(TRAFFIC_TAG, serde_json::to_vec(query).unwrap_or_default().into());
+    request.set_traffic_query(serde_json::to_vec(query).unwrap_or_default());
     let admin = admin.within(TIMEOUT.min(admin.timeout()));
 
     let mut reports = Reports::default();
@@ -57,7 +56,7 @@ pub(crate) async fn ask(admin: &Admin, brokers: &[NodeId], query: &Query, has_se
         let reason = match response {
             Ok(response) => {
                 reports.now_ms = reports.now_ms.max(response.now_at_ms);
-                let json = wire::activity_tags::text(&response.unknown_tags, TRAFFIC_TAG);
+                let json = response.traffic_report();
                 if let Some(report) = json.and_then(|json| serde_json::from_str(json).ok()).filter(has_section) {
                     reports.of_brokers.insert(id, report);
                     continue;

@@ -3,7 +3,6 @@
 use types::{ErrorCode, NodeId};
 use vltava_client::{Admin, AdminError};
 use wire::DescribeActivityRequest;
-use wire::tags::DISCONNECT_TAG;
 
 /// What the brokers have done.
 #[derive(Debug, Default)]
@@ -29,13 +28,13 @@ pub async fn user(admin: &Admin, name: &str) -> Result<Disconnected, AdminError>
 
     let brokers: Vec<NodeId> = cluster.nodes.iter().filter(|it| !it.is_fenced).map(|it| it.node.id).collect();
     let mut request = DescribeActivityRequest::default();
-    request.unknown_tags.push(DISCONNECT_TAG, format!("User:{name}").into());
+    request.set_disconnect(format!("User:{name}"));
 
     let cannot = "which cannot close them; remove the user's ACLs, or restart that broker";
     for (id, response) in admin.describe_activity(&brokers, &request).await {
         let problem = match response {
             Ok(response) => {
-                let closed = wire::activity_tags::text(&response.unknown_tags, DISCONNECT_TAG);
+                let closed = response.closed_connections();
                 let closed: Option<u64> = closed.and_then(|number| number.parse().ok());
                 result.closed += closed.unwrap_or(0);
                 match (closed, response.client_count) {

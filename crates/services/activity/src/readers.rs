@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use types::{Offset, TopicPartition};
 use vltava_client::{Admin, AdminError, GroupFilter, GroupKind};
 use wire::DescribeActivityRequest;
-use wire::activity_tags::{self, GROUPS_OF_TOPIC};
 
 /// With more topics, listing all groups once is cheaper than a request for each topic.
 const MAX_SEARCHED_TOPICS: usize = 8;
@@ -82,10 +81,9 @@ async fn search(admin: &Admin, topics: &[String]) -> Option<BTreeSet<String>> {
     let mut ids = BTreeSet::new();
     for topic in topics {
         let mut request = DescribeActivityRequest { include_groups: true, limit: i32::MAX, ..Default::default() };
-        request.unknown_tags.push(GROUPS_OF_TOPIC, topic.clone().into());
+        request.set_groups_of_topic(topic.clone());
         for response in admin.describe_activity(&brokers, &request).await.into_values() {
-            let response = response.ok().filter(|it| !it.is_loading_groups)?;
-            activity_tags::text(&response.unknown_tags, GROUPS_OF_TOPIC)?;
+            let response = response.ok().filter(|it| !it.is_loading_groups && it.is_filtered_by_topic())?;
             ids.extend(response.groups.iter().map(|group| group.group_id.to_string()));
         }
     }

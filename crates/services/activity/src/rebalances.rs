@@ -9,7 +9,6 @@ use types::NodeId;
 use vltava_client::{Admin, GroupDescription};
 use wire::DescribeActivityRequest;
 use wire::describe_activity_response::{Group, Rebalance};
-use wire::tags::TRAFFIC_TAG;
 
 /// A group that keeps rebalancing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,7 +57,7 @@ pub fn client(rebalance: &Rebalance) -> Option<(String, String)> {
 }
 
 fn details(rebalance: &Rebalance) -> Option<Value> {
-    serde_json::from_str(wire::activity_tags::text(&rebalance.unknown_tags, TRAFFIC_TAG)?).ok()
+    serde_json::from_str(rebalance.details()?).ok()
 }
 
 /// The groups that keep rebalancing, by id. A coordinator that runs Apache Kafka reports none.

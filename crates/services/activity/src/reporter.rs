@@ -15,7 +15,6 @@ use traffic::changes::{Change, outcome};
 use types::{Backoff, CHANGE_HISTORY, ErrorCode};
 use vltava_client::{Admin, AdminConfig, AdminError, ClientConfig};
 use wire::DescribeActivityRequest;
-use wire::tags::{CHANGES_REPORT_TAG, PRINCIPAL_TAG};
 
 use self::queue::Queue;
 
@@ -148,7 +147,7 @@ impl Sender {
     async fn send(&mut self, json: Vec<u8>) -> Result<(), AdminError> {
         let admin = self.admin()?;
         let mut request = DescribeActivityRequest::default();
-        request.unknown_tags.push(CHANGES_REPORT_TAG, json.into());
+        request.set_changes_report(json);
         let is_unsupported = |error: &AdminError| error.code() == Some(ErrorCode::UnsupportedVersion);
 
         let brokers = match admin.describe_cluster(false).await {
@@ -197,11 +196,10 @@ impl Sender {
         let admin = self.admin.as_ref()?;
         let brokers = Vec::from_iter(admin.describe_cluster(false).await.ok()?.nodes.iter().map(|it| it.node.id));
         let mut request = DescribeActivityRequest::default();
-        request.unknown_tags.push(PRINCIPAL_TAG, Default::default());
+        request.set_wants_principal(true);
 
         let responses = admin.describe_activity(&brokers, &request).await;
-        let principal =
-            responses.values().flatten().find_map(|it| wire::activity_tags::text(&it.unknown_tags, PRINCIPAL_TAG));
+        let principal = responses.values().flatten().find_map(|it| it.principal());
         principal.map(str::to_owned)
     }
 }

@@ -7,7 +7,6 @@ use serde::Serialize;
 use traffic::{Axis, DAY_MS, GraphQuery, GroupLag, Query, Report, Selection, Subject, Values};
 use types::SharedSort;
 use vltava_client::{AdminError, DescribeActivityRequest, Each};
-use wire::tags::TRAFFIC_TAG;
 
 use crate::frame::chart::Chart;
 use crate::frame::{Context, Link, fmt};
@@ -99,7 +98,7 @@ pub(crate) fn span_ms(context: &Context) -> i64 {
 
 /// Adds a query to a request.
 pub(crate) fn request(mut request: DescribeActivityRequest, query: &Query) -> DescribeActivityRequest {
-    request.unknown_tags.push(TRAFFIC_TAG, serde_json::to_vec(query).unwrap_or_default().into());
+    request.set_traffic_query(serde_json::to_vec(query).unwrap_or_default());
     request
 }
 
@@ -117,7 +116,7 @@ impl Reports {
         let gaps = Gaps::of(&survey);
         let reports = survey.results.into_iter().map(|(id, response)| {
             let report = response.and_then(|response| {
-                let json = wire::activity_tags::text(&response.unknown_tags, TRAFFIC_TAG).unwrap_or_default();
+                let json = response.traffic_report().unwrap_or_default();
                 serde_json::from_str(json).map_err(|_| AdminError::Invalid("its version records none".to_owned()))
             });
             (id, report)

@@ -6,7 +6,7 @@ use conditions::{Listing, Subject, Unlisted, table};
 use types::NodeId;
 use vltava_client::Admin;
 use wire::log_alerts::Alert;
-use wire::{DescribeActivityRequest, DescribeActivityResponse, LOG_ALERTS_TAG, LogAlerts, Message};
+use wire::{DescribeActivityRequest, DescribeActivityResponse};
 
 use crate::finding::Finding;
 
@@ -21,7 +21,7 @@ pub(crate) async fn read(admin: &Admin, brokers: &[NodeId]) -> Vec<Finding> {
 pub fn request(request: DescribeActivityRequest) -> DescribeActivityRequest {
     let mut request = crate::conditions::request(crate::fitness::request(request), &Subject::default());
     request.include_status = true;
-    request.unknown_tags.push(LOG_ALERTS_TAG, Default::default());
+    request.set_wants_log_alerts(true);
     request
 }
 
@@ -32,8 +32,7 @@ pub fn findings<'r>(responses: impl Iterator<Item = (NodeId, &'r DescribeActivit
 }
 
 fn converted(broker: NodeId, response: &DescribeActivityResponse) -> Listing {
-    let field = response.status.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == LOG_ALERTS_TAG);
-    let alerts = field.and_then(|(_, bytes)| LogAlerts::from_bytes(bytes.clone(), 0).ok()).unwrap_or_default();
+    let alerts = response.status.log_alerts().unwrap_or_default();
     let mut listing = Listing::default();
     alerts.alerts.iter().for_each(|alert| add(&mut listing, broker, alert));
     listing
@@ -43,7 +42,7 @@ fn add(listing: &mut Listing, broker: NodeId, alert: &Alert) {
     let count = usize::try_from(alert.count).unwrap_or(0).saturating_sub(alert.partitions.len());
     listing.unlisted.extend((count > 0).then(|| Unlisted { name: alert.kind.to_string(), count }));
     let Some(kind) = table::kind(&alert.kind) else { return };
-    let cause = wire::activity_tags::text(&alert.unknown_tags, LOG_ALERTS_TAG).unwrap_or(kind.usual_cause);
+    let cause = alert.cause().unwrap_or(kind.usual_cause);
     let mut general = kind.because(cause);
     general.subject.node = Some(alert.broker_id).filter(|id| *id >= 0);
     let named =
@@ -63,10 +62,10 @@ mod tests {
         let partitions = vec![Partition { topic: "t".into(), path: "/d/t-0".into(), ..Partition::default() }];
         let corrupt = Alert { kind: "corrupt-log".into(), count: 3, partitions, ..Alert::default() };
         let mut store = Alert { kind: "store-failing".into(), ..Alert::default() };
-        store.unknown_tags.push(LOG_ALERTS_TAG, "access denied".into());
-        let alerts = LogAlerts { alerts: vec![corrupt, store], ..LogAlerts::default() };
+        store.set_cause("access denied");
+        let alerts = wire::LogAlerts { alerts: vec![corrupt, store], ..Default::default() };
         let mut response = DescribeActivityResponse::default();
-        response.status.unknown_tags.push(LOG_ALERTS_TAG, alerts.to_bytes(0).unwrap());
+        response.status.set_log_alerts(&alerts);
         let found = findings([(2, &response)].into_iter());
         let texts: Vec<_> = found.iter().map(|it| (it.check, it.problem.as_str(), &it.nodes[..])).collect();
         let expected = [

@@ -9,7 +9,6 @@ use conditions::{
 };
 use types::{ErrorCode, NodeId, SharedSort};
 use vltava_client::{Admin, AdminError};
-use wire::tags::{CONDITIONS_REPORT_TAG, CONDITIONS_TAG};
 use wire::{DescribeActivityRequest, DescribeActivityResponse};
 
 use crate::finding::Finding;
@@ -21,13 +20,13 @@ const STORE_CAUSES: [&str; 4] = ["store-wrong-url", "store-foreign", "store-take
 
 /// Makes a request include the conditions whose subject has the fields of `filter`.
 pub fn request(mut request: DescribeActivityRequest, filter: &Subject) -> DescribeActivityRequest {
-    request.unknown_tags.push(CONDITIONS_TAG, serde_json::to_vec(filter).unwrap_or_default().into());
+    request.set_conditions_filter(serde_json::to_vec(filter).unwrap_or_default());
     request
 }
 
 /// The conditions in a response. `None` if the broker knows none.
 pub fn listing(response: &DescribeActivityResponse) -> Option<Listing> {
-    serde_json::from_str(wire::activity_tags::text(&response.unknown_tags, CONDITIONS_TAG)?).ok()
+    serde_json::from_str(response.conditions()?).ok()
 }
 
 /// The configuration files that brokers have named in their listings. A node without one has a flag there, or nothing.
@@ -131,7 +130,7 @@ pub async fn keep_reported(admin: Admin, conditions: Conditions, owner: Owner) {
 /// Returns the broker that has the report. The last one comes first, so that no other keeps an outdated report.
 async fn send(admin: &Admin, report: Report, last: Option<NodeId>) -> Result<NodeId, AdminError> {
     let mut request = DescribeActivityRequest::default();
-    request.unknown_tags.push(CONDITIONS_REPORT_TAG, encode(report).into());
+    request.set_conditions_report(encode(report));
     let mut error = AdminError::Unanswered("report_conditions");
     if let Some(id) = last
         && admin.describe_activity(&[id], &request).await.remove(&id).is_some_and(|it| it.is_ok())

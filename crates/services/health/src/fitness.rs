@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use conditions::table::cluster::FREE_SPACE;
 use types::NodeId;
-use wire::fitness::{Cause, FITNESS_TAG, Problem, Stage};
+use wire::fitness::{Cause, Problem, Stage};
 use wire::{DescribeActivityRequest, DescribeActivityResponse, FitnessData};
 
 use crate::finding::{Finding, Severity};
@@ -16,7 +16,7 @@ pub type Unfit = BTreeMap<NodeId, Vec<Problem>>;
 
 /// Makes a request include the unfit nodes.
 pub(crate) fn request(mut request: DescribeActivityRequest) -> DescribeActivityRequest {
-    request.unknown_tags.push(FITNESS_TAG, Default::default());
+    request.set_wants_fitness(true);
     request
 }
 
@@ -24,7 +24,7 @@ pub(crate) fn request(mut request: DescribeActivityRequest) -> DescribeActivityR
 pub fn unfit<'r>(responses: impl Iterator<Item = (NodeId, &'r DescribeActivityResponse)>) -> Unfit {
     let mut unfit = Unfit::new();
     for (broker, response) in responses {
-        for (node, report) in FitnessData::from_tags(&response.unknown_tags).iter().flat_map(FitnessData::reports) {
+        for (node, report) in response.fitness().iter().flat_map(FitnessData::reports) {
             if node == broker || !unfit.contains_key(&node) {
                 unfit.insert(node, report.established().cloned().collect());
             }
@@ -82,7 +82,7 @@ mod tests {
         };
         let response = |reports: &[(NodeId, Report)]| {
             let mut response = DescribeActivityResponse::default();
-            FitnessData::of(reports.iter().map(|(id, it)| (id, it))).add_to(&mut response.unknown_tags);
+            response.set_fitness(&FitnessData::of(reports.iter().map(|(id, it)| (id, it))));
             response
         };
         let first =

@@ -4,8 +4,6 @@ use conditions::{Active, Listing};
 use types::{ErrorCode, NodeId};
 use vltava_client::{Admin, AdminError};
 use wire::mirror_response::Topic;
-use wire::mirrors::Tagged;
-use wire::tags::MIRROR_CONDITIONS_TAG;
 use wire::{DescribeActivityRequest, MirrorRequest, MirrorResponse};
 
 use crate::finding::{Finding, some_of};
@@ -42,12 +40,13 @@ async fn request_from(
             "this cluster has no mirrors: connect to the Vltava cluster that gets the copy",
         )
     };
-    let request = DescribeActivityRequest { unknown_tags: request.to_tags(), ..Default::default() };
+    let mut carrier = DescribeActivityRequest::default();
+    carrier.set_mirror_request(request);
     let mut last = AdminError::Unanswered("describe_mirrors");
     for id in brokers {
-        match admin.describe_activity(&[*id], &request).await.remove(id) {
+        match admin.describe_activity(&[*id], &carrier).await.remove(id) {
             Some(Ok(response)) => {
-                let response = MirrorResponse::from_tags(&response.unknown_tags).map_err(|_| unsupported())?;
+                let response = response.mirror_response().map_err(|_| unsupported())?;
                 let code = ErrorCode::from_code(response.error_code);
                 return if code.is_none() { Ok(response) } else { Err(refused(code, &response.error_message)) };
             }
@@ -79,7 +78,7 @@ fn is_about(condition: &Active, mirror: &Mirror) -> bool {
 }
 
 fn not_raised(mirror: &Mirror, raised: &[Finding]) -> Vec<Finding> {
-    if wire::activity_tags::text(&mirror.unknown_tags, MIRROR_CONDITIONS_TAG).is_some() {
+    if mirror.raises_conditions() {
         return Vec::new();
     }
     let raised: Vec<&Active> = raised.iter().flat_map(|it| &it.conditions).filter(|it| is_about(it, mirror)).collect();
@@ -150,7 +149,7 @@ mod tests {
         };
         assert_eq!(checks(&mirror, &[paused("other")]), [("mirror-failed", 0), ("mirror-paused", 0)]);
         assert_eq!(checks(&mirror, &[paused("dr")]), [("mirror-paused", 1), ("mirror-failed", 0)]);
-        mirror.unknown_tags.push(MIRROR_CONDITIONS_TAG, Default::default());
+        mirror.set_raises_conditions(true);
         assert_eq!(checks(&mirror, &[paused("dr")]), [("mirror-paused", 1)]);
     }
 }

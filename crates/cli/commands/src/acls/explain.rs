@@ -12,8 +12,7 @@ use serde_json::json;
 use terminal::exit::Failure;
 use terminal::output::{Report, Table};
 use vltava_client::{AclFilter, Admin, AdminError, ConfigResource, DescribeConfigs, ErrorCode, Granted};
-use wire::tags::{PRINCIPAL_GROUPS_TAG, PRINCIPAL_TAG};
-use wire::{DescribeActivityRequest, activity_tags};
+use wire::DescribeActivityRequest;
 
 use super::{Resources, document, operation, principal, words};
 
@@ -173,11 +172,11 @@ pub(super) async fn missing_claim_note(admin: &Admin) -> Option<String> {
 
 async fn own_principal(admin: &Admin, node: types::NodeId) -> Result<Principal, Failure> {
     let mut request = DescribeActivityRequest::default();
-    request.unknown_tags.push(PRINCIPAL_TAG, Default::default());
+    request.set_wants_principal(true);
     let response = admin.describe_activity(&[node], &request).await.into_values().find_map(Result::ok);
     let principal = response.and_then(|response| {
-        let groups = activity_tags::text(&response.unknown_tags, PRINCIPAL_GROUPS_TAG).unwrap_or("[]");
-        let name = activity_tags::text(&response.unknown_tags, PRINCIPAL_TAG)?;
+        let groups = response.principal_groups().unwrap_or("[]");
+        let name = response.principal()?;
         Principal::parse(name).ok()?.with_encoded_groups(groups.as_bytes())
     });
     principal.ok_or_else(|| Failure::usage("the node does not report this command's principal; use --principal"))

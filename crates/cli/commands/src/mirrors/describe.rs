@@ -32,8 +32,7 @@ pub(super) fn known(number: i64) -> Option<i64> {
 
 /// The offsets that the source deleted before they were copied.
 fn skipped(topic: &Topic) -> i64 {
-    let text = wire::activity_tags::text(&topic.unknown_tags, wire::tags::MIRROR_SKIPPED_TAG);
-    text.and_then(|it| it.parse().ok()).unwrap_or(0)
+    topic.skipped_offsets().and_then(|it| it.parse().ok()).unwrap_or(0)
 }
 
 pub(super) fn report_skipped(mirror: &Mirror, report: &mut Report) {

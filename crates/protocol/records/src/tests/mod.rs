@@ -3,6 +3,7 @@
 mod control_records;
 mod coordinator_logs;
 mod metadata_log;
+mod private_tags;
 
 use wire::{Probe, Sampler};
 

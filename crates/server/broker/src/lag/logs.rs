@@ -13,9 +13,8 @@ use coordinators::share_partitions::LogEnd;
 use replicas::partition::{Isolation, Partition};
 use tasks::Group;
 use types::{NO_EPOCH, NO_TIMESTAMP, Offset, TimestampMs};
-use wire::tags::LAG_LOGS_TAG;
 
-use super::{Queries, get_partition};
+use super::{Kind, Queries, get_partition};
 
 /// The batches without records that one search and one query may skip. The next sample continues from there.
 const MAX_SKIPPED_PER_SEARCH: usize = 5_000;
@@ -33,7 +32,7 @@ pub(crate) struct Measured {
 pub(crate) async fn query(node: &Arc<Node>, group: &Group, wanted: Vec<(PartitionId, Vec<Offset>)>) -> Vec<Measured> {
     let queries = encode(node, &wanted);
     let mut measured = Vec::new();
-    let responses = queries.send(node, group, LAG_LOGS_TAG).await;
+    let responses = queries.send(node, group, Kind::Logs).await;
     for (items, mut results) in responses.results {
         for item in items {
             let (id, offsets) = &wanted[item];

@@ -17,8 +17,7 @@ use broker_state::node::Node;
 use bytes::{Buf, BufMut, Bytes};
 use tasks::Group;
 use types::{NodeId, Uuid};
-use wire::tags::{LAG_LOGS_TAG, LAG_SHARE_OFFSETS_TAG};
-use wire::{ListOffsetsRequest, UnknownTags};
+use wire::{ListOffsetsRequest, ListOffsetsResponse};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// A query of this size gets no further item.
@@ -26,21 +25,33 @@ const FULL_QUERY_BYTES: usize = 256 << 10;
 /// A larger query gets no response.
 const MAX_QUERY_BYTES: usize = 2 * FULL_QUERY_BYTES;
 
-/// The response to the query among a request's tagged fields, if it has a valid one.
-pub(crate) fn respond(node: &Node, request: &UnknownTags) -> Option<UnknownTags> {
-    let (tag, query) = request.as_slice().iter().find(|it| [LAG_LOGS_TAG, LAG_SHARE_OFFSETS_TAG].contains(&it.0))?;
-    let results = tasks::block_in_place(|| evaluate(node, *tag, query.clone()))?;
-    let mut response = UnknownTags::default();
-    response.push(*tag, results);
+/// Each kind of query has its own tagged field.
+#[derive(Clone, Copy)]
+enum Kind {
+    Logs,
+    ShareOffsets,
+}
+
+/// The response to a request's query, if it has a valid one.
+pub(crate) fn respond(node: &Node, request: &ListOffsetsRequest) -> Option<ListOffsetsResponse> {
+    let run = |kind, query: &Bytes| tasks::block_in_place(|| evaluate(node, kind, query.clone()));
+    let mut response = ListOffsetsResponse::default();
+    match request.lag_logs() {
+        Some(query) => response.set_lag_logs(run(Kind::Logs, query)?),
+        None => response.set_lag_share_offsets(run(Kind::ShareOffsets, request.lag_share_offsets()?)?),
+    }
     Some(response)
 }
 
 /// Runs a query on this broker. It may wait for the disk.
-fn evaluate(node: &Node, tag: u32, query: Bytes) -> Option<Bytes> {
+fn evaluate(node: &Node, kind: Kind, query: Bytes) -> Option<Bytes> {
     if query.len() > MAX_QUERY_BYTES {
         return None;
     }
-    let results = if tag == LAG_LOGS_TAG { logs::evaluate(node, query) } else { share_offsets::evaluate(node, query) };
+    let results = match kind {
+        Kind::Logs => logs::evaluate(node, query),
+        Kind::ShareOffsets => share_offsets::evaluate(node, query),
+    };
     results.map(Bytes::from)
 }
 
@@ -79,10 +90,10 @@ impl Queries {
         &mut query.bytes
     }
 
-    async fn send(self, node: &Arc<Node>, group: &Group, tag: u32) -> Responses {
+    async fn send(self, node: &Arc<Node>, group: &Group, kind: Kind) -> Responses {
         let mut calls = Vec::new();
         for (broker, queries) in self.0 {
-            calls.push(send_to(node, group, tag, broker, queries));
+            calls.push(send_to(node, group, kind, broker, queries));
         }
         let mut responses = Responses::default();
         for (items, results) in tasks::join_all(calls).await.into_iter().flatten() {
@@ -99,13 +110,13 @@ impl Queries {
 async fn send_to(
     node: &Arc<Node>,
     group: &Group,
-    tag: u32,
+    kind: Kind,
     broker: NodeId,
     queries: Vec<Query>,
 ) -> Vec<(Vec<usize>, Option<Bytes>)> {
     let mut responses = Vec::new();
     for Query { items, bytes } in queries {
-        let Some(Some(results)) = tasks::timeout(TIMEOUT, call(node, group, tag, broker, bytes.into())).await else {
+        let Some(Some(results)) = tasks::timeout(TIMEOUT, call(node, group, kind, broker, bytes.into())).await else {
             break;
         };
         responses.push((items, results));
@@ -114,15 +125,21 @@ async fn send_to(
 }
 
 /// `None` without a response, and `Some(None)` for a response without results.
-async fn call(node: &Arc<Node>, group: &Group, tag: u32, broker: NodeId, query: Bytes) -> Option<Option<Bytes>> {
+async fn call(node: &Arc<Node>, group: &Group, kind: Kind, broker: NodeId, query: Bytes) -> Option<Option<Bytes>> {
     if broker == node.id {
         let node = node.clone();
-        return group.blocking(move || evaluate(&node, tag, query)).await.ok();
+        return group.blocking(move || evaluate(&node, kind, query)).await.ok();
     }
     let mut request = ListOffsetsRequest { replica_id: node.id, ..Default::default() };
-    request.unknown_tags.push(tag, query);
+    match kind {
+        Kind::Logs => request.set_lag_logs(query),
+        Kind::ShareOffsets => request.set_lag_share_offsets(query),
+    }
     let response = node.broker().coordinators.ask(broker, &request).await.ok()?;
-    Some(response.unknown_tags.as_slice().iter().find(|it| it.0 == tag).map(|it| it.1.clone()))
+    Some(match kind {
+        Kind::Logs => response.lag_logs().cloned(),
+        Kind::ShareOffsets => response.lag_share_offsets().cloned(),
+    })
 }
 
 /// Reads the start of an item.

@@ -12,9 +12,8 @@ use coordinators::coordinator::partition_of;
 use shares::coordinator::ShareKey;
 use tasks::Group;
 use types::{NO_OFFSET, Offset, SHARE_GROUP_STATE, Str};
-use wire::tags::LAG_SHARE_OFFSETS_TAG;
 
-use super::{Queries, get_partition};
+use super::{Kind, Queries, get_partition};
 
 /// The start offset and the number of finished records behind it, in the order of the keys. `None` where the coordinator
 /// does not respond.
@@ -22,7 +21,7 @@ pub(crate) async fn query(node: &Arc<Node>, group: &Group, keys: Vec<ShareKey>) 
     let mut found = vec![None; keys.len()];
     let reader = node.clone();
     let Ok((queries, keys)) = group.blocking(move || (encode(&reader, &keys), keys)).await else { return found };
-    let responses = queries.send(node, group, LAG_SHARE_OFFSETS_TAG).await;
+    let responses = queries.send(node, group, Kind::ShareOffsets).await;
     for (items, mut results) in responses.results {
         for item in items {
             found[item] = decode(&mut results);

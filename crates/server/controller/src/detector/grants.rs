@@ -14,8 +14,7 @@ use std::time::Duration;
 use metadata::controller::MAX_BROKERS;
 use replicas::peers::Role;
 use types::{LeaderEpoch, NO_OFFSET, NodeId, Offset};
-use wire::tags::{LEASE_DURATION_TAG, LEASE_OFFSET_TAG, LEASE_STAMP_TAG};
-use wire::{ProbeResponse, UnknownTags};
+use wire::ProbeResponse;
 
 use super::machine::{TIMEOUT, Target, View};
 
@@ -114,23 +113,27 @@ impl Grants {
             && self.controller.is_some_and(|(id, epoch)| (id, i64::from(epoch)) == (target.node, target.epoch))
     }
 
-    /// The tagged fields of a probe. `follows` says that this node's quorum has a leader.
-    pub(super) fn probe_tags(&self, now: Duration, target: Target, follows: bool) -> UnknownTags {
-        let mut tags = UnknownTags::default();
-        if self.is_voter && target.role == Role::Controller {
+    /// The stamp in a probe. `follows` says that this node's quorum has a leader.
+    pub(super) fn probe_stamp(&self, now: Duration, target: Target, follows: bool) -> Option<i64> {
+        (self.is_voter && target.role == Role::Controller).then(|| {
             let confirms = follows && self.is_controller(target) && now >= self.confirms_from;
-            write(&mut tags, LEASE_STAMP_TAG, self.stamp.filter(|_| confirms).unwrap_or(-1));
-        }
-        tags
+            self.stamp.filter(|_| confirms).unwrap_or(-1)
+        })
     }
 
-    /// Handles a probe on the controller listener, and returns the tagged fields of the response.
-    pub(super) fn probed(&mut self, now: Duration, from: NodeId, probe: &UnknownTags, decided: Offset) -> UnknownTags {
-        let mut tags = UnknownTags::default();
+    /// Handles a probe on the controller listener, and adds the lease to the response.
+    pub(super) fn probed(
+        &mut self,
+        now: Duration,
+        from: NodeId,
+        stamp_ms: Option<i64>,
+        decided: Offset,
+        response: &mut ProbeResponse,
+    ) {
         if !self.is_active {
-            return tags;
+            return;
         }
-        match read(probe, LEASE_STAMP_TAG) {
+        match stamp_ms {
             Some(ms) if self.confirmations.len() < MAX_BROKERS => {
                 let known = self.confirmations.entry(from).or_default();
                 let stamp = u64::try_from(ms).ok().map(Duration::from_millis);
@@ -141,14 +144,9 @@ impl Grants {
             _ => drop(self.confirmations.remove(&from)),
         }
         let left = (self.confirmed(now, |it| it.probed) + self.duration()).saturating_sub(now);
-        write(&mut tags, LEASE_STAMP_TAG, now.as_millis() as i64);
-        write(&mut tags, LEASE_OFFSET_TAG, decided);
-        write(
-            &mut tags,
-            LEASE_DURATION_TAG,
-            if self.fencing.contains_key(&from) { 0 } else { left.as_millis() as i64 },
-        );
-        tags
+        response.set_lease_stamp_ms(now.as_millis() as i64);
+        response.set_lease_offset(decided);
+        response.set_lease_duration_ms(if self.fencing.contains_key(&from) { 0 } else { left.as_millis() as i64 });
     }
 
     /// Handles the response to a probe that was sent at `sent`. Returns the new end of this node's lease.
@@ -162,12 +160,10 @@ impl Grants {
         if !self.is_controller(from) || response.metadata_offset == NO_OFFSET {
             return None;
         }
-        let tags = &response.unknown_tags;
-        self.stamp = read(tags, LEASE_STAMP_TAG);
+        self.stamp = response.lease_stamp_ms();
         // An earlier build sends none of the fields.
-        let granted =
-            read(tags, LEASE_DURATION_TAG).map_or(Duration::MAX, |ms| Duration::from_millis(ms.max(0) as u64));
-        let offset = read(tags, LEASE_OFFSET_TAG).unwrap_or(response.metadata_offset);
+        let granted = response.lease_duration_ms().map_or(Duration::MAX, |ms| Duration::from_millis(ms.max(0) as u64));
+        let offset = response.lease_offset().unwrap_or(response.metadata_offset);
         self.offer(offset, sent + granted.min(self.duration()), published)
     }
 
@@ -188,15 +184,6 @@ impl Grants {
     pub(super) fn end_fencing(&mut self, broker: NodeId) {
         self.fencing.entry(broker).and_modify(|is_decided| *is_decided = true);
     }
-}
-
-fn read(tags: &UnknownTags, tag: u32) -> Option<i64> {
-    let (_, bytes) = tags.as_slice().iter().find(|it| it.0 == tag)?;
-    bytes.first_chunk().copied().map(i64::from_be_bytes)
-}
-
-fn write(tags: &mut UnknownTags, tag: u32, value: i64) {
-    tags.push(tag, value.to_be_bytes().to_vec().into());
 }
 
 #[cfg(test)]
@@ -222,9 +209,9 @@ mod tests {
 
     /// Returns the end of the prober's lease.
     fn probe(nodes: &mut [Grants; 3], id: usize, sent: u64, arrived: u64) -> Option<Duration> {
-        let tags = nodes[id].probe_tags(ms(sent), CONTROLLER, true);
-        let unknown_tags = nodes[0].probed(ms(arrived), id as NodeId, &tags, 0);
-        let response = ProbeResponse { metadata_offset: 0, unknown_tags, ..Default::default() };
+        let stamp = nodes[id].probe_stamp(ms(sent), CONTROLLER, true);
+        let mut response = ProbeResponse { metadata_offset: 0, ..Default::default() };
+        nodes[0].probed(ms(arrived), id as NodeId, stamp, 0, &mut response);
         nodes[id].responded(CONTROLLER, ms(sent), &response, 0)
     }
 

@@ -11,7 +11,6 @@
 mod grants;
 mod machine;
 mod prober;
-pub mod tag;
 #[cfg(test)]
 mod tests;
 
@@ -130,7 +129,7 @@ impl FailureDetector {
         if role == Role::Controller {
             self.renew_ack_lease(|grants| {
                 let (now, decided) = (self.clock.monotonic(), self.decided_offset());
-                response.unknown_tags = grants.probed(now, request.node_id, &request.unknown_tags, decided);
+                grants.probed(now, request.node_id, request.lease_stamp_ms(), decided, &mut response);
                 grants.grant_own(now, decided, self.cluster.published_offset())
             });
         }

@@ -4,8 +4,8 @@ use replicas::peers::{Address, Connection, PeerError, Role, SOFTWARE_NAME};
 use types::ErrorCode;
 use wire::{Api, ApiVersionsRequest, ProbeRequest, ProbeResponse};
 
+use super::FailureDetector;
 use super::machine::{Input, TIMEOUT, Target, UNREACHABLE};
-use super::{FailureDetector, tag};
 use crate::kraft::ActiveController;
 
 /// After this many intervals without a response a new connection is tried too, because the old one may be half-open.
@@ -72,20 +72,20 @@ impl FailureDetector {
 
     async fn exchange(&self, target: Target, mut peer: Connection) -> Result<(Connection, ProbeResponse), PeerError> {
         let follows = matches!(self.kraft.active().get(), ActiveController::At { .. });
-        let unknown_tags = self.grants.lock().probe_tags(self.clock.monotonic(), target, follows);
-        let request =
-            ProbeRequest { cluster_id: self.cluster_id.clone(), unknown_tags, ..self.machine.lock().request(target) };
-        let request = ApiVersionsRequest {
+        let stamp = self.grants.lock().probe_stamp(self.clock.monotonic(), target, follows);
+        let mut probe = ProbeRequest { cluster_id: self.cluster_id.clone(), ..self.machine.lock().request(target) };
+        probe.set_lease_stamp_ms(stamp);
+        let mut request = ApiVersionsRequest {
             client_software_name: SOFTWARE_NAME.into(),
             client_software_version: env!("CARGO_PKG_VERSION").into(),
-            unknown_tags: tag::write(&request),
             ..Default::default()
         };
+        request.set_probe(&probe);
         let unsupported = PeerError::Unsupported(Api::ApiVersions);
         if !peer.is_vltava() {
             return Err(unsupported);
         }
-        let Some(response) = tag::read::<ProbeResponse>(&peer.ask(&request).await?.unknown_tags) else {
+        let Ok(response) = peer.ask(&request).await?.probe() else {
             return Err(unsupported);
         };
         match ErrorCode::from_code(response.error_code) {

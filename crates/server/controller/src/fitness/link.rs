@@ -121,9 +121,9 @@ impl Fitness {
             ..Default::default()
         };
         let report = FitnessData::of([(&self.id, &*self.own.load_full())]);
-        FitnessData { cluster_id: self.cluster_id.clone(), ..report }.add_to(&mut request.unknown_tags);
+        request.set_fitness(&FitnessData { cluster_id: self.cluster_id.clone(), ..report });
         let response = tasks::timeout(RESPONSE_TIMEOUT, peer.ask(&request)).await.ok_or(PeerError::TimedOut)??;
-        let response = FitnessData::from_tags(&response.unknown_tags).ok_or(unsupported)?;
+        let response = response.fitness().map_err(|_| unsupported)?;
         match ErrorCode::from_code(response.error_code) {
             // A controller that has just started rejects all but super users for a moment.
             ErrorCode::None | ErrorCode::NotController | ErrorCode::ClusterAuthorizationFailed => Ok((peer, response)),

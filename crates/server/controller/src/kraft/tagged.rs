@@ -2,14 +2,16 @@
 
 use quorum::message::LogSummary;
 use replicas::peers::{Connection, PeerError};
-use wire::{Api, Request, UnknownTags};
+use wire::{Api, Request};
 
 /// A message that can carry a summary.
 pub trait Tagged {
     /// The first version with tagged fields.
     const FLEXIBLE_FROM: i16;
 
-    fn tags(&mut self) -> &mut UnknownTags;
+    fn summary(&self) -> Option<LogSummary>;
+
+    fn set_summary(&mut self, summary: &LogSummary);
 }
 
 macro_rules! tagged {
@@ -17,8 +19,12 @@ macro_rules! tagged {
         impl Tagged for wire::$message {
             const FLEXIBLE_FROM: i16 = $version;
 
-            fn tags(&mut self) -> &mut UnknownTags {
-                &mut self.unknown_tags
+            fn summary(&self) -> Option<LogSummary> {
+                self.log_summary().and_then(LogSummary::decode)
+            }
+
+            fn set_summary(&mut self, summary: &LogSummary) {
+                self.set_log_summary(summary.encode());
             }
         }
     )+)+};
@@ -49,10 +55,10 @@ impl TaggedConnection<'_> {
         R: Request<Response: Tagged> + Tagged,
     {
         if self.version(Api::of::<R>())? >= R::FLEXIBLE_FROM {
-            self.own.write(request.tags());
+            request.set_summary(&self.own);
         }
-        let mut response = self.plain.ask(&request).await?;
-        *self.received = LogSummary::read(response.tags());
+        let response = self.plain.ask(&request).await?;
+        *self.received = response.summary();
         Ok(response)
     }
 }

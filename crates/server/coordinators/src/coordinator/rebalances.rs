@@ -1,6 +1,6 @@
 //! The recent rebalances of the groups that this broker coordinates, with their reasons, for DescribeActivity.
 //!
-//! A rebalance in the response has a JSON object in the tagged field `TRAFFIC_TAG`, with the member's `client_id` and
+//! A rebalance in the response has a JSON object in the tagged field `Details`, with the member's `client_id` and
 //! `host`. If the group keeps rebalancing, its newest one also has the report `repeats`.
 
 mod repeats;
@@ -13,7 +13,6 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use types::{Str, TimestampMs};
 use wire::describe_activity_response::Rebalance;
-use wire::tags::TRAFFIC_TAG;
 
 use observe::escape::shortened;
 
@@ -59,7 +58,7 @@ impl Entry {
         let client_id = self.client.as_ref().map(|client| client.id.as_str());
         let host = self.client.as_ref().map(|client| client.host.trim_start_matches('/'));
         let details = json!({ "client_id": client_id, "host": host, "repeats": repeats });
-        rebalance.unknown_tags.push(TRAFFIC_TAG, details.to_string().into());
+        rebalance.set_details(details.to_string());
         rebalance
     }
 }

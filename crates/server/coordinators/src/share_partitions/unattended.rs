@@ -7,14 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use replicas::peers::BrokerClient;
 use shares::DeliveryState;
 use shares::coordinator::ShareKey;
 use types::{NodeId, Str};
 use wire::ReadShareGroupStateSummaryRequest;
 use wire::read_share_group_state_summary_request::{Partition, Topic};
-use wire::tags::SHARE_LOAD_TAG;
 
 use super::{LogEnd, PartitionId, SharePartitions};
 
@@ -71,7 +69,7 @@ async fn ask(brokers: &BrokerClient, leader: NodeId, groups: BTreeMap<Str, Vec<P
         });
         let mut request =
             ReadShareGroupStateSummaryRequest { group_id, topics: topics.collect(), ..Default::default() };
-        request.unknown_tags.push(SHARE_LOAD_TAG, Bytes::new());
+        request.set_wants_load(true);
         if brokers.ask(leader, &request).await.is_err() {
             return;
         }

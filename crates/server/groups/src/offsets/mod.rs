@@ -19,9 +19,9 @@ pub(crate) use fetch::is_same_topic;
 pub use fetch::{FetchGroup, FetchOffsets, FetchTopic, FetchedGroup, FetchedPartition, FetchedTopic};
 pub(crate) use pending::PendingOffsets;
 pub use topics_deleted::DeletedTopic;
-use wire::tags::LOCAL_COMMIT_TAG;
 
 use records::OffsetCommitValue;
+use records::tags::LocalCommitField;
 use types::{ErrorCode, LeaderEpoch, NO_TIMESTAMP, Offset, Str, TimestampMs, Uuid};
 
 /// The committed offsets of all groups.
@@ -52,7 +52,7 @@ pub struct OffsetAndMetadata {
 
 impl OffsetAndMetadata {
     pub(crate) fn from_value(value: &OffsetCommitValue, order: u64) -> OffsetAndMetadata {
-        let local = value.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == LOCAL_COMMIT_TAG);
+        let local = value.local_commit();
         OffsetAndMetadata {
             offset: value.offset,
             leader_epoch: value.leader_epoch,
@@ -61,7 +61,7 @@ impl OffsetAndMetadata {
             expire_timestamp: Some(value.expire_timestamp).filter(|&at| at >= 0),
             topic_id: value.topic_id,
             is_local: local.is_some(),
-            is_reset: local.is_some_and(|(_, bytes)| !bytes.is_empty()),
+            is_reset: local.is_some_and(|it| it.is_reset.is_some()),
             order,
         }
     }
@@ -78,9 +78,7 @@ impl OffsetAndMetadata {
         };
         // An expiry time needs version 1, which has no tagged fields.
         if self.is_local && self.expire_timestamp.is_none() {
-            value
-                .unknown_tags
-                .push(LOCAL_COMMIT_TAG, bytes::Bytes::from_static(if self.is_reset { &[1] } else { &[] }));
+            value.set_local_commit(LocalCommitField { is_reset: self.is_reset.then_some(1) });
         }
         value
     }

@@ -18,7 +18,6 @@ use records::{
     ShareGroupTargetAssignmentMetadataValue as TargetEpochValue,
 };
 use types::{Str, TimestampMs, Uuid};
-use wire::tags::{CARRIED_OFFSETS_TAG, SHARE_DELETED_TOPICS_TAG};
 
 use super::carried;
 use super::group::{ShareAssignment, ShareGroup, ShareMember, StateTopics};
@@ -222,13 +221,11 @@ fn topics(value: TopicsValue) -> Arc<StateTopics> {
     let initialized = value.initialized_topics.iter().map(|it| (it.topic_id, it.topic_name.detached()));
     let deleting = value.deleting_topics.iter().map(|it| (it.topic_id, it.topic_name.detached()));
     let names = initializing.chain(initialized).chain(deleting).collect();
-    let field = value.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == CARRIED_OFFSETS_TAG);
-    let deleted = value.unknown_tags.as_slice().iter().filter(|(tag, _)| *tag == SHARE_DELETED_TOPICS_TAG);
-    let deleted = deleted.filter_map(|(_, bytes)| str::from_utf8(bytes).ok()).flat_map(|names| names.split(','));
+    let deleted = value.deleted_topics().into_iter().flat_map(|names| names.split(','));
     Arc::new(StateTopics {
         names,
         deleted: deleted.map(Str::from).collect(),
-        carried: field.and_then(|(_, bytes)| carried::decode(bytes)).unwrap_or_default(),
+        carried: value.carried_offsets().and_then(|bytes| carried::decode(bytes)).unwrap_or_default(),
         initializing: partitions!(value.initializing_topics),
         initialized: partitions!(value.initialized_topics),
         deleting: value.deleting_topics.iter().map(|it| it.topic_id).collect(),
@@ -238,18 +235,18 @@ fn topics(value: TopicsValue) -> Arc<StateTopics> {
 fn topics_value(topics: &StateTopics) -> Value {
     let name = |id: &Uuid| topics.names.get(id).cloned().unwrap_or_default();
     let deleting = |id: &Uuid| DeletingTopic { topic_id: *id, topic_name: name(id), ..Default::default() };
-    let mut unknown_tags = wire::UnknownTags::default();
-    if !topics.deleted.is_empty() {
-        let names: Vec<&str> = topics.deleted.iter().map(Str::as_str).collect();
-        unknown_tags.push(SHARE_DELETED_TOPICS_TAG, names.join(",").into());
-    }
-    if !topics.carried.is_empty() {
-        unknown_tags.push(CARRIED_OFFSETS_TAG, carried::encode(&topics.carried));
-    }
-    Value::ShareGroupStatePartitionMetadata(TopicsValue {
+    let mut value = TopicsValue {
         initializing_topics: listed!(topics.initializing, InitializingTopic, name),
         initialized_topics: listed!(topics.initialized, InitializedTopic, name),
         deleting_topics: topics.deleting.iter().map(deleting).collect(),
-        unknown_tags,
-    })
+        ..Default::default()
+    };
+    if !topics.deleted.is_empty() {
+        let names: Vec<&str> = topics.deleted.iter().map(Str::as_str).collect();
+        value.set_deleted_topics(names.join(","));
+    }
+    if !topics.carried.is_empty() {
+        value.set_carried_offsets(carried::encode(&topics.carried));
+    }
+    Value::ShareGroupStatePartitionMetadata(value)
 }

@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use batch::{BatchView, Batches};
-use replicas::partition::{Partition, gaps};
+use replicas::partition::Partition;
 use storage::{GapLimits, Gaps, Verified};
 use types::{NodeId, Offset};
 use wire::ReplicaQuery;
@@ -50,7 +50,7 @@ impl Scrubber {
     async fn known_gaps_on(&self, node: NodeId, partition: &Partition) -> Offset {
         let query = ReplicaQuery { start_offset: 0, end_offset: 0, ..Default::default() };
         let report = partition.query(&self.brokers, node, query).await.ok();
-        report.and_then(|it| gaps::decode(&it.unknown_tags)).map_or(0, |limits| limits.known)
+        report.and_then(|it| it.gap_limits()).map_or(0, |limits| limits.known)
     }
 
     /// Has another replica verify its committed log, and checks that it has each of this log's intact batches that

@@ -12,7 +12,6 @@ use storage::Gaps;
 use tokio::sync::Notify;
 use types::Backoff;
 use wire::ReplicaQuery;
-use wire::tags::LOG_START_TAG;
 
 use super::Scrubber;
 
@@ -53,9 +52,9 @@ async fn ask_leaders(scrubber: &Scrubber, confirmed: &Notify) {
 async fn ask_leader(scrubber: &Scrubber, partition: &Partition) -> bool {
     let ((leader, epoch), own) = (partition.current_leader(), partition.explained_log_start());
     let mut query = ReplicaQuery::default();
-    query.unknown_tags.push(LOG_START_TAG, own.encode());
+    query.set_log_start(own.to_field());
     let leader_start = match partition.query(&scrubber.brokers, leader, query).await {
-        Ok(report) if report.error_code == 0 => LogStart::decode(&report.unknown_tags),
+        Ok(report) if report.error_code == 0 => report.log_start().map(LogStart::from_field),
         Err(PeerError::Unsupported(_)) => None,
         _ => return false,
     };

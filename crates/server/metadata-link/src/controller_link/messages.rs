@@ -1,7 +1,6 @@
 //! The commands that nodes send to a remote controller, as requests, and their responses as answers.
 //! `api/controller/` has the opposite direction.
 
-use bytes::Bytes;
 use metadata::controller::{
     AlterPartition, AlteredPartition, AlteredTopic, AssignReplicasToDirs, BrokerHeartbeat, HeartbeatReply,
     PartitionState, ProducerIdBlock, RegisterBroker, RegisterController,
@@ -10,8 +9,7 @@ use metadata::image::LeaderRecoveryState;
 use metadata::{Answer, Command, Refusal};
 use replicas::peers::{Address, Connection, PeerError, Pool};
 use types::ErrorCode;
-use wire::mirrors::Tagged;
-use wire::tags::VLTAVA_TAG;
+use wire::tags::ReplacementField;
 use wire::{Api, alter_partition_request, assign_replicas_to_dirs_request};
 use wire::{broker_registration_request, controller_registration_request};
 
@@ -30,8 +28,8 @@ async fn exchange(peer: &mut Connection, command: &Command) -> Result<(i16, Answ
     Ok(match command {
         Command::ReplaceBroker(it, known_epoch) | Command::ReplaceIntactBroker(it, known_epoch) => {
             let mut request = broker_registration(it);
-            let is_intact = u8::from(matches!(command, Command::ReplaceIntactBroker(..)));
-            request.unknown_tags.push(VLTAVA_TAG, Bytes::from([&known_epoch.to_be_bytes()[..], &[is_intact]].concat()));
+            let is_intact = Some(i8::from(matches!(command, Command::ReplaceIntactBroker(..))));
+            request.set_replacement(ReplacementField { broker_epoch: *known_epoch, is_intact });
             let response = peer.ask(&request).await?;
             (response.error_code, Answer::RegisterBroker(result(response.error_code, response.broker_epoch)))
         }
@@ -61,10 +59,10 @@ async fn exchange(peer: &mut Connection, command: &Command) -> Result<(i16, Answ
             (response.error_code, Answer::AllocateProducerIds(result(response.error_code, block)))
         }
         Command::UpdateMirror(it) => {
-            let request =
-                wire::AllocateProducerIdsRequest { broker_id: -1, unknown_tags: it.to_tags(), ..Default::default() };
+            let mut request = wire::AllocateProducerIdsRequest { broker_id: -1, ..Default::default() };
+            request.set_mirror_update(it);
             let response = peer.ask(&request).await?;
-            let report = wire::MirrorReport::from_tags(&response.unknown_tags);
+            let report = response.mirror_report();
             let message = report.map_err(|_| PeerError::Unsupported(Api::AllocateProducerIds))?.error_message;
             (
                 response.error_code,
@@ -74,7 +72,7 @@ async fn exchange(peer: &mut Connection, command: &Command) -> Result<(i16, Answ
         Command::RememberStore(it) => {
             // A controller that does not know the tag rejects the broker id.
             let mut request = wire::AllocateProducerIdsRequest { broker_id: -1, ..Default::default() };
-            request.unknown_tags.push(wire::tags::STORE_CLAIM_TAG, it.encode().into());
+            request.set_store_claim(it.encode());
             let code = peer.ask(&request).await?.error_code;
             (code, Answer::NoOp(result(code, ())))
         }

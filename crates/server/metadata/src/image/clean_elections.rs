@@ -5,23 +5,22 @@
 //! A snapshot keeps [`Partition::clean_since`] and [`Partition::has_doubtful_election`] in the same field. Kafka skips
 //! the field in both records.
 
+use records::tags::CleanSinceField;
 use records::{PartitionChangeRecord, PartitionRecord};
 use types::{LeaderEpoch, NO_NODE};
-use wire::tags::CLEAN_ELECTION_TAG;
 
 use super::{LeaderRecoveryState, NO_LEADER_CHANGE, Partition};
 
 /// The record elects a replica that is known to have all committed records.
 pub(crate) fn mark_complete(record: &mut PartitionChangeRecord) {
-    record.unknown_tags.push(CLEAN_ELECTION_TAG, Default::default());
+    record.set_is_clean_election(true);
 }
 
 /// Could the leader that this record elects lack committed records?
 pub(super) fn is_doubtful(before: &Partition, record: &PartitionChangeRecord) -> bool {
     let is_in_sync = before.isr.contains(&record.leader) || completes_reassignment(before, record);
     let is_from_isr = before.has_leader() && is_in_sync;
-    let is_complete = record.unknown_tags.as_slice().iter().any(|(tag, _)| *tag == CLEAN_ELECTION_TAG);
-    ![NO_LEADER_CHANGE, NO_NODE].contains(&record.leader) && !is_from_isr && !is_complete
+    ![NO_LEADER_CHANGE, NO_NODE].contains(&record.leader) && !is_from_isr && !record.is_clean_election()
 }
 
 /// Does the record elect a new replica because it has caught up? One record then adds it to the ISR, completes the
@@ -35,19 +34,13 @@ fn completes_reassignment(before: &Partition, record: &PartitionChangeRecord) ->
 
 /// Returns `clean_since` and `has_doubtful_election`. Without the field, nothing is known about the earlier elections.
 pub(super) fn read(record: &PartitionRecord) -> (LeaderEpoch, bool) {
-    let field = record.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == CLEAN_ELECTION_TAG);
-    match field.and_then(|(_, bytes)| bytes.split_first_chunk()) {
-        Some((epoch, flag)) => (i32::from_be_bytes(*epoch), flag.first() == Some(&1)),
-        None => (record.leader_epoch, false),
-    }
+    record.clean_since().map_or((record.leader_epoch, false), |it| (it.epoch, it.is_doubtful == Some(1)))
 }
 
-/// The field is an int32 and a boolean.
 pub(super) fn write(partition: &Partition, mut record: PartitionRecord) -> PartitionRecord {
     if partition.clean_since != partition.leader_epoch || partition.has_doubtful_election {
-        let mut field = partition.clean_since.to_be_bytes().to_vec();
-        field.push(partition.has_doubtful_election.into());
-        record.unknown_tags.push(CLEAN_ELECTION_TAG, field.into());
+        let is_doubtful = Some(partition.has_doubtful_election.into());
+        record.set_clean_since(CleanSinceField { epoch: partition.clean_since, is_doubtful });
     }
     record
 }

@@ -4,8 +4,8 @@
 //! PartitionRecord, which Kafka skips.
 
 use records::PartitionRecord;
+use records::tags::UncleanElectionsField;
 use types::{LeaderEpoch, NO_EPOCH, Uuid};
-use wire::tags::UNCLEAN_ELECTIONS_TAG;
 
 use super::{ClusterImage, LeaderRecoveryState, Partition};
 
@@ -25,21 +25,14 @@ impl ClusterImage {
     }
 
     pub(super) fn read_unclean_elections(&mut self, record: &PartitionRecord) {
-        let Some((_, bytes)) = record.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == UNCLEAN_ELECTIONS_TAG)
-        else {
-            return;
-        };
-        if let ([older, last], []) = bytes.as_chunks::<4>() {
-            let epochs = [*older, *last].map(i32::from_be_bytes);
-            self.unclean_elections.insert((record.topic_id, record.partition_id), epochs);
+        if let Some(UncleanElectionsField { older, last }) = record.unclean_elections() {
+            self.unclean_elections.insert((record.topic_id, record.partition_id), [older, last]);
         }
     }
 
     pub(super) fn with_unclean_elections(&self, mut record: PartitionRecord) -> PartitionRecord {
-        if let Some(epochs) = self.unclean_elections.get(&(record.topic_id, record.partition_id)) {
-            record
-                .unknown_tags
-                .push(UNCLEAN_ELECTIONS_TAG, epochs.map(i32::to_be_bytes).as_flattened().to_vec().into());
+        if let Some(&[older, last]) = self.unclean_elections.get(&(record.topic_id, record.partition_id)) {
+            record.set_unclean_elections(UncleanElectionsField { older, last });
         }
         record
     }

@@ -6,45 +6,38 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use replicas::partition::{Partition, Tiered};
 use storage::StartState;
 use types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
-use wire::tags::{START_EPOCHS_TAG, START_OFFSET_TAG, START_PRODUCERS_TAG};
-use wire::{UnknownTags, list_offsets_request};
+use wire::{list_offsets_request, list_offsets_response};
 
 use crate::remote::Remote;
 
 const EARLIEST: TimestampMs = -2;
 const LATEST_TIERED: TimestampMs = -5;
 
-fn field(tags: &UnknownTags, tag: u32) -> Option<&Bytes> {
-    tags.as_slice().iter().find(|field| field.0 == tag).map(|field| &field.1)
-}
-
-/// Does a follower request the state?
-pub fn is_requested(tags: &UnknownTags) -> bool {
-    field(tags, START_OFFSET_TAG).is_some()
-}
-
-/// The leader's state at the segment that awaits its upload.
-pub fn respond(remote: Option<&Remote>, partition: &Partition, epoch: LeaderEpoch) -> Result<UnknownTags, ErrorCode> {
+/// Adds the leader's state at the segment that awaits its upload to a response.
+pub fn add_state(
+    remote: Option<&Remote>,
+    partition: &Partition,
+    epoch: LeaderEpoch,
+    mut response: list_offsets_response::Partition,
+) -> Result<list_offsets_response::Partition, ErrorCode> {
     let tiered_end = remote.and_then(|remote| remote.tiered_end(partition)).unwrap_or_else(|| partition.local_start());
     let state = tasks::block_in_place(|| partition.log().start_state(tiered_end.min(partition.high_watermark())));
     partition.check_leader(epoch)?;
-    let (state, mut tags) = (state.map_err(|error| error.code())?, UnknownTags::default());
-    tags.push(START_OFFSET_TAG, state.offset.to_be_bytes().to_vec().into());
-    tags.push(START_EPOCHS_TAG, state.epochs.into());
-    tags.push(START_PRODUCERS_TAG, state.producers.into());
-    Ok(tags)
+    let state = state.map_err(|error| error.code())?;
+    response.set_start_offset(state.offset);
+    response.set_start_epochs(state.epochs);
+    response.set_start_producers(state.producers);
+    Ok(response)
 }
 
-fn decode(tags: &UnknownTags) -> Option<StartState> {
-    let offset = Offset::from_be_bytes(*field(tags, START_OFFSET_TAG)?.first_chunk()?);
+fn state_in(response: &list_offsets_response::Partition) -> Option<StartState> {
     Some(StartState {
-        offset,
-        epochs: field(tags, START_EPOCHS_TAG)?.to_vec(),
-        producers: field(tags, START_PRODUCERS_TAG)?.to_vec(),
+        offset: response.start_offset()?,
+        epochs: response.start_epochs()?.to_vec(),
+        producers: response.start_producers()?.to_vec(),
     })
 }
 
@@ -61,22 +54,22 @@ pub(super) async fn run(remote: &Arc<Remote>, partition: &Partition) {
 }
 
 async fn fetch(remote: &Remote, partition: &Partition) -> Result<(LeaderEpoch, Offset, StartState), ErrorCode> {
-    let ((leader, epoch), mut unknown_tags) = (partition.current_leader(), UnknownTags::default());
-    unknown_tags.push(START_OFFSET_TAG, Bytes::new());
-    let list = |timestamp, unknown_tags| {
-        let wanted = list_offsets_request::Partition {
+    let (leader, epoch) = partition.current_leader();
+    let list = |timestamp| {
+        let mut wanted = list_offsets_request::Partition {
             partition_index: partition.number(),
             current_leader_epoch: epoch,
             timestamp,
-            unknown_tags,
+            ..Default::default()
         };
+        wanted.set_wants_start_state(timestamp == EARLIEST);
         remote.list_offset(leader, remote.logs.node, partition.topic_name(), wanted)
     };
-    let earliest = list(EARLIEST, unknown_tags).await?;
-    if let Some(state) = decode(&earliest.unknown_tags) {
+    let earliest = list(EARLIEST).await?;
+    if let Some(state) = state_in(&earliest) {
         return Ok((epoch, earliest.offset, state));
     }
-    let last = list(LATEST_TIERED, UnknownTags::default()).await?;
+    let last = list(LATEST_TIERED).await?;
     let segments = remote.catalog.segments(partition.key()).unwrap_or_default();
     let segment = segments.iter().find(|it| (it.end - 1, it.last_epoch()) == (last.offset, Some(last.leader_epoch)));
     let state = remote.start_state(&Tiered::of(partition).id(), segment.ok_or(ErrorCode::OffsetNotAvailable)?).await;

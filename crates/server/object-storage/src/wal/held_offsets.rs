@@ -4,14 +4,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bytes::Buf;
 use groups::GroupRecord;
 use metadata::state::topics_of_group;
 use replicas::partition::{Diskless, Partition};
 use tokio::time::Instant;
 use types::{NO_OFFSET, Offset, Str, TimestampMs};
-use wire::tags::STORED_END_TAG;
-use wire::{UnknownTags, list_offsets_request};
+use wire::list_offsets_request;
+use wire::tags::StoredEndField;
 
 use super::{Failure, OWNER_LEASE, Wal, is_diskless, objects};
 
@@ -40,16 +39,9 @@ impl Ends {
     }
 }
 
-fn field(tags: &UnknownTags) -> Option<&[u8]> {
-    tags.as_slice().iter().find(|it| it.0 == STORED_END_TAG).map(|it| &it.1[..])
-}
-
-/// The tags of a leader's response to ListOffsets, if the request has asked how far the bucket reaches.
-pub fn stored_end_tags(request: &UnknownTags, partition: &Partition) -> Option<UnknownTags> {
-    let ends = field(request).and_then(|_| Ends::of(partition))?;
-    let mut tags = UnknownTags::default();
-    tags.push(STORED_END_TAG, [ends.stable.to_be_bytes(), ends.stored.to_be_bytes()].concat().into());
-    Some(tags)
+/// How far the bucket reaches, for a leader's response to ListOffsets.
+pub fn stored_end(partition: &Partition) -> Option<StoredEndField> {
+    Ends::of(partition).map(|ends| StoredEndField { stable: ends.stable, stored: ends.stored })
 }
 
 fn group_of(record: &GroupRecord) -> Option<&Str> {
@@ -128,9 +120,11 @@ impl Wal {
         }
         let mut wanted =
             list_offsets_request::Partition { partition_index: *number, timestamp: LATEST, ..Default::default() };
-        wanted.unknown_tags.push(STORED_END_TAG, Default::default());
+        wanted.set_wants_stored_end(true);
         let found = self.remote.list_offset(leader, self.logs.node, topic, wanted).await.ok()?;
-        let Some(mut bytes) = field(&found.unknown_tags) else { return Some(Ends::NOTHING_TO_AWAIT) };
-        Some(Ends { stable: bytes.try_get_i64().ok()?, stored: bytes.try_get_i64().ok()?, log: found.offset })
+        if !found.has_stored_end() {
+            return Some(Ends::NOTHING_TO_AWAIT);
+        }
+        found.stored_end().map(|it| Ends { stable: it.stable, stored: it.stored, log: found.offset })
     }
 }

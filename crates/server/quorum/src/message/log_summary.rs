@@ -7,10 +7,8 @@
 //!
 //! Zero stands for an unknown origin or checksum. A reader ignores further bytes.
 
-use bytes::{Buf, BufMut};
+use bytes::{Buf, BufMut, Bytes};
 use types::NodeId;
-use wire::UnknownTags;
-use wire::tags::LOG_SUMMARY_TAG;
 
 use crate::log_view::EpochEnd;
 use crate::voters::MAX_VOTERS;
@@ -28,8 +26,8 @@ pub struct LogSummary {
 }
 
 impl LogSummary {
-    /// Adds the field to a message in a flexible version.
-    pub fn write(&self, tags: &mut UnknownTags) {
+    /// The value of the field.
+    pub fn encode(&self) -> Bytes {
         let mut bytes = Vec::new();
         bytes.put_i32(self.node_id);
         bytes.put_u64(self.origin.unwrap_or(0));
@@ -40,12 +38,12 @@ impl LogSummary {
         bytes.put_u64(self.epoch_checksum.unwrap_or(0));
         bytes.put_u16(self.voters.len() as u16);
         self.voters.iter().for_each(|&id| bytes.put_i32(id));
-        tags.push(LOG_SUMMARY_TAG, bytes.into());
+        bytes.into()
     }
 
-    /// Reads the field. Returns `None` if it is absent or malformed.
-    pub fn read(tags: &UnknownTags) -> Option<LogSummary> {
-        let bytes = &mut &tags.as_slice().iter().find(|(tag, _)| *tag == LOG_SUMMARY_TAG)?.1[..];
+    /// Reads the value of the field. Returns `None` if it is malformed.
+    pub fn decode(field: &Bytes) -> Option<LogSummary> {
+        let bytes = &mut &field[..];
         let checksum = |bytes: &mut &[u8]| bytes.try_get_u64().ok().map(|value| (value != 0).then_some(value));
         let position = |bytes: &mut &[u8]| {
             let epoch = bytes.try_get_i32().ok()?;
@@ -74,14 +72,10 @@ mod tests {
         let committed = EpochEnd { epoch: 3, end_offset: 80 };
         let summary =
             LogSummary { node_id: 2, origin: Some(7), end, committed, epoch_checksum: None, voters: vec![1, 2, 3] };
-        let mut tags = UnknownTags::default();
-        summary.write(&mut tags);
-        assert_eq!(LogSummary::read(&tags), Some(summary));
-        let bytes = &tags.as_slice()[0].1;
+        let bytes = summary.encode();
+        assert_eq!(LogSummary::decode(&bytes), Some(summary));
         for length in 0..bytes.len() {
-            let mut short = UnknownTags::default();
-            short.push(LOG_SUMMARY_TAG, bytes.slice(..length));
-            assert_eq!(LogSummary::read(&short), None, "{length} bytes");
+            assert_eq!(LogSummary::decode(&bytes.slice(..length)), None, "{length} bytes");
         }
     }
 }

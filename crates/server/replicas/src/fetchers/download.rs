@@ -13,7 +13,6 @@ use store::{ErrorKind, Store, StoreError};
 use tiering::wal::{Reference, Referral, batches_in, checksum};
 use tokio::time::Instant;
 use types::Offset;
-use wire::tags::REFERRAL_TAG;
 use wire::{FetchResponse, Records, fetch_response};
 
 use super::Key;
@@ -95,8 +94,7 @@ pub(super) fn decode_referrals(response: &FetchResponse) -> Referrals {
 }
 
 fn referral(fetched: &fetch_response::Partition) -> Option<Referral> {
-    let (_, bytes) = fetched.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == REFERRAL_TAG)?;
-    Referral::decode(bytes).ok()
+    Referral::decode(fetched.referral()?).ok()
 }
 
 impl Downloads {

@@ -5,8 +5,7 @@ use std::time::Duration;
 use replication::SessionFetch;
 use types::{ErrorCode, LeaderEpoch, NO_NODE, NodeId, Offset};
 use wire::fetch_request::{ForgottenTopicsData, Partition as FetchPartition, ReplicaState, Topic};
-use wire::tags::LOG_START_TAG;
-use wire::{FetchRequest, ListOffsetsRequest, UnknownTags, list_offsets_request};
+use wire::{FetchRequest, ListOffsetsRequest, list_offsets_request};
 
 use super::{FetcherOptions, Key};
 use crate::partition::Partition;
@@ -52,12 +51,7 @@ pub(super) fn fetch_request(
         }
         _ => (options.node, ReplicaState::default()),
     };
-    let mut unknown_tags = UnknownTags::default();
-    if fetch.session_epoch == 0 {
-        unknown_tags.push(LOG_START_TAG, Default::default());
-    }
-    FetchRequest {
-        unknown_tags,
+    let mut request = FetchRequest {
         replica_id,
         replica_state,
         max_wait_ms: i32::try_from(max_wait.as_millis()).unwrap_or(i32::MAX),
@@ -68,7 +62,11 @@ pub(super) fn fetch_request(
         topics: topics.collect(),
         forgotten_topics_data: forgotten.collect(),
         ..Default::default()
+    };
+    if fetch.session_epoch == 0 {
+        request.set_matches_log_starts(true);
     }
+    request
 }
 
 /// The leader's log start offset and log end offset of a partition.

@@ -6,19 +6,16 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use storage::{LogDirectory, Purged, StorageError, Truncation};
 use types::{LeaderEpoch, NO_EPOCH, Offset, canary};
-use wire::UnknownTags;
-use wire::tags::PURGED_OFFSET_TAG;
+use wire::tags::PurgedOffsetField;
 
 use super::Partition;
 
 /// What the leader of this epoch has purged above the fetch offset.
-pub(super) fn decode(tags: &UnknownTags, epoch: LeaderEpoch) -> Purged {
-    let field = tags.as_slice().iter().find(|(tag, _)| *tag == PURGED_OFFSET_TAG);
-    let offsets = field.map_or(&[][..], |(_, bytes)| bytes.as_chunks().0);
-    let [offset, cleaned] = [0, 1].map(|index| offsets.get(index).copied().map_or(0, Offset::from_be_bytes));
+pub(super) fn from_field(field: Option<PurgedOffsetField>, epoch: LeaderEpoch) -> Purged {
+    let offset = field.map_or(0, |it| it.offset);
+    let cleaned = field.and_then(|it| it.cleaned_to).unwrap_or(0);
     Purged { offset, copied_in: epoch, cleaned: cleaned.max(offset) }
 }
 
@@ -30,10 +27,9 @@ impl Partition {
         (purged > offset).then(|| purged.min(self.log_end()))
     }
 
-    /// The content of [`PURGED_OFFSET_TAG`] for a follower with this fetch offset.
-    pub fn purged_field(&self, offset: Offset) -> Option<Bytes> {
-        let offsets = [self.purged_above(offset)?, self.log.cleaned_end()];
-        Some(offsets.map(Offset::to_be_bytes).as_flattened().to_vec().into())
+    /// The tagged field for a follower with this fetch offset.
+    pub fn purged_field(&self, offset: Offset) -> Option<PurgedOffsetField> {
+        Some(PurgedOffsetField { offset: self.purged_above(offset)?, cleaned_to: Some(self.log.cleaned_end()) })
     }
 
     /// Nothing is missing from the records that come next. They are from the leader of `source`, which may have compacted

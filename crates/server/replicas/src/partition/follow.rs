@@ -12,7 +12,7 @@ use wire::fetch_response;
 
 use super::reconcile::FetchedData;
 use super::role::Role;
-use super::{AppendError, LogStart, Partition, compacted_copy, gaps};
+use super::{AppendError, LogStart, Partition, compacted_copy};
 
 /// What a leader's response says about its log, with Vltava's private tagged fields decoded.
 struct LeaderLog {
@@ -25,13 +25,12 @@ struct LeaderLog {
 
 impl LeaderLog {
     fn decode(fetched: &fetch_response::Partition, epoch: LeaderEpoch) -> LeaderLog {
-        let tags = &fetched.unknown_tags;
-        let deletion = LogStart::decode(tags).and_then(|start| start.deletion);
+        let deletion = fetched.log_start().and_then(|field| LogStart::from_field(field).deletion);
         LeaderLog {
             high_watermark: fetched.high_watermark,
             start: LogStart { offset: fetched.log_start_offset, deletion },
-            purged: compacted_copy::decode(tags, epoch),
-            gap_limits: gaps::decode(tags),
+            purged: compacted_copy::from_field(fetched.purged_offset(), epoch),
+            gap_limits: fetched.gap_limits().map(|field| GapLimits { known: field.known, inherited: field.inherited }),
         }
     }
 }

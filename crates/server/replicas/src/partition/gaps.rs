@@ -6,21 +6,13 @@ use std::ops::Range;
 use bytes::Bytes;
 use storage::{GapLimits, Log, LogDirectory, StorageError};
 use types::{LeaderEpoch, Offset};
-use wire::UnknownTags;
-use wire::tags::GAP_LIMITS_TAG;
+use wire::tags::GapLimitsField;
 
 use super::Partition;
 
-/// Adds the limits to a response.
-pub fn encode(limits: GapLimits, tags: &mut UnknownTags) {
-    tags.push(GAP_LIMITS_TAG, [limits.known, limits.inherited].map(Offset::to_be_bytes).concat().into());
-}
-
-/// The limits in a response. Apache Kafka and earlier versions send none.
-pub fn decode(tags: &UnknownTags) -> Option<GapLimits> {
-    let (_, bytes) = tags.as_slice().iter().find(|(tag, _)| *tag == GAP_LIMITS_TAG)?;
-    let (known, rest) = bytes.split_first_chunk()?;
-    Some(GapLimits { known: Offset::from_be_bytes(*known), inherited: Offset::from_be_bytes(*rest.first_chunk()?) })
+/// The value of a response's tagged field.
+pub fn to_field(limits: GapLimits) -> GapLimitsField {
+    GapLimitsField { known: limits.known, inherited: limits.inherited }
 }
 
 /// A log's limits. Inherited gaps count as known if `cleaner-offset-checkpoint` shows an earlier compaction.

@@ -10,12 +10,10 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use storage::{Deletion, LogDirectory, StorageError};
 use types::{ErrorCode, NO_EPOCH, Offset};
-use wire::UnknownTags;
-use wire::tags::LOG_START_TAG;
+use wire::tags::LogStartField;
 
 use super::Partition;
 
@@ -27,22 +25,17 @@ pub struct LogStart {
 }
 
 impl LogStart {
-    pub fn encode(&self) -> Bytes {
-        let mut bytes = self.offset.to_be_bytes().to_vec();
-        if let Some(Deletion { offset, epoch }) = self.deletion {
-            bytes.extend(offset.to_be_bytes());
-            bytes.extend(epoch.to_be_bytes());
+    pub fn to_field(self) -> LogStartField {
+        LogStartField {
+            offset: self.offset,
+            deletion_offset: self.deletion.map(|it| it.offset),
+            deletion_epoch: self.deletion.map(|it| it.epoch),
         }
-        bytes.into()
     }
 
-    pub fn decode(tags: &UnknownTags) -> Option<LogStart> {
-        let (_, bytes) = tags.as_slice().iter().find(|(tag, _)| *tag == LOG_START_TAG)?;
-        let (offset, rest) = bytes.split_first_chunk()?;
-        let deletion = rest.split_first_chunk().and_then(|(offset, epoch)| {
-            Some(Deletion { offset: Offset::from_be_bytes(*offset), epoch: i32::from_be_bytes(*epoch.first_chunk()?) })
-        });
-        Some(LogStart { offset: Offset::from_be_bytes(*offset), deletion })
+    pub fn from_field(field: LogStartField) -> LogStart {
+        let deletion = field.deletion_offset.zip(field.deletion_epoch);
+        LogStart { offset: field.offset, deletion: deletion.map(|(offset, epoch)| Deletion { offset, epoch }) }
     }
 }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::Instant;
-use wire::tags::VLTAVA_TAG;
 use wire::{Api, EncodeError, Encoded, Request, frame};
 
 use super::{Dialed, Link, PeerError};
@@ -43,7 +42,7 @@ impl Connection {
             link,
             client_id,
             versions: api_versions.api_keys.iter().map(|it| (it.api_key, it.min_version, it.max_version)).collect(),
-            is_vltava: api_versions.unknown_tags.as_slice().iter().any(|(tag, _)| *tag == VLTAVA_TAG),
+            is_vltava: api_versions.is_vltava(),
             replace_at: lifetime.map(|lifetime| tasks::now() + lifetime.mul_f64(0.75)),
             next_sent: FIRST_CORRELATION,
             next_received: FIRST_CORRELATION,

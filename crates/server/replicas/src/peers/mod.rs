@@ -6,7 +6,7 @@ mod connection;
 pub mod foreign;
 mod lost;
 mod pool;
-pub mod query;
+mod query;
 mod security;
 mod tcp;
 #[cfg(test)]

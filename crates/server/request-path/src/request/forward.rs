@@ -11,7 +11,6 @@ use observe::Seldom;
 use security::Principal;
 use types::{ErrorCode, NO_OFFSET, Offset};
 use wire::frame::{self, LENGTH_SIZE};
-use wire::tags::{PRINCIPAL_GROUPS_TAG, VLTAVA_TAG};
 use wire::{Api, DefaultPrincipalData, EncodeError, Encoded, EnvelopeRequest, EnvelopeResponse, Message, Request};
 
 use super::Context;
@@ -46,10 +45,8 @@ impl Forwarded {
         let data = versioned.and_then(|bytes| DefaultPrincipalData::from_bytes(bytes.slice(2..), 0).ok());
         let data = data.ok_or(ErrorCode::PrincipalDeserializationFailure)?;
         let principal = Principal::new(&data.type_, &data.name);
-        let principal = match data.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == PRINCIPAL_GROUPS_TAG) {
-            Some((_, groups)) => {
-                principal.with_encoded_groups(groups).ok_or(ErrorCode::PrincipalDeserializationFailure)?
-            }
+        let principal = match data.groups() {
+            Some(groups) => principal.with_encoded_groups(groups).ok_or(ErrorCode::PrincipalDeserializationFailure)?,
             None => principal,
         };
         Ok(Forwarded {
@@ -74,8 +71,7 @@ impl Forwarded {
             return EnvelopeResponse { error_code: ErrorCode::NotController.code(), ..Default::default() };
         }
         let mut response = EnvelopeResponse { response_data: Some(inner), ..Default::default() };
-        let offset = self.offset.load(Ordering::Relaxed).to_be_bytes();
-        response.unknown_tags.push(VLTAVA_TAG, Bytes::copy_from_slice(&offset));
+        response.set_metadata_offset(self.offset.load(Ordering::Relaxed));
         response
     }
 }
@@ -120,6 +116,7 @@ impl Context {
             return Ok(None);
         };
         let code = ErrorCode::from_code(response.error_code);
+        let metadata_offset = response.metadata_offset();
         let Some(inner) = response.response_data.filter(|_| code.is_none()) else {
             if let (ErrorCode::PrincipalDeserializationFailure, Some(group)) = (code, self.denied_group()) {
                 static DENIED: Seldom = Seldom::new();
@@ -146,9 +143,8 @@ impl Context {
             });
             return Err(ErrorCode::UnknownServerError);
         };
-        let tagged = response.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == VLTAVA_TAG);
-        if let Some(offset) = tagged.and_then(|(_, value)| value.first_chunk()) {
-            tasks::timeout(METADATA_TIMEOUT, self.node.cluster.reached(i64::from_be_bytes(*offset))).await;
+        if let Some(offset) = metadata_offset {
+            tasks::timeout(METADATA_TIMEOUT, self.node.cluster.reached(offset)).await;
         }
         Ok(Some(inner))
     }
@@ -166,7 +162,7 @@ impl Context {
             ..Default::default()
         };
         if !principal.groups().is_empty() {
-            data.unknown_tags.push(PRINCIPAL_GROUPS_TAG, principal.encode_groups().into());
+            data.set_groups(principal.encode_groups());
         }
         let version = if self.denied_group().is_some() { PRINCIPAL_VERSION_WITH_DENIALS } else { PRINCIPAL_VERSION };
         let address = match self.host().to_canonical() {

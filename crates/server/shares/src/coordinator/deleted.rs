@@ -4,8 +4,7 @@
 //! coordinator does not keep it.
 
 use types::TimestampMs;
-use wire::UnknownTags;
-use wire::tags::SHARE_DELETED_RECORDS_TAG;
+use wire::tags::ShareDeletedRecordsField;
 
 /// The deletions in one share partition since the last dismissal. A greater value replaces a smaller one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,19 +28,13 @@ impl DeletedRecords {
         }
     }
 
-    /// Decodes the field.
-    pub fn from_tags(tags: &UnknownTags) -> Option<Self> {
-        let (_, bytes) = tags.as_slice().iter().find(|(tag, _)| *tag == SHARE_DELETED_RECORDS_TAG)?;
-        let [count, first_ms, last_ms] = bytes.as_chunks::<8>().0.first_chunk::<3>()?.map(i64::from_be_bytes);
-        Some(DeletedRecords { last_ms, first_ms, count })
+    /// The deletions in a tagged field.
+    pub fn from_field(ShareDeletedRecordsField { count, first_ms, last_ms }: ShareDeletedRecordsField) -> Self {
+        DeletedRecords { last_ms, first_ms, count }
     }
 
-    /// Appends the field to these tags, if records were deleted.
-    pub fn append(deleted: Option<Self>, mut tags: UnknownTags) -> UnknownTags {
-        if let Some(it) = deleted {
-            let bytes = [it.count, it.first_ms, it.last_ms].map(i64::to_be_bytes).concat();
-            tags.push(SHARE_DELETED_RECORDS_TAG, bytes.into());
-        }
-        tags
+    /// The value of the tagged field.
+    pub fn to_field(self) -> ShareDeletedRecordsField {
+        ShareDeletedRecordsField { count: self.count, first_ms: self.first_ms, last_ms: self.last_ms }
     }
 }

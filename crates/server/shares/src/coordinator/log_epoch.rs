@@ -4,8 +4,7 @@
 //! Kafka ignores the field, so the epoch is unknown after a write by a Kafka leader or coordinator.
 
 use types::{LeaderEpoch, Offset};
-use wire::UnknownTags;
-use wire::tags::SHARE_LOG_EPOCH_TAG;
+use wire::tags::ShareLogEpochField;
 
 /// What is known about the log that a state refers to. A greater value replaces a smaller one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,26 +23,19 @@ pub enum LogEpoch {
 }
 
 impl LogEpoch {
-    /// Decodes the field.
-    pub fn from_tags(tags: &UnknownTags) -> Option<LogEpoch> {
-        let (_, bytes) = tags.as_slice().iter().find(|(tag, _)| *tag == SHARE_LOG_EPOCH_TAG)?;
-        let (epoch, rest) = bytes.split_first_chunk::<4>()?;
-        let epoch = i32::from_be_bytes(*epoch);
-        let Some((offset, rest)) = rest.split_first_chunk::<8>() else { return Some(LogEpoch::Reset(epoch)) };
-        let previous = i32::from_be_bytes(*rest.first_chunk::<4>()?);
-        Some(LogEpoch::Record { epoch, start_offset: i64::from_be_bytes(*offset), previous })
+    /// The epoch in a tagged field. `None` if the field has only half of a record's parts.
+    pub fn from_field(field: ShareLogEpochField) -> Option<LogEpoch> {
+        let Some(start_offset) = field.start_offset else { return Some(LogEpoch::Reset(field.epoch)) };
+        Some(LogEpoch::Record { epoch: field.epoch, start_offset, previous: field.previous_epoch? })
     }
 
-    /// Appends the field to these tags, if the epoch is known.
-    pub fn append(known: Option<LogEpoch>, mut tags: UnknownTags) -> UnknownTags {
-        let bytes: Vec<u8> = match known {
-            None => return tags,
-            Some(LogEpoch::Reset(epoch)) => epoch.to_be_bytes().to_vec(),
-            Some(LogEpoch::Record { epoch, start_offset, previous }) => {
-                [&epoch.to_be_bytes()[..], &start_offset.to_be_bytes()[..], &previous.to_be_bytes()[..]].concat()
+    /// The value of the tagged field.
+    pub fn to_field(self) -> ShareLogEpochField {
+        match self {
+            LogEpoch::Reset(epoch) => ShareLogEpochField { epoch, start_offset: None, previous_epoch: None },
+            LogEpoch::Record { epoch, start_offset, previous } => {
+                ShareLogEpochField { epoch, start_offset: Some(start_offset), previous_epoch: Some(previous) }
             }
-        };
-        tags.push(SHARE_LOG_EPOCH_TAG, bytes.into());
-        tags
+        }
     }
 }

@@ -5,8 +5,7 @@
 //! Kafka neither sends nor checks the field.
 
 use types::{LeaderEpoch, Offset, TimestampMs};
-use wire::UnknownTags;
-use wire::tags::SHARE_ORDER_TAG;
+use wire::tags::ShareOrderField;
 
 /// A fence ends, because the positions start again if `__consumer_offsets` is replaced.
 pub(super) const FENCE_TIMEOUT_MS: u64 = 3_600_000;
@@ -16,28 +15,14 @@ pub(super) const FENCE_TIMEOUT_MS: u64 = 3_600_000;
 pub struct OrderId(pub LeaderEpoch, pub Offset);
 
 impl OrderId {
-    /// Decodes the field of a request.
-    pub fn from_tags(tags: &UnknownTags) -> Option<OrderId> {
-        OrderId::split(tags).map(|(id, _)| id)
+    /// The position in a request's tagged field.
+    pub fn from_field(field: ShareOrderField) -> OrderId {
+        OrderId(field.epoch, field.offset)
     }
 
-    /// Encodes the field of a request.
-    pub fn to_tags(self) -> UnknownTags {
-        let mut tags = UnknownTags::default();
-        self.append(&[], &mut tags);
-        tags
-    }
-
-    fn split(tags: &UnknownTags) -> Option<(OrderId, &[u8])> {
-        let (_, bytes) = tags.as_slice().iter().find(|(tag, _)| *tag == SHARE_ORDER_TAG)?;
-        let (epoch, rest) = bytes.split_first_chunk::<4>()?;
-        let (offset, rest) = rest.split_first_chunk::<8>()?;
-        Some((OrderId(i32::from_be_bytes(*epoch), i64::from_be_bytes(*offset)), rest))
-    }
-
-    fn append(self, rest: &[u8], tags: &mut UnknownTags) {
-        let bytes: Vec<u8> = [&self.0.to_be_bytes()[..], &self.1.to_be_bytes()[..], rest].concat();
-        tags.push(SHARE_ORDER_TAG, bytes.into());
+    /// The value of a request's tagged field.
+    pub fn to_field(self) -> ShareOrderField {
+        ShareOrderField { epoch: self.0, offset: self.1 }
     }
 }
 
@@ -51,14 +36,5 @@ pub(super) struct Fence {
 impl Fence {
     pub(super) fn rejects(self, id: OrderId, now_ms: TimestampMs) -> bool {
         id < self.id && now_ms.abs_diff(self.at_ms) < FENCE_TIMEOUT_MS
-    }
-
-    pub(super) fn from_tags(tags: &UnknownTags) -> Option<Fence> {
-        let (id, rest) = OrderId::split(tags)?;
-        Some(Fence { id, at_ms: i64::from_be_bytes(*rest.first_chunk::<8>()?) })
-    }
-
-    pub(super) fn append(self, tags: &mut UnknownTags) {
-        self.id.append(&self.at_ms.to_be_bytes(), tags);
     }
 }

@@ -2,15 +2,15 @@
 
 use bytes::Bytes;
 use records::coordinator::{decode_value, encode_key, encode_value};
+use records::tags::ShareFenceField;
 use records::{
     ShareRecordKey, ShareSnapshotKey, ShareSnapshotValue, ShareUpdateKey, ShareUpdateValue, share_snapshot_value,
     share_update_value,
 };
 use types::{NO_OFFSET, Offset, TimestampMs};
-use wire::tags::SHARE_REPLAY_FROM_TAG;
 
 use super::order::Fence;
-use super::{DeletedRecords, LogEpoch, ShareKey, ShareState};
+use super::{DeletedRecords, LogEpoch, OrderId, ShareKey, ShareState};
 use crate::{decode_batches, encode_batches};
 
 /// The only version of the values.
@@ -84,25 +84,27 @@ impl ShareStateRecord {
                     state_batches: encode_batches!(state.batches, share_snapshot_value),
                     ..Default::default()
                 };
-                if *replay_from != NO_OFFSET {
-                    value.unknown_tags.push(SHARE_REPLAY_FROM_TAG, Bytes::copy_from_slice(&replay_from.to_be_bytes()));
-                }
-                value.unknown_tags = LogEpoch::append(state.log_epoch, value.unknown_tags);
-                if let Some(fence) = fence {
-                    fence.append(&mut value.unknown_tags);
-                }
-                value.unknown_tags = DeletedRecords::append(state.deleted, value.unknown_tags);
+                value.set_share_replay_from(Some(*replay_from).filter(|offset| *offset != NO_OFFSET));
+                value.set_fence(fence.map(|Fence { id: OrderId(epoch, offset), at_ms }| ShareFenceField {
+                    epoch,
+                    offset,
+                    at_ms,
+                }));
+                value.set_share_log_epoch(state.log_epoch.map(LogEpoch::to_field));
+                value.set_share_deleted_records(state.deleted.map(DeletedRecords::to_field));
                 Some(encode_value(&value, VALUE_VERSION)?)
             }
             Value::Update { snapshot_epoch, change } => {
-                let value = ShareUpdateValue {
+                let mut value = ShareUpdateValue {
                     snapshot_epoch: *snapshot_epoch,
                     leader_epoch: change.leader_epoch,
                     start_offset: change.start_offset,
                     delivery_complete_count: change.complete_count,
                     state_batches: encode_batches!(change.batches, share_update_value),
-                    unknown_tags: change.to_tags(),
+                    ..Default::default()
                 };
+                value.set_share_log_epoch(change.log_epoch.map(LogEpoch::to_field));
+                value.set_share_deleted_records(change.deleted.map(DeletedRecords::to_field));
                 Some(encode_value(&value, VALUE_VERSION)?)
             }
             Value::Tombstone => None,
@@ -128,8 +130,8 @@ impl ShareStateRecord {
 fn snapshot(bytes: Bytes) -> Result<Value, CodecError> {
     let value: ShareSnapshotValue = decode_value(bytes)?;
     let state = ShareState {
-        log_epoch: LogEpoch::from_tags(&value.unknown_tags),
-        deleted: DeletedRecords::from_tags(&value.unknown_tags),
+        log_epoch: value.share_log_epoch().and_then(LogEpoch::from_field),
+        deleted: value.share_deleted_records().map(DeletedRecords::from_field),
         state_epoch: value.state_epoch,
         leader_epoch: value.leader_epoch,
         start_offset: value.start_offset,
@@ -137,18 +139,17 @@ fn snapshot(bytes: Bytes) -> Result<Value, CodecError> {
         batches: decode_batches!(value.state_batches).ok_or(UNKNOWN_STATE)?,
     };
     let (created_ms, written_ms) = (value.create_timestamp, value.write_timestamp);
-    let fence = Fence::from_tags(&value.unknown_tags);
+    let fence = value.fence().map(|it| Fence { id: OrderId(it.epoch, it.offset), at_ms: it.at_ms });
     let snapshot = Snapshot { epoch: value.snapshot_epoch, created_ms, written_ms, state, fence };
-    let field = value.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == SHARE_REPLAY_FROM_TAG);
-    let replay_from = field.and_then(|(_, bytes)| bytes[..].try_into().ok()).map_or(NO_OFFSET, i64::from_be_bytes);
+    let replay_from = value.share_replay_from().unwrap_or(NO_OFFSET);
     Ok(Value::Snapshot { snapshot, replay_from })
 }
 
 fn update(bytes: Bytes) -> Result<Value, CodecError> {
     let value: ShareUpdateValue = decode_value(bytes)?;
     let change = ShareState {
-        log_epoch: LogEpoch::from_tags(&value.unknown_tags),
-        deleted: DeletedRecords::from_tags(&value.unknown_tags),
+        log_epoch: value.share_log_epoch().and_then(LogEpoch::from_field),
+        deleted: value.share_deleted_records().map(DeletedRecords::from_field),
         leader_epoch: value.leader_epoch,
         start_offset: value.start_offset,
         complete_count: value.delivery_complete_count,

@@ -4,7 +4,6 @@ use std::collections::BinaryHeap;
 use std::fmt;
 
 use types::{LeaderEpoch, NO_EPOCH, NO_OFFSET, Offset, Str, Uuid};
-use wire::UnknownTags;
 
 use super::{DeletedRecords, LogEpoch};
 use crate::StateBatch;
@@ -70,11 +69,6 @@ impl Default for ShareState {
 }
 
 impl ShareState {
-    /// Vltava's tagged fields of this state, for a request or a response.
-    pub fn to_tags(&self) -> UnknownTags {
-        DeletedRecords::append(self.deleted, LogEpoch::append(self.log_epoch, UnknownTags::default()))
-    }
-
     /// The state after a change. Nothing moves backwards, so a repeated or late write is harmless.
     pub(super) fn updated(&self, change: &ShareState) -> ShareState {
         let header = self.header_after(change);

@@ -9,7 +9,6 @@ use traffic::{ClientQuery, Query, Report};
 use types::SharedSort;
 use vltava_client::DescribeActivityRequest;
 use vltava_client::describe_activity_response::Client as Connections;
-use wire::tags::TRAFFIC_TAG;
 
 use crate::frame::{Context, Error, Listing, Outcome, fmt, url};
 use crate::history;
@@ -144,7 +143,7 @@ async fn read(context: &Context, search: &str) -> Result<Vec<Row>, Error> {
 fn traffic_of(context: &Context, survey: &Survey) -> clients::Clients {
     let mut reports = activity::Reports::default();
     for (broker, response) in survey.responses() {
-        let json = wire::activity_tags::text(&response.unknown_tags, TRAFFIC_TAG).unwrap_or_default();
+        let json = response.traffic_report().unwrap_or_default();
         let report: Report = serde_json::from_str(json).unwrap_or_default();
         if report.client_list.is_none() {
             context.missing(format!("The traffic and API versions at broker {broker}: it runs an earlier version."));

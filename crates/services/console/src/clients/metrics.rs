@@ -3,7 +3,6 @@
 use std::cmp::Reverse;
 
 use askama::Template;
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use types::SharedSort;
 use vltava_client::DescribeActivityRequest;
@@ -54,12 +53,12 @@ pub(super) async fn list(context: Context) -> Outcome {
     let mut listing = Listing::new(&context, "client");
     let filter = listing.search.as_str().into();
     let mut request = DescribeActivityRequest { filter, limit: MAX_SERIES_PER_BROKER, ..Default::default() };
-    request.unknown_tags.push(wire::CLIENT_METRICS_TAG, Bytes::new());
+    request.set_wants_client_metrics(true);
     let survey = Survey::require(&context, &request, "client metrics").await?;
     let mut rows: Vec<Row> = Vec::new();
     for (id, response) in survey.responses() {
-        let field = response.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == wire::CLIENT_METRICS_TAG);
-        let Some(pushed) = field.and_then(|(_, json)| serde_json::from_slice::<Pushed>(json).ok()) else {
+        let Some(pushed) = response.client_metrics().and_then(|json| serde_json::from_slice::<Pushed>(json).ok())
+        else {
             context.missing(format!("The client metrics of broker {id}: its version does not report them."));
             continue;
         };

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use vltava_client::raw::RawDialer;
 use vltava_client::{Admin, AdminConfig, ClientConfig, ConnectFailure, DescribeActivityRequest};
-use wire::activity_tags::{self, PRINCIPAL};
 
 use super::Error;
 
@@ -38,11 +37,11 @@ pub(super) async fn until_invalid(client: &ClientConfig) -> &'static str {
 pub(super) async fn principal(client: &ClientConfig) -> Result<Option<String>, Error> {
     let admin = Admin::new(AdminConfig::new(client.clone()))?.within(BROKER_TIMEOUT);
     let mut request = DescribeActivityRequest::default();
-    request.unknown_tags.push(PRINCIPAL, Default::default());
+    request.set_wants_principal(true);
     let mut failure = None;
     for node in admin.nodes().await? {
         match crate::topics::only(admin.describe_activity(&[node.id], &request).await) {
-            Ok(ref response) if let Some(name) = activity_tags::text(&response.unknown_tags, PRINCIPAL) => {
+            Ok(ref response) if let Some(name) = response.principal() => {
                 return Ok(Some(name.to_owned()));
             }
             Err(error) if error.code() != Some(types::ErrorCode::UnsupportedVersion) => failure = Some(error),

@@ -8,7 +8,6 @@ use serde::Serialize;
 use types::SharedSort;
 use vltava_client::{ErrorCode, GroupFilter};
 use wire::DescribeActivityRequest;
-use wire::activity_tags::{self, GROUPS_OF_TOPIC};
 
 use super::Rebalancing;
 use crate::frame::{Context, Error};
@@ -62,11 +61,10 @@ async fn paged_by_brokers(
     };
     let topic = context.name("topic");
     if !topic.is_empty() {
-        request.unknown_tags.push(GROUPS_OF_TOPIC, topic.to_owned().into());
+        request.set_groups_of_topic(topic.to_owned());
     }
     let responses = admin.describe_activity(&brokers, &request).await;
-    let is_unfiltered =
-        responses.values().flatten().any(|it| activity_tags::text(&it.unknown_tags, GROUPS_OF_TOPIC).is_none());
+    let is_unfiltered = responses.values().flatten().any(|it| !it.is_filtered_by_topic());
     if (is_unfiltered && !topic.is_empty())
         || responses
             .values()

@@ -93,7 +93,7 @@ pub(crate) async fn first_names(context: &Context, broker: i32, limit: i32) -> V
 
 pub(crate) fn without_internal(context: &Context) -> DescribeActivityRequest {
     let mut request = DescribeActivityRequest { exclude_internal_topics: true, ..DescribeActivityRequest::default() };
-    request.unknown_tags.push(wire::activity_tags::EXCLUDED_TOPICS, context.config().service_topics.join(",").into());
+    request.set_excluded_topics(context.config().service_topics.join(","));
     request
 }
 

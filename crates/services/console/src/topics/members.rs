@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use activity::topics::User;
 use wire::DescribeActivityRequest;
-use wire::activity_tags::GROUPS_OF_TOPIC;
 
 use crate::frame::Context;
 use crate::survey::Survey;
@@ -21,7 +20,7 @@ impl Members {
     pub(crate) async fn of_topic(context: &Context, topic: &str) -> Members {
         let mut request =
             DescribeActivityRequest { include_groups: true, limit: MAX_GROUPS_PER_BROKER, ..Default::default() };
-        request.unknown_tags.push(GROUPS_OF_TOPIC, topic.to_owned().into());
+        request.set_groups_of_topic(topic.to_owned());
         let Ok(survey) = Survey::take(context, &request).await else { return Members::default() };
 
         let mut groups = BTreeSet::new();

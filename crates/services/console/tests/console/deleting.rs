@@ -117,7 +117,7 @@ async fn offboarding_removes_a_users_acls_and_connections_but_not_those_of_nodes
     node.ask(1, &metadata).await;
 
     let mut request = DescribeActivityRequest::default();
-    request.unknown_tags.push(wire::tags::DISCONNECT_TAG, "User:admin".into());
+    request.set_disconnect("User:admin");
     let of_bob = Admin::new(AdminConfig::new(support::client_of(&broker, "bob"))).unwrap();
     let id = of_bob.describe_cluster(false).await.unwrap().nodes[0].node.id;
     let denied = of_bob.describe_activity(&[id], &request).await.remove(&id).unwrap().unwrap_err();

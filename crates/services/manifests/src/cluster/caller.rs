@@ -8,8 +8,6 @@ use security::jaas::LoginModule;
 use tls::StoreKind;
 use tls::store::{MAX_STORE_BYTES, identity, roots_of_pem};
 use vltava_client::{DescribeActivityRequest, ScramMechanism, Secret, SecurityProtocol};
-use wire::activity_tags;
-use wire::tags::{PRINCIPAL_GROUPS_TAG, PRINCIPAL_TAG};
 
 use super::Cluster;
 use crate::snapshot::Caller;
@@ -34,12 +32,12 @@ impl Cluster {
 
     async fn reported_principal(&self) -> Option<Principal> {
         let mut request = DescribeActivityRequest::default();
-        request.unknown_tags.push(PRINCIPAL_TAG, Default::default());
+        request.set_wants_principal(true);
         let node = self.admin.describe_cluster(false).await.ok()?.nodes.first()?.node.id;
         let response = self.admin.describe_activity(&[node], &request).await.remove(&node)?.ok()?;
 
-        let name = activity_tags::text(&response.unknown_tags, PRINCIPAL_TAG)?;
-        let groups = activity_tags::text(&response.unknown_tags, PRINCIPAL_GROUPS_TAG).unwrap_or("[]");
+        let name = response.principal()?;
+        let groups = response.principal_groups().unwrap_or("[]");
         Principal::parse(name).ok()?.with_encoded_groups(groups.as_bytes())
     }
 

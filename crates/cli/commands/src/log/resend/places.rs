@@ -11,7 +11,6 @@ use terminal::exit::Failure;
 use terminal::output::explain;
 use types::{NodeId, Offset, TopicPartition};
 use vltava_client::Admin;
-use wire::mirrors::Tagged;
 use wire::{CopyReport, CopyRequest, DescribeActivityRequest};
 
 use super::saved::{Listed, Source, corrupt};
@@ -102,16 +101,17 @@ impl Places<'_> {
         self.request(broker, about(copy, "delete")).await.map(drop)
     }
 
-    async fn request(&self, broker: NodeId, request: CopyRequest) -> Result<CopyReport, Failure> {
-        let request = DescribeActivityRequest { unknown_tags: request.to_tags(), ..Default::default() };
+    async fn request(&self, broker: NodeId, copy: CopyRequest) -> Result<CopyReport, Failure> {
+        let mut request = DescribeActivityRequest::default();
+        request.set_copy_request(&copy);
         let response = self.0.describe_activity(&[broker], &request).await.remove(&broker);
         let response = response.transpose().map_err(|error| Failure::new(explain(&error)))?;
-        let Some(response) = response.filter(|it| CopyReport::is_in(&it.unknown_tags)) else {
+        let Some(response) = response.filter(|it| it.has_copy_report()) else {
             return Err(Failure::new(
                 "it runs an earlier version; upgrade it, or run this command on its machine with its log directory",
             ));
         };
-        CopyReport::from_tags(&response.unknown_tags).map_err(Failure::new)
+        response.copy_report().map_err(Failure::new)
     }
 }
 

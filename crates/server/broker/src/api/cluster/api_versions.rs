@@ -10,16 +10,15 @@ use replicas::peers::{CLIENT_SOFTWARE_NAME, SOFTWARE_NAME};
 use request_path::request::Context;
 use types::ErrorCode;
 use wire::api_versions_response::{ApiKey as Range, FinalizedFeature, SupportedFeature};
-use wire::tags::VLTAVA_TAG;
 use wire::{Api, ApiVersionsRequest, ApiVersionsResponse};
 
 use crate::api::{supported_rows, telemetry};
 
 pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> ApiVersionsResponse {
-    if controller::detector::tag::is_in(&request.unknown_tags) {
+    if request.has_probe() {
         return super::probe::handle(&context, &request);
     }
-    if wire::FitnessData::is_in(&request.unknown_tags) {
+    if request.has_fitness() {
         return super::fitness::handle(&context, &request);
     }
     let version = context.version();
@@ -36,11 +35,7 @@ pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> Api
     }
     let finalized = context.node.cluster.finalized_features().into_iter();
     let supported = context.node.cluster.supported_features();
-    let mut unknown_tags = wire::UnknownTags::default();
-    if version >= 3 && request.client_software_name == SOFTWARE_NAME {
-        unknown_tags.push(VLTAVA_TAG, Default::default());
-    }
-    ApiVersionsResponse {
+    let mut response = ApiVersionsResponse {
         api_keys: supported_rows(context.session.is_for_controllers())
             .iter()
             // Other clients see exactly the APIs that Apache Kafka has.
@@ -57,7 +52,6 @@ pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> Api
                 ..SupportedFeature::default()
             })
             .collect(),
-        unknown_tags,
         finalized_features_epoch: context.node.cluster.published_offset(),
         finalized_features: finalized
             .map(|(name, level)| FinalizedFeature {
@@ -68,7 +62,9 @@ pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> Api
             })
             .collect(),
         ..ApiVersionsResponse::default()
-    }
+    };
+    response.set_is_vltava(version >= 3 && request.client_software_name == SOFTWARE_NAME);
+    response
 }
 
 fn range(api: Api, versions: std::ops::RangeInclusive<i16>) -> Range {

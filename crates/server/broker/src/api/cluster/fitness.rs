@@ -10,12 +10,12 @@ pub(crate) fn handle(context: &Context, request: &ApiVersionsRequest) -> ApiVers
     let data =
         respond(context, request).unwrap_or_else(|code| FitnessData { error_code: code.code(), ..Default::default() });
     let mut response = ApiVersionsResponse::default();
-    data.add_to(&mut response.unknown_tags);
+    response.set_fitness(&data);
     response
 }
 
 fn respond(context: &Context, request: &ApiVersionsRequest) -> Result<FitnessData, ErrorCode> {
     context.require_cluster_action()?;
-    let report = FitnessData::from_tags(&request.unknown_tags).filter(|_| context.session.is_for_controllers());
+    let report = request.fitness().ok().filter(|_| context.session.is_for_controllers());
     context.node.fitness.reported(&report.ok_or(ErrorCode::InvalidRequest)?)
 }

@@ -2,21 +2,22 @@
 //!
 //! Authorization: ClusterAction on the cluster.
 
-use controller::detector::tag;
 use replicas::peers::Role;
 use request_path::request::Context;
 use types::ErrorCode;
-use wire::{ApiVersionsRequest, ApiVersionsResponse, ProbeRequest, ProbeResponse};
+use wire::{ApiVersionsRequest, ApiVersionsResponse, ProbeResponse};
 
 pub(crate) fn handle(context: &Context, request: &ApiVersionsRequest) -> ApiVersionsResponse {
-    let response = respond(context, request)
+    let probe = respond(context, request)
         .unwrap_or_else(|code| ProbeResponse { error_code: code.code(), ..Default::default() });
-    ApiVersionsResponse { unknown_tags: tag::write(&response), ..Default::default() }
+    let mut response = ApiVersionsResponse::default();
+    response.set_probe(&probe);
+    response
 }
 
 fn respond(context: &Context, request: &ApiVersionsRequest) -> Result<ProbeResponse, ErrorCode> {
     context.require_cluster_action()?;
-    let request = &tag::read::<ProbeRequest>(&request.unknown_tags).ok_or(ErrorCode::InvalidRequest)?;
+    let request = &request.probe().map_err(|_| ErrorCode::InvalidRequest)?;
     let node = &context.node;
     // An outdated address can lead to another node.
     if request.cluster_id != node.cluster_id {

@@ -7,19 +7,18 @@ use metadata::image::StoreClaim;
 use metadata::{Answer, Command, Refusal};
 use request_path::request::Context;
 use types::ErrorCode;
-use wire::mirrors::Tagged;
-use wire::tags::STORE_CLAIM_TAG;
-use wire::{AllocateProducerIdsRequest, AllocateProducerIdsResponse, MirrorReport, MirrorUpdate, UnknownTags};
+use wire::{AllocateProducerIdsRequest, AllocateProducerIdsResponse, MirrorReport};
 
 pub(crate) async fn handle(context: Context, request: AllocateProducerIdsRequest) -> AllocateProducerIdsResponse {
-    if MirrorUpdate::is_in(&request.unknown_tags) {
-        let result = update_mirror(&context, &request.unknown_tags).await;
+    if request.has_mirror_update() {
+        let result = update_mirror(&context, &request).await;
         let (error_code, error_message) =
             (super::code_of(&result), result.err().map(|it| it.message).unwrap_or_default());
-        let unknown_tags = MirrorReport { error_code, error_message, ..Default::default() }.to_tags();
-        return AllocateProducerIdsResponse { error_code, unknown_tags, ..Default::default() };
+        let mut response = AllocateProducerIdsResponse { error_code, ..Default::default() };
+        response.set_mirror_report(&MirrorReport { error_code, error_message, ..Default::default() });
+        return response;
     }
-    if let Some((_, text)) = request.unknown_tags.as_slice().iter().find(|it| it.0 == STORE_CLAIM_TAG) {
+    if let Some(text) = request.store_claim() {
         let error_code = super::code_of(&remember_store(&context, text).await);
         return AllocateProducerIdsResponse { error_code, ..Default::default() };
     }
@@ -43,12 +42,11 @@ async fn remember_store(context: &Context, text: &[u8]) -> Result<(), Refusal> {
     super::submit(context, Command::RememberStore(Box::new(claim)), pick).await
 }
 
-async fn update_mirror(context: &Context, tags: &UnknownTags) -> Result<(), Refusal> {
+async fn update_mirror(context: &Context, request: &AllocateProducerIdsRequest) -> Result<(), Refusal> {
     context
         .require_cluster_action()
         .map_err(|code| Refusal::new(code, "the brokers' principal needs ClusterAction"))?;
-    let update =
-        MirrorUpdate::from_tags(tags).map_err(|error| Refusal::new(ErrorCode::InvalidRequest, error.to_string()))?;
+    let update = request.mirror_update().map_err(|error| Refusal::new(ErrorCode::InvalidRequest, error.to_string()))?;
     let pick = |answer| if let Answer::NoOp(result) = answer { Some(result) } else { None };
     super::submit(context, Command::UpdateMirror(Box::new(update)), pick).await
 }

@@ -8,7 +8,6 @@ use metadata::{Answer, Command};
 use observe::Seldom;
 use request_path::request::Context;
 use types::ErrorCode;
-use wire::tags::VLTAVA_TAG;
 use wire::{BrokerRegistrationRequest, BrokerRegistrationResponse};
 
 /// Listeners, features or log directories of one node. The metadata log keeps them for good.
@@ -36,6 +35,7 @@ pub(crate) async fn handle(context: Context, request: BrokerRegistrationRequest)
         minimum: it.min_supported_version,
         maximum: it.max_supported_version,
     });
+    let replacement = request.replacement();
     let command = RegisterBroker {
         broker_id: request.broker_id,
         cluster_id: request.cluster_id,
@@ -47,10 +47,9 @@ pub(crate) async fn handle(context: Context, request: BrokerRegistrationRequest)
         previous_broker_epoch: request.previous_broker_epoch,
         next_offset: 0,
     };
-    let tagged = request.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == VLTAVA_TAG);
-    let command = match tagged.and_then(|(_, value)| value.split_first_chunk()) {
-        Some((known_epoch, [1, ..])) => Command::ReplaceIntactBroker(command, i64::from_be_bytes(*known_epoch)),
-        Some((known_epoch, _)) => Command::ReplaceBroker(command, i64::from_be_bytes(*known_epoch)),
+    let command = match replacement {
+        Some(it) if it.is_intact == Some(1) => Command::ReplaceIntactBroker(command, it.broker_epoch),
+        Some(it) => Command::ReplaceBroker(command, it.broker_epoch),
         None => Command::RegisterBroker(command),
     };
     let pick = |answer| if let Answer::RegisterBroker(result) = answer { Some(result) } else { None };

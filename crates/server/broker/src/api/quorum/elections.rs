@@ -10,7 +10,7 @@ use wire::{VoteRequest, VoteResponse};
 use super::serve;
 
 pub(crate) async fn vote(context: Context, request: VoteRequest) -> Outcome<VoteResponse> {
-    let sender = LogSummary::read(&request.unknown_tags);
+    let sender = request.log_summary().and_then(LogSummary::decode);
     let request = message::VoteRequest::from_wire(&request).map(Request::Vote);
     serve(&context, sender, request, message::VoteResponse::refused, |response| match response {
         Response::Vote(response) => Some(response.to_wire(context.version())),
@@ -23,7 +23,7 @@ pub(crate) async fn begin_epoch(
     context: Context,
     request: BeginQuorumEpochRequest,
 ) -> Outcome<BeginQuorumEpochResponse> {
-    let sender = LogSummary::read(&request.unknown_tags);
+    let sender = request.log_summary().and_then(LogSummary::decode);
     let request = message::BeginQuorumEpochRequest::from_wire(&request).map(Request::BeginQuorumEpoch);
     serve(&context, sender, request, message::BeginQuorumEpochResponse::refused, |response| match response {
         Response::BeginQuorumEpoch(response) => Some(response.to_wire(context.version())),
@@ -33,7 +33,7 @@ pub(crate) async fn begin_epoch(
 }
 
 pub(crate) async fn end_epoch(context: Context, request: EndQuorumEpochRequest) -> Outcome<EndQuorumEpochResponse> {
-    let sender = LogSummary::read(&request.unknown_tags);
+    let sender = request.log_summary().and_then(LogSummary::decode);
     let request = message::EndQuorumEpochRequest::from_wire(&request).map(Request::EndQuorumEpoch);
     serve(&context, sender, request, message::EndQuorumEpochResponse::refused, |response| match response {
         Response::EndQuorumEpoch(response) => Some(response.to_wire(context.version())),

@@ -19,7 +19,7 @@ pub(crate) async fn handle(context: Context, request: FetchRequest) -> Outcome<F
     } else {
         message::FetchRequest::from_wire(&request, version)
     };
-    let sender = LogSummary::read(&request.unknown_tags);
+    let sender = request.log_summary().and_then(LogSummary::decode);
     // A parked fetch must not hold the buffer that it came in.
     drop(request);
     let fetch = context.require_cluster_action().and(fetch).map(|mut fetch| {
@@ -43,7 +43,7 @@ pub(crate) async fn handle(context: Context, request: FetchRequest) -> Outcome<F
 }
 
 pub(crate) async fn snapshot(context: Context, request: FetchSnapshotRequest) -> Outcome<FetchSnapshotResponse> {
-    let sender = LogSummary::read(&request.unknown_tags);
+    let sender = request.log_summary().and_then(LogSummary::decode);
     let request = message::FetchSnapshotRequest::from_wire(&request).map(Request::FetchSnapshot);
     serve(&context, sender, request, message::FetchSnapshotResponse::refused, |response| match response {
         Response::FetchSnapshot(response) => {

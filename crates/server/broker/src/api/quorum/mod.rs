@@ -33,7 +33,7 @@ async fn serve<M: Tagged>(
         Err(code) => rejected(code),
     };
     if is_tagged {
-        kraft.log_summary().write(response.tags());
+        response.set_summary(&kraft.log_summary());
     }
     Outcome::Respond(response)
 }

@@ -39,8 +39,8 @@ const CATALOG_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) async fn handle(context: Context, request: ListOffsetsRequest) -> ListOffsetsResponse {
     let isolation = if request.isolation_level == 1 { Isolation::Committed } else { Isolation::Uncommitted };
     let is_follower = request.replica_id >= 0 && context.would_allow(Operation::ClusterAction, Resource::CLUSTER);
-    if is_follower && let Some(unknown_tags) = crate::lag::respond(&context.node, &request.unknown_tags) {
-        return ListOffsetsResponse { unknown_tags, ..ListOffsetsResponse::default() };
+    if is_follower && let Some(response) = crate::lag::respond(&context.node, &request) {
+        return response;
     }
     let mut seen = Seen::default();
     let (mut topics, mut searches) = (Vec::with_capacity(request.topics.len()), Vec::new());
@@ -93,16 +93,19 @@ async fn respond(
         Err(code) => return with(Err(code)),
     };
     let found = look_up(context, &partition, &asked, replica_id, isolation).await;
-    if is_follower && let Some(unknown_tags) = object_storage::wal::stored_end_tags(&asked.unknown_tags, &partition) {
-        return Answer { unknown_tags, ..with(found) };
+    if is_follower
+        && asked.wants_stored_end()
+        && let Some(stored_end) = object_storage::wal::stored_end(&partition)
+    {
+        let mut response = with(found);
+        response.set_stored_end(stored_end);
+        return response;
     }
-    if found.is_err() || !is_follower || !start::is_requested(&asked.unknown_tags) {
+    if found.is_err() || !is_follower || !asked.wants_start_state() {
         return with(found);
     }
-    match start::respond(context.node.broker().remote.as_deref(), &partition, asked.current_leader_epoch) {
-        Ok(unknown_tags) => Answer { unknown_tags, ..with(found) },
-        Err(code) => with(Err(code)),
-    }
+    let remote = context.node.broker().remote.as_deref();
+    start::add_state(remote, &partition, asked.current_leader_epoch, with(found)).unwrap_or_else(|code| with(Err(code)))
 }
 
 /// The first offset that awaits its upload; `None` if the topic is not tiered.

@@ -4,7 +4,6 @@
 //! Behaviour: the end offset of the largest epoch not above the one asked for; −1 and −1 when there is none.
 //! Authorization: ClusterAction on the cluster, or Describe on each topic.
 
-use replicas::peers::query;
 use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_OFFSET, Offset};
@@ -12,9 +11,11 @@ use wire::offset_for_leader_epoch_response::{Partition, Topic};
 use wire::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 
 pub(crate) async fn handle(context: Context, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
-    if let Some(Ok(query)) = query::decode(&request.unknown_tags) {
-        let unknown_tags = query::encode(&super::replica_query::handle(context, query).await);
-        return OffsetForLeaderEpochResponse { unknown_tags, ..Default::default() };
+    if let Ok(query) = request.replica_query() {
+        let report = super::replica_query::handle(context, query).await;
+        let mut response = OffsetForLeaderEpochResponse::default();
+        response.set_replica_report(&report);
+        return response;
     }
     let node = context.would_allow(Operation::ClusterAction, Resource::CLUSTER);
     let topics = request.topics.into_iter().map(|topic| {

@@ -10,7 +10,6 @@ use request_path::request::Context;
 use security::{Operation, Resource};
 use storage::{Gaps, StorageError, Verified};
 use types::ErrorCode;
-use wire::tags::LOG_START_TAG;
 use wire::{ReplicaQuery, ReplicaReport};
 
 pub(crate) async fn handle(context: Context, request: ReplicaQuery) -> ReplicaReport {
@@ -21,7 +20,7 @@ pub(crate) async fn handle(context: Context, request: ReplicaQuery) -> ReplicaRe
     let Some(partition) = topic.and_then(|topic| topic.partition(request.partition)) else {
         return failed(ErrorCode::NotLeaderOrFollower);
     };
-    if let Some(start) = LogStart::decode(&request.unknown_tags) {
+    if let Some(start) = request.log_start().map(LogStart::from_field) {
         return adopt_log_start(&context, partition, start).await.unwrap_or_else(failed);
     }
     let durability = Durability::named(context.node.settings.get_str(config::key!("vltava.durability")));
@@ -33,7 +32,7 @@ pub(crate) async fn handle(context: Context, request: ReplicaQuery) -> ReplicaRe
         let mut report = read(&partition, &request).unwrap_or_else(|error| failed(error.code()));
         // An empty range is the query for the limits.
         if request.start_offset == request.end_offset {
-            gaps::encode(gaps::explained(partition.log(), directory.as_deref())?, &mut report.unknown_tags);
+            report.set_gap_limits(gaps::to_field(gaps::explained(partition.log(), directory.as_deref())?));
         }
         Ok(report)
     });
@@ -49,7 +48,7 @@ async fn adopt_log_start(
     let adopt = move || partition.adopt_log_start(&directory, start).map(|()| partition.explained_log_start());
     let own = tasks::blocking(adopt).await.map_err(|_| ErrorCode::KafkaStorageError)??;
     let mut report = ReplicaReport::default();
-    report.unknown_tags.push(LOG_START_TAG, own.encode());
+    report.set_log_start(own.to_field());
     Ok(report)
 }
 

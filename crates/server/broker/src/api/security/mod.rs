@@ -14,6 +14,5 @@ pub(crate) mod renew_delegation_token;
 pub(crate) mod sasl_authenticate;
 pub(crate) mod sasl_handshake;
 mod tokens;
-pub(super) mod whoami;
 
 pub(super) use tokens::is_admitted as may_ask_for_tokens;

@@ -38,7 +38,15 @@ pub(crate) async fn handle(context: Context, request: SaslAuthenticateRequest) -
             let mut response = answer(token, lifetime);
             let member = session.member();
             let principal = member.as_deref().or(session.authentication().principal());
-            super::whoami::report(&request.unknown_tags, principal, &mut response.unknown_tags);
+            // A service or tool can request its principal, so that it need not derive it from a token.
+            if request.wants_principal()
+                && let Some(principal) = principal
+            {
+                response.set_principal(principal.to_string());
+                if !principal.groups().is_empty() {
+                    response.set_principal_groups(principal.encode_groups());
+                }
+            }
             Outcome::Respond(response)
         }
         Heard::NotNow => Outcome::Respond(refusal(

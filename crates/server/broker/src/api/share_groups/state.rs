@@ -10,7 +10,6 @@ use request_path::request::Context;
 use shares::coordinator::{DeletedRecords, LogEpoch, Operation, OrderId, ShareKey, ShareState};
 use shares::{decode_batches, encode_batches};
 use types::{ErrorCode, Str, Uuid};
-use wire::tags::SHARE_LOAD_TAG;
 use wire::{
     delete_share_group_state_response as deleted, initialize_share_group_state_response as initialized,
     read_share_group_state_response as was_read, read_share_group_state_summary_response as summarized,
@@ -19,23 +18,26 @@ use wire::{
 
 use crate::api::together::{AT_ONCE, together};
 
-/// The five APIs have one shape. They differ in the operation for a partition, and in the fields of its result.
+/// The five APIs have one shape. They differ in the operation and the order for a partition, and in its result.
 macro_rules! handler {
     ($name:ident($request:ident) -> $module:ident::$response:ident,
      |$asked:ident| $operation:expr,
-     |$state:pat_param| { $($field:ident: $value:expr),* }) => {
+     order: $order:expr,
+     |$state:pat_param| $result:expr) => {
         pub(crate) async fn $name(context: Context, request: wire::$request) -> $module::$response {
             let mut operations = Vec::new();
             for topic in &request.topics {
-                operations.extend(topic.partitions.iter().map(|$asked| {
-                    (topic.topic_id, $asked.partition, $operation, OrderId::from_tags(&$asked.unknown_tags))
-                }));
+                operations.extend(
+                    topic.partitions.iter().map(|$asked| (topic.topic_id, $asked.partition, $operation, $order)),
+                );
             }
             let mut states = run_all(&context, &request.group_id, operations).await.into_iter();
             let results = request.topics.iter().map(|topic| {
                 let partitions = topic.partitions.iter().map(|it| it.partition).zip(&mut states).map(|it| match it {
-                    (partition, Ok($state)) => $module::Partition { partition, $($field: $value,)* ..Default::default() },
-                    (partition, Err(code)) => $module::Partition { partition, error_code: code.code(), ..Default::default() },
+                    (partition, Ok($state)) => $module::Partition { partition, ..$result },
+                    (partition, Err(code)) => {
+                        $module::Partition { partition, error_code: code.code(), ..Default::default() }
+                    }
                 });
                 $module::Result { topic_id: topic.topic_id, partitions: partitions.collect(), ..Default::default() }
             });
@@ -47,18 +49,27 @@ macro_rules! handler {
 handler! {
     initialize(InitializeShareGroupStateRequest) -> initialized::InitializeShareGroupStateResponse,
     |it| Some(Operation::Initialize { state_epoch: it.state_epoch, start_offset: it.start_offset }),
-    |_| {}
+    order: it.share_order().map(OrderId::from_field),
+    |_| Default::default()
 }
 
 handler! {
     read(ReadShareGroupStateRequest) -> was_read::ReadShareGroupStateResponse,
     |it| Some(Operation::Read(it.leader_epoch)),
-    |state| {
+    order: None,
+    |state| read_result(&state)
+}
+
+fn read_result(state: &ShareState) -> was_read::Partition {
+    let mut result = was_read::Partition {
         state_epoch: state.state_epoch,
         start_offset: state.start_offset,
-        unknown_tags: state.to_tags(),
-        state_batches: encode_batches!(state.batches, was_read)
-    }
+        state_batches: encode_batches!(state.batches, was_read),
+        ..Default::default()
+    };
+    result.set_share_log_epoch(state.log_epoch.map(LogEpoch::to_field));
+    result.set_share_deleted_records(state.deleted.map(DeletedRecords::to_field));
+    result
 }
 
 handler! {
@@ -68,27 +79,31 @@ handler! {
         leader_epoch: it.leader_epoch,
         start_offset: it.start_offset,
         complete_count: it.delivery_complete_count,
-        log_epoch: LogEpoch::from_tags(&it.unknown_tags),
-        deleted: DeletedRecords::from_tags(&it.unknown_tags),
+        log_epoch: it.share_log_epoch().and_then(LogEpoch::from_field),
+        deleted: it.share_deleted_records().map(DeletedRecords::from_field),
         batches,
     })),
-    |_| {}
+    order: None,
+    |_| Default::default()
 }
 
 handler! {
     delete(DeleteShareGroupStateRequest) -> deleted::DeleteShareGroupStateResponse,
     |it| Some(Operation::Delete),
-    |_| {}
+    order: it.share_order().map(OrderId::from_field),
+    |_| Default::default()
 }
 
 handler! {
     summarize(ReadShareGroupStateSummaryRequest) -> summarized::ReadShareGroupStateSummaryResponse,
     |it| Some(Operation::Summary),
-    |state| {
+    order: None,
+    |state| summarized::Partition {
         state_epoch: state.state_epoch,
         leader_epoch: state.leader_epoch.max(0),
         start_offset: state.start_offset,
-        delivery_complete_count: state.complete_count
+        delivery_complete_count: state.complete_count,
+        ..Default::default()
     }
 }
 
@@ -97,8 +112,7 @@ pub(crate) async fn read_summary(
     context: Context,
     request: wire::ReadShareGroupStateSummaryRequest,
 ) -> summarized::ReadShareGroupStateSummaryResponse {
-    let loads = request.unknown_tags.as_slice().iter().any(|(tag, _)| *tag == SHARE_LOAD_TAG);
-    if !loads || context.require_cluster_action().is_err() {
+    if !request.wants_load() || context.require_cluster_action().is_err() {
         return summarize(context, request).await;
     }
     for topic in &request.topics {

@@ -19,12 +19,12 @@ pub(super) async fn ask(
 ) -> Result<ShareState, ErrorCode> {
     /// Sends a request for the one partition, and evaluates to that partition of a successful response.
     macro_rules! send {
-        ($module:ident::$request:ident $(, $field:ident: $value:expr)*) => {{
-            #[allow(clippy::needless_update, reason = "some requests set every field")]
-            let partitions = vec![$module::Partition { partition: key.partition, $($field: $value,)* ..Default::default() }];
+        ($module:ident::$request:ident, $partition:expr) => {{
+            let partitions = vec![$module::Partition { partition: key.partition, ..$partition }];
             let topics = vec![$module::Topic { topic_id: key.topic_id, partitions, ..Default::default() }];
             let request = $module::$request { group_id: key.group.clone(), topics, ..Default::default() };
-            let mut response = Box::pin(brokers.ask(leader, &request)).await.map_err(|_| ErrorCode::NetworkException)?;
+            let mut response =
+                Box::pin(brokers.ask(leader, &request)).await.map_err(|_| ErrorCode::NetworkException)?;
             match response.results.pop().and_then(|mut topic| topic.partitions.pop()) {
                 Some(result) if result.error_code == 0 => result,
                 Some(result) => return Err(ErrorCode::from_code(result.error_code)),
@@ -33,40 +33,42 @@ pub(super) async fn ask(
         }};
     }
     let mut state = ShareState::default();
-    let tags = order.map(OrderId::to_tags).unwrap_or_default();
     match operation {
         Operation::Initialize { state_epoch, start_offset } => {
-            send!(
-                initialize::InitializeShareGroupStateRequest,
-                state_epoch: *state_epoch,
-                start_offset: *start_offset,
-                unknown_tags: tags
-            );
+            let mut partition =
+                initialize::Partition { state_epoch: *state_epoch, start_offset: *start_offset, ..Default::default() };
+            partition.set_share_order(order.map(OrderId::to_field));
+            send!(initialize::InitializeShareGroupStateRequest, partition);
         }
         Operation::Read(leader_epoch) => {
-            let it = send!(read::ReadShareGroupStateRequest, leader_epoch: *leader_epoch);
+            let partition = read::Partition { leader_epoch: *leader_epoch, ..Default::default() };
+            let it = send!(read::ReadShareGroupStateRequest, partition);
             (state.state_epoch, state.leader_epoch, state.start_offset) =
                 (it.state_epoch, *leader_epoch, it.start_offset);
-            state.log_epoch = LogEpoch::from_tags(&it.unknown_tags);
-            state.deleted = DeletedRecords::from_tags(&it.unknown_tags);
+            state.log_epoch = it.share_log_epoch().and_then(LogEpoch::from_field);
+            state.deleted = it.share_deleted_records().map(DeletedRecords::from_field);
             state.batches = decode_batches!(it.state_batches).ok_or(ErrorCode::UnknownServerError)?;
         }
         Operation::Write(change) => {
-            send!(
-                write::WriteShareGroupStateRequest,
+            let mut partition = write::Partition {
                 state_epoch: change.state_epoch,
                 leader_epoch: change.leader_epoch,
                 start_offset: change.start_offset,
                 delivery_complete_count: change.complete_count,
-                unknown_tags: change.to_tags(),
-                state_batches: encode_batches!(change.batches, write)
-            );
+                state_batches: encode_batches!(change.batches, write),
+                ..Default::default()
+            };
+            partition.set_share_log_epoch(change.log_epoch.map(LogEpoch::to_field));
+            partition.set_share_deleted_records(change.deleted.map(DeletedRecords::to_field));
+            send!(write::WriteShareGroupStateRequest, partition);
         }
         Operation::Delete => {
-            send!(delete::DeleteShareGroupStateRequest, unknown_tags: tags);
+            let mut partition = delete::Partition::default();
+            partition.set_share_order(order.map(OrderId::to_field));
+            send!(delete::DeleteShareGroupStateRequest, partition);
         }
         Operation::Summary => {
-            let it = send!(summary::ReadShareGroupStateSummaryRequest);
+            let it = send!(summary::ReadShareGroupStateSummaryRequest, Default::default());
             (state.state_epoch, state.leader_epoch) = (it.state_epoch, it.leader_epoch);
             (state.start_offset, state.complete_count) = (it.start_offset, it.delivery_complete_count);
         }

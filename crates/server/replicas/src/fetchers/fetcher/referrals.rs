@@ -1,6 +1,5 @@
 //! Step 4 of a fetcher, for diskless partitions: the leader refers it to WAL objects, and it downloads their records.
 
-use wire::tags::REFERRAL_TAG;
 use wire::{FetchRequest, FetchResponse};
 
 use super::Fetcher;
@@ -19,7 +18,7 @@ impl Fetcher {
     pub(super) fn offer_download(&self, request: &mut FetchRequest) {
         let Some(downloads) = &self.parts.downloads else { return };
         if self.mailbox.is_diskless && self.parts.clock.monotonic() >= self.direct_until {
-            request.unknown_tags.push(REFERRAL_TAG, downloads.offer(&self.download).to_be_bytes().to_vec().into());
+            request.set_download_bytes(downloads.offer(&self.download));
         }
     }
 

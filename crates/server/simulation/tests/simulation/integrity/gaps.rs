@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use replicas::partition::gaps;
 use runtime::{Open, Random};
 use types::{NodeId, Offset};
-use wire::{UnknownTags, fetch_response};
+use wire::fetch_response;
 
 use super::{COMPACTED, busy_shape, bytes, churn, filled, flip, is_corrupt, put, segments, strays};
 use crate::clients::{operator, produce, reader};
@@ -139,10 +139,10 @@ fn follower_takes_no_gap_that_its_leader_cannot_have() {
     let (replica, node) = (world.replica(B).unwrap(), world.machine(B).node().unwrap());
     let _node = world.executor.enter(world.machine(B).owner);
     let append = |offset, limits: Option<storage::GapLimits>| {
-        let (mut records, mut unknown_tags) = (batch("value").to_vec(), UnknownTags::default());
+        let mut records = batch("value").to_vec();
         batch::set_base_offset(&mut records, offset);
-        limits.into_iter().for_each(|limits| gaps::encode(limits, &mut unknown_tags));
-        let fetched = fetch_response::Partition { high_watermark: 100, unknown_tags, ..Default::default() };
+        let mut fetched = fetch_response::Partition { high_watermark: 100, ..Default::default() };
+        fetched.set_gap_limits(limits.map(gaps::to_field));
         let directory = node.directories.at(0).unwrap();
         replica.append_fetched(replica.leader_epoch(), directory, &records.into(), &fetched).is_ok()
     };

@@ -28,7 +28,6 @@ use types::{ErrorCode, NodeId, Offset};
 use vltava_client::ClientConfig;
 use wire::mirror_request::Setting;
 use wire::mirror_response::Topic;
-use wire::mirrors::Tagged;
 use wire::{Api, DescribeActivityRequest, MirrorRequest, MirrorResponse};
 
 use super::clients::{code, committer, is_passing, produce};
@@ -169,11 +168,12 @@ impl World {
     fn mirror_call(&self, request: &MirrorRequest) -> impl Future<Output = Option<MirrorResponse>> + use<> {
         let (network, seed) = (self.network.clone(), self.random.next_u64());
         let broker = self.shape.brokers[seed as usize % self.shape.brokers.len()];
-        let request = DescribeActivityRequest { unknown_tags: request.to_tags(), ..Default::default() };
+        let mut carrier = DescribeActivityRequest::default();
+        carrier.set_mirror_request(request);
         async move {
             let response =
-                Connection::open(&network, broker, "operator", Random::seeded(seed))?.ask(0, &request).await.ok()?;
-            Some(MirrorResponse::from_tags(&response.unknown_tags).unwrap())
+                Connection::open(&network, broker, "operator", Random::seeded(seed))?.ask(0, &carrier).await.ok()?;
+            Some(response.mirror_response().unwrap())
         }
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use batch::BatchBuilder;
 use storage::ProducerPressure;
 use types::{ErrorCode, NodeId};
-use wire::{DescribeActivityRequest, LOG_ALERTS_TAG, LogAlerts, Message, ProduceRequest};
+use wire::{DescribeActivityRequest, ProduceRequest};
 
 use crate::clients::{admin, code, produce};
 use crate::connection::Connection;
@@ -47,10 +47,9 @@ where
 /// The kind and the topic of each alert.
 fn alerts(world: &mut World, broker: NodeId) -> Vec<String> {
     let mut request = DescribeActivityRequest { include_status: true, ..Default::default() };
-    request.unknown_tags.push(LOG_ALERTS_TAG, Default::default());
-    let tags = ask(world, broker, 0, request).status.unknown_tags;
-    let field = tags.as_slice().iter().find(|(tag, _)| *tag == LOG_ALERTS_TAG);
-    let alerts = field.map(|(_, bytes)| LogAlerts::from_bytes(bytes.clone(), 0).unwrap()).unwrap_or_default();
+    request.set_wants_log_alerts(true);
+    let status = ask(world, broker, 0, request).status;
+    let alerts = if status.has_log_alerts() { status.log_alerts().unwrap() } else { Default::default() };
     alerts.alerts.iter().map(|it| format!("{} {}", it.kind, it.partitions[0].topic)).collect()
 }
 

@@ -232,7 +232,8 @@ fn late_deletion_leaves_newer_share_state() {
     assert_eq!(it.alter(0), []);
     let topic_id = it.image().topic(TOPIC).unwrap().id;
     for partition in 0..PARTITIONS {
-        let partitions = vec![Partition { partition, unknown_tags: OrderId(0, 0).to_tags() }];
+        let mut partitions = vec![Partition { partition, ..Default::default() }];
+        partitions[0].set_share_order(OrderId(0, 0).to_field());
         let topics = vec![Topic { topic_id, partitions, ..Default::default() }];
         let request = wire::DeleteShareGroupStateRequest { group_id: GROUP, topics, ..Default::default() };
         let (_, broker) =

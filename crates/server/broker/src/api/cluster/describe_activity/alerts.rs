@@ -9,8 +9,8 @@ use conditions::table::store::STORE_FAILING;
 use request_path::request::Context;
 use security::{Operation, Resource};
 use types::NO_NODE;
+use wire::LogAlerts;
 use wire::log_alerts::{Alert, Partition};
-use wire::{LOG_ALERTS_TAG, LogAlerts, Message, UnknownTags};
 
 use super::conditions::HIDDEN_CAUSE;
 use crate::survey;
@@ -18,8 +18,8 @@ use crate::survey;
 /// An alert names at most this many partitions.
 const MAX_NAMED: usize = 1_000;
 
-/// Also brings the conditions of the logs up to date.
-pub(super) async fn tags(context: &Context) -> UnknownTags {
+/// `None` without problems. Also brings the conditions of the logs up to date.
+pub(super) async fn list(context: &Context) -> Option<LogAlerts> {
     // Each can take milliseconds with 10,000 partitions, so they run in parallel.
     let node = context.node.clone();
     let strays = tasks::blocking(move || survey::strays(&node));
@@ -32,21 +32,14 @@ pub(super) async fn tags(context: &Context) -> UnknownTags {
         let empty = || Alert { kind: kind.into(), broker_id, ..Alert::default() };
         add(context, alerts.entry((kind, broker_id)).or_insert_with(empty), condition);
     }
-    let alerts = LogAlerts { alerts: alerts.into_values().collect(), ..LogAlerts::default() };
-    let mut tags = UnknownTags::default();
-    if !alerts.alerts.is_empty()
-        && let Ok(bytes) = alerts.to_bytes(0)
-    {
-        tags.push(LOG_ALERTS_TAG, bytes);
-    }
-    tags
+    (!alerts.is_empty()).then(|| LogAlerts { alerts: alerts.into_values().collect(), ..LogAlerts::default() })
 }
 
 fn add(context: &Context, alert: &mut Alert, condition: &Condition) {
-    if condition.kind == &STORE_FAILING && alert.unknown_tags.is_empty() {
+    if condition.kind == &STORE_FAILING && alert.cause().is_none() {
         let may_see = context.would_allow(Operation::DescribeConfigs, Resource::CLUSTER);
         let cause = if may_see { &condition.cause } else { HIDDEN_CAUSE };
-        alert.unknown_tags.push(LOG_ALERTS_TAG, cause.to_owned().into());
+        alert.set_cause(cause.to_owned());
     }
     let (Some(topic), Some(partition_index)) = (&condition.subject.topic, condition.subject.partition) else { return };
     alert.count += 1;

@@ -3,7 +3,7 @@
 
 use broker_state::node::Node;
 use serde_json::json;
-use wire::{CLIENT_METRICS_TAG, DescribeActivityRequest, UnknownTags};
+use wire::DescribeActivityRequest;
 
 use super::page::Selection;
 
@@ -11,11 +11,7 @@ use super::page::Selection;
 pub(super) const MAX_BYTES: usize = 1024 * 1024;
 const MAX_FILTER_WORDS: usize = 16;
 
-pub(super) fn is_requested(request: &DescribeActivityRequest) -> bool {
-    request.unknown_tags.as_slice().iter().any(|(tag, _)| *tag == CLIENT_METRICS_TAG)
-}
-
-pub(super) fn tags(node: &Node, request: &DescribeActivityRequest) -> UnknownTags {
+pub(super) fn json(node: &Node, request: &DescribeActivityRequest) -> String {
     let words: Vec<String> = request.filter.split_whitespace().take(MAX_FILTER_WORDS).map(str::to_lowercase).collect();
     let (mut rows, mut bytes, mut is_complete) = (Vec::<String>::new(), 0, true);
     let reports = node.broker().telemetry.reports(&node.cluster.image(), node.clock.monotonic());
@@ -41,7 +37,6 @@ pub(super) fn tags(node: &Node, request: &DescribeActivityRequest) -> UnknownTag
             rows.push(row);
         }
     }
-    let mut tags = UnknownTags::default();
-    tags.push(CLIENT_METRICS_TAG, format!(r#"{{"is_complete":{is_complete},"series":[{}]}}"#, rows.join(",")).into());
-    tags
+
+    format!(r#"{{"is_complete":{is_complete},"series":[{}]}}"#, rows.join(","))
 }

@@ -10,9 +10,7 @@ use conditions::{Active, Listing, MAX_PER_NAME, MAX_REPORT_BYTES, Owner, Report,
 use request_path::request::Context;
 use security::{Operation, Resource};
 use types::ErrorCode;
-use wire::activity_tags::text;
-use wire::tags::{CONDITIONS_REPORT_TAG, CONDITIONS_TAG};
-use wire::{DescribeActivityRequest, UnknownTags};
+use wire::{DescribeActivityRequest, DescribeActivityResponse};
 
 /// Stands for a cause that can quote the node's configuration.
 pub(super) const HIDDEN_CAUSE: &str = "the broker's log has the details";
@@ -23,12 +21,12 @@ const CONDITION_BYTES: usize = 2_048;
 
 /// The memory that the response needs.
 pub(super) fn response_bytes(node: &Node, request: &DescribeActivityRequest) -> usize {
-    text(&request.unknown_tags, CONDITIONS_TAG).map_or(0, |_| node.conditions.count() * CONDITION_BYTES)
+    request.conditions_filter().map_or(0, |_| node.conditions.count() * CONDITION_BYTES)
 }
 
 /// Keeps the report in a request. `None` if it has none.
 pub(super) fn accept(context: &Context, request: &DescribeActivityRequest) -> Option<ErrorCode> {
-    let json = text(&request.unknown_tags, CONDITIONS_REPORT_TAG)?;
+    let json = request.conditions_report()?;
     let report = (json.len() <= MAX_REPORT_BYTES).then(|| serde_json::from_str::<Report>(json));
     let Some(Ok(report)) = report else { return Some(ErrorCode::InvalidRequest) };
     Some(match &report.owner {
@@ -42,13 +40,17 @@ pub(super) fn accept(context: &Context, request: &DescribeActivityRequest) -> Op
     })
 }
 
-/// Adds the listing to the response's tags if the request has a valid filter.
-pub(super) fn add_listing(context: &Context, request: &DescribeActivityRequest, tags: &mut UnknownTags) {
-    let json = text(&request.unknown_tags, CONDITIONS_TAG).filter(|json| json.len() <= MAX_REPORT_BYTES);
+/// Adds the listing to the response if the request has a valid filter.
+pub(super) fn add_listing(
+    context: &Context,
+    request: &DescribeActivityRequest,
+    response: &mut DescribeActivityResponse,
+) {
+    let json = request.conditions_filter().filter(|json| json.len() <= MAX_REPORT_BYTES);
     if let Some(Ok(filter)) = json.map(serde_json::from_str)
         && let Ok(json) = serde_json::to_vec(&listing(context, &filter))
     {
-        tags.push(CONDITIONS_TAG, json.into());
+        response.set_conditions(json);
     }
 }
 

@@ -15,34 +15,30 @@ use security::{Operation, Resource};
 use storage::{CopyPosition, LogDirectory, SavedCopy};
 use types::ErrorCode;
 use wire::copy_report::Item;
-use wire::mirrors::Tagged;
-use wire::{CopyReport, CopyRequest, DescribeActivityResponse, UnknownTags};
-
-pub(super) fn is_requested(tags: &UnknownTags) -> bool {
-    CopyRequest::is_in(tags)
-}
+use wire::{CopyReport, CopyRequest, DescribeActivityRequest, DescribeActivityResponse};
 
 /// The batches are in memory twice while they are encoded, and the last one can double their size.
-pub(super) fn response_bytes(tags: &UnknownTags) -> usize {
-    if is_requested(tags) { 4 * SavedCopy::READ_BYTES } else { 0 }
+pub(super) fn response_bytes(request: &DescribeActivityRequest) -> usize {
+    if request.has_copy_request() { 4 * SavedCopy::READ_BYTES } else { 0 }
 }
 
-pub(super) async fn handle(context: &Context, tags: &UnknownTags) -> DescribeActivityResponse {
-    match respond(context, tags).await {
-        Ok(report) => DescribeActivityResponse { unknown_tags: report.to_tags(), ..Default::default() },
-        Err(refusal) => DescribeActivityResponse {
-            error_code: refusal.code.code(),
-            error_message: Some(refusal.message),
-            ..Default::default()
-        },
+pub(super) async fn handle(context: &Context, request: &DescribeActivityRequest) -> DescribeActivityResponse {
+    let mut response = DescribeActivityResponse::default();
+    match respond(context, request).await {
+        Ok(report) => response.set_copy_report(&report),
+        Err(refusal) => {
+            response.error_code = refusal.code.code();
+            response.error_message = Some(refusal.message);
+        }
     }
+    response
 }
 
-async fn respond(context: &Context, tags: &UnknownTags) -> Result<CopyReport, Refusal> {
+async fn respond(context: &Context, request: &DescribeActivityRequest) -> Result<CopyReport, Refusal> {
     if !context.allows(Operation::Alter, Resource::CLUSTER) {
         return Err(Refusal::new(ErrorCode::ClusterAuthorizationFailed, "this needs Alter on the cluster"));
     }
-    let request = CopyRequest::from_tags(tags).map_err(invalid)?;
+    let request = request.copy_request().map_err(invalid)?;
     let node = context.node.clone();
     let operation = match request.action.as_str() {
         "list" => return on_disk(move || list(&node)).await,

@@ -13,8 +13,7 @@ use request_path::request::Context;
 use security::{Operation, Resource};
 use traffic::changes::{Change, kind};
 use types::ErrorCode;
-use wire::tags::DISCONNECT_TAG;
-use wire::{DescribeActivityRequest, DescribeActivityResponse};
+use wire::DescribeActivityResponse;
 
 /// How long this broker may take to learn that the credentials are deleted.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
@@ -23,11 +22,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const AUTHENTICATION_TIME: Duration = Duration::from_millis(250);
 /// Kafka's numbers of SCRAM-SHA-256 and SCRAM-SHA-512.
 const MECHANISMS: [i8; 2] = [1, 2];
-
-/// The principal whose connections the request wants closed.
-pub(super) fn principal(request: &DescribeActivityRequest) -> Option<&str> {
-    wire::activity_tags::text(&request.unknown_tags, DISCONNECT_TAG)
-}
 
 pub(super) async fn handle(context: &Context, principal: &str) -> DescribeActivityResponse {
     let user = principal.strip_prefix("User:");
@@ -59,7 +53,7 @@ pub(super) async fn handle(context: &Context, principal: &str) -> DescribeActivi
     }
 
     let mut response = DescribeActivityResponse { client_count: of_nodes as i32, ..Default::default() };
-    response.unknown_tags.push(DISCONNECT_TAG, closed.to_string().into());
+    response.set_closed_connections(closed.to_string());
     response
 }
 

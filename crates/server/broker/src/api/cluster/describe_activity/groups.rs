@@ -5,7 +5,6 @@ use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{CONSUMER_OFFSETS, Str};
 use wire::DescribeActivityRequest;
-use wire::activity_tags;
 use wire::describe_activity_response::{CommittedOffset, Group};
 
 use super::page::Selection;
@@ -34,7 +33,7 @@ pub(super) fn list(
             let exists = |id: &Str| coordinators.look_at(id, partitions, |ledger, soft| ledger.overview(soft, id));
             ids.iter().filter(|id| exists(id).is_some()).for_each(|id| consider(id));
         }
-        None if let Some(topic) = activity_tags::text(&request.unknown_tags, activity_tags::GROUPS_OF_TOPIC) => {
+        None if let Some(topic) = request.groups_of_topic() => {
             if node.cluster.image().topic(topic).is_some()
                 && context.would_allow(Operation::Describe, Resource::topic(topic))
             {

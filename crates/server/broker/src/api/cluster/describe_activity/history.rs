@@ -13,8 +13,6 @@ use security::{Operation, Resource};
 use traffic::changes::{Change, ChangePage, ChangeQuery, HIDDEN, kind};
 use types::{CHANGE_HISTORY, ErrorCode, Offset, TimestampMs};
 use wire::DescribeActivityRequest;
-use wire::activity_tags::text;
-use wire::tags::CHANGES_REPORT_TAG;
 
 use super::client_list::only_principal;
 
@@ -27,7 +25,7 @@ const MAX_CLOCK_SKEW_MS: TimestampMs = 3_600_000;
 
 /// Queues the changes that a service reports. `None` if the request has none.
 pub(super) fn accept(context: &Context, request: &DescribeActivityRequest) -> Option<ErrorCode> {
-    let json = text(&request.unknown_tags, CHANGES_REPORT_TAG)?;
+    let json = request.changes_report()?;
     Some(add_reported(context, json).err().unwrap_or(ErrorCode::None))
 }
 

@@ -8,38 +8,34 @@ use metadata::Refusal;
 use request_path::request::Context;
 use security::{Operation, Resource};
 use types::ErrorCode;
-use wire::mirrors::Tagged;
-use wire::{DescribeActivityResponse, MirrorReport, MirrorRequest, MirrorResponse, MirrorTask, UnknownTags};
+use wire::{DecodeError, DescribeActivityRequest, DescribeActivityResponse, MirrorReport, MirrorResponse};
 
-pub(super) fn is_requested(tags: &UnknownTags) -> bool {
-    MirrorRequest::is_in(tags) || MirrorTask::is_in(tags)
-}
-
-pub(super) async fn handle(context: &Context, tags: &UnknownTags) -> DescribeActivityResponse {
-    let unknown_tags = if MirrorTask::is_in(tags) {
+pub(super) async fn handle(context: &Context, request: &DescribeActivityRequest) -> DescribeActivityResponse {
+    let mut response = DescribeActivityResponse::default();
+    if request.has_mirror_task() {
         let failed =
             |it: Refusal| MirrorReport { error_code: it.code.code(), error_message: it.message, ..Default::default() };
-        task(context, tags).await.unwrap_or_else(failed).to_tags()
+        response.set_mirror_report(&task(context, request).await.unwrap_or_else(failed));
     } else {
         let failed = |it: Refusal| MirrorResponse {
             error_code: it.code.code(),
             error_message: it.message,
             ..Default::default()
         };
-        request(context, tags).await.unwrap_or_else(failed).to_tags()
-    };
-    DescribeActivityResponse { unknown_tags, ..Default::default() }
+        response.set_mirror_response(&administer(context, request).await.unwrap_or_else(failed));
+    }
+    response
 }
 
-fn decode<M: Tagged>(tags: &UnknownTags) -> Result<M, Refusal> {
-    M::from_tags(tags).map_err(|error| Refusal::new(ErrorCode::InvalidRequest, error.to_string()))
+fn invalid(error: DecodeError) -> Refusal {
+    Refusal::new(ErrorCode::InvalidRequest, error.to_string())
 }
 
-async fn task(context: &Context, tags: &UnknownTags) -> Result<MirrorReport, Refusal> {
+async fn task(context: &Context, request: &DescribeActivityRequest) -> Result<MirrorReport, Refusal> {
     context
         .require_cluster_action()
         .map_err(|code| Refusal::new(code, "the brokers' principal needs ClusterAction"))?;
-    context.node.broker().mirrors.perform(&decode(tags)?).await
+    context.node.broker().mirrors.perform(&request.mirror_task().map_err(invalid)?).await
 }
 
 /// The mirror that maintains a topic, while the topic is read-only or its failover is only rehearsed.
@@ -63,8 +59,8 @@ fn owner(context: &Context, topic: &str) -> Result<MirrorResponse, Refusal> {
     Ok(MirrorResponse { mirrors: mirror.into_iter().collect(), ..Default::default() })
 }
 
-async fn request(context: &Context, tags: &UnknownTags) -> Result<MirrorResponse, Refusal> {
-    let request: MirrorRequest = decode(tags)?;
+async fn administer(context: &Context, request: &DescribeActivityRequest) -> Result<MirrorResponse, Refusal> {
+    let request = request.mirror_request().map_err(invalid)?;
     if request.action == "owner" {
         return owner(context, &request.name);
     }

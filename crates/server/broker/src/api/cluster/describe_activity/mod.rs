@@ -43,21 +43,20 @@ use replicas::memory::NAMED_BYTES;
 use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
-use wire::activity_tags::{self, GROUPS_OF_TOPIC};
 use wire::describe_activity_response::{Client, LogDir, OpenTransaction, Status};
 use wire::{DescribeActivityRequest, DescribeActivityResponse};
 
 use self::page::Selection;
 
 pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -> DescribeActivityResponse {
-    if mirrors::is_requested(&request.unknown_tags) {
-        return Box::pin(mirrors::handle(&context, &request.unknown_tags)).await;
+    if request.has_mirror_request() || request.has_mirror_task() {
+        return Box::pin(mirrors::handle(&context, &request)).await;
     }
-    if let Some(principal) = disconnect::principal(&request) {
+    if let Some(principal) = request.disconnect() {
         return Box::pin(disconnect::handle(&context, principal)).await;
     }
-    if copies::is_requested(&request.unknown_tags) {
-        return Box::pin(copies::handle(&context, &request.unknown_tags)).await;
+    if request.has_copy_request() {
+        return Box::pin(copies::handle(&context, &request)).await;
     }
     if let Some(code) = conditions::accept(&context, &request).or_else(|| history::accept(&context, &request)) {
         return DescribeActivityResponse { error_code: code.code(), ..DescribeActivityResponse::default() };
@@ -65,7 +64,7 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
     let needs_cluster = request.include_status
         || request.include_history
         || request.include_clients
-        || client_metrics::is_requested(&request)
+        || request.wants_client_metrics()
         || request.include_denials
         || request.include_events
         || request.include_open_transactions;
@@ -82,8 +81,10 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
     };
     if request.include_status {
         response.status = status(node);
-        if request.unknown_tags.as_slice().iter().any(|(tag, _)| *tag == wire::LOG_ALERTS_TAG) {
-            response.status.unknown_tags = alerts::tags(&context).await;
+        if request.wants_log_alerts()
+            && let Some(alerts) = alerts::list(&context).await
+        {
+            response.status.set_log_alerts(&alerts);
         }
     }
     let traffic = traffic_report::query(&request);
@@ -96,23 +97,26 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
     if request.include_clients {
         (response.client_count, response.clients) = clients(node, &selection);
     }
-    let wants_fitness = wire::FitnessData::is_in(&request.unknown_tags);
-    if wants_fitness && context.would_allow(Operation::Describe, Resource::CLUSTER) {
-        node.fitness.describe().add_to(&mut response.unknown_tags);
+    if request.wants_client_metrics() {
+        response.set_client_metrics(client_metrics::json(node, &request));
+    } else if request.wants_fitness() && context.would_allow(Operation::Describe, Resource::CLUSTER) {
+        response.set_fitness(&node.fitness.describe());
     }
-    if client_metrics::is_requested(&request) {
-        response.unknown_tags = client_metrics::tags(node, &request);
-    }
-    if activity_tags::text(&request.unknown_tags, GROUPS_OF_TOPIC).is_some() {
-        response.unknown_tags.push(GROUPS_OF_TOPIC, Default::default());
-    }
-    conditions::add_listing(&context, &request, &mut response.unknown_tags);
+    response.set_is_filtered_by_topic(request.groups_of_topic().is_some());
+    conditions::add_listing(&context, &request, &mut response);
     if let Some(query) = &traffic
         && let Ok(json) = serde_json::to_vec(&traffic_report::report(&context, query).await)
     {
-        response.unknown_tags.push(wire::tags::TRAFFIC_TAG, json.into());
+        response.set_traffic_report(json);
     }
-    crate::api::security::whoami::report(&request.unknown_tags, context.principal(), &mut response.unknown_tags);
+    if request.wants_principal()
+        && let Some(principal) = context.principal()
+    {
+        response.set_principal(principal.to_string());
+        if !principal.groups().is_empty() {
+            response.set_principal_groups(principal.encode_groups());
+        }
+    }
     if request.include_denials {
         response.denials = node.activity.denials.list();
     }
@@ -138,12 +142,12 @@ pub(crate) fn response_bytes(node: &Node, request: &DescribeActivityRequest) -> 
     let rows = [
         (request.include_topics, Selection::rows(request).min(image.topic_count())),
         (request.include_replicas || request.include_open_transactions, image.partition_count()),
-        (client_metrics::is_requested(request), 4 * client_metrics::MAX_BYTES / NAMED_BYTES),
+        (request.wants_client_metrics(), 4 * client_metrics::MAX_BYTES / NAMED_BYTES),
         (request.include_clients, node.activity.clients.connection_count()),
     ];
     let rows: usize = rows.iter().filter(|(is_included, _)| *is_included).map(|(_, count)| count).sum();
     let offsets = if request.include_groups { 2 * groups.offset_bytes() } else { 0 };
-    let tagged = conditions::response_bytes(node, request) + copies::response_bytes(&request.unknown_tags);
+    let tagged = conditions::response_bytes(node, request) + copies::response_bytes(request);
     rows * NAMED_BYTES + offsets + tagged + traffic_report::response_bytes(node, request)
 }
 

@@ -7,7 +7,6 @@ use request_path::request::Context;
 use security::{Operation, Resource};
 use types::Str;
 use wire::DescribeActivityRequest;
-use wire::activity_tags;
 use wire::describe_activity_response::{Replica, Topic};
 
 use super::page::Selection;
@@ -23,7 +22,7 @@ pub(super) fn list(
     let image = context.node.cluster.image();
     let census = request.only_unhealthy_topics.then(|| context.node.activity.census.of(&image, context.node.id));
     let unhealthy = census.as_ref().map(|census| &census.unhealthy_topics);
-    let excluded = activity_tags::text(&request.unknown_tags, activity_tags::EXCLUDED_TOPICS).unwrap_or_default();
+    let excluded = request.excluded_topics().unwrap_or_default();
     let excluded: Vec<&str> = excluded.split(',').take(MAX_EXCLUDED).collect();
     let mut page = selection.page();
     let mut consider = |name: &Str| {

@@ -12,7 +12,6 @@ use security::{Operation, Resource};
 use traffic::{ClientRate, GraphQuery, GroupLag, Query, Report, Selection, Subject, Values};
 use types::{SharedSort, Str, Uuid};
 use wire::DescribeActivityRequest;
-use wire::tags::TRAFFIC_TAG;
 
 use super::{client_list, history, usage};
 
@@ -37,7 +36,7 @@ pub(super) fn response_bytes(node: &Node, request: &DescribeActivityRequest) -> 
 }
 
 pub(super) fn query(request: &DescribeActivityRequest) -> Option<Query> {
-    let json = wire::activity_tags::text(&request.unknown_tags, TRAFFIC_TAG)?;
+    let json = request.traffic_query()?;
     serde_json::from_str(Some(json).filter(|json| json.len() <= MAX_QUERY_BYTES)?).ok()
 }
 

@@ -15,9 +15,7 @@ impl World {
     }
 
     fn until_skipped(&mut self, count: &str) {
-        self.until_topic(FORTH, TOPIC, |it| {
-            wire::activity_tags::text(&it.unknown_tags, wire::tags::MIRROR_SKIPPED_TAG) == Some(count)
-        });
+        self.until_topic(FORTH, TOPIC, |it| it.skipped_offsets() == Some(count));
     }
 }
 
@@ -66,7 +64,7 @@ fn first_copy_that_loses_against_retention_continues_and_raises_nothing() {
     pair.source().delete_before(20);
     pair.target().until_copied(FORTH, 23);
     pair.assert_same(TOPIC, 0, 23);
-    pair.target().until_topic(FORTH, TOPIC, |it| !it.unknown_tags.as_slice().is_empty());
+    pair.target().until_topic(FORTH, TOPIC, |it| it.skipped_offsets().is_some());
     pair.target().until_conditions(0, &[]);
 }
 

@@ -4,11 +4,11 @@ use broker_state::node::Node;
 use replicas::fetch_sessions::{NextRead, SentOffsets, Slot};
 use replicas::partition::Partition;
 use types::NodeId;
-use wire::{FetchResponse, UnknownTags};
+use wire::FetchResponse;
 
 use super::read::is_throttled;
 use super::session::ReplicaFetch;
-use super::tags::partition_tags;
+use super::tags::{Changes, add_tags};
 use super::wait::FinalRead;
 use crate::api::records::fetch::response::{PartitionResult, ResponseTopics, Slices};
 use crate::api::records::leader_hints;
@@ -50,7 +50,7 @@ impl Builder<'_> {
     /// Adds a partition to the response, unless the follower knows all of it.
     fn add(&mut self, slot: &mut Slot, result: PartitionResult) -> NextRead {
         let PartitionResult::Read(read) = &result else {
-            self.push(slot, result, UnknownTags::default());
+            self.push(slot, result, None);
             return NextRead::InOrder;
         };
         let offsets = SentOffsets { high_watermark: read.high_watermark, log_start: read.log_start_offset };
@@ -70,19 +70,22 @@ impl Builder<'_> {
             self.record_metrics(partition, record_bytes);
         }
         if sends_data || offsets != previous || self.is_full {
-            let tags = partition_tags(slot, record_bytes > 0, offsets.log_start != previous.log_start);
-            self.push(slot, result, tags);
+            let changes =
+                Changes { has_records: record_bytes > 0, has_new_start: offsets.log_start != previous.log_start };
+            self.push(slot, result, Some(changes));
         }
         next_read
     }
 
-    fn push(&mut self, slot: &mut Slot, result: PartitionResult, tags: UnknownTags) {
-        slot.referral = None;
-
+    fn push(&mut self, slot: &mut Slot, result: PartitionResult, changes: Option<Changes>) {
         let (topic, number) = &slot.key;
         let mut response = result.into_response(*number, &mut self.slices);
-        response.unknown_tags = tags;
+        if let Some(changes) = changes {
+            add_tags(&mut response, slot, changes);
+        }
         self.topics.partitions_of(topic).push(response);
+
+        slot.referral = None;
     }
 
     /// Counts the record bytes that go to the follower, also towards the leader throttle.

@@ -12,7 +12,6 @@ use replicas::peers::SOFTWARE_NAME;
 use types::{ErrorCode, NodeId};
 use wire::FetchRequest;
 
-use super::tags::RequestTags;
 use crate::api::records::fetch::{LONGEST_WAIT, exceeds_partition_limit, replica_id};
 use crate::request::Context;
 
@@ -73,10 +72,9 @@ pub(super) fn open_session(context: &Context, request: FetchRequest) -> Result<R
         node.broker().isr.follower_withdrew(follower.id, withdrawn);
     }
 
-    let tags = RequestTags::decode(&request.unknown_tags);
     let image = node.cluster.image();
     // A follower that starts later is replaced through its directory assignment. Without those it could never rejoin.
-    session.matches_log_starts |= tags.matches_log_starts && image.metadata_version().has_directories();
+    session.matches_log_starts |= request.matches_log_starts() && image.metadata_version().has_directories();
 
     Ok(ReplicaFetch {
         context,
@@ -88,7 +86,7 @@ pub(super) fn open_session(context: &Context, request: FetchRequest) -> Result<R
         max_bytes: request.max_bytes.min(node.broker().max_fetch_bytes).max(0) as u32,
         max_wait: tasks::millis(request.max_wait_ms).min(LONGEST_WAIT),
         // Within a rack, sending the records is cheaper.
-        download_bytes: tags.download_bytes.filter(|_| !is_in_same_rack(node, &image, follower.id)),
+        download_bytes: request.download_bytes().filter(|_| !is_in_same_rack(node, &image, follower.id)),
         arrivals: context.session.arrivals(),
     })
 }
