@@ -1,5 +1,5 @@
 //! Heap accounting: a counting allocator, the net allocation of a piece of work ([`Meter`]), and returning free memory
-//! to the operating system ([`Ceiling`]).
+//! to the operating system ([`purge_above`]).
 //!
 //! The counters are thread-local, so counting costs one addition. Nothing is counted unless the global allocator is
 //! [`Metered`].
@@ -16,7 +16,7 @@ thread_local! {
     static ALLOCATED: Cell<usize> = const { Cell::new(0) };
     /// Bytes that it has freed.
     static FREED: Cell<usize> = const { Cell::new(0) };
-    /// The value of `ALLOCATED` when this thread last checked the [`Ceiling`].
+    /// The value of `ALLOCATED` when this thread last checked the resident size.
     static LAST_CHECKED: Cell<usize> = const { Cell::new(0) };
 }
 
@@ -136,29 +136,22 @@ impl Meter {
     }
 }
 
-/// A threshold of resident memory above which freed memory is returned to the operating system at once.
+/// Returns true if this thread has allocated `bytes` since its last call of [`purge_above`].
+#[inline]
+pub fn has_allocated(bytes: usize) -> bool {
+    ALLOCATED.get().wrapping_sub(LAST_CHECKED.get()) >= bytes
+}
+
+/// If the process has more than this many resident bytes, returns freed memory to the operating system at once, until a
+/// later call finds fewer.
 ///
 /// The allocator normally keeps freed memory for a second, to reuse it. Under heavy load, that can double the resident
 /// size.
-#[derive(Clone, Copy, Debug)]
-pub struct Ceiling {
-    /// The threshold, in resident bytes of the process.
-    pub resident: u64,
-    /// A thread checks the resident size each time that it has allocated this many bytes.
-    pub stride: usize,
-}
-
-impl Ceiling {
-    /// Enforces the threshold. Threads that serve clients should call this often; it usually costs one comparison.
-    #[inline]
-    pub fn keep(&self) {
-        if ALLOCATED.get().wrapping_sub(LAST_CHECKED.get()) < self.stride {
-            return;
-        }
-        #[cfg(feature = "allocator")]
-        set_immediate_purge(crate::resident_bytes().is_some_and(|bytes| bytes > self.resident));
-        LAST_CHECKED.set(ALLOCATED.get());
-    }
+#[cfg_attr(not(feature = "allocator"), expect(unused_variables, reason = "only mimalloc can be told to purge"))]
+pub fn purge_above(resident_bytes: usize) {
+    #[cfg(feature = "allocator")]
+    set_immediate_purge(crate::resident_bytes().is_some_and(|bytes| bytes > resident_bytes as u64));
+    LAST_CHECKED.set(ALLOCATED.get());
 }
 
 /// `mi_option_purge_delay`, for which the bindings have no name: for how many milliseconds free memory is kept.

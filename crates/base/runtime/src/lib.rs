@@ -1,10 +1,10 @@
-//! The only crate that touches the operating system: clock, disk, random numbers, threads, byte budgets.
+//! The only crate that touches the operating system: clock, disk, random numbers, threads, memory accounts.
 //!
 //! Higher layers go through these types, so the same code runs on a real machine, in memory in a test, and in a seeded
 //! simulation. `unsafe` code and platform differences are confined to this crate.
 #![allow(clippy::disallowed_methods)]
 
-mod budget;
+mod account;
 mod buffered;
 mod clock;
 mod descriptors;
@@ -25,7 +25,7 @@ pub mod socket;
 mod thread;
 mod timer;
 
-pub use budget::{Budget, Permit};
+pub use account::{Account, Charge, Permit};
 pub use buffered::BufferedReads;
 pub use clock::Clock;
 pub use descriptors::Descriptors;
@@ -35,7 +35,7 @@ pub use interruptible::{Interrupter, Interruptible};
 pub use names::{HostName, look_up};
 pub use port::Port;
 pub use random::{Random, random_bytes};
-pub use scheduler::{Runtimes, all_runtimes, next_runtime, serving_threads, worker_count};
+pub use scheduler::{Runtimes, all_runtimes, next_runtime, serving_threads, share_woken_task, worker_count};
 pub use slice::FileSlice;
 pub use thread::{lower_thread_priority, spawn_thread};
 pub use timer::ExactTimer;

@@ -184,14 +184,13 @@ impl Node {
         self.broker.as_ref().map(|broker| broker.partitions.all()).unwrap_or_default()
     }
 
-    /// For each kind of state: its name in the metrics, its bytes, and the key that limits them.
-    pub fn memory_use(&self) -> [(&'static str, usize, &'static str); 10] {
+    /// For each kind of state that has no memory account: its name in the metrics, its bytes, and the key that limits them.
+    pub fn memory_use(&self) -> [(&'static str, usize, &'static str); 6] {
         // A controller-only node has no coordinators.
         let (members, offsets, transactions) = self.broker.as_ref().map_or((0, 0, 0), |broker| {
             let groups = broker.groups.usage();
             (groups.member_bytes(), groups.offset_bytes(), broker.markers.remembered().get())
         });
-        let fetched = self.broker.as_ref().map_or(0, |it| it.fetchers.memory_bytes());
         [
             ("metadata", self.cluster.image().entry_bytes(), "vltava.metadata.memory.bytes"),
             ("members", members, "vltava.group.memory.bytes"),
@@ -199,10 +198,6 @@ impl Node {
             ("transactions", transactions, "vltava.transaction.memory.bytes"),
             ("shares", self.broker.as_ref().map_or(0, |it| it.share_partitions.bytes()), "vltava.share.memory.bytes"),
             ("telemetry", self.broker.as_ref().map_or(0, |it| it.telemetry.bytes()), "vltava.telemetry.memory.bytes"),
-            ("producers", self.memory.logs.producer_bytes(), "vltava.producer.memory.bytes"),
-            ("indexes", self.memory.logs.index_bytes() + self.memory.logs.tail_bytes(), "vltava.index.memory.bytes"),
-            ("replica_fetches", fetched, "vltava.replica.fetch.memory.bytes"),
-            ("connections", self.memory.connections.used(), "vltava.connection.memory.bytes"),
         ]
     }
 

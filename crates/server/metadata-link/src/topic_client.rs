@@ -9,7 +9,7 @@ use conditions::Conditions;
 use metadata::controller::{CreateTopics, NewTopic};
 use metadata::{Answer, Command};
 use replicas::cluster::Cluster;
-use replicas::memory::Work;
+use replicas::memory::WorkScheduler;
 use replicas::partition::{Partitions, Precedence, ProduceFrom, Unacknowledged};
 use replicas::peers::BrokerClient;
 use runtime::{Clock, Random};
@@ -32,7 +32,7 @@ pub struct TopicClient {
     pub controller: Arc<ControllerLink>,
     pub partitions: Arc<Partitions>,
     pub brokers: BrokerClient,
-    pub work: Arc<Work>,
+    pub work: Arc<WorkScheduler>,
 }
 
 fn check(code: ErrorCode) -> Result<(), ErrorCode> {

@@ -158,7 +158,7 @@ impl Mirrors {
         for (written, partition) in written {
             let (committed_end, error) = match written {
                 Err(error) => (NO_OFFSET, error.to_string()),
-                Ok((end, records)) => match partition.acknowledged(records, deadline).await {
+                Ok((end, records)) => match partition.wait_for_isr_and_disk(records, deadline).await {
                     ErrorCode::None if has_equal_isr(&partition, records.end) => (end, String::new()),
                     ErrorCode::None | ErrorCode::RequestTimedOut => (NO_OFFSET, "waiting for the ISR".to_owned()),
                     code => (NO_OFFSET, code.to_string()),

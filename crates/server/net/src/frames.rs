@@ -14,7 +14,7 @@
 use std::cell::RefCell;
 
 use bytes::{Buf, Bytes, BytesMut};
-use runtime::{Budget, Permit};
+use runtime::{Account, Permit};
 
 /// The first buffer of a connection that receives more than small requests.
 pub(crate) const FIRST_BUFFER: usize = 64 * 1024;
@@ -98,7 +98,7 @@ pub(crate) struct Frames {
     min_length: usize,
     /// Frames up to this size are not charged to the budget.
     uncounted: usize,
-    budget: Budget,
+    budget: Account,
     granted: Option<Permit>,
     /// The length of the last large frame. The next one is probably similar, so its buffer is allocated in one step.
     hint: usize,
@@ -111,7 +111,7 @@ pub(crate) struct Frames {
 }
 
 impl Frames {
-    pub(crate) fn new(limit: usize, budget: Budget) -> Frames {
+    pub(crate) fn new(limit: usize, budget: Account) -> Frames {
         Frames {
             buffer: BytesMut::new(),
             block: 0,
@@ -129,12 +129,12 @@ impl Frames {
 
     /// For an unauthenticated connection. It has one request in flight, so a frame that fits into the first buffer is
     /// not charged. Clients can therefore authenticate while others have exhausted the budget.
-    pub(crate) fn unauthenticated(limit: usize, budget: Budget) -> Frames {
+    pub(crate) fn unauthenticated(limit: usize, budget: Account) -> Frames {
         Frames { uncounted: FIRST_BUFFER, min_length: 0, ..Frames::new(limit, budget) }
     }
 
     /// Switches to the limit and the budget of an authenticated client, or of another node.
-    pub(crate) fn admit(&mut self, limit: usize, budget: Budget) {
+    pub(crate) fn admit(&mut self, limit: usize, budget: Account) {
         let held = self.granted.take().map_or(0, |permit| permit.bytes());
         self.wide = None;
 
@@ -149,7 +149,7 @@ impl Frames {
     }
 
     /// The budget that frames are charged to.
-    pub(crate) fn budget(&self) -> &Budget {
+    pub(crate) fn budget(&self) -> &Account {
         &self.budget
     }
 
@@ -353,7 +353,7 @@ mod tests {
     fn small_requests_take_only_their_own_size_and_survive_any_split() {
         let sent = b"\0\0\0\x03one\0\0\0\x05three";
         for split in 0..sent.len() {
-            let (mut frames, mut received) = (Frames::new(100, Budget::new(1 << 20)), Vec::new());
+            let (mut frames, mut received) = (Frames::new(100, Account::new(1 << 20)), Vec::new());
             for part in [&sent[..split], &sent[split..]] {
                 frames.read_with(|buffer| buffer.extend_from_slice(part));
                 assert_eq!(frames.memory() <= sent.len() + 1, matches!(split, 0 | 7), "{split}");
@@ -369,7 +369,7 @@ mod tests {
     #[test]
     fn only_a_kafka_request_exceeds_the_size_limit() {
         let size = |bytes: &[u8]| {
-            let mut frames = Frames::new(100, Budget::new(1_000));
+            let mut frames = Frames::new(100, Account::new(1_000));
             feed(&mut frames, bytes);
             while let Ok(Cut::Frame(_)) = frames.cut() {}
             frames.cut().unwrap_err().request_size(|key| key == 18)
@@ -385,7 +385,7 @@ mod tests {
 
     #[test]
     fn frames_come_out_whole_however_they_arrive() {
-        let mut frames = Frames::new(100, Budget::new(1_000));
+        let mut frames = Frames::new(100, Account::new(1_000));
         let stream = [0, 0, 0, 3, b'a', b'b', b'c', 0, 0, 0, 1, b'd'];
         let mut seen = Vec::new();
         for byte in stream {
@@ -402,7 +402,7 @@ mod tests {
         for seed in 0..100 {
             let random = runtime::Random::seeded(seed);
             let below = |end: usize| random.next_u64() as usize % end;
-            let budget = Budget::new(MAX_PREALLOCATED_FRAME + 16);
+            let budget = Account::new(MAX_PREALLOCATED_FRAME + 16);
             let mut frames = Frames::new(MAX_PREALLOCATED_FRAME + 8, budget.clone());
             let sent: Vec<Vec<u8>> = (0..8).map(|number| vec![number; EDGES[below(5)] - 4 + below(9)]).collect();
             let framed: Vec<_> = sent.iter().map(|it| [&(it.len() as i32).to_be_bytes()[..], it].concat()).collect();
@@ -438,7 +438,7 @@ mod tests {
     #[test]
     fn lengths_outside_the_limit_are_rejected() {
         for announced in [0i32, -1, 101, i32::MAX, i32::MIN] {
-            let mut frames = Frames::new(100, Budget::new(1_000));
+            let mut frames = Frames::new(100, Account::new(1_000));
             feed(&mut frames, &announced.to_be_bytes());
             assert!(frames.cut().is_err(), "{announced}");
         }
@@ -446,7 +446,7 @@ mod tests {
 
     #[test]
     fn a_tls_handshake_is_reported_as_tls() {
-        let mut frames = Frames::new(100, Budget::new(1_000));
+        let mut frames = Frames::new(100, Account::new(1_000));
         feed(&mut frames, &[0x16, 0x03, 0x01, 0x00, 0xf8]);
         assert_eq!(frames.cut().err(), Some(FrameError::Tls));
     }
@@ -454,7 +454,7 @@ mod tests {
     #[test]
     fn declared_length_does_not_allocate_a_large_buffer() {
         let limit = 100 << 20;
-        let mut frames = Frames::new(limit, Budget::new(limit));
+        let mut frames = Frames::new(limit, Account::new(limit));
         feed(&mut frames, &(limit as i32).to_be_bytes());
         assert!(matches!(frames.cut(), Ok(Cut::Incomplete)));
         assert!(frames.buffer.capacity() <= 2 * MAX_PREALLOCATED_FRAME);
@@ -462,7 +462,7 @@ mod tests {
 
     #[test]
     fn length_prefix_alone_is_not_charged_to_the_budget() {
-        let budget = Budget::new(1 << 20);
+        let budget = Account::new(1 << 20);
         let mut frames = Frames::new(1 << 20, budget.clone());
         feed(&mut frames, &(500_000i32).to_be_bytes());
         assert!(matches!(frames.cut(), Ok(Cut::Incomplete)));
@@ -485,7 +485,7 @@ mod tests {
 
     #[test]
     fn burst_gets_a_wide_buffer_if_the_budget_allows() {
-        let budget = Budget::new(1 << 20);
+        let budget = Account::new(1 << 20);
         let mut frames = Frames::new(100_000, budget.clone());
         let read = |frames: &mut Frames, bytes: usize| {
             let buffer = frames.read_buffer();
@@ -510,7 +510,7 @@ mod tests {
     #[test]
     fn a_wide_buffer_does_not_keep_a_frame_from_its_memory() {
         let limit = 4 * FIRST_BUFFER;
-        let budget = Budget::new(limit);
+        let budget = Account::new(limit);
         let mut frames = Frames::new(limit, budget.clone());
         frames.burst = 2 * FIRST_BUFFER;
         feed(&mut frames, &(limit as i32).to_be_bytes());
@@ -521,7 +521,7 @@ mod tests {
 
     #[test]
     fn exhausted_budget_delays_the_frame() {
-        let budget = Budget::new(4000);
+        let budget = Account::new(4000);
         let held = budget.try_acquire(4000);
         let mut frames = Frames::new(3000, budget.clone());
         feed(&mut frames, &[0, 0, 0, 2, 7, 7]);
@@ -535,7 +535,7 @@ mod tests {
 
     #[test]
     fn large_frame_waits_for_a_permit_before_allocating() {
-        let (length, budget) = (1_000_000, Budget::new(4 << 20));
+        let (length, budget) = (1_000_000, Account::new(4 << 20));
         let mut frames = Frames::new(length, budget.clone());
         feed(&mut frames, &[&(length as i32).to_be_bytes()[..], &vec![7; length]].concat());
         assert!(frame_of(&mut frames).is_some());
@@ -549,7 +549,7 @@ mod tests {
     #[test]
     fn long_frames_that_arrive_side_by_side_hold_little_more_than_the_budget() {
         let (length, limit) = (10_000_000, 24 << 20);
-        let budget = Budget::new(limit);
+        let budget = Account::new(limit);
         let mut all: Vec<_> = (0..16).map(|_| (Frames::new(length, budget.clone()), true)).collect();
         all.iter_mut().for_each(|(frames, _)| feed(frames, &(length as i32).to_be_bytes()));
         while all.iter().any(|(_, is_reading)| *is_reading) {
@@ -565,7 +565,7 @@ mod tests {
 
     #[test]
     fn a_long_frame_waits_for_memory_once() {
-        let (length, budget) = (5 * MAX_PREALLOCATED_FRAME, Budget::new(6 * MAX_PREALLOCATED_FRAME));
+        let (length, budget) = (5 * MAX_PREALLOCATED_FRAME, Account::new(6 * MAX_PREALLOCATED_FRAME));
         let held = budget.try_acquire(6 * MAX_PREALLOCATED_FRAME);
         let mut frames = Frames::new(length, budget.clone());
         feed(&mut frames, &(length as i32).to_be_bytes());
@@ -587,7 +587,7 @@ mod tests {
 
     #[test]
     fn client_authenticates_while_the_unauthenticated_budget_is_exhausted() {
-        let budget = Budget::new(1);
+        let budget = Account::new(1);
         let _held = budget.try_acquire(1);
         let mut frames = Frames::unauthenticated(100_000, budget);
         feed(&mut frames, &5_000i32.to_be_bytes());
@@ -596,13 +596,13 @@ mod tests {
         feed(&mut frames, &80_000i32.to_be_bytes());
         feed(&mut frames, &vec![7; 80_000]);
         assert!(matches!(frames.cut(), Ok(Cut::WantsBudget(80_000))));
-        frames.admit(100_000, Budget::new(1 << 20));
+        frames.admit(100_000, Account::new(1 << 20));
         assert!(matches!(frames.cut(), Ok(Cut::Frame(..))), "an authenticated client uses another budget");
     }
 
     #[test]
     fn permit_is_released_with_the_last_slice_of_a_frame() {
-        let budget = Budget::new(1 << 20);
+        let budget = Account::new(1 << 20);
         let mut frames = Frames::new(200_000, budget.clone());
         feed(&mut frames, &200_000i32.to_be_bytes());
         feed(&mut frames, &vec![7; 200_000]);
@@ -618,7 +618,7 @@ mod tests {
     #[test]
     fn next_frame_does_not_retain_a_large_buffer() {
         let length = 2 * MAX_PREALLOCATED_FRAME;
-        let mut frames = Frames::new(length, Budget::new(4 * length));
+        let mut frames = Frames::new(length, Account::new(4 * length));
         feed(&mut frames, &(length as i32).to_be_bytes());
         feed(&mut frames, &vec![7; length + 1]);
         assert!(frame_of(&mut frames).is_some());

@@ -9,12 +9,11 @@
 //! One task serves one connection, reading and writing. Its requests run concurrently, and only their responses
 //! keep the order. Nothing here knows what a request means: a frame is a length and that many bytes.
 
-mod backlog;
 mod connection;
 mod end;
 mod frames;
-mod holdings;
 mod listener;
+mod open_connections;
 mod outbox;
 mod pipeline;
 mod read_ahead;
@@ -25,6 +24,6 @@ mod unsent;
 mod wake_chain;
 mod wake_filter;
 
-pub use holdings::Holdings;
 pub use listener::{Admission, Limits, Listener, ListenerError, Stops};
+pub use open_connections::OpenConnections;
 pub use service::{Answer, ConnectionInfo, Entrance, PeerBudgets, Reply, Segment, Segments, Service};

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use machine::limits;
 use observe::Seldom;
-use runtime::{Budget, BufferedReads, Descriptors, Interruptible, Port, socket};
+use runtime::{Account, BufferedReads, Descriptors, Interruptible, Port, socket};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -20,7 +20,7 @@ use tracing::{debug, info, warn};
 
 use crate::connection::{Bounds, Connection};
 use crate::end::End;
-use crate::holdings::{Holding, Holdings, Shortage};
+use crate::open_connections::{OpenConnections, Registration, Shortage};
 use crate::transport::{IDLE_BYTES, TLS_BUFFER_BYTES, Transport};
 use crate::{ConnectionInfo, Entrance, Service};
 
@@ -45,7 +45,7 @@ pub struct Admission {
     /// A connection is closed if it has not authenticated within this time, which includes the TLS handshake.
     pub patience: Duration,
     /// Memory for their requests, shared by all listeners of the node.
-    pub budget: Budget,
+    pub budget: Account,
 }
 
 /// The limits of a listener.
@@ -68,11 +68,11 @@ pub struct Limits {
     /// Receive buffer of a socket; `None`: the system's.
     pub receive_buffer: Option<usize>,
     /// Memory for received requests, shared by all listeners of the node.
-    pub budget: Budget,
+    pub budget: Account,
     /// Memory for responses that wait to be sent, shared by all listeners of the node.
-    pub answers: Budget,
-    /// Per-connection memory accounting, shared by all listeners of the node.
-    pub holdings: Holdings,
+    pub answers: Account,
+    /// The connections of all listeners of the node, and their memory.
+    pub connections: OpenConnections,
 }
 
 /// A listener cannot be opened.
@@ -98,7 +98,7 @@ pub struct Stops {
 
 /// Connections may use half of the file descriptors, and none of the last 1/8, which logs need. Protected listeners may
 /// use a further 1/16.
-fn has_descriptor_for(stream: &TcpStream, all: &Holdings, is_protected: bool) -> bool {
+fn has_descriptor_for(stream: &TcpStream, all: &OpenConnections, is_protected: bool) -> bool {
     let limit = runtime::open_file_limit();
     let reserved = if is_protected { limit / 16 } else { 0 };
     (all.count() as u64) < limit / 2 + reserved && Descriptors::when_opening(stream) < Descriptors::Scarce
@@ -163,9 +163,9 @@ impl Listener {
         stops: &Stops,
         tasks: &TaskTracker,
     ) {
-        if !has_descriptor_for(&stream, &self.limits.holdings, service.is_protected(&self.name)) {
-            self.limits.holdings.free_connection_slots();
-            self.limits.holdings.rejections().note(&limits::DESCRIPTORS);
+        if !has_descriptor_for(&stream, &self.limits.connections, service.is_protected(&self.name)) {
+            self.limits.connections.free_connection_slots();
+            self.limits.connections.rejections().note(&limits::DESCRIPTORS);
             return TOO_MANY.say(since_start(), |left_out| {
                 let limit = runtime::open_file_limit();
                 warn!(listener = %self.name, %peer, left_out, limit, "too many connections for the open file limit: raise it (ulimit -n)");
@@ -184,7 +184,7 @@ impl Listener {
                 return;
             }
             Entrance::Full => {
-                self.limits.holdings.free_connection_slots();
+                self.limits.connections.free_connection_slots();
                 return self.too_many(peer, "of the node");
             }
             Entrance::Closed(of) => return self.too_many(peer, of),
@@ -210,8 +210,8 @@ impl Listener {
         let stops = Stops { stop: stops.stop.clone(), cut: stops.cut.child_token() };
 
         let stream = Interruptible::new(stream);
-        let holding = limits.holdings.enter(id, peer.ip(), stops.cut.clone(), stream.interrupter());
-        holding.set(IDLE_BYTES + if tls.is_some() { TLS_BUFFER_BYTES } else { 0 });
+        let registration = limits.connections.register(id, peer.ip(), stops.cut.clone(), stream.interrupter());
+        registration.set_memory(IDLE_BYTES + if tls.is_some() { TLS_BUFFER_BYTES } else { 0 });
 
         let connection = async move {
             let accepted = Instant::now();
@@ -219,18 +219,18 @@ impl Listener {
                 Ok(encrypted) => {
                     // The handshake counts towards the authentication timeout.
                     limits.admission.patience = limits.admission.patience.saturating_sub(accepted.elapsed());
-                    serve(encrypted, info, limits, service.clone(), stops, &holding).await
+                    serve(encrypted, info, limits, service.clone(), stops, &registration).await
                 }
                 Err(end) => end,
             };
 
-            let end = match holding.eviction_cause() {
+            let end = match registration.eviction_cause() {
                 Some(Shortage::Memory) => End::Evicted,
                 Some(Shortage::Slots) => End::Displaced,
                 None => end,
             };
-            note_limit(&end, &holding, &*service);
-            drop(holding);
+            note_limit(&end, &registration, &*service);
+            drop(registration);
             drop(slot);
             report(id, peer, end);
         };
@@ -304,7 +304,7 @@ async fn serve<S: Service>(
     limits: Limits,
     service: Arc<S>,
     stops: Stops,
-    holding: &Holding,
+    registration: &Registration,
 ) -> End {
     let session = service.connected(ConnectionInfo { certificate, ..info });
     let bounds = Bounds {
@@ -316,18 +316,18 @@ async fn serve<S: Service>(
         request_budget: limits.budget,
         response_budget: limits.answers,
     };
-    Connection::new(service, session, stream, bounds, holding).serve(stops.stop, stops.cut).await
+    Connection::new(service, session, stream, bounds, registration).serve(stops.stop, stops.cut).await
 }
 
 /// Notes the limit that has ended a connection, if one has.
-fn note_limit(end: &End, holding: &Holding, service: &impl Service) {
-    let rejections = holding.rejections();
+fn note_limit(end: &End, registration: &Registration, service: &impl Service) {
+    let rejections = registration.rejections();
     match end {
-        End::Stalled if holding.is_admitted() => rejections.note(&limits::REQUEST_MEMORY),
+        End::Stalled if registration.is_admitted() => rejections.note(&limits::REQUEST_MEMORY),
         End::Stalled => rejections.note(&limits::LOGIN_MEMORY),
         End::UnreadResponses => rejections.note(&limits::RESPONSE_MEMORY),
         End::Frame(error) => match error.request_size(|key| service.is_api_key(key)) {
-            Some(size) if holding.is_admitted() => rejections.note_for(&limits::REQUEST_SIZE, "", size),
+            Some(size) if registration.is_admitted() => rejections.note_for(&limits::REQUEST_SIZE, "", size),
             // An unauthenticated client must not choose the value in the remedy.
             Some(_) => rejections.note(&limits::LOGIN_SIZE),
             None => {}

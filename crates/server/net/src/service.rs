@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use runtime::{Budget, FileSlice};
+use runtime::{Account, FileSlice};
 use smallvec::SmallVec;
 
 /// The endpoints and identity of a connection.
@@ -107,9 +107,9 @@ pub enum Entrance<P> {
 #[derive(Clone, Debug)]
 pub struct PeerBudgets {
     /// For received requests.
-    pub requests: Budget,
+    pub requests: Account,
     /// For responses that wait to be sent.
-    pub answers: Budget,
+    pub answers: Account,
 }
 
 /// A running request.

@@ -5,8 +5,8 @@
 //! whose caches are cold. So only the first goes to tokio, and it wakes the next when it starts to run.
 //!
 //! Wake-ups by sockets, timers and other tasks go straight to tokio, and so do those beyond [`MAX_WAITING`]. A busy node
-//! therefore uses all its workers. And if a disk blocks the worker, a connection that is still in the chain continues at
-//! its next request or timeout.
+//! therefore uses all its workers. A connection that finds more to do than to send a small response leaves the rest of
+//! its chain to another worker ([`RestOfChain`]), so that no other waits for its large response or its hung write.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -54,6 +54,22 @@ enum State {
     Scheduled,
 }
 
+/// The connections that wait for the end of the current poll, if there are any.
+#[derive(Default)]
+pub(crate) struct RestOfChain {
+    is_waiting: bool,
+}
+
+impl RestOfChain {
+    /// Lets another worker run them.
+    #[inline]
+    pub(crate) fn release(&mut self) {
+        if std::mem::take(&mut self.is_waiting) {
+            runtime::share_woken_task();
+        }
+    }
+}
+
 impl WakeChain {
     /// For the current task, which has this waker.
     pub(crate) fn new(task: Waker) -> WakeChain {
@@ -64,13 +80,13 @@ impl WakeChain {
 
     /// Runs one poll of the task.
     #[inline]
-    pub(crate) fn poll<T>(&self, poll: impl FnOnce(&mut Context<'_>) -> T) -> T {
+    pub(crate) fn poll<T>(&self, poll: impl FnOnce(&mut Context<'_>, RestOfChain) -> T) -> T {
         POLL.set(Some(CurrentPoll { runtime: self.link.runtime, first: None }));
         let _end = EndOfPoll(&self.link);
 
         // Before the poll, so that `block_in_place` takes the next task along to another thread.
-        self.link.wake_waiting(State::Running);
-        poll(&mut Context::from_waker(&self.waker))
+        let is_waiting = self.link.wake_waiting(State::Running);
+        poll(&mut Context::from_waker(&self.waker), RestOfChain { is_waiting })
     }
 }
 
@@ -96,11 +112,14 @@ impl Drop for EndOfPoll<'_> {
 }
 
 impl Link {
-    fn wake_waiting(&self, next: State) {
+    /// Returns true if any connection was waiting.
+    fn wake_waiting(&self, next: State) -> bool {
         let before = std::mem::replace(&mut *self.state.lock(), next);
-        if let State::First(waiting) = before {
-            waiting.into_iter().for_each(Wake::wake);
-        }
+        let State::First(waiting) = before else { return false };
+
+        let is_waiting = !waiting.is_empty();
+        waiting.into_iter().for_each(Wake::wake);
+        is_waiting
     }
 
     /// Notes a wake-up. Returns true if another connection will pass it on to tokio.
@@ -158,7 +177,11 @@ impl Wake for Link {
 
 #[cfg(test)]
 mod tests {
+    use std::future::poll_fn;
     use std::sync::atomic::{AtomicBool, Ordering};
+    use std::sync::mpsc;
+    use std::task::Poll;
+    use std::time::Duration;
 
     use runtime::Random;
 
@@ -194,7 +217,7 @@ mod tests {
         /// One poll, which wakes these connections.
         fn run(&self, woken: &[&Connection]) {
             self.scheduled.0.store(false, Ordering::SeqCst);
-            self.chain.poll(|_| woken.iter().for_each(|other| other.chain.waker.wake_by_ref()));
+            self.chain.poll(|_, _| woken.iter().for_each(|other| other.chain.waker.wake_by_ref()));
         }
     }
 
@@ -237,6 +260,45 @@ mod tests {
 
         second.chain.waker.wake_by_ref();
         assert!(second.is_scheduled());
+    }
+
+    /// The first connection of a chain blocks its worker until the second has run.
+    #[test]
+    fn rest_of_a_released_chain_runs_on_another_worker() {
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).build().unwrap();
+        let (waker_sender, wakers) = mpsc::channel();
+        let spawn_idle = |mut when_woken: Box<dyn FnMut(RestOfChain) + Send>| {
+            let waker_sender = waker_sender.clone();
+            let task = runtime.spawn(async move {
+                let chain = poll_fn(|context| Poll::Ready(WakeChain::new(context.waker().clone()))).await;
+                let mut is_idle = false;
+                poll_fn(|_| {
+                    if std::mem::replace(&mut is_idle, true) {
+                        chain.poll(|_, rest| when_woken(rest));
+                        return Poll::Ready(());
+                    }
+                    chain.poll(|_, _| ());
+                    waker_sender.send(chain.waker.clone()).unwrap();
+                    Poll::Pending
+                })
+                .await;
+            });
+            (task, wakers.recv().unwrap())
+        };
+
+        let (has_run, second_has_run) = mpsc::channel();
+        let (first, first_waker) = spawn_idle(Box::new(move |mut rest| {
+            rest.release();
+            second_has_run.recv_timeout(Duration::from_secs(60)).expect("the second connection still waits");
+        }));
+        let (_, second_waker) = spawn_idle(Box::new(move |_| has_run.send(()).unwrap()));
+        let (_, producer) = spawn_idle(Box::new(move |_| {
+            first_waker.wake_by_ref();
+            second_waker.wake_by_ref();
+        }));
+
+        producer.wake();
+        runtime.block_on(first).unwrap();
     }
 
     /// The rule: when no task is scheduled any more, each connection has run since its last wake-up.

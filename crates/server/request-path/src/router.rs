@@ -117,7 +117,7 @@ impl Service for Router {
         let mut context = Context::new(self.node.local(), session.clone(), api, header, bytes, started);
         if api != Api::Produce {
             // The request must see the records that this connection sent before it.
-            session.settle();
+            session.flush_appends();
             // A request that waits must not hold the whole buffer that it came in.
             context.detach();
         }
@@ -141,24 +141,24 @@ impl Service for Router {
         session.may_hang().then_some(HANG_TIMEOUT)
     }
 
-    fn settle(&self, session: &Arc<Session>) {
+    fn flush_appends(&self, session: &Arc<Session>) {
         if !self.node.quotas.limit(QuotaKey::RequestPercentage) {
-            return session.settle();
+            return session.flush_appends();
         }
         let began = self.node.clock.monotonic();
-        session.settle();
+        session.flush_appends();
         let took = self.node.clock.monotonic().saturating_sub(began);
         session.add_write_time(took);
     }
 
     fn received(&self, bytes: usize) {
         self.traffic.incoming.add(bytes as u64);
-        self.node.memory.ceiling.keep();
+        self.node.memory.trim_heap();
     }
 
     fn sent(&self, bytes: usize) {
         self.traffic.outgoing.add(bytes as u64);
-        self.node.memory.ceiling.keep();
+        self.node.memory.trim_heap();
     }
 
     fn sent_late(&self, kind: i16, after: Duration) {

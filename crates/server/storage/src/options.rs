@@ -1,6 +1,6 @@
 //! The topic configuration that applies to a log.
 
-use crate::LogMemory;
+use crate::LogAccounts;
 
 /// Options of a log, with Kafka's defaults.
 #[derive(Clone, Debug, PartialEq)]
@@ -49,7 +49,7 @@ pub struct LogOptions {
     /// The maximum number of producers per log. Beyond it, those that have been idle longest are evicted.
     pub max_producers: usize,
     /// The memory accounting that all logs of the node share.
-    pub memory: LogMemory,
+    pub memory: LogAccounts,
 }
 
 impl Default for LogOptions {
@@ -76,7 +76,7 @@ impl Default for LogOptions {
             producer_id_expiration_ms: 24 * 60 * 60 * 1000,
             transaction_verification: true,
             max_producers: 1_000_000,
-            memory: LogMemory::default(),
+            memory: LogAccounts::default(),
         }
     }
 }

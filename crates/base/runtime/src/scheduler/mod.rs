@@ -7,9 +7,22 @@ mod runtimes;
 use std::io;
 use std::time::Duration;
 
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 
 pub use self::runtimes::{Runtimes, all_runtimes, next_runtime, worker_count};
+
+/// Lets another worker run the task that this thread has woken last. Call it before work that may take long.
+///
+/// tokio keeps that task for this worker, where no other can steal it, and has no call to give it up. But a newer task
+/// takes its place, and tokio then queues the older one and wakes another worker.
+#[cold]
+pub fn share_woken_task() {
+    if let Ok(runtime) = Handle::try_current()
+        && runtime.runtime_flavor() == RuntimeFlavor::MultiThread
+    {
+        runtime.spawn(async {});
+    }
+}
 
 /// Builds a single runtime with at most `max_workers` threads, unless `TOKIO_WORKER_THREADS` sets the number.
 ///

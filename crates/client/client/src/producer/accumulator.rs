@@ -17,7 +17,7 @@ use batch::{BatchBuilder, Codec, Compression, HEADER_LENGTH};
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use parking_lot::{Mutex, RwLock};
-use runtime::{Budget, Permit};
+use runtime::{Account, Permit};
 use tokio::sync::Notify;
 use tokio::time::{Duration, Instant};
 use types::{TimestampMs, TopicPartition};
@@ -40,7 +40,7 @@ pub(super) struct Limits {
 #[derive(Debug)]
 pub(super) struct Accumulator {
     limits: Limits,
-    budget: Budget,
+    budget: Account,
     spares: BufferPool,
     /// The hasher is fixed, so that a simulation visits the topics in the same order in each run.
     topics: RwLock<HashMap<Arc<str>, Arc<TopicQueue>, FixedState>>,
@@ -140,7 +140,7 @@ impl Accumulator {
     pub(super) fn new(limits: Limits, buffer_memory: usize) -> Accumulator {
         Accumulator {
             limits,
-            budget: Budget::new(buffer_memory),
+            budget: Account::new(buffer_memory),
             spares: BufferPool::new(limits.batch_size),
             topics: RwLock::default(),
             awakened: Mutex::default(),
@@ -155,7 +155,7 @@ impl Accumulator {
         &self.limits
     }
 
-    pub(super) fn budget(&self) -> &Budget {
+    pub(super) fn budget(&self) -> &Account {
         &self.budget
     }
 

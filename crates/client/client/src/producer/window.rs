@@ -225,7 +225,7 @@ mod tests {
         }
 
         let base_sequence = window.number(PRODUCER, count);
-        let permit = runtime::Budget::new(1).try_acquire(1).expect("free");
+        let permit = runtime::Account::new(1).try_acquire(1).expect("free");
         window.batches.push_back(SentBatch {
             serial,
             bytes: builder.producer(PRODUCER.id, PRODUCER.epoch, base_sequence).build().expect("records"),

@@ -5,7 +5,7 @@ use std::any::Any;
 
 use broker_state::node::Node;
 use metadata::ClusterImage;
-use replicas::memory::NAMED_BYTES;
+use replicas::memory::ELEMENT_BYTES;
 use wire::{Api, MetadataRequest, OffsetFetchRequest, metadata_request};
 
 use super::cluster::describe_activity;
@@ -18,8 +18,8 @@ pub(super) fn answer_bytes(node: &Node, api: Api, request: &dyn Any, named: usiz
     use Api::*;
     let groups = || node.broker().groups.usage();
     match api {
-        Metadata => partitions_told(&node.cluster.image(), request.downcast_ref()) * NAMED_BYTES,
-        DescribeLogDirs | ElectLeaders => node.cluster.image().partition_count() * NAMED_BYTES,
+        Metadata => partitions_told(&node.cluster.image(), request.downcast_ref()) * ELEMENT_BYTES,
+        DescribeLogDirs | ElectLeaders => node.cluster.image().partition_count() * ELEMENT_BYTES,
         DescribeConfigs | CreateTopics => named * SETTINGS_BYTES,
         OffsetFetch if request.downcast_ref().is_some_and(names_its_partitions) => {
             let each = node.settings.get_int("offset.metadata.max.bytes") as usize;
@@ -31,7 +31,7 @@ pub(super) fn answer_bytes(node: &Node, api: Api, request: &dyn Any, named: usiz
         }
         // A group stores only the number of each partition.
         DescribeShareGroupOffsets => (16 * groups().member_bytes())
-            .min(named.saturating_mul(node.cluster.image().partition_count() * NAMED_BYTES)),
+            .min(named.saturating_mul(node.cluster.image().partition_count() * ELEMENT_BYTES)),
         DescribeTransactions | ListTransactions => 2 * node.broker().markers.remembered().get(),
         DescribeActivity => request.downcast_ref().map_or(0, |it| describe_activity::response_bytes(node, it)),
         DescribeProducers => node.memory.logs.producer_bytes(),

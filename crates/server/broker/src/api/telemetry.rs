@@ -33,7 +33,8 @@ pub(crate) async fn push(context: Context, request: PushTelemetryRequest) -> Pus
     let (node, sender) = (&context.node, sender(&context, request.client_instance_id));
     let (telemetry, work) = (&node.broker().telemetry, &node.memory.work);
     let push = || telemetry.push(&node.cluster.image(), &sender, &request, node.clock.monotonic(), node.clock.now_ms());
-    let code = if telemetry.max_push_bytes <= work.usual().unpacked() { push() } else { work.in_turn(push) };
+    let code =
+        if telemetry.max_push_bytes <= work.small_limit().decompressed_bytes() { push() } else { work.run_large(push) };
     PushTelemetryResponse { error_code: code.code(), ..Default::default() }
 }
 

@@ -223,10 +223,11 @@ fn broker(node: &Node, disk: &runtime::Disk, peers: &Peers, background: &Group) 
         Remote::new(store, node.cluster_id.clone(), logs.clone(), client(), throttles.clone(), background.clone(), disk)
     });
     let shared_groups = Arc::new(super::shared_groups::SharedGroups(groups.clone(), persister.clone()));
-    let wal = remote.clone().map(|remote| Arc::new(Wal::new(remote, shared_groups.clone(), disk, background.clone())));
+    let new_wal = |remote| Wal::new(remote, shared_groups.clone(), disk, &node.memory.node, background.clone());
+    let wal = remote.clone().map(new_wal).map(Arc::new);
     let fetcher_parts = FetcherParts {
         downloads: wal.as_ref().map(|wal| wal.downloads.clone()),
-        options: FetcherOptions::of(settings),
+        options: FetcherOptions::of(settings, node.memory.replica_fetches.clone()),
         clock: clock.clone(),
         conditions: node.conditions.clone(),
         durability: durability(settings),
@@ -290,7 +291,8 @@ fn broker(node: &Node, disk: &runtime::Disk, peers: &Peers, background: &Group) 
         moves,
         max_fetch_bytes: settings.get_int(key!("fetch.max.bytes")),
         telemetry: Telemetry::new(
-            (settings.get_int(key!("telemetry.max.bytes")) as u64).min(node.memory.work.large().unpacked()),
+            (settings.get_int(key!("telemetry.max.bytes")) as u64)
+                .min(node.memory.work.large_limit().decompressed_bytes()),
             settings.get_long(key!("vltava.telemetry.memory.bytes")) as usize,
         ),
         fetch_sessions: FetchSessions::new(

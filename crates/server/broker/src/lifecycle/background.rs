@@ -66,7 +66,6 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &Group) {
         let interval = every("log.flush.offset.checkpoint.interval.ms");
         group.spawn(super::checkpoints::run(node.clone(), group.clone(), directory, interval));
     }
-    log_memory::limit_tails(node);
     let written = Arc::new(AtomicU64::new(0));
     repeat_blocking(node, group, every("replica.high.watermark.checkpoint.interval.ms"), move |node| {
         high_watermarks(node, &written);

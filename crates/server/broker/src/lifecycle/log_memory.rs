@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use broker_state::node::Node;
 use replicas::partition::Partition;
-use storage::{Log, LogMemory, ProducerPressure, StorageError};
+use storage::{Log, LogAccounts, ProducerPressure, StorageError};
 
 /// Clients give a batch up after two to five minutes by default. One that is sent again after more than this would be written twice.
 const SILENT_MS: i64 = 60 * 60 * 1000;
@@ -17,7 +17,7 @@ pub(crate) fn forget_producers(node: &Node) {
 
 /// A follower may become the leader, and should then know every producer that the old leader knew. So followers
 /// expire producers early only if their topic would otherwise reject new ones on this broker.
-pub fn forget_silent(memory: &LogMemory, partitions: impl Fn() -> Vec<Arc<Partition>>) {
+pub fn forget_silent(memory: &LogAccounts, partitions: impl Fn() -> Vec<Arc<Partition>>) {
     if memory.has_ample_producer_memory() {
         return;
     }
@@ -32,19 +32,12 @@ pub fn forget_silent(memory: &LogMemory, partitions: impl Fn() -> Vec<Arc<Partit
     expire(followers, ProducerPressure::Full);
 }
 
-fn index_limit(node: &Node) -> usize {
-    node.settings.get_long(config::key!("vltava.index.memory.bytes")) as usize
-}
-
-/// Tail caches borrow the index memory that is unused.
-pub(crate) fn limit_tails(node: &Node) {
-    node.memory.logs.limit_tails(index_limit(node) / 8 * 7);
-}
-
 /// Keeps indexes and tail caches within their limit. Waits for the disk.
 pub(crate) fn shrink_indexes(node: &Node) {
-    let (memory, limit) = (&node.memory.logs, index_limit(node));
-    let is_over = || memory.index_bytes() + memory.tail_bytes() > limit;
+    let memory = &node.memory.logs;
+    let limit = memory.indexes().limit();
+    let is_over = || memory.indexes().is_over_limit();
+
     if is_over() {
         shrink_largest(node, limit.saturating_sub(memory.tail_bytes()) / 2, Log::evict_index);
     }

@@ -73,7 +73,7 @@ fn limits(settings: &Settings, memory: &Memory) -> Limits {
         admission: Admission {
             frame_bytes: count(key!("sasl.server.max.receive.size")),
             patience: Duration::from_millis(count(key!("vltava.unauthenticated.timeout.ms")) as u64),
-            budget: memory.strangers.clone(),
+            budget: memory.unauthenticated.clone(),
         },
         pipeline: count(key!("vltava.connection.pipeline")),
         outbox_bytes: count(key!("vltava.connection.answer.bytes")),
@@ -87,8 +87,8 @@ fn limits(settings: &Settings, memory: &Memory) -> Limits {
             .explicit(key!("socket.receive.buffer.bytes"))
             .and_then(|_| buffer(key!("socket.receive.buffer.bytes"))),
         budget: memory.requests.clone(),
-        answers: memory.answers.clone(),
-        holdings: memory.connections.clone(),
+        answers: memory.responses.clone(),
+        connections: memory.connections.clone(),
     }
 }
 

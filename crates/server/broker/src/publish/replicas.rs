@@ -23,7 +23,7 @@ use replicas::fetchers::Fetchers;
 use replicas::partition::{Diskless, Mirrored, Partition, PartitionContext, Partitions, Tiered};
 use replicas::quotas::Throttles;
 use replication::LeaderView;
-use storage::LogMemory;
+use storage::LogAccounts;
 use types::{
     CONSUMER_OFFSETS, LeaderEpoch, NO_NODE, NodeId, SHARE_GROUP_STATE, TRANSACTION_STATE, TopicPartition, Uuid,
 };
@@ -42,7 +42,7 @@ pub(crate) struct ReplicaPublisher {
     pub(crate) groups: Arc<GroupCoordinators>,
     pub(crate) transactions: Arc<TransactionCoordinators>,
     pub(crate) share_state: Arc<ShareCoordinators>,
-    pub(crate) log_memory: LogMemory,
+    pub(crate) log_memory: LogAccounts,
     pub(crate) wal: Option<Arc<Wal>>,
 }
 

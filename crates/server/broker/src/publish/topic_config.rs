@@ -10,7 +10,7 @@ use metadata::{ClusterImage, ConfigResource};
 use metadata_link::live_config::{LiveConfig, set_for};
 use object_storage::catalog_topic::{self, CATALOG_TOPIC};
 use replicas::partition::{Mirrored, Partition, TierRules, TopicRules};
-use storage::{LogMemory, LogOptions};
+use storage::{LogAccounts, LogOptions};
 use types::NodeId;
 
 /// A topic's configuration, as logs and partitions need it.
@@ -58,7 +58,7 @@ impl TopicConfig {
         live: &LiveConfig,
         image: &ClusterImage,
         settings: &Settings,
-        memory: &LogMemory,
+        memory: &LogAccounts,
     ) -> TopicConfig {
         let layers = live.layers(settings);
         let mut set: BTreeMap<String, String> = set_for(image, &ConfigResource::topic(topic));
@@ -128,7 +128,7 @@ fn log_options(
     options: &TopicOptions,
     producers: &ProducerRules,
     settings: &Settings,
-    memory: &LogMemory,
+    memory: &LogAccounts,
 ) -> LogOptions {
     let defaults = LogOptions::default();
     // Only what is in a closed segment is compacted: the active one is closed before its records have waited for too long.

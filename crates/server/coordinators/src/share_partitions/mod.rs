@@ -35,7 +35,7 @@ use machine::{Now, Share, Total};
 use metadata_link::topic_client::TopicClient;
 use parking_lot::Mutex;
 use replicas::cluster::Cluster;
-use replicas::memory::Work;
+use replicas::memory::WorkScheduler;
 use replicas::partition::{Partition, Partitions};
 use runtime::Clock;
 use shares::coordinator::ShareKey;
@@ -60,7 +60,7 @@ pub struct ShareParts {
     pub persister: Arc<Persister>,
     /// Writes dead letters.
     pub client: TopicClient,
-    pub work: Arc<Work>,
+    pub work: Arc<WorkScheduler>,
     pub background: Group,
 }
 

@@ -5,15 +5,16 @@ use tokio::time::Instant;
 
 use super::Connection;
 use crate::Service;
-use crate::backlog::Backlog;
 
 /// Replaces [`Bounds::outbox_bytes`](super::Bounds::outbox_bytes) while a connection handles one request at a time.
 const REDUCED_OUTBOX_BYTES: usize = 64 * 1024;
+/// Unsent responses up to this size need no permit. File slices take no memory, so most connections never need one.
+const FREE_RESPONSE_BYTES: usize = 128 * 1024;
 
 impl<S: Service> Connection<'_, S> {
     /// This is all of the connection's backpressure: while it is false, the socket is not read.
     pub(super) fn can_start_request(&self) -> bool {
-        if self.backlog.exceeds_budget() || self.service.is_behind(&self.session) {
+        if self.lacks_response_memory || self.service.is_behind(&self.session) {
             return false;
         }
 
@@ -24,7 +25,7 @@ impl<S: Service> Connection<'_, S> {
         }
 
         let unsent_bytes = self.outbox.bytes() + self.in_flight.completed_bytes();
-        if self.is_authenticated() && !self.is_response_budget_exhausted() {
+        if self.is_authenticated() && !self.bounds.response_budget.is_full() {
             self.in_flight.len() < self.bounds.in_flight_requests && unsent_bytes < self.bounds.outbox_bytes
         } else {
             self.in_flight.is_empty() && unsent_bytes < REDUCED_OUTBOX_BYTES
@@ -35,11 +36,6 @@ impl<S: Service> Connection<'_, S> {
         self.timeouts.authentication_deadline.is_none()
     }
 
-    fn is_response_budget_exhausted(&self) -> bool {
-        let budget = &self.bounds.response_budget;
-        budget.is_above(budget.limit().saturating_sub(1))
-    }
-
     /// Switches to the normal limits once the client has authenticated, and to the budgets of peers once it is known
     /// to be another node. Any request can change that, so this runs before each frame.
     pub(super) fn update_limits(&mut self) {
@@ -48,7 +44,7 @@ impl<S: Service> Connection<'_, S> {
                 return;
             }
             self.timeouts.authentication_deadline = None;
-            self.holding.admit();
+            self.registration.admit();
             self.frames.admit(self.bounds.frame_bytes, self.bounds.request_budget.clone());
         }
 
@@ -56,10 +52,10 @@ impl<S: Service> Connection<'_, S> {
             && let Some(budgets) = self.service.peer_budgets(&self.session)
         {
             self.is_peer = true;
-            self.holding.mark_as_peer();
+            self.registration.mark_as_peer();
             self.frames.admit(self.bounds.frame_bytes, budgets.requests.clone());
-            self.backlog = Backlog::new(budgets.answers.clone());
             self.bounds.response_budget = budgets.answers.clone();
+            self.release_response_memory();
         }
     }
 
@@ -85,15 +81,21 @@ impl<S: Service> Connection<'_, S> {
     /// Reports the connection's memory to the response budget, and to the node, which closes connections at its limit.
     pub(super) fn report_memory(&mut self) {
         let responses = self.outbox.memory() + self.in_flight.completed_memory();
-        self.backlog.set_memory(responses);
-        if self.backlog.is_large() {
-            let now = Instant::now();
-            self.backlog.note_sent(self.outbox.total_sent(), now);
-            self.timeouts.watch_for_stall(now);
+        if responses > FREE_RESPONSE_BYTES {
+            self.lacks_response_memory = !self.bounds.response_budget.try_resize(&mut self.response_permit, responses);
+            self.timeouts.track_unread_responses(self.outbox.total_sent(), Instant::now());
+        } else {
+            self.release_response_memory();
         }
 
         let state = self.stream.memory() + self.service.memory(&self.session);
         let requests = self.frames.memory() + self.in_flight.request_memory();
-        self.holding.set(state + requests + responses);
+        self.registration.set_memory(state + requests + responses);
+    }
+
+    fn release_response_memory(&mut self) {
+        self.response_permit = None;
+        self.lacks_response_memory = false;
+        self.timeouts.forget_unread_responses();
     }
 }

@@ -19,21 +19,20 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use runtime::{Budget, Permit};
+use runtime::{Account, Permit};
 use tokio::time::{Instant, Sleep};
 use tokio_util::sync::CancellationToken;
 
 use self::timeouts::Timeouts;
-use crate::backlog::Backlog;
 use crate::end::End;
 use crate::frames::Frames;
-use crate::holdings::Holding;
+use crate::open_connections::Registration;
 use crate::outbox::Outbox;
 use crate::pipeline::Pipeline;
 use crate::transport::Transport;
 use crate::turn::Turn;
 use crate::unsent::Unsent;
-use crate::wake_chain::WakeChain;
+use crate::wake_chain::{RestOfChain, WakeChain};
 use crate::wake_filter::WakeFilter;
 use crate::{Admission, Service};
 
@@ -47,8 +46,8 @@ pub(crate) struct Bounds {
     /// No request starts while this many bytes wait to be sent, which stops a client that does not read its responses.
     pub(crate) outbox_bytes: usize,
     pub(crate) idle_timeout: Option<Duration>,
-    pub(crate) request_budget: Budget,
-    pub(crate) response_budget: Budget,
+    pub(crate) request_budget: Account,
+    pub(crate) response_budget: Account,
 }
 
 pub(crate) struct Connection<'h, S: Service> {
@@ -61,10 +60,14 @@ pub(crate) struct Connection<'h, S: Service> {
     in_flight: Pipeline,
     outbox: Outbox,
     unsent: Unsent,
+    rest_of_chain: RestOfChain,
 
     /// This connection's entry in the node's memory accounting.
-    holding: &'h Holding,
-    backlog: Backlog,
+    registration: &'h Registration,
+    /// Covers as much of the unsent responses as the response account could grant.
+    response_permit: Option<Permit>,
+    /// They take more than that, so no request starts until they are sent.
+    lacks_response_memory: bool,
     /// The next frame waits for memory from the request budget.
     memory_request: Option<Pin<Box<dyn Future<Output = Permit> + Send>>>,
     /// The connection comes from another node, and uses the budgets of peers.
@@ -83,11 +86,11 @@ impl<'h, S: Service> Connection<'h, S> {
         session: Arc<S::Session>,
         stream: Transport,
         bounds: Bounds,
-        holding: &'h Holding,
+        registration: &'h Registration,
     ) -> Connection<'h, S> {
         let is_authenticated = service.is_admitted(&session);
         let frames = if is_authenticated {
-            holding.admit();
+            registration.admit();
             Frames::new(bounds.frame_bytes, bounds.request_budget.clone())
         } else {
             let frame_bytes = bounds.admission.frame_bytes.min(bounds.frame_bytes);
@@ -96,7 +99,6 @@ impl<'h, S: Service> Connection<'h, S> {
 
         let authentication_timeout = (!is_authenticated).then_some(bounds.admission.patience);
         let timeouts = Timeouts::new(Instant::now(), bounds.idle_timeout, authentication_timeout);
-        let backlog = Backlog::new(bounds.response_budget.clone());
 
         Connection {
             service,
@@ -107,8 +109,10 @@ impl<'h, S: Service> Connection<'h, S> {
             in_flight: Pipeline::default(),
             outbox: Outbox::default(),
             unsent: Unsent::default(),
-            holding,
-            backlog,
+            rest_of_chain: RestOfChain::default(),
+            registration,
+            response_permit: None,
+            lacks_response_memory: false,
             memory_request: None,
             is_peer: false,
             timeouts,
@@ -126,7 +130,8 @@ impl<'h, S: Service> Connection<'h, S> {
         let mut stopping = WakeFilter::new(stopping);
         let mut cutting = WakeFilter::new(cutting);
 
-        let mut poll = |context: &mut Context<'_>| {
+        let mut poll = |context: &mut Context<'_>, rest_of_chain: RestOfChain| {
+            self.rest_of_chain = rest_of_chain;
             if cutting.is_ready(context) {
                 return Poll::Ready(End::Stopping);
             }

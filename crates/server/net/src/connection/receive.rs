@@ -23,7 +23,7 @@ impl<S: Service> Connection<'_, S> {
             self.memory_request = None;
             return false;
         }
-        if self.holding.is_crowded() {
+        if self.registration.is_evicting() {
             // The node is closing connections to free memory. Their tasks run first.
             context.waker().wake_by_ref();
             return false;
@@ -104,6 +104,9 @@ impl<S: Service> Connection<'_, S> {
 
     /// Starts the requests whose frames are complete, as far as the limits allow, and returns their number.
     fn start_requests(&mut self, context: &mut Context<'_>) -> Result<usize, End> {
+        // A request may block on the disk.
+        self.rest_of_chain.release();
+
         let first_new = self.in_flight.len();
         let meter = Meter::start();
         let mut started = 0;

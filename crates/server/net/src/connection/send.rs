@@ -10,6 +10,9 @@ use crate::end::End;
 use crate::pipeline::Pipeline;
 use crate::{Answer, Segments, Service};
 
+/// Sending more than this takes longer than waking another worker for the rest of the wake chain.
+const MAX_CHAINED_BYTES: usize = 256 * 1024;
+
 impl<S: Service> Connection<'_, S> {
     /// Sends the responses that are next in order, as far as the socket takes them. `Ready` means that it took all.
     pub(super) fn send_responses(&mut self, context: &mut Context<'_>) -> Result<Poll<()>, End> {
@@ -21,6 +24,10 @@ impl<S: Service> Connection<'_, S> {
         if queued_bytes == 0 {
             // TLS may still hold encrypted bytes.
             return Ok(self.stream.poll_flush(context)?);
+        }
+
+        if queued_bytes > MAX_CHAINED_BYTES {
+            self.rest_of_chain.release();
         }
 
         let sent = self.outbox.poll_send(&mut self.stream, context);

@@ -33,6 +33,8 @@ pub(super) struct Timeouts {
     pub(super) authentication_deadline: Option<Instant>,
     /// Since when the connection has waited for the rest of a frame.
     incomplete_since: Option<Instant>,
+    /// While many responses are unsent: the total bytes sent on the connection, and when that total was first seen.
+    last_read: Option<(u64, Instant)>,
 }
 
 impl Timeouts {
@@ -43,6 +45,7 @@ impl Timeouts {
             last_active: now,
             authentication_deadline: authentication.map(|timeout| now + timeout),
             incomplete_since: None,
+            last_read: None,
         }
     }
 
@@ -63,7 +66,29 @@ impl Timeouts {
         }
     }
 
-    pub(super) fn watch_for_stall(&mut self, now: Instant) {
+    /// Starts or continues the timeout of a client that has many responses to read.
+    pub(super) fn track_unread_responses(&mut self, total_sent: u64, now: Instant) {
+        self.last_read.get_or_insert((total_sent, now));
+        self.note_sent(total_sent, now);
+        self.watch_for_stall(now);
+    }
+
+    pub(super) fn forget_unread_responses(&mut self) {
+        self.last_read = None;
+    }
+
+    /// Any byte that the client has read restarts the timeout of its unread responses.
+    fn note_sent(&mut self, total_sent: u64, now: Instant) {
+        if self.last_read.is_some_and(|(before, _)| before != total_sent) {
+            self.last_read = Some((total_sent, now));
+        }
+    }
+
+    fn unread_since(&self) -> Option<Instant> {
+        self.last_read.map(|(_, since)| since)
+    }
+
+    fn watch_for_stall(&mut self, now: Instant) {
         self.check_by(now + STALL_CHECK_INTERVAL);
     }
 
@@ -82,7 +107,7 @@ impl<S: Service> Connection<'_, S> {
             if self.frame_waits_for_broker() {
                 self.timeouts.restart_frame(now);
             }
-            self.backlog.note_sent(self.outbox.total_sent(), now);
+            self.timeouts.note_sent(self.outbox.total_sent(), now);
             // The client may have authenticated with its last request.
             self.update_limits();
 
@@ -138,7 +163,7 @@ impl<S: Service> Connection<'_, S> {
             Some(End::Peer)
         } else if is_stalled(self.timeouts.incomplete_since) && self.frames.budget().is_contended() {
             Some(End::Stalled)
-        } else if is_stalled(self.backlog.unread_since()) && self.bounds.response_budget.is_contended() {
+        } else if is_stalled(self.timeouts.unread_since()) && self.bounds.response_budget.is_contended() {
             Some(End::UnreadResponses)
         } else if self.timeouts.authentication_deadline.is_some_and(|deadline| now >= deadline) {
             Some(End::AuthenticationTimeout)
@@ -150,7 +175,7 @@ impl<S: Service> Connection<'_, S> {
     }
 
     fn next_check(&self, now: Instant) -> Instant {
-        let may_stall = self.timeouts.incomplete_since.is_some() || self.backlog.is_large();
+        let may_stall = self.timeouts.incomplete_since.is_some() || self.timeouts.last_read.is_some();
         let next = if may_stall || self.is_half_closed() {
             now + STALL_CHECK_INTERVAL
         } else if let Some(idle_timeout) = self.idle_timeout() {
@@ -169,5 +194,27 @@ impl<S: Service> Connection<'_, S> {
 
     fn is_half_closed(&self) -> bool {
         matches!(self.ending, Some(End::Peer))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn any_read_restarts_the_unread_time() {
+        let first = Instant::now();
+        let later = first + Duration::from_secs(1);
+        let mut timeouts = Timeouts::new(first, None, None);
+
+        timeouts.note_sent(7, first);
+        assert_eq!(timeouts.unread_since(), None, "nothing waits");
+        timeouts.track_unread_responses(7, first);
+        timeouts.note_sent(7, later);
+        assert_eq!(timeouts.unread_since(), Some(first));
+        timeouts.note_sent(8, later);
+        assert_eq!(timeouts.unread_since(), Some(later));
+        timeouts.forget_unread_responses();
+        assert_eq!(timeouts.unread_since(), None);
     }
 }

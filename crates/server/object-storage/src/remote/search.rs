@@ -109,7 +109,7 @@ impl Remote {
         let (mut cursor, mut found) = (Cursor::new(self, partition, chain, offsets.clone(), access), None);
         while !cursor.offsets.is_empty() && (found.is_none() || query.wants_newest) {
             let batches = cursor.read(MAX_KEPT_BYTES).await?;
-            let scanned = tasks::block_in_place(|| self.client.work.in_turn(|| query.scan(&batches, &offsets)));
+            let scanned = tasks::block_in_place(|| self.client.work.run_large(|| query.scan(&batches, &offsets)));
             found = scanned.map_err(StorageError::from)?.or(found);
         }
         Ok(found)

@@ -33,7 +33,7 @@ mod uploader;
 mod watch;
 
 pub use claim::{Claim, ClaimError, Claimed, dismiss_loss, owning_cluster};
-pub use held_offsets::stored_end_tags;
+pub use held_offsets::stored_end;
 pub use losses::{LostOffsets, ReportedLosses, reported_losses};
 pub use orphans::{Orphan, orphans};
 pub use rebuild::needs_rebuild;
@@ -52,7 +52,7 @@ use observe::{Counter, Page};
 use parking_lot::Mutex;
 use replicas::fetchers::Downloads;
 use replicas::partition::{AppendError, Diskless, Partition, Tiered, Uploads};
-use runtime::Disk;
+use runtime::{Account, Disk};
 use store::{Store, StoreError};
 use tasks::Group;
 use tiering::wal::Key;
@@ -106,6 +106,7 @@ pub struct Wal {
     store: Store,
     logs: LogManager,
     groups: Arc<dyn CommittedOffsets>,
+    upload_memory: Account,
     pub downloads: Arc<Downloads>,
     background: Group,
     /// The incarnation, and when the last successful check of the owner began.
@@ -141,14 +142,20 @@ impl std::fmt::Debug for Wal {
 }
 
 impl Wal {
-    pub fn new(remote: Arc<Remote>, groups: Arc<dyn CommittedOffsets>, disk: &Disk, background: Group) -> Wal {
+    /// The accounts for uploads and downloads become children of `memory`.
+    pub fn new(
+        remote: Arc<Remote>,
+        groups: Arc<dyn CommittedOffsets>,
+        disk: &Disk,
+        memory: &Account,
+        background: Group,
+    ) -> Wal {
+        let memory_limit = remote.logs.settings.get_long("vltava.store.buffer.bytes") as usize / 4;
         Wal {
             store: remote.store.clone(),
             logs: remote.logs.clone(),
-            downloads: Arc::new(Downloads::new(
-                remote.store.clone(),
-                remote.logs.settings.get_long("vltava.store.buffer.bytes") as usize / 4,
-            )),
+            upload_memory: memory.child("store_uploads", memory_limit),
+            downloads: Arc::new(Downloads::new(remote.store.clone(), memory.child("store_downloads", memory_limit))),
             rebuilds: rebuild::Rebuilds::load(disk, &remote.logs.settings),
             owner: Mutex::default(),
             backed_up: backup::BackedUp::default(),

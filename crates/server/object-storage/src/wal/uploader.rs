@@ -13,7 +13,7 @@ use bytes::Bytes;
 use config::DirectMode;
 use parking_lot::Mutex;
 use replicas::partition::{Diskless, Precedence};
-use runtime::Budget;
+use runtime::Account;
 use tiering::wal::{Directory, ObjectId, Reference, checksum_of_all};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -45,7 +45,7 @@ struct Uploader {
     interval: Duration,
     object_bytes: usize,
     /// For the objects that have been read and not released.
-    memory: Budget,
+    memory: Account,
     window: Mutex<PutWindow>,
     released: Notify,
     late_uploads: AtomicUsize,
@@ -57,7 +57,7 @@ struct Uploader {
 
 pub(super) fn start(wal: &Arc<Wal>) {
     let setting = |key| wal.logs.settings.get_long(key) as usize;
-    let memory = Budget::new(setting("vltava.store.buffer.bytes") / 4);
+    let memory = wal.upload_memory.clone();
     // The last batch of an object exceeds its size.
     let max_object_bytes = memory.limit() / (MIN_PUTS + 1);
     let object_bytes = setting("vltava.diskless.object.bytes").min(max_object_bytes).clamp(1, 1 << 30);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use observe::Counter;
 use parking_lot::Mutex;
-use runtime::{Budget, Permit};
+use runtime::{Account, Permit};
 use store::{ErrorKind, Store, StoreError};
 use tiering::wal::{Reference, Referral, batches_in, checksum};
 use tokio::time::Instant;
@@ -36,7 +36,7 @@ const SPARE_BYTES: u64 = 1 << 20;
 #[derive(Debug)]
 pub struct Downloads {
     store: Store,
-    pub budget: Budget,
+    pub budget: Account,
     pub bytes: Counter,
     pub failures: Counter,
     last_upload: Mutex<Option<Instant>>,
@@ -98,8 +98,7 @@ fn referral(fetched: &fetch_response::Partition) -> Option<Referral> {
 }
 
 impl Downloads {
-    pub fn new(store: Store, memory_bytes: usize) -> Downloads {
-        let budget = Budget::new(memory_bytes);
+    pub fn new(store: Store, budget: Account) -> Downloads {
         Downloads {
             store,
             budget,

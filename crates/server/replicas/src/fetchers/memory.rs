@@ -9,7 +9,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use runtime::{Budget, Permit};
+use runtime::{Account, Charge, Permit};
 use tasks::Alarm;
 use tokio::time::Instant;
 use wire::Request;
@@ -24,38 +24,36 @@ const STALL_TIMEOUT: Duration = Duration::from_millis(500);
 /// The memory that all fetchers of a broker share.
 #[derive(Debug)]
 pub(super) struct FetchMemory {
+    /// All receive buffers.
+    buffers: Account,
     /// For responses above their fetcher's allowance. The allowances together are as large.
-    oversized: Budget,
+    oversized: Account,
     /// The fetchers that have partitions.
     active: AtomicUsize,
-    /// The sum of all receive buffers.
-    buffered: AtomicUsize,
 }
 
 impl FetchMemory {
-    pub(super) fn new(limit: usize) -> Arc<FetchMemory> {
-        Arc::new(FetchMemory { oversized: Budget::new(limit / 2), active: 0.into(), buffered: 0.into() })
-    }
-
-    pub(super) fn used(&self) -> usize {
-        self.buffered.load(Relaxed)
+    pub(super) fn new(buffers: Account) -> Arc<FetchMemory> {
+        let oversized = buffers.child("large_replica_fetches", buffers.limit() / 2);
+        Arc::new(FetchMemory { buffers, oversized, active: 0.into() })
     }
 }
 
-/// One fetcher's part of the memory.
-pub(super) struct Allowance {
+/// Receives one fetcher's responses, and charges their buffer to the accounts.
+pub(super) struct FetchReceiver {
     memory: Arc<FetchMemory>,
     is_active: bool,
     /// The largest response since the receive buffer was last freed.
-    buffered: usize,
+    buffer: Charge,
     reservation: Option<Permit>,
     /// When the last response began to arrive, before it waited for memory.
     pub(super) first_byte_at: Option<Instant>,
 }
 
-impl Allowance {
-    pub(super) fn new(memory: Arc<FetchMemory>) -> Allowance {
-        Allowance { memory, is_active: false, buffered: 0, reservation: None, first_byte_at: None }
+impl FetchReceiver {
+    pub(super) fn new(memory: Arc<FetchMemory>) -> FetchReceiver {
+        let buffer = memory.buffers.charge(0);
+        FetchReceiver { memory, is_active: false, buffer, reservation: None, first_byte_at: None }
     }
 
     /// A fetcher without partitions leaves its allowance to the others.
@@ -67,13 +65,13 @@ impl Allowance {
         }
     }
 
-    fn bytes(&self) -> usize {
+    fn allowance(&self) -> usize {
         (self.memory.oversized.limit() / self.memory.active.load(Relaxed).max(1)).max(MIN_ALLOWANCE)
     }
 
     /// The most record bytes to request. The rest of the allowance is for the response's other fields.
     pub(super) fn max_bytes(&self) -> i32 {
-        i32::try_from(self.bytes() / 8 * 7).unwrap_or(i32::MAX)
+        i32::try_from(self.allowance() / 8 * 7).unwrap_or(i32::MAX)
     }
 
     /// [`Connection::receive_unless_silent`], once there is memory for the response. A cancelled call can be repeated.
@@ -90,13 +88,11 @@ impl Allowance {
             () = alarm.at(tasks::now() + silence) => return Err(PeerError::TimedOut),
         };
         self.first_byte_at = Some(tasks::now());
-        if length > self.bytes() && self.reservation.is_none() {
+        if length > self.allowance() && self.reservation.is_none() {
             self.reservation = Some(Box::pin(self.memory.oversized.acquire(length)).await);
         }
-        if length > self.buffered {
-            self.memory.buffered.fetch_add(length - self.buffered, Relaxed);
-            self.buffered = length;
-        }
+        self.buffer.set(length.max(self.buffer.bytes()));
+
         if self.reservation.is_some() {
             match connection.receive_unless_silent::<R>(version, STALL_TIMEOUT, alarm).await {
                 Err(PeerError::TimedOut) => self.reservation = None,
@@ -108,7 +104,7 @@ impl Allowance {
 
     /// Ends a fetch, whose response must have been dropped. Frees a buffer that exceeds the allowance.
     pub(super) fn finish(&mut self, connection: Option<&mut Connection>) {
-        if connection.is_none() || self.buffered > self.bytes() {
+        if connection.is_none() || self.buffer.bytes() > self.allowance() {
             self.free_buffer(connection);
         }
         self.reservation = None;
@@ -118,7 +114,7 @@ impl Allowance {
         if let Some(connection) = connection {
             connection.release_buffer();
         }
-        self.memory.buffered.fetch_sub(std::mem::take(&mut self.buffered), Relaxed);
+        self.buffer.set(0);
     }
 }
 
@@ -177,23 +173,23 @@ mod tests {
 
     /// Runs one fetch from each leader within 8 MiB. Returns when each ended, in tenths of a second.
     async fn fetch_from(leaders: &[Leader]) -> Vec<u128> {
-        let (memory, began) = (FetchMemory::new(8 * MIB), Instant::now());
+        let (memory, began) = (FetchMemory::new(Account::new(8 * MIB)), Instant::now());
         let fetch = |leader: &Leader| {
-            let mut allowance = Allowance::new(memory.clone());
-            allowance.set_active(true);
+            let mut receiver = FetchReceiver::new(memory.clone());
+            receiver.set_active(true);
             let peers = Peers::new(1, Arc::new(*leader), runtime::Random::seeded(1));
             async move {
                 let address = Address { host: "leader".into(), port: 1 };
                 let mut connection = peers.connect(Role::Broker, &address).await.unwrap();
                 connection.send(0, &ApiVersionsRequest::default()).await.unwrap();
                 let (silence, alarm) = (Duration::from_secs(3), Alarm::default());
-                let received = allowance.receive::<ApiVersionsRequest>(&mut connection, 0, silence, &alarm).await;
-                allowance.finish(received.is_ok().then_some(&mut connection));
+                let received = receiver.receive::<ApiVersionsRequest>(&mut connection, 0, silence, &alarm).await;
+                receiver.finish(received.is_ok().then_some(&mut connection));
                 began.elapsed().as_millis() / 100
             }
         };
         let ended = tasks::join_all(leaders.iter().map(fetch).collect::<Vec<_>>()).await;
-        assert!(memory.used() <= 4 * MIB && memory.oversized.used() == 0);
+        assert!(memory.buffers.used() <= 4 * MIB && memory.oversized.used() == 0);
         ended
     }
 
@@ -210,8 +206,8 @@ mod tests {
 
     #[test]
     fn active_fetchers_divide_half_of_the_memory() {
-        let memory = FetchMemory::new(16 * MIB);
-        let mut fetchers: Vec<_> = (0..8).map(|_| Allowance::new(memory.clone())).collect();
+        let memory = FetchMemory::new(Account::new(16 * MIB));
+        let mut fetchers: Vec<_> = (0..8).map(|_| FetchReceiver::new(memory.clone())).collect();
         fetchers.iter_mut().for_each(|it| it.set_active(true));
         assert_eq!(fetchers[0].max_bytes(), 7 << 17);
         fetchers[1..].iter_mut().for_each(|it| it.set_active(false));

@@ -19,7 +19,7 @@ use std::time::Duration;
 use conditions::Conditions;
 use config::Settings;
 use parking_lot::Mutex;
-use runtime::Clock;
+use runtime::{Account, Clock};
 use tasks::{BoxFuture, Group};
 use tokio::sync::Notify;
 use types::{LeaderEpoch, NodeId, Uuid};
@@ -66,7 +66,7 @@ pub struct FetcherOptions {
 }
 
 impl FetcherOptions {
-    pub fn of(settings: &Settings) -> FetcherOptions {
+    pub fn of(settings: &Settings, memory: Account) -> FetcherOptions {
         let socket_timeout = tasks::millis(settings.get_int(config::key!("replica.socket.timeout.ms")));
         FetcherOptions {
             node: settings.node_id(),
@@ -77,7 +77,7 @@ impl FetcherOptions {
             partition_max_bytes: settings.get_int(config::key!("replica.fetch.max.bytes")),
             is_max_bytes_set: settings.explicit(config::key!("replica.fetch.response.max.bytes")).is_some(),
             is_partition_max_bytes_set: settings.explicit(config::key!("replica.fetch.max.bytes")).is_some(),
-            memory: FetchMemory::new(settings.get_long(config::key!("vltava.replica.fetch.memory.bytes")) as usize),
+            memory: FetchMemory::new(memory),
             max_backoff: tasks::millis(settings.get_int(config::key!("replica.fetch.backoff.ms")).max(1)),
             socket_timeout,
             max_silence: crate::peers::half_open_limit(settings).map_or(socket_timeout, |limit| limit * 3 / 4),
@@ -303,11 +303,6 @@ impl Fetchers {
         self.table.lock().fetchers.len()
     }
 
-    /// The bytes in the receive buffers of all fetchers.
-    pub fn memory_bytes(&self) -> usize {
-        self.parts.options.memory.used()
-    }
-
     /// The largest lag behind a leader's high watermark, in records.
     pub fn max_lag(&self) -> i64 {
         self.table.lock().fetchers.values().map(|it| it.max_lag.load(Ordering::Relaxed)).max().unwrap_or(0)
@@ -330,7 +325,7 @@ mod tests {
 
     #[test]
     fn window_raises_only_the_limits_that_are_not_set() {
-        let limits = |settings: &Settings, window| FetcherOptions::of(settings).limits(window);
+        let limits = |settings: &Settings, window| FetcherOptions::of(settings, Account::new(1)).limits(window);
         assert_eq!(limits(&Settings::zero_configuration(), 0), (10 << 20, 1 << 20));
         assert_eq!(limits(&Settings::zero_configuration(), 30 << 20), (30 << 20, 30 << 20));
         assert_eq!(limits(&with("replica.fetch.max.bytes", "100"), 30 << 20), (30 << 20, 100));

@@ -1,96 +1,139 @@
-//! `Memory`: what clients may make this node take, whoever they are and whatever they send.
+//! The node's tree of memory accounts, and what happens at the limit of each.
 //!
 //! ```text
-//!  vltava.memory.bytes ─┬─ connections   buffers, requests that wait, answers: who holds most is closed (`net::Holdings`)
-//!  (`config/memory.rs`) │    └─ requests, strangers, answers: connections wait for these first (`runtime::Budget`)
-//!                       ├─ work          what a thread takes for a moment (`work.rs`)
-//!                       ├─ logs          producers and indexes (`lifecycle/log_memory.rs`)
-//!                       └─ remembered    partitions, metadata, groups, offsets, transactions, sessions: each refuses to grow
+//!  node                         evict    freed memory goes back to the system at once, from a quarter of the limit on
+//!  ├─ connections               evict    the largest are closed (`net::OpenConnections`)
+//!  │  ├─ requests               wait     with the child `large_requests`
+//!  │  ├─ unauthenticated        wait
+//!  │  ├─ answers                reject   a connection starts no request until its responses are sent
+//!  │  └─ peer_requests, peer_answers     the same for other nodes, with `large_peer_requests`
+//!  ├─ large_work                wait     `work.rs`
+//!  ├─ controller                wait
+//!  ├─ producers                 reject   new producers of the largest topics (`storage::LogAccounts`)
+//!  ├─ indexes                   evict    the largest move to their files (`lifecycle/log_memory.rs`)
+//!  │  └─ tail_caches            reject
+//!  ├─ segments                  reject   small segments do not roll
+//!  ├─ replica_fetches           evict    receive buffers (`fetchers/memory.rs`)
+//!  │  └─ large_replica_fetches  wait
+//!  └─ store_uploads, store_downloads     wait, on a broker with an object store
 //! ```
+//!
+//! `config/memory.rs` derives the limits from `vltava.memory.bytes`. The metadata and the coordinators are pure state
+//! machines, which count their own state and reject new entries (`Node::memory_use`).
 
 mod work;
 
 use std::sync::Arc;
 
 use config::{Settings, key};
-use net::{Holdings, PeerBudgets};
+use net::{OpenConnections, PeerBudgets};
 use observe::Page;
-use runtime::heap::Ceiling;
-use runtime::{Budget, Permit};
-use storage::LogMemory;
+use runtime::{Account, Permit, heap};
+use storage::{LogAccounts, LogLimits};
 
-pub use work::{NAMED_BYTES, Work};
+pub use work::{ELEMENT_BYTES, WorkScheduler};
 
-/// Twice the largest request that a producer sends by default.
+/// Twice the largest request that a producer sends by default. Larger ones wait in a queue of their own.
 const USUAL_REQUEST: usize = 2 * 1024 * 1024;
 
-/// The budgets that all connections of the node share. Clones are the same budgets.
+/// The memory accounts of a node. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Memory {
-    /// Received requests (`vltava.request.memory.bytes`).
-    pub requests: Budget,
-    /// Those of clients that have not logged in (`vltava.unauthenticated.memory.bytes`), so that nobody who is known waits for them.
-    pub strangers: Budget,
-    /// Answers that wait to be read (`vltava.answer.memory.bytes`).
-    pub answers: Budget,
-    /// The same two budgets once more, for connections from other nodes.
-    pub peers: PeerBudgets,
+    /// The root (`vltava.memory.bytes`). Nothing is charged to it: its use is the resident size of the process.
+    pub node: Account,
     /// All that connections hold (`vltava.connection.memory.bytes`).
-    pub connections: Holdings,
+    pub connections: OpenConnections,
+    /// Received requests (`vltava.request.memory.bytes`).
+    pub requests: Account,
+    /// The requests of unauthenticated clients (`vltava.unauthenticated.memory.bytes`), so that no other waits for them.
+    pub unauthenticated: Account,
+    /// Responses that wait to be read (`vltava.answer.memory.bytes`).
+    pub responses: Account,
+    /// The requests and responses of connections from other nodes.
+    pub peers: PeerBudgets,
     /// What threads take for a moment (`vltava.work.memory.bytes`).
-    pub work: Arc<Work>,
+    pub work: Arc<WorkScheduler>,
+    /// Requests that wait for the controller. They outlive their connections there.
+    pub controller: Account,
     /// What open logs take (`vltava.producer.memory.bytes`, `vltava.index.memory.bytes`, `vltava.max.segments`).
-    pub logs: LogMemory,
-    /// An eighth of `vltava.memory.bytes`, in bytes: twice what may be remembered of any kind. Only an answer that repeats something gets there,
-    /// or one that is known beforehand to be larger.
-    pub longest_answer: usize,
-    /// From a quarter of `vltava.memory.bytes` on, what is free does not stay with the process.
-    pub ceiling: Ceiling,
+    pub logs: LogAccounts,
+    /// The responses that followers receive (`vltava.replica.fetch.memory.bytes`).
+    pub replica_fetches: Account,
+    /// An eighth of `vltava.memory.bytes`, which is twice the limit of any kind of state. A response is larger only if
+    /// it repeats something, or if its size is known beforehand.
+    pub max_response_bytes: usize,
+    /// A thread checks the resident size each time that it has allocated this many bytes.
+    heap_check_bytes: usize,
 }
 
 impl Memory {
     pub fn of(settings: &Settings) -> Memory {
-        let bytes = |name: &str| usize::try_from(settings.get_long(name)).unwrap_or(1).max(1);
-        let threads = runtime::worker_count();
-        let total = usize::try_from(settings.get_long(key!("vltava.memory.bytes"))).unwrap_or(usize::MAX);
-        let requests = || Budget::with_room_for(USUAL_REQUEST, settings.request_memory_bytes().max(1) as usize);
-        let answers = || Budget::new(bytes(key!("vltava.answer.memory.bytes")));
+        let limit = |name: &str| usize::try_from(settings.get_long(name)).unwrap_or(1).max(1);
+        let threads = runtime::worker_count().max(1);
+        let node = Account::new(usize::try_from(settings.get_long(key!("vltava.memory.bytes"))).unwrap_or(usize::MAX));
+
+        let connections = node.child("connections", limit(key!("vltava.connection.memory.bytes")));
+        let request_limit = settings.request_memory_bytes().max(1) as usize;
+        let requests =
+            |name, large| connections.add(name, Account::with_large_queue(request_limit, USUAL_REQUEST, large));
+        let responses = |name| connections.child(name, limit(key!("vltava.answer.memory.bytes")));
+
+        let work_limit = limit(key!("vltava.work.memory.bytes"));
+        let work = WorkScheduler::new(work_limit / 4 / threads, node.child("large_work", work_limit / 2));
+
+        let index_bytes = limit(key!("vltava.index.memory.bytes"));
+        let log_limits = LogLimits {
+            producer_bytes: limit(key!("vltava.producer.memory.bytes")),
+            index_bytes,
+            // Tail caches borrow the index memory that is unused.
+            tail_bytes: index_bytes / 8 * 7,
+            segments: limit(key!("vltava.max.segments")),
+        };
+
         Memory {
-            requests: requests(),
-            strangers: Budget::new(bytes(key!("vltava.unauthenticated.memory.bytes"))),
-            answers: answers(),
-            peers: PeerBudgets { requests: requests(), answers: answers() },
-            connections: Holdings::new(bytes(key!("vltava.connection.memory.bytes"))),
-            work: Arc::new(Work::new(bytes(key!("vltava.work.memory.bytes")), threads)),
-            logs: LogMemory::new(bytes(key!("vltava.producer.memory.bytes")), bytes(key!("vltava.max.segments"))),
-            longest_answer: total / 8,
-            ceiling: Ceiling { resident: total as u64 / 4, stride: total / 32 / threads },
+            requests: requests("requests", "large_requests"),
+            unauthenticated: connections.child("unauthenticated", limit(key!("vltava.unauthenticated.memory.bytes"))),
+            responses: responses("answers"),
+            peers: PeerBudgets {
+                requests: requests("peer_requests", "large_peer_requests"),
+                answers: responses("peer_answers"),
+            },
+            connections: OpenConnections::new(connections),
+            work: Arc::new(work),
+            controller: node.child("controller", work_limit / 4),
+            logs: LogAccounts::new(&node, log_limits),
+            replica_fetches: node.child("replica_fetches", limit(key!("vltava.replica.fetch.memory.bytes"))),
+            max_response_bytes: node.limit() / 8,
+            heap_check_bytes: node.limit() / 32 / threads,
+            node,
         }
     }
 
-    /// The right to so many bytes for a request that waits for something to happen, which may take minutes. Half of the memory stays for requests
-    /// that arrive: one of them would wait for that, and all others behind it.
-    pub fn to_wait(&self, bytes: usize) -> Option<Permit> {
-        let has_room = (self.requests.limit() / 2).checked_sub(bytes).is_some_and(|most| !self.requests.is_above(most));
-        if has_room { self.requests.try_acquire(bytes) } else { None }
+    /// Memory for a request that waits for an event, which may take minutes. Half of the account stays free for new
+    /// requests: one of them would otherwise wait for that event, and all others behind it.
+    pub fn try_park(&self, bytes: usize) -> Option<Permit> {
+        let most_used = (self.requests.limit() / 2).checked_sub(bytes)?;
+        if self.requests.is_above(most_used) { None } else { self.requests.try_acquire(bytes) }
     }
 
-    /// What is taken now, and what may be.
+    /// Returns freed memory to the operating system if the process has more than a quarter of its limit. Threads that
+    /// serve clients call this often; it usually costs one comparison.
+    #[inline]
+    pub fn trim_heap(&self) {
+        if heap::has_allocated(self.heap_check_bytes) {
+            heap::purge_above(self.node.limit() / 4);
+        }
+    }
+
+    /// Prints the use and the limit of every account below the root.
     pub fn print(&self, page: &mut Page) {
         page.counter("vltava_memory_evicted_connections_total", &[], self.connections.evictions());
         page.gauge("vltava_log_segments", &[], self.logs.segments() as f64);
         page.counter("vltava_memory_large_work_total", &[], self.work.turns());
-        let budgets = [
-            ("requests", &self.requests),
-            ("unauthenticated", &self.strangers),
-            ("answers", &self.answers),
-            ("peer_requests", &self.peers.requests),
-            ("peer_answers", &self.peers.answers),
-            ("controller", self.work.for_controller()),
-        ];
-        for (kind, budget) in budgets {
-            page.gauge("vltava_memory_used_bytes", &[("for", kind)], budget.used() as f64);
-            page.gauge("vltava_memory_limit_bytes", &[("for", kind)], budget.limit() as f64);
+
+        for (name, account) in self.node.descendants() {
+            page.gauge("vltava_memory_used_bytes", &[("for", name)], account.used() as f64);
+            page.gauge("vltava_memory_limit_bytes", &[("for", name)], account.limit() as f64);
         }
     }
 }
@@ -100,12 +143,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_waits_leaves_half_to_who_comes() {
+    fn parked_requests_leave_half_to_new_ones() {
         let memory = Memory::of(&Settings::zero_configuration());
         let half = memory.requests.limit() / 2;
-        let _waits = memory.to_wait(half).expect("nobody else is there");
-        assert!(memory.to_wait(1).is_none());
-        let come: Vec<_> = std::iter::from_fn(|| memory.requests.try_acquire(USUAL_REQUEST)).collect();
-        assert_eq!(come.len() * USUAL_REQUEST, half);
+        let _parked = memory.try_park(half).expect("the account is empty");
+        assert!(memory.try_park(1).is_none());
+        let new: Vec<_> = std::iter::from_fn(|| memory.requests.try_acquire(USUAL_REQUEST)).collect();
+        assert_eq!(new.len() * USUAL_REQUEST, half);
     }
 }

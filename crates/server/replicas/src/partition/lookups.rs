@@ -5,7 +5,7 @@ use storage::{ActiveProducer, OffsetAndTimestamp, StorageError};
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_OFFSET, Offset, TimestampMs};
 
 use super::{Isolation, Partition};
-use crate::memory::Work;
+use crate::memory::WorkScheduler;
 
 /// Offset, timestamp and leader epoch of a record.
 pub type Found = (Offset, TimestampMs, LeaderEpoch);
@@ -37,12 +37,16 @@ impl Partition {
     }
 
     /// The first record that is not older.
-    pub(crate) fn offset_for_timestamp(&self, timestamp: TimestampMs, work: &Work) -> Result<Option<Found>, ErrorCode> {
+    pub(crate) fn offset_for_timestamp(
+        &self,
+        timestamp: TimestampMs,
+        work: &WorkScheduler,
+    ) -> Result<Option<Found>, ErrorCode> {
         search(work, |max_unpacked_bytes| self.log.offset_for_timestamp(timestamp, max_unpacked_bytes))
     }
 
     /// The record with the greatest timestamp.
-    pub(crate) fn newest_timestamp(&self, work: &Work) -> Result<Option<Found>, ErrorCode> {
+    pub(crate) fn newest_timestamp(&self, work: &WorkScheduler) -> Result<Option<Found>, ErrorCode> {
         search(work, |max_unpacked_bytes| self.log.offset_of_max_timestamp(max_unpacked_bytes))
     }
 
@@ -122,11 +126,11 @@ impl Partition {
 
 /// Looks into a batch, and again in turn with other large work where it unpacks to much. What is in a log is read however large it is.
 fn search(
-    work: &Work,
+    work: &WorkScheduler,
     within: impl Fn(u64) -> Result<Option<OffsetAndTimestamp>, StorageError>,
 ) -> Result<Option<Found>, ErrorCode> {
-    let found = match tasks::block_in_place(|| within(work.usual().unpacked())) {
-        Err(StorageError::Batch(BatchError::UnpacksTooLarge { .. })) => work.in_turn(|| within(u64::MAX)),
+    let found = match tasks::block_in_place(|| within(work.small_limit().decompressed_bytes())) {
+        Err(StorageError::Batch(BatchError::UnpacksTooLarge { .. })) => work.run_large(|| within(u64::MAX)),
         found => found,
     };
     Ok(found.map_err(|error| error.code())?.map(|found| (found.offset, found.timestamp, found.leader_epoch)))

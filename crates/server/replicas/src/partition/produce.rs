@@ -13,7 +13,7 @@ use storage::{Append, Origin, Queued, VerificationGuard};
 use types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
 
 use super::{AppendError, Partition, Precedence, Role, Term};
-use crate::memory::Work;
+use crate::memory::WorkScheduler;
 use crate::metrics::Conversion;
 
 /// Validating a batch of this size costs about as much as checking the role a second time.
@@ -96,7 +96,7 @@ impl Partition {
         &self,
         records: &Bytes,
         from: &ProduceFrom,
-        work: &Work,
+        work: &WorkScheduler,
         guard: Option<VerificationGuard>,
     ) -> Result<QueuedBatch, AppendError> {
         let needs_isr = from.acks == -1;
@@ -108,7 +108,7 @@ impl Partition {
         let rules = self.rules.load();
         // Without a `compression.type`, only a batch with wrong offsets is recompressed, which is not worth the clock.
         let began = rules.produce.compression.is_some().then(|| self.context.clock.monotonic());
-        let batch = match validate(records, &rules, from, work, work.usual().unpacked()) {
+        let batch = match validate(records, &rules, from, work, work.small_limit().decompressed_bytes()) {
             Ok(batch) => batch,
             Err(error) => self.validate_again(error, records, &rules, from, work)?,
         };
@@ -129,14 +129,14 @@ impl Partition {
         records: &Bytes,
         rules: &TopicRules,
         from: &ProduceFrom,
-        work: &Work,
+        work: &WorkScheduler,
     ) -> Result<ValidatedBatch, AppendError> {
         // An error of the role goes before an error of the batch.
         self.check_role_early(records, from.acks == -1)?;
 
         match error {
-            BatchError::UnpacksTooLarge { limit } if limit == work.usual().unpacked() => {
-                Ok(work.in_turn(|| validate(records, rules, from, work, work.large().unpacked()))?)
+            BatchError::UnpacksTooLarge { limit } if limit == work.small_limit().decompressed_bytes() => {
+                Ok(work.run_large(|| validate(records, rules, from, work, work.large_limit().decompressed_bytes()))?)
             }
             error => Err(error.into()),
         }
@@ -282,11 +282,11 @@ fn validate(
     records: &Bytes,
     rules: &TopicRules,
     from: &ProduceFrom,
-    work: &Work,
+    work: &WorkScheduler,
     max_unpacked_bytes: u64,
 ) -> Result<ValidatedBatch, BatchError> {
     let rules = ProduceRules { allow_zstd: from.allows_zstd, max_unpacked_bytes, ..rules.produce.clone() };
-    validate_produce_streaming(records, &rules, from.now_ms, work.large().unpacked())
+    validate_produce_streaming(records, &rules, from.now_ms, work.large_limit().decompressed_bytes())
 }
 
 fn not_enough(leader: &Leader) -> AppendError {

@@ -16,7 +16,7 @@ use machine::limits;
 use net::{Answer, Reply};
 use observe::Seldom;
 use pin_project_lite::pin_project;
-use replicas::memory::NAMED_BYTES;
+use replicas::memory::ELEMENT_BYTES;
 use wire::{Api, DecodeError, Message, Reader};
 
 use crate::request::{Context, Finish, Outcome, Session};
@@ -72,8 +72,8 @@ impl Row {
 
     /// Starts the request at once, unless it turns out to be large.
     fn start_usual(&'static self, context: Context, body: Reader) -> Reply {
-        let usual = context.node.memory.work.usual();
-        let max_elements = usual.named().min(MAX_ELEMENTS);
+        let usual = context.node.memory.work.small_limit();
+        let max_elements = usual.elements().min(MAX_ELEMENTS);
         let max_bytes = usual.bytes();
 
         match self.start_within(context, body.clone(), max_elements, max_bytes) {
@@ -90,7 +90,7 @@ impl Row {
         let node = context.node.clone();
         let session = context.session.clone();
         let max_elements = MAX_ELEMENTS + MAX_ELEMENTS_PER_PARTITION * node.cluster.image().partition_count();
-        let by_memory = node.memory.work.large().named();
+        let by_memory = node.memory.work.large_limit().elements();
         let limit = if by_memory < max_elements { &limits::WORK_MEMORY } else { &limits::REQUEST_ENTRIES };
         let max_elements = max_elements.min(by_memory);
 
@@ -169,7 +169,7 @@ impl Undecoded {
         let elements = self.max_elements - self.body.elements_left();
         let estimate = self.row.response_bytes;
         let response_bytes = estimate.map_or(0, |estimate| estimate(&context.node, self.row.api, request, elements));
-        context.memory = context.bytes() + elements * NAMED_BYTES + response_bytes;
+        context.memory = context.bytes() + elements * ELEMENT_BYTES + response_bytes;
         context.memory
     }
 
@@ -216,13 +216,13 @@ fn exclusive(session: Option<Arc<Session>>, reply: Reply) -> Reply {
 /// Does each piece of a request's work, from one wait to the next, in turn with other large work.
 async fn in_turns(node: Arc<Node>, session: Arc<Session>, mut request: Reply) -> Answer {
     let postponed = session.postpone();
-    let first_in_queue = node.memory.work.queue_up(session.peer().is_peer()).await;
+    let first_in_queue = node.memory.work.queue_large(session.peer().is_peer()).await;
     // The node is closing connections to free memory. Their tasks run first.
-    while node.memory.connections.is_crowded() {
+    while node.memory.connections.is_evicting() {
         tokio::task::yield_now().await;
     }
 
-    let mut step = |task: &mut std::task::Context<'_>| node.memory.work.in_turn(|| request.as_mut().poll(task));
+    let mut step = |task: &mut std::task::Context<'_>| node.memory.work.run_large(|| request.as_mut().poll(task));
     let begun = poll_fn(|task| Poll::Ready(step(task))).await;
     drop(first_in_queue);
     drop(postponed);

@@ -109,7 +109,7 @@ impl Context {
     }
 
     async fn send_envelope(&self, inner: Result<Encoded, EncodeError>) -> Result<Option<Bytes>, ErrorCode> {
-        let _memory = self.node.memory.work.for_controller().acquire(self.memory).await;
+        let _memory = self.node.memory.controller.acquire(self.memory).await;
         let envelope = self.envelope(inner).map_err(|_| ErrorCode::InvalidRequest)?;
         let is_not_controller = |response: &EnvelopeResponse| response.error_code == ErrorCode::NotController.code();
         let Routed::Response(response) = self.node.controller.send(&envelope, is_not_controller).await? else {

@@ -21,8 +21,8 @@ pub(crate) fn note_batch(node: &Node, topic: &str, error: &AppendError) {
             rejections.note_for(&limits::RECORD_SIZE, topic, 0);
         }
         AppendError::Batch(BatchError::UnpacksTooLarge { limit }) => {
-            let is_memory =
-                limit < DecompressionLimit::ALWAYS_ALLOWED_BYTES || limit == node.memory.work.large().unpacked();
+            let is_memory = limit < DecompressionLimit::ALWAYS_ALLOWED_BYTES
+                || limit == node.memory.work.large_limit().decompressed_bytes();
             rejections.note(if is_memory { &limits::WORK_MEMORY } else { &limits::COMPRESSION_RATIO });
         }
         _ => {}

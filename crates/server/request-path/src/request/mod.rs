@@ -205,7 +205,7 @@ impl Context {
     /// Submits a command to this node's controller, as soon as there is memory for the command and its answer.
     pub async fn ask_controller(&self, command: Command) -> Result<metadata::Answer, ErrorCode> {
         self.forwarding_error.map_or(Ok(()), Err)?;
-        let memory = Arc::new(self.node.memory.work.for_controller().acquire(self.memory).await);
+        let memory = Arc::new(self.node.memory.controller.acquire(self.memory).await);
         let decided = self.node.controller.ask_here(command, Some(memory.clone())).await;
         self.forwarded.iter().for_each(|client| client.note(&decided));
         if let Ok((answer, _)) = &decided {

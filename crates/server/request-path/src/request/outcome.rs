@@ -252,7 +252,7 @@ impl Context {
             version: self.version(),
             correlation_id: self.header.correlation_id,
             bytes: self.bytes,
-            max_response_bytes: self.node.memory.longest_answer.max(self.memory),
+            max_response_bytes: self.node.memory.max_response_bytes.max(self.memory),
             started: self.started,
             writes_with_others: self.api == Api::Produce,
             worked: None,

@@ -10,7 +10,7 @@ use batch::Header;
 use parking_lot::Mutex;
 
 use super::writer::OpenLog;
-use super::{Log, LogMemory};
+use super::{Log, LogAccounts};
 use crate::error::StorageError;
 
 /// For this long after a rejection, batches may arrive that the producer sent before it received the error.
@@ -46,7 +46,7 @@ impl Log {
     pub(super) fn admit_producer(
         &self,
         open: &OpenLog,
-        memory: &LogMemory,
+        memory: &LogAccounts,
         producer_id: i64,
         sequence: i32,
     ) -> Result<(), StorageError> {

@@ -1,10 +1,10 @@
-//! Memory accounting for all open logs of a node: producer state, segments, and the indexes of active segments.
+//! The memory accounts of a node's open logs: producer state, segments, and the indexes and tail caches.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use batch::Header;
+use runtime::{Account, Charge, Permit};
 
 use super::Log;
 use super::producer_memory::{FloodedTopic, ProducerMemory, ProducerPressure, TopicAccount};
@@ -15,97 +15,122 @@ use crate::error::StorageError;
 use crate::options::LogOptions;
 use crate::producers::Producers;
 
-/// The memory use of all logs that have this value in their options. Clones share the counters.
+/// About the memory of one open segment.
+const SEGMENT_BYTES: usize = 512;
+
+/// The limits of [`LogAccounts`].
+#[derive(Clone, Copy, Debug)]
+pub struct LogLimits {
+    /// For producer state. The topics share it.
+    pub producer_bytes: usize,
+    /// For the in-memory indexes and the enlarged tail caches together.
+    pub index_bytes: usize,
+    /// A log may enlarge its tail cache while the indexes and tail caches together stay within this many bytes.
+    pub tail_bytes: usize,
+    /// With this many segments, only large ones roll.
+    pub segments: usize,
+}
+
+impl Default for LogLimits {
+    /// No limits, and no enlarged tail caches.
+    fn default() -> LogLimits {
+        LogLimits { producer_bytes: usize::MAX, index_bytes: usize::MAX, tail_bytes: 0, segments: usize::MAX }
+    }
+}
+
+/// The accounts to which a log charges its memory. Clones share them.
 #[derive(Clone, Debug)]
-pub struct LogMemory {
-    counts: Arc<Counts>,
+pub struct LogAccounts {
+    node: Arc<NodeAccounts>,
     /// The topic that producer state is charged to.
     topic: Arc<TopicAccount>,
 }
 
 #[derive(Debug)]
-struct Counts {
+struct NodeAccounts {
     producers: ProducerMemory,
-    indexes: AtomicUsize,
-    segments: AtomicUsize,
-    tails: AtomicUsize,
-    tail_limit: AtomicUsize,
-    segment_limit: usize,
+    indexes: Account,
+    tails: Account,
+    segments: Account,
 }
 
-impl LogMemory {
-    /// The topics share `producer_limit` bytes for producer state. With `segment_limit` segments, only large ones roll.
-    pub fn new(producer_limit: usize, segment_limit: usize) -> LogMemory {
-        let (indexes, segments, tails, tail_limit) = Default::default();
-        let producers = ProducerMemory::new(producer_limit);
-        let counts = Arc::new(Counts { producers, indexes, segments, tails, tail_limit, segment_limit });
-        LogMemory { counts, topic: Arc::default() }
+impl LogAccounts {
+    /// Creates the accounts as children of `parent`.
+    pub fn new(parent: &Account, limits: LogLimits) -> LogAccounts {
+        let producers = ProducerMemory::new(parent.child("producers", limits.producer_bytes));
+        let indexes = parent.child("indexes", limits.index_bytes);
+        let tails = indexes.child("tail_caches", limits.tail_bytes);
+        let segments = parent.child("segments", limits.segments.saturating_mul(SEGMENT_BYTES));
+        LogAccounts { node: Arc::new(NodeAccounts { producers, indexes, tails, segments }), topic: Arc::default() }
     }
 
-    /// The same memory for the logs of one topic, which has its own limit for producer state.
-    pub fn for_topic(&self, name: &str) -> LogMemory {
-        LogMemory { counts: self.counts.clone(), topic: self.counts.producers.account(name) }
+    /// The same accounts for the logs of one topic, which has its own limit for producer state.
+    pub fn for_topic(&self, name: &str) -> LogAccounts {
+        LogAccounts { node: self.node.clone(), topic: self.node.producers.account(name) }
     }
 
-    /// Lets logs enlarge their tail caches while these and the indexes together stay within this many bytes.
-    pub fn limit_tails(&self, bytes: usize) {
-        self.counts.tail_limit.store(bytes, Ordering::Relaxed);
+    /// The account of the indexes and the tail caches. Over its limit, the broker evicts them.
+    pub fn indexes(&self) -> &Account {
+        &self.node.indexes
+    }
+
+    /// The size of the in-memory indexes in bytes. [`Log::evict_index`] and [`Log::roll`] free those of a log.
+    pub fn index_bytes(&self) -> usize {
+        self.node.indexes.used().saturating_sub(self.tail_bytes())
     }
 
     /// Bytes that enlarged tail caches may take. [`Log::release_tail`] frees those of a log.
     pub fn tail_bytes(&self) -> usize {
-        self.counts.tails.load(Ordering::Relaxed)
+        self.node.tails.used()
     }
 
     pub(super) fn lease_tail(&self) -> Option<TailLease> {
-        let used = self.tail_bytes();
-        let limit = self.counts.tail_limit.load(Ordering::Relaxed);
-        let is_granted = used + LEASED_BYTES + self.index_bytes() <= limit
-            && self
-                .counts
-                .tails
-                .compare_exchange(used, used + LEASED_BYTES, Ordering::Relaxed, Ordering::Relaxed)
-                .is_ok();
-        is_granted.then(|| TailLease(self.clone()))
+        let NodeAccounts { indexes, tails, .. } = &*self.node;
+        if indexes.is_above(tails.limit().checked_sub(LEASED_BYTES)?) {
+            return None;
+        }
+
+        let permit = tails.try_acquire(LEASED_BYTES)?;
+        Some(TailLease { _permit: permit, _charge: indexes.charge(LEASED_BYTES) })
     }
 
     /// Segments of the logs that were opened for writing.
     pub fn segments(&self) -> usize {
-        self.counts.segments.load(Ordering::Relaxed)
+        self.node.segments.used() / SEGMENT_BYTES
     }
 
     /// Is the segment limit reached, so that small segments do not roll?
     pub fn has_too_many_segments(&self) -> bool {
-        self.segments() >= self.counts.segment_limit
+        self.node.segments.is_full()
     }
 
     /// The size of all producer state in bytes.
     pub fn producer_bytes(&self) -> usize {
-        self.counts.producers.bytes()
+        self.node.producers.bytes()
     }
 
     /// How close this topic's producer state is to its limit.
     pub fn producer_pressure(&self) -> ProducerPressure {
-        self.counts.producers.pressure(&self.topic)
+        self.node.producers.pressure(&self.topic)
     }
 
     /// If true, no topic's producer state is close to its limit.
     pub fn has_ample_producer_memory(&self) -> bool {
-        self.counts.producers.is_ample()
+        self.node.producers.is_ample()
     }
 
     /// Are the topics that are not close to their own limits together short of memory for producer state?
     pub fn is_short_of_producer_memory(&self) -> bool {
-        self.counts.producers.is_short_for_all()
+        self.node.producers.is_short_for_all()
     }
 
     /// The topics with too many producer ids at this time of the monotonic clock, sorted by name.
     pub fn flooded_topics(&self, now: Duration) -> Vec<FloodedTopic> {
-        self.counts.producers.flooded_topics(now)
+        self.node.producers.flooded_topics(now)
     }
 
     pub(super) fn note_producer_eviction(&self, now: Duration) {
-        self.counts.producers.note_eviction(&self.topic, now);
+        self.node.producers.note_eviction(&self.topic, now);
     }
 
     fn is_full(&self) -> bool {
@@ -115,87 +140,85 @@ impl LogMemory {
     /// Fails if the topic has no memory for one more producer. Evicting another one could duplicate its batches.
     pub(super) fn check_producers(&self) -> Result<(), StorageError> {
         if self.is_full() {
-            return Err(StorageError::TooManyProducers { limit: self.counts.producers.limit_of(&self.topic) });
+            return Err(StorageError::TooManyProducers { limit: self.node.producers.limit_of(&self.topic) });
         }
         Ok(())
     }
+}
 
-    /// The size of the in-memory indexes in bytes. [`Log::evict_index`] and [`Log::roll`] free those of a log.
-    pub fn index_bytes(&self) -> usize {
-        self.counts.indexes.load(Ordering::Relaxed)
+impl From<LogLimits> for LogAccounts {
+    /// For logs that belong to no node.
+    fn from(limits: LogLimits) -> LogAccounts {
+        LogAccounts::new(&Account::new(usize::MAX), limits)
     }
 }
 
-impl Default for LogMemory {
-    /// Without a limit.
-    fn default() -> LogMemory {
-        LogMemory::new(usize::MAX, usize::MAX)
+impl Default for LogAccounts {
+    fn default() -> LogAccounts {
+        LogLimits::default().into()
     }
 }
 
-impl PartialEq for LogMemory {
-    fn eq(&self, other: &LogMemory) -> bool {
+impl PartialEq for LogAccounts {
+    fn eq(&self, other: &LogAccounts) -> bool {
         Arc::ptr_eq(&self.topic, &other.topic)
     }
 }
 
-/// Memory for one enlarged tail cache. It has a fixed size, so that appends write no shared counter.
+/// Memory for one enlarged tail cache. It has a fixed size, so that appends write no counter.
 #[derive(Debug)]
-pub(super) struct TailLease(LogMemory);
-
-impl Drop for TailLease {
-    fn drop(&mut self) {
-        self.0.counts.tails.fetch_sub(LEASED_BYTES, Ordering::Relaxed);
-    }
+pub(super) struct TailLease {
+    _permit: Permit,
+    _charge: Charge,
 }
 
-/// One log's contribution to the counters. Dropping it subtracts the contribution.
+/// What one log has charged to the accounts.
 #[derive(Debug)]
 pub(crate) struct Counted {
-    of: LogMemory,
-    part: Part,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-struct Part {
-    producers: usize,
-    index: usize,
-    segments: usize,
+    accounts: LogAccounts,
+    producer_bytes: usize,
+    index: Charge,
+    segments: Charge,
 }
 
 impl Counted {
-    /// Replaces the log's part if it has changed.
+    /// Replaces the log's charges if they have changed.
     pub(super) fn update(
         counted: &mut Option<Counted>,
-        of: &LogMemory,
+        accounts: &LogAccounts,
         producers: &Producers,
-        index: usize,
+        index_bytes: usize,
         segments: usize,
     ) {
-        let part = Part { producers: producers.bytes(), index, segments };
-        match counted {
-            Some(counted) if counted.of == *of => counted.set(part),
-            _ => counted.insert(Counted { of: of.clone(), part: Part::default() }).set(part),
-        }
+        let counted = match counted {
+            Some(counted) if counted.accounts == *accounts => counted,
+            _ => counted.insert(Counted::new(accounts)),
+        };
+
+        counted.set_producer_bytes(producers.bytes());
+        counted.index.set(index_bytes);
+        counted.segments.set(segments * SEGMENT_BYTES);
     }
 
-    fn set(&mut self, part: Part) {
-        if part == self.part {
-            return;
-        }
+    #[cold]
+    fn new(accounts: &LogAccounts) -> Counted {
+        let index = accounts.node.indexes.charge(0);
+        let segments = accounts.node.segments.charge(0);
+        Counted { accounts: accounts.clone(), producer_bytes: 0, index, segments }
+    }
 
-        let counts = &self.of.counts;
-        let before = std::mem::replace(&mut self.part, part);
-        counts.producers.resize(&self.of.topic, before.producers, part.producers);
-        // The addition wraps, so it also subtracts.
-        counts.indexes.fetch_add(part.index.wrapping_sub(before.index), Ordering::Relaxed);
-        counts.segments.fetch_add(part.segments.wrapping_sub(before.segments), Ordering::Relaxed);
+    #[inline]
+    fn set_producer_bytes(&mut self, bytes: usize) {
+        let before = std::mem::replace(&mut self.producer_bytes, bytes);
+        if before != bytes {
+            self.accounts.node.producers.resize(&self.accounts.topic, before, bytes);
+        }
     }
 }
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        self.set(Part::default());
+        self.set_producer_bytes(0);
     }
 }
 
@@ -240,7 +263,7 @@ impl Log {
         Ok(())
     }
 
-    /// This log's contribution to [`LogMemory::index_bytes`].
+    /// This log's contribution to [`LogAccounts::index_bytes`].
     pub fn index_bytes(&self) -> usize {
         self.state.load().active().map_or(0, |segment| segment.index_memory())
     }

@@ -72,7 +72,7 @@ pub use append::Queued;
 pub use checkpoint::Checkpoint;
 pub use compaction::{CleanStats, Cleanable, Cleaned, CleanerOptions, CleanerPosition, Purged, StreamCleaner};
 pub use gaps::GapLimits;
-pub use memory::LogMemory;
+pub use memory::{LogAccounts, LogLimits};
 pub use prefix::Prefix;
 pub use producer_memory::{FloodedTopic, ProducerPressure};
 pub use read::{Isolation, ReadResult};

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use foldhash::HashMap;
 use parking_lot::Mutex;
+use runtime::{Account, Charge};
 
 /// A topic is reported for this long after one of its partitions evicted producers.
 const EVICTION_REPORT_PERIOD: Duration = Duration::from_secs(5 * 60);
@@ -50,22 +51,32 @@ pub(super) struct TopicAccount {
 }
 
 /// The producer state of all topics on this node.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct ProducerMemory {
     limit: usize,
-    /// The sums over all topics, and the latest of their times.
-    total: TopicAccount,
+    /// The sum of all topics' bytes.
+    bytes: Charge,
+    /// The part of `bytes` that was within the topics' limits.
+    charged: AtomicUsize,
+    /// The latest of the topics' times.
+    evicting_until: AtomicU64,
     /// The lock also serializes changes of the counts. Those are rare, because tables grow by doubling.
     topics: Mutex<HashMap<String, Weak<TopicAccount>>>,
 }
 
 impl ProducerMemory {
-    pub(super) fn new(limit: usize) -> ProducerMemory {
-        ProducerMemory { limit, ..ProducerMemory::default() }
+    pub(super) fn new(account: Account) -> ProducerMemory {
+        ProducerMemory {
+            limit: account.limit(),
+            bytes: account.charge(0),
+            charged: AtomicUsize::new(0),
+            evicting_until: AtomicU64::new(0),
+            topics: Mutex::default(),
+        }
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.total.bytes.load(Relaxed)
+        self.bytes.bytes()
     }
 
     /// The account that all logs of this topic share.
@@ -87,7 +98,7 @@ impl ProducerMemory {
     }
 
     pub(super) fn limit_of(&self, topic: &TopicAccount) -> usize {
-        let others = self.total.charged.load(Relaxed).saturating_sub(topic.charged.load(Relaxed));
+        let others = self.charged.load(Relaxed).saturating_sub(topic.charged.load(Relaxed));
         let left = self.limit.saturating_sub(others);
         left - left / 3
     }
@@ -106,24 +117,20 @@ impl ProducerMemory {
 
     /// One log of this topic now takes `after` bytes instead of `before`.
     pub(super) fn resize(&self, topic: &TopicAccount, before: usize, after: usize) {
-        if before == after {
-            return;
-        }
-
         let _serialized = self.topics.lock();
         let bytes = topic.bytes.load(Relaxed) - before + after;
         let was_charged = topic.charged.load(Relaxed);
         let charged = bytes.min(was_charged.max(self.limit_of(topic)));
         topic.bytes.store(bytes, Relaxed);
         topic.charged.store(charged, Relaxed);
-        self.total.bytes.store(self.bytes() - before + after, Relaxed);
-        self.total.charged.store(self.total.charged.load(Relaxed) - was_charged + charged, Relaxed);
+        self.bytes.set(self.bytes() - before + after);
+        self.charged.store(self.charged.load(Relaxed) - was_charged + charged, Relaxed);
     }
 
     pub(super) fn note_eviction(&self, topic: &TopicAccount, now: Duration) {
         let until = (now + EVICTION_REPORT_PERIOD).as_secs();
         topic.evicting_until.store(until, Relaxed);
-        self.total.evicting_until.store(until, Relaxed);
+        self.evicting_until.store(until, Relaxed);
     }
 
     /// With less than half of the memory in use, every topic's pressure is normal.
@@ -135,19 +142,20 @@ impl ProducerMemory {
     pub(super) fn is_short_for_all(&self) -> bool {
         let accounts = self.accounts().into_iter().filter(|it| self.pressure(it) == ProducerPressure::Normal);
         let bytes: usize = accounts.map(|it| it.bytes.load(Relaxed)).sum();
-        bytes / 3 > self.limit.saturating_sub(self.total.charged.load(Relaxed))
+        bytes / 3 > self.limit.saturating_sub(self.charged.load(Relaxed))
     }
 
     /// Sorted by name.
     pub(super) fn flooded_topics(&self, now: Duration) -> Vec<FloodedTopic> {
-        let is_evicting = |account: &TopicAccount| now.as_secs() < account.evicting_until.load(Relaxed);
-        if self.is_ample() && !is_evicting(&self.total) {
+        let is_evicting = |until: &AtomicU64| now.as_secs() < until.load(Relaxed);
+        if self.is_ample() && !is_evicting(&self.evicting_until) {
             return Vec::new();
         }
 
         let flooded = self.accounts().into_iter().filter_map(|account| {
             let is_rejecting = self.pressure(&account) == ProducerPressure::Full;
-            (is_rejecting || is_evicting(&account)).then(|| FloodedTopic { name: account.name.clone(), is_rejecting })
+            let is_flooded = is_rejecting || is_evicting(&account.evicting_until);
+            is_flooded.then(|| FloodedTopic { name: account.name.clone(), is_rejecting })
         });
         let mut flooded: Vec<_> = flooded.collect();
         flooded.sort_unstable();
@@ -179,7 +187,7 @@ mod tests {
 
     #[test]
     fn each_flood_leaves_a_third_to_the_other_topics() {
-        let memory = ProducerMemory::new(LIMIT);
+        let memory = ProducerMemory::new(Account::new(LIMIT));
         let [first, second, quiet] = ["first", "second", "quiet"].map(|name| memory.account(name));
         assert_eq!([flood(&memory, &first), flood(&memory, &second)], [60_000, 20_000]);
         memory.resize(&quiet, 0, 4_000);
@@ -192,7 +200,7 @@ mod tests {
 
     #[test]
     fn state_that_was_replicated_or_loaded_beyond_the_limit_takes_nothing_from_other_topics() {
-        let memory = ProducerMemory::new(LIMIT);
+        let memory = ProducerMemory::new(Account::new(LIMIT));
         let [first, second, quiet] = ["first", "second", "quiet"].map(|name| memory.account(name));
         memory.resize(&first, 0, 2 * LIMIT);
         memory.resize(&second, 0, 2 * LIMIT);
@@ -201,7 +209,7 @@ mod tests {
 
     #[test]
     fn many_small_topics_together_make_memory_short() {
-        let memory = ProducerMemory::new(LIMIT);
+        let memory = ProducerMemory::new(Account::new(LIMIT));
         let topics: Vec<_> = (0..70).map(|number| memory.account(&number.to_string())).collect();
         topics.iter().for_each(|topic| memory.resize(topic, 0, 1_000));
         assert!(memory.is_short_for_all() && flooded(&memory, 0).is_empty());
@@ -209,7 +217,7 @@ mod tests {
 
     #[test]
     fn eviction_is_reported_for_a_while_and_deleted_topics_are_dropped() {
-        let memory = ProducerMemory::new(LIMIT);
+        let memory = ProducerMemory::new(Account::new(LIMIT));
         let topic = memory.account("t");
         memory.note_eviction(&topic, Duration::ZERO);
         (0..1_000).for_each(|number| drop(memory.account(&number.to_string())));

@@ -9,7 +9,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use types::Offset;
 
-use super::memory::{LogMemory, TailLease};
+use super::memory::{LogAccounts, TailLease};
 use super::read_buffer::ReadBuffer;
 
 /// Larger writes and reads use the file alone: `sendfile` costs less than their copies.
@@ -59,7 +59,7 @@ impl Tail {
         end: (Offset, u64),
         pieces: impl Iterator<Item = &'p [u8]> + Clone,
         high_watermark: Offset,
-        memory: &LogMemory,
+        memory: &LogAccounts,
     ) {
         while self.writes.len() >= MAX_WRITES
             || self.writes.len() >= MIN_WRITES && self.writes[COMMITTED_WRITES].end_offset <= high_watermark
@@ -80,7 +80,7 @@ impl Tail {
     }
 
     /// Grows the ring buffer or evicts its oldest writes until `length` more bytes fit. False if they exceed the limit.
-    fn reserve(&mut self, length: usize, memory: &LogMemory) -> bool {
+    fn reserve(&mut self, length: usize, memory: &LogAccounts) -> bool {
         let wanted = self.ring.len() + length;
         if wanted == 0 {
             self.ring = VecDeque::new();

@@ -11,7 +11,7 @@ use metadata::ConfigResource;
 use metadata::image::ResourceType;
 use metadata::state::lineage::Lineage;
 use metadata_link::live_config::{LiveConfig, set_for};
-use replicas::memory::NAMED_BYTES;
+use replicas::memory::ELEMENT_BYTES;
 use request_path::request::Context;
 use security::Operation;
 use types::{ErrorCode, Str};
@@ -27,7 +27,7 @@ use crate::api::once::once;
 const UNSET_GROUPS: usize = 10_000;
 
 pub(crate) async fn handle(context: Context, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
-    let (mut unset_groups, mut room) = (0, context.node.memory.work.large().bytes());
+    let (mut unset_groups, mut room) = (0, context.node.memory.work.large_limit().bytes());
     let lineage = Lineage::default();
     let resources = once(&request.resources, |it| (it.resource_type, it.resource_name.as_str()));
     let results = resources.into_iter().map(|asked| {
@@ -59,7 +59,7 @@ pub(crate) async fn handle(context: Context, request: DescribeConfigsRequest) ->
 fn memory(config: &Config) -> usize {
     let length = |text: &Option<Str>| text.as_ref().map_or(0, |text| text.len());
     let texts = length(&config.documentation) + length(&config.value) * (1 + config.synonyms.len());
-    NAMED_BYTES + 2 * texts
+    ELEMENT_BYTES + 2 * texts
 }
 
 fn describe(

@@ -55,7 +55,7 @@ async fn of(context: &Context, doors: Vec<Arc<Door>>, own: BTreeMap<String, Stri
     if doors.is_empty() {
         return Ok(());
     }
-    let (node, aside) = (context.node.clone(), context.node.memory.work.aside().await);
+    let (node, aside) = (context.node.clone(), context.node.memory.work.reserve_blocking_thread().await);
     let tried = tasks::blocking(move || {
         let _aside = aside;
         // No key of TLS can be set for all nodes. Values that do not fit their keys are for the controller to refuse.

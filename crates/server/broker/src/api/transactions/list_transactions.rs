@@ -28,7 +28,7 @@ const MATCHING: Duration = Duration::from_secs(5);
 pub(crate) async fn handle(context: Context, request: ListTransactionsRequest) -> ListTransactionsResponse {
     let refused = |code: ErrorCode| ListTransactionsResponse { error_code: code.code(), ..Default::default() };
     let pattern = match expression(request.transactional_id_pattern) {
-        Ok(Some(text)) => Some((text, context.node.memory.work.aside().await)),
+        Ok(Some(text)) => Some((text, context.node.memory.work.reserve_blocking_thread().await)),
         Ok(None) => None,
         Err(code) => return refused(code),
     };

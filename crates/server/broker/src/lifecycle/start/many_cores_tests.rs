@@ -119,7 +119,7 @@ async fn requests_use_no_node_wide_reference_count_budget_or_work_lock() {
     let writes = server.node.memory.requests.shared_writes();
     assert!(writes < 100, "{writes} writes to the shared budget");
 
-    assert!(server.node.memory.work.usual().unpacked() < 500 * 4096);
+    assert!(server.node.memory.work.small_limit().decompressed_bytes() < 500 * 4096);
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         produce(&mut client, 0, 1, records(500, codec)).await;
         assert!(server.metrics().contains("vltava_memory_large_work_total 0\n"), "{codec}");

@@ -124,7 +124,7 @@ impl LedPartition {
         loop {
             let build = || self.build(due, &form, &target);
             // Reading the records needs the disk, and decompresses.
-            let letters = if form.reads() { tasks::block_in_place(|| parts.work.in_turn(build)) } else { build() }?;
+            let letters = if form.reads() { tasks::block_in_place(|| parts.work.run_large(build)) } else { build() }?;
             let result = match &letters.batch {
                 None => Ok(0),
                 // Another broker would close the connection after a very large request.

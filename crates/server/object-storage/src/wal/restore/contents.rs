@@ -213,7 +213,8 @@ impl Backup {
                 }
             }
         }
-        let (downloads, latest) = (Downloads::new(store.clone(), DOWNLOAD_BYTES), self.latest_incarnation);
+        let (downloads, latest) =
+            (Downloads::new(store.clone(), runtime::Account::new(DOWNLOAD_BYTES)), self.latest_incarnation);
         loop {
             let mut found = survey(store, latest, &tiered[self.ends.len()..], SURVEY_BYTES).await?;
             report.unverified_segments += found.verify_segments(store, &mut verify_bytes).await?;

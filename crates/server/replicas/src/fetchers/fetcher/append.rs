@@ -82,7 +82,7 @@ impl Fetcher {
         self.parts.metrics.fetches.add(1);
         self.mailbox.max_lag.store(appended.max_lag, Ordering::Relaxed);
         if appended.bytes == 0 {
-            self.allowance.free_buffer(self.connection.as_mut());
+            self.receiver.free_buffer(self.connection.as_mut());
         }
     }
 

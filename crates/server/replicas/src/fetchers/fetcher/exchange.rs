@@ -93,9 +93,9 @@ impl Fetcher {
         connection.send(version, &request).await?;
         tokio::select! {
             biased;
-            response = self.allowance.receive::<FetchRequest>(connection, version, silence, alarm) => {
+            response = self.receiver.receive::<FetchRequest>(connection, version, silence, alarm) => {
                 let response = response?;
-                if let Some(at) = self.allowance.first_byte_at {
+                if let Some(at) = self.receiver.first_byte_at {
                     self.window.note_round_trip(at.saturating_duration_since(sent_at));
                 }
                 return Ok(Some(response));
@@ -108,7 +108,7 @@ impl Fetcher {
             return Ok(None);
         }
         connection.send(0, &ApiVersionsRequest::default()).await?;
-        let response = self.allowance.receive::<FetchRequest>(connection, version, silence, alarm).await?;
+        let response = self.receiver.receive::<FetchRequest>(connection, version, silence, alarm).await?;
         connection.receive_unless_silent::<ApiVersionsRequest>(0, silence, alarm).await?;
         Ok(Some(response))
     }
@@ -137,7 +137,7 @@ impl Fetcher {
         let mut request =
             messages::fetch_request(&planned.content, &parts.options, broker_epoch, planned.max_wait, window, version);
 
-        request.max_bytes = request.max_bytes.min(self.allowance.max_bytes());
+        request.max_bytes = request.max_bytes.min(self.receiver.max_bytes());
         request.min_bytes = request.min_bytes.min(request.max_bytes);
         self.offer_download(&mut request);
         request

@@ -22,7 +22,7 @@ use types::{Backoff, NodeId};
 
 use self::plan::{Plan, PlannedFetch};
 use super::download::DownloadState;
-use super::memory::Allowance;
+use super::memory::FetchReceiver;
 use super::window::FetchWindow;
 use super::{FetcherParts, Followed, Key, Mailbox};
 use crate::peers::{Connection, PeerError};
@@ -48,7 +48,7 @@ pub(super) struct Fetcher {
     download: DownloadState,
     window: FetchWindow,
     connection: Option<Connection>,
-    allowance: Allowance,
+    receiver: FetchReceiver,
     max_silence: Duration,
     alarm: Arc<tasks::Alarm>,
     retry: Retry,
@@ -75,7 +75,7 @@ impl Fetcher {
                 // The next connection may take another route.
                 self.window = FetchWindow::default();
             }
-            self.allowance.finish(self.connection.as_mut());
+            self.receiver.finish(self.connection.as_mut());
 
             match result {
                 Ok(()) => self.retry.succeeded(),
@@ -101,7 +101,7 @@ impl Fetcher {
         Fetcher {
             max_silence: parts.options.max_silence,
             own_parts: Arc::new(parts.clone()),
-            allowance: Allowance::new(parts.options.memory.clone()),
+            receiver: FetchReceiver::new(parts.options.memory.clone()),
             retry: parts.conditions.retry(Backoff::new(FIRST_BACKOFF, parts.options.max_backoff)),
             stuck: HashMap::default(),
             parts,

@@ -34,7 +34,7 @@ impl Fetcher {
                 self.partitions.insert(key, (partition, epoch));
             }
         }
-        self.allowance.set_active(!self.partitions.is_empty());
+        self.receiver.set_active(!self.partitions.is_empty());
     }
 
     pub(super) fn remove(&mut self, key: &Key) {
@@ -75,7 +75,7 @@ impl Fetcher {
                 self.connection = None;
             }
         }
-        self.allowance.free_buffer(self.connection.as_mut());
+        self.receiver.free_buffer(self.connection.as_mut());
 
         match next_retry {
             Some(wait) => drop(tasks::timeout(wait, self.mailbox.changed.notified()).await),

@@ -21,7 +21,7 @@ use storage::ReadBuffer;
 use types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
 
 use super::{AppendError, Found, Partition, Read, ReadError, ReadRequest};
-use crate::memory::Work;
+use crate::memory::WorkScheduler;
 use crate::mirror_state::MirrorState;
 
 /// The features' states in one replica. Their locks are taken after the write gate and the role.
@@ -107,7 +107,11 @@ impl Partition {
     }
 
     /// The first record that is not older than a timestamp, or with `None` the record with the highest timestamp.
-    pub async fn search(&self, timestamp: Option<TimestampMs>, work: &Work) -> Result<Option<Found>, ErrorCode> {
+    pub async fn search(
+        &self,
+        timestamp: Option<TimestampMs>,
+        work: &WorkScheduler,
+    ) -> Result<Option<Found>, ErrorCode> {
         // The disk first: a segment that leaves it meanwhile is then searched in the store.
         let local = match timestamp {
             Some(timestamp) => self.offset_for_timestamp(timestamp, work)?,

@@ -2,6 +2,10 @@
 
 use super::*;
 
+fn with_producer_limit(producer_bytes: usize) -> LogAccounts {
+    LogLimits { producer_bytes, ..LogLimits::default() }.into()
+}
+
 #[test]
 fn unused_log_creates_no_files() {
     let mut fixture = LogFixture::new(LogOptions::default());
@@ -350,7 +354,7 @@ fn queued_append_fails_when_the_directory_goes_offline() {
 
 #[test]
 fn no_batch_overtakes_one_rejected_at_the_memory_limit() {
-    let memory = LogMemory::new(1, usize::MAX);
+    let memory = with_producer_limit(1);
     let fixture = LogFixture::new(LogOptions { memory: memory.clone(), ..LogOptions::default() });
     let send = |id, sequence| {
         let appended = fixture.log().append(Append::from_client(from_producer(id, 0, sequence, 1, false), 0));
@@ -364,7 +368,7 @@ fn no_batch_overtakes_one_rejected_at_the_memory_limit() {
 
 #[test]
 fn flood_on_one_partition_rejects_new_producers_of_its_topic_only() {
-    let memory = LogMemory::new(30_000, usize::MAX);
+    let memory = with_producer_limit(30_000);
     let log_of = |topic| LogFixture::new(LogOptions { memory: memory.for_topic(topic), ..LogOptions::default() });
     let [flooded, sibling, quiet] = ["flood", "flood", "quiet"].map(log_of);
     let send =
@@ -381,7 +385,7 @@ fn flood_on_one_partition_rejects_new_producers_of_its_topic_only() {
 #[test]
 fn markers_add_producers_at_the_memory_limit_only_without_verification() {
     for (transaction_verification, remembered) in [(true, 1), (false, 3)] {
-        let memory = LogMemory::new(1, usize::MAX);
+        let memory = with_producer_limit(1);
         let fixture = LogFixture::new(LogOptions { memory, transaction_verification, ..LogOptions::default() });
         let guard = fixture.log().begin_verification(1, 0, 0, false).unwrap();
         fixture.log().append(Append { guard, ..Append::from_client(from_producer(1, 0, 0, 1, true), 0) }).unwrap();
@@ -396,7 +400,7 @@ fn markers_add_producers_at_the_memory_limit_only_without_verification() {
 
 #[test]
 fn follower_remembers_the_epoch_of_a_marker_although_its_memory_is_full() {
-    let fixture = LogFixture::new(LogOptions { memory: LogMemory::new(0, usize::MAX), ..LogOptions::default() });
+    let fixture = LogFixture::new(LogOptions { memory: with_producer_limit(0), ..LogOptions::default() });
     let leader = LogFixture::new(LogOptions::default());
     end_transaction(leader.log(), 7, 3, false).unwrap();
     let fetched = leader.log().read(0, u32::MAX, true, Isolation::LogEnd).unwrap().slice.unwrap().read().unwrap();
@@ -407,7 +411,7 @@ fn follower_remembers_the_epoch_of_a_marker_although_its_memory_is_full() {
 
 #[test]
 fn small_segments_do_not_roll_at_the_segment_limit() {
-    let memory = LogMemory::new(usize::MAX, 5);
+    let memory = LogAccounts::from(LogLimits { segments: 5, ..LogLimits::default() });
     let fixture = LogFixture::new(LogOptions { memory: memory.clone(), segment_ms: 1, ..LogOptions::default() });
     for number in 1..=20 {
         fixture.log().append(Append::from_client(plain(1, 10, number * 1_000), 0)).unwrap();
@@ -436,7 +440,7 @@ fn closed_idle_log_resumes_with_its_state() {
 
 #[test]
 fn closed_idle_log_remembers_a_recent_rejection() {
-    let fixture = LogFixture::new(LogOptions { memory: LogMemory::new(1, usize::MAX), ..LogOptions::default() });
+    let fixture = LogFixture::new(LogOptions { memory: with_producer_limit(1), ..LogOptions::default() });
     let send = |id, sequence| fixture.log().append(Append::from_client(from_producer(id, 0, sequence, 1, false), 0));
     assert!(send(1, 0).is_ok() && send(2, 0).is_err());
     fixture.log().expire_producers_after(0);
@@ -450,7 +454,7 @@ fn closed_idle_log_remembers_a_recent_rejection() {
 #[test]
 fn rejection_blocks_other_producers_only_after_many_rejections() {
     for (rejected_count, is_blocked) in [(16, false), (17, true)] {
-        let fixture = LogFixture::new(LogOptions { memory: LogMemory::new(1, usize::MAX), ..LogOptions::default() });
+        let fixture = LogFixture::new(LogOptions { memory: with_producer_limit(1), ..LogOptions::default() });
         let send =
             |id, sequence| fixture.log().append(Append::from_client(from_producer(id, 0, sequence, 1, false), 0));
         assert!(send(0, 0).is_ok() && (1..=rejected_count).all(|id| send(id, 50).is_err()));
@@ -466,7 +470,7 @@ fn rejection_blocks_other_producers_only_after_many_rejections() {
 
 #[test]
 fn producers_of_a_closed_idle_log_use_memory_until_they_expire() {
-    let memory = LogMemory::default();
+    let memory = LogAccounts::default();
     let fixture = LogFixture::new(LogOptions { memory: memory.clone(), ..LogOptions::default() });
     fixture.log().append(Append::from_client(from_producer(1, 0, 0, 1, false), 0)).unwrap();
     fixture.checkpoint();

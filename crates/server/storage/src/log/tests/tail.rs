@@ -5,11 +5,14 @@ use runtime::Random;
 use super::*;
 use crate::log::tail::LEASED_BYTES;
 
+pub(super) fn with_tail_limit(tail_bytes: usize) -> LogOptions {
+    LogOptions { memory: LogLimits { tail_bytes, ..LogLimits::default() }.into(), ..unverified() }
+}
+
 #[test]
 fn append_is_one_write_and_readers_at_the_tail_do_not_use_the_file() {
     let simulated = SimulatedDisk::new(1);
-    let fixture = LogFixture::on(simulated.disk(), unverified());
-    fixture.options.memory.limit_tails(1 << 20);
+    let fixture = LogFixture::on(simulated.disk(), with_tail_limit(1 << 20));
     let log = fixture.log();
     log.read(0, u32::MAX, true, Isolation::LogEnd).unwrap();
     (0..10).for_each(|_| _ = fixture.append(1, 1000));
@@ -36,8 +39,7 @@ fn cached_bytes_equal_the_file_and_stay_within_the_limit() {
         let random = Random::seeded(seed);
         let limit = (seed as usize % 2) << 20;
         let below = |limit: u64| (random.next_u64() % limit) as i64;
-        let fixture = LogFixture::new(LogOptions { segment_bytes: 200_000, ..unverified() });
-        fixture.options.memory.limit_tails(limit);
+        let fixture = LogFixture::new(LogOptions { segment_bytes: 200_000, ..with_tail_limit(limit) });
         let log = fixture.log();
         let mut hits = 0;
         for time in 0..400 {

@@ -39,7 +39,7 @@ mod usage;
 
 use broker_state::activity::SAMPLE_INTERVAL_MS;
 use broker_state::node::Node;
-use replicas::memory::NAMED_BYTES;
+use replicas::memory::ELEMENT_BYTES;
 use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
@@ -142,13 +142,13 @@ pub(crate) fn response_bytes(node: &Node, request: &DescribeActivityRequest) -> 
     let rows = [
         (request.include_topics, Selection::rows(request).min(image.topic_count())),
         (request.include_replicas || request.include_open_transactions, image.partition_count()),
-        (request.wants_client_metrics(), 4 * client_metrics::MAX_BYTES / NAMED_BYTES),
+        (request.wants_client_metrics(), 4 * client_metrics::MAX_BYTES / ELEMENT_BYTES),
         (request.include_clients, node.activity.clients.connection_count()),
     ];
     let rows: usize = rows.iter().filter(|(is_included, _)| *is_included).map(|(_, count)| count).sum();
     let offsets = if request.include_groups { 2 * groups.offset_bytes() } else { 0 };
     let tagged = conditions::response_bytes(node, request) + copies::response_bytes(request);
-    rows * NAMED_BYTES + offsets + tagged + traffic_report::response_bytes(node, request)
+    rows * ELEMENT_BYTES + offsets + tagged + traffic_report::response_bytes(node, request)
 }
 
 fn status(node: &Node) -> Status {

@@ -14,7 +14,7 @@ const MAX_COPIED_BYTES: u32 = 16 * 1024;
 
 /// How many bytes of records one response may hold in memory. The rest is sent from the files.
 pub(super) fn copy_budget(node: &Node) -> usize {
-    node.memory.work.usual().bytes() / 2
+    node.memory.work.small_limit().bytes() / 2
 }
 
 /// A response that rejects the whole request.

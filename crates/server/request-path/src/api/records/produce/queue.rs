@@ -116,7 +116,7 @@ impl Queued {
         }
         // Recompression can turn 100 bytes into 100,000 for each partition. Writing them at once limits the memory.
         self.recompressed_bytes += batch.own_bytes();
-        if self.recompressed_bytes > work.usual().bytes() / 4 {
+        if self.recompressed_bytes > work.small_limit().bytes() / 4 {
             partition.write_queued(context.session.readers());
         }
 

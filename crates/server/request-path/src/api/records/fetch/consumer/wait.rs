@@ -80,7 +80,7 @@ impl<'f> Wait<'f> {
             if parked.is_none() {
                 let mut memory = None;
                 if partition_count > MAX_UNCHARGED_PARTITIONS {
-                    let permit = node.memory.to_wait(partition_count * PARKED_BYTES_PER_PARTITION);
+                    let permit = node.memory.try_park(partition_count * PARKED_BYTES_PER_PARTITION);
                     memory = Some(permit.ok_or(Throttled(NO_MEMORY_THROTTLE.min(fetch.max_wait)))?);
                 }
                 parked = Some((memory, node.metrics.fetches.hold()));

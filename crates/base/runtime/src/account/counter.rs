@@ -1,0 +1,138 @@
+//! The byte count of one account.
+//!
+//! Released bytes stay with a thread, as credit for its next request, so a steady load writes nothing that threads
+//! share. All credit is collected before a request is rejected or has to wait.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use tokio::sync::Notify;
+
+use crate::per_thread::{PerThread, shard_count};
+
+#[derive(Debug)]
+pub(super) struct Counter {
+    pub(super) shared: Arc<Shared>,
+    credits: PerThread<Arc<Credit>>,
+}
+
+/// What all threads share.
+#[derive(Debug, Default)]
+pub(super) struct Shared {
+    pub(super) limit: usize,
+    /// The most credit that one thread keeps.
+    max_credit: usize,
+    /// Bytes in use and in credit.
+    reserved: AtomicUsize,
+    /// How often `reserved` was written.
+    pub(super) writes: AtomicUsize,
+    /// The number of waiters. It is usually 0, and a release then wakes no task.
+    pub(super) waiting: AtomicUsize,
+    pub(super) freed: Notify,
+}
+
+/// One thread's credit. Permits refer to it, so their reference count is per thread too.
+#[derive(Debug)]
+#[repr(align(128))]
+pub(super) struct Credit {
+    pub(super) shared: Arc<Shared>,
+    bytes: AtomicUsize,
+}
+
+/// Applies `change` atomically and returns the previous value, unless `change` returns `None`.
+#[inline]
+fn update(value: &AtomicUsize, change: impl Fn(usize) -> Option<usize>) -> Option<usize> {
+    let mut seen = value.load(Ordering::SeqCst);
+    while let Err(now) = value.compare_exchange_weak(seen, change(seen)?, Ordering::SeqCst, Ordering::SeqCst) {
+        seen = now;
+    }
+    Some(seen)
+}
+
+impl Counter {
+    pub(super) fn new(limit: usize) -> Counter {
+        let shared = Shared { limit, max_credit: limit / 2 / shard_count(), ..Shared::default() };
+        Counter { shared: Arc::new(shared), credits: PerThread::default() }
+    }
+
+    pub(super) fn used(&self) -> usize {
+        let credit: usize = self.credits.iter().map(|credit| credit.bytes.load(Ordering::SeqCst)).sum();
+        self.shared.reserved.load(Ordering::SeqCst).saturating_sub(credit)
+    }
+
+    #[inline]
+    pub(super) fn is_above(&self, bytes: usize) -> bool {
+        self.shared.reserved.load(Ordering::SeqCst) > bytes && self.used() > bytes
+    }
+
+    /// Adds `bytes` if they fit, or if nothing is in use. Returns the credit to which they must be released.
+    pub(super) fn try_add(&self, bytes: usize) -> Option<&Arc<Credit>> {
+        let shared = &self.shared;
+        let credit = self.own_credit();
+        // While the account is over its limit, credit from released parts must not be spent.
+        let has_credit = shared.reserved.load(Ordering::SeqCst) <= shared.limit && credit.spend(bytes);
+
+        if !has_credit && !shared.try_reserve(bytes) {
+            self.collect_credit();
+            if !shared.try_reserve(bytes) {
+                return None;
+            }
+        }
+        Some(credit)
+    }
+
+    /// Adds `bytes`, even beyond the limit.
+    pub(super) fn add(&self, bytes: usize) {
+        if !self.own_credit().spend(bytes) {
+            self.shared.writes.fetch_add(1, Ordering::Relaxed);
+            self.shared.reserved.fetch_add(bytes, Ordering::SeqCst);
+        }
+    }
+
+    /// The credit of the calling thread.
+    #[inline]
+    pub(super) fn own_credit(&self) -> &Arc<Credit> {
+        self.credits.get_or(|| Arc::new(Credit { shared: self.shared.clone(), bytes: AtomicUsize::new(0) }))
+    }
+
+    fn collect_credit(&self) {
+        for credit in self.credits.iter() {
+            if let Some(bytes) = update(&credit.bytes, |bytes| (bytes > 0).then_some(0)) {
+                self.shared.release(bytes);
+            }
+        }
+    }
+}
+
+impl Shared {
+    fn try_reserve(&self, bytes: usize) -> bool {
+        self.writes.fetch_add(1, Ordering::Relaxed);
+        update(&self.reserved, |held| held.checked_add(bytes).filter(|&sum| held == 0 || sum <= self.limit)).is_some()
+    }
+
+    /// Wakes the first waiter even if `bytes` is 0, because it may find new credit.
+    fn release(&self, bytes: usize) {
+        if bytes > 0 {
+            self.writes.fetch_add(1, Ordering::Relaxed);
+            self.reserved.fetch_sub(bytes, Ordering::SeqCst);
+        }
+        if self.waiting.load(Ordering::SeqCst) > 0 {
+            self.freed.notify_waiters();
+        }
+    }
+}
+
+impl Credit {
+    #[inline]
+    fn spend(&self, bytes: usize) -> bool {
+        update(&self.bytes, |credit| credit.checked_sub(bytes)).is_some()
+    }
+
+    /// Keeps as many of these bytes as a thread may, and returns the rest to the shared count.
+    #[inline]
+    pub(super) fn release(&self, bytes: usize) {
+        let kept = |credit: usize| bytes.min(self.shared.max_credit - credit);
+        let before = update(&self.bytes, |credit| Some(credit + kept(credit)));
+        self.shared.release(bytes - before.map_or(0, kept));
+    }
+}

@@ -1,0 +1,302 @@
+//! Memory accounts. An [`Account`] counts bytes against a limit, and its user chooses what happens there:
+//!
+//! - **Wait.** [`Account::acquire`] reserves memory before it is allocated. Waiters are served in FIFO order, so small
+//!   requests cannot starve a large one.
+//! - **Reject.** [`Account::try_acquire`] does the same without waiting, and can fail.
+//! - **Evict.** [`Account::charge`] counts memory whose size is known only afterwards, and always succeeds. The owner
+//!   of that memory frees some when [`Account::is_over_limit`].
+//!
+//! Accounts form a tree, in which a child limits a part of its parent's memory. The parent measures that memory itself,
+//! so nothing is added up, and a request writes no counter but that of its own account.
+
+mod counter;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use counter::{Counter, Credit};
+use parking_lot::Mutex;
+
+/// A limit on the bytes that may be in use at once. Clones share the account.
+#[derive(Clone, Debug)]
+pub struct Account(Arc<State>);
+
+#[derive(Debug)]
+struct State {
+    counter: Counter,
+    /// Held by the first waiter, which alone competes for released bytes. The other waiters queue on this lock.
+    queue_lock: tokio::sync::Mutex<()>,
+    large_queue: Option<LargeQueue>,
+    children: Mutex<Vec<(&'static str, Account)>>,
+}
+
+/// A child account that large requests must acquire before its parent.
+#[derive(Debug)]
+struct LargeQueue {
+    /// Requests above this size are large.
+    above: usize,
+    account: Account,
+}
+
+/// Bytes that were reserved before their allocation. Dropping it releases them.
+#[derive(Debug)]
+pub struct Permit {
+    credit: Arc<Credit>,
+    bytes: usize,
+    /// The same bytes in the account of large requests.
+    large: Option<Box<Permit>>,
+}
+
+/// Bytes that are counted after their allocation. Dropping it releases them.
+#[derive(Debug)]
+pub struct Charge {
+    account: Account,
+    bytes: AtomicUsize,
+}
+
+/// Counts a waiter until it is dropped.
+struct Waiting<'a>(&'a AtomicUsize);
+
+impl Waiting<'_> {
+    fn begin(waiting: &AtomicUsize) -> Waiting<'_> {
+        waiting.fetch_add(1, Ordering::SeqCst);
+        Waiting(waiting)
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+impl Account {
+    /// Creates an account of `limit` bytes, without a parent.
+    pub fn new(limit: usize) -> Account {
+        Account::of(limit, None)
+    }
+
+    /// Creates an account in which requests above `above` bytes leave 1/8 of the limit to smaller ones. Large requests
+    /// wait for each other in the child account `name`, where they do not block small ones.
+    pub fn with_large_queue(limit: usize, above: usize, name: &'static str) -> Account {
+        let large = Account::new(limit - limit / 8);
+        let account = Account::of(limit, Some(LargeQueue { above, account: large.clone() }));
+        account.add(name, large);
+        account
+    }
+
+    fn of(limit: usize, large_queue: Option<LargeQueue>) -> Account {
+        let counter = Counter::new(limit);
+        let queue_lock = tokio::sync::Mutex::new(());
+        Account(Arc::new(State { counter, queue_lock, large_queue, children: Mutex::default() }))
+    }
+
+    /// Creates a child account of `limit` bytes.
+    pub fn child(&self, name: &'static str, limit: usize) -> Account {
+        self.add(name, Account::new(limit))
+    }
+
+    /// Makes `child` a child of this account, in place of any that has this name. Returns it.
+    pub fn add(&self, name: &'static str, child: Account) -> Account {
+        let mut children = self.0.children.lock();
+        children.retain(|(other, _)| *other != name);
+        children.push((name, child.clone()));
+        child
+    }
+
+    /// All accounts below this one with their names, each before its own children.
+    pub fn descendants(&self) -> Vec<(&'static str, Account)> {
+        let mut all = Vec::new();
+        for (name, child) in self.0.children.lock().iter() {
+            all.push((*name, child.clone()));
+            all.extend(child.descendants());
+        }
+        all
+    }
+
+    /// The bytes that may be in use.
+    #[inline]
+    pub fn limit(&self) -> usize {
+        self.0.counter.shared.limit
+    }
+
+    /// The bytes in use now. This reads every thread's credit; [`Account::is_above`] usually does not.
+    pub fn used(&self) -> usize {
+        self.0.counter.used()
+    }
+
+    /// Returns true if more than `bytes` are in use.
+    #[inline]
+    pub fn is_above(&self, bytes: usize) -> bool {
+        self.0.counter.is_above(bytes)
+    }
+
+    /// Returns true if no byte is left.
+    #[inline]
+    pub fn is_full(&self) -> bool {
+        self.is_above(self.limit().saturating_sub(1))
+    }
+
+    /// Returns true if more than the limit is in use.
+    #[inline]
+    pub fn is_over_limit(&self) -> bool {
+        self.is_above(self.limit())
+    }
+
+    /// Returns true if more than half of the limit is in use, or if a task is waiting.
+    pub fn is_contended(&self) -> bool {
+        self.is_above(self.limit() / 2)
+            || self.has_waiters()
+            || self.large_queue_for(usize::MAX).is_some_and(Account::has_waiters)
+    }
+
+    /// How often a thread's credit did not suffice, so that it wrote the count that all threads share.
+    pub fn shared_writes(&self) -> usize {
+        self.0.counter.shared.writes.load(Ordering::Relaxed)
+    }
+
+    /// Acquires `bytes`, waiting behind earlier waiters. The caller must not hold a permit of the same account, because
+    /// that can deadlock the waiters.
+    pub async fn acquire(&self, bytes: usize) -> Permit {
+        let Some(queue) = self.large_queue_for(bytes) else { return self.wait_for(bytes).await };
+        let large = queue.wait_for(bytes).await;
+        self.wait_for(bytes).await.with_large_permit(large)
+    }
+
+    /// Acquires `bytes` without waiting. Returns `None` if they are not available, or if other tasks are waiting.
+    ///
+    /// A request larger than the limit is granted when nothing is in use. It could never succeed otherwise, and the
+    /// caller's own limit bounds a single request.
+    pub fn try_acquire(&self, bytes: usize) -> Option<Permit> {
+        let Some(queue) = self.large_queue_for(bytes) else { return self.take_unless_queued(bytes) };
+        let large = queue.take_unless_queued(bytes)?;
+        Some(self.take_unless_queued(bytes)?.with_large_permit(large))
+    }
+
+    /// Shrinks or grows a permit of this account to `bytes`, without waiting. Returns false if it could not grow, and
+    /// leaves it as it was.
+    pub fn try_resize(&self, permit: &mut Option<Permit>, bytes: usize) -> bool {
+        match permit {
+            Some(permit) if permit.bytes >= bytes => drop(permit.split(permit.bytes - bytes)),
+            Some(permit) => match self.try_acquire(bytes - permit.bytes) {
+                Some(more) => permit.merge(more),
+                None => return false,
+            },
+            None => *permit = self.try_acquire(bytes),
+        }
+        permit.is_some()
+    }
+
+    /// Counts `bytes` that are already allocated, even beyond the limit.
+    pub fn charge(&self, bytes: usize) -> Charge {
+        let charge = Charge { account: self.clone(), bytes: AtomicUsize::new(0) };
+        charge.set(bytes);
+        charge
+    }
+
+    fn large_queue_for(&self, bytes: usize) -> Option<&Account> {
+        self.0.large_queue.as_ref().filter(|queue| bytes > queue.above).map(|queue| &queue.account)
+    }
+
+    fn has_waiters(&self) -> bool {
+        self.0.counter.shared.waiting.load(Ordering::SeqCst) > 0
+    }
+
+    fn take_unless_queued(&self, bytes: usize) -> Option<Permit> {
+        if self.has_waiters() { None } else { self.take(bytes) }
+    }
+
+    fn take(&self, bytes: usize) -> Option<Permit> {
+        let credit = self.0.counter.try_add(bytes)?.clone();
+        Some(Permit { credit, bytes, large: None })
+    }
+
+    async fn wait_for(&self, bytes: usize) -> Permit {
+        if let Some(permit) = self.take_unless_queued(bytes) {
+            return permit;
+        }
+
+        // Register before the next attempt: a concurrent release either sees the count, or is visible to that attempt.
+        let shared = &self.0.counter.shared;
+        let _waiting = Waiting::begin(&shared.waiting);
+        let _first_in_queue = self.0.queue_lock.lock().await;
+        loop {
+            let freed = shared.freed.notified();
+            tokio::pin!(freed);
+            freed.as_mut().enable();
+            if let Some(permit) = self.take(bytes) {
+                return permit;
+            }
+            freed.await;
+        }
+    }
+}
+
+impl Permit {
+    fn with_large_permit(mut self, large: Permit) -> Permit {
+        self.large = Some(Box::new(large));
+        self
+    }
+
+    /// The number of reserved bytes.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Adds the bytes of another permit of the same account.
+    pub fn merge(&mut self, mut other: Permit) {
+        debug_assert!(Arc::ptr_eq(&self.credit.shared, &other.credit.shared), "permits of one account");
+        self.bytes += std::mem::take(&mut other.bytes);
+    }
+
+    /// Moves up to `bytes` into a new permit.
+    pub fn split(&mut self, bytes: usize) -> Permit {
+        let bytes = bytes.min(self.bytes);
+        self.bytes -= bytes;
+        Permit { credit: self.credit.clone(), bytes, large: None }
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        if self.bytes > 0 {
+            self.credit.release(self.bytes);
+        }
+    }
+}
+
+impl Charge {
+    /// The number of counted bytes.
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Counts `bytes` instead. Other threads may read the charge, but only one at a time may set it.
+    #[inline]
+    pub fn set(&self, bytes: usize) {
+        if bytes != self.bytes() {
+            self.change(bytes);
+        }
+    }
+
+    /// Uses the calling thread's credit: one thread creates the charges of all connections, and many change them.
+    fn change(&self, bytes: usize) {
+        let counter = &self.account.0.counter;
+        let before = self.bytes();
+        self.bytes.store(bytes, Ordering::Relaxed);
+
+        match bytes.checked_sub(before) {
+            Some(more) => counter.add(more),
+            None => counter.own_credit().release(before - bytes),
+        }
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
