@@ -9,7 +9,7 @@ use vltava_client::{
     TopicPartition, TransactionFilter, UpgradeType,
 };
 
-use crate::subject::{Subject, unique};
+use crate::fixture::{Subject, unique};
 
 #[tokio::test(start_paused = true)]
 async fn topics_are_created_described_grown_and_deleted() {

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use vltava_client::{ClassicMember, ClientConfig, Consumer, ConsumerConfig, CoordinatorLink, ErrorCode, MemberError};
 use wire::JoinGroupResponse;
 
+use crate::fixture::{Subject, unique};
 use crate::scripted::ScriptedBroker;
-use crate::subject::{Subject, unique};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -6,7 +6,7 @@ use testkit::{TestBroker, TestCluster};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use vltava_client::{Admin, AdminConfig, AdminError, ClientConfig, ConnectFailure, RequestError};
 
-use crate::subject::Subject;
+use crate::fixture::Subject;
 
 const SHORT: Duration = Duration::from_millis(500);
 

@@ -9,8 +9,8 @@ use vltava_client::{
     IsolationLevel, NewTopic, OffsetReset, Producer, ProducerConfig, ProducerRecord, TopicPartition,
 };
 
+use crate::fixture::{Subject, eventually_eq, unique};
 use crate::scripted::ScriptedBroker;
-use crate::subject::{Subject, eventually_eq, unique};
 use crate::unreliable::Proxy;
 
 /// How long a test waits for records.

@@ -11,8 +11,8 @@ use wire::join_group_request::Protocol;
 use wire::{ConsumerGroupHeartbeatRequest, JoinGroupRequest};
 
 use crate::consumer::write;
+use crate::fixture::{Subject, unique};
 use crate::groups::{self, POLL_TIMEOUT, RecordingListener, WAIT_TIMEOUT, member, poll_until, sizes};
-use crate::subject::{Subject, unique};
 
 /// The member epoch with which a heartbeat leaves the group.
 const LEAVE_EPOCH: i32 = -1;

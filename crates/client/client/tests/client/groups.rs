@@ -12,7 +12,7 @@ use vltava_client::{
 };
 
 use crate::consumer::{poll_records, value, write};
-use crate::subject::{Subject, unique};
+use crate::fixture::{Subject, unique};
 
 /// The minimum session timeout that brokers allow by default.
 const SESSION: Duration = Duration::from_secs(6);
@@ -181,7 +181,7 @@ async fn position_in_a_deleted_topic_is_not_committed_for_its_successor() {
     let old_id = admin.describe_topics([&topic]).await[&topic].as_ref().expect("described").id;
     admin.delete_topics([&topic]).await[&topic].as_ref().expect("deleted");
     let create = async || admin.create_topics([NewTopic::new(&topic, 1, 1)], Execution::Apply).await[&topic].is_ok();
-    crate::subject::eventually("the topic is created again", create).await;
+    crate::fixture::eventually("the topic is created again", create).await;
     subject.wait_for_leaders(&topic, |it| it.id != old_id).await;
     write(&subject.servers, &topic, 0, ["new".to_owned()]).await;
     let result = consumer.commit_sync().await;

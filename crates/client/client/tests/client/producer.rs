@@ -9,8 +9,8 @@ use vltava_client::{
     SendError,
 };
 
+use crate::fixture::{Subject, eventually, eventually_eq, unique};
 use crate::reading::{read, values};
-use crate::subject::{Subject, eventually, eventually_eq, unique};
 use crate::unreliable::Proxy;
 
 fn config(subject: &Subject) -> ProducerConfig {
@@ -286,7 +286,7 @@ async fn no_record_is_lost_duplicated_or_reordered_when_connections_break() {
 /// CVE-2026-35554: Java's producer reused the buffer of an expired batch while that batch was still in flight, so
 /// records were written to other topics.
 #[tokio::test(start_paused = true)]
-async fn batches_that_run_out_of_time_on_their_way_leave_nothing_in_others() {
+async fn expired_in_flight_batches_do_not_corrupt_other_batches() {
     testkit::simulate();
     const TOPICS: [&str; 2] = ["one", "two"];
     let proxy = Proxy::to("127.0.0.1:1").await;

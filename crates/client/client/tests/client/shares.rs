@@ -10,7 +10,7 @@ use vltava_client::{
     ShareConsumerConfig, ShareRecord, TopicPartition,
 };
 
-use crate::subject::{Subject, eventually, unique};
+use crate::fixture::{Subject, eventually, unique};
 
 /// A partition with records, and a share group that starts at offset 0.
 struct Queue {

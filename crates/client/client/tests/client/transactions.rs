@@ -7,8 +7,8 @@ use vltava_client::{
     ProducerConfig, ProducerRecord, SendError, TopicPartition, TransactionError,
 };
 
+use crate::fixture::{Subject, eventually, eventually_eq, unique};
 use crate::reading::read;
-use crate::subject::{Subject, eventually, eventually_eq, unique};
 
 fn producer(subject: &Subject, id: &str) -> Producer {
     let config = ProducerConfig::new(subject.servers.as_str()).transactional_id(id.to_owned());

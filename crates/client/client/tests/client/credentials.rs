@@ -10,7 +10,7 @@ use vltava_client::{
     QuotaMatch, ScramChange, ScramMechanism,
 };
 
-use crate::subject::{Subject, eventually_eq, unique};
+use crate::fixture::{Subject, eventually_eq, unique};
 
 #[tokio::test(start_paused = true)]
 async fn scram_credentials_are_created_and_deleted() {
