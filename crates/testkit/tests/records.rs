@@ -225,7 +225,7 @@ async fn a_partition_whose_disk_is_busy_keeps_nobody_else_waiting() {
         client.ask(9, &produce_request(topic, 0, &["first"])).await;
     }
     // The node learns that writes to this partition take long.
-    disk.hold_writes_to("/busy-0/");
+    disk.block_writes_to("/busy-0/");
     let sent = client.send(9, &produce_request("busy", 0, &["second"])).await;
     // The write blocks a thread of this runtime, whose timers may then not fire.
     let deadline = tokio::time::Instant::now() + testkit::DEADLINE;
@@ -234,10 +234,10 @@ async fn a_partition_whose_disk_is_busy_keeps_nobody_else_waiting() {
         std::thread::sleep(Duration::from_millis(1));
     }
     std::thread::sleep(Duration::from_millis(50));
-    disk.let_writes_go();
+    disk.unblock_writes();
     client.receive::<ProduceRequest>(9, sent).await.expect("an answer");
 
-    disk.hold_writes_to("/busy-0/");
+    disk.block_writes_to("/busy-0/");
     let mut sent = Vec::new();
     for value in ["third", "fourth"] {
         sent.push(client.send(9, &produce_request("busy", 0, &[value])).await);
@@ -247,7 +247,7 @@ async fn a_partition_whose_disk_is_busy_keeps_nobody_else_waiting() {
     let answer = in_time("the other partition does not wait", other.ask(9, &free)).await;
     assert_eq!(answer.responses[0].partition_responses[0].base_offset, 1);
 
-    disk.let_writes_go();
+    disk.unblock_writes();
     for (sent, offset) in sent.into_iter().zip([2, 3]) {
         let answer = client.receive::<ProduceRequest>(9, sent).await.expect("an answer");
         assert_eq!(answer.responses[0].partition_responses[0].base_offset, offset);

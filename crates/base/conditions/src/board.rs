@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use observe::{Page, Seldom};
+use observe::{Page, RateLimitedLog};
 use parking_lot::Mutex;
 use runtime::{Clock, Random};
 use serde::{Deserialize, Serialize};
@@ -44,14 +44,14 @@ struct State {
     values: BTreeMap<&'static str, String>,
     names: BTreeMap<&'static str, OfName>,
     /// How often each kind has been repaired, and the limit of its log lines.
-    repairs: BTreeMap<&'static str, (u64, Arc<Seldom>)>,
+    repairs: BTreeMap<&'static str, (u64, Arc<RateLimitedLog>)>,
 }
 
 #[derive(Debug, Default)]
 struct OfName {
     entries: BTreeMap<Subject, Entry>,
     unlisted: usize,
-    lines: Arc<Seldom>,
+    lines: Arc<RateLimitedLog>,
 }
 
 #[derive(Debug)]
@@ -99,7 +99,7 @@ pub(crate) enum Held {
 pub(crate) struct Line {
     active: Active,
     has_ended: bool,
-    limit: Arc<Seldom>,
+    limit: Arc<RateLimitedLog>,
 }
 
 impl Conditions {
@@ -143,7 +143,7 @@ impl Conditions {
             *count += 1;
             limit.clone()
         };
-        limit.say_up_to(REPAIR_LINES_PER_MINUTE, self.0.clock.monotonic(), |left_out| {
+        limit.log_up_to(REPAIR_LINES_PER_MINUTE, self.0.clock.monotonic(), |left_out| {
             tracing::info!(target: "conditions", repair = kind.name, left_out, "{what}");
         });
     }
@@ -344,7 +344,7 @@ impl Conditions {
         for Line { active, has_ended, limit } in lines {
             let Active { name, severity, subject, problem, cause, remedy, .. } = &active;
             let (condition, subject) = (name.as_str(), Some(subject.to_string()).filter(|it| !it.is_empty()));
-            limit.say_up_to(LINES_PER_MINUTE, self.0.clock.monotonic(), |left_out| match severity {
+            limit.log_up_to(LINES_PER_MINUTE, self.0.clock.monotonic(), |left_out| match severity {
                 _ if has_ended => tracing::info!(target: "conditions", condition, subject, left_out, "cleared"),
                 Severity::Error => {
                     tracing::error!(target: "conditions", condition, subject, cause, left_out, "{problem}; {remedy}");
@@ -369,7 +369,7 @@ impl OfName {
 }
 
 impl Entry {
-    fn line(&self, reporter: &str, node: Option<NodeId>, has_ended: bool, limit: &Arc<Seldom>) -> Line {
+    fn line(&self, reporter: &str, node: Option<NodeId>, has_ended: bool, limit: &Arc<RateLimitedLog>) -> Line {
         Line { active: self.condition.describe(reporter, node, self.since_ms), has_ended, limit: limit.clone() }
     }
 }

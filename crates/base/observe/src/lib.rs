@@ -11,8 +11,8 @@ mod log;
 mod logger_names;
 mod metrics;
 mod partition_list;
+mod rate_limited_log;
 mod recent;
-mod seldom;
 mod summary;
 
 pub use alias::Alias;
@@ -20,6 +20,6 @@ pub use counter::Counter;
 pub use log::{Level, LogError, Loggers, ROOT, UnknownLevel};
 pub use metrics::{Gauge, Page, Registry};
 pub use partition_list::PartitionList;
+pub use rate_limited_log::RateLimitedLog;
 pub use recent::Recent;
-pub use seldom::Seldom;
 pub use summary::{SmallSummary, Summary};

@@ -47,7 +47,7 @@ fn memory_limit_from(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Usage {
     /// User and system CPU time.
-    pub processor_time: Option<Duration>,
+    pub cpu_time: Option<Duration>,
     /// Files and sockets that are open.
     pub open_files: Option<u64>,
     /// Bytes read from disks.
@@ -62,7 +62,7 @@ impl Usage {
         #[cfg(target_os = "macos")]
         if let Some(usage) = crate::macos::resource_usage() {
             return Usage {
-                processor_time: crate::macos::processor_time(),
+                cpu_time: crate::macos::cpu_time(),
                 open_files: std::fs::read_dir("/dev/fd").ok().map(|entries| entries.count() as u64),
                 read_bytes: Some(usage.ri_diskio_bytesread),
                 written_bytes: Some(usage.ri_diskio_byteswritten),
@@ -72,7 +72,7 @@ impl Usage {
         let disk = std::fs::read_to_string("/proc/self/io").unwrap_or_default();
         let bytes = |name: &str| disk.lines().find_map(|line| line.strip_prefix(name))?.trim().parse().ok();
         Usage {
-            processor_time: processor_time(),
+            cpu_time: cpu_time(),
             open_files: open_files(),
             read_bytes: bytes("read_bytes:"),
             written_bytes: bytes("write_bytes:"),
@@ -80,7 +80,7 @@ impl Usage {
     }
 }
 
-fn processor_time() -> Option<Duration> {
+fn cpu_time() -> Option<Duration> {
     let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
     // utime and stime are fields 14 and 15. The program name precedes them in parentheses, and may contain any
     // character.
@@ -176,7 +176,7 @@ mod tests {
             assert!(machine_memory_bytes().is_some() && crate::Disk::os().boot_id().is_some());
             assert!(resident_bytes().expect("/proc is there") > 0);
             let usage = Usage::now();
-            assert!(usage.open_files.expect("/proc is there") > 2 && usage.processor_time.is_some(), "{usage:?}");
+            assert!(usage.open_files.expect("/proc is there") > 2 && usage.cpu_time.is_some(), "{usage:?}");
         }
     }
 }

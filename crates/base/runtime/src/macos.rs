@@ -42,7 +42,7 @@ pub(crate) fn resource_usage() -> Option<libc::rusage_info_v2> {
 }
 
 /// This process's CPU time. The times of [`resource_usage`] are in ticks, which are not nanoseconds on Apple silicon.
-pub(crate) fn processor_time() -> Option<Duration> {
+pub(crate) fn cpu_time() -> Option<Duration> {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: `time` outlives the call.
     let result = unsafe { libc::clock_gettime(libc::CLOCK_PROCESS_CPUTIME_ID, &raw mut time) };

@@ -11,7 +11,7 @@ pub enum HostName {
     /// It does not exist, or has no address.
     Unknown,
     /// The lookup timed out, or failed without a definite result.
-    Unanswered,
+    LookupFailed,
 }
 
 /// Fragments of the messages of glibc, musl and macOS for an unknown host. The standard library exposes only the text,
@@ -27,13 +27,13 @@ pub async fn look_up(host: &str, timeout: Duration) -> HostName {
     match tokio::time::timeout(timeout, tokio::net::lookup_host((host, 0))).await {
         Ok(Ok(_)) => HostName::Known,
         Ok(Err(error)) => classify_error(&error),
-        Err(_) => HostName::Unanswered,
+        Err(_) => HostName::LookupFailed,
     }
 }
 
 fn classify_error(error: &io::Error) -> HostName {
     let message = error.to_string();
-    if NO_SUCH_NAME.iter().any(|part| message.contains(part)) { HostName::Unknown } else { HostName::Unanswered }
+    if NO_SUCH_NAME.iter().any(|part| message.contains(part)) { HostName::Unknown } else { HostName::LookupFailed }
 }
 
 #[cfg(test)]
@@ -45,7 +45,7 @@ mod tests {
         let failed =
             |message| classify_error(&io::Error::other(format!("failed to lookup address information: {message}")));
         assert_eq!(failed("Name or service not known"), HostName::Unknown);
-        assert_eq!(failed("Temporary failure in name resolution"), HostName::Unanswered);
+        assert_eq!(failed("Temporary failure in name resolution"), HostName::LookupFailed);
         assert_eq!(look_up("localhost", Duration::from_secs(60)).await, HostName::Known);
     }
 }

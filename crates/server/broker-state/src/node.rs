@@ -42,7 +42,7 @@ use tokio::time::Instant;
 use types::{ErrorCode, NO_TIMESTAMP, NodeId, Str, TimestampMs, Uuid};
 
 use crate::activity::RecentActivity;
-use crate::authentication::{Door, Tokens};
+use crate::authentication::{ListenerSecurity, Tokens};
 use crate::authorization::Authorization;
 use crate::telemetry::Telemetry;
 
@@ -75,7 +75,7 @@ pub struct Node {
     pub connections: Connections,
     pub tokens: Arc<Tokens>,
     /// What each listener asks of those who connect.
-    pub doors: Arc<[Arc<Door>]>,
+    pub listener_security: Arc<[Arc<ListenerSecurity>]>,
     pub loggers: Loggers,
     pub metrics: Metrics,
     pub conditions: Conditions,

@@ -228,7 +228,7 @@ fn is_serving(node: &Node) -> bool {
 
 /// Does an OAUTHBEARER listener reject every token because it has no key?
 fn lacks_token_keys(node: &Node) -> bool {
-    node.doors.iter().filter_map(|door| door.bearer()?.keys()).any(|keys| keys.now().is_empty())
+    node.listener_security.iter().filter_map(|security| security.bearer()?.keys()).any(|keys| keys.now().is_empty())
 }
 
 /// Counts this node's replicas outside the ISR. A replica that a reassignment is adding was never in it.

@@ -34,6 +34,6 @@ pub mod parts {
     pub use crate::lifecycle::assemble::{Assembled, assemble};
     pub use crate::lifecycle::background::retain;
     pub use crate::lifecycle::log_memory::forget_silent;
-    pub use crate::lifecycle::ports::doors;
+    pub use crate::lifecycle::ports::listener_security;
     pub use crate::lifecycle::process::{Listeners, Process};
 }

@@ -98,7 +98,7 @@ impl Checkpoint {
         let mut file = BatchFile::open(disk, path).map_err(|error| invalid(error.to_string()))?;
         let mut batches = std::iter::from_fn(|| file.next_found().transpose()).map(|found| match found {
             Ok(Found::Batch { bytes, .. }) => Ok(bytes),
-            Ok(Found::Damage(damage)) => Err(format!("at byte {}: {}", damage.position, damage.reason)),
+            Ok(Found::Corruption(damage)) => Err(format!("at byte {}: {}", damage.position, damage.reason)),
             Err(error) => Err(error.to_string()),
         });
         Checkpoint::scan(&mut batches, visit).map_err(invalid)

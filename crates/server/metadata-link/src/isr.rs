@@ -10,7 +10,7 @@ use conditions::table::nodes::CONTROLLER_FAILING;
 use metadata::controller::{AlterPartition, AlterPartitionTopic, IsrMember, NewPartitionState, PartitionState};
 use metadata::image::LeaderRecoveryState;
 use metadata::{Answer, Command};
-use observe::{PartitionList, Seldom, info_up_to};
+use observe::{PartitionList, RateLimitedLog, info_up_to};
 use replicas::cluster::Cluster;
 use replicas::metrics::Replication;
 use replicas::partition::{Partition, Partitions};
@@ -86,7 +86,7 @@ pub struct IsrManager {
     pub partitions: Arc<Partitions>,
     pub metrics: Arc<Replication>,
     /// Limits the log lines about accepted changes.
-    pub lines: Seldom,
+    pub lines: RateLimitedLog,
 }
 
 impl IsrManager {

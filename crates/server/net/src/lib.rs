@@ -24,6 +24,6 @@ mod unsent;
 mod wake_chain;
 mod wake_filter;
 
-pub use listener::{Admission, Limits, Listener, ListenerError, Stops};
+pub use listener::{Limits, Listener, ListenerError, Stops, UnauthenticatedLimits};
 pub use open_connections::OpenConnections;
-pub use service::{Answer, ConnectionInfo, Entrance, PeerBudgets, Reply, Segment, Segments, Service};
+pub use service::{AcceptDecision, Answer, ConnectionInfo, PeerBudgets, Reply, Segment, Segments, Service};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use machine::limits;
-use observe::Seldom;
+use observe::RateLimitedLog;
 use runtime::{Account, BufferedReads, Descriptors, Interruptible, Port, socket};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
@@ -22,7 +22,7 @@ use crate::connection::{Bounds, Connection};
 use crate::end::End;
 use crate::open_connections::{OpenConnections, Registration, Shortage};
 use crate::transport::{IDLE_BYTES, TLS_BUFFER_BYTES, Transport};
-use crate::{ConnectionInfo, Entrance, Service};
+use crate::{AcceptDecision, ConnectionInfo, Service};
 
 /// The backoff after a failed accept, for example when no file descriptors are left.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
@@ -30,20 +30,20 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 static NEXT_ID: AtomicU64 = AtomicU64::new(1);
 
 /// Rate limits for the log lines that unauthenticated clients can trigger.
-static TOO_MANY: Seldom = Seldom::new();
-static NOT_ACCEPTED: Seldom = Seldom::new();
-static NO_FRAME: Seldom = Seldom::new();
-static NO_HANDSHAKE: Seldom = Seldom::new();
-static CLOSED: Seldom = Seldom::new();
-static EVICTED: Seldom = Seldom::new();
+static TOO_MANY: RateLimitedLog = RateLimitedLog::new();
+static NOT_ACCEPTED: RateLimitedLog = RateLimitedLog::new();
+static NO_FRAME: RateLimitedLog = RateLimitedLog::new();
+static NO_HANDSHAKE: RateLimitedLog = RateLimitedLog::new();
+static CLOSED: RateLimitedLog = RateLimitedLog::new();
+static EVICTED: RateLimitedLog = RateLimitedLog::new();
 
 /// The limits for unauthenticated connections.
 #[derive(Clone, Debug)]
-pub struct Admission {
+pub struct UnauthenticatedLimits {
     /// The longest frame in bytes (`sasl.server.max.receive.size`).
     pub frame_bytes: usize,
     /// A connection is closed if it has not authenticated within this time, which includes the TLS handshake.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// Memory for their requests, shared by all listeners of the node.
     pub budget: Account,
 }
@@ -54,7 +54,7 @@ pub struct Limits {
     /// The longest frame in bytes (`socket.request.max.bytes`).
     pub frame_bytes: usize,
     /// The limits that apply until a client has authenticated.
-    pub admission: Admission,
+    pub unauthenticated: UnauthenticatedLimits,
     /// The maximum number of requests in flight on one connection.
     pub pipeline: usize,
     /// A connection reads no further request while this many response bytes wait to be sent.
@@ -70,7 +70,7 @@ pub struct Limits {
     /// Memory for received requests, shared by all listeners of the node.
     pub budget: Account,
     /// Memory for responses that wait to be sent, shared by all listeners of the node.
-    pub answers: Account,
+    pub responses: Account,
     /// The connections of all listeners of the node, and their memory.
     pub connections: OpenConnections,
 }
@@ -93,7 +93,7 @@ pub struct Stops {
     /// Stops accepting connections and reading requests.
     pub stop: CancellationToken,
     /// Closes connections without waiting for their requests in flight.
-    pub cut: CancellationToken,
+    pub abort: CancellationToken,
 }
 
 /// Connections may use half of the file descriptors, and none of the last 1/8, which logs need. Protected listeners may
@@ -137,7 +137,7 @@ impl Listener {
         &self.name
     }
 
-    /// Accepts connections until `stops.stop`. They then finish their requests in flight, until `stops.cut`.
+    /// Accepts connections until `stops.stop`. They then finish their requests in flight, until `stops.abort`.
     pub async fn serve<S: Service>(self, service: Arc<S>, stops: Stops, tasks: TaskTracker) {
         loop {
             let accepted = tokio::select! {
@@ -166,15 +166,15 @@ impl Listener {
         if !has_descriptor_for(&stream, &self.limits.connections, service.is_protected(&self.name)) {
             self.limits.connections.free_connection_slots();
             self.limits.connections.rejections().note(&limits::DESCRIPTORS);
-            return TOO_MANY.say(since_start(), |left_out| {
+            return TOO_MANY.log(since_start(), |left_out| {
                 let limit = runtime::open_file_limit();
                 warn!(listener = %self.name, %peer, left_out, limit, "too many connections for the open file limit: raise it (ulimit -n)");
             });
         }
 
-        let (slot, pause) = match service.enter(&self.name, peer.ip()) {
-            Entrance::Open(slot, pause) => (slot, pause),
-            Entrance::Later(slot, after) => {
+        let (slot, pause) = match service.accept(&self.name, peer.ip()) {
+            AcceptDecision::Accept(slot, pause) => (slot, pause),
+            AcceptDecision::Throttle(slot, after) => {
                 debug!(listener = %self.name, %peer, "the connection creation rate of this address exceeds its quota");
                 let stop = stops.stop.clone();
                 tasks.spawn(async move {
@@ -183,11 +183,11 @@ impl Listener {
                 });
                 return;
             }
-            Entrance::Full => {
+            AcceptDecision::NodeFull => {
                 self.limits.connections.free_connection_slots();
                 return self.too_many(peer, "of the node");
             }
-            Entrance::Closed(of) => return self.too_many(peer, of),
+            AcceptDecision::Reject(of) => return self.too_many(peer, of),
         };
         if !pause.is_zero() {
             sleep_unless_stopped(pause, &stops.stop).await;
@@ -207,18 +207,18 @@ impl Listener {
         let mut limits = self.limits.clone();
         let service = service.clone();
         let tls = self.tls.as_ref().map(tls::Shared::now);
-        let stops = Stops { stop: stops.stop.clone(), cut: stops.cut.child_token() };
+        let stops = Stops { stop: stops.stop.clone(), abort: stops.abort.child_token() };
 
         let stream = Interruptible::new(stream);
-        let registration = limits.connections.register(id, peer.ip(), stops.cut.clone(), stream.interrupter());
+        let registration = limits.connections.register(id, peer.ip(), stops.abort.clone(), stream.interrupter());
         registration.set_memory(IDLE_BYTES + if tls.is_some() { TLS_BUFFER_BYTES } else { 0 });
 
         let connection = async move {
             let accepted = Instant::now();
-            let end = match encrypted(stream, tls, limits.admission.patience, &stops).await {
+            let end = match encrypted(stream, tls, limits.unauthenticated.timeout, &stops).await {
                 Ok(encrypted) => {
                     // The handshake counts towards the authentication timeout.
-                    limits.admission.patience = limits.admission.patience.saturating_sub(accepted.elapsed());
+                    limits.unauthenticated.timeout = limits.unauthenticated.timeout.saturating_sub(accepted.elapsed());
                     serve(encrypted, info, limits, service.clone(), stops, &registration).await
                 }
                 Err(end) => end,
@@ -238,14 +238,14 @@ impl Listener {
     }
 
     fn not_accepted(&self, error: &io::Error) {
-        NOT_ACCEPTED.say(since_start(), |left_out| {
+        NOT_ACCEPTED.log(since_start(), |left_out| {
             warn!(listener = %self.name, %error, left_out, "cannot accept a connection");
         });
     }
 
     fn too_many(&self, peer: SocketAddr, of: &str) {
         TOO_MANY
-            .say(since_start(), |left_out| warn!(listener = %self.name, %peer, left_out, "too many connections {of}"));
+            .log(since_start(), |left_out| warn!(listener = %self.name, %peer, left_out, "too many connections {of}"));
     }
 }
 
@@ -283,7 +283,7 @@ async fn encrypted(
     let done = tokio::select! {
         biased;
         () = stops.stop.cancelled() => return Err(End::Stopping),
-        () = stops.cut.cancelled() => return Err(End::Stopping),
+        () = stops.abort.cancelled() => return Err(End::Stopping),
         done = handshake => done,
     };
     match done {
@@ -309,25 +309,25 @@ async fn serve<S: Service>(
     let session = service.connected(ConnectionInfo { certificate, ..info });
     let bounds = Bounds {
         frame_bytes: limits.frame_bytes,
-        admission: limits.admission,
+        unauthenticated: limits.unauthenticated,
         in_flight_requests: limits.pipeline,
         outbox_bytes: limits.outbox_bytes,
         idle_timeout: limits.idle,
         request_budget: limits.budget,
-        response_budget: limits.answers,
+        response_budget: limits.responses,
     };
-    Connection::new(service, session, stream, bounds, registration).serve(stops.stop, stops.cut).await
+    Connection::new(service, session, stream, bounds, registration).serve(stops.stop, stops.abort).await
 }
 
 /// Notes the limit that has ended a connection, if one has.
 fn note_limit(end: &End, registration: &Registration, service: &impl Service) {
     let rejections = registration.rejections();
     match end {
-        End::Stalled if registration.is_admitted() => rejections.note(&limits::REQUEST_MEMORY),
+        End::Stalled if registration.is_authenticated() => rejections.note(&limits::REQUEST_MEMORY),
         End::Stalled => rejections.note(&limits::LOGIN_MEMORY),
         End::UnreadResponses => rejections.note(&limits::RESPONSE_MEMORY),
         End::Frame(error) => match error.request_size(|key| service.is_api_key(key)) {
-            Some(size) if registration.is_admitted() => rejections.note_for(&limits::REQUEST_SIZE, "", size),
+            Some(size) if registration.is_authenticated() => rejections.note_for(&limits::REQUEST_SIZE, "", size),
             // An unauthenticated client must not choose the value in the remedy.
             Some(_) => rejections.note(&limits::LOGIN_SIZE),
             None => {}
@@ -338,20 +338,20 @@ fn note_limit(end: &End, registration: &Registration, service: &impl Service) {
 
 fn report(id: u64, peer: SocketAddr, end: End) {
     match end {
-        End::Frame(error) => NO_FRAME.say(since_start(), |left_out| {
+        End::Frame(error) => NO_FRAME.log(since_start(), |left_out| {
             info!(id, %peer, %error, left_out, "closed a connection that does not use the Kafka protocol, or whose request exceeds socket.request.max.bytes");
         }),
-        End::Handshake(error) => NO_HANDSHAKE.say(since_start(), |left_out| {
+        End::Handshake(error) => NO_HANDSHAKE.log(since_start(), |left_out| {
             let tls_error = error.get_ref().and_then(|inner| inner.downcast_ref::<tls::rustls::Error>());
             let error = tls_error.map_or_else(|| error.to_string(), tls::reason);
             info!(id, %peer, %error, left_out, "failed TLS handshake");
         }),
-        End::Evicted => EVICTED.say(since_start(), |left_out| {
+        End::Evicted => EVICTED.log(since_start(), |left_out| {
             warn!(id, %peer, reason = %End::Evicted, left_out, "closed a connection");
         }),
         // `End::Rejected` is not among these, because the service has already logged its cause.
         End::Torn | End::Stalled | End::UnreadResponses | End::Displaced | End::AuthenticationTimeout => {
-            CLOSED.say(since_start(), |left_out| {
+            CLOSED.log(since_start(), |left_out| {
                 info!(id, %peer, reason = %end, left_out, "closed a connection");
             });
         }
@@ -359,7 +359,7 @@ fn report(id: u64, peer: SocketAddr, end: End) {
     }
 }
 
-/// The time for [`Seldom`].
+/// The time for [`RateLimitedLog`].
 fn since_start() -> Duration {
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);
     START.elapsed()

@@ -50,7 +50,7 @@ struct Entry {
     is_authenticated: AtomicBool,
     is_peer: AtomicBool,
     eviction_cause: OnceLock<Shortage>,
-    cut: CancellationToken,
+    abort: CancellationToken,
     socket: Interrupter,
 }
 
@@ -106,7 +106,7 @@ impl OpenConnections {
         let clients: Vec<Arc<Entry>> = self.0.entries.lock().values().filter(is_client).cloned().collect();
 
         for client in clients {
-            client.cut.cancel();
+            client.abort.cancel();
             client.socket.shut_down();
         }
     }
@@ -114,8 +114,8 @@ impl OpenConnections {
     /// Closes this connection without sending its pending responses. Returns false if it is closed or closing already.
     pub fn close(&self, id: u64) -> bool {
         let entry = self.0.entries.lock().get(&id).cloned();
-        let Some(entry) = entry.filter(|entry| !entry.cut.is_cancelled()) else { return false };
-        entry.cut.cancel();
+        let Some(entry) = entry.filter(|entry| !entry.abort.is_cancelled()) else { return false };
+        entry.abort.cancel();
         entry.socket.shut_down();
         true
     }
@@ -125,15 +125,21 @@ impl OpenConnections {
         self.0.entries.lock().len()
     }
 
-    /// Registers a new connection. `cut` is cancelled when it must close.
-    pub(crate) fn register(&self, id: u64, from: IpAddr, cut: CancellationToken, socket: Interrupter) -> Registration {
+    /// Registers a new connection. `abort` is cancelled when it must close.
+    pub(crate) fn register(
+        &self,
+        id: u64,
+        from: IpAddr,
+        abort: CancellationToken,
+        socket: Interrupter,
+    ) -> Registration {
         let own = Arc::new(Entry {
             from,
             memory: self.0.account.charge(0),
             is_authenticated: AtomicBool::new(false),
             is_peer: AtomicBool::new(false),
             eviction_cause: OnceLock::new(),
-            cut,
+            abort,
             socket,
         });
 
@@ -196,7 +202,7 @@ impl OpenConnections {
     fn evict(&self, entry: &Entry, shortage: Shortage) {
         self.0.evicting.fetch_add(1, Ordering::SeqCst);
         entry.eviction_cause.get_or_init(|| shortage);
-        entry.cut.cancel();
+        entry.abort.cancel();
     }
 }
 
@@ -268,7 +274,7 @@ impl Registration {
     }
 
     /// Whether the client has authenticated, or does not have to.
-    pub(crate) fn is_admitted(&self) -> bool {
+    pub(crate) fn is_authenticated(&self) -> bool {
         self.own.is_authenticated.load(Ordering::Relaxed)
     }
 
@@ -348,7 +354,7 @@ mod tests {
         let (heavy, light) = (entry(&all, 1, 60, true), entry(&all, 2, 20, true));
         assert!(!light.is_evicting());
         light.set_memory(21 * STEP);
-        assert!(heavy.is_evicted() && heavy.own.cut.is_cancelled() && !light.is_evicted() && light.is_evicting());
+        assert!(heavy.is_evicted() && heavy.own.abort.is_cancelled() && !light.is_evicted() && light.is_evicting());
         drop(heavy);
         assert!(!light.is_evicting());
         drop(light);

@@ -39,12 +39,12 @@ struct Completed {
 impl Completed {
     fn add(&mut self, response: &Answer) {
         self.bytes += response.length();
-        self.throttled += usize::from(matches!(response, Answer::Pause(..)));
+        self.throttled += usize::from(matches!(response, Answer::Throttle(..)));
     }
 
     fn remove(&mut self, response: &Answer) {
         self.bytes -= response.length();
-        self.throttled -= usize::from(matches!(response, Answer::Pause(..)));
+        self.throttled -= usize::from(matches!(response, Answer::Throttle(..)));
     }
 }
 
@@ -176,7 +176,7 @@ mod tests {
     fn throttled_response_counts_until_it_leaves_behind_the_earlier_one() {
         let mut pipeline = Pipeline::default();
         pipeline.push_running(1, Box::pin(ready(response(b"first"))));
-        pipeline.push_completed(2, Answer::Pause(Box::new(response(b"second")), Duration::from_secs(1)));
+        pipeline.push_completed(2, Answer::Throttle(Box::new(response(b"second")), Duration::from_secs(1)));
         pipeline.charge(0, 100);
         assert!(pipeline.pop_completed().is_none());
         assert_eq!(pipeline.completed_bytes(), 6);

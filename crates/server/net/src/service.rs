@@ -67,7 +67,7 @@ pub enum Answer {
     /// The connection is closed when the earlier responses are sent.
     Close,
     /// This result, and then no request starts for the throttle time.
-    Pause(Box<Answer>, Duration),
+    Throttle(Box<Answer>, Duration),
 }
 
 impl Answer {
@@ -75,7 +75,7 @@ impl Answer {
         match self {
             Answer::Send(segments) | Answer::Last(segments) => segments,
             Answer::Nothing | Answer::Close => &[],
-            Answer::Pause(answer, _) => answer.segments(),
+            Answer::Throttle(answer, _) => answer.segments(),
         }
     }
 
@@ -92,15 +92,15 @@ impl Answer {
 
 /// What the listener does with a new connection.
 #[derive(Debug)]
-pub enum Entrance<P> {
+pub enum AcceptDecision<P> {
     /// Serves it, with this connection slot. First the listener accepts nothing for the throttle time.
-    Open(P, Duration),
+    Accept(P, Duration),
     /// Closes it after the throttle time. It holds the slot until then.
-    Later(P, Duration),
+    Throttle(P, Duration),
     /// Closes it, because the node is at its limit. Unauthenticated connections are evicted so that a retry succeeds.
-    Full,
+    NodeFull,
     /// Closes it because of another limit, which the text names.
-    Closed(&'static str),
+    Reject(&'static str),
 }
 
 /// The memory budgets of connections from other nodes of the cluster, which therefore never wait behind clients.
@@ -109,7 +109,7 @@ pub struct PeerBudgets {
     /// For received requests.
     pub requests: Account,
     /// For responses that wait to be sent.
-    pub answers: Account,
+    pub responses: Account,
 }
 
 /// A running request.
@@ -120,10 +120,10 @@ pub trait Service: Send + Sync + 'static {
     /// The state of one connection. It is dropped when the connection ends.
     type Session: Send + Sync + 'static;
     /// A connection slot, held while the connection is open.
-    type Place: Send + 'static;
+    type Slot: Send + 'static;
 
     /// Decides about a new connection to the listener of this name.
-    fn enter(&self, listener: &Arc<str>, address: IpAddr) -> Entrance<Self::Place>;
+    fn accept(&self, listener: &Arc<str>, address: IpAddr) -> AcceptDecision<Self::Slot>;
 
     /// Whether this listener is only for the cluster's nodes. It then has file descriptors that clients cannot take.
     fn is_protected(&self, _listener: &str) -> bool {
@@ -133,8 +133,8 @@ pub trait Service: Send + Sync + 'static {
     /// A connection was accepted.
     fn connected(&self, info: ConnectionInfo) -> Arc<Self::Session>;
 
-    /// Has the client authenticated? Until then, the lower limits of [`Admission`](crate::Admission) apply.
-    fn is_admitted(&self, session: &Self::Session) -> bool;
+    /// Has the client authenticated? Until then, the lower [`crate::UnauthenticatedLimits`] apply.
+    fn is_authenticated(&self, session: &Self::Session) -> bool;
 
     /// The budgets of this connection if it comes from another node. Checked before each request until it does.
     fn peer_budgets(&self, _session: &Self::Session) -> Option<&PeerBudgets> {
@@ -145,7 +145,7 @@ pub trait Service: Send + Sync + 'static {
     fn memory(&self, session: &Self::Session) -> usize;
 
     /// The request's API key, which is passed to [`Service::sent_late`].
-    fn kind(&self, frame: &[u8]) -> i16;
+    fn api_key(&self, frame: &[u8]) -> i16;
 
     /// Whether this number is the key of a known API.
     fn is_api_key(&self, key: i16) -> bool;
@@ -156,7 +156,7 @@ pub trait Service: Send + Sync + 'static {
 
     /// Does a request in flight keep later ones from starting? That may end only in a poll of its reply, because
     /// nothing else wakes the connection.
-    fn is_behind(&self, session: &Self::Session) -> bool;
+    fn blocks_later_requests(&self, session: &Self::Session) -> bool;
 
     /// An idle timeout for this connection in its present state. It applies if it is shorter than the listener's.
     fn idle_timeout(&self, _session: &Self::Session) -> Option<Duration> {
@@ -174,7 +174,7 @@ pub trait Service: Send + Sync + 'static {
     fn sent(&self, bytes: usize);
 
     /// Reports how long a response waited because the socket was full.
-    fn sent_late(&self, kind: i16, after: Duration);
+    fn sent_late(&self, api_key: i16, after: Duration);
 
     /// The node is shutting down and reads no more. Requests that are parked until the next one arrives can complete.
     fn stopping(&self, session: &Arc<Self::Session>);

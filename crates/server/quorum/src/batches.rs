@@ -10,7 +10,7 @@ use crate::control::ControlRecord;
 
 /// One record batch.
 #[derive(Clone, Debug, PartialEq)]
-pub struct BatchFacts {
+pub struct BatchInfo {
     /// The offset of its first record.
     pub base_offset: Offset,
     /// The offset of its last record.
@@ -27,7 +27,7 @@ pub struct Batches {
     /// The bytes of all batches.
     pub bytes: Bytes,
     /// The batches in the order of the bytes.
-    pub batches: Vec<BatchFacts>,
+    pub batches: Vec<BatchInfo>,
 }
 
 impl Batches {
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     fn batches(facts: &[(Offset, Offset, LeaderEpoch)]) -> Batches {
-        let batch = |&(base_offset, last_offset, epoch): &(Offset, Offset, LeaderEpoch)| BatchFacts {
+        let batch = |&(base_offset, last_offset, epoch): &(Offset, Offset, LeaderEpoch)| BatchInfo {
             base_offset,
             last_offset,
             epoch,

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use types::{NodeId, Offset};
 
-use crate::log_view::{EpochEnd, LogFacts};
+use crate::log_view::{EpochEnd, RecoveredLog};
 use crate::message::{LogSummary, VoteRequest};
 use crate::options::{MAX_OBSERVERS, QuorumOptions};
 use crate::quorum::Quorum;
@@ -45,7 +45,7 @@ pub enum Abstention {
     },
     /// These voters may have such records.
     #[error("its metadata log was empty or has lost records, and the voters {0:?} may have a later one")]
-    Unheard(Vec<NodeId>),
+    AwaitingVoters(Vec<NodeId>),
     /// It would start a second log.
     #[error("its metadata log is empty, but the cluster is not new")]
     Empty,
@@ -69,7 +69,7 @@ pub(crate) struct Eligibility {
 }
 
 impl Eligibility {
-    pub(crate) fn new(options: &QuorumOptions, log: &LogFacts) -> Eligibility {
+    pub(crate) fn new(options: &QuorumOptions, log: &RecoveredLog) -> Eligibility {
         let has_lost_records = options.has_lost_log || log.committed.iter().any(|it| it.end_offset > log.end_offset);
         let completeness = match log.identity {
             _ if !options.can_become_voter => Completeness::Complete,
@@ -147,7 +147,7 @@ impl Quorum {
                 None => unheard.push(node_id),
             }
         }
-        (!unheard.is_empty()).then_some(Abstention::Unheard(unheard))
+        (!unheard.is_empty()).then_some(Abstention::AwaitingVoters(unheard))
     }
 
     /// Records what a peer with a related log reports.

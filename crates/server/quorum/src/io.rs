@@ -12,7 +12,7 @@ use crate::batches::Batches;
 use crate::checkpoint::SnapshotId;
 use crate::control::ControlRecord;
 use crate::endpoints::Destination;
-use crate::log_view::{EpochEnd, SnapshotFacts};
+use crate::log_view::{EpochEnd, SnapshotInfo};
 use crate::message::{Request, Response};
 use crate::state::QuorumState;
 use crate::voters::VoterSet;
@@ -56,7 +56,7 @@ pub enum Input {
         epoch: LeaderEpoch,
     },
     /// This node wrote a snapshot of its own.
-    SnapshotStored(SnapshotFacts),
+    SnapshotStored(SnapshotInfo),
     /// The log start offset advanced to the end of a snapshot, and older snapshots were deleted.
     LogStartAdvanced {
         /// The new log start offset.
@@ -65,7 +65,7 @@ pub enum Input {
     /// The snapshot of `Output::InstallSnapshot` is in place and the log starts at its end.
     SnapshotInstalled {
         /// The installed snapshot.
-        snapshot: SnapshotFacts,
+        snapshot: SnapshotInfo,
         /// The level of kraft.version in it; 0 if it has none.
         kraft_version: i16,
         /// The voters in it.
@@ -221,7 +221,7 @@ pub enum Alarm {
     },
     /// The leader reports a diverging epoch that would truncate nothing.
     #[error("the leader reports that the logs diverge, but gives no offset to truncate to")]
-    FruitlessDivergence,
+    DivergenceWithoutTruncation,
     /// Fetched batches do not continue the log.
     #[error("fetched records do not start at the log end offset {end_offset}")]
     InvalidRecords {
@@ -233,7 +233,7 @@ pub enum Alarm {
     InvalidSnapshot(SnapshotId),
     /// A response of the wrong type or with an unexpected error.
     #[error("{} responded with {error}", peer(*from))]
-    UnexpectedAnswer {
+    UnexpectedResponse {
         /// The responding peer.
         from: NodeId,
         /// The error; `CORRUPT_MESSAGE` for a response of another kind.

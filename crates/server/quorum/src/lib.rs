@@ -44,7 +44,7 @@ mod transition;
 mod voters;
 mod votes;
 
-pub use batches::{BatchFacts, Batches};
+pub use batches::{BatchInfo, Batches};
 pub use checkpoint::{
     CheckpointName, DELETED_SUFFIX, Framing, InvalidCheckpoint, PARTIAL_SUFFIX, Part, SUFFIX, SnapshotId, Stage,
 };
@@ -52,7 +52,7 @@ pub use control::{ControlRecord, InvalidControlRecord, LeaderChange};
 pub use eligibility::{Abstention, Completeness};
 pub use endpoints::{Destination, Endpoint, Endpoints, MAX_ENDPOINTS};
 pub use io::{Alarm, Input, Output};
-pub use log_view::{EpochEnd, EpochStart, LogFacts, SnapshotFacts};
+pub use log_view::{EpochEnd, EpochStart, RecoveredLog, SnapshotInfo};
 pub use options::{CAUGHT_UP_WITHIN_MS, MAX_OBSERVERS, MAX_WAITING_FETCHES, OBSERVER_SESSION_MS, QuorumOptions};
 pub use origin::LogIdentity;
 pub use quorum::Quorum;

@@ -37,7 +37,7 @@ impl std::fmt::Display for EpochEnd {
 
 /// A snapshot on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SnapshotFacts {
+pub struct SnapshotInfo {
     /// The snapshot id.
     pub id: SnapshotId,
     /// The length of its file.
@@ -46,7 +46,7 @@ pub struct SnapshotFacts {
 
 /// The state of the log at startup, with the control records of the latest snapshot and of the log.
 #[derive(Clone, Debug, Default)]
-pub struct LogFacts {
+pub struct RecoveredLog {
     /// The log start offset.
     pub start_offset: Offset,
     /// The offset of the next record.
@@ -56,7 +56,7 @@ pub struct LogFacts {
     /// The epochs of the log, ascending (`leader-epoch-checkpoint`, or made by reading the log).
     pub epochs: Vec<EpochStart>,
     /// Complete snapshots; the bootstrap checkpoint `0-0` may be among them.
-    pub snapshots: Vec<SnapshotFacts>,
+    pub snapshots: Vec<SnapshotInfo>,
     /// The levels of kraft.version by the offset of their record; those of a snapshot have the offset `end_offset - 1`.
     pub kraft_versions: Vec<(Offset, i16)>,
     /// The voter sets by the offset of their record, likewise; those of the bootstrap checkpoint have the offset −1.
@@ -88,7 +88,7 @@ pub(crate) struct LogView {
 }
 
 impl LogView {
-    pub(crate) fn new(facts: &LogFacts) -> LogView {
+    pub(crate) fn new(facts: &RecoveredLog) -> LogView {
         assert!(
             0 <= facts.start_offset && facts.start_offset <= facts.end_offset,
             "a log does not end before it starts"
@@ -217,7 +217,7 @@ impl LogView {
     }
 
     /// This replica wrote a snapshot of its own.
-    pub(crate) fn snapshot_stored(&mut self, snapshot: SnapshotFacts) {
+    pub(crate) fn snapshot_stored(&mut self, snapshot: SnapshotInfo) {
         if snapshot.id != SnapshotId::BOOTSTRAP {
             self.snapshots.insert(snapshot.id, snapshot.size_bytes);
         }
@@ -236,7 +236,7 @@ impl LogView {
     }
 
     /// Records that a snapshot replaced the whole log.
-    pub(crate) fn replaced_by(&mut self, snapshot: SnapshotFacts) {
+    pub(crate) fn replaced_by(&mut self, snapshot: SnapshotInfo) {
         self.start_offset = snapshot.id.end_offset;
         self.end_offset = snapshot.id.end_offset;
         self.synced_end_offset = snapshot.id.end_offset;
@@ -267,11 +267,11 @@ mod tests {
     use super::*;
 
     fn log(end_offset: Offset, epochs: &[(LeaderEpoch, Offset)]) -> LogView {
-        LogView::new(&LogFacts {
+        LogView::new(&RecoveredLog {
             end_offset,
             synced_end_offset: end_offset,
             epochs: epochs.iter().map(|&(epoch, start_offset)| EpochStart { epoch, start_offset }).collect(),
-            ..LogFacts::default()
+            ..RecoveredLog::default()
         })
     }
 
@@ -318,7 +318,7 @@ mod tests {
     fn log_behind_the_start_gets_a_snapshot() {
         let id = SnapshotId::new(10, 1);
         let mut log = log(30, &[(1, 0), (3, 10), (5, 20)]);
-        log.snapshot_stored(SnapshotFacts { id, size_bytes: 7 });
+        log.snapshot_stored(SnapshotInfo { id, size_bytes: 7 });
         assert_eq!(log.position_of(5, 1), Position::Valid);
         log.start_advanced(10);
         assert_eq!(log.position_of(5, 1), Position::Snapshot(id));
@@ -343,7 +343,7 @@ mod tests {
         let mut log = log(30, &[(1, 0)]);
         let id = SnapshotId::new(100, 8);
         assert!(log.is_behind(id));
-        log.replaced_by(SnapshotFacts { id, size_bytes: 7 });
+        log.replaced_by(SnapshotInfo { id, size_bytes: 7 });
         assert_eq!((log.start_offset(), log.end_offset(), log.last_epoch()), (100, 100, 8));
         assert!(!log.is_behind(id));
         assert_eq!(log.position_of(100, 8), Position::Valid);

@@ -4,7 +4,7 @@
 use types::Offset;
 
 use crate::control::ControlRecord;
-use crate::log_view::LogFacts;
+use crate::log_view::RecoveredLog;
 use crate::voters::VoterSet;
 
 /// The values by record offset, kept so that truncation can revert them. Offset −1 is the bootstrap checkpoint.
@@ -16,7 +16,7 @@ pub(crate) struct Membership {
 }
 
 impl Membership {
-    pub(crate) fn new(static_voters: VoterSet, facts: &LogFacts) -> Membership {
+    pub(crate) fn new(static_voters: VoterSet, facts: &RecoveredLog) -> Membership {
         Membership { static_voters, voters: facts.voters.clone(), kraft_versions: facts.kraft_versions.clone() }
     }
 
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn voters_take_effect_on_append_and_revert_on_truncation() {
-        let mut membership = Membership::new(set("1@a:1"), &LogFacts::default());
+        let mut membership = Membership::new(set("1@a:1"), &RecoveredLog::default());
         membership.record(10, &ControlRecord::KRaftVersion(1));
         assert!(membership.record(11, &ControlRecord::Voters(set("1@a:1,2@b:1"))));
         assert_eq!((membership.voters().len(), membership.kraft_version()), (2, 1));
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn last_voters_before_the_start_still_count() {
-        let mut membership = Membership::new(VoterSet::default(), &LogFacts::default());
+        let mut membership = Membership::new(VoterSet::default(), &RecoveredLog::default());
         for (offset, text) in [(-1, "1@a:1"), (10, "1@a:1,2@b:1"), (20, "2@b:1")] {
             membership.record(offset, &ControlRecord::Voters(set(text)));
         }

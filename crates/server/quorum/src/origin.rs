@@ -17,7 +17,7 @@ use types::{ErrorCode, LeaderEpoch, Offset};
 
 use crate::eligibility::Completeness;
 use crate::io::{Alarm, Input, Output};
-use crate::log_view::{EpochEnd, LogFacts, LogView};
+use crate::log_view::{EpochEnd, LogView, RecoveredLog};
 use crate::message::{LogSummary, Request, Response};
 use crate::quorum::Quorum;
 
@@ -49,7 +49,7 @@ pub(crate) struct History {
 }
 
 impl History {
-    pub(crate) fn new(facts: &LogFacts, log: &LogView) -> History {
+    pub(crate) fn new(facts: &RecoveredLog, log: &LogView) -> History {
         let stored = facts.committed.iter().copied().filter(|end| log.position_at(end.end_offset) == Some(*end));
         let snapshot = log.latest_snapshot().map(|id| EpochEnd { epoch: id.epoch, end_offset: id.end_offset });
         History {
@@ -78,12 +78,12 @@ impl Quorum {
         }
     }
 
-    /// The value for `LogFacts::identity` at the next start.
+    /// The value for `RecoveredLog::identity` at the next start.
     pub fn log_identity(&self) -> LogIdentity {
         LogIdentity { origin: self.history.origin, completeness: self.eligibility.completeness }
     }
 
-    /// A value for `LogFacts::committed` at the next start. Storing it needs no fsync.
+    /// A value for `RecoveredLog::committed` at the next start. Storing it needs no fsync.
     pub fn committed_position(&self) -> Option<EpochEnd> {
         let durable = if self.must_sync() { self.log.synced_end_offset() } else { Offset::MAX };
         self.log.position_at(self.history.committed.end_offset.min(durable))

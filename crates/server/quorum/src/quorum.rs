@@ -26,7 +26,7 @@ use crate::eligibility::Eligibility;
 use crate::endpoints::{Destination, Endpoints};
 use crate::failover::Failover;
 use crate::io::{Alarm, Input, Output};
-use crate::log_view::{LogFacts, LogView};
+use crate::log_view::{LogView, RecoveredLog};
 use crate::membership::Membership;
 use crate::message::{Request, Response};
 use crate::options::QuorumOptions;
@@ -88,7 +88,7 @@ impl Quorum {
     pub fn start(
         options: QuorumOptions,
         stored: Option<QuorumState>,
-        log: &LogFacts,
+        log: &RecoveredLog,
         now: Now,
         out: &mut Vec<Output>,
     ) -> Quorum {
@@ -140,7 +140,7 @@ impl Quorum {
         if leader_id == Some(local.id) {
             self.leader_endpoints = self.options.endpoints.clone();
             self.role = self.resigned_role(now, Vec::new());
-        } else if voted.is_some_and(|voted| voted.means(&local)) && leader_id.is_none() && self.is_voter() {
+        } else if voted.is_some_and(|voted| voted.matches(&local)) && leader_id.is_none() && self.is_voter() {
             self.role = self.candidate_role(now);
         } else if let Some(leader_id) = leader_id {
             let endpoints = self.membership.voters().endpoints(leader_id);
@@ -269,7 +269,7 @@ impl Quorum {
 
     /// Raises an alarm for an unexpected response. Returns false, which starts the retry backoff.
     pub(crate) fn unexpected(&self, from: NodeId, error: ErrorCode, out: &mut Vec<Output>) -> bool {
-        out.push(Output::Alarm(Alarm::UnexpectedAnswer { from, error }));
+        out.push(Output::Alarm(Alarm::UnexpectedResponse { from, error }));
         false
     }
 

@@ -32,7 +32,7 @@ impl ReplicaKey {
     }
 
     /// Does this key, taken from a voter set or a vote, match `replica`?
-    pub fn means(&self, replica: &ReplicaKey) -> bool {
+    pub fn matches(&self, replica: &ReplicaKey) -> bool {
         self.id == replica.id && (self.directory_id.is_none() || self.directory_id == replica.directory_id)
     }
 }
@@ -61,11 +61,11 @@ mod tests {
         let disk = |byte| Uuid::from_random([byte; 16]);
         let wide = ReplicaKey::without_directory(1);
         let narrow = ReplicaKey::new(1, disk(7));
-        assert!(wide.means(&narrow));
-        assert!(narrow.means(&narrow));
-        assert!(!narrow.means(&wide));
-        assert!(!narrow.means(&ReplicaKey::new(1, disk(8))));
-        assert!(!wide.means(&ReplicaKey::new(2, disk(7))));
+        assert!(wide.matches(&narrow));
+        assert!(narrow.matches(&narrow));
+        assert!(!narrow.matches(&wide));
+        assert!(!narrow.matches(&ReplicaKey::new(1, disk(8))));
+        assert!(!wide.matches(&ReplicaKey::new(2, disk(7))));
     }
 
     #[test]

@@ -173,7 +173,7 @@ impl VoterSet {
 
     /// Is the replica a voter: same node, and same directory where the set knows one?
     pub fn contains(&self, replica: &ReplicaKey) -> bool {
-        self.get(replica.id).is_some_and(|voter| voter.key.means(replica))
+        self.get(replica.id).is_some_and(|voter| voter.key.matches(replica))
     }
 
     /// Is the replica the only voter?
@@ -226,7 +226,7 @@ impl VoterSet {
 
     /// Does the set have different listeners or versions for `voter`?
     pub fn needs_update(&self, voter: &Voter) -> bool {
-        self.get(voter.key.id).is_some_and(|known| known.key.means(&voter.key) && known != voter)
+        self.get(voter.key.id).is_some_and(|known| known.key.matches(&voter.key) && known != voter)
     }
 
     /// Does every voter support this level of kraft.version?

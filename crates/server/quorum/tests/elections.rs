@@ -2,17 +2,17 @@
 
 use machine::Machine;
 use quorum::message::{EndQuorumEpochRequest, Request};
-use quorum::{Alarm, EpochStart, Input, LogFacts, QuorumOptions, QuorumState, RoleName, SnapshotFacts, SnapshotId};
+use quorum::{Alarm, EpochStart, Input, QuorumOptions, QuorumState, RecoveredLog, RoleName, SnapshotId, SnapshotInfo};
 use types::{ErrorCode, Str};
 
 use crate::script::{CLUSTER, Script, batch, endpoints, fetched, hint, key, options};
 
-fn log(end_offset: i64, epoch: i32) -> LogFacts {
-    LogFacts {
+fn log(end_offset: i64, epoch: i32) -> RecoveredLog {
+    RecoveredLog {
         end_offset,
         synced_end_offset: end_offset,
         epochs: vec![EpochStart { epoch, start_offset: 0 }],
-        ..LogFacts::default()
+        ..RecoveredLog::default()
     }
 }
 
@@ -109,7 +109,7 @@ fn vote_is_persisted_first_and_granted_once_per_epoch() {
 fn vote_survives_a_restart() {
     let mut script = Script::fresh(&[1, 2, 3]);
     script.vote(2, 5, (0, 0), false);
-    let mut again = Script::start(options(&[1, 2, 3]), script.stored, &LogFacts::default());
+    let mut again = Script::start(options(&[1, 2, 3]), script.stored, &RecoveredLog::default());
     again.lines();
     assert_eq!(again.vote(3, 5, (4, 9), false)[0], "respond vote rejected (e5 leader -)");
     assert_eq!(again.vote(2, 5, (0, 0), false)[0], "respond vote granted (e5 leader -)");
@@ -353,7 +353,7 @@ fn unexpected_response_raises_an_alarm() {
     script.next_timer();
     let wrong = quorum::message::Response::Fetch(fetched(2, 0, None));
     let lines = script.respond(2, Ok(wrong));
-    assert_eq!(lines[0], format!("alarm: {}", Alarm::UnexpectedAnswer { from: 2, error: ErrorCode::CorruptMessage }));
+    assert_eq!(lines[0], format!("alarm: {}", Alarm::UnexpectedResponse { from: 2, error: ErrorCode::CorruptMessage }));
     assert_eq!(script.quorum.role(), RoleName::Prospective);
 }
 
@@ -483,10 +483,10 @@ fn observer_keeps_looking_while_voters_name_the_lost_leader() {
 fn snapshot_point_has_the_epoch_and_voters_of_its_last_record() {
     let three = options(&[1, 2, 3]).static_voters;
     let two = options(&[1, 2]).static_voters;
-    let facts = LogFacts {
+    let facts = RecoveredLog {
         start_offset: 5,
         epochs: vec![EpochStart { epoch: 1, start_offset: 5 }, EpochStart { epoch: 3, start_offset: 20 }],
-        snapshots: [5, 8].map(|end| SnapshotFacts { id: SnapshotId::new(end, 1), size_bytes: 1 }).to_vec(),
+        snapshots: [5, 8].map(|end| SnapshotInfo { id: SnapshotId::new(end, 1), size_bytes: 1 }).to_vec(),
         kraft_versions: vec![(10, 1)],
         voters: vec![(11, three.clone()), (25, two.clone())],
         ..log(30, 1)
@@ -516,7 +516,7 @@ fn false_hint_during_a_snapshot_download_restarts_the_download() {
 }
 
 fn voter_that_lost_its_log() -> Script {
-    Script::start(QuorumOptions { has_lost_log: true, ..options(&[1, 2, 3]) }, None, &LogFacts::default())
+    Script::start(QuorumOptions { has_lost_log: true, ..options(&[1, 2, 3]) }, None, &RecoveredLog::default())
 }
 
 #[test]

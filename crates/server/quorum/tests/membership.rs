@@ -5,8 +5,8 @@ use quorum::message::{
     UpdateVoterRequest, UpdateVoterResponse,
 };
 use quorum::{
-    ControlRecord, Endpoints, EpochStart, Input, LogFacts, QuorumOptions, QuorumState, RoleName, VersionRange, Voter,
-    VoterSet,
+    ControlRecord, Endpoints, EpochStart, Input, QuorumOptions, QuorumState, RecoveredLog, RoleName, VersionRange,
+    Voter, VoterSet,
 };
 use types::{ErrorCode, NodeId, Offset};
 
@@ -25,8 +25,8 @@ fn dynamic_options() -> QuorumOptions {
 }
 
 /// A formatted directory with kraft.version 1 and the voters in the bootstrap checkpoint.
-fn formatted(ids: &[NodeId]) -> LogFacts {
-    LogFacts { kraft_versions: vec![(-1, 1)], voters: vec![(-1, voters(ids))], ..LogFacts::default() }
+fn formatted(ids: &[NodeId]) -> RecoveredLog {
+    RecoveredLog { kraft_versions: vec![(-1, 1)], voters: vec![(-1, voters(ids))], ..RecoveredLog::default() }
 }
 
 /// A sole voter with kraft.version 1 whose epoch is committed; an observer 2 has caught up.
@@ -72,13 +72,13 @@ fn first_leader_copies_the_bootstrap_voters_into_the_log() {
 
 #[test]
 fn later_leader_leaves_the_voters_as_they_are() {
-    let log = LogFacts {
+    let log = RecoveredLog {
         end_offset: 5,
         synced_end_offset: 5,
         epochs: vec![EpochStart { epoch: 1, start_offset: 0 }],
         kraft_versions: vec![(1, 1)],
         voters: vec![(2, voters(&[1]))],
-        ..LogFacts::default()
+        ..RecoveredLog::default()
     };
 
     let stored = QuorumState { epoch: 1, leader_id: Some(1), voted: None, data_version: 1, voters: Vec::new() };
@@ -370,7 +370,7 @@ fn sole_voter_that_lost_the_added_voter_in_a_crash_follows_it_until_it_commits_a
     before.request(add(2, true));
     before.respond(2, supports(0, 1));
     // The record of the new voter, at offset 3, was not fsynced.
-    let log = LogFacts {
+    let log = RecoveredLog {
         end_offset: 3,
         synced_end_offset: 3,
         epochs: vec![EpochStart { epoch: 1, start_offset: 0 }],

@@ -6,7 +6,7 @@ use quorum::message::{
     Response, SnapshotBytes,
 };
 use quorum::{
-    Alarm, Endpoints, EpochEnd, EpochStart, Input, LogFacts, QuorumState, RoleName, SnapshotFacts, SnapshotId,
+    Alarm, Endpoints, EpochEnd, EpochStart, Input, QuorumState, RecoveredLog, RoleName, SnapshotId, SnapshotInfo,
 };
 use types::{ErrorCode, Offset, Str};
 
@@ -53,11 +53,11 @@ fn fetch_acknowledges_and_a_majority_commits() {
 
 #[test]
 fn older_records_are_not_committed_before_the_epochs_first() {
-    let log = LogFacts {
+    let log = RecoveredLog {
         end_offset: 10,
         synced_end_offset: 10,
         epochs: vec![EpochStart { epoch: 1, start_offset: 0 }],
-        ..LogFacts::default()
+        ..RecoveredLog::default()
     };
 
     let stored = QuorumState { epoch: 1, leader_id: None, voted: None, data_version: 0, voters: vec![1, 2, 3] };
@@ -164,7 +164,7 @@ fn follower_fetches_again_only_when_its_log_is_durable() {
 fn broker_does_not_fsync() {
     let mut options = options(&[2, 3]);
     options.can_become_voter = false;
-    let mut script = Script::start(options, None, &LogFacts::default());
+    let mut script = Script::start(options, None, &RecoveredLog::default());
     script.begin(2, 1);
     let lines = respond(&mut script, FetchResponse { records: batch(0, 3, 1, Vec::new()), ..fetched(2, 1, Some(3)) });
     assert_eq!(lines, ["append fetched up to 2", "commit 3", "send fetch e1 3/1 to 2"]);
@@ -216,14 +216,14 @@ fn divergence_that_truncates_nothing_raises_an_alarm() {
     let mut script = follower(10, 4);
     let response = FetchResponse { diverging: Some(EpochEnd { epoch: 1, end_offset: 12 }), ..fetched(2, 1, None) };
     let lines = respond(&mut script, response);
-    assert_eq!(lines[0], format!("alarm: {}", Alarm::FruitlessDivergence));
+    assert_eq!(lines[0], format!("alarm: {}", Alarm::DivergenceWithoutTruncation));
 }
 
 #[test]
 fn observer_fetches_from_other_voters_if_the_leader_is_unreachable() {
     let mut options = options(&[2, 3]);
     options.can_become_voter = false;
-    let mut script = Script::start(options, None, &LogFacts::default());
+    let mut script = Script::start(options, None, &RecoveredLog::default());
     script.begin(2, 1);
     script.lines();
     script.respond(2, Err(ErrorCode::BrokerNotAvailable));
@@ -237,7 +237,7 @@ fn observer_fetches_from_other_voters_if_the_leader_is_unreachable() {
 fn observer_finds_leader_and_records_in_one_response() {
     let mut options = options(&[2]);
     options.can_become_voter = false;
-    let mut script = Script::start(options, None, &LogFacts::default());
+    let mut script = Script::start(options, None, &RecoveredLog::default());
     script.lines();
     let no_leader = FetchResponse { error: ErrorCode::FencedLeaderEpoch, leader: hint(4, None), ..fetched(2, 4, None) };
     let lines = respond(&mut script, no_leader);
@@ -310,7 +310,7 @@ fn downloaded_snapshot_replaces_the_log() {
     let lines = script.respond(2, Ok(Response::FetchSnapshot(chunk(3, 5, b"de"))));
     assert_eq!(lines, ["append snapshot at 3 +2", "install snapshot 100/3"]);
     assert!(script.pass(3_000).is_empty(), "no fetch or election starts during the installation");
-    let snapshot = SnapshotFacts { id: SNAPSHOT, size_bytes: 5 };
+    let snapshot = SnapshotInfo { id: SNAPSHOT, size_bytes: 5 };
     let lines = script.step(Input::SnapshotInstalled { snapshot, kraft_version: 0, voters: None });
     assert_eq!(lines, ["commit 100", "send fetch e4 100/3 to 2"]);
 }
@@ -354,7 +354,7 @@ fn leader_serves_snapshots_by_position() {
     script.synced(50);
     script.fetch(2, 1, 50, 1);
     let id = SnapshotId::new(40, 1);
-    script.step(Input::SnapshotStored(SnapshotFacts { id, size_bytes: 10 }));
+    script.step(Input::SnapshotStored(SnapshotInfo { id, size_bytes: 10 }));
     assert_eq!(script.fetch(3, 1, 0, 0), ["respond fetch snapshot 40/1"], "faster than the whole log");
     let request = |id, position| {
         Request::FetchSnapshot(FetchSnapshotRequest {
@@ -382,7 +382,7 @@ fn leader_serves_snapshots_by_position() {
 #[test]
 fn downloads_count_for_the_quorum() {
     let mut script = leader();
-    script.step(Input::SnapshotStored(SnapshotFacts { id: SnapshotId::new(1, 1), size_bytes: 10 }));
+    script.step(Input::SnapshotStored(SnapshotInfo { id: SnapshotId::new(1, 1), size_bytes: 10 }));
     for _ in 0..5 {
         script.pass(2_000);
         script.request(Request::FetchSnapshot(FetchSnapshotRequest {

@@ -117,7 +117,7 @@ impl Directory<'_> {
 
     /// How many of the marks of a disk that fills up are passed: 0 to 3.
     pub fn marks_passed(&self) -> u8 {
-        self.0.room() as u8
+        self.0.space_level() as u8
     }
 
     pub fn has_reserve(&self) -> bool {

@@ -5,11 +5,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use broker_state::authentication::{Authentication, Door};
+use broker_state::authentication::{Authentication, ListenerSecurity};
 use bytes::Bytes;
 use metadata::image::QuotaKey;
-use net::{Answer, ConnectionInfo, Entrance, Listener, PeerBudgets, Reply, Service, Stops};
-use observe::Seldom;
+use net::{AcceptDecision, Answer, ConnectionInfo, Listener, PeerBudgets, Reply, Service, Stops};
+use observe::RateLimitedLog;
 use replicas::metrics::Traffic;
 use replicas::peers::SOFTWARE_NAME;
 use replicas::quotas::Place;
@@ -38,7 +38,7 @@ pub struct Router {
     /// The listener is for controllers.
     pub for_controllers: bool,
     /// What the listener asks of those who connect.
-    pub door: Arc<Door>,
+    pub security: Arc<ListenerSecurity>,
     pub traffic: Traffic,
     /// The APIs that the listener supports.
     pub rows: Vec<&'static Row>,
@@ -48,9 +48,9 @@ pub struct Router {
 
 impl Service for Router {
     type Session = Session;
-    type Place = Place;
+    type Slot = Place;
 
-    fn enter(&self, listener: &Arc<str>, address: IpAddr) -> Entrance<Place> {
+    fn accept(&self, listener: &Arc<str>, address: IpAddr) -> AcceptDecision<Place> {
         self.node.connections.enter(listener, self.for_controllers, address, self.node.clock.monotonic())
     }
 
@@ -59,10 +59,10 @@ impl Service for Router {
     }
 
     fn connected(&self, info: ConnectionInfo) -> Arc<Session> {
-        Session::new(&self.node, info, self.door.clone(), self.for_controllers)
+        Session::new(&self.node, info, self.security.clone(), self.for_controllers)
     }
 
-    fn is_admitted(&self, session: &Session) -> bool {
+    fn is_authenticated(&self, session: &Session) -> bool {
         session.authentication().principal().is_some()
     }
 
@@ -86,7 +86,7 @@ impl Service for Router {
     }
 
     /// The number of the API, with which every request begins.
-    fn kind(&self, frame: &[u8]) -> i16 {
+    fn api_key(&self, frame: &[u8]) -> i16 {
         frame.first_chunk().map_or(-1, |number| i16::from_be_bytes(*number))
     }
 
@@ -133,8 +133,8 @@ impl Service for Router {
         }
     }
 
-    fn is_behind(&self, session: &Session) -> bool {
-        session.is_behind()
+    fn blocks_later_requests(&self, session: &Session) -> bool {
+        session.blocks_later_requests()
     }
 
     fn idle_timeout(&self, session: &Session) -> Option<Duration> {
@@ -197,8 +197,8 @@ impl Router {
             self.node.metrics.expired_sessions.add(1);
         }
 
-        static LINE: Seldom = Seldom::new();
-        LINE.say(now, |left_out| {
+        static LINE: RateLimitedLog = RateLimitedLog::new();
+        LINE.log(now, |left_out| {
             let peer = session.host();
             tracing::info!(connection = session.id(), %peer, %api, reason, left_out, "closed a connection");
         });
@@ -209,16 +209,16 @@ impl Router {
 /// Is the frame a SASL token without a request header?
 fn is_bare_token(session: &Session, frame: &[u8], is_first: bool, now: Duration) -> bool {
     // Older versions of sarama start with a GSSAPI token instead of a handshake. Kafka accepts that before 4.0.
-    if is_first && frame.first() == Some(&GSSAPI_TOKEN_TAG) && session.door().has_gssapi() {
-        session.authentication().shake_hands(session.door(), "GSSAPI", 0, now);
+    if is_first && frame.first() == Some(&GSSAPI_TOKEN_TAG) && session.security().has_gssapi() {
+        session.authentication().shake_hands(session.security(), "GSSAPI", 0, now);
     }
     session.authentication().takes_bare_tokens()
 }
 
 #[cold]
 fn close_invalid(session: &Session, error: &DecodeError, now: Duration) -> Reply {
-    static LINE: Seldom = Seldom::new();
-    LINE.say(now, |left_out| {
+    static LINE: RateLimitedLog = RateLimitedLog::new();
+    LINE.log(now, |left_out| {
         let peer = session.host();
         tracing::info!(connection = session.id(), %peer, %error, left_out, "closed a connection: invalid request");
     });
@@ -227,8 +227,8 @@ fn close_invalid(session: &Session, error: &DecodeError, now: Duration) -> Reply
 
 #[cold]
 fn close_unsupported(context: &Context, now: Duration) -> Reply {
-    static LINE: Seldom = Seldom::new();
-    LINE.say(now, |left_out| {
+    static LINE: RateLimitedLog = RateLimitedLog::new();
+    LINE.log(now, |left_out| {
         let connection = context.session.id();
         let api = context.api();
         let version = context.version();

@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use broker::parts::{assemble, doors, register_gauges};
+use broker::parts::{assemble, listener_security, register_gauges};
 use broker::{Server, ServerOptions, StartError};
 use replicas::memory::Memory;
 use runtime::Random;
@@ -51,11 +51,11 @@ impl Host {
 
 async fn start_server(simulation: Simulation, host: NodeId, options: ServerOptions) -> Result<Server, StartError> {
     let settings = Arc::new(options.settings.clone());
-    let doors = doors(&settings, &options.disk)?;
+    let listener_security = listener_security(&settings, &options.disk)?;
     let memory = Memory::of(&settings);
     let transport = Arc::new(Dialer { network: simulation.network.clone(), node: host });
     let store = settings.has_store().then(|| simulation.bucket.store_for(settings.node_id()));
-    let assembled = assemble(options, settings, doors, memory, transport, store)?;
+    let assembled = assemble(options, settings, listener_security, memory, transport, store)?;
     register_gauges(&assembled.node);
 
     let ports = Ports::bind(&simulation.network, host, host as Owner, &assembled.node);

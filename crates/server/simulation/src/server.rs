@@ -96,8 +96,8 @@ impl Ports {
 impl Listeners for Ports {
     fn open(&mut self, node: &Arc<Node>, role: Role) {
         for index in self.of_role(role) {
-            let (configured, door) = (&node.settings.listeners().all[index], node.doors[index].clone());
-            let router = broker::parts::router(node, &configured.name, door, role == Role::Controller);
+            let (configured, security) = (&node.settings.listeners().all[index], node.listener_security[index].clone());
+            let router = broker::parts::router(node, &configured.name, security, role == Role::Controller);
             let listener = Listener {
                 owner: self.owner,
                 name: configured.name.as_str().into(),
@@ -166,7 +166,7 @@ async fn serve(router: &Router, info: ConnectionInfo, mut end: End, stop: &Cance
                 let answer = in_flight.pop_front().and_then(|request| request.answer);
                 let closes = matches!(answer, Some(Answer::Close));
                 assert!(may_close || !closes, "S4: a broker closed a connection after a valid request");
-                if let Some(Answer::Pause(_, time)) = &answer {
+                if let Some(Answer::Throttle(_, time)) = &answer {
                     pause = Some(Box::pin(tasks::sleep(*time)));
                 }
                 if !answer.is_some_and(|answer| send(answer, &end.outbound)) {
@@ -175,7 +175,7 @@ async fn serve(router: &Router, info: ConnectionInfo, mut end: End, stop: &Cance
             }
             pause.take_if(|pause| pause.as_mut().poll(context).is_ready());
             let (mut started, mut has_closed) = (0, false);
-            while is_open && pause.is_none() && !router.is_behind(&session) {
+            while is_open && pause.is_none() && !router.blocks_later_requests(&session) {
                 match end.inbound.poll_recv(context) {
                     Poll::Ready(Some(frame)) => {
                         let mut reply = router.call(&session, frame);
@@ -219,7 +219,7 @@ fn send(answer: Answer, outbound: &Outbound) -> bool {
         Answer::Last(segments) => (segments, false),
         Answer::Nothing => return true,
         Answer::Close => return false,
-        Answer::Pause(answer, _) => return send(*answer, outbound),
+        Answer::Throttle(answer, _) => return send(*answer, outbound),
     };
     let mut frame = BytesMut::new();
     for segment in segments {

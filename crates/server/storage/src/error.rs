@@ -73,7 +73,7 @@ pub enum StorageError {
     },
     /// The data on disk is corrupt.
     #[error("{} is corrupt at byte {position}: {reason}", .path.display())]
-    Damaged {
+    Corrupt {
         /// The file.
         path: PathBuf,
         /// The position in the file.
@@ -207,7 +207,7 @@ impl StorageError {
             | StorageError::Occupied { .. } => ErrorCode::KafkaStorageError,
             // The replica was removed after the request had found it. The disk is healthy.
             StorageError::Deleted { .. } => ErrorCode::NotLeaderOrFollower,
-            StorageError::Damaged { .. } => ErrorCode::CorruptMessage,
+            StorageError::Corrupt { .. } => ErrorCode::CorruptMessage,
             StorageError::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
             StorageError::BatchTooLarge { .. } => ErrorCode::RecordListTooLarge,
             StorageError::UnexpectedOffset { .. } => ErrorCode::UnknownServerError,

@@ -59,8 +59,8 @@ mod segment;
 mod threads;
 
 pub use directory::{
-    CopyPosition, FailedLog, Leftovers, LoadedLogs, LogDirectories, LogDirectory, RoomMarks, Run, SavedCopy, ScanFile,
-    Stray, Truncation, load_all, settle_duplicates,
+    CopyPosition, FailedLog, Leftovers, LoadedLogs, LogDirectories, LogDirectory, Run, SavedCopy, ScanFile,
+    SpaceThresholds, Stray, Truncation, load_all, resolve_duplicates,
 };
 pub use epochs::{EpochEnd, EpochStart};
 pub use error::{DirectoryError, StorageError};
@@ -77,4 +77,4 @@ pub use log::{FloodedTopic, ProducerPressure};
 pub use options::LogOptions;
 pub use producers::{ActiveProducer, RESET_PRODUCER_ID, VerificationGuard};
 pub use remote_index::{AbortedList, IndexBuilder, RemoteIndex};
-pub use segment::Room;
+pub use segment::SpaceLevel;

@@ -414,10 +414,10 @@ impl File {
     /// Preallocates blocks for this range (`fallocate`), which makes writing it cheaper. The length does not change,
     /// and [`File::set_len`] frees the blocks beyond it. This is only an optimization, and fails where it is not
     /// supported.
-    pub fn reserve(&self, offset: u64, length: u64) -> io::Result<()> {
+    pub fn preallocate(&self, offset: u64, length: u64) -> io::Result<()> {
         let _call = self.enter(Call::Lengthy);
         match &self.0 {
-            FileKind::Os(file) => file.reserve(offset, length),
+            FileKind::Os(file) => file.preallocate(offset, length),
             FileKind::Memory(_) | FileKind::Simulated(_) => Err(io::ErrorKind::Unsupported.into()),
         }
     }
@@ -547,7 +547,7 @@ mod tests {
         let file = Disk::os().open(&path, Open::Create).unwrap();
         file.write_all_at(&[IoSlice::new(b"hello")], 0).unwrap();
         let blocks = || std::fs::metadata(&path).unwrap().blocks();
-        if file.reserve(5, 1 << 20).is_err() {
+        if file.preallocate(5, 1 << 20).is_err() {
             return; // The file system does not support preallocation.
         }
         assert_eq!(file.len().unwrap(), 5);

@@ -143,12 +143,12 @@ impl OsFile {
     }
 
     #[cfg(target_os = "linux")]
-    pub(super) fn reserve(&self, offset: u64, length: u64) -> io::Result<()> {
+    pub(super) fn preallocate(&self, offset: u64, length: u64) -> io::Result<()> {
         Ok(rustix::fs::fallocate(&self.0, rustix::fs::FallocateFlags::KEEP_SIZE, offset, length)?)
     }
 
     #[cfg(not(target_os = "linux"))]
-    pub(super) fn reserve(&self, _: u64, _: u64) -> io::Result<()> {
+    pub(super) fn preallocate(&self, _: u64, _: u64) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use clap::Args;
 use runtime::Disk;
 use serde_json::{Value, json};
-use storage::inspect::{BatchFile, Damage, FileKind, Found, SmallFile, read_small};
+use storage::inspect::{BatchFile, Corruption, FileKind, Found, SmallFile, read_small};
 use terminal::exit::Failure;
 use terminal::output::dash;
 
@@ -79,7 +79,7 @@ impl Dump {
             match read {
                 Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Err(error),
                 Err(error) => {
-                    printer.damage(path, Damage { position: 0, reason: format!("cannot be read: {error}") })?
+                    printer.damage(path, Corruption { position: 0, reason: format!("cannot be read: {error}") })?
                 }
                 Ok(()) => {}
             }
@@ -96,13 +96,13 @@ impl Dump {
         printer.file(path, kind)?;
         while let Some(found) = file.next_found()? {
             match found {
-                Found::Damage(damage) => printer.damage(path, damage)?,
+                Found::Corruption(damage) => printer.damage(path, damage)?,
                 Found::Batch { position, bytes } => {
                     let Ok(batch) = BatchView::parse_stored(&bytes) else { continue };
                     let valid = batch.check_crc();
                     printer.batch(position, &batch, valid.is_ok())?;
                     match valid {
-                        Err(error) => printer.damage(path, Damage { position, reason: error.to_string() })?,
+                        Err(error) => printer.damage(path, Corruption { position, reason: error.to_string() })?,
                         Ok(()) if self.records => self.records(path, position, &bytes, decoder, printer)?,
                         Ok(()) => {}
                     }
@@ -120,7 +120,7 @@ impl Dump {
         decoder: Decoder,
         printer: &mut Printer<impl Write>,
     ) -> io::Result<()> {
-        let wrong = |reason: String| Damage { position, reason };
+        let wrong = |reason: String| Corruption { position, reason };
         let records = match Records::new(bytes) {
             Ok(records) => records,
             Err(error) => return printer.damage(path, wrong(error.to_string())),
@@ -236,7 +236,7 @@ struct Printer<W> {
     json: bool,
     /// Has the present list an element already?
     any: bool,
-    damages: Vec<(PathBuf, Damage)>,
+    damages: Vec<(PathBuf, Corruption)>,
 }
 
 impl<W: Write> Printer<W> {
@@ -287,7 +287,7 @@ impl<W: Write> Printer<W> {
         }
     }
 
-    fn damage(&mut self, path: &Path, damage: Damage) -> io::Result<()> {
+    fn damage(&mut self, path: &Path, damage: Corruption) -> io::Result<()> {
         if !self.json {
             writeln!(self.out, "  !! at {}: {}", damage.position, damage.reason)?;
         }

@@ -10,7 +10,7 @@ use clap::Args;
 use runtime::Disk;
 use serde_json::{Value, json};
 use storage::inspect::{
-    BatchFile, Damage, FileKind, Found, JournalReport, read_small, verify_journals, verify_segment,
+    BatchFile, Corruption, FileKind, Found, JournalReport, read_small, verify_journals, verify_segment,
 };
 use terminal::exit::Failure;
 use terminal::output::{Report, Table, dash};
@@ -48,7 +48,7 @@ impl Verify {
         let files = find(&self.paths)?;
         let mut table = Table::new(&["FILE", "KIND", "BATCHES", "RECORDS", "FIRST", "LAST", "DAMAGES"]);
         let mut rows = Vec::new();
-        let mut damages: Vec<(PathBuf, Damage)> = Vec::new();
+        let mut damages: Vec<(PathBuf, Corruption)> = Vec::new();
         let segments: BTreeSet<&PathBuf> =
             files.iter().filter(|(_, kind)| *kind == FileKind::Log).map(|(path, _)| path).collect();
         for (number, (path, kind)) in files.iter().enumerate() {
@@ -104,7 +104,7 @@ fn journals(disk: &Disk, files: &[(PathBuf, FileKind)]) -> Vec<JournalReport> {
 }
 
 /// Adds the journals to the report, and returns what is wrong with them.
-fn report_journals(report: &mut Report, journals: Vec<JournalReport>) -> Vec<(PathBuf, Damage)> {
+fn report_journals(report: &mut Report, journals: Vec<JournalReport>) -> Vec<(PathBuf, Corruption)> {
     let mut rows = Vec::new();
     let mut found = Vec::new();
     for JournalReport { path, segments, damages, .. } in journals {
@@ -119,7 +119,7 @@ fn report_journals(report: &mut Report, journals: Vec<JournalReport>) -> Vec<(Pa
     found
 }
 
-fn check(disk: &Disk, path: &Path, kind: FileKind, of_all: &str) -> (Counted, Vec<(PathBuf, Damage)>) {
+fn check(disk: &Disk, path: &Path, kind: FileKind, of_all: &str) -> (Counted, Vec<(PathBuf, Corruption)>) {
     let progress = |done: u64, length: u64| {
         let percent = (done * 100).checked_div(length).unwrap_or(100);
         terminal::progress(&format!("{of_all}: {} {percent} %", path.display()));
@@ -140,23 +140,23 @@ fn check(disk: &Disk, path: &Path, kind: FileKind, of_all: &str) -> (Counted, Ve
         }),
     };
     checked.unwrap_or_else(|error| {
-        let damage = Damage { position: 0, reason: format!("cannot be read: {error}") };
+        let damage = Corruption { position: 0, reason: format!("cannot be read: {error}") };
         (Counted::default(), vec![(path.to_owned(), damage)])
     })
 }
 
 /// A snapshot of the metadata: whole batches, records that are known, and the footer.
-fn snapshot(disk: &Disk, path: &Path) -> std::io::Result<(Counted, Vec<(PathBuf, Damage)>)> {
+fn snapshot(disk: &Disk, path: &Path) -> std::io::Result<(Counted, Vec<(PathBuf, Corruption)>)> {
     let (mut counted, mut damages) = (Counted::default(), Vec::new());
     let mut is_complete = false;
     let mut file = BatchFile::open(disk, path)?;
     while let Some(found) = file.next_found()? {
         match found {
-            Found::Damage(damage) => damages.push((path.to_owned(), damage)),
+            Found::Corruption(damage) => damages.push((path.to_owned(), damage)),
             Found::Batch { position, bytes } => {
                 let Ok(batch) = BatchView::parse(&bytes) else { continue };
                 match batch.check_crc() {
-                    Err(error) => damages.push((path.to_owned(), Damage { position, reason: error.to_string() })),
+                    Err(error) => damages.push((path.to_owned(), Corruption { position, reason: error.to_string() })),
                     Ok(()) => {
                         let first = counted.offsets.map_or(batch.base_offset(), |(first, _)| first);
                         counted.offsets = Some((first, batch.last_offset()));
@@ -170,7 +170,7 @@ fn snapshot(disk: &Disk, path: &Path) -> std::io::Result<(Counted, Vec<(PathBuf,
     }
     if !is_complete && damages.is_empty() {
         let reason = "the snapshot has no footer".to_owned();
-        damages.push((path.to_owned(), Damage { position: file.len(), reason }));
+        damages.push((path.to_owned(), Corruption { position: file.len(), reason }));
     }
     damages.extend(undecodable(disk, path)?);
     Ok((counted, damages))
@@ -182,7 +182,7 @@ fn ends_with_footer(control_batch: &Bytes) -> bool {
 }
 
 /// Records of the metadata that no version of ours knows.
-fn undecodable(disk: &Disk, path: &Path) -> std::io::Result<Vec<(PathBuf, Damage)>> {
+fn undecodable(disk: &Disk, path: &Path) -> std::io::Result<Vec<(PathBuf, Corruption)>> {
     let mut damages = Vec::new();
     let mut file = BatchFile::open(disk, path)?;
     while let Some(found) = file.next_found()? {
@@ -198,7 +198,7 @@ fn undecodable(disk: &Disk, path: &Path) -> std::io::Result<Vec<(PathBuf, Damage
                     decoded.err().map(|error| format!("the record at offset {} cannot be read: {error}", record.offset))
                 }
             };
-            damages.extend(wrong.map(|reason| (path.to_owned(), Damage { position, reason })));
+            damages.extend(wrong.map(|reason| (path.to_owned(), Corruption { position, reason })));
         }
     }
     Ok(damages)

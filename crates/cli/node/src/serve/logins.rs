@@ -41,16 +41,16 @@ pub(super) fn attempts(settings: &Settings, preview: &Preview, services: &[Confi
 
 /// What the listeners need to verify their clients.
 fn add_listeners(attempts: &mut Attempts, preview: &Preview) {
-    for door in preview.security.iter() {
-        if let Some(keys) = door.bearer().and_then(|bearer| bearer.keys()) {
-            attempts.add(format!("the token keys of {} at {}", door.listener(), keys.source()), async move {
+    for security in preview.security.iter() {
+        if let Some(keys) = security.bearer().and_then(|bearer| bearer.keys()) {
+            attempts.add(format!("the token keys of {} at {}", security.listener(), keys.source()), async move {
                 keys.try_read()
                     .await
                     .map_or_else(|it| Verdict::failure(it.message, it.is_retriable), |()| Verdict::Passed)
             });
         }
-        if let Some(acceptor) = door.acceptor() {
-            attempts.add(format!("a Kerberos ticket for {}", door.listener()), async move {
+        if let Some(acceptor) = security.acceptor() {
+            attempts.add(format!("a Kerberos ticket for {}", security.listener()), async move {
                 let result = acceptor.verify_own_ticket().await;
                 result.map_or_else(|it| Verdict::failure(it.message, it.is_retriable), |()| Verdict::Passed)
             });

@@ -145,7 +145,7 @@ impl Metrics {
         page.gauge("kafka_connect_version_info", &[client, ("version", env!("CARGO_PKG_VERSION"))], 1.0);
         page.gauge("kafka_connect_start_time_seconds", &[client], self.started_ms as f64 / 1_000.0);
         page.gauge("vltava_connect_start_info", &[client, ("start_time_ms", &self.started_ms.to_string())], 1.0);
-        if let Some(time) = runtime::Usage::now().processor_time {
+        if let Some(time) = runtime::Usage::now().cpu_time {
             page.total("process_cpu_seconds_total", &[], time.as_secs_f64());
         }
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use observe::Seldom;
+use observe::RateLimitedLog;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -21,7 +21,7 @@ pub(super) struct Control {
     pub owner: Arc<dyn TaskOwner>,
     pub metrics: Arc<TaskMetrics>,
     pub monitor: Monitor,
-    pub difference_log: Seldom,
+    pub difference_log: RateLimitedLog,
     targets: watch::Receiver<Target>,
     status: Mutex<TaskStatus>,
     details_changed: Notify,
@@ -39,7 +39,7 @@ impl Control {
             owner,
             metrics,
             monitor,
-            difference_log: Seldom::new(),
+            difference_log: RateLimitedLog::new(),
             targets,
             status: Mutex::default(),
             details_changed: Notify::new(),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use connect_api::{ConsumerRecord, Error, ErrorKind, Record, Result, Value};
-use observe::Seldom;
+use observe::RateLimitedLog;
 use parking_lot::Mutex;
 use runtime::Clock;
 use tokio::time::Instant;
@@ -84,9 +84,9 @@ pub(super) struct ErrorHandler {
     max_retry_delay: Duration,
     logs_all: bool,
     logs_records: bool,
-    limited_log: Seldom,
-    skip_log: Seldom,
-    filter_log: Seldom,
+    limited_log: RateLimitedLog,
+    skip_log: RateLimitedLog,
+    filter_log: RateLimitedLog,
     clock: Clock,
     queue: Option<DeadLetterQueue>,
 }
@@ -111,9 +111,9 @@ impl ErrorHandler {
             max_retry_delay: config.millis("errors.retry.delay.max.ms"),
             logs_all: config.flag("errors.log.enable"),
             logs_records: config.flag("errors.log.enable") && config.flag("errors.log.include.messages"),
-            limited_log: Seldom::new(),
-            skip_log: Seldom::new(),
-            filter_log: Seldom::new(),
+            limited_log: RateLimitedLog::new(),
+            skip_log: RateLimitedLog::new(),
+            filter_log: RateLimitedLog::new(),
             clock: vltava_client::environment::clock(),
             queue,
         }))
@@ -209,7 +209,7 @@ impl ErrorHandler {
     pub fn skipped(&self, position: &dyn Display, count: u64, reason: &str) {
         self.control.metrics.skipped.add(count);
         self.control.set_detail("skipped_records", self.control.metrics.skipped.value().into());
-        self.skip_log.say_up_to(MAX_DROP_LINES, self.clock.monotonic(), |left_out| {
+        self.skip_log.log_up_to(MAX_DROP_LINES, self.clock.monotonic(), |left_out| {
             let reason = self.control.owner.scrub(&format!("{position}: {reason}"));
             tracing::warn!(connector = self.connector, task = self.task, count, reason, left_out, "skipping records");
         });
@@ -219,7 +219,7 @@ impl ErrorHandler {
     pub fn filtered(&self, count: u64, first: impl FnOnce() -> String) {
         self.control.metrics.filtered.add(count);
         self.control.set_detail("filtered_records", self.control.metrics.filtered.value().into());
-        self.filter_log.say_up_to(MAX_DROP_LINES, self.clock.monotonic(), |left_out| {
+        self.filter_log.log_up_to(MAX_DROP_LINES, self.clock.monotonic(), |left_out| {
             let (connector, first) = (&self.connector, self.control.owner.scrub(&first()));
             tracing::info!(connector, task = self.task, count, first, left_out, "transforms have dropped records");
         });
@@ -243,7 +243,7 @@ impl ErrorHandler {
 
     /// Logs a warning, with a limit per minute.
     pub fn warn(&self, error: &str, message: &str) {
-        self.limited_log.say(self.clock.monotonic(), |left_out| {
+        self.limited_log.log(self.clock.monotonic(), |left_out| {
             let error = self.control.owner.scrub(error);
             tracing::warn!(connector = self.connector, task = self.task, error, left_out, "{message}");
         });

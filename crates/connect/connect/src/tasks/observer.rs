@@ -65,7 +65,7 @@ impl Observer for Control {
         let shorten = |text: &str| text[..text.floor_char_boundary(MAX_WARNING_BYTES)].to_owned();
         let (key, message) = (shorten(key), shorten(&self.owner.scrub(message)));
         let (connector, task, now_ms) = (&self.monitor.connector, self.monitor.task, clock().now_ms());
-        self.difference_log.say(clock().monotonic(), |left_out| {
+        self.difference_log.log(clock().monotonic(), |left_out| {
             tracing::warn!(connector, task, key, warning = message, left_out, "the copy differs from its source");
         });
         let new = Difference { table: table.map(shorten), message, task, since_ms: now_ms, last_ms: now_ms };

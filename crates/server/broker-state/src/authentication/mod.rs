@@ -1,4 +1,4 @@
-//! Who is on a connection: what a listener asks of those who connect, and how far each of them has come.
+//! Authentication: the TLS and SASL settings of each listener, and the progress of each connection.
 //!
 //! ```text
 //!  SASL listener:  Waiting ─handshake─▶ Exchanging ─tokens─▶ Open ─handshake─▶ Exchanging …   (authenticated again)
@@ -10,15 +10,15 @@
 //! `sasl.server.max.receive.size` at the most, and for `vltava.unauthenticated.timeout.ms` at the longest.
 
 mod bearer;
-mod door;
 mod encryption;
 mod gssapi;
+mod listener_security;
 mod progress;
 mod tokens;
 
 pub use bearer::Bearer;
-pub use door::Door;
 pub use encryption::{Encryption, Ending};
 pub use gssapi::RULES_KEY;
+pub use listener_security::ListenerSecurity;
 pub use progress::{Authentication, Handshake, Heard, TokenOwner};
 pub use tokens::Tokens;

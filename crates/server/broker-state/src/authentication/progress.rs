@@ -10,7 +10,7 @@ use security::Principal;
 use security::jwt::{Accepted, TokenError};
 use security::sasl::{Mechanism, SaslServer, ScramCredential, ScramHash, ScramName, Step};
 
-use super::Door;
+use super::ListenerSecurity;
 use super::gssapi::GssapiExchange;
 
 /// A session that has just begun is not authenticated again (Kafka's rule).
@@ -130,8 +130,8 @@ pub enum Heard {
 }
 
 impl Authentication {
-    /// A connection to a listener with this door; `certificate` is what it has shown in the TLS handshake.
-    pub fn new(door: &Door, certificate: Option<&[u8]>, now: Duration) -> Authentication {
+    /// A connection to a listener with these settings. `certificate` is from the client's TLS handshake.
+    pub fn new(security: &ListenerSecurity, certificate: Option<&[u8]>, now: Duration) -> Authentication {
         let authentication = Authentication {
             phase: Mutex::new(Phase::Waiting),
             open: AtomicBool::new(false),
@@ -140,8 +140,8 @@ impl Authentication {
             principal: OnceLock::new(),
             expires_us: AtomicU64::new(NEVER),
         };
-        if !door.has_sasl() {
-            let next = match door.principal_of(certificate) {
+        if !security.has_sasl() {
+            let next = match security.principal_of(certificate) {
                 Some(principal) => {
                     authentication.principal.get_or_init(|| principal);
                     Phase::Open { mechanism: None, since: now }
@@ -189,7 +189,7 @@ impl Authentication {
     }
 
     /// The client asks for a mechanism.
-    pub fn shake_hands(&self, door: &Door, name: &str, version: i16, now: Duration) -> Handshake {
+    pub fn shake_hands(&self, security: &ListenerSecurity, name: &str, version: i16, now: Duration) -> Handshake {
         let mut phase = self.phase.lock();
         let earlier = match &*phase {
             Phase::Waiting => None,
@@ -202,12 +202,12 @@ impl Authentication {
                 return Handshake::OutOfPlace;
             }
         };
-        let Some(mechanism) = door.mechanism(name) else {
+        let Some(mechanism) = security.mechanism(name) else {
             self.enter(&mut phase, Phase::Failed);
             return Handshake::Unsupported;
         };
         let other_mechanism = earlier.filter(|earlier| *earlier != mechanism);
-        let server = door.server(mechanism).map_or_else(|| Server::Gssapi(Box::default()), Server::Sasl);
+        let server = security.server(mechanism).map_or_else(|| Server::Gssapi(Box::default()), Server::Sasl);
         let exchange = Exchange { server, mechanism, other_mechanism };
         self.bare.store(version == 0, Ordering::Release);
         self.enter(&mut phase, Phase::Exchanging(exchange));
@@ -215,8 +215,8 @@ impl Authentication {
     }
 
     /// Verifies the token on a blocking thread, if it is the first of a GSSAPI exchange. `hear` uses the result.
-    pub async fn verify_ticket(&self, door: &Door, token: &[u8]) {
-        let Some(acceptor) = door.acceptor().filter(|_| self.phase.lock().unverified().is_some()) else { return };
+    pub async fn verify_ticket(&self, security: &ListenerSecurity, token: &[u8]) {
+        let Some(acceptor) = security.acceptor().filter(|_| self.phase.lock().unverified().is_some()) else { return };
         let result = acceptor.accept(token).await;
         if let Some(exchange) = self.phase.lock().unverified() {
             *exchange = GssapiExchange::Verified(result);
@@ -227,7 +227,7 @@ impl Authentication {
     /// `judge` whom the token of an identity provider stands for.
     pub fn hear(
         &self,
-        door: &Door,
+        security: &ListenerSecurity,
         token: &[u8],
         now: Duration,
         credential: impl FnOnce(ScramHash, ScramName<'_>) -> Option<ScramCredential>,
@@ -253,7 +253,7 @@ impl Authentication {
             (None, Server::Sasl(server)) => server.respond(token, credential, judge),
             (None, Server::Gssapi(exchange)) => {
                 let step = exchange.respond(token);
-                return self.conclude_gssapi(&mut phase, step, door, now);
+                return self.conclude_gssapi(&mut phase, step, security, now);
             }
             (Some(earlier), _) => {
                 let told = format!(
@@ -271,13 +271,13 @@ impl Authentication {
             }
             Ok(Step::Done { token, user, by_token: false, valid_for }) => {
                 self.by_token.store(false, Ordering::Release);
-                let lifetime = shorter(door.lifetime(mechanism), valid_for);
+                let lifetime = shorter(security.lifetime(mechanism), valid_for);
                 self.admit(&mut phase, token, Principal::user(&user), mechanism, lifetime, now)
             }
             Ok(Step::Done { token, user, by_token: true, .. }) => match owner(&user) {
                 Some(TokenOwner { principal, valid_for }) => {
                     self.by_token.store(true, Ordering::Release);
-                    let lifetime = shorter(door.lifetime(mechanism), Some(valid_for));
+                    let lifetime = shorter(security.lifetime(mechanism), Some(valid_for));
                     self.admit(&mut phase, token, principal, mechanism, lifetime, now)
                 }
                 None => {
@@ -304,7 +304,7 @@ impl Authentication {
         &self,
         phase: &mut Phase,
         step: Option<Result<ServerStep, Rejection>>,
-        door: &Door,
+        security: &ListenerSecurity,
         now: Duration,
     ) -> Heard {
         let mechanism = Mechanism::Gssapi;
@@ -312,7 +312,7 @@ impl Authentication {
             Some(Ok(ServerStep::Challenge(token))) => Heard::Challenge(token),
             // As in Kafka, the session does not end with the ticket.
             Some(Ok(ServerStep::Done(user))) => {
-                self.admit(phase, Vec::new(), Principal::user(&user), mechanism, door.lifetime(mechanism), now)
+                self.admit(phase, Vec::new(), Principal::user(&user), mechanism, security.lifetime(mechanism), now)
             }
             Some(Err(Rejection { cause, details, is_retriable })) => {
                 let details: String = details.chars().take(MAX_DETAIL_CHARS).collect();

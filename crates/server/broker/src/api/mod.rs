@@ -30,7 +30,7 @@ mod unless_stale;
 
 use std::sync::{Arc, LazyLock};
 
-use broker_state::authentication::Door;
+use broker_state::authentication::ListenerSecurity;
 use broker_state::node::Node;
 use request_path::api::serve::Row;
 use request_path::request::{Context, Outcome};
@@ -196,11 +196,11 @@ fn supported_rows(for_controllers: bool) -> &'static [&'static Row] {
 }
 
 /// The service behind the listener with this name.
-pub fn router(node: &Arc<Node>, listener: &str, door: Arc<Door>, for_controllers: bool) -> Router {
+pub fn router(node: &Arc<Node>, listener: &str, security: Arc<ListenerSecurity>, for_controllers: bool) -> Router {
     Router {
         node: node.clone().into(),
         for_controllers,
-        door,
+        security,
         traffic: node.metrics.traffic(listener),
         rows: supported_rows(for_controllers).to_vec(),
         bare_token: security::sasl_authenticate::bare_token,

@@ -79,7 +79,7 @@ pub(super) fn print(node: &Node, started_ms: TimestampMs, page: &mut Page) {
             }
         }
     }
-    if let Some(time) = usage.processor_time {
+    if let Some(time) = usage.cpu_time {
         page.total("process_cpu_seconds_total", &[], time.as_secs_f64());
     }
 }

@@ -24,7 +24,7 @@ pub(super) async fn check(node: &Node) -> Result<(), &'static str> {
     }
     View::of_image(&node.cluster.image()).judge(node.id)?;
     // Without the controller, or without space for the metadata log, a broker does not learn that it left an ISR.
-    let is_full = node.directories.with_metadata().any(|it| it.room() >= storage::Room::Scarce);
+    let is_full = node.directories.with_metadata().any(|it| it.space_level() >= storage::SpaceLevel::Scarce);
     if is_full || !node.kraft.reaches_controller() { check_with_peers(node).await } else { Ok(()) }
 }
 

@@ -43,7 +43,7 @@ fn judge(listener: &str, host: &str, found: HostName, is_strict: bool) -> Result
     let told = format!("listener {listener} advertises the host {host}");
     match found {
         HostName::Known => Ok(None),
-        HostName::Unanswered => Ok(Some(format!("{told}, and the DNS lookup of that name got no response"))),
+        HostName::LookupFailed => Ok(Some(format!("{told}, and the DNS lookup of that name got no response"))),
         HostName::Unknown if !is_strict => Ok(Some(format!(
             "{told}, and that name does not resolve on this machine; correct advertised.listeners unless clients can \
              resolve it"
@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn a_silent_name_server_does_not_keep_the_node_from_starting() {
-        assert!(judge("PLAINTEXT", "a.example", HostName::Unanswered, true).unwrap().unwrap().contains("a.example"));
+        assert!(judge("PLAINTEXT", "a.example", HostName::LookupFailed, true).unwrap().unwrap().contains("a.example"));
         assert!(judge("PLAINTEXT", "a.example", HostName::Unknown, true).is_err());
     }
 }

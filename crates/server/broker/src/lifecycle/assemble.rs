@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
 use broker_state::activity::RecentActivity;
-use broker_state::authentication::{Door, Tokens};
+use broker_state::authentication::{ListenerSecurity, Tokens};
 use broker_state::authorization::Authorization;
 use broker_state::node::{Broker, Node, Surveyed};
 use broker_state::telemetry::Telemetry;
@@ -71,7 +71,7 @@ pub struct Assembled {
 pub fn assemble(
     mut options: ServerOptions,
     settings: Arc<Settings>,
-    doors: Arc<[Arc<Door>]>,
+    listener_security: Arc<[Arc<ListenerSecurity>]>,
     memory: Memory,
     transport: Arc<dyn Transport>,
     store: Option<store::Store>,
@@ -105,7 +105,7 @@ pub fn assemble(
         tokens: Arc::new(Tokens::new(&settings)),
         connections: Connections::new(&settings, quotas.clone()),
         quotas,
-        doors,
+        listener_security,
         loggers: options.loggers,
         metrics: Metrics::new(Registry::default()),
         surveyed: Surveyed::new(&conditions),
@@ -258,7 +258,7 @@ fn broker(node: &Node, disk: &runtime::Disk, peers: &Peers, background: &Group) 
         controller: node.controller.clone(),
         partitions: partitions.clone(),
         metrics: node.metrics.replication.clone(),
-        lines: observe::Seldom::new(),
+        lines: observe::RateLimitedLog::new(),
     };
     let share_partitions = SharePartitions::new(ShareParts {
         settings: settings.clone(),
@@ -355,7 +355,7 @@ fn publisher(
         cluster: node.cluster.clone(),
         peers,
         authorization: node.authorization.clone(),
-        doors: node.doors.clone(),
+        listener_security: node.listener_security.clone(),
         tokens: node.tokens.clone(),
         quotas: node.quotas.clone(),
         connections: node.connections.clone(),

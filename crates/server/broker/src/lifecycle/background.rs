@@ -37,11 +37,11 @@ pub(super) fn start_services(node: &Arc<Node>, group: &Group, isr_changes: Unbou
     group.spawn(node.detector.clone().run());
     group.spawn_to_end(super::self_check::run(node.clone(), group.token().clone()));
     group.spawn(node.liveness.clone().fence_lost_brokers_on_activation(node.lost_brokers.clone()));
-    for keys in node.doors.iter().filter_map(|door| door.bearer().and_then(Bearer::keys)) {
+    for keys in node.listener_security.iter().filter_map(|security| security.bearer().and_then(Bearer::keys)) {
         group.spawn(async move { keys.keep_current().await });
     }
     // A node may be waiting for its quorum because of a certificate that is about to be replaced.
-    if node.doors.iter().any(|door| door.encryption().is_some()) {
+    if node.listener_security.iter().any(|security| security.encryption().is_some()) {
         repeat_blocking(node, group, STORES_CHECK, reload_certificates);
     }
     let Some(broker) = &node.broker else { return };
@@ -129,7 +129,7 @@ async fn survey_coordinators(node: Arc<Node>) {
 /// Reloads key stores and trust stores that have changed, for the listeners and for new connections to other nodes.
 fn reload_certificates(node: &Node) {
     let mut has_reloaded = false;
-    for encryption in node.doors.iter().filter_map(|door| door.encryption()) {
+    for encryption in node.listener_security.iter().filter_map(|security| security.encryption()) {
         has_reloaded |= encryption.look_at_files();
     }
     if has_reloaded {
@@ -190,7 +190,8 @@ fn spare_descriptors(node: &Node) {
     logs.iter().for_each(|log| log.release_files());
     let limit = runtime::open_file_limit();
     // A log that fails here has said so; the metadata log is never idle for long.
-    let closed = logs.iter().filter(|log| &*log.partition().topic != CLUSTER_METADATA && log.rest().unwrap_or(false));
+    let closed =
+        logs.iter().filter(|log| &*log.partition().topic != CLUSTER_METADATA && log.close_if_idle().unwrap_or(false));
     closed.take((limit / 16).min(RESTING_AT_ONCE) as usize).for_each(drop);
 }
 
@@ -240,11 +241,11 @@ fn flush(node: &Node) {
 
 fn trim(node: &Node) {
     // Counted, so that the note of every directory is taken.
-    if node.directories.with_metadata().filter(|directory| directory.take_note_of_padding()).count() == 0 {
+    if node.directories.with_metadata().filter(|directory| directory.take_padding_flag()).count() == 0 {
         return;
     }
     for log in usable(node).flat_map(|(_, logs)| logs) {
-        if let Err(error) = log.trim_if_calm() {
+        if let Err(error) = log.trim_padding_if_quiet() {
             tracing::error!(partition = %log.partition(), %error, "cannot truncate the zero padding of a log");
         }
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use config::{Settings, key};
 use controller::kraft;
-use storage::{LoadedLogs, Log, LogDirectory, LogOptions, StorageError, load_all, settle_duplicates};
+use storage::{LoadedLogs, Log, LogDirectory, LogOptions, StorageError, load_all, resolve_duplicates};
 use types::{CLUSTER_METADATA, TopicPartition, Uuid};
 
 use super::failures::Failures;
@@ -47,7 +47,7 @@ pub(super) fn open(options: &ServerOptions, settings: &Settings, identity: &Iden
     let metadata_name = TopicPartition::new(CLUSTER_METADATA, 0);
     let metadata_options = Arc::new(metadata_log_options(settings));
     let mut found = load(&all, settings, &metadata_options, &mut failures)?;
-    settle_duplicates(&mut found).map_err(|error| StartError::Metadata(error.to_string()))?;
+    resolve_duplicates(&mut found).map_err(|error| StartError::Metadata(error.to_string()))?;
 
     // Only the directories of topics count: Apache Kafka writes no marker into a separate metadata directory.
     let of_topics = found.iter().filter(|(directory, _)| is_topic_path(directory.path()));

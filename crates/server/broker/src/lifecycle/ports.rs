@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use broker_state::authentication::Door;
+use broker_state::authentication::ListenerSecurity;
 use config::{Settings, key};
-use net::{Admission, Limits, Listener, ListenerError};
+use net::{Limits, Listener, ListenerError, UnauthenticatedLimits};
 use replicas::memory::Memory;
 use runtime::{Disk, Port};
 use types::TimestampMs;
@@ -54,14 +54,18 @@ pub(super) fn remedy(error: &ListenerError) -> &'static str {
 }
 
 /// What each listener asks of those who connect, in the order of the listeners.
-pub fn doors(settings: &Arc<Settings>, disk: &Disk) -> Result<Arc<[Arc<Door>]>, StartError> {
+pub fn listener_security(settings: &Arc<Settings>, disk: &Disk) -> Result<Arc<[Arc<ListenerSecurity>]>, StartError> {
     let all = settings.listeners().all.iter();
-    all.map(|listener| Door::of(settings, listener, disk).map(Arc::new).map_err(StartError::Configuration)).collect()
+    all.map(|listener| ListenerSecurity::of(settings, listener, disk).map(Arc::new).map_err(StartError::Configuration))
+        .collect()
 }
 
 /// What to say of certificates that have expired, or will soon.
-pub(super) fn ending_certificates(doors: &[Arc<Door>], now_ms: TimestampMs) -> Vec<String> {
-    doors.iter().filter_map(|door| Some(door.encryption()?.ending(now_ms)?.describe(door.listener()))).collect()
+pub(super) fn ending_certificates(listener_security: &[Arc<ListenerSecurity>], now_ms: TimestampMs) -> Vec<String> {
+    listener_security
+        .iter()
+        .filter_map(|security| Some(security.encryption()?.ending(now_ms)?.describe(security.listener())))
+        .collect()
 }
 
 fn limits(settings: &Settings, memory: &Memory) -> Limits {
@@ -70,9 +74,9 @@ fn limits(settings: &Settings, memory: &Memory) -> Limits {
     let idle = settings.get_long(key!("connections.max.idle.ms"));
     Limits {
         frame_bytes: count(key!("socket.request.max.bytes")),
-        admission: Admission {
+        unauthenticated: UnauthenticatedLimits {
             frame_bytes: count(key!("sasl.server.max.receive.size")),
-            patience: Duration::from_millis(count(key!("vltava.unauthenticated.timeout.ms")) as u64),
+            timeout: Duration::from_millis(count(key!("vltava.unauthenticated.timeout.ms")) as u64),
             budget: memory.unauthenticated.clone(),
         },
         pipeline: count(key!("vltava.connection.pipeline")),
@@ -87,7 +91,7 @@ fn limits(settings: &Settings, memory: &Memory) -> Limits {
             .explicit(key!("socket.receive.buffer.bytes"))
             .and_then(|_| buffer(key!("socket.receive.buffer.bytes"))),
         budget: memory.requests.clone(),
-        answers: memory.responses.clone(),
+        responses: memory.responses.clone(),
         connections: memory.connections.clone(),
     }
 }

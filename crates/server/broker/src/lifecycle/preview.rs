@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use broker_state::authentication::Door;
+use broker_state::authentication::ListenerSecurity;
 use controller::kraft;
 use metadata_link::format::directories;
 use metadata_link::live_config::LiveConfig;
@@ -17,7 +17,7 @@ use vltava_client::ClientConfig;
 
 use super::advertised;
 use super::identity::{Survey, survey};
-use super::ports::{doors, ending_certificates, exposures, metrics_error, open_metrics, try_listeners};
+use super::ports::{ending_certificates, exposures, listener_security, metrics_error, open_metrics, try_listeners};
 use super::start::{ServerOptions, StartError, check_served};
 
 /// What a start would do.
@@ -34,7 +34,7 @@ pub struct Preview {
     /// What does not keep the node from starting, but somebody should know.
     pub warnings: Vec<String>,
     /// The security settings of each listener. Nothing has been requested from an identity provider or a KDC.
-    pub security: Arc<[Arc<Door>]>,
+    pub security: Arc<[Arc<ListenerSecurity>]>,
     /// How the node would connect to controllers, if its settings allow that.
     pub to_controllers: Option<ClientConfig>,
     /// The same for other brokers.
@@ -64,7 +64,7 @@ pub async fn preview(options: &ServerOptions) -> Result<Preview, StartError> {
 pub async fn preview_beside(options: &ServerOptions, in_use: &mut Vec<StartError>) -> Result<Preview, StartError> {
     let (settings, disk) = (&options.settings, &options.disk);
     check_served(settings)?;
-    let doors = doors(&Arc::new(settings.clone()), disk)?;
+    let listener_security = listener_security(&Arc::new(settings.clone()), disk)?;
     let opened = try_listeners(settings, in_use).await?;
     let mut warnings = Vec::new();
     let metrics = match open_metrics(options, &mut warnings).await {
@@ -82,7 +82,7 @@ pub async fn preview_beside(options: &ServerOptions, in_use: &mut Vec<StartError
     warnings.extend(LiveConfig::of(&stored, settings.node_id()).layers(settings).overridden_keys());
     let listeners: Vec<_> = opened.iter().map(|(listener, address)| (listener.name().to_owned(), *address)).collect();
     warnings.extend(exposures(settings, &listeners));
-    warnings.extend(ending_certificates(&doors, options.clock.now_ms()));
+    warnings.extend(ending_certificates(&listener_security, options.clock.now_ms()));
     warnings.extend(survey.failed.iter().map(|(path, error)| format!("{} would be offline: {error}", path.display())));
     warnings.extend(advertised::verify(settings).await?);
     let found = directories(settings).into_iter().map(|path| {
@@ -101,7 +101,7 @@ pub async fn preview_beside(options: &ServerOptions, in_use: &mut Vec<StartError
         metrics,
         directories,
         warnings,
-        security: doors,
+        security: listener_security,
         to_controllers: client_config(settings, Role::Controller).ok(),
         to_brokers: client_config(settings, Role::Broker).ok(),
     })

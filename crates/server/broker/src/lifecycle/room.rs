@@ -1,5 +1,5 @@
-//! Looks at the disks of the log directories: how much room there is decides who is refused (`storage::Room`). Where every directory is
-//! offline, or that of the metadata log has been deleted, the node ends.
+//! Polls the disks of the log directories. The free space (`storage::SpaceLevel`) decides which writes are rejected.
+//! The node stops if every directory is offline, or if the directory of the metadata log has been deleted.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use broker_state::node::Node;
 use conditions::table::cluster::DISK_LOW;
 use config::Settings;
-use storage::{Room, RoomMarks};
+use storage::{SpaceLevel, SpaceThresholds};
 use tasks::Group;
 use wire::fitness::Cause;
 
@@ -36,15 +36,15 @@ pub(super) async fn watch(node: Arc<Node>, group: Group) {
         if is_time {
             next_retention = tasks::now() + URGENT_RETENTION;
         }
-        let is_retention_due = is_time && (least >= Room::Scarce || is_any_disk_full(&node));
-        if (least >= Room::Little || is_retention_due) && node.may_repair() {
+        let is_retention_due = is_time && (least >= SpaceLevel::Scarce || is_any_disk_full(&node));
+        if (least >= SpaceLevel::Little || is_retention_due) && node.may_repair() {
             let freeing = node.clone();
             // An error means that the work panicked; the next round tries again.
             let _ = group.blocking(move || free_space(&freeing, least, is_retention_due)).await;
         }
         let period = match least {
-            Room::Enough if node.broker.is_some() && node.cluster.image().brokers().len() > 1 => CALM_IN_CLUSTER,
-            Room::Enough => CALM,
+            SpaceLevel::Enough if node.broker.is_some() && node.cluster.image().brokers().len() > 1 => CALM_IN_CLUSTER,
+            SpaceLevel::Enough => CALM,
             _ => WATCHFUL,
         };
         tasks::sleep(tasks::until_multiple(node.clock.now_ms(), period)).await;
@@ -58,22 +58,22 @@ fn is_any_disk_full(node: &Node) -> bool {
 }
 
 /// Does now what would free space in a few minutes anyway.
-fn free_space(node: &Node, room: Room, applies_retention: bool) {
+fn free_space(node: &Node, room: SpaceLevel, applies_retention: bool) {
     if applies_retention {
         super::background::retain(node);
     }
-    if room >= Room::Little && node.directories.hurry_removals() {
+    if room >= SpaceLevel::Little && node.directories.hurry_removals() {
         let what = "removed deleted files before the end of file.delete.delay.ms, because a disk is nearly full";
         node.conditions.repaired(&DISK_LOW, what);
     }
 }
 
 /// The least room that a directory has.
-fn look(node: &Node, marks: &RoomMarks) -> Room {
+fn look(node: &Node, marks: &SpaceThresholds) -> SpaceLevel {
     let looked = node.directories.with_metadata().map(|directory| {
-        directory.look_at_room(marks).unwrap_or_else(|error| {
+        directory.update_space_level(marks).unwrap_or_else(|error| {
             tracing::debug!(directory = %directory.path().display(), %error, "cannot read the free disk space");
-            Room::Enough
+            SpaceLevel::Enough
         })
     });
     let least = looked.max().unwrap_or_default();
@@ -92,11 +92,11 @@ fn check_presence(node: &Node) {
     }
 }
 
-fn marks(settings: &Settings) -> RoomMarks {
+fn marks(settings: &Settings) -> SpaceThresholds {
     let bytes = |key: &str| settings.get_long(key).max(0) as u64;
-    RoomMarks {
+    SpaceThresholds {
         warn: bytes("vltava.disk.warn.bytes"),
-        refuse: bytes("vltava.disk.refuse.producers.bytes"),
+        reject: bytes("vltava.disk.refuse.producers.bytes"),
         read_only: bytes("vltava.disk.read.only.bytes"),
         reserve: bytes("vltava.disk.reserve.bytes"),
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use broker_state::authentication::{Door, Encryption};
+use broker_state::authentication::{Encryption, ListenerSecurity};
 use broker_state::node::Node;
 use net::{Listener, Stops};
 use replicas::peers::Role;
@@ -19,14 +19,17 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The TCP listeners of a node.
 pub(super) struct Sockets {
     /// Bound, and not served yet.
-    unopened: Vec<(Listener, Arc<Door>)>,
+    unopened: Vec<(Listener, Arc<ListenerSecurity>)>,
     /// By role.
     serving: [(Stops, TaskTracker); 2],
 }
 
 impl Sockets {
-    pub(super) fn new(listeners: Vec<Listener>, doors: &[Arc<Door>]) -> Sockets {
-        Sockets { unopened: listeners.into_iter().zip(doors.iter().cloned()).collect(), serving: Default::default() }
+    pub(super) fn new(listeners: Vec<Listener>, listener_security: &[Arc<ListenerSecurity>]) -> Sockets {
+        Sockets {
+            unopened: listeners.into_iter().zip(listener_security.iter().cloned()).collect(),
+            serving: Default::default(),
+        }
     }
 }
 
@@ -39,15 +42,15 @@ impl std::fmt::Debug for Sockets {
 impl Listeners for Sockets {
     fn open(&mut self, node: &Arc<Node>, role: Role) {
         let for_controllers = role == Role::Controller;
-        let has_role = |(listener, _): &mut (Listener, Arc<Door>)| {
+        let has_role = |(listener, _): &mut (Listener, Arc<ListenerSecurity>)| {
             node.settings.listeners().is_controller(listener.name()) == for_controllers
         };
         let (stops, connections) = &self.serving[role as usize];
-        for (listener, door) in
+        for (listener, security) in
             self.unopened.extract_if(.., has_role).filter(|_| for_controllers || node.broker.is_some())
         {
-            let router = api::router(node, listener.name(), door, for_controllers);
-            let listener = listener.with_tls(router.door.encryption().map(Encryption::shared));
+            let router = api::router(node, listener.name(), security, for_controllers);
+            let listener = listener.with_tls(router.security.encryption().map(Encryption::shared));
             router.spawn(listener, stops.clone(), connections);
         }
     }
@@ -59,7 +62,7 @@ impl Listeners for Sockets {
             connections.close();
             if tasks::timeout(DRAIN_TIMEOUT, connections.wait()).await.is_none() {
                 tracing::info!(connections = connections.len(), "aborting requests that are still pending");
-                stops.cut.cancel();
+                stops.abort.cancel();
                 connections.wait().await;
             }
         })

@@ -18,7 +18,9 @@ use storage::DirectoryError;
 
 use super::advertised::{self, advertised};
 use super::assemble::{Assembled, assemble};
-use super::ports::{self, doors, ending_certificates, exposures, metrics_error, open_listeners, open_metrics};
+use super::ports::{
+    self, ending_certificates, exposures, listener_security, metrics_error, open_listeners, open_metrics,
+};
 use super::process::{Listeners, Process};
 use super::sockets::Sockets;
 use crate::gauges;
@@ -134,7 +136,7 @@ impl Server {
     ) -> Result<Option<Server>, StartError> {
         let settings = Arc::new(options.settings.clone());
         check_served(&settings)?;
-        let doors = doors(&settings, &options.disk)?;
+        let listener_security = listener_security(&settings, &options.disk)?;
         runtime::raise_open_file_limit();
         let memory = Memory::of(&settings);
         let listeners = open_listeners(&settings, &memory).await?;
@@ -143,10 +145,10 @@ impl Server {
         let addresses: Vec<(String, SocketAddr)> =
             listeners.iter().map(|listener| (listener.name().to_owned(), listener.address())).collect();
         warnings.extend(exposures(&settings, &addresses));
-        warnings.extend(ending_certificates(&doors, options.clock.now_ms()));
+        warnings.extend(ending_certificates(&listener_security, options.clock.now_ms()));
         warnings.extend(advertised::verify(&settings).await?);
         warnings.iter().for_each(|told| tracing::warn!("{told}"));
-        let sockets = Box::new(Sockets::new(listeners, &doors));
+        let sockets = Box::new(Sockets::new(listeners, &listener_security));
         let transport = Arc::new(Tcp::new(settings.clone()));
         let metrics_address = metrics_port.as_ref().and_then(|port| port.address().ok());
         // Served from here on, so that /live responds during log recovery and while the node waits for its quorum.
@@ -154,7 +156,8 @@ impl Server {
         let probes = endpoint.probes();
         let store = settings.store().map(|config| store::Store::open(&config)).transpose();
         let store = store.map_err(|error| StartError::Configuration(error.to_string()))?;
-        let assembled = tasks::block_in_place(|| assemble(options, settings, doors, memory, transport, store))?;
+        let assembled =
+            tasks::block_in_place(|| assemble(options, settings, listener_security, memory, transport, store))?;
         gauges::register(&assembled.node);
         endpoint.attach(&assembled.node, &assembled.background);
         let Some(server) = Server::join(assembled, sockets, addresses, cancelled).await? else {

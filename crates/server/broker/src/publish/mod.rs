@@ -17,7 +17,7 @@ use std::time::Duration;
 use ::replicas::cluster::Cluster;
 use ::replicas::peers::Peers;
 use ::replicas::quotas::{Connections, Quotas};
-use broker_state::authentication::{Door, Tokens};
+use broker_state::authentication::{ListenerSecurity, Tokens};
 use broker_state::authorization::Authorization;
 use config::Settings;
 use controller::kraft::{ActiveController, Committed, Kraft};
@@ -41,7 +41,7 @@ pub(crate) struct Publisher {
     pub(crate) cluster: Cluster,
     pub(crate) peers: Peers,
     pub(crate) authorization: Authorization,
-    pub(crate) doors: Arc<[Arc<Door>]>,
+    pub(crate) listener_security: Arc<[Arc<ListenerSecurity>]>,
     pub(crate) tokens: Arc<Tokens>,
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) connections: Connections,
@@ -107,7 +107,7 @@ impl Publisher {
         if LiveConfig::of(before, self.node) != live {
             let settings = live.settings(&self.settings);
             self.connections.take_up(&settings);
-            self.doors.iter().for_each(|door| door.take_up(&settings));
+            self.listener_security.iter().for_each(|security| security.take_up(&settings));
             self.peers.reconfigure(&settings);
         }
     }

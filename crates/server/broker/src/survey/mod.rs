@@ -100,11 +100,11 @@ fn ignored_group_denials(node: &Node) -> Vec<Condition> {
 /// One condition for each certificate, under the first listener that has it.
 fn certificates(node: &Node) -> Vec<Condition> {
     let mut endings: Vec<(Ending, Vec<&str>)> = Vec::new();
-    for door in node.doors.iter() {
-        let Some(ending) = door.encryption().and_then(|it| it.ending(node.clock.now_ms())) else { continue };
+    for security in node.listener_security.iter() {
+        let Some(ending) = security.encryption().and_then(|it| it.ending(node.clock.now_ms())) else { continue };
         match endings.iter_mut().find(|(known, _)| *known == ending) {
-            Some((_, listeners)) => listeners.push(door.listener()),
-            None => endings.push((ending, vec![door.listener()])),
+            Some((_, listeners)) => listeners.push(security.listener()),
+            None => endings.push((ending, vec![security.listener()])),
         }
     }
 
@@ -119,8 +119,8 @@ fn certificates(node: &Node) -> Vec<Condition> {
 }
 
 fn token_keys(node: &Node) -> impl Iterator<Item = Condition> {
-    node.doors.iter().filter_map(|door| {
-        let failure = door.bearer().and_then(Bearer::keys)?.failure()?;
-        Some(TOKEN_KEYS_FAILING.because(failure).key(door.listener()))
+    node.listener_security.iter().filter_map(|security| {
+        let failure = security.bearer().and_then(Bearer::keys)?.failure()?;
+        Some(TOKEN_KEYS_FAILING.because(failure).key(security.listener()))
     })
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use machine::{Machine, Now, Ticket};
 use metadata::controller::{Activate, Bootstrap, BrokerHeartbeat, ControllerOptions};
 use metadata::{ClusterImage, Command};
-use observe::Seldom;
+use observe::RateLimitedLog;
 use quorum::message::{FetchedRecords, LogSummary, Response, SnapshotBytes};
 use quorum::{Alarm, Batches, Input, Output, Quorum, QuorumOptions, SnapshotId};
 use records::MetadataRecord;
@@ -97,7 +97,7 @@ pub struct Driver {
     /// Bytes of the log after the last snapshot.
     since_snapshot: u64,
     notes: Notes,
-    role_lines: Seldom,
+    role_lines: RateLimitedLog,
     /// Set by a shutdown: when the driver ends at the latest.
     stop_by: Option<Duration>,
 }
@@ -133,7 +133,7 @@ impl Driver {
             next_ticket: 0,
             since_snapshot: replayed.bytes,
             notes: Notes::of(replayed.last_ms, &replayed.facts.snapshots),
-            role_lines: Seldom::new(),
+            role_lines: RateLimitedLog::new(),
             stop_by: None,
             parts,
         };
@@ -384,22 +384,22 @@ impl Driver {
 
     /// Logs an alarm. An error means that the node must stop.
     fn report(&self, alarm: &Alarm) -> Result<(), String> {
-        static FOREIGN: Seldom = Seldom::new();
-        static UNEXPECTED: Seldom = Seldom::new();
+        static FOREIGN: RateLimitedLog = RateLimitedLog::new();
+        static UNEXPECTED: RateLimitedLog = RateLimitedLog::new();
         let now = self.parts.clock.monotonic();
         match alarm {
             Alarm::ForeignLeader { .. } if self.parts.names_other_controllers => {
                 return Err(self.log.mark_foreign_quorum(alarm));
             }
             // This node is configured to run alone, so a stray request must not stop it.
-            Alarm::ForeignLeader { .. } => FOREIGN.say(now, |left_out| {
+            Alarm::ForeignLeader { .. } => FOREIGN.log(now, |left_out| {
                 tracing::error!(target: "quorum", left_out, "{alarm}; this node does not follow it. {}", foreign::REMEDY);
             }),
-            Alarm::UnrelatedLog { .. } | Alarm::TruncationBelowHighWatermark { .. } => FOREIGN.say(now, |left_out| {
+            Alarm::UnrelatedLog { .. } | Alarm::TruncationBelowHighWatermark { .. } => FOREIGN.log(now, |left_out| {
                 tracing::error!(target: "quorum", left_out, "{alarm}; this node keeps its own log. {}", foreign::UNRELATED_REMEDY);
             }),
             Alarm::QuorumLost(_) => tracing::warn!(target: "quorum", "{alarm}"),
-            _ => UNEXPECTED.say(now, |left_out| {
+            _ => UNEXPECTED.log(now, |left_out| {
                 tracing::warn!(target: "quorum", event = %alarm, left_out, "unexpected event in the metadata quorum");
             }),
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use metadata::image::{LeaderRecoveryState, Partition};
 use metadata::{Changes, ClusterImage, Command};
-use observe::{PartitionList, Seldom, info_up_to};
+use observe::{PartitionList, RateLimitedLog, info_up_to};
 use types::NodeId;
 
 /// A decision that changes at most this many partitions has a line for each at INFO. A larger one has summaries.
@@ -19,8 +19,8 @@ const MAX_LINES_PER_MINUTE: u32 = 100;
 /// Limits the lines about partitions.
 #[derive(Debug, Default)]
 pub(super) struct EventLog {
-    elections: Seldom,
-    isr_changes: Seldom,
+    elections: RateLimitedLog,
+    isr_changes: RateLimitedLog,
 }
 
 /// A change of one partition's leader or ISR.

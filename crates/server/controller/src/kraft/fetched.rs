@@ -2,7 +2,7 @@
 
 use batch::{BatchError, Records};
 use bytes::Bytes;
-use quorum::{BatchFacts, Batches, ControlRecord};
+use quorum::{BatchInfo, Batches, ControlRecord};
 use types::{Offset, TimestampMs};
 
 /// Fetched batches that passed all checks.
@@ -27,7 +27,7 @@ pub(super) fn decode(bytes: &Bytes) -> Result<Fetched, String> {
         let (base_offset, delta) = (batch.base_offset(), batch.last_offset_delta());
         let last_offset = base_offset.checked_add(delta.into()).filter(|&last| last < Offset::MAX);
         let last_offset = last_offset.ok_or("a batch's offsets overflow")?;
-        let mut facts = BatchFacts { base_offset, last_offset, epoch: batch.leader_epoch(), control: Vec::new() };
+        let mut facts = BatchInfo { base_offset, last_offset, epoch: batch.leader_epoch(), control: Vec::new() };
         for record in Records::new(&bytes.slice_ref(batch.bytes())).map_err(|error| error.to_string())? {
             let record = record.map_err(|error| error.to_string())?;
             let (offset, value) = (record.offset, record.value.unwrap_or_default());

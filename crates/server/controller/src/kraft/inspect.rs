@@ -12,7 +12,7 @@ use metadata::image::ResourceType;
 use quorum::{CheckpointName, Stage};
 use records::{FeatureLevelRecord, MetadataRecord};
 use runtime::Disk;
-use storage::inspect::{BatchFile, Damage, FileKind, Found, SmallFile, base_offset, believed_to, read_small};
+use storage::inspect::{BatchFile, Corruption, FileKind, Found, SmallFile, base_offset, read_small, trusted_end};
 use types::{CLUSTER_METADATA, Offset, TopicPartition};
 
 use super::log::{check_start, damaged_at, decode_batch, read_quorum_state, stream_checkpoint};
@@ -95,7 +95,7 @@ fn read_metadata(disk: &Disk, directory: &Path, found: &mut Inspected) -> Result
     let segments: BTreeMap<_, _> = files.filter_map(|file| Some((base_offset(&file)?, file))).collect();
     check_start(&path, segments.keys().next().copied().unwrap_or(0), found.snapshot_end)?;
     // Without a readable checkpoint, recovery trusts nothing.
-    let flushed = believed_to(disk, directory, &partition).unwrap_or(0);
+    let flushed = trusted_end(disk, directory, &partition).unwrap_or(0);
     let first = segments.range(..=found.snapshot_end).next_back().map_or(0, |(base, _)| *base);
     for (&base, segment) in segments.range(first..) {
         if !read_segment(disk, segment, base, flushed, found)? {
@@ -118,8 +118,8 @@ fn read_segment(
     while let Some(item) = file.next_found().map_err(|error| unreadable(path, &error))? {
         let damage = match item {
             // After a clean shutdown, recovery truncates an incomplete last batch.
-            Found::Damage(_) if flushed == Offset::MAX && file.position() >= file.len() => return Ok(false),
-            Found::Damage(damage) => damage,
+            Found::Corruption(_) if flushed == Offset::MAX && file.position() >= file.len() => return Ok(false),
+            Found::Corruption(damage) => damage,
             Found::Batch { position, bytes } => {
                 match BatchView::parse_stored(&bytes).and_then(|batch| batch.check_crc().map(|()| batch.next_offset()))
                 {
@@ -129,7 +129,7 @@ fn read_segment(
                         next = end;
                         continue;
                     }
-                    Err(error) => Damage { position, reason: error.to_string() },
+                    Err(error) => Corruption { position, reason: error.to_string() },
                 }
             }
         };

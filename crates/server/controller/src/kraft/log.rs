@@ -9,12 +9,12 @@ use batch::{BatchBuilder, Batches, Records};
 use bytes::Bytes;
 use metadata_link::checkpoint::{Checkpoint, Visitor, control_batch, decode_record};
 use quorum::{
-    CheckpointName, ControlRecord, EpochStart, LogFacts, QUORUM_STATE_FILE, QuorumState, SnapshotFacts, SnapshotId,
+    CheckpointName, ControlRecord, EpochStart, QUORUM_STATE_FILE, QuorumState, RecoveredLog, SnapshotId, SnapshotInfo,
     Stage,
 };
 use records::MetadataRecord;
 use runtime::{Disk, Open};
-use storage::inspect::{Damage, first_damage};
+use storage::inspect::{Corruption, first_corruption};
 use storage::{Log, LogDirectory, StorageError};
 use types::{LeaderEpoch, Offset, TimestampMs};
 
@@ -79,7 +79,7 @@ pub(super) struct MetadataLog {
 #[derive(Default)]
 pub(super) struct Replayed {
     /// For the quorum.
-    pub(super) facts: LogFacts,
+    pub(super) facts: RecoveredLog,
     /// Where the latest snapshot ends.
     pub(super) snapshot_end: Offset,
     /// The offset of the last metadata record after it.
@@ -229,7 +229,7 @@ impl MetadataLog {
     }
 
     fn append(&self, batches: &Bytes, epoch: LeaderEpoch) -> Result<(), AppendFailure> {
-        let appended = self.directory.insist(|| self.log.append_metadata(batches, epoch));
+        let appended = self.directory.with_reserve_retry(|| self.log.append_metadata(batches, epoch));
         Ok(appended.map(drop)?)
     }
 
@@ -259,11 +259,11 @@ impl MetadataLog {
         records: &mut dyn Iterator<Item = MetadataRecord>,
         metadata_version: i16,
         now_ms: TimestampMs,
-    ) -> Result<SnapshotFacts, String> {
+    ) -> Result<SnapshotInfo, String> {
         let path = self.path.join(id.file_name());
         let content = checkpoint.encode_with(records, id.epoch, metadata_version, now_ms)?;
         self.directory.write_durably(&path, &content).map_err(|error| error.to_string())?;
-        Ok(SnapshotFacts { id, size_bytes: content.len() as i64 })
+        Ok(SnapshotInfo { id, size_bytes: content.len() as i64 })
     }
 
     /// If the log is larger than `keep_bytes`, deletes the records and snapshots before this one. Returns the new start.
@@ -277,7 +277,7 @@ impl MetadataLog {
         Ok(start)
     }
 
-    fn snapshots(&self, removes_incomplete: bool) -> Result<Vec<SnapshotFacts>, String> {
+    fn snapshots(&self, removes_incomplete: bool) -> Result<Vec<SnapshotInfo>, String> {
         if !self.disk.exists(&self.path) {
             return Ok(Vec::new());
         }
@@ -287,7 +287,7 @@ impl MetadataLog {
         for entry in entries {
             match CheckpointName::parse(&entry.name) {
                 Some(CheckpointName { id, stage: Stage::Complete }) => {
-                    found.push(SnapshotFacts { id, size_bytes: entry.length as i64 });
+                    found.push(SnapshotInfo { id, size_bytes: entry.length as i64 });
                 }
                 // What was being written or deleted when the process ended is worthless.
                 Some(_) if removes_incomplete => {
@@ -305,11 +305,11 @@ impl MetadataLog {
         if let Some(latest) = self.snapshots(true)?.iter().map(|snapshot| snapshot.id).max() {
             self.catch_up_with(latest)?;
         }
-        let mut facts = LogFacts {
+        let mut facts = RecoveredLog {
             start_offset: self.log.log_start_offset(),
             end_offset: self.end(),
             synced_end_offset: self.end(),
-            ..LogFacts::default()
+            ..RecoveredLog::default()
         };
         // What a crash left unsynced is synced now, or the end could not be told as durable.
         self.sync()?;
@@ -339,7 +339,7 @@ impl MetadataLog {
         let checkpoint = stream_checkpoint(&self.disk, &path, &mut |it| if applies { visit(it) } else { Ok(()) })?;
 
         let offset = if id == SnapshotId::BOOTSTRAP { -1 } else { id.end_offset - 1 };
-        let mut earlier = LogFacts::default();
+        let mut earlier = RecoveredLog::default();
         for record in checkpoint.quorum {
             note_control(record, offset, &mut earlier);
         }
@@ -360,7 +360,7 @@ impl MetadataLog {
         let mut unread = offsets;
         // KAFKA-14104: a metadata log that is damaged must not be believed.
         self.read_from(&mut unread, visit).map_err(|reason| {
-            match first_damage(&self.disk, &self.path, unread.start, Offset::MAX) {
+            match first_corruption(&self.disk, &self.path, unread.start, Offset::MAX) {
                 Ok(Some((path, damage))) => damaged_at(&path, &damage),
                 _ => format!("{}: {reason}", self.path.display()),
             }
@@ -446,7 +446,7 @@ pub fn damaged(what: impl Display) -> String {
     )
 }
 
-pub(super) fn damaged_at(path: &Path, damage: &Damage) -> String {
+pub(super) fn damaged_at(path: &Path, damage: &Corruption) -> String {
     damaged(format!("{} at byte {}: {}", path.display(), damage.position, damage.reason))
 }
 
@@ -473,7 +473,7 @@ fn decode_at(offset: Offset, value: Option<Bytes>) -> Result<MetadataRecord, Str
     decode_record(value).map_err(|error| format!("record {offset} of the metadata log cannot be read: {error}"))
 }
 
-fn note_control(record: ControlRecord, offset: Offset, facts: &mut LogFacts) {
+fn note_control(record: ControlRecord, offset: Offset, facts: &mut RecoveredLog) {
     match record {
         ControlRecord::KRaftVersion(level) => facts.kraft_versions.push((offset, level)),
         ControlRecord::Voters(voters) => facts.voters.push((offset, voters)),

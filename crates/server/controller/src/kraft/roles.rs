@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use observe::{Seldom, info_up_to};
+use observe::{RateLimitedLog, info_up_to};
 use quorum::message::Request;
 use quorum::{Abstention, Alarm, Input, Output, Quorum, RoleName};
 use types::{LeaderEpoch, NodeId};
@@ -55,7 +55,7 @@ impl Step {
     }
 
     /// Logs a line if the step changed the role or the epoch. A sole voter has no elections to explain.
-    pub(super) fn log(&self, machine: &Quorum, out: &[Output], lines: &Seldom, now: Duration) {
+    pub(super) fn log(&self, machine: &Quorum, out: &[Output], lines: &RateLimitedLog, now: Duration) {
         let (role, epoch) = (machine.role(), machine.epoch());
         if (role, epoch) == (self.role, self.epoch) || (machine.is_voter() && machine.voters().ids().count() == 1) {
             return;
@@ -124,14 +124,14 @@ impl Step {
 }
 
 fn log_abstention(machine: &Quorum, now: Duration) {
-    static LINE: Seldom = Seldom::new();
-    static BEHIND: Seldom = Seldom::new();
+    static LINE: RateLimitedLog = RateLimitedLog::new();
+    static BEHIND: RateLimitedLog = RateLimitedLog::new();
     if let Some(reason) = machine.abstention().filter(|reason| *reason != Abstention::Unwritable) {
         // After a pause, a voter is behind until it finds the leader. That needs no repair.
-        if matches!(reason, Abstention::Behind { .. }) && BEHIND.say_up_to(ROUTINE_ABSTENTIONS, now, |_| {}) {
+        if matches!(reason, Abstention::Behind { .. }) && BEHIND.log_up_to(ROUTINE_ABSTENTIONS, now, |_| {}) {
             return;
         }
-        LINE.say(now, |_| {
+        LINE.log(now, |_| {
             tracing::warn!(target: "quorum", "this voter does not stand, or vote for a log that may lack committed records: {reason}. {ABSTENTION_REMEDY}");
         });
     }

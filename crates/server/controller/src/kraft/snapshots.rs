@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use metadata::ClusterImage;
-use quorum::{ControlRecord, Input, PARTIAL_SUFFIX, SnapshotFacts, SnapshotId};
+use quorum::{ControlRecord, Input, PARTIAL_SUFFIX, SnapshotId, SnapshotInfo};
 use runtime::Open;
 
 use super::log::{MetadataLog, stream_checkpoint};
@@ -71,7 +71,7 @@ impl MetadataLog {
                 _ => {}
             }
         }
-        let snapshot = SnapshotFacts { id, size_bytes: length as i64 };
+        let snapshot = SnapshotInfo { id, size_bytes: length as i64 };
         Ok(Downloaded { image, installed: Input::SnapshotInstalled { snapshot, kraft_version, voters } })
     }
 

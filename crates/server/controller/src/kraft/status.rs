@@ -7,7 +7,7 @@ use machine::Now;
 use metadata::{Changes, ClusterImage};
 use observe::{Counter, Summary};
 use parking_lot::Mutex;
-use quorum::{Quorum, RoleName, SnapshotFacts};
+use quorum::{Quorum, RoleName, SnapshotInfo};
 use types::{LeaderEpoch, NodeId, Offset, TimestampMs};
 
 use super::history::History;
@@ -142,7 +142,7 @@ pub(super) struct Notes {
 
 impl Notes {
     /// Begins with what the log says: when its last record was written, and its latest snapshot.
-    pub(super) fn of(last_ms: TimestampMs, snapshots: &[SnapshotFacts]) -> Notes {
+    pub(super) fn of(last_ms: TimestampMs, snapshots: &[SnapshotInfo]) -> Notes {
         let latest = snapshots.iter().max_by_key(|snapshot| snapshot.id);
         let report = Report {
             applied_ms: last_ms,

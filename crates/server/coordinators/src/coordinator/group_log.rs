@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use groups::{EventKind, GroupEvent};
-use observe::{Seldom, info_up_to};
+use observe::{RateLimitedLog, info_up_to};
 
 use super::rebalances::Rebalances;
 use observe::escape::shortened;
@@ -14,7 +14,7 @@ const MAX_LINES: u32 = 600;
 /// Writes the lines, and keeps the recent rebalances.
 #[derive(Debug, Default)]
 pub struct GroupLog {
-    lines: Seldom,
+    lines: RateLimitedLog,
     pub rebalances: Rebalances,
 }
 

@@ -445,8 +445,8 @@ impl<L: Hosted> Host<L> {
         })?;
         let appended = self.partition.append_own(Some(self.term), &batch, origin, terms.guard);
         appended.map(|_| ()).map_err(|error| {
-            static LINE: observe::Seldom = observe::Seldom::new();
-            LINE.say(self.clock.monotonic(), |left_out| {
+            static LINE: observe::RateLimitedLog = observe::RateLimitedLog::new();
+            LINE.log(self.clock.monotonic(), |left_out| {
                 let partition = &self.partition;
                 tracing::warn!(%partition, %error, left_out, "cannot write the records of {}", L::HOLDS);
             });

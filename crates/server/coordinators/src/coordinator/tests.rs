@@ -318,7 +318,7 @@ fn lookup_behind_a_commit_that_waits_for_the_disk_blocks_no_other_task() {
     assert!(commit_offset(&world.groups, 1));
 
     world.directory.expect_slow_writes();
-    simulated.hold_writes_to(".log");
+    simulated.block_writes_to(".log");
     let groups = world.groups.clone();
     let committing = workers.spawn(async move { commit_offset(&groups, 2) });
     while simulated.blocked_threads() == 0 {
@@ -334,7 +334,7 @@ fn lookup_behind_a_commit_that_waits_for_the_disk_blocks_no_other_task() {
         groups.look_at("g", 1, |_, _| Some(()))
     });
     let has_run = finished.recv_timeout(Duration::from_secs(60)).is_ok();
-    simulated.let_writes_go();
+    simulated.unblock_writes();
 
     assert!(has_run);
     assert!(workers.block_on(committing).unwrap());

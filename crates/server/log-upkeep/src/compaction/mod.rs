@@ -211,7 +211,7 @@ fn clean(
             done
         }
         Ok(None) => Done::Further,
-        Err(error @ StorageError::Damaged { .. }) => {
+        Err(error @ StorageError::Corrupt { .. }) => {
             choice.partition.note_damage(&error);
             Done::Nothing
         }

@@ -20,7 +20,7 @@ pub(super) struct Options {
     load_factor: f64,
     io_bytes: usize,
     /// Not where acknowledgements never wait for the disk either (`vltava.durability=kafka`).
-    syncs_first: bool,
+    fsyncs_first: bool,
 }
 
 impl Options {
@@ -35,7 +35,7 @@ impl Options {
             dedupe_bytes: size(settings.get_long("log.cleaner.dedupe.buffer.size")),
             load_factor: settings.get_double("log.cleaner.io.buffer.load.factor"),
             io_bytes: size(i64::from(settings.get_int("log.cleaner.io.buffer.size"))),
-            syncs_first: compaction.logs.durability != Durability::Kafka,
+            fsyncs_first: compaction.logs.durability != Durability::Kafka,
         }
     }
 
@@ -47,7 +47,7 @@ impl Options {
             load_factor: self.load_factor,
             // One half to read, one to write.
             io_bytes: self.io_bytes / threads / 2,
-            syncs_first: self.syncs_first,
+            fsyncs_first: self.fsyncs_first,
         }
     }
 }

@@ -231,9 +231,9 @@ fn take_over(
         if moves.stop.is_cancelled() {
             storage::Pace::Stop
         } else if !goes_on || moves.logs.partitions.topic_by_id(partition.topic_id()).is_none() {
-            storage::Pace::GiveUp
+            storage::Pace::Cancel
         } else {
-            storage::Pace::GoOn
+            storage::Pace::Continue
         }
     };
     let settled = || partition.set_directory(target);

@@ -150,7 +150,7 @@ async fn patch(scrubber: &Scrubber, partition: &Partition, segment: Range<Offset
         }
         Err(error) => {
             tracing::warn!(%partition, %error, "cannot repair a segment in place");
-            matches!(error, StorageError::Damaged { .. }).then_some(false)
+            matches!(error, StorageError::Corrupt { .. }).then_some(false)
         }
     }
 }

@@ -14,7 +14,7 @@ const FREE_RESPONSE_BYTES: usize = 128 * 1024;
 impl<S: Service> Connection<'_, S> {
     /// This is all of the connection's backpressure: while it is false, the socket is not read.
     pub(super) fn can_start_request(&self) -> bool {
-        if self.lacks_response_memory || self.service.is_behind(&self.session) {
+        if self.lacks_response_memory || self.service.blocks_later_requests(&self.session) {
             return false;
         }
 
@@ -40,7 +40,7 @@ impl<S: Service> Connection<'_, S> {
     /// to be another node. Any request can change that, so this runs before each frame.
     pub(super) fn update_limits(&mut self) {
         if !self.is_authenticated() {
-            if !self.service.is_admitted(&self.session) {
+            if !self.service.is_authenticated(&self.session) {
                 return;
             }
             self.timeouts.authentication_deadline = None;
@@ -54,7 +54,7 @@ impl<S: Service> Connection<'_, S> {
             self.is_peer = true;
             self.registration.mark_as_peer();
             self.frames.admit(self.bounds.frame_bytes, budgets.requests.clone());
-            self.bounds.response_budget = budgets.answers.clone();
+            self.bounds.response_budget = budgets.responses.clone();
             self.release_response_memory();
         }
     }

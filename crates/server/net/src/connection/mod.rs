@@ -34,14 +34,14 @@ use crate::turn::Turn;
 use crate::unsent::Unsent;
 use crate::wake_chain::{RestOfChain, WakeChain};
 use crate::wake_filter::WakeFilter;
-use crate::{Admission, Service};
+use crate::{Service, UnauthenticatedLimits};
 
 /// The limits of one connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Bounds {
     pub(crate) frame_bytes: usize,
     /// The lower limits that apply until the client has authenticated.
-    pub(crate) admission: Admission,
+    pub(crate) unauthenticated: UnauthenticatedLimits,
     pub(crate) in_flight_requests: usize,
     /// No request starts while this many bytes wait to be sent, which stops a client that does not read its responses.
     pub(crate) outbox_bytes: usize,
@@ -88,16 +88,16 @@ impl<'h, S: Service> Connection<'h, S> {
         bounds: Bounds,
         registration: &'h Registration,
     ) -> Connection<'h, S> {
-        let is_authenticated = service.is_admitted(&session);
+        let is_authenticated = service.is_authenticated(&session);
         let frames = if is_authenticated {
             registration.admit();
             Frames::new(bounds.frame_bytes, bounds.request_budget.clone())
         } else {
-            let frame_bytes = bounds.admission.frame_bytes.min(bounds.frame_bytes);
-            Frames::unauthenticated(frame_bytes, bounds.admission.budget.clone())
+            let frame_bytes = bounds.unauthenticated.frame_bytes.min(bounds.frame_bytes);
+            Frames::unauthenticated(frame_bytes, bounds.unauthenticated.budget.clone())
         };
 
-        let authentication_timeout = (!is_authenticated).then_some(bounds.admission.patience);
+        let authentication_timeout = (!is_authenticated).then_some(bounds.unauthenticated.timeout);
         let timeouts = Timeouts::new(Instant::now(), bounds.idle_timeout, authentication_timeout);
 
         Connection {
@@ -123,16 +123,16 @@ impl<'h, S: Service> Connection<'h, S> {
 
     /// Serves the connection until it ends.
     ///
-    /// After `stop`, it reads no more requests. After `cut`, it does not wait for those in flight either.
-    pub(crate) async fn serve(mut self, stop: CancellationToken, cut: CancellationToken) -> End {
+    /// After `stop`, it reads no more requests. After `abort`, it does not wait for those in flight either.
+    pub(crate) async fn serve(mut self, stop: CancellationToken, abort: CancellationToken) -> End {
         let stopping = pin!(stop.cancelled());
-        let cutting = pin!(cut.cancelled());
+        let aborting = pin!(abort.cancelled());
         let mut stopping = WakeFilter::new(stopping);
-        let mut cutting = WakeFilter::new(cutting);
+        let mut aborting = WakeFilter::new(cutting);
 
         let mut poll = |context: &mut Context<'_>, rest_of_chain: RestOfChain| {
             self.rest_of_chain = rest_of_chain;
-            if cutting.is_ready(context) {
+            if aborting.is_ready(context) {
                 return Poll::Ready(End::Stopping);
             }
             if self.ending.is_none() && stopping.is_ready(context) {
@@ -155,7 +155,7 @@ impl<'h, S: Service> Connection<'h, S> {
                 biased;
                 () = self.stream.close() => {}
                 // Other connections may be waiting for this one's memory.
-                () = cut.cancelled() => {}
+                () = abort.cancelled() => {}
             }
         } else if self.ending.is_none() {
             self.service.closed(&self.session);

@@ -150,7 +150,7 @@ impl<S: Service> Connection<'_, S> {
 
     /// Runs a request until it first waits. This part of all requests therefore runs in the order of their arrival.
     fn start_request(&mut self, frame: Bytes, context: &mut Context<'_>) {
-        let api_key = self.service.kind(&frame);
+        let api_key = self.service.api_key(&frame);
         let mut reply = self.service.call(&self.session, frame);
 
         match reply.as_mut().poll(context) {

@@ -50,7 +50,7 @@ impl<S: Service> Connection<'_, S> {
                 self.reject_later_requests();
             }
             Answer::Close => self.reject_later_requests(),
-            Answer::Pause(response, throttle_time) => {
+            Answer::Throttle(response, throttle_time) => {
                 self.queue_response(api_key, *response);
                 self.start_throttle(throttle_time);
             }

@@ -83,11 +83,11 @@ async fn a_cold_slice_blocks_neither_the_worker_nor_the_bytes_before_it() {
         let disk = SimulatedDisk::new(0);
         let ((mut outbox, expected), (mut stream, mut client)) =
             (response(&disk.disk(), &[length]), connection().await);
-        disk.hold_reads_of("segment");
+        disk.block_reads_of("segment");
         tokio::spawn(async move { poll_fn(|context| outbox.poll_send(&mut stream, context)).await });
         let mut received = vec![0; expected.len() - length as usize];
         client.read_exact(&mut received).await.unwrap();
-        disk.let_reads_go();
+        disk.unblock_reads();
         client.read_to_end(&mut received).await.unwrap();
         assert!(received == expected);
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use batch::{Batches, HEADER_LENGTH};
 use bytes::Bytes;
-use observe::Seldom;
+use observe::RateLimitedLog;
 use parking_lot::Mutex;
 use replicas::partition::{Found, Isolation, Partition, ReadRequest, RemoteRead, RemoteReads, Tiered};
 use tasks::BoxFuture;
@@ -176,10 +176,10 @@ impl Remote {
     }
 
     pub(super) fn report(&self, partition: &Partition, error: &RemoteError) {
-        static LINE: Seldom = Seldom::new();
+        static LINE: RateLimitedLog = RateLimitedLog::new();
         if error.needs_log_line() {
             self.note_problem(error);
-            LINE.say(
+            LINE.log(
                 self.logs.clock.monotonic(),
                 |left_out| tracing::warn!(%partition, %error, left_out, "cannot read remote records"),
             );

@@ -99,7 +99,7 @@ impl Leader<'_> {
                 .max(READ_BYTES),
             load_factor: settings.get_double("log.cleaner.io.buffer.load.factor"),
             io_bytes: READ_BYTES,
-            syncs_first: false,
+            fsyncs_first: false,
         };
         let cleaned = self.run_cleaner(&chain, dirty.clone(), generation, options).await;
         self.remote.stats.compactions.count(&cleaned);

@@ -130,7 +130,7 @@ impl BeginQuorumEpochResponse {
     }
 
     /// Builds a response with only a top-level error.
-    pub fn refused(error: ErrorCode) -> wire::BeginQuorumEpochResponse {
+    pub fn top_level_error(error: ErrorCode) -> wire::BeginQuorumEpochResponse {
         wire::BeginQuorumEpochResponse { error_code: error.code(), ..Default::default() }
     }
 }

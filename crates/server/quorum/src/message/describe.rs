@@ -43,7 +43,7 @@ pub struct DescribeQuorumResponse {
 
 impl DescribeQuorumResponse {
     /// Is the request for the metadata partition? Any other request fails with `UNKNOWN_TOPIC_OR_PARTITION`.
-    pub fn is_asked_by(wire: &wire::DescribeQuorumRequest) -> bool {
+    pub fn is_for_metadata_partition(wire: &wire::DescribeQuorumRequest) -> bool {
         let topic = only(&wire.topics).filter(|topic| is_metadata(&topic.topic_name));
         topic.and_then(|topic| only(&topic.partitions)).is_some_and(|partition| partition.partition_index == 0)
     }
@@ -107,7 +107,7 @@ impl DescribeQuorumResponse {
     }
 
     /// Builds a response with only a top-level error.
-    pub fn refused(error: ErrorCode) -> wire::DescribeQuorumResponse {
+    pub fn top_level_error(error: ErrorCode) -> wire::DescribeQuorumResponse {
         wire::DescribeQuorumResponse { error_code: error.code(), ..Default::default() }
     }
 }

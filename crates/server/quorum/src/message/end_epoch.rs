@@ -146,7 +146,7 @@ impl EndQuorumEpochResponse {
     }
 
     /// Builds a response with only a top-level error.
-    pub fn refused(error: ErrorCode) -> wire::EndQuorumEpochResponse {
+    pub fn top_level_error(error: ErrorCode) -> wire::EndQuorumEpochResponse {
         wire::EndQuorumEpochResponse { error_code: error.code(), ..Default::default() }
     }
 }

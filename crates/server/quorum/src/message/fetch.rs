@@ -225,7 +225,7 @@ impl FetchResponse {
     }
 
     /// Builds a response with only a top-level error.
-    pub fn refused(error: ErrorCode) -> wire::FetchResponse {
+    pub fn top_level_error(error: ErrorCode) -> wire::FetchResponse {
         wire::FetchResponse { error_code: error.code(), ..Default::default() }
     }
 }

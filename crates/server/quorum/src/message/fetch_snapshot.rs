@@ -181,7 +181,7 @@ impl FetchSnapshotResponse {
     }
 
     /// Builds a response with only a top-level error.
-    pub fn refused(error: ErrorCode) -> wire::FetchSnapshotResponse {
+    pub fn top_level_error(error: ErrorCode) -> wire::FetchSnapshotResponse {
         wire::FetchSnapshotResponse { error_code: error.code(), ..Default::default() }
     }
 }

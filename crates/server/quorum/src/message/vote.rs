@@ -124,7 +124,7 @@ impl VoteResponse {
     }
 
     /// Builds a response with only a top-level error.
-    pub fn refused(error: ErrorCode) -> wire::VoteResponse {
+    pub fn top_level_error(error: ErrorCode) -> wire::VoteResponse {
         wire::VoteResponse { error_code: error.code(), ..Default::default() }
     }
 }

@@ -239,7 +239,7 @@ impl UpdateVoterResponse {
     }
 
     /// Builds a response with only an error code.
-    pub fn refused(error: ErrorCode) -> wire::UpdateRaftVoterResponse {
+    pub fn top_level_error(error: ErrorCode) -> wire::UpdateRaftVoterResponse {
         wire::UpdateRaftVoterResponse { error_code: error.code(), ..Default::default() }
     }
 }

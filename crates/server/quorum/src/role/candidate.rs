@@ -105,6 +105,6 @@ impl Quorum {
 
     /// Is the request addressed to this replica, rather than to an earlier one with the same address or node id?
     pub(crate) fn is_addressed_to_local(&self, voter: &Option<ReplicaKey>) -> bool {
-        voter.is_none_or(|voter| voter.means(&self.options.local))
+        voter.is_none_or(|voter| voter.matches(&self.options.local))
     }
 }

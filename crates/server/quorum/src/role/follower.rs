@@ -15,7 +15,7 @@ use crate::eligibility::Completeness;
 use crate::endpoints::Destination;
 use crate::io::{Alarm, Output};
 use crate::leadership::{Handling, LeaderReport};
-use crate::log_view::{EpochEnd, SnapshotFacts};
+use crate::log_view::{EpochEnd, SnapshotInfo};
 use crate::message::{
     AddVoterRequest, BeginQuorumEpochRequest, BeginQuorumEpochResponse, FetchResponse, FetchSnapshotRequest,
     FetchSnapshotResponse, FetchedRecords, RemoveVoterRequest, Request, Response, SnapshotBytes, UpdateVoterRequest,
@@ -220,7 +220,7 @@ impl Quorum {
             return false;
         }
         if end_offset >= self.log.end_offset() {
-            out.push(Output::Alarm(Alarm::FruitlessDivergence));
+            out.push(Output::Alarm(Alarm::DivergenceWithoutTruncation));
             return false;
         }
 
@@ -347,7 +347,7 @@ impl Quorum {
     pub(crate) fn on_snapshot_installed(
         &mut self,
         now: Now,
-        snapshot: SnapshotFacts,
+        snapshot: SnapshotInfo,
         kraft_version: i16,
         voters: Option<VoterSet>,
         out: &mut Vec<Output>,

@@ -92,7 +92,7 @@ impl Role {
         match self {
             Role::Unattached(_) | Role::Prospective(_) if pre_vote => up_to_date,
             Role::Unattached(_) | Role::Prospective(_) => match (election.voted, election.leader_id) {
-                (Some(voted), _) => voted.means(candidate) || types::canary::planted("second-vote"),
+                (Some(voted), _) => voted.matches(candidate) || types::canary::planted("second-vote"),
                 (None, Some(_)) => false,
                 (None, None) => up_to_date,
             },

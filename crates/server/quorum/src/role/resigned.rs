@@ -124,7 +124,7 @@ impl Quorum {
     /// The first successor does not wait, so that the most advanced voter is elected at the first attempt. Voters that
     /// the leader did not list come last, in the order of their ids.
     fn succession_wait_ms(&self, leader_id: NodeId, successors: &[ReplicaKey]) -> i64 {
-        let rank = match successors.iter().position(|key| key.means(&self.options.local)) {
+        let rank = match successors.iter().position(|key| key.matches(&self.options.local)) {
             Some(position) => position as i64,
             None => successors.len() as i64 + self.rank_without(leader_id),
         };
@@ -136,7 +136,7 @@ impl Quorum {
 mod tests {
     use super::*;
     use crate::endpoints::Endpoints;
-    use crate::log_view::LogFacts;
+    use crate::log_view::RecoveredLog;
     use crate::options::QuorumOptions;
     use types::Uuid;
 
@@ -145,7 +145,7 @@ mod tests {
         let key = |id| ReplicaKey::new(id, Uuid::from_random([id as u8; 16]));
         let endpoints = Endpoints::single("CONTROLLER", "localhost", 9093);
         let options = QuorumOptions::new("cluster", key(1), "CONTROLLER", endpoints);
-        let quorum = Quorum::start(options, None, &LogFacts::default(), Now::default(), &mut Vec::new());
+        let quorum = Quorum::start(options, None, &RecoveredLog::default(), Now::default(), &mut Vec::new());
         let wait = |ids: &[NodeId]| quorum.succession_wait_ms(0, &ids.iter().map(|&id| key(id)).collect::<Vec<_>>());
         assert_eq!(wait(&[1, 2, 3]), 0);
         assert_eq!(wait(&[2, 1, 3]), 20);

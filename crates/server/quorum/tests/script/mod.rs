@@ -11,7 +11,7 @@ use quorum::message::{
     VoteRequest, VoteResponse,
 };
 use quorum::{
-    BatchFacts, Batches, ControlRecord, Endpoints, Input, LogFacts, Output, Quorum, QuorumOptions, QuorumState,
+    BatchInfo, Batches, ControlRecord, Endpoints, Input, Output, Quorum, QuorumOptions, QuorumState, RecoveredLog,
     ReplicaKey, VoterSet,
 };
 use types::{ErrorCode, LeaderEpoch, NodeId, Offset, Str, Uuid};
@@ -53,7 +53,7 @@ pub struct Script {
 }
 
 impl Script {
-    pub fn start(options: QuorumOptions, stored: Option<QuorumState>, log: &LogFacts) -> Script {
+    pub fn start(options: QuorumOptions, stored: Option<QuorumState>, log: &RecoveredLog) -> Script {
         let mut out = Vec::new();
         let quorum = Quorum::start(options, stored.clone(), log, Now::at_ms(0), &mut out);
         let mut script = Script { quorum, now_ms: 0, stored, last_sent: BTreeMap::new(), ticket: 0, lines: Vec::new() };
@@ -62,7 +62,7 @@ impl Script {
     }
 
     pub fn fresh(voters: &[NodeId]) -> Script {
-        Script::start(options(voters), None, &LogFacts::default())
+        Script::start(options(voters), None, &RecoveredLog::default())
     }
 
     /// Returns the transcript lines since the last call.
@@ -206,7 +206,7 @@ pub fn batch(
     epoch: LeaderEpoch,
     control: Vec<ControlRecord>,
 ) -> FetchedRecords {
-    let batch = BatchFacts { base_offset, last_offset: end_offset - 1, epoch, control };
+    let batch = BatchInfo { base_offset, last_offset: end_offset - 1, epoch, control };
     FetchedRecords::Received(Batches { bytes: Default::default(), batches: vec![batch] })
 }
 

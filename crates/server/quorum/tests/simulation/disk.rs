@@ -1,7 +1,9 @@
 //! A simulated disk. The quorum state is durable when written, and the log only after an fsync.
 
 use bytes::Bytes;
-use quorum::{BatchFacts, Batches, ControlRecord, EpochEnd, EpochStart, LogFacts, LogIdentity, QuorumState, VoterSet};
+use quorum::{
+    BatchInfo, Batches, ControlRecord, EpochEnd, EpochStart, LogIdentity, QuorumState, RecoveredLog, VoterSet,
+};
 use types::{LeaderEpoch, Offset};
 
 use crate::simulation::chance::Chance;
@@ -64,13 +66,16 @@ impl Disk {
     }
 
     /// Returns the state of the log at startup. `sync_first` fsyncs the whole log first.
-    pub fn open(&mut self, sync_first: bool) -> LogFacts {
+    pub fn open(&mut self, sync_first: bool) -> RecoveredLog {
         if sync_first {
             self.synced_end = self.end_offset();
         }
 
-        let mut facts =
-            LogFacts { end_offset: self.end_offset(), synced_end_offset: self.synced_end, ..LogFacts::default() };
+        let mut facts = RecoveredLog {
+            end_offset: self.end_offset(),
+            synced_end_offset: self.synced_end,
+            ..RecoveredLog::default()
+        };
         facts.identity = self.identity;
         facts.committed.extend(self.committed);
         if let Some(voters) = &self.bootstrap {
@@ -111,7 +116,7 @@ pub fn encode_batches(batches: &[Batch]) -> Batches {
         bytes.extend((batch.data.len() as u64).to_be_bytes());
         bytes.extend(batch.written_at.to_be_bytes());
         bytes.extend(batch.data.iter().flat_map(|number| number.to_be_bytes()));
-        facts.push(BatchFacts {
+        facts.push(BatchInfo {
             base_offset: batch.base_offset,
             last_offset: batch.end_offset() - 1,
             epoch: batch.epoch,

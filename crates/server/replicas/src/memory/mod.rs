@@ -96,7 +96,7 @@ impl Memory {
             responses: responses("answers"),
             peers: PeerBudgets {
                 requests: requests("peer_requests", "large_peer_requests"),
-                answers: responses("peer_answers"),
+                responses: responses("peer_answers"),
             },
             connections: OpenConnections::new(connections),
             work: Arc::new(work),

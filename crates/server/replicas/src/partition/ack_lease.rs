@@ -11,7 +11,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use observe::{Counter, Seldom};
+use observe::{Counter, RateLimitedLog};
 use replication::Leader;
 use types::{ErrorCode, Offset, canary};
 
@@ -124,8 +124,8 @@ impl Partition {
         }
         let records = (end - first_offset) as u64;
         self.context.lease.acks.lost_records.add(records);
-        static LINE: Seldom = Seldom::new();
-        LINE.say_up_to(MAX_LINES, self.context.clock.monotonic(), |left_out| {
+        static LINE: RateLimitedLog = RateLimitedLog::new();
+        LINE.log_up_to(MAX_LINES, self.context.clock.monotonic(), |left_out| {
             tracing::warn!(
                 target: "replication", partition = %self, records, first_offset, last_offset = end - 1, left_out,
                 "lost records that were acknowledged with acks=1, because the new leader does not have them; any \

@@ -8,7 +8,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use observe::Seldom;
+use observe::RateLimitedLog;
 use replication::{Follower, Leader};
 
 use super::Partition;
@@ -73,9 +73,9 @@ impl Partition {
         }
         let mut successors = self.successors(leader);
         let Some(absent) = successors.find(|it| !self.replica_fetches.is_fetched_by(it.node, now)) else { return true };
-        static LINE: Seldom = Seldom::new();
+        static LINE: RateLimitedLog = RateLimitedLog::new();
         // All partitions lose the lease together, so one line stands for them.
-        LINE.say_up_to(1, now, |left_out| {
+        LINE.log_up_to(1, now, |left_out| {
             tracing::warn!(
                 partition = %self, follower = absent.node, left_out,
                 "rejecting writes: this broker hears neither from the controller nor from a follower that may lead by \

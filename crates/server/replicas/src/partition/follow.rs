@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use replication::{Position, truncation_offset};
-use storage::{GapLimits, LogDirectory, Purged, Room, StorageError};
+use storage::{GapLimits, LogDirectory, Purged, SpaceLevel, StorageError};
 use types::{LeaderEpoch, NO_EPOCH, Offset, canary};
 use wire::fetch_response;
 
@@ -87,8 +87,8 @@ impl Partition {
 
     /// A follower stops at the free-space threshold at which a leader would, which leaves the rest to the metadata log.
     pub fn check_free_space(&self, directory: &LogDirectory) -> Result<(), StorageError> {
-        let limit = if types::is_internal(self.topic_name()) { Room::Exhausted } else { Room::Scarce };
-        if directory.room() < limit || self.topic_name() == storage::CATALOG_TOPIC {
+        let limit = if types::is_internal(self.topic_name()) { SpaceLevel::Exhausted } else { SpaceLevel::Scarce };
+        if directory.space_level() < limit || self.topic_name() == storage::CATALOG_TOPIC {
             Ok(())
         } else {
             Err(StorageError::NearlyFull { path: directory.path().to_owned() })

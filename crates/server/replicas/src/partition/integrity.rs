@@ -31,7 +31,7 @@ pub struct Awaited {
 impl Partition {
     /// Starts a repair if this error of a read means corruption.
     pub fn note_damage(&self, error: &StorageError) {
-        if let StorageError::Damaged { path, .. } = error {
+        if let StorageError::Corrupt { path, .. } = error {
             let segment = storage::inspect::base_offset(path).unwrap_or_else(|| self.log.closed_end());
             self.note_corruption(segment, Gaps::Allowed, error);
         }

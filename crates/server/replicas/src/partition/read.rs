@@ -165,7 +165,7 @@ impl Partition {
         };
         let base = self.log.segment_range(offset).map_or(offset, |segment| segment.start);
         let path = self.log.path().join(format!("{base:020}.log"));
-        Err(StorageError::Damaged { path, position: slice.position, reason })
+        Err(StorageError::Corrupt { path, position: slice.position, reason })
     }
 
     /// Is a segment known to be corrupt?

@@ -54,7 +54,7 @@ impl Partition {
             self.note_truncation(directory);
             // A former leader may truncate every partition that it led. Records that may be committed have a condition.
             const MAX_LINES: u32 = 10;
-            static LINES: observe::Seldom = observe::Seldom::new();
+            static LINES: observe::RateLimitedLog = observe::RateLimitedLog::new();
             let now = self.context.clock.monotonic();
             observe::info_up_to!(LINES, MAX_LINES, now, target: "replication", partition = %self, from, to = self.log_end(), "truncated records that the leader does not have");
         }

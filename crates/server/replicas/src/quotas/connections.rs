@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use config::{Settings, key};
-use net::Entrance;
+use net::AcceptDecision;
 use observe::{Page, Recent};
 use parking_lot::Mutex;
 
@@ -121,7 +121,13 @@ impl Connections {
     }
 
     /// Somebody connects.
-    pub fn enter(&self, listener: &Arc<str>, for_controllers: bool, address: IpAddr, now: Duration) -> Entrance<Place> {
+    pub fn enter(
+        &self,
+        listener: &Arc<str>,
+        for_controllers: bool,
+        address: IpAddr,
+        now: Duration,
+    ) -> AcceptDecision<Place> {
         let (shared, rules, address) = (&self.0, self.0.rules.load(), address.to_canonical());
         let bounds = rules.listeners.get(&**listener).copied().unwrap_or(rules.node);
         let per_address = rules.of_address.get(&address).copied().unwrap_or(rules.per_address);
@@ -136,13 +142,13 @@ impl Connections {
             if per_address > 0 && !rules.of_address.contains_key(&address) {
                 *rejection = rejected(key!("max.connections.per.ip"), per_address, None);
             }
-            return Entrance::Closed("of the address");
+            return AcceptDecision::Reject("of the address");
         } else if counts_for_node && node.open >= rules.node.at_once {
             *rejection = rejected(key!("max.connections"), rules.node.at_once, None);
-            return Entrance::Full;
+            return AcceptDecision::NodeFull;
         } else if on_listener.open >= bounds.at_once {
             *rejection = rejected(key!("max.connections"), bounds.at_once, Some(listener.clone()));
-            return Entrance::Closed("of the listener");
+            return AcceptDecision::Reject("of the listener");
         }
         on_listener.open += 1;
         on_listener.created += 1;
@@ -152,13 +158,13 @@ impl Connections {
         let too_fast = shared.pause_of(address, now);
         on_listener.waits_for_address = too_fast;
         if !too_fast.is_zero() {
-            return Entrance::Later(place, too_fast);
+            return AcceptDecision::Throttle(place, too_fast);
         }
         let mut pause = on_listener.came(bounds.per_second, now, shared.windows);
         if counts_for_node {
             pause = pause.max(node.came(rules.node.per_second, now, shared.windows));
         }
-        Entrance::Open(place, pause)
+        AcceptDecision::Accept(place, pause)
     }
 
     /// The last connection that was closed at a limit.
@@ -270,10 +276,10 @@ mod tests {
 
     fn enter(connections: &Connections, listener: &str, address: IpAddr) -> Result<(Place, Duration), &'static str> {
         match connections.enter(&listener.into(), listener == "CONTROLLER", address, seconds(100)) {
-            Entrance::Open(place, pause) => Ok((place, pause)),
-            Entrance::Later(..) => Err("later"),
-            Entrance::Full => Err("of the node"),
-            Entrance::Closed(why) => Err(why),
+            AcceptDecision::Accept(place, pause) => Ok((place, pause)),
+            AcceptDecision::Throttle(..) => Err("later"),
+            AcceptDecision::NodeFull => Err("of the node"),
+            AcceptDecision::Reject(why) => Err(why),
         }
     }
 

@@ -14,7 +14,7 @@ use std::task::Poll;
 use broker_state::node::Node;
 use machine::limits;
 use net::{Answer, Reply};
-use observe::Seldom;
+use observe::RateLimitedLog;
 use pin_project_lite::pin_project;
 use replicas::memory::ELEMENT_BYTES;
 use wire::{Api, DecodeError, Message, Reader};
@@ -236,8 +236,8 @@ async fn in_turns(node: Arc<Node>, session: Arc<Session>, mut request: Reply) ->
 
 /// An invalid body closes the connection, as in Kafka, because the bytes after it cannot be trusted.
 fn close_invalid_body(context: &Context, error: &DecodeError) -> Answer {
-    static LINE: Seldom = Seldom::new();
-    LINE.say(context.node.clock.monotonic(), |left_out| {
+    static LINE: RateLimitedLog = RateLimitedLog::new();
+    LINE.log(context.node.clock.monotonic(), |left_out| {
         let connection = context.session.id();
         let api = format!("{}Request", context.api());
         tracing::info!(connection, api, %error, left_out, "closed a connection: cannot parse the request");

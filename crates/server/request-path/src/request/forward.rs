@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use metadata_link::controller_link::Routed;
-use observe::Seldom;
+use observe::RateLimitedLog;
 use security::Principal;
 use types::{ErrorCode, NO_OFFSET, Offset};
 use wire::frame::{self, LENGTH_SIZE};
@@ -119,8 +119,8 @@ impl Context {
         let metadata_offset = response.metadata_offset();
         let Some(inner) = response.response_data.filter(|_| code.is_none()) else {
             if let (ErrorCode::PrincipalDeserializationFailure, Some(group)) = (code, self.denied_group()) {
-                static DENIED: Seldom = Seldom::new();
-                DENIED.say(self.node.clock.monotonic(), |left_out| {
+                static DENIED: RateLimitedLog = RateLimitedLog::new();
+                DENIED.log(self.node.clock.monotonic(), |left_out| {
                     tracing::warn!(
                         %group,
                         api = %self.api,
@@ -137,8 +137,8 @@ impl Context {
             } else {
                 ""
             };
-            static LINE: Seldom = Seldom::new();
-            LINE.say(self.node.clock.monotonic(), |left_out| {
+            static LINE: RateLimitedLog = RateLimitedLog::new();
+            LINE.log(self.node.clock.monotonic(), |left_out| {
                 tracing::warn!(%code, api = %self.api, left_out, "the controller rejected a forwarded request{remedy}");
             });
             return Err(ErrorCode::UnknownServerError);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use metadata::image::QuotaKey;
 use net::{Answer, Segment, Segments};
-use observe::Seldom;
+use observe::RateLimitedLog;
 use replicas::metrics::Answered;
 use runtime::FileSlice;
 use wire::{Api, EncodeError, Message, Piece, Writer};
@@ -26,7 +26,7 @@ pub enum Outcome<M> {
     /// The response, and then the connection ends.
     RespondLast(M),
     /// This outcome, and then the connection is throttled for this time, because the client has exceeded a quota.
-    Pause(Box<Outcome<M>>, Duration),
+    Throttle(Box<Outcome<M>>, Duration),
     /// No response, as with `acks=0`.
     Nothing,
     /// The connection must end.
@@ -42,14 +42,14 @@ impl<M> Outcome<M> {
             | Outcome::RespondDelayed(response, _)
             | Outcome::RespondAs(response, _)
             | Outcome::RespondLast(response) => Some(response),
-            Outcome::Pause(outcome, _) => outcome.response(),
+            Outcome::Throttle(outcome, _) => outcome.response(),
             Outcome::Nothing | Outcome::Close => None,
         }
     }
 
     /// Adds a throttle time, unless it is zero.
     pub fn and_pause(self, throttle: Duration) -> Outcome<M> {
-        if throttle.is_zero() { self } else { Outcome::Pause(Box::new(self), throttle) }
+        if throttle.is_zero() { self } else { Outcome::Throttle(Box::new(self), throttle) }
     }
 }
 
@@ -68,7 +68,7 @@ impl<M: Message> Outcome<M> {
             Outcome::RespondDelayed(response, delay) => Outcome::RespondDelayed(response, *delay),
             Outcome::RespondAs(response, version) => Outcome::RespondAs(response, *version),
             Outcome::RespondLast(response) => Outcome::RespondLast(response),
-            Outcome::Pause(outcome, throttle) => Outcome::Pause(Box::new(outcome.as_any()), *throttle),
+            Outcome::Throttle(outcome, throttle) => Outcome::Throttle(Box::new(outcome.as_any()), *throttle),
             Outcome::Nothing => Outcome::Nothing,
             Outcome::Close => Outcome::Close,
         }
@@ -149,7 +149,7 @@ impl Finish {
 
     fn respond(&self, outcome: Outcome<&mut dyn AnyResponse>) -> Answer {
         let (outcome, mut throttle) = match outcome {
-            Outcome::Pause(outcome, throttle) => (*outcome, throttle),
+            Outcome::Throttle(outcome, throttle) => (*outcome, throttle),
             outcome => (outcome, Duration::ZERO),
         };
         if let Some(charge) = &self.charge {
@@ -161,7 +161,7 @@ impl Finish {
             return self.encode(outcome, throttle);
         }
         self.session.usage().add_throttle(throttle, self.node.clock.now_ms());
-        Answer::Pause(Box::new(self.encode(outcome, throttle)), throttle)
+        Answer::Throttle(Box::new(self.encode(outcome, throttle)), throttle)
     }
 
     fn encode(&self, outcome: Outcome<&mut dyn AnyResponse>, throttle: Duration) -> Answer {
@@ -177,7 +177,7 @@ impl Finish {
                 self.record_metrics(throttle, delay);
                 return Answer::Nothing;
             }
-            Outcome::Close | Outcome::Pause(..) => return Answer::Close,
+            Outcome::Close | Outcome::Throttle(..) => return Answer::Close,
         };
 
         if !throttle.is_zero() {
@@ -201,8 +201,8 @@ impl Finish {
             self.node.surveyed.rejections.note(&machine::limits::RESPONSE_SIZE);
         }
 
-        static LINE: Seldom = Seldom::new();
-        LINE.say(self.node.clock.monotonic(), |left_out| {
+        static LINE: RateLimitedLog = RateLimitedLog::new();
+        LINE.log(self.node.clock.monotonic(), |left_out| {
             tracing::error!(api = %self.api, version, %error, left_out, "cannot encode a response");
         });
         Answer::Close

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use broker_state::activity::{ClientUsage, Connected, Registration, shortened};
-use broker_state::authentication::{Authentication, Door};
+use broker_state::authentication::{Authentication, ListenerSecurity};
 use broker_state::node::Node;
 use coordinators::share_partitions::ConnectionSessions;
 use net::ConnectionInfo;
@@ -35,7 +35,7 @@ pub struct Session {
     info: ConnectionInfo,
     /// The listener is a controller listener.
     for_controllers: bool,
-    door: Arc<Door>,
+    security: Arc<ListenerSecurity>,
     authentication: Authentication,
     /// The principal with the groups of its latest token, if that has any. They can change with a re-authentication.
     member: ArcSwapOption<Principal>,
@@ -86,14 +86,19 @@ impl Drop for Postponed<'_> {
 }
 
 impl Session {
-    pub fn new(node: &Node, info: ConnectionInfo, door: Arc<Door>, for_controllers: bool) -> Arc<Session> {
+    pub fn new(
+        node: &Node,
+        info: ConnectionInfo,
+        security: Arc<ListenerSecurity>,
+        for_controllers: bool,
+    ) -> Arc<Session> {
         Arc::new_cyclic(|session: &Weak<Session>| Session {
-            authentication: Authentication::new(&door, info.certificate.as_deref(), node.clock.monotonic()),
+            authentication: Authentication::new(&security, info.certificate.as_deref(), node.clock.monotonic()),
             usage: ClientUsage::new(node.clock.now_ms()),
             _registration: node.activity.clients.register(info.id, session.clone()),
             info,
             for_controllers,
-            door,
+            security,
             member: ArcSwapOption::empty(),
             group_bytes: AtomicUsize::new(0),
             decisions: Mutex::default(),
@@ -124,7 +129,7 @@ impl Session {
         Postponed(self)
     }
 
-    pub fn is_behind(&self) -> bool {
+    pub fn blocks_later_requests(&self) -> bool {
         self.postponed.load(Ordering::Relaxed) > 0
     }
 
@@ -311,8 +316,8 @@ impl Session {
     }
 
     /// The listener's security settings.
-    pub fn door(&self) -> &Door {
-        &self.door
+    pub fn security(&self) -> &ListenerSecurity {
+        &self.security
     }
 
     /// The connection's authentication state.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use broker::parts::{Assembled, Process, assemble, doors};
+use broker::parts::{Assembled, Process, assemble, listener_security};
 use broker::{ServerOptions, StartError};
 use broker_state::node::Node;
 use config::Settings;
@@ -122,10 +122,10 @@ impl Machine {
             initial_format: None,
             metrics_port_is_default: false,
         };
-        let (doors, memory) = (doors(&settings, &options.disk)?, Memory::of(&settings));
+        let (listener_security, memory) = (listener_security(&settings, &options.disk)?, Memory::of(&settings));
         let transport = Arc::new(NodeTransport(Dialer { network: self.network.links.clone(), node: self.id }));
         let store = settings.has_store().then(|| self.bucket.store_for(self.id));
-        let assembled = assemble(options, settings, doors, memory, transport, store)?;
+        let assembled = assemble(options, settings, listener_security, memory, transport, store)?;
         let run = Run { node: assembled.node.clone(), control: Arc::default() };
         let ports = Ports::bind(&self.network, self.id, self.owner, &run.node).expecting_valid_requests();
         let control = run.control.clone();

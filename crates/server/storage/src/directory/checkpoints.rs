@@ -216,7 +216,7 @@ impl LogDirectory {
         match offset_checkpoint::decode(&content) {
             // This file is only an optimization, and the next compaction rewrites it.
             Err(_) if name == names::CLEANED_TO => Ok(Offsets::new()),
-            decoded => decoded.map_err(|reason| StorageError::Damaged { path, position: 0, reason }),
+            decoded => decoded.map_err(|reason| StorageError::Corrupt { path, position: 0, reason }),
         }
     }
 

@@ -10,53 +10,53 @@ use runtime::Open;
 use super::LogDirectory;
 use crate::error::StorageError;
 use crate::names;
-use crate::segment::{Delay, Room};
+use crate::segment::{Delay, SpaceLevel};
 
 /// A log directory's free-space thresholds and the size of its reserve file, in bytes. They are capped at 10 %, 5 %, 2
 /// % and 1 % of the file system, respectively.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RoomMarks {
+pub struct SpaceThresholds {
     /// Below this, a warning is logged.
     pub warn: u64,
     /// Below this, produce requests are rejected.
-    pub refuse: u64,
+    pub reject: u64,
     /// Below this, coordinator writes are rejected too.
     pub read_only: u64,
     /// The size of the reserve file; 0 disables it.
     pub reserve: u64,
 }
 
-impl RoomMarks {
-    pub(super) fn on_disk_of(&self, total: u64) -> RoomMarks {
-        RoomMarks {
+impl SpaceThresholds {
+    pub(super) fn on_disk_of(&self, total: u64) -> SpaceThresholds {
+        SpaceThresholds {
             warn: self.warn.min(total / 10),
-            refuse: self.refuse.min(total / 20),
+            reject: self.reject.min(total / 20),
             read_only: self.read_only.min(total / 50),
             reserve: self.reserve.min(total / 100),
         }
     }
 
     /// A level is left only at 10 % above its threshold, so that the state does not flap.
-    fn room(&self, available: u64, before: Room) -> Room {
-        let is_below = |threshold: u64, room: Room| {
-            available < if before >= room { threshold + threshold / 10 } else { threshold }
+    fn level(&self, available: u64, before: SpaceLevel) -> SpaceLevel {
+        let is_below = |threshold: u64, level: SpaceLevel| {
+            available < if before >= level { threshold + threshold / 10 } else { threshold }
         };
-        if is_below(self.read_only, Room::Exhausted) {
-            Room::Exhausted
-        } else if is_below(self.refuse, Room::Scarce) {
-            Room::Scarce
-        } else if is_below(self.warn, Room::Little) {
-            Room::Little
+        if is_below(self.read_only, SpaceLevel::Exhausted) {
+            SpaceLevel::Exhausted
+        } else if is_below(self.reject, SpaceLevel::Scarce) {
+            SpaceLevel::Scarce
+        } else if is_below(self.warn, SpaceLevel::Little) {
+            SpaceLevel::Little
         } else {
-            Room::Enough
+            SpaceLevel::Enough
         }
     }
 }
 
 impl LogDirectory {
     /// The free-space level at the last check.
-    pub fn room(&self) -> Room {
-        self.health.room()
+    pub fn space_level(&self) -> SpaceLevel {
+        self.health.space_level()
     }
 
     /// Marks the disk as slow after a late I/O call, so that the next writes do not block a worker thread.
@@ -70,33 +70,33 @@ impl LogDirectory {
     }
 
     /// Returns and clears the flag that a log here may have padding. If it was set, the caller must call
-    /// [`crate::Log::trim_if_calm`] on all logs. So an idle node need not visit them.
-    pub fn take_note_of_padding(&self) -> bool {
-        self.health.take_note_of_padding()
+    /// [`crate::Log::trim_padding_if_quiet`] on all logs. So an idle node need not visit them.
+    pub fn take_padding_flag(&self) -> bool {
+        self.health.take_padding_flag()
     }
 
     /// Queries the free space and updates the level, which decides whether producers and coordinators may write.
     /// Creates the reserve file if it is missing and there is enough space.
-    pub fn look_at_room(&self, marks: &RoomMarks) -> io::Result<Room> {
+    pub fn update_space_level(&self, marks: &SpaceThresholds) -> io::Result<SpaceLevel> {
         if self.failure().is_some() {
-            return Ok(self.room());
+            return Ok(self.space_level());
         }
         let space = self.disk.free_space(&self.path)?;
         let marks = marks.on_disk_of(space.total);
 
         // The space that the reserve file will take is not available for logs.
         let missing = if self.has_reserve() { 0 } else { marks.reserve };
-        let mut room = marks.room(space.available.saturating_sub(missing), self.room());
+        let mut level = marks.level(space.available.saturating_sub(missing), self.space_level());
         // A quota can make the reported free space unusable.
-        if missing > 0 && room < Room::Scarce && self.make_reserve(missing).is_err() {
-            room = Room::Scarce;
+        if missing > 0 && level < SpaceLevel::Scarce && self.make_reserve(missing).is_err() {
+            level = SpaceLevel::Scarce;
         }
 
-        let before = self.health.set_room(room);
-        if room != before {
-            self.log_level_change(room, before, space.available);
+        let before = self.health.set_space_level(level);
+        if level != before {
+            self.log_level_change(level, before, space.available);
         }
-        Ok(room)
+        Ok(level)
     }
 
     fn make_reserve(&self, bytes: u64) -> Result<(), StorageError> {
@@ -120,24 +120,24 @@ impl LogDirectory {
         }
     }
 
-    fn log_level_change(&self, room: Room, before: Room, available: u64) {
+    fn log_level_change(&self, level: SpaceLevel, before: SpaceLevel, available: u64) {
         let directory = self.path.display();
-        match room {
-            Room::Enough if before == Room::Little => {
+        match level {
+            SpaceLevel::Enough if before == SpaceLevel::Little => {
                 tracing::info!(%directory, available, "the disk has enough free space again")
             }
-            Room::Enough => {
+            SpaceLevel::Enough => {
                 tracing::warn!(%directory, available, "the disk has enough free space again: accepting all writes")
             }
-            Room::Little if before > Room::Little => {
+            SpaceLevel::Little if before > SpaceLevel::Little => {
                 tracing::warn!(%directory, available, "accepting all writes again, but disk space is still low");
             }
-            Room::Little => tracing::warn!(%directory, available, "the disk is filling up"),
-            Room::Scarce => tracing::error!(
+            SpaceLevel::Little => tracing::warn!(%directory, available, "the disk is filling up"),
+            SpaceLevel::Scarce => tracing::error!(
                 %directory, available,
                 "the disk is nearly full: produce requests fail with a retriable error until disk space is freed"
             ),
-            Room::Exhausted => tracing::error!(
+            SpaceLevel::Exhausted => tracing::error!(
                 %directory, available,
                 "the disk is full: the log directory is read-only until disk space is freed; deletions continue"
             ),
@@ -145,7 +145,7 @@ impl LogDirectory {
     }
 
     /// Runs an essential operation. If the disk is full, releases the reserve file and retries.
-    pub fn insist<T>(&self, work: impl FnMut() -> Result<T, StorageError>) -> Result<T, StorageError> {
+    pub fn with_reserve_retry<T>(&self, work: impl FnMut() -> Result<T, StorageError>) -> Result<T, StorageError> {
         self.health.with_reserve_retry(StorageError::is_full, work)
     }
 

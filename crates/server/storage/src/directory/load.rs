@@ -183,7 +183,7 @@ impl LogDirectory {
         let mut high_watermarks = self.offsets(names::HIGH_WATERMARKS)?;
         let mut loaded = self.load_partitions(&partitions, &sources, &last, options, threads);
         // A restore over the original files leaves no sign that `chown -R` or a slow fsync could not leave too.
-        if !is_closed && !is_copy && loaded.failed.iter().any(|it| matches!(it.error, StorageError::Damaged { .. })) {
+        if !is_closed && !is_copy && loaded.failed.iter().any(|it| matches!(it.error, StorageError::Corrupt { .. })) {
             tracing::warn!(
                 directory = %self.path.display(),
                 "if a backup of a running node was restored over this directory, stop the node, restore it again, and \
@@ -195,7 +195,7 @@ impl LogDirectory {
         for FailedLog { partition, error } in &loaded.failed {
             let corrupt_end = self.health.run.take_corrupt_batch(partition).map_or(0, |offset| offset + 1);
             let end = closed_end(partition).max(corrupt_end);
-            if !matches!(error, StorageError::Damaged { .. }) {
+            if !matches!(error, StorageError::Corrupt { .. }) {
                 self.health.run.note_unrecovered_log();
             } else if end > offset_of(&last.recovery_points, partition) {
                 self.edit(names::RECOVERY_POINTS, |offsets| offsets.insert(partition.clone(), end) != Some(end))

@@ -6,7 +6,7 @@ use types::Uuid;
 
 use super::LogDirectory;
 use crate::error::DirectoryError;
-use crate::segment::Room;
+use crate::segment::SpaceLevel;
 
 /// All log directories of a node, online and offline.
 #[derive(Clone, Debug)]
@@ -38,6 +38,6 @@ impl LogDirectories {
     /// free space for producers. Returns `None` if all are offline.
     pub fn choose(&self) -> Option<&Arc<LogDirectory>> {
         let online = self.0.iter().filter(|directory| directory.failure().is_none());
-        online.min_by_key(|directory| (directory.room() >= Room::Scarce, directory.log_count()))
+        online.min_by_key(|directory| (directory.space_level() >= SpaceLevel::Scarce, directory.log_count()))
     }
 }

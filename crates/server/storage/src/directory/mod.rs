@@ -34,10 +34,10 @@ use runtime::{Clock, Disk, Lock, Space};
 use types::{NodeId, TopicPartition, Uuid};
 
 pub use copies::{Stray, Truncation};
-pub use free_space::RoomMarks;
+pub use free_space::SpaceThresholds;
 pub use load::{FailedLog, Leftovers, LoadedLogs, load_all};
 pub use many::LogDirectories;
-pub use moves::settle_duplicates;
+pub use moves::resolve_duplicates;
 pub use run::Run;
 pub use saved::{CopyPosition, SavedCopy};
 pub use scan_files::ScanFile;

@@ -74,7 +74,7 @@ impl LogDirectory {
 
 /// Resolves partitions that exist in two directories, because a move was interrupted between its last two steps. Uses
 /// the log with the latest leader epoch, then the longest, then the first. The others are renamed and kept.
-pub fn settle_duplicates(loaded: &mut [(Arc<LogDirectory>, LoadedLogs)]) -> Result<(), StorageError> {
+pub fn resolve_duplicates(loaded: &mut [(Arc<LogDirectory>, LoadedLogs)]) -> Result<(), StorageError> {
     let mut locations: HashMap<TopicPartition, Vec<usize>> = HashMap::default();
     for (index, (_, found)) in loaded.iter().enumerate() {
         found.logs.iter().for_each(|log| locations.entry(log.partition().clone()).or_default().push(index));

@@ -100,7 +100,7 @@ impl SavedCopy {
             while let Some(found) = file.next_found()? {
                 match found {
                     Found::Batch { bytes, .. } => batches.extend_from_slice(&bytes),
-                    Found::Damage(damage) => return Err(io::Error::new(io::ErrorKind::InvalidData, damage.reason)),
+                    Found::Corruption(damage) => return Err(io::Error::new(io::ErrorKind::InvalidData, damage.reason)),
                 }
                 if batches.len() >= SavedCopy::READ_BYTES {
                     return Ok((batches.into(), CopyPosition { segment: from.segment, byte: file.position() }));

@@ -10,7 +10,7 @@ use batch::{BatchView, HEADER_LENGTH, Header};
 use bytes::Bytes;
 use runtime::{Disk, File, Open};
 
-use super::Damage;
+use super::Corruption;
 use crate::format::padding;
 use crate::names;
 
@@ -32,7 +32,7 @@ pub enum Found {
         bytes: Bytes,
     },
     /// Bytes that are not a valid batch.
-    Damage(Damage),
+    Corruption(Corruption),
 }
 
 /// A sequential reader of a file of batches.
@@ -87,7 +87,7 @@ impl BatchFile {
             return Ok(None);
         }
 
-        let damage = |reason: String| Found::Damage(Damage { position, reason });
+        let damage = |reason: String| Found::Corruption(Corruption { position, reason });
         let size = match head[..read].get(8..12).and_then(|bytes| bytes.first_chunk::<4>()) {
             Some(length) => u64::from(u32::from_be_bytes(*length)) + 12,
             None => {
@@ -144,7 +144,7 @@ impl BatchFile {
             true => format!("{lost} bytes are zero: blocks that were preallocated or never reached the disk; {behind}"),
             false => format!("invalid batch size of {size} bytes; {behind}"),
         };
-        Ok(Found::Damage(Damage { position, reason }))
+        Ok(Found::Corruption(Corruption { position, reason }))
     }
 
     pub(crate) fn find_intact(&self, from: u64) -> io::Result<Option<u64>> {
@@ -230,7 +230,7 @@ mod tests {
     fn positions(found: &[Found]) -> Vec<(u64, bool)> {
         let position = |found: &Found| match found {
             Found::Batch { position, bytes } => (*position, BatchView::parse(bytes).expect("a batch").crc_is_valid()),
-            Found::Damage(damage) => (damage.position, false),
+            Found::Corruption(damage) => (damage.position, false),
         };
         found.iter().map(position).collect()
     }
@@ -254,7 +254,7 @@ mod tests {
         let all = read_all(&content);
         let size = first.len() as u64;
         assert_eq!(positions(&all), [(0, true), (size, false), (2 * size, true)]);
-        assert!(matches!(&all[1], Found::Damage(damage) if damage.reason.contains("the next batch starts")));
+        assert!(matches!(&all[1], Found::Corruption(damage) if damage.reason.contains("the next batch starts")));
     }
 
     #[test]
@@ -262,9 +262,14 @@ mod tests {
         let mut content = batch_at(0);
         content.extend([0; 300]);
         let all = read_all(&content);
-        assert!(matches!(&all[1], Found::Damage(damage) if damage.reason.contains("300 bytes are zero")), "{all:?}");
+        assert!(
+            matches!(&all[1], Found::Corruption(damage) if damage.reason.contains("300 bytes are zero")),
+            "{all:?}"
+        );
         content.truncate(batch_at(0).len() + 5);
-        assert!(matches!(&read_all(&content)[1], Found::Damage(damage) if damage.reason.contains("5 bytes are left")));
+        assert!(
+            matches!(&read_all(&content)[1], Found::Corruption(damage) if damage.reason.contains("5 bytes are left"))
+        );
     }
 
     #[test]
@@ -273,14 +278,14 @@ mod tests {
         content.resize(padding::UNIT as usize, 0);
         assert_eq!(positions(&read_all(&content)), [(0, true)]);
         content[9_000] = 1;
-        assert!(matches!(&read_all(&content)[1], Found::Damage(_)));
+        assert!(matches!(&read_all(&content)[1], Found::Corruption(_)));
     }
 
     proptest! {
         #[test]
         fn any_bytes_are_read_to_their_end(content in prop::collection::vec(any::<u8>(), 0..400)) {
             for found in read_all(&content) {
-                if let Found::Damage(damage) = found {
+                if let Found::Corruption(damage) = found {
                     prop_assert!(damage.position < content.len() as u64);
                 }
             }

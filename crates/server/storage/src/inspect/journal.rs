@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use runtime::{Disk, Entry, Open};
 
-use super::Damage;
+use super::Corruption;
 use crate::format::journal::{self, Frames, parse_marker};
 use crate::journal::contents::Contents;
 use crate::names;
@@ -20,7 +20,7 @@ pub struct JournalReport {
     /// The number of segments into which the next start would replay it.
     pub segments: usize,
     /// Its corruption, and the records that only it has.
-    pub damages: Vec<Damage>,
+    pub damages: Vec<Corruption>,
 }
 
 /// The result of one read of a file.
@@ -48,7 +48,11 @@ pub fn verify_journals(disk: &Disk, directory: &Path) -> Vec<JournalReport> {
         let position = read(disk, directory, &path).ok().and_then(|it| it.hole).unwrap_or(0);
         let reason = "the journal was corrupt or missing at a start, so the logs may lack acknowledged records; check \
                       the disk, then remove this file";
-        reports.push(JournalReport { path, segments: 0, damages: vec![Damage { position, reason: reason.into() }] });
+        reports.push(JournalReport {
+            path,
+            segments: 0,
+            damages: vec![Corruption { position, reason: reason.into() }],
+        });
     }
     reports
 }
@@ -60,14 +64,14 @@ fn verify(disk: &Disk, directory: &Path, path: PathBuf) -> JournalReport {
     let second = match read(disk, directory, &report.path) {
         Ok(second) => second,
         Err(error) => {
-            report.damages.push(Damage { position: 0, reason: format!("cannot be read: {error}") });
+            report.damages.push(Corruption { position: 0, reason: format!("cannot be read: {error}") });
             return report;
         }
     };
     report.segments = second.segments.len();
     if let Some(position) = second.hole.filter(|_| first.hole == second.hole) {
         let reason = "a corrupt frame precedes intact ones, so the logs may lack acknowledged records; check the disk";
-        report.damages.push(Damage { position, reason: reason.into() });
+        report.damages.push(Corruption { position, reason: reason.into() });
     }
     let incomplete: Vec<_> = first.incomplete.intersection(&second.incomplete).collect();
     if let Some(segment) = incomplete.first() {
@@ -76,7 +80,7 @@ fn verify(disk: &Disk, directory: &Path, path: PathBuf) -> JournalReport {
             incomplete.len(),
             segment.display()
         );
-        report.damages.push(Damage { position: 0, reason });
+        report.damages.push(Corruption { position: 0, reason });
     }
     report
 }

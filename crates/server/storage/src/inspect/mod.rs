@@ -19,13 +19,13 @@ use std::path::Path;
 pub use batches::{BatchFile, Found};
 pub use journal::{JournalReport, relies_on_journal, verify_journals};
 pub use small::{Aborted, ProducerEntry, SmallFile, read_small};
-pub use verify::{SegmentReport, believed_to, first_damage, verify_segment};
+pub use verify::{SegmentReport, first_corruption, trusted_end, verify_segment};
 
 use crate::names;
 
 /// A corrupt part of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Damage {
+pub struct Corruption {
     /// The byte position in the file.
     pub position: u64,
     /// What is wrong there.

@@ -6,7 +6,7 @@ use std::path::Path;
 use runtime::Disk;
 use types::Uuid;
 
-use super::{Damage, FileKind, base_offset};
+use super::{Corruption, FileKind, base_offset};
 use crate::format::index::{IndexEntry, OffsetEntry, TimeEntry};
 use crate::format::producer_snapshot::SnapshotEntry;
 use crate::format::txn_index::{self, AbortedTransaction};
@@ -68,10 +68,10 @@ pub struct ProducerEntry {
 }
 
 /// Reads a file. Returns the content that can be decoded, and the corruption found.
-pub fn read_small(disk: &Disk, path: &Path, kind: FileKind) -> io::Result<(SmallFile, Vec<Damage>)> {
+pub fn read_small(disk: &Disk, path: &Path, kind: FileKind) -> io::Result<(SmallFile, Vec<Corruption>)> {
     let content = disk.read(path)?;
     let base = base_offset(path).unwrap_or(0);
-    let whole = |reason: String| vec![Damage { position: 0, reason }];
+    let whole = |reason: String| vec![Corruption { position: 0, reason }];
     Ok(match kind {
         FileKind::OffsetIndex => {
             let (entries, damage) = index::<OffsetEntry>(&content);
@@ -114,7 +114,7 @@ pub fn read_small(disk: &Disk, path: &Path, kind: FileKind) -> io::Result<(Small
                 Ok(_) => Vec::new(),
                 Err(error) => {
                     let position = error.valid_up_to() as u64;
-                    vec![Damage { position, reason: "the file is not text".to_owned() }]
+                    vec![Corruption { position, reason: "the file is not text".to_owned() }]
                 }
             };
             (SmallFile::Text(lines(&content)), damage)
@@ -128,7 +128,7 @@ fn lines(content: &[u8]) -> Vec<String> {
 
 /// Decodes an index. Reports the first entry of each run of out-of-order entries. Trailing zeros are preallocated
 /// space, not corruption.
-fn index<E: IndexEntry>(content: &[u8]) -> (Vec<E>, Vec<Damage>) {
+fn index<E: IndexEntry>(content: &[u8]) -> (Vec<E>, Vec<Corruption>) {
     let mut entries = Vec::new();
     let mut damage = Vec::new();
     let mut highest: Option<E> = None;
@@ -140,7 +140,7 @@ fn index<E: IndexEntry>(content: &[u8]) -> (Vec<E>, Vec<Damage>) {
             break;
         }
         if bytes.len() < E::LENGTH {
-            damage.push(Damage { position, reason: format!("{} bytes do not form a complete entry", bytes.len()) });
+            damage.push(Corruption { position, reason: format!("{} bytes do not form a complete entry", bytes.len()) });
             break;
         }
         let entry = E::decode(bytes);
@@ -149,7 +149,7 @@ fn index<E: IndexEntry>(content: &[u8]) -> (Vec<E>, Vec<Damage>) {
         if rises {
             highest = Some(entry);
         } else if did_rise {
-            damage.push(Damage { position, reason: "the entry is not greater than the previous entry".to_owned() });
+            damage.push(Corruption { position, reason: "the entry is not greater than the previous entry".to_owned() });
         }
     }
     (entries, damage)
@@ -182,7 +182,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn read(name: &str, content: &[u8]) -> (SmallFile, Vec<Damage>) {
+    fn read(name: &str, content: &[u8]) -> (SmallFile, Vec<Corruption>) {
         let disk = Disk::memory();
         let path = Path::new("/t-0").join(name);
         disk.create_dir_all(Path::new("/t-0")).expect("made");
@@ -221,7 +221,7 @@ mod tests {
         content[2] ^= 1;
         let (file, damage) = read("00000000000000000007.snapshot", &content);
         assert_eq!(file, SmallFile::ProducerSnapshot(vec![entry.into()]));
-        assert_eq!(damage, [Damage { position: 0, reason: "CRC mismatch".to_owned() }]);
+        assert_eq!(damage, [Corruption { position: 0, reason: "CRC mismatch".to_owned() }]);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use batch::{BatchView, DecompressionLimit};
 use runtime::Disk;
 use types::{Offset, TopicPartition};
 
-use super::{BatchFile, Damage, FileKind, Found, SmallFile, base_offset, read_small};
+use super::{BatchFile, Corruption, FileKind, Found, SmallFile, base_offset, read_small};
 use crate::format::index::{OFFSET_ENTRY_LENGTH, TIME_ENTRY_LENGTH};
 use crate::format::{offset_checkpoint, txn_index};
 use crate::log::AbortReplay;
@@ -24,7 +24,7 @@ pub struct SegmentReport {
     /// First and last offset of the batches.
     pub offsets: Option<(i64, i64)>,
     /// The corruption found, by file.
-    pub damages: Vec<(PathBuf, Damage)>,
+    pub damages: Vec<(PathBuf, Corruption)>,
 }
 
 /// The properties of a batch that index entries refer to.
@@ -46,13 +46,13 @@ pub fn verify_segment(disk: &Disk, log: &Path, mut progress: impl FnMut(u64, u64
         progress(file.position(), length);
         let (position, bytes) = match found {
             Found::Batch { position, bytes } => (position, bytes),
-            Found::Damage(damage) => {
+            Found::Corruption(damage) => {
                 report.damages.push((log.to_owned(), damage));
                 continue;
             }
         };
         let Ok(batch) = BatchView::parse_stored(&bytes) else { continue };
-        let mut wrong = |reason: String| report.damages.push((log.to_owned(), Damage { position, reason }));
+        let mut wrong = |reason: String| report.damages.push((log.to_owned(), Corruption { position, reason }));
         if let Err(error) = batch.check_crc() {
             wrong(error.to_string());
             continue;
@@ -97,7 +97,7 @@ pub fn verify_segment(disk: &Disk, log: &Path, mut progress: impl FnMut(u64, u64
         entries.retain(|entry| entry.last_offset < next);
         if report.damages.is_empty() && !transactions.allows(&entries) {
             let reason = "the index does not list the aborted transactions of the segment".to_owned();
-            report.damages.push((path, Damage { position: 0, reason }));
+            report.damages.push((path, Corruption { position: 0, reason }));
         }
     }
     Ok(report)
@@ -116,8 +116,8 @@ fn verify_index(
         SmallFile::TimeIndex(entries) => entries.len() * TIME_ENTRY_LENGTH,
         _ => 0,
     } as u64;
-    let mut found: Vec<Damage> = Vec::new();
-    let mut wrong = |position: usize, reason: String| found.push(Damage { position: position as u64, reason });
+    let mut found: Vec<Corruption> = Vec::new();
+    let mut wrong = |position: usize, reason: String| found.push(Corruption { position: position as u64, reason });
 
     // An unused index consists of zeros, because Apache Kafka preallocates it.
     let base = base_offset(path).unwrap_or(0);
@@ -161,7 +161,7 @@ fn verify_index(
     }
 
     // Report an out-of-order entry only if each entry is valid by itself.
-    let others: Vec<Damage> =
+    let others: Vec<Corruption> =
         damages.into_iter().filter(|damage| found.is_empty() || damage.position >= entries_end).collect();
     report.damages.extend(found.into_iter().chain(others).map(|damage| (path.to_owned(), damage)));
     Ok(())
@@ -169,7 +169,7 @@ fn verify_index(
 
 /// Returns the offset up to which startup trusts a log: its end after a clean shutdown, otherwise its recovery point.
 /// Beyond that offset, corruption only marks the end of the log.
-pub fn believed_to(disk: &Disk, log_dir: &Path, partition: &TopicPartition) -> io::Result<Offset> {
+pub fn trusted_end(disk: &Disk, log_dir: &Path, partition: &TopicPartition) -> io::Result<Offset> {
     // Vltava's clean shutdown stores the end as the recovery point, which stays true if the marker is restored from a
     // backup.
     if disk.exists(&log_dir.join(names::CLEAN_SHUTDOWN)) && !disk.exists(&log_dir.join(names::LOGS)) {
@@ -185,7 +185,12 @@ pub fn believed_to(disk: &Disk, log_dir: &Path, partition: &TopicPartition) -> i
 }
 
 /// Returns the file and position of the first corruption among a partition's batches from `from` up to `to`.
-pub fn first_damage(disk: &Disk, directory: &Path, from: Offset, to: Offset) -> io::Result<Option<(PathBuf, Damage)>> {
+pub fn first_corruption(
+    disk: &Disk,
+    directory: &Path,
+    from: Offset,
+    to: Offset,
+) -> io::Result<Option<(PathBuf, Corruption)>> {
     let entries = disk.list(directory)?;
     let base_offsets = entries.iter().filter_map(|entry| match names::parse_file_name(&entry.name) {
         Some((offset, names::LOG)) => Some(offset),
@@ -205,14 +210,14 @@ pub fn first_damage(disk: &Disk, directory: &Path, from: Offset, to: Offset) -> 
             && let Some(found) = file.next_found()?
         {
             match found {
-                Found::Damage(damage) if next >= from => return Ok(Some((path, damage))),
-                Found::Damage(_) => {}
+                Found::Corruption(damage) if next >= from => return Ok(Some((path, damage))),
+                Found::Corruption(_) => {}
                 Found::Batch { position, bytes } => {
                     let Ok(batch) = BatchView::parse_stored(&bytes) else { continue };
                     if batch.last_offset() >= from
                         && let Err(error) = batch.check_crc()
                     {
-                        return Ok(Some((path, Damage { position, reason: error.to_string() })));
+                        return Ok(Some((path, Corruption { position, reason: error.to_string() })));
                     }
                     next = batch.next_offset();
                 }
@@ -267,18 +272,18 @@ mod tests {
         let disk = Disk::memory();
         let (log, size) = segment(&disk);
         let directory = Path::new("/t-0");
-        assert_eq!(first_damage(&disk, directory, 0, Offset::MAX).expect("readable"), None);
+        assert_eq!(first_corruption(&disk, directory, 0, Offset::MAX).expect("readable"), None);
         let mut content = disk.read(&log).expect("there");
         content[size + 40] ^= 1;
         disk.write_replacing(&log, &content).expect("written");
-        let (path, damage) = first_damage(&disk, directory, 0, Offset::MAX).expect("readable").expect("damaged");
+        let (path, damage) = first_corruption(&disk, directory, 0, Offset::MAX).expect("readable").expect("damaged");
         assert_eq!((path, damage.position), (log, size as u64));
         assert_eq!(
-            first_damage(&disk, directory, 2, Offset::MAX).expect("readable"),
+            first_corruption(&disk, directory, 2, Offset::MAX).expect("readable"),
             None,
             "the corruption is before the range"
         );
-        assert_eq!(first_damage(&disk, directory, 0, 1).expect("readable"), None, "recovery truncates it");
+        assert_eq!(first_corruption(&disk, directory, 0, 1).expect("readable"), None, "recovery truncates it");
     }
 
     #[test]
@@ -286,14 +291,14 @@ mod tests {
         let disk = Disk::memory();
         let (directory, partition) = (Path::new("/data"), TopicPartition::new("t", 0));
         disk.create_dir_all(directory).expect("made");
-        assert_eq!(believed_to(&disk, directory, &partition).expect("readable"), 0);
+        assert_eq!(trusted_end(&disk, directory, &partition).expect("readable"), 0);
         let write = |name: &str, content: &str| {
             disk.write_durably(&directory.join(name), content.as_bytes()).expect("written");
         };
         write(names::RECOVERY_POINTS, "0\n1\nt 0 7\n");
-        assert_eq!(believed_to(&disk, directory, &partition).expect("readable"), 7);
+        assert_eq!(trusted_end(&disk, directory, &partition).expect("readable"), 7);
         write(names::CLEAN_SHUTDOWN, "{}");
-        assert_eq!(believed_to(&disk, directory, &partition).expect("readable"), Offset::MAX);
+        assert_eq!(trusted_end(&disk, directory, &partition).expect("readable"), Offset::MAX);
     }
 
     #[test]

@@ -33,7 +33,7 @@ use crate::error::StorageError;
 use crate::format::journal::{ALIGNMENT, Frame, MAX_FRAME_BYTES, SegmentName};
 use crate::log::{Log, Unsynced};
 use crate::names;
-use crate::segment::{Health, Room};
+use crate::segment::{Health, SpaceLevel};
 use crate::threads::on_threads;
 use pass::Pass;
 
@@ -121,7 +121,7 @@ pub fn sync_through_journal(logs: &[Arc<Log>]) -> JournalRound {
     let mut files = health.journal.files.lock();
     let Some(files) = files.as_mut().filter(|it| !it.is_draining && !it.is_stopped) else { return round };
     // When disk space is low, leave it to the logs.
-    if health.room() < Room::Scarce {
+    if health.space_level() < SpaceLevel::Scarce {
         // `Log::sync` reports a failure, and needs no disk space.
         let _ = files.write_round(&health, logs, &mut round.is_durable);
         files.publish_size(&health);

@@ -30,7 +30,7 @@ impl Log {
     pub fn has_removed_segment(&self) -> bool {
         let state = self.state.load();
         let mut closed = state.segments.windows(2).filter(|pair| pair[1].base_offset > state.log_start);
-        closed.any(|pair| matches!(pair[0].file(), Err(StorageError::Damaged { .. })))
+        closed.any(|pair| matches!(pair[0].file(), Err(StorageError::Corrupt { .. })))
     }
 }
 

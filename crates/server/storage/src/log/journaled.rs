@@ -16,7 +16,7 @@ use super::Log;
 use super::state::{BatchEnd, FilePosition, LogState};
 use crate::error::StorageError;
 use crate::format::journal::{SegmentName, marker_name};
-use crate::segment::{Health, Room};
+use crate::segment::{Health, SpaceLevel};
 
 /// With more new bytes, an fsync of the segment costs less than writing them twice.
 const MAX_JOURNALED_BYTES: u64 = 128 * 1024;
@@ -170,7 +170,9 @@ impl Log {
 
     fn join_journal(&self, durable: BatchEnd) -> Result<(), StorageError> {
         let health = self.dir.health();
-        if health.room() >= Room::Scarce || self.dir.check_descriptors(runtime::Descriptors::Scarce).is_err() {
+        if health.space_level() >= SpaceLevel::Scarce
+            || self.dir.check_descriptors(runtime::Descriptors::Scarce).is_err()
+        {
             return Ok(());
         }
 

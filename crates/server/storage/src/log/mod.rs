@@ -98,7 +98,7 @@ use crate::format::logs_checkpoint::Summary;
 use crate::names;
 use crate::options::LogOptions;
 use crate::producers::{ActiveProducer, VerificationGuard};
-use crate::segment::{Health, PartitionDirectory, Room, Segment};
+use crate::segment::{Health, PartitionDirectory, Segment, SpaceLevel};
 use leader_epochs::EpochsOnDemand;
 use state::{LogState, Mark, Published, Transactions};
 use tail::Tail;
@@ -127,10 +127,10 @@ pub enum Origin {
 
 impl Origin {
     /// The level of free disk space at which batches of this origin are rejected.
-    fn rejected_at(self) -> Option<Room> {
+    fn rejected_at(self) -> Option<SpaceLevel> {
         match self {
-            Origin::Client => Some(Room::Scarce),
-            Origin::Coordinator { .. } => Some(Room::Exhausted),
+            Origin::Client => Some(SpaceLevel::Scarce),
+            Origin::Coordinator { .. } => Some(SpaceLevel::Exhausted),
             Origin::RaftLeader | Origin::Replication => None,
         }
     }

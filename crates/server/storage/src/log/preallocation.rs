@@ -20,7 +20,7 @@ use super::writer::Active;
 use crate::error::StorageError;
 use crate::format::padding;
 use crate::options::LogOptions;
-use crate::segment::Room;
+use crate::segment::SpaceLevel;
 
 /// The segment size at which preallocation starts.
 const MIN_PREALLOCATION_POSITION: u64 = 1024 * 1024;
@@ -103,7 +103,7 @@ impl Log {
         let stride = (written * PADDED_WRITES).next_power_of_two().clamp(padding::UNIT, padding::MAX_BYTES);
         let length = end.next_multiple_of(stride);
         let fits = length <= u64::from(options.segment_bytes).max(padding::UNIT);
-        (fits && self.dir.health().room() == Room::Enough).then_some(length)
+        (fits && self.dir.health().space_level() == SpaceLevel::Enough).then_some(length)
     }
 
     /// Preallocates blocks up to `end`, and some more for later writes.
@@ -123,7 +123,7 @@ impl Log {
         let limit = u64::from(self.options.load().segment_bytes);
         let until = (end + (end / 4).min(MAX_PREALLOCATED_BYTES)).min(limit).max(end);
         let from = active.preallocation.reserved.max(active.size);
-        active.preallocation.reserved = match active.file.reserve(from, until - from) {
+        active.preallocation.reserved = match active.file.preallocate(from, until - from) {
             Ok(()) => until,
             // Do not try again for this segment, and free any partial preallocation. If the disk is too full, the write
             // itself reports that.
@@ -149,8 +149,8 @@ impl Log {
     }
 
     /// Truncates the padding if the log is no longer busy. Call it whenever
-    /// [`crate::LogDirectory::take_note_of_padding`] returns true.
-    pub fn trim_if_calm(&self) -> Result<(), StorageError> {
+    /// [`crate::LogDirectory::take_padding_flag`] returns true.
+    pub fn trim_padding_if_quiet(&self) -> Result<(), StorageError> {
         if !self.is_padded.load(Ordering::Acquire) {
             return Ok(());
         }

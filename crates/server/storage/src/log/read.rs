@@ -216,7 +216,7 @@ impl Log {
                 }
             }
             // A corrupt header can mislead the search.
-            Ok(_) | Err(StorageError::Damaged { .. }) => None,
+            Ok(_) | Err(StorageError::Corrupt { .. }) => None,
             Err(error) => return Err(error),
         };
 

@@ -161,7 +161,7 @@ fn read_topic_id(dir: &PartitionDirectory) -> Result<Uuid, StorageError> {
             tracing::warn!(partition = %dir.partition, "the topic id in partition.metadata was lost in a power failure");
             Uuid::ZERO
         }
-        Some(content) => partition_metadata::decode(&content).map_err(|reason| StorageError::Damaged {
+        Some(content) => partition_metadata::decode(&content).map_err(|reason| StorageError::Corrupt {
             path: dir.file(names::PARTITION_METADATA),
             position: 0,
             reason,

@@ -41,9 +41,9 @@ const AUXILIARY_FILES: [&str; 4] = [names::OFFSET_INDEX, names::TIME_INDEX, name
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pace {
     /// The move continues.
-    GoOn,
+    Continue,
     /// The move is cancelled, and the copy is removed.
-    GiveUp,
+    Cancel,
     /// The move stops and leaves the copy's directory, so that the next startup restarts it.
     Stop,
 }
@@ -213,7 +213,7 @@ fn remove(dir: &PartitionDirectory) -> Result<(), StorageError> {
 
 fn pace(relocation: &Relocation<'_>, bytes: u64) -> Result<(), Halt> {
     match (relocation.how.pace)(bytes) {
-        Pace::GoOn => Ok(()),
+        Pace::Continue => Ok(()),
         ends => Err(Halt::Paced(ends)),
     }
 }

@@ -56,7 +56,7 @@ impl Log {
     }
 
     /// Repairs the closed segment with this base offset. `None` means that the log is busy or has changed, and
-    /// [`StorageError::Damaged`] that the patches do not restore the segment. The log is unchanged in both cases.
+    /// [`StorageError::Corrupt`] that the patches do not restore the segment. The log is unchanged in both cases.
     pub fn repair(&self, base: Offset, patches: &Patches, gaps: Gaps) -> Result<Option<Removal>, StorageError> {
         let Some(_maintenance_guard) = self.maintenance.try_lock() else { return Ok(None) };
         let truncations = self.truncations.load(Ordering::Acquire);

@@ -262,7 +262,7 @@ fn deletable(
 fn has_expired(state: &LogState, index: usize, options: &LogOptions, now: TimestampMs) -> Result<bool, StorageError> {
     let candidates = (index..state.segments.len()).filter(|it| *it == index || state.size_of(*it) > 0);
     let mut results = candidates.map(|it| is_too_old(&state.segments[it], state.size_of(it), options, now));
-    results.find(|result| !matches!(result, Err(StorageError::Damaged { .. }))).unwrap_or(Ok(false))
+    results.find(|result| !matches!(result, Err(StorageError::Corrupt { .. }))).unwrap_or(Ok(false))
 }
 
 /// Records without timestamps are as old as their file.

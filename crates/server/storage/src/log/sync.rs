@@ -148,7 +148,7 @@ impl Log {
         let Some(active) = state.active().filter(is_missing) else { return Ok(()) };
         match load_producers(&self.dir, &state, self.options.load().max_producers) {
             // Reads report the corruption. It is no reason to recover the directory's other logs.
-            Err(StorageError::Damaged { .. }) => active.sync_index_files()?,
+            Err(StorageError::Corrupt { .. }) => active.sync_index_files()?,
             producers => self.write_covered_snapshot(active, &name, &producers?.to_snapshot())?,
         }
         self.dir.sync_directory()
@@ -156,7 +156,7 @@ impl Log {
 
     /// Closes the files of a log that was not written since its last checkpoint, until its next use. Returns false if
     /// the log is in use or not open.
-    pub fn rest(&self) -> Result<bool, StorageError> {
+    pub fn close_if_idle(&self) -> Result<bool, StorageError> {
         let (Some(_maintenance_guard), Some(mut writer)) = (self.maintenance.try_lock(), self.writer.try_lock()) else {
             return Ok(false);
         };

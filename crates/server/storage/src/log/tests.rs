@@ -123,7 +123,7 @@ impl LogFixture {
 
     /// Compacts the closed segments.
     fn compact(&self) {
-        let options = CleanerOptions { dedupe_bytes: 4096, load_factor: 0.9, io_bytes: 4096, syncs_first: true };
+        let options = CleanerOptions { dedupe_bytes: 4096, load_factor: 0.9, io_bytes: 4096, fsyncs_first: true };
         let cleanable = self.log().cleanable(None, 1_000_000).unwrap().unwrap();
         self.log().clean(&cleanable, &options, 1_000_000, &|_| true, &|it| it.run().unwrap()).unwrap().unwrap();
     }

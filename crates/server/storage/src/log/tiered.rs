@@ -215,7 +215,7 @@ impl Log {
     pub fn start_from(&self, log_start: Offset, start: &StartState) -> Result<(), StorageError> {
         let offset = start.offset;
         let name = names::file_name(start.offset, names::SNAPSHOT);
-        let invalid = |reason: String| StorageError::Damaged { path: self.dir.file(&name), position: 0, reason };
+        let invalid = |reason: String| StorageError::Corrupt { path: self.dir.file(&name), position: 0, reason };
         let mut producers =
             Producers::from_snapshot(&start.producers, offset, self.options.load().max_producers).map_err(invalid)?;
         let mut epochs = Epochs::decode(&start.epochs).map_err(invalid)?;

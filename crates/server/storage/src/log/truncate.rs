@@ -85,7 +85,7 @@ impl Log {
             let (position, first) = match find_batch(segment, offset, size) {
                 Ok(Some((position, header))) if position > 0 => (position, header.base_offset().min(offset)),
                 Ok(None) => continue,
-                Ok(_) | Err(StorageError::Damaged { .. }) => (0, segment.base_offset),
+                Ok(_) | Err(StorageError::Corrupt { .. }) => (0, segment.base_offset),
                 Err(error) => return Err(error),
             };
             visit(first, FileSlice { file: segment.file()?, position, length: (size - position) as u32, bytes: None })?;

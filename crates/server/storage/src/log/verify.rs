@@ -94,7 +94,7 @@ impl Log {
     /// The offset after the closed segments at the start of the log whose files were removed, if there are any.
     pub fn missing_start_end(&self) -> Option<Offset> {
         let state = self.state.load();
-        let is_missing = |pair: &&[Arc<Segment>]| matches!(pair[0].file(), Err(StorageError::Damaged { .. }));
+        let is_missing = |pair: &&[Arc<Segment>]| matches!(pair[0].file(), Err(StorageError::Corrupt { .. }));
         let closed = state.segments.windows(2).filter(|pair| pair[1].base_offset > state.log_start);
         closed.take_while(is_missing).last().map(|pair| pair[1].base_offset)
     }
@@ -153,7 +153,7 @@ impl Log {
         let until = range.end.min(limit);
         let file = match segment.file_to_send() {
             Ok(file) => file,
-            Err(error @ StorageError::Damaged { .. }) => {
+            Err(error @ StorageError::Corrupt { .. }) => {
                 let verified =
                     Checked { corruption: Some(error.to_string()), next_offset: until, ..Checked::default() };
                 return Ok(Located { verified, state, index, position: 0, end_position: 0 });

@@ -20,7 +20,7 @@ impl Segment {
         let name = parts.name(self.base_offset, names::TXN_INDEX);
         let content = self.dir.read_if_exists(&name)?.unwrap_or_default();
         let aborted: Arc<Vec<_>> = txn_index::decode(&content, self.base_offset)
-            .map_err(|reason| StorageError::Damaged { path: self.dir.file(&name), position: 0, reason })?
+            .map_err(|reason| StorageError::Corrupt { path: self.dir.file(&name), position: 0, reason })?
             .into();
         parts.aborted = Some(aborted.clone());
         Ok(aborted)
@@ -30,7 +30,7 @@ impl Segment {
     pub(crate) fn readable_aborted(&self) -> Result<(Arc<Vec<AbortedTransaction>>, bool), StorageError> {
         match self.aborted() {
             Ok(aborted) => Ok((aborted, true)),
-            Err(StorageError::Damaged { .. }) => {
+            Err(StorageError::Corrupt { .. }) => {
                 let content = self.dir.read_if_exists(&self.name(names::TXN_INDEX))?.unwrap_or_default();
                 Ok((txn_index::decode_valid_prefix(&content, self.base_offset).0.into(), false))
             }

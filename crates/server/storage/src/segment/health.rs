@@ -24,7 +24,7 @@ use crate::journal::Journal;
 /// The free-space level of a log directory. The thresholds are configurable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
-pub enum Room {
+pub enum SpaceLevel {
     /// There is enough free space.
     #[default]
     Enough,
@@ -36,13 +36,13 @@ pub enum Room {
     Exhausted,
 }
 
-impl Room {
-    fn from_number(number: u8) -> Room {
+impl SpaceLevel {
+    fn from_number(number: u8) -> SpaceLevel {
         match number {
-            0 => Room::Enough,
-            1 => Room::Little,
-            2 => Room::Scarce,
-            _ => Room::Exhausted,
+            0 => SpaceLevel::Enough,
+            1 => SpaceLevel::Little,
+            2 => SpaceLevel::Scarce,
+            _ => SpaceLevel::Exhausted,
         }
     }
 }
@@ -58,8 +58,8 @@ pub(crate) struct Health {
     pub(crate) strays_added: AtomicUsize,
     failed: AtomicBool,
     pub(crate) slowness: Slowness,
-    /// A [`Room`].
-    room: AtomicU8,
+    /// A [`SpaceLevel`].
+    space_level: AtomicU8,
     reason: Mutex<Option<Arc<str>>>,
     /// The number of logs in the directory.
     logs: AtomicUsize,
@@ -85,7 +85,7 @@ impl Health {
     }
 
     /// Returns and clears the flag that [`Health::note_padding`] sets.
-    pub(crate) fn take_note_of_padding(&self) -> bool {
+    pub(crate) fn take_padding_flag(&self) -> bool {
         self.has_padding.swap(false, Ordering::AcqRel)
     }
 
@@ -141,13 +141,13 @@ impl Health {
     }
 
     /// The free-space level at the last check.
-    pub(crate) fn room(&self) -> Room {
-        Room::from_number(self.room.load(Ordering::Relaxed))
+    pub(crate) fn space_level(&self) -> SpaceLevel {
+        SpaceLevel::from_number(self.space_level.load(Ordering::Relaxed))
     }
 
     /// Sets the free-space level, and returns the previous one.
-    pub(crate) fn set_room(&self, room: Room) -> Room {
-        Room::from_number(self.room.swap(room as u8, Ordering::Relaxed))
+    pub(crate) fn set_space_level(&self, level: SpaceLevel) -> SpaceLevel {
+        SpaceLevel::from_number(self.space_level.swap(level as u8, Ordering::Relaxed))
     }
 
     /// Registers the reserve file, which can be deleted to free space.
@@ -177,7 +177,7 @@ impl Health {
         let mut reserve = self.reserve.lock();
         if let Some((disk, path)) = reserve.take() {
             // Set the level first, so that other writers do not take the freed space.
-            self.set_room(Room::Exhausted);
+            self.set_space_level(SpaceLevel::Exhausted);
             match disk.remove_file(&path) {
                 Ok(()) => tracing::warn!(
                     path = %path.display(),

@@ -27,7 +27,7 @@ use types::{NO_TIMESTAMP, Offset, TimestampMs};
 pub(crate) use checked::FileVersion;
 pub(crate) use cleaned::{CleanedSegment, FinishedSegment};
 pub(crate) use health::Health;
-pub use health::Room;
+pub use health::SpaceLevel;
 pub(crate) use memory_index::MemoryIndex;
 pub(crate) use partition_directory::PartitionDirectory;
 pub(crate) use scan::{Headers, Step, WholeBatches, Window};
@@ -204,7 +204,7 @@ impl Segment {
 
     /// Builds the error for corruption in the `.log` file.
     pub(crate) fn corrupt(&self, position: u64, reason: String) -> StorageError {
-        StorageError::Damaged { path: self.dir.file(&self.name(names::LOG)), position, reason }
+        StorageError::Corrupt { path: self.dir.file(&self.name(names::LOG)), position, reason }
     }
 
     /// Loads the indexes into memory, which makes this segment writable.
@@ -531,7 +531,7 @@ impl Segment {
     pub(crate) fn sync(&self) -> Result<(), StorageError> {
         match self.file() {
             // A removed file has nothing to fsync, and is no failure of the disk. Reads and the scan report it.
-            Err(StorageError::Damaged { .. }) => Ok(()),
+            Err(StorageError::Corrupt { .. }) => Ok(()),
             file => file?.sync_data().map_err(|error| self.failed("sync", error)),
         }
     }

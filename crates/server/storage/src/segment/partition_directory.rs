@@ -9,7 +9,7 @@ use parking_lot::{Mutex, RwLock};
 use runtime::{Descriptors, Disk, Entry, File, Open};
 use types::{TopicPartition, Uuid};
 
-use super::{Health, Room};
+use super::{Health, SpaceLevel};
 use crate::error::{StorageError, is_full};
 use crate::format::{partition_metadata, run_file};
 use crate::names;
@@ -97,9 +97,9 @@ impl PartitionDirectory {
     }
 
     /// Fails if the log directory is offline, or if its free-space level has reached `rejected_at`.
-    pub(crate) fn check_space(&self, rejected_at: Room) -> Result<(), StorageError> {
-        let room = self.with_health(|health| health.check().map(|()| health.room()))?;
-        if room < rejected_at { Ok(()) } else { Err(StorageError::NearlyFull { path: self.path() }) }
+    pub(crate) fn check_space(&self, rejected_at: SpaceLevel) -> Result<(), StorageError> {
+        let level = self.with_health(|health| health.check().map(|()| health.space_level()))?;
+        if level < rejected_at { Ok(()) } else { Err(StorageError::NearlyFull { path: self.path() }) }
     }
 
     /// Fails if the process's file descriptor usage has reached `rejected_at`.
@@ -381,14 +381,14 @@ mod tests {
         let simulated = SimulatedDisk::new(1);
         let dir = PartitionDirectory::new(simulated.disk(), TopicPartition::new("t", 0), "/t-0".into(), Arc::default());
         dir.create().unwrap();
-        simulated.hold_writes_to("t-0");
+        simulated.block_writes_to("t-0");
         let (done, synced) = mpsc::channel();
         std::thread::scope(|scope| {
             for _ in 0..2 {
                 scope.spawn(|| done.send(dir.sync_directory()));
             }
             let early = synced.recv_timeout(Duration::from_millis(100));
-            simulated.let_writes_go();
+            simulated.unblock_writes();
             assert!(early.is_err(), "the disk has synced nothing");
         });
         assert_eq!(synced.try_iter().filter(Result::is_ok).count(), 2);

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::ops::Range;
 use std::time::Duration;
 
-use observe::Seldom;
+use observe::RateLimitedLog;
 
 use super::{Context, Route};
 use crate::error::Flow;
@@ -20,9 +20,9 @@ const MIN_MICROSECONDS: i64 = 100_000_000_000_000;
 
 #[derive(Default)]
 pub(super) struct DropLogs {
-    null: Seldom,
-    late: Seldom,
-    failed: Seldom,
+    null: RateLimitedLog,
+    late: RateLimitedLog,
+    failed: RateLimitedLog,
     has_warned_of_unit: bool,
 }
 
@@ -98,8 +98,8 @@ impl Context {
         Ok(())
     }
 
-    fn log_drop(&self, log: &Seldom, event: &dyn Display) {
-        log.say_up_to(MAX_LINES_PER_MINUTE, Duration::from_millis(self.wall_clock.unsigned_abs()), |left_out| {
+    fn log_drop(&self, log: &RateLimitedLog, event: &dyn Display) {
+        log.log_up_to(MAX_LINES_PER_MINUTE, Duration::from_millis(self.wall_clock.unsigned_abs()), |left_out| {
             tracing::warn!(
                 topic = self.record.topic.map(|topic| &**self.topic_name(topic)),
                 partition = self.partition,

@@ -165,22 +165,22 @@ impl SimulatedDisk {
     }
 
     /// Blocks writes to open files, and directory fsyncs, whose path contains `part`.
-    pub fn hold_writes_to(&self, part: &str) {
+    pub fn block_writes_to(&self, part: &str) {
         self.1.close_to(part);
     }
 
     /// Unblocks writes.
-    pub fn let_writes_go(&self) {
+    pub fn unblock_writes(&self) {
         self.1.open();
     }
 
     /// Reads of open files with this in their path block, as if the bytes were not in the page cache.
-    pub fn hold_reads_of(&self, part: &str) {
+    pub fn block_reads_of(&self, part: &str) {
         self.2.close_to(part);
     }
 
     /// Reads continue.
-    pub fn let_reads_go(&self) {
+    pub fn unblock_reads(&self) {
         self.2.open();
     }
 

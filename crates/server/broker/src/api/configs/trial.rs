@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use broker_state::authentication::Door;
+use broker_state::authentication::ListenerSecurity;
 use metadata::ConfigResource;
 use metadata::controller::{ConfigOperation, ResourceChanges, ResourceConfigs};
 use metadata_link::live_config::{in_file, set_for};
@@ -24,15 +24,15 @@ pub(super) fn is_due(context: &Context, resource: &ConfigResource) -> bool {
 pub(super) async fn of_whole(context: &Context, asked: &ResourceConfigs) -> Result<(), Refused> {
     let given = asked.configs.iter().filter_map(|(name, value)| Some((name.to_string(), value.as_ref()?.to_string())));
     let (own, before) = (BTreeMap::from_iter(given), set_for(&context.node.cluster.image(), &asked.resource));
-    let doors = concerned(context, own.keys().chain(before.keys()).map(String::as_str));
-    of(context, doors, own).await
+    let listener_security = concerned(context, own.keys().chain(before.keys()).map(String::as_str));
+    of(context, listener_security, own).await
 }
 
 /// Tries the node's settings with these changes.
 pub(super) async fn of_changes(context: &Context, asked: &ResourceChanges) -> Result<(), Refused> {
     // Each key once: the controller refuses anything else.
     let changes: BTreeMap<&str, _> = asked.changes.iter().map(|change| (&change.name[..], change)).collect();
-    let doors = concerned(context, changes.keys().copied());
+    let listener_security = concerned(context, changes.keys().copied());
     let mut own = set_for(&context.node.cluster.image(), &asked.resource);
     for (name, change) in changes {
         let present = own.remove(name).or_else(|| match change.operation {
@@ -42,17 +42,22 @@ pub(super) async fn of_changes(context: &Context, asked: &ResourceChanges) -> Re
         let value = change.operation.applied(&present.unwrap_or_default(), change.value.as_deref().unwrap_or_default());
         own.extend(value.map(|value| (name.to_owned(), value)));
     }
-    of(context, doors, own).await
+    of(context, listener_security, own).await
 }
 
 /// The listeners of whose TLS one of these keys speaks.
-fn concerned<'k>(context: &Context, keys: impl Iterator<Item = &'k str> + Clone) -> Vec<Arc<Door>> {
-    let is_concerned = |door: &&Arc<Door>| door.encryption().is_some_and(|tls| tls.follows_any(keys.clone()));
-    context.node.doors.iter().filter(is_concerned).cloned().collect()
+fn concerned<'k>(context: &Context, keys: impl Iterator<Item = &'k str> + Clone) -> Vec<Arc<ListenerSecurity>> {
+    let is_concerned =
+        |security: &&Arc<ListenerSecurity>| security.encryption().is_some_and(|tls| tls.follows_any(keys.clone()));
+    context.node.listener_security.iter().filter(is_concerned).cloned().collect()
 }
 
-async fn of(context: &Context, doors: Vec<Arc<Door>>, own: BTreeMap<String, String>) -> Result<(), Refused> {
-    if doors.is_empty() {
+async fn of(
+    context: &Context,
+    listener_security: Vec<Arc<ListenerSecurity>>,
+    own: BTreeMap<String, String>,
+) -> Result<(), Refused> {
+    if listener_security.is_empty() {
         return Ok(());
     }
     let (node, aside) = (context.node.clone(), context.node.memory.work.reserve_blocking_thread().await);
@@ -60,9 +65,9 @@ async fn of(context: &Context, doors: Vec<Arc<Door>>, own: BTreeMap<String, Stri
         let _aside = aside;
         // No key of TLS can be set for all nodes. Values that do not fit their keys are for the controller to refuse.
         let Ok(settings) = node.settings.overlaid(&BTreeMap::new(), &own) else { return Ok(()) };
-        doors
+        listener_security
             .iter()
-            .filter_map(|door| door.encryption())
+            .filter_map(|security| security.encryption())
             .try_for_each(|tls| tls.try_out(&settings, node.clock.now_ms()))
     });
     match tried.await {

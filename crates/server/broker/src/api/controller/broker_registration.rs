@@ -5,7 +5,7 @@
 use metadata::controller::RegisterBroker;
 use metadata::image::{Endpoint, FeatureRange};
 use metadata::{Answer, Command};
-use observe::Seldom;
+use observe::RateLimitedLog;
 use request_path::request::Context;
 use types::ErrorCode;
 use wire::{BrokerRegistrationRequest, BrokerRegistrationResponse};
@@ -58,8 +58,8 @@ pub(crate) async fn handle(context: Context, request: BrokerRegistrationRequest)
         Err(refusal) if refusal.code == ErrorCode::NotController => rejected(refusal.code),
         Err(refusal) => {
             // The response has no field for the reason.
-            static LINE: Seldom = Seldom::new();
-            LINE.say(context.node.clock.monotonic(), |left_out| {
+            static LINE: RateLimitedLog = RateLimitedLog::new();
+            LINE.log(context.node.clock.monotonic(), |left_out| {
                 tracing::warn!(
                     broker = request.broker_id,
                     reason = refusal.message.as_str(),

@@ -71,7 +71,7 @@ fn is_forwardable(api: Api) -> bool {
 /// The header and body of the inner response; `None` if the inner request was malformed.
 fn inner_response(answer: Answer) -> Option<Bytes> {
     match answer {
-        Answer::Pause(answer, _) => inner_response(*answer),
+        Answer::Throttle(answer, _) => inner_response(*answer),
         Answer::Send(segments) => {
             let mut frame = BytesMut::new();
             for segment in segments {

@@ -106,8 +106,8 @@ async fn look_up(context: &Context, key_type: i8, key: &str) -> Result<Place, (E
             survey::note_missing_topic(node, topic, &auto_create::topic(&node.settings, topic));
         }
         if !code.is_none() {
-            static LINE: observe::Seldom = observe::Seldom::new();
-            LINE.say(
+            static LINE: observe::RateLimitedLog = observe::RateLimitedLog::new();
+            LINE.log(
                 node.clock.monotonic(),
                 |left_out| tracing::warn!(topic, %code, left_out, "cannot create the coordinator's internal topic"),
             );

@@ -11,14 +11,14 @@ use wire::{DescribeQuorumRequest, DescribeQuorumResponse};
 
 pub(crate) async fn handle(context: Context, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
     if !context.allows(Operation::Describe, Resource::CLUSTER) {
-        return Status::refused(ErrorCode::ClusterAuthorizationFailed);
+        return Status::top_level_error(ErrorCode::ClusterAuthorizationFailed);
     }
-    if !Status::is_asked_by(&request) {
-        return Status::refused(ErrorCode::UnknownTopicOrPartition);
+    if !Status::is_for_metadata_partition(&request) {
+        return Status::top_level_error(ErrorCode::UnknownTopicOrPartition);
     }
     match context.node.kraft.ask_quorum(context.session.listener(), Request::DescribeQuorum).await {
         Ok(Response::DescribeQuorum(status)) => status.to_wire(context.version()),
-        Ok(_) => Status::refused(ErrorCode::UnknownServerError),
-        Err(code) => Status::refused(code),
+        Ok(_) => Status::top_level_error(ErrorCode::UnknownServerError),
+        Err(code) => Status::top_level_error(code),
     }
 }

@@ -12,7 +12,7 @@ use super::serve;
 pub(crate) async fn vote(context: Context, request: VoteRequest) -> Outcome<VoteResponse> {
     let sender = request.log_summary().and_then(LogSummary::decode);
     let request = message::VoteRequest::from_wire(&request).map(Request::Vote);
-    serve(&context, sender, request, message::VoteResponse::refused, |response| match response {
+    serve(&context, sender, request, message::VoteResponse::top_level_error, |response| match response {
         Response::Vote(response) => Some(response.to_wire(context.version())),
         _ => None,
     })
@@ -25,7 +25,7 @@ pub(crate) async fn begin_epoch(
 ) -> Outcome<BeginQuorumEpochResponse> {
     let sender = request.log_summary().and_then(LogSummary::decode);
     let request = message::BeginQuorumEpochRequest::from_wire(&request).map(Request::BeginQuorumEpoch);
-    serve(&context, sender, request, message::BeginQuorumEpochResponse::refused, |response| match response {
+    serve(&context, sender, request, message::BeginQuorumEpochResponse::top_level_error, |response| match response {
         Response::BeginQuorumEpoch(response) => Some(response.to_wire(context.version())),
         _ => None,
     })
@@ -35,7 +35,7 @@ pub(crate) async fn begin_epoch(
 pub(crate) async fn end_epoch(context: Context, request: EndQuorumEpochRequest) -> Outcome<EndQuorumEpochResponse> {
     let sender = request.log_summary().and_then(LogSummary::decode);
     let request = message::EndQuorumEpochRequest::from_wire(&request).map(Request::EndQuorumEpoch);
-    serve(&context, sender, request, message::EndQuorumEpochResponse::refused, |response| match response {
+    serve(&context, sender, request, message::EndQuorumEpochResponse::top_level_error, |response| match response {
         Response::EndQuorumEpoch(response) => Some(response.to_wire(context.version())),
         _ => None,
     })

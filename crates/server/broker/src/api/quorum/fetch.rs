@@ -29,7 +29,7 @@ pub(crate) async fn handle(context: Context, request: FetchRequest) -> Outcome<F
         fetch.cluster_id = fetch.cluster_id.map(|id| id.detached());
         Request::Fetch(fetch)
     });
-    serve(&context, sender, fetch, message::FetchResponse::refused, |response| match response {
+    serve(&context, sender, fetch, message::FetchResponse::top_level_error, |response| match response {
         Response::Fetch(response) => {
             let records = match &response.records {
                 FetchedRecords::Received(batches) => Some(Records::Bytes(batches.bytes.clone())),
@@ -45,7 +45,7 @@ pub(crate) async fn handle(context: Context, request: FetchRequest) -> Outcome<F
 pub(crate) async fn snapshot(context: Context, request: FetchSnapshotRequest) -> Outcome<FetchSnapshotResponse> {
     let sender = request.log_summary().and_then(LogSummary::decode);
     let request = message::FetchSnapshotRequest::from_wire(&request).map(Request::FetchSnapshot);
-    serve(&context, sender, request, message::FetchSnapshotResponse::refused, |response| match response {
+    serve(&context, sender, request, message::FetchSnapshotResponse::top_level_error, |response| match response {
         Response::FetchSnapshot(response) => {
             let records = match &response.bytes {
                 SnapshotBytes::Received(bytes) => Some(Records::Bytes(bytes.clone())),

@@ -28,7 +28,7 @@ pub(crate) async fn remove(context: Context, request: RemoveRaftVoterRequest) ->
 pub(crate) async fn update(context: Context, request: UpdateRaftVoterRequest) -> Outcome<UpdateRaftVoterResponse> {
     let sender = request.log_summary().and_then(LogSummary::decode);
     let request = Ok(Request::UpdateVoter(message::UpdateVoterRequest::from_wire(&request)));
-    serve(&context, sender, request, message::UpdateVoterResponse::refused, |response| match response {
+    serve(&context, sender, request, message::UpdateVoterResponse::top_level_error, |response| match response {
         Response::UpdateVoter(response) => Some(response.to_wire()),
         _ => None,
     })

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use metadata::ClusterImage;
 use metadata::image::ScramKey;
 use net::{Answer, Reply, Segment};
-use observe::Seldom;
+use observe::RateLimitedLog;
 use request_path::request::Session;
 use request_path::request::{Context, NodeRef, Outcome};
 use security::Principal;
@@ -29,8 +29,8 @@ const LOOKED_AT: usize = 1_000;
 
 pub(crate) async fn handle(context: Context, request: SaslAuthenticateRequest) -> Outcome<SaslAuthenticateResponse> {
     let session = &context.session;
-    session.door().prepare_for(&request.auth_bytes).await;
-    session.authentication().verify_ticket(session.door(), &request.auth_bytes).await;
+    session.security().prepare_for(&request.auth_bytes).await;
+    session.authentication().verify_ticket(session.security(), &request.auth_bytes).await;
     let now = context.node.clock.monotonic();
     match hear(&context.node, session, &request.auth_bytes, now, context.version() > 0) {
         Heard::Challenge(token) | Heard::RefusedByMechanism { token, .. } => Outcome::Respond(answer(token, None)),
@@ -55,11 +55,11 @@ pub(crate) async fn handle(context: Context, request: SaslAuthenticateRequest) -
         )),
         Heard::OutOfPlace => Outcome::Close,
         Heard::Retry { .. } => {
-            tasks::sleep(session.door().failure_delay).await;
+            tasks::sleep(session.security().failure_delay).await;
             Outcome::Close
         }
         Heard::Refused { told, .. } => {
-            tasks::sleep(session.door().failure_delay).await;
+            tasks::sleep(session.security().failure_delay).await;
             Outcome::RespondLast(refusal(ErrorCode::SaslAuthenticationFailed, told.into()))
         }
     }
@@ -68,7 +68,7 @@ pub(crate) async fn handle(context: Context, request: SaslAuthenticateRequest) -
 /// A token without header, as it follows SaslHandshake 0: its answer is a token too, and there is no word for a failure.
 pub(crate) fn bare_token(node: NodeRef, session: Arc<Session>, token: Bytes, now: Duration) -> Reply {
     Box::pin(async move {
-        session.authentication().verify_ticket(session.door(), &token).await;
+        session.authentication().verify_ticket(session.security(), &token).await;
         match hear(&node, &session, &token, now, false) {
             // GSSAPI ends without a last token, and its clients would read an empty one as their next response.
             Heard::Done { .. } if session.authentication().uses_gssapi() => Answer::Nothing,
@@ -79,7 +79,7 @@ pub(crate) fn bare_token(node: NodeRef, session: Arc<Session>, token: Bytes, now
                 Answer::Send([Segment::Bytes(frame.into())].into())
             }
             Heard::Refused { .. } | Heard::Retry { .. } => {
-                tasks::sleep(session.door().failure_delay).await;
+                tasks::sleep(session.security().failure_delay).await;
                 Answer::Close
             }
             Heard::OutOfPlace | Heard::NotNow => Answer::Close,
@@ -120,19 +120,19 @@ fn hear(node: &Node, session: &Session, bytes: &[u8], now: Duration, can_renew: 
     let mut is_undecided = false;
     let judge = |token: &str| {
         // An outage of the provider must not close a connection, so old keys still serve for re-authentication.
-        if !is_renewal && session.door().bearer().is_some_and(Bearer::has_stale_keys) {
+        if !is_renewal && session.security().bearer().is_some_and(Bearer::has_stale_keys) {
             is_undecided = true;
             return Err(TokenError::StaleKeys);
         }
-        is_undecided = session.door().bearer().is_some_and(|bearer| bearer.lacks_key_for(token));
-        let accepted = session.door().judge(token, node.clock.now_ms())?;
+        is_undecided = session.security().bearer().is_some_and(|bearer| bearer.lacks_key_for(token));
+        let accepted = session.security().judge(token, node.clock.now_ms())?;
         if let Some(claim) = &node.authorization.groups_claim {
             groups = Some(claim.groups_of(token)?);
             node.authorization.claim_usage.record(claim, token);
         }
         Ok(accepted)
     };
-    let heard = match session.authentication().hear(session.door(), bytes, now, credential, owner, judge) {
+    let heard = match session.authentication().hear(session.security(), bytes, now, credential, owner, judge) {
         Heard::RefusedByMechanism { reason, .. } if is_undecided => {
             Heard::Retry { reason: format!("{reason}; the signing keys cannot be loaded, so the client may retry") }
         }
@@ -171,8 +171,8 @@ fn of_nobody(node: &Node, image: &ClusterImage, hash: ScramHash, user: &str) -> 
 /// An authentication has failed.
 pub(crate) fn note_failure(node: &Node, session: &Session, reason: &str) {
     node.metrics.logins.failed(session.authentication().principal().is_some());
-    static LINE: Seldom = Seldom::new();
-    LINE.say(node.clock.monotonic(), |left_out| {
+    static LINE: RateLimitedLog = RateLimitedLog::new();
+    LINE.log(node.clock.monotonic(), |left_out| {
         let (connection, listener) = (session.id(), session.listener());
         tracing::info!(connection, peer = %session.host(), listener, reason, left_out, "failed authentication");
     });

@@ -12,15 +12,16 @@ use wire::{SaslHandshakeRequest, SaslHandshakeResponse};
 pub(crate) async fn handle(context: Context, request: SaslHandshakeRequest) -> Outcome<SaslHandshakeResponse> {
     let session = &context.session;
     let now = context.node.clock.monotonic();
-    let handshake = session.authentication().shake_hands(session.door(), &request.mechanism, context.version(), now);
-    let names = session.door().mechanism_names();
+    let handshake =
+        session.authentication().shake_hands(session.security(), &request.mechanism, context.version(), now);
+    let names = session.security().mechanism_names();
     match handshake {
         Handshake::Agreed => Outcome::Respond(told(ErrorCode::None, names)),
         Handshake::NotNow => Outcome::Respond(told(ErrorCode::IllegalSaslState, Vec::new())),
         Handshake::OutOfPlace => Outcome::RespondLast(told(ErrorCode::IllegalSaslState, Vec::new())),
         Handshake::Unsupported => {
             super::sasl_authenticate::note_failure(&context.node, session, "the mechanism is not enabled");
-            tasks::sleep(session.door().failure_delay).await;
+            tasks::sleep(session.security().failure_delay).await;
             Outcome::RespondLast(told(ErrorCode::UnsupportedSaslMechanism, names))
         }
     }

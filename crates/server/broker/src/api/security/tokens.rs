@@ -16,7 +16,7 @@ pub(crate) fn may_ask(context: &Context) -> bool {
         // The broker has checked the protocol of the client's listener.
         return !is_anonymous && !context.is_by_token();
     }
-    match context.session.door().protocol {
+    match context.session.security().protocol {
         SecurityProtocol::Plaintext => false,
         SecurityProtocol::Ssl => !is_anonymous,
         SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl => !context.session.authentication().is_by_token(),

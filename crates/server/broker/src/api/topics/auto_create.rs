@@ -10,7 +10,7 @@ use config::Settings;
 use metadata::controller::CreateTopics;
 use metadata::{Answer, Command};
 use metadata_link::controller_link::Routed;
-use observe::Seldom;
+use observe::RateLimitedLog;
 use request_path::request::Context;
 use types::{CHANGE_HISTORY, CONSUMER_OFFSETS, ErrorCode, SHARE_GROUP_STATE, Str, TRANSACTION_STATE};
 use wire::create_topics_request::{Config, Topic};
@@ -35,8 +35,8 @@ pub(crate) async fn auto_create(context: &Context, name: &str) -> ErrorCode {
         }
         // The client's response has no field for the reason.
         if let Some(reason) = reason.filter(|_| code == ErrorCode::PolicyViolation || types::is_internal(name)) {
-            static LINE: Seldom = Seldom::new();
-            LINE.say(node.clock.monotonic(), |left_out| {
+            static LINE: RateLimitedLog = RateLimitedLog::new();
+            LINE.log(node.clock.monotonic(), |left_out| {
                 tracing::info!(topic = name, %reason, left_out, "cannot auto-create a topic");
             });
         }

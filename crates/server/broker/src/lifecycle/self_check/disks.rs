@@ -13,7 +13,7 @@ use std::time::Duration;
 use broker_state::node::Node;
 use controller::fitness::Symptom;
 use runtime::{Call, Calls, DeviceWork, Disk, Open};
-use storage::{LogDirectory, Room};
+use storage::{LogDirectory, SpaceLevel};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use types::{Str, Uuid};
 use wire::fitness::{Cause, Problem, Stage};
@@ -108,7 +108,7 @@ impl DiskCheck {
         let hangs_for = self.waits.advance(elapsed, late, work);
         self.has_passed &= is_in_question;
         self.start_probe(elapsed, is_alone, is_in_question || self.has_late_lengthy_call);
-        let is_full = self.has_replicas && self.is_online() && self.directory.room() >= Room::Scarce;
+        let is_full = self.has_replicas && self.is_online() && self.directory.space_level() >= SpaceLevel::Scarce;
         self.full_for = if is_full { self.full_for + elapsed } else { Duration::ZERO };
         let ages = [(Cause::HungDisk, hangs_for), (Cause::FullDisk, self.full_for)];
         let present = ages.into_iter().filter(|(_, age)| !age.is_zero());
@@ -162,7 +162,7 @@ impl DiskCheck {
     }
 
     pub(super) fn has_space(&self) -> bool {
-        self.has_replicas && self.is_online() && self.directory.room() == Room::Enough
+        self.has_replicas && self.is_online() && self.directory.space_level() == SpaceLevel::Enough
     }
 
     /// Replicas fill their disks together, so one that is nearly full does not take over from a full one.

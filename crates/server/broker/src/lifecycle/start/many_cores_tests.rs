@@ -133,7 +133,7 @@ struct Release(SimulatedDisk);
 
 impl Drop for Release {
     fn drop(&mut self) {
-        self.0.let_writes_go();
+        self.0.unblock_writes();
     }
 }
 
@@ -170,7 +170,7 @@ fn a_blocked_follower_write_does_not_delay_the_partitions_of_other_fetchers() {
         assert_eq!(follower.node.broker().fetchers.count(), 4);
 
         let release = Release(disk.clone());
-        disk.hold_writes_to("t-0");
+        disk.block_writes_to("t-0");
         produce(&mut client, 0, 1, records(1, Codec::None)).await;
         eventually("the write blocks", || disk.blocked_threads() > 0).await;
         // On an idle node, the blocked worker may be the one that polled the sockets. Any task wakes another.

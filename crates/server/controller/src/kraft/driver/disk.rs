@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use metadata_link::checkpoint::Checkpoint;
-use quorum::{ControlRecord, EpochEnd, Input, LogIdentity, SnapshotFacts};
+use quorum::{ControlRecord, EpochEnd, Input, LogIdentity, SnapshotInfo};
 use types::{LeaderEpoch, Offset};
 
 use super::Driver;
@@ -28,7 +28,7 @@ const FETCH_TIMEOUTS_PER_FSYNC: u32 = 5;
 pub(super) struct DiskState {
     fsyncs: Worker<Result<Input, String>>,
     next_fsync: Option<Input>,
-    snapshots: Worker<Result<SnapshotFacts, String>>,
+    snapshots: Worker<Result<SnapshotInfo, String>>,
     /// Set while the disk is full.
     retry_at: Option<Duration>,
     pub(super) is_blocked: bool,
@@ -184,7 +184,7 @@ impl Driver {
         })
     }
 
-    fn finish_snapshot(&mut self, written: Result<SnapshotFacts, String>) -> Result<(), String> {
+    fn finish_snapshot(&mut self, written: Result<SnapshotInfo, String>) -> Result<(), String> {
         if let Ok(facts) = &written
             && (self.disk.is_blocked || self.machine.snapshot_point(facts.id.end_offset).is_none())
         {

@@ -31,7 +31,7 @@ impl Quorum {
         };
 
         let voter = |progress: &Progress| {
-            if progress.key.means(&leader.local) {
+            if progress.key.matches(&leader.local) {
                 ReplicaStatus { key: progress.key, ..own.clone() }
             } else {
                 status(progress)

@@ -100,7 +100,7 @@ impl Leader {
     }
 
     fn is_local_voter(&self) -> bool {
-        self.voters.get(&self.local.id).is_some_and(|progress| progress.key.means(&self.local))
+        self.voters.get(&self.local.id).is_some_and(|progress| progress.key.matches(&self.local))
     }
 
     /// The preferred successors: the other voters by descending log end offset.
@@ -118,7 +118,7 @@ impl Leader {
             .values()
             .map(
                 |progress| {
-                    if progress.key.means(&self.local) { Some(self.durable_offset) } else { progress.end_offset }
+                    if progress.key.matches(&self.local) { Some(self.durable_offset) } else { progress.end_offset }
                 },
             )
             .collect();
@@ -129,7 +129,7 @@ impl Leader {
     /// Records a Fetch or FetchSnapshot of `replica`, and resets the check-quorum timer once a majority has fetched.
     fn count_for_quorum(&mut self, replica: &ReplicaKey, now: Now, check_quorum_ms: i64) {
         let is_other = replica.id != self.local.id;
-        if is_other && self.voters.get(&replica.id).is_some_and(|progress| progress.key.means(replica)) {
+        if is_other && self.voters.get(&replica.id).is_some_and(|progress| progress.key.matches(replica)) {
             self.fetched.insert(replica.id);
         }
         let majority = self.voters.len() / 2 + 1;
@@ -145,7 +145,7 @@ impl Leader {
         let mut before = std::mem::take(&mut self.voters);
         for voter in voters.iter() {
             let id = voter.key.id;
-            let same = before.get(&id).is_some_and(|progress| progress.key.means(&voter.key));
+            let same = before.get(&id).is_some_and(|progress| progress.key.matches(&voter.key));
             let known = if same { before.remove(&id) } else { self.observers.remove(&voter.key) };
             let mut progress = known.unwrap_or_else(|| Progress::new(voter.key));
             progress.key = voter.key;
@@ -159,7 +159,7 @@ impl Leader {
 
     /// Returns the progress entry of a voter or observer. At `MAX_OBSERVERS`, a new observer evicts an old one.
     fn progress_of(&mut self, replica: &ReplicaKey, now: Now) -> &mut Progress {
-        let is_voter = self.voters.get(&replica.id).is_some_and(|progress| progress.key.means(replica));
+        let is_voter = self.voters.get(&replica.id).is_some_and(|progress| progress.key.matches(replica));
         if !is_voter && !self.observers.contains_key(replica) && self.observers.len() >= MAX_OBSERVERS {
             self.expire_observers(now);
             if self.observers.len() >= MAX_OBSERVERS {

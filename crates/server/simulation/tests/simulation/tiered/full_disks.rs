@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use batch::BatchBuilder;
 use runtime::Random;
-use storage::Room;
+use storage::SpaceLevel;
 use store::Faults;
 use types::{ErrorCode, NodeId};
 
@@ -79,7 +79,7 @@ impl Load {
     }
 
     fn is_any_full(&self) -> bool {
-        self.world.nodes().any(|node| node.directories.with_metadata().any(|it| it.room() >= Room::Scarce))
+        self.world.nodes().any(|node| node.directories.with_metadata().any(|it| it.space_level() >= SpaceLevel::Scarce))
     }
 
     fn local_starts(&self) -> [i64; 3] {
@@ -184,7 +184,7 @@ fn retention_frees_a_full_follower_without_the_store() {
 
     configure(&mut load.world, Some(TOPIC), &[("retention.bytes", "1000000")]);
     load.world.wait_for("the follower's disk stays full", 2 * WAIT_MS, |world| {
-        world.nodes().all(|node| node.directories.with_metadata().all(|it| it.room() < Room::Scarce))
+        world.nodes().all(|node| node.directories.with_metadata().all(|it| it.space_level() < SpaceLevel::Scarce))
     });
 }
 
@@ -224,7 +224,7 @@ fn run(seed: u64) {
         load.world.bucket.deny_writes(|_, _, _| false);
         load.world.bucket.set_available(true);
         load.world.wait_for("T8: a disk stays full", 2 * WAIT_MS, |world| {
-            world.nodes().all(|node| node.directories.with_metadata().all(|it| it.room() < Room::Scarce))
+            world.nodes().all(|node| node.directories.with_metadata().all(|it| it.space_level() < SpaceLevel::Scarce))
         });
         put(&mut load.world, "key", Some("again"));
         load.world.settle();

@@ -4,7 +4,7 @@ use batch::{BatchBuilder, EndTransactionMarker};
 use bytes::Bytes;
 use object_storage::remote::{CATALOG_TOPIC, RemoteError};
 use replicas::partition::Tiered;
-use storage::{Origin, Room};
+use storage::{Origin, SpaceLevel};
 use store::Faults;
 use tiering::{LOG_SUFFIX, Owner};
 use types::{ErrorCode, NodeId, Offset};
@@ -226,7 +226,7 @@ fn outage_deletes_nothing_and_does_not_stop_a_new_replica() {
 
 #[test]
 fn full_disks_drain_to_the_bucket_when_it_returns() {
-    for (divisor, room) in [(30, Room::Scarce), (70, Room::Exhausted)] {
+    for (divisor, room) in [(30, SpaceLevel::Scarce), (70, SpaceLevel::Exhausted)] {
         let mut world = tiered(&[A, B, C]);
         configure(&mut world, Some(TOPIC), &[("file.delete.delay.ms", "0")]);
         world.bucket.set_available(false);
@@ -236,7 +236,9 @@ fn full_disks_drain_to_the_bucket_when_it_returns() {
         [A, B, C].into_iter().for_each(|broker| world.leave_free(broker, divisor));
         world.run_for(5_000);
         for broker in [A, B, C] {
-            assert!(world.machine(broker).node().unwrap().directories.with_metadata().all(|it| it.room() == room));
+            assert!(
+                world.machine(broker).node().unwrap().directories.with_metadata().all(|it| it.space_level() == room)
+            );
         }
 
         world.bucket.set_available(true);

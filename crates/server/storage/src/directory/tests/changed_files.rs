@@ -503,6 +503,6 @@ fn copy_of_an_unwritten_partition_in_another_directory_is_used() {
         let loaded = node.start();
         (Arc::new(node.running.take().unwrap().0), loaded)
     });
-    settle_duplicates(&mut found).unwrap();
+    resolve_duplicates(&mut found).unwrap();
     assert_eq!(found.map(|(directory, loaded)| (directory.failure(), loaded.logs.len())), [(None, 0), (None, 1)]);
 }

@@ -5,9 +5,9 @@ use types::ErrorCode;
 
 use super::*;
 use crate::log::{Isolation, Origin};
-use crate::segment::Room;
+use crate::segment::SpaceLevel;
 
-const MARKS: RoomMarks = RoomMarks { warn: 10_000, refuse: 5_000, read_only: 2_000, reserve: 1_000 };
+const MARKS: SpaceThresholds = SpaceThresholds { warn: 10_000, reject: 5_000, read_only: 2_000, reserve: 1_000 };
 const COORDINATOR: Origin = Origin::Coordinator { transaction_version: 1 };
 
 struct DirectoryFixture {
@@ -45,24 +45,24 @@ impl DirectoryFixture {
         file.set_len(room - bytes).unwrap();
     }
 
-    fn check_space(&self) -> Room {
-        self.directory.look_at_room(&MARKS).unwrap()
+    fn check_space(&self) -> SpaceLevel {
+        self.directory.update_space_level(&MARKS).unwrap()
     }
 }
 
 #[test]
 fn producers_then_coordinators_are_rejected_until_space_is_freed() {
     let fixture = DirectoryFixture::new();
-    assert_eq!(fixture.check_space(), Room::Enough);
+    assert_eq!(fixture.check_space(), SpaceLevel::Enough);
     assert!(fixture.directory.has_reserve());
     for (left, room, producers, coordinators) in [
-        (9_000, Room::Little, true, true),
-        (4_000, Room::Scarce, false, true),
-        (5_400, Room::Scarce, false, true),
-        (1_500, Room::Exhausted, false, false),
-        (2_100, Room::Exhausted, false, false),
-        (3_000, Room::Scarce, false, true),
-        (50_000, Room::Enough, true, true),
+        (9_000, SpaceLevel::Little, true, true),
+        (4_000, SpaceLevel::Scarce, false, true),
+        (5_400, SpaceLevel::Scarce, false, true),
+        (1_500, SpaceLevel::Exhausted, false, false),
+        (2_100, SpaceLevel::Exhausted, false, false),
+        (3_000, SpaceLevel::Scarce, false, true),
+        (50_000, SpaceLevel::Enough, true, true),
     ] {
         fixture.leave_free(left);
         assert_eq!(fixture.check_space(), room, "{left}");
@@ -105,8 +105,8 @@ fn no_batch_overtakes_one_rejected_on_a_full_disk() {
 
 #[test]
 fn thresholds_are_capped_on_a_small_disk() {
-    let large = RoomMarks { warn: 1 << 40, refuse: 1 << 40, read_only: 1 << 40, reserve: 1 << 40 };
-    let small = RoomMarks { warn: 100_000, refuse: 50_000, read_only: 20_000, reserve: 10_000 };
+    let large = SpaceThresholds { warn: 1 << 40, reject: 1 << 40, read_only: 1 << 40, reserve: 1 << 40 };
+    let small = SpaceThresholds { warn: 100_000, reject: 50_000, read_only: 20_000, reserve: 10_000 };
     assert_eq!(large.on_disk_of(1_000_000), small);
     assert_eq!(MARKS.on_disk_of(1_000_000), MARKS);
 }
@@ -126,11 +126,11 @@ fn checkpoint_releases_the_reserve_and_it_is_recreated() {
         matches!(fixture.write(COORDINATOR), Err(StorageError::NearlyFull { .. })),
         "the freed space is not for coordinators"
     );
-    assert_eq!(fixture.check_space(), Room::Exhausted);
+    assert_eq!(fixture.check_space(), SpaceLevel::Exhausted);
     let removal = fixture.logs[0].delete().unwrap().unwrap();
     removal.run().unwrap();
     fixture.leave_free(20_000);
-    assert_eq!(fixture.check_space(), Room::Enough);
+    assert_eq!(fixture.check_space(), SpaceLevel::Enough);
     assert!(fixture.directory.has_reserve() && fixture.directory.failure().is_none());
 }
 
@@ -155,9 +155,9 @@ fn space_blocked_by_a_quota_does_not_count_as_free() {
     let fixture = DirectoryFixture::new();
     // The check first creates the reserve file, which a quota prevents.
     fixture.simulated.fail_after(1, Fault::Full);
-    assert_eq!(fixture.check_space(), Room::Scarce);
+    assert_eq!(fixture.check_space(), SpaceLevel::Scarce);
     assert!(!fixture.simulated.disk().exists(Path::new("/d/vltava-reserve")));
-    assert_eq!(fixture.check_space(), Room::Enough);
+    assert_eq!(fixture.check_space(), SpaceLevel::Enough);
 }
 
 #[test]

@@ -34,7 +34,7 @@ pub struct CleanerOptions {
     pub io_bytes: usize,
     /// Fsync the log first, so that a record is removed only when its successor is on disk. Otherwise a power failure
     /// can lose both.
-    pub syncs_first: bool,
+    pub fsyncs_first: bool,
 }
 
 /// The statistics of a compaction run.
@@ -161,7 +161,7 @@ impl Run<'_> {
         let map = self.fill_map(&state)?;
         self.stats.map_utilization = map.utilization();
         let end = map.latest() + 1;
-        if self.options.syncs_first {
+        if self.options.fsyncs_first {
             // A full offset map also contains some keys of the batch after its end.
             self.log.sync_up_to(self.cleanable.first_uncleanable)?;
         }

@@ -20,7 +20,7 @@ use super::{Cleaned, CleanerOptions};
 use crate::options::LogOptions;
 
 const OPTIONS: CleanerOptions =
-    CleanerOptions { dedupe_bytes: 1 << 20, load_factor: 0.9, io_bytes: 2000, syncs_first: true };
+    CleanerOptions { dedupe_bytes: 1 << 20, load_factor: 0.9, io_bytes: 2000, fsyncs_first: true };
 const DAY: i64 = 24 * 60 * 60 * 1000;
 
 fn options() -> LogOptions {
@@ -448,7 +448,7 @@ proptest! {
                         batches(fixture).into_iter().filter(above).collect()
                     };
                     let tail_before = tail(&fixture);
-                    let options = CleanerOptions { dedupe_bytes: keys * 24, syncs_first: keys % 2 == 0, ..OPTIONS };
+                    let options = CleanerOptions { dedupe_bytes: keys * 24, fsyncs_first: keys % 2 == 0, ..OPTIONS };
                     if let Some(cleaned) = clean(&fixture, cleaned_to, now, &options) {
                         cleaned_to = Some(cleaned.end);
                     }

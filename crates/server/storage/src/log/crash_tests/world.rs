@@ -18,7 +18,7 @@ use super::script::{Step, script};
 use crate::error::{DirectoryError, StorageError};
 use crate::options::LogOptions;
 use crate::producers::ActiveProducer;
-use crate::{JournalFlush, LogDirectory, epochs::EpochStart, settle_duplicates, sync_through_journal};
+use crate::{JournalFlush, LogDirectory, epochs::EpochStart, resolve_duplicates, sync_through_journal};
 
 const ROOTS: [&str; 2] = ["/logs", "/others"];
 
@@ -143,7 +143,7 @@ impl World {
             directory.enable_journal(4096);
             loaded.push((Arc::new(directory), found));
         }
-        settle_duplicates(&mut loaded).map_err(|error| startup_error(&error))?;
+        resolve_duplicates(&mut loaded).map_err(|error| startup_error(&error))?;
         for (directory, _) in &loaded {
             // A broker does this in the background.
             let leftovers = directory.leftovers()?;
@@ -190,7 +190,7 @@ impl World {
                 done => done,
             });
             match done {
-                Ok(()) => Pace::GoOn,
+                Ok(()) => Pace::Continue,
                 Err(error) => {
                     failed.set(Some(error));
                     Pace::Stop

@@ -425,15 +425,15 @@ fn closed_idle_log_resumes_with_its_state() {
     let send =
         |log: &Log, sequence| log.append(Append::from_client(from_producer(1, 0, sequence, 1, true), 0)).unwrap();
     (0..3).for_each(|sequence| assert!(!send(fixture.log(), sequence).duplicate));
-    assert!(!fixture.log().rest().unwrap(), "it was written since its checkpoint");
+    assert!(!fixture.log().close_if_idle().unwrap(), "it was written since its checkpoint");
     fixture.checkpoint();
-    assert!(fixture.log().rest().unwrap() && !fixture.log().rest().unwrap());
+    assert!(fixture.log().close_if_idle().unwrap() && !fixture.log().close_if_idle().unwrap());
     fixture.log().advance_high_watermark(3);
     assert_eq!(fixture.log().last_stable_offset(), 0, "its transaction is open");
     assert!(send(fixture.log(), 2).duplicate);
     assert_eq!(send(fixture.log(), 3).base_offset, 3);
     fixture.checkpoint();
-    assert!(fixture.log().rest().unwrap());
+    assert!(fixture.log().close_if_idle().unwrap());
     assert!(fixture.crash().is_empty());
     assert_eq!(read_all(fixture.log(), 0, Isolation::LogEnd), [0, 1, 2, 3]);
 }
@@ -445,7 +445,7 @@ fn closed_idle_log_remembers_a_recent_rejection() {
     assert!(send(1, 0).is_ok() && send(2, 0).is_err());
     fixture.log().expire_producers_after(0);
     fixture.checkpoint();
-    assert!(fixture.log().rest().unwrap());
+    assert!(fixture.log().close_if_idle().unwrap());
     assert!(matches!(send(2, 1), Err(StorageError::MayOvertake { .. })));
     fixture.clock.advance(Duration::from_secs(10));
     assert!(send(2, 1).is_ok(), "no batch is in flight for that long");
@@ -475,7 +475,7 @@ fn producers_of_a_closed_idle_log_use_memory_until_they_expire() {
     fixture.log().append(Append::from_client(from_producer(1, 0, 0, 1, false), 0)).unwrap();
     fixture.checkpoint();
     let taken = memory.producer_bytes();
-    assert!(fixture.log().rest().unwrap());
+    assert!(fixture.log().close_if_idle().unwrap());
     assert_eq!((memory.producer_bytes(), memory.segments(), memory.index_bytes()), (taken, 1, 0));
     fixture.log().expire_producers_after(0);
     assert_eq!(memory.producer_bytes(), 0);
@@ -497,7 +497,7 @@ fn failed_close_of_an_idle_log_keeps_the_index() {
         fixture.checkpoint();
         fixture.log().delete_records_before(2).unwrap();
         simulated.fail_after(operation, Fault::Full);
-        let _ = fixture.log().rest();
+        let _ = fixture.log().close_if_idle();
         if !simulated.faulted() {
             break;
         }

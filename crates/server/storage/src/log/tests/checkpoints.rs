@@ -65,7 +65,7 @@ fn check_indexes_under_power_cuts(seed: u64) {
             0..=2 => directory.checkpoint(logs).map(|()| durable = times.len()),
             3 => log.checkpoint().map(drop),
             4 => log.roll(),
-            5 => log.rest().map(drop),
+            5 => log.close_if_idle().map(drop),
             6 => log.evict_index(),
             7 => directory.close(logs, EPOCH, 1),
             8 => {

@@ -12,7 +12,7 @@ fn an_append_does_not_wait_for_the_snapshot_of_a_checkpoint() {
     let fixture = LogFixture::on(simulated.disk(), unverified());
     fixture.append(1, 10);
     let log = fixture.log();
-    simulated.hold_writes_to(".snapshot");
+    simulated.block_writes_to(".snapshot");
     std::thread::scope(|scope| {
         let checkpoint = scope.spawn(|| log.checkpoint().unwrap());
         while !simulated.trace().iter().any(|line| line.contains(".snapshot")) {
@@ -24,7 +24,7 @@ fn an_append_does_not_wait_for_the_snapshot_of_a_checkpoint() {
             let _ = done.send(());
         });
         let in_time = appended.recv_timeout(Duration::from_secs(30));
-        simulated.let_writes_go();
+        simulated.unblock_writes();
         assert!(in_time.is_ok(), "the append waits for the disk");
         assert_eq!(checkpoint.join().unwrap().recovery_point, 1);
     });

@@ -9,7 +9,7 @@ const HEADER_BITS: usize = 17 * 8;
 const BATCHES: usize = 12;
 const PER_SEGMENT: usize = 6;
 const CLEANER: CleanerOptions =
-    CleanerOptions { dedupe_bytes: 1 << 12, load_factor: 0.9, io_bytes: 1000, syncs_first: true };
+    CleanerOptions { dedupe_bytes: 1 << 12, load_factor: 0.9, io_bytes: 1000, fsyncs_first: true };
 
 /// Two segments of committed batches with two records each, and the size of a batch.
 fn filled() -> (LogFixture, usize) {
@@ -234,5 +234,5 @@ fn removed_segment_is_neither_skipped_nor_hidden_by_compaction() {
     fixture.log().update_options(Arc::new(LogOptions { compact: true, ..LogOptions::default() }));
     let cleaned =
         fixture.log().clean(&fixture.log().cleanable(None, 0).unwrap().unwrap(), &CLEANER, 0, &|_| true, &drop);
-    assert!(matches!(cleaned, Err(StorageError::Damaged { .. })), "{cleaned:?}");
+    assert!(matches!(cleaned, Err(StorageError::Corrupt { .. })), "{cleaned:?}");
 }

@@ -307,7 +307,7 @@ fn compacted_segment_is_not_overwritten() {
         log.roll().unwrap();
         log.advance_high_watermark(4);
         // Without the first fsync, only the replacement takes the log out of the journal.
-        let options = CleanerOptions { dedupe_bytes: 4096, load_factor: 0.9, io_bytes: 4096, syncs_first: false };
+        let options = CleanerOptions { dedupe_bytes: 4096, load_factor: 0.9, io_bytes: 4096, fsyncs_first: false };
         let cleanable = log.cleanable(None, 1_000_000).unwrap().unwrap();
         log.clean(&cleanable, &options, 1_000_000, &|_| true, &|it| it.run().unwrap()).unwrap().unwrap();
         log.dir.sync_directory().unwrap();
@@ -599,7 +599,7 @@ fn journaled_records_survive_a_power_cut_at_any_operation_of_a_compaction() {
         let log = node.logs[0].clone();
         log.roll().unwrap();
         log.advance_high_watermark(4);
-        let options = CleanerOptions { dedupe_bytes: 4096, load_factor: 0.9, io_bytes: 4096, syncs_first: false };
+        let options = CleanerOptions { dedupe_bytes: 4096, load_factor: 0.9, io_bytes: 4096, fsyncs_first: false };
         let cleanable = log.cleanable(None, 1_000_000).unwrap().unwrap();
         node.simulated.fail_after(cut, Fault::PowerCut);
         let _ = log.clean(&cleanable, &options, 1_000_000, &|_| true, &|it| drop(it.run()));

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::sync::atomic::AtomicBool;
 
 use super::*;
-use crate::{CleanerOptions, Move, MoveProgress, Pace, settle_duplicates};
+use crate::{CleanerOptions, Move, MoveProgress, Pace, resolve_duplicates};
 
 /// The fixture's directory and another one on the same disk.
 fn other(fixture: &LogFixture) -> LogDirectory {
@@ -42,7 +42,7 @@ pub(in crate::log) fn move_and_move_back(fixture: &LogFixture) {
     let source = fixture.directory.as_ref().unwrap();
     let target = other(fixture);
     for (from, to) in [(source, &target), (&target, source)] {
-        let removal = take_over(fixture.log(), from, to, || Pace::GoOn).unwrap().unwrap();
+        let removal = take_over(fixture.log(), from, to, || Pace::Continue).unwrap().unwrap();
         removal.map_or(Ok(()), Removal::run).unwrap();
     }
 }
@@ -77,7 +77,7 @@ fn moved_log_is_unchanged_and_accepts_appends() {
     source.set_cleaned_to(fixture.log(), 7).unwrap();
     let before = read_all(fixture.log());
     let reading = fixture.log().read(12, 700, true, Isolation::LogEnd).unwrap();
-    let removal = take_over(fixture.log(), source, &target, || Pace::GoOn).unwrap().unwrap().unwrap();
+    let removal = take_over(fixture.log(), source, &target, || Pace::Continue).unwrap().unwrap().unwrap();
     assert!(read_all(fixture.log()) == before);
     assert!(!reading.slice.unwrap().read().unwrap().is_empty(), "an in-flight read keeps its files open");
     assert_eq!(
@@ -112,7 +112,7 @@ fn moved_log_is_unchanged_and_accepts_appends() {
 fn log_without_files_moves_in_memory_alone() {
     let fixture = LogFixture::new(small());
     let target = other(&fixture);
-    let moved = take_over(fixture.log(), fixture.directory.as_ref().unwrap(), &target, || Pace::GoOn).unwrap();
+    let moved = take_over(fixture.log(), fixture.directory.as_ref().unwrap(), &target, || Pace::Continue).unwrap();
     assert!(moved.unwrap().is_none() && names(&fixture, "/others").is_empty());
     fixture.append(1, 10);
     assert_eq!((names(&fixture, "/others"), names(&fixture, "/logs")), (vec!["orders-3".to_owned()], vec![]));
@@ -142,7 +142,7 @@ fn changes_during_a_move_reach_the_copy() {
                 }
                 _ => {}
             }
-            Pace::GoOn
+            Pace::Continue
         };
         let source = fixture.directory.as_ref().unwrap();
         let target = other(&fixture);
@@ -168,7 +168,7 @@ fn cancelled_move_leaves_no_files_and_stopped_move_leaves_a_removable_copy() {
     fill(&fixture, 10);
     let source = fixture.directory.as_ref().unwrap();
     let target = other(&fixture);
-    assert_eq!(take_over(fixture.log(), source, &target, || Pace::GiveUp).unwrap().unwrap_err(), Pace::GiveUp);
+    assert_eq!(take_over(fixture.log(), source, &target, || Pace::Cancel).unwrap().unwrap_err(), Pace::Cancel);
     assert!(names(&fixture, "/others").is_empty() && fixture.log().path() == Path::new("/logs/orders-3"));
     let looked = || {
         assert!(target.leftovers().unwrap().removal.is_none(), "a copy that is made now is no leftover");
@@ -189,7 +189,7 @@ fn deletion_ends_a_move() {
     let target = other(&fixture);
     let delete = || {
         let _ = fixture.log().delete().unwrap();
-        Pace::GoOn
+        Pace::Continue
     };
     let error = take_over(fixture.log(), fixture.directory.as_ref().unwrap(), &target, delete).unwrap_err();
     assert!(matches!(error, StorageError::Deleted { .. }), "{error}");
@@ -202,7 +202,7 @@ fn move_fails_if_the_target_directory_exists() {
     fixture.append(1, 10);
     let target = other(&fixture);
     fixture.disk.create_dir_all(Path::new("/others/orders-3")).unwrap();
-    let error = take_over(fixture.log(), fixture.directory.as_ref().unwrap(), &target, || Pace::GoOn).unwrap_err();
+    let error = take_over(fixture.log(), fixture.directory.as_ref().unwrap(), &target, || Pace::Continue).unwrap_err();
     assert!(matches!(error, StorageError::Occupied { .. }) && error.code() == ErrorCode::KafkaStorageError);
     assert!(target.failure().is_none() && fixture.directory.as_ref().unwrap().failure().is_none());
     fixture.append(1, 10);
@@ -216,9 +216,9 @@ fn compaction_waits_while_a_log_moves() {
     fixture.log().advance_high_watermark(30);
     let clean = || {
         let cleanable = fixture.log().cleanable(None, 1 << 40).unwrap().unwrap();
-        let options = CleanerOptions { dedupe_bytes: 1 << 16, load_factor: 0.9, io_bytes: 1000, syncs_first: true };
+        let options = CleanerOptions { dedupe_bytes: 1 << 16, load_factor: 0.9, io_bytes: 1000, fsyncs_first: true };
         assert!(fixture.log().clean(&cleanable, &options, 0, &|_| true, &drop).unwrap().is_none());
-        Pace::GoOn
+        Pace::Continue
     };
     take_over(fixture.log(), fixture.directory.as_ref().unwrap(), &other(&fixture), clean)
         .unwrap()
@@ -253,7 +253,7 @@ fn longer_of_two_copies_is_used_and_the_other_is_kept() {
             .into_iter()
             .map(|directory| (directory.clone(), directory.load(&|_| options.clone(), 1).unwrap()))
             .collect();
-        settle_duplicates(&mut loaded).unwrap();
+        resolve_duplicates(&mut loaded).unwrap();
         let logs: Vec<_> = loaded.iter().flat_map(|(_, found)| &found.logs).collect();
         assert_eq!(logs.len(), 1);
         assert_eq!((logs[0].log_end_offset(), logs[0].path()), (5, Path::new(ahead).join("orders-3")));
@@ -310,7 +310,7 @@ fn writers_and_readers_do_not_notice_moves() {
         let mut moves = 0;
         while !done.load(Ordering::Acquire) || moves < 4 {
             let (from, to) = if moves % 2 == 0 { (source, &target) } else { (&target, source) };
-            take_over(log, from, to, || Pace::GoOn).unwrap().unwrap().unwrap().run().unwrap();
+            take_over(log, from, to, || Pace::Continue).unwrap().unwrap().unwrap().run().unwrap();
             moves += 1;
         }
         reader.join().unwrap();

@@ -130,7 +130,7 @@ fn compaction_removes_superseded_records_from_old_messages() {
     let log = fixture.log();
     log.roll().unwrap();
     log.advance_high_watermark(10);
-    let options = CleanerOptions { dedupe_bytes: 1 << 16, load_factor: 0.9, io_bytes: 1000, syncs_first: true };
+    let options = CleanerOptions { dedupe_bytes: 1 << 16, load_factor: 0.9, io_bytes: 1000, fsyncs_first: true };
     let cleanable = log.cleanable(None, 0).unwrap().unwrap();
     log.clean(&cleanable, &options, 0, &|_| true, &|removal| removal.run().unwrap()).unwrap().unwrap();
     assert!(fixture.crash().is_empty());

@@ -19,13 +19,13 @@ fn zeros(fixture: &LogFixture) -> usize {
 #[test]
 fn padding_is_removed_when_the_write_rate_drops() {
     let fixture = busy(Disk::memory());
-    let is_due = || fixture.directory.as_ref().unwrap().take_note_of_padding();
+    let is_due = || fixture.directory.as_ref().unwrap().take_padding_flag();
     assert_eq!(read_all(fixture.log(), 0, Isolation::LogEnd), [0, 1, 2]);
     assert!(is_due());
-    fixture.log().trim_if_calm().unwrap();
+    fixture.log().trim_padding_if_quiet().unwrap();
     assert!(zeros(&fixture) > 0 && is_due());
     fixture.clock.advance(Duration::from_secs(2));
-    fixture.log().trim_if_calm().unwrap();
+    fixture.log().trim_padding_if_quiet().unwrap();
     for _ in 0..5 {
         assert!(zeros(&fixture) == 0 && !is_due());
         fixture.append(1, 100);

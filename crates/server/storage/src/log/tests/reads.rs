@@ -151,7 +151,7 @@ fn corrupt_base_offset_never_moves_a_reader_backwards() {
     let read = fixture.log().read(2, 2 * size, true, Isolation::LogEnd).unwrap();
     assert_eq!((read.slice.unwrap().position, read.next_offset), (size.into(), 6), "the other batches are whole");
     let error = fixture.log().read(0, 2 * size, true, Isolation::LogEnd).unwrap_err();
-    assert!(matches!(error, StorageError::Damaged { .. }), "{error}");
+    assert!(matches!(error, StorageError::Corrupt { .. }), "{error}");
 }
 
 #[test]

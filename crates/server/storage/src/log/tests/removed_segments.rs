@@ -53,7 +53,7 @@ fn segment_that_is_removed_from_a_running_log_is_corruption_and_no_failure_of_th
         }
 
         let read = fixture.log().read(0, 1000, true, Isolation::LogEnd);
-        assert_eq!(matches!(read, Err(StorageError::Damaged { .. })), !is_directory_gone);
+        assert_eq!(matches!(read, Err(StorageError::Corrupt { .. })), !is_directory_gone);
         if !is_directory_gone {
             let checked = fixture.log().check_batches(0..6, 1000, Gaps::Allowed).unwrap();
             assert_eq!((checked.corruption.is_some(), checked.next_offset), (true, 2));

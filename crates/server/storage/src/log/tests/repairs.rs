@@ -6,7 +6,7 @@ use super::*;
 use crate::Truncation;
 
 const CLEANER: CleanerOptions =
-    CleanerOptions { dedupe_bytes: 1 << 12, load_factor: 0.9, io_bytes: 1000, syncs_first: true };
+    CleanerOptions { dedupe_bytes: 1 << 12, load_factor: 0.9, io_bytes: 1000, fsyncs_first: true };
 
 /// A flushed log with several epochs and segments. The seed decides its batches.
 fn filled(disk: Disk, seed: u64) -> LogFixture {
@@ -129,7 +129,7 @@ fn patch_that_lacks_a_batch_or_has_another_epoch_is_rejected() {
     batch::set_leader_epoch(foreign.get_mut(&0).unwrap(), 9);
     for patches in [Patches::new(), Patches::from([(0, Vec::new())]), foreign] {
         for gaps in [Gaps::Allowed, Gaps::Rejected] {
-            assert!(matches!(fixture.log().repair(0, &patches, gaps), Err(StorageError::Damaged { .. })));
+            assert!(matches!(fixture.log().repair(0, &patches, gaps), Err(StorageError::Corrupt { .. })));
             assert!(bytes_of(&fixture) == before);
         }
     }
@@ -143,7 +143,7 @@ fn compaction_stops_at_a_corrupt_base_offset() {
     corrupt(&fixture, |bytes| bytes[7] ^= 4);
     let cleaned =
         fixture.log().clean(&fixture.log().cleanable(None, 0).unwrap().unwrap(), &CLEANER, 0, &|_| true, &drop);
-    assert!(matches!(cleaned, Err(StorageError::Damaged { .. })), "{cleaned:?}");
+    assert!(matches!(cleaned, Err(StorageError::Corrupt { .. })), "{cleaned:?}");
 }
 
 /// Runs `work` with a power cut at each of its disk operations and after the last, and checks the recovered log.

@@ -31,8 +31,8 @@ fn runs_concurrently(simulated: &SimulatedDisk, fixture: &LogFixture, blocked: f
         done.send(())
     });
     let has_run = finished.recv_timeout(Duration::from_secs(60)).is_ok();
-    simulated.let_reads_go();
-    simulated.let_writes_go();
+    simulated.unblock_reads();
+    simulated.unblock_writes();
     workers.block_on(first).unwrap();
     has_run
 }
@@ -50,7 +50,7 @@ fn cold_searches_block_no_other_task() {
             if file == "index" {
                 fixture.log().roll().unwrap();
             }
-            simulated.hold_reads_of(file);
+            simulated.block_reads_of(file);
             assert!(runs_concurrently(&simulated, &fixture, search, append), "search {number} in {file}");
         }
     }
@@ -61,7 +61,7 @@ fn first_append_and_roll_block_no_other_task() {
     let simulated = SimulatedDisk::new(1);
     let fixture = LogFixture::on(simulated.disk(), LogOptions { segment_bytes: 100, ..unverified() });
     for file in ["/logs", ".index"] {
-        simulated.hold_writes_to(file);
+        simulated.block_writes_to(file);
         assert!(runs_concurrently(&simulated, &fixture, append, |log| assert!(log.is_slow())), "{file}");
         assert!(!fixture.log().is_slow());
     }
@@ -70,7 +70,7 @@ fn first_append_and_roll_block_no_other_task() {
 #[test]
 fn append_does_not_wait_for_the_index_writes_of_a_checkpoint() {
     let (simulated, fixture) = filled();
-    simulated.hold_writes_to(".index");
+    simulated.block_writes_to(".index");
     assert!(runs_concurrently(
         &simulated,
         &fixture,
@@ -83,7 +83,7 @@ fn append_does_not_wait_for_the_index_writes_of_a_checkpoint() {
 fn fetch_does_not_wait_for_the_leader_epochs_that_a_checkpoint_writes() {
     let (simulated, fixture) = filled();
     fixture.log().begin_epoch(1).unwrap();
-    simulated.hold_writes_to("leader-epoch-checkpoint");
+    simulated.block_writes_to("leader-epoch-checkpoint");
 
     let checkpoint = |log: &Log| _ = Disk::block_in_place(|| log.checkpoint()).unwrap();
     let fetch = |log: &Log| assert!(log.read(3, 500, true, Isolation::LogEnd).unwrap().slice.is_some());
@@ -99,14 +99,14 @@ fn writes_that_sleep_now_and_then_keep_the_whole_directory_slow() {
     fixture.clock.advance(Duration::from_secs(60));
     for _ in 0..2 {
         assert!(!other.is_slow());
-        simulated.hold_writes_to(".log");
+        simulated.block_writes_to(".log");
         let pause = |log: &Log| log.clock.advance(Duration::from_millis(20));
         assert!(runs_concurrently(&simulated, &fixture, |log| Disk::block_in_place(|| append(log)), pause));
         (0..100).for_each(|_| append(fixture.log()));
     }
     assert!(other.is_slow());
 
-    simulated.hold_writes_to(".log");
+    simulated.block_writes_to(".log");
     assert!(runs_concurrently(&simulated, &fixture, append, |_| ()));
 
     fixture.clock.advance(Duration::from_secs(10));

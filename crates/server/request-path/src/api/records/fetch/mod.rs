@@ -19,7 +19,7 @@ mod response;
 
 use std::time::Duration;
 
-use observe::Seldom;
+use observe::RateLimitedLog;
 use security::{Operation, Resource};
 use types::NodeId;
 use wire::{FetchRequest, FetchResponse};
@@ -60,10 +60,10 @@ fn exceeds_partition_limit(context: &Context, partitions: usize) -> bool {
 
 #[cold]
 fn close_connection(context: &Context) -> Outcome<FetchResponse> {
-    static LINE: Seldom = Seldom::new();
+    static LINE: RateLimitedLog = RateLimitedLog::new();
 
     context.node.surveyed.rejections.note(&machine::limits::FETCH_PARTITIONS);
-    LINE.say(context.node.clock.monotonic(), |left_out| {
+    LINE.log(context.node.clock.monotonic(), |left_out| {
         let connection = context.session.id();
         tracing::info!(connection, left_out, "closed a connection: the fetch request lists more partitions than exist");
     });

@@ -1,7 +1,7 @@
 //! `Results`: the response to a Produce request, which the steps fill in.
 
 use batch::BatchError;
-use observe::Seldom;
+use observe::RateLimitedLog;
 use replicas::partition::{AppendError, AppendedBatch, Partition};
 use storage::StorageError;
 use types::{ErrorCode, NO_OFFSET, NO_TIMESTAMP, Str, Uuid};
@@ -197,8 +197,8 @@ fn log_rejection(context: &Context, partition: &Partition, error: &AppendError) 
         AppendError::Storage(full @ StorageError::DiskFull { .. }) => context.node.warn_of_full_disk(full),
         // Most clients show only MESSAGE_TOO_LARGE, which suggests the compressed size.
         &AppendError::Batch(BatchError::UnpacksTooLarge { limit }) => {
-            static LINE: Seldom = Seldom::new();
-            LINE.say(context.node.clock.monotonic(), |left_out| {
+            static LINE: RateLimitedLog = RateLimitedLog::new();
+            LINE.log(context.node.clock.monotonic(), |left_out| {
                 tracing::info!(%partition, limit, left_out, "rejected a batch that is too large when decompressed; the limit is at most 1/64 of vltava.memory.bytes");
             });
         }

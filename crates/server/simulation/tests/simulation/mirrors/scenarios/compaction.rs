@@ -51,7 +51,7 @@ impl World {
                 dedupe_bytes: 1 << 16,
                 load_factor: 0.9,
                 io_bytes: 1 << 16,
-                syncs_first: true,
+                fsyncs_first: true,
             };
             let cleanable = log.cleanable(None, now_ms).unwrap().unwrap();
             self.complete(

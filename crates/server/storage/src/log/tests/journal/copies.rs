@@ -84,7 +84,7 @@ fn run_node(random: &Random) -> History {
 }
 
 fn compact(directory: &LogDirectory, log: &Log) {
-    let options = CleanerOptions { dedupe_bytes: 4096, load_factor: 0.9, io_bytes: 4096, syncs_first: true };
+    let options = CleanerOptions { dedupe_bytes: 4096, load_factor: 0.9, io_bytes: 4096, fsyncs_first: true };
     let Some(cleanable) = log.cleanable(None, 1_000_000).unwrap() else { return };
     log.clean(&cleanable, &options, 1_000_000, &|_| true, &|it| it.run().unwrap()).unwrap().unwrap();
     directory.set_cleaned_to(log, log.state.load().active().unwrap().base_offset).unwrap();

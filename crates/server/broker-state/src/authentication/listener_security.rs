@@ -1,4 +1,4 @@
-//! `Door`: what a listener asks of those who connect.
+//! `ListenerSecurity`: the TLS and SASL settings of one listener.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use super::gssapi::Gssapi;
 
 /// What a listener asks of those who connect.
 #[derive(Debug)]
-pub struct Door {
+pub struct ListenerSecurity {
     listener: String,
     pub protocol: SecurityProtocol,
     /// `connection.failed.authentication.delay.ms`.
@@ -45,14 +45,14 @@ struct Enabled {
     lifetime: Option<Duration>,
 }
 
-impl Door {
+impl ListenerSecurity {
     /// The name of the listener.
     pub fn listener(&self) -> &str {
         &self.listener
     }
 
-    /// The door of a listener; the error says which key does not fit.
-    pub fn of(settings: &Arc<Settings>, listener: &Listener, disk: &Disk) -> Result<Door, String> {
+    /// Reads the security settings of a listener. The error names the invalid key.
+    pub fn of(settings: &Arc<Settings>, listener: &Listener, disk: &Disk) -> Result<ListenerSecurity, String> {
         let protocol = listener.security_protocol;
         check_principal_builder(settings, &listener.name)?;
         let encryption = if protocol.has_tls() {
@@ -63,7 +63,7 @@ impl Door {
         let rules = settings.listener_value(&listener.name, None, "ssl.principal.mapping.rules");
         let mapping = MappingRules::parse(rules.text().unwrap_or_default())
             .map_err(|error| format!("ssl.principal.mapping.rules: {error}"))?;
-        let mut door = Door {
+        let mut security = ListenerSecurity {
             listener: listener.name.clone(),
             protocol,
             encryption,
@@ -78,9 +78,9 @@ impl Door {
             decoy_secret: runtime::random_bytes(),
         };
         if protocol.has_sasl() {
-            door.enable_mechanisms(settings, &listener.name, disk)?;
+            security.enable_mechanisms(settings, &listener.name, disk)?;
         }
-        Ok(door)
+        Ok(security)
     }
 
     fn enable_mechanisms(&mut self, settings: &Settings, listener: &str, disk: &Disk) -> Result<(), String> {
@@ -292,7 +292,7 @@ fn check_principal_builder(settings: &Settings, listener: &str) -> Result<(), St
 mod tests {
     use super::*;
 
-    fn door(pairs: &[(&str, &str)]) -> Result<Door, String> {
+    fn security(pairs: &[(&str, &str)]) -> Result<ListenerSecurity, String> {
         let mut all = Settings::zero_configuration_properties();
         let own = [
             ("listeners", "SASL_PLAINTEXT://localhost:0,CONTROLLER://localhost:0"),
@@ -302,7 +302,7 @@ mod tests {
         all.extend(own.iter().chain(pairs).map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
         let (settings, _) = Settings::from_properties(&all).unwrap();
         let settings = Arc::new(settings);
-        Door::of(&settings, &settings.listeners().all[0], &Disk::memory())
+        ListenerSecurity::of(&settings, &settings.listeners().all[0], &Disk::memory())
     }
 
     const USERS: (&str, &str) = (
@@ -312,10 +312,10 @@ mod tests {
 
     #[test]
     fn mechanisms_come_from_the_listener_or_from_all() {
-        let of_all = door(&[("sasl.enabled.mechanisms", "SCRAM-SHA-256,PLAIN"), USERS]).unwrap();
+        let of_all = security(&[("sasl.enabled.mechanisms", "SCRAM-SHA-256,PLAIN"), USERS]).unwrap();
         assert_eq!(of_all.mechanism_names(), ["SCRAM-SHA-256", "PLAIN"]);
         let key = "listener.name.sasl_plaintext.sasl.enabled.mechanisms";
-        let own = door(&[("sasl.enabled.mechanisms", "PLAIN"), (key, "SCRAM-SHA-512")]).unwrap();
+        let own = security(&[("sasl.enabled.mechanisms", "PLAIN"), (key, "SCRAM-SHA-512")]).unwrap();
         assert_eq!(own.mechanism_names(), ["SCRAM-SHA-512"]);
         assert_eq!(own.mechanism("PLAIN"), None);
     }
@@ -324,25 +324,25 @@ mod tests {
     fn sessions_last_as_the_narrowest_key_says() {
         let scram = Mechanism::parse("SCRAM-SHA-256").unwrap();
         let mut pairs = vec![("sasl.enabled.mechanisms", "SCRAM-SHA-256"), ("connections.max.reauth.ms", "3000")];
-        assert_eq!(door(&pairs).unwrap().lifetime(scram), Some(Duration::from_secs(3)));
+        assert_eq!(security(&pairs).unwrap().lifetime(scram), Some(Duration::from_secs(3)));
         pairs.push(("listener.name.sasl_plaintext.connections.max.reauth.ms", "2000"));
-        assert_eq!(door(&pairs).unwrap().lifetime(scram), Some(Duration::from_secs(2)));
+        assert_eq!(security(&pairs).unwrap().lifetime(scram), Some(Duration::from_secs(2)));
         pairs.push(("listener.name.sasl_plaintext.scram-sha-256.connections.max.reauth.ms", "0"));
-        assert_eq!(door(&pairs).unwrap().lifetime(scram), None);
+        assert_eq!(security(&pairs).unwrap().lifetime(scram), None);
     }
 
     #[test]
     fn what_cannot_be_served_is_said_with_a_way_out() {
-        assert!(door(&[]).unwrap_err().contains("SCRAM-SHA-512"), "GSSAPI is Kafka's default");
+        assert!(security(&[]).unwrap_err().contains("SCRAM-SHA-512"), "GSSAPI is Kafka's default");
         let builder = [("sasl.enabled.mechanisms", "SCRAM-SHA-256"), ("principal.builder.class", "com.example.Mine")];
-        assert!(door(&builder).unwrap_err().contains("principal.builder.class is com.example.Mine"));
-        assert!(door(&[("sasl.enabled.mechanisms", "X")]).unwrap_err().contains("contains X"));
-        assert!(door(&[("sasl.enabled.mechanisms", "PLAIN")]).unwrap_err().contains("plain.sasl.jaas.config"));
+        assert!(security(&builder).unwrap_err().contains("principal.builder.class is com.example.Mine"));
+        assert!(security(&[("sasl.enabled.mechanisms", "X")]).unwrap_err().contains("contains X"));
+        assert!(security(&[("sasl.enabled.mechanisms", "PLAIN")]).unwrap_err().contains("plain.sasl.jaas.config"));
         let broken =
             (USERS.0, "org.apache.kafka.common.security.plain.PlainLoginModule required user_alice=\"a-secret\"");
-        let refused = door(&[("sasl.enabled.mechanisms", "PLAIN"), broken]).unwrap_err();
+        let refused = security(&[("sasl.enabled.mechanisms", "PLAIN"), broken]).unwrap_err();
         assert!(refused.contains("semicolon") && !refused.contains("a-secret"), "{refused}");
-        assert!(!format!("{:?}", door(&[("sasl.enabled.mechanisms", "PLAIN"), USERS])).contains("a-secret"));
+        assert!(!format!("{:?}", security(&[("sasl.enabled.mechanisms", "PLAIN"), USERS])).contains("a-secret"));
     }
 
     #[test]
@@ -354,15 +354,15 @@ mod tests {
             ("sasl.oauthbearer.expected.audience", "kafka"),
             ("sasl.oauthbearer.jwks.endpoint.url", "id.test/keys"),
         ] {
-            let refused = door(&pairs).unwrap_err();
+            let refused = security(&pairs).unwrap_err();
             assert!(refused.contains(key) && refused.contains("SASL_PLAINTEXT"), "{refused}");
             pairs.push((key, value));
         }
-        assert!(door(&pairs).unwrap_err().contains("id.test/keys"));
-        let refused = door(&[&pairs[..], &[(keys, "file:///keys.json")]].concat()).unwrap_err();
+        assert!(security(&pairs).unwrap_err().contains("id.test/keys"));
+        let refused = security(&[&pairs[..], &[(keys, "file:///keys.json")]].concat()).unwrap_err();
         assert!(refused.contains("file:///keys.json"), "{refused}");
         pairs.push((keys, "http://localhost/keys"));
-        assert!(matches!(door(&pairs).unwrap().bearer(), Some(Bearer::Signed(..))));
+        assert!(matches!(security(&pairs).unwrap().bearer(), Some(Bearer::Signed(..))));
     }
 
     #[test]
@@ -370,14 +370,17 @@ mod tests {
         let of_listener = "listener.name.sasl_plaintext.oauthbearer.sasl.server.callback.handler.class";
         let enabled = ("sasl.enabled.mechanisms", "OAUTHBEARER");
         assert!(matches!(
-            door(&[enabled, (of_listener, bearer::UNSECURED)]).unwrap().bearer(),
+            security(&[enabled, (of_listener, bearer::UNSECURED)]).unwrap().bearer(),
             Some(Bearer::Unsecured(_))
         ));
         let for_all = ("sasl.server.callback.handler.class", bearer::UNSECURED);
-        assert!(door(&[enabled, for_all]).unwrap_err().contains("expected.issuer"), "only with listener and mechanism");
-        assert!(door(&[enabled, (of_listener, "com.example.Mine")]).unwrap_err().contains("com.example.Mine"));
+        assert!(
+            security(&[enabled, for_all]).unwrap_err().contains("expected.issuer"),
+            "only with listener and mechanism"
+        );
+        assert!(security(&[enabled, (of_listener, "com.example.Mine")]).unwrap_err().contains("com.example.Mine"));
         let of_plain = "listener.name.sasl_plaintext.plain.sasl.server.callback.handler.class";
-        let refused = door(&[("sasl.enabled.mechanisms", "PLAIN"), USERS, (of_plain, "com.example.Mine")]);
+        let refused = security(&[("sasl.enabled.mechanisms", "PLAIN"), USERS, (of_plain, "com.example.Mine")]);
         assert!(refused.unwrap_err().contains("com.example.Mine"));
     }
 }
