@@ -72,9 +72,9 @@ unsafe impl GlobalAlloc for Mimalloc {
 pub struct Metered<A>(pub A);
 
 #[inline]
-fn count(taken: usize, freed: usize) {
+fn count(allocated: usize, freed: usize) {
     // This code is compiled in the crate that names the allocator. At a low level, `LocalKey::set` is not inlined there.
-    ALLOCATED.with(|bytes| bytes.set(bytes.get().wrapping_add(taken)));
+    ALLOCATED.with(|bytes| bytes.set(bytes.get().wrapping_add(allocated)));
     FREED.with(|bytes| bytes.set(bytes.get().wrapping_add(freed)));
 }
 
@@ -131,7 +131,7 @@ impl Meter {
 
     /// The bytes allocated since the start, minus the bytes freed.
     #[inline]
-    pub fn taken(&self) -> isize {
+    pub fn net_allocated(&self) -> isize {
         held().wrapping_sub(self.baseline).cast_signed()
     }
 }
@@ -207,10 +207,10 @@ mod tests {
         let meter = Meter::start();
         let mut kept = black_box(Vec::<u8>::with_capacity(1000));
         drop(black_box(vec![0u8; 70_000]));
-        assert_eq!(meter.taken(), 1000);
+        assert_eq!(meter.net_allocated(), 1000);
         kept.reserve_exact(3000);
-        assert_eq!(meter.taken(), 3000);
+        assert_eq!(meter.net_allocated(), 3000);
         drop((black_box(kept), older));
-        assert_eq!(meter.taken(), -500);
+        assert_eq!(meter.net_allocated(), -500);
     }
 }

@@ -110,7 +110,7 @@ impl Pipeline {
 
             if request.response().is_none() {
                 self.request_memory -= request.memory;
-                request.memory = request.memory.saturating_add_signed(meter.taken());
+                request.memory = request.memory.saturating_add_signed(meter.net_allocated());
                 self.request_memory += request.memory;
             }
         }

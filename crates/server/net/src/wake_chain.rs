@@ -5,8 +5,9 @@
 //! whose caches are cold. So only the first goes to tokio, and it wakes the next when it starts to run.
 //!
 //! Wake-ups by sockets, timers and other tasks go straight to tokio, and so do those beyond [`MAX_WAITING`]. A busy node
-//! therefore uses all its workers. A connection that finds more to do than to send a small response leaves the rest of
-//! its chain to another worker ([`RestOfChain`]), so that no other waits for its large response or its hung write.
+//! therefore uses all its workers. A connection that starts a new request or sends a large response first leaves the
+//! rest of its chain to another worker ([`RestOfChain`]). A request that resumes does not: if its write hangs, the next
+//! connection waits with it, and those behind that one continue at their next request or timeout.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -65,6 +66,8 @@ impl RestOfChain {
     #[inline]
     pub(crate) fn release(&mut self) {
         if std::mem::take(&mut self.is_waiting) {
+            // They may now wait in a queue, so the connections that this poll wakes later must not wait for them.
+            POLL.with_borrow_mut(|poll| poll.iter_mut().for_each(|poll| poll.first = None));
             runtime::share_woken_task();
         }
     }
@@ -251,6 +254,18 @@ mod tests {
 
         producer.run(&[&far, &near, &farther]);
         assert!([&near, &far, &farther].into_iter().all(Connection::is_scheduled));
+    }
+
+    #[test]
+    fn released_chain_takes_no_further_connections() {
+        let [producer, first, second, follower] = std::array::from_fn(|_| Connection::idle());
+        producer.run(&[&first, &second]);
+
+        first.chain.poll(|_, mut rest| {
+            rest.release();
+            follower.chain.waker.wake_by_ref();
+        });
+        assert!(follower.is_scheduled());
     }
 
     #[test]

@@ -73,7 +73,7 @@ impl Default for LogOptions {
             flush_ms: i64::MAX,
             preallocate: false,
             padding_writes_per_second: None,
-            producer_id_expiration_ms: 24 * 60 * 60 * 1000,
+            producer_id_expiration_ms: LogOptions::DEFAULT_PRODUCER_ID_EXPIRATION_MS,
             transaction_verification: true,
             max_producers: 1_000_000,
             memory: LogAccounts::default(),
@@ -82,6 +82,9 @@ impl Default for LogOptions {
 }
 
 impl LogOptions {
+    /// The default of `producer.id.expiration.ms`.
+    pub const DEFAULT_PRODUCER_ID_EXPIRATION_MS: i64 = 24 * 60 * 60 * 1000;
+
     pub(crate) fn has_flush_rule(&self) -> bool {
         self.flush_messages.min(self.flush_ms) < i64::MAX
     }

@@ -12,7 +12,6 @@ use formats::client::ClientOptions;
 use iceberg::Expiry;
 use iceberg::catalog::RestOptions;
 use regex::Regex;
-use runtime::heap::Ceiling;
 use store::StoreConfig;
 use vltava_client::{ConsumerConfig, IsolationLevel, KeyWarning, OffsetReset};
 use vltava_http::{ConfigError, Properties};
@@ -35,8 +34,6 @@ const REGISTRY_KEYS: [&str; 7] = [
     "http.read.timeout.ms",
     "max.retries",
 ];
-/// The engine compares the process's memory with its ceiling after allocating this much.
-const CEILING_STRIDE_BYTES: usize = 256 << 10;
 /// The directories in a cluster's store.
 const TABLES_DIRECTORY: &str = "tables";
 pub(crate) const BACKUP_DIRECTORY: &str = "vltava";
@@ -109,8 +106,8 @@ pub struct TablesConfig {
     pub(crate) registry: Option<ClientOptions>,
     pub(crate) placeholder: String,
     pub(crate) buffer_bytes: usize,
-    /// `None` in a node, whose broker controls the allocator.
-    pub(crate) ceiling: Option<Ceiling>,
+    /// The resident size above which freed memory is returned at once. `None` in a node, whose broker decides that.
+    pub(crate) purge_above_bytes: Option<usize>,
     pub(crate) state_dir: PathBuf,
     pub(crate) maintenance: Maintenance,
 }
@@ -120,7 +117,7 @@ impl TablesConfig {
     /// which doubles the memory of a busy table.
     #[must_use]
     pub fn in_own_process(mut self) -> TablesConfig {
-        self.ceiling = Some(Ceiling { resident: self.buffer_bytes as u64 / 4 * 3, stride: CEILING_STRIDE_BYTES });
+        self.purge_above_bytes = Some(self.buffer_bytes / 4 * 3);
         self
     }
 
@@ -189,7 +186,7 @@ impl TablesConfig {
             registry,
             placeholder,
             buffer_bytes,
-            ceiling: None,
+            purge_above_bytes: None,
             state_dir,
             maintenance,
         };

@@ -50,13 +50,17 @@ fn update(value: &AtomicUsize, change: impl Fn(usize) -> Option<usize>) -> Optio
 }
 
 impl Counter {
-    pub(super) fn new(limit: usize) -> Counter {
-        let shared = Shared { limit, max_credit: limit / 2 / shard_count(), ..Shared::default() };
+    /// All threads together keep at most `credit` bytes.
+    pub(super) fn new(limit: usize, credit: usize) -> Counter {
+        let shared = Shared { limit, max_credit: credit / shard_count(), ..Shared::default() };
         Counter { shared: Arc::new(shared), credits: PerThread::default() }
     }
 
     pub(super) fn used(&self) -> usize {
-        let credit: usize = self.credits.iter().map(|credit| credit.bytes.load(Ordering::SeqCst)).sum();
+        let credit: usize = match self.shared.max_credit {
+            0 => 0,
+            _ => self.credits.iter().map(|credit| credit.bytes.load(Ordering::SeqCst)).sum(),
+        };
         self.shared.reserved.load(Ordering::SeqCst).saturating_sub(credit)
     }
 

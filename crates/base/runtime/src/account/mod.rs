@@ -75,20 +75,25 @@ impl Drop for Waiting<'_> {
 impl Account {
     /// Creates an account of `limit` bytes, without a parent.
     pub fn new(limit: usize) -> Account {
-        Account::of(limit, None)
+        Account::of(Counter::new(limit, limit / 2), None)
+    }
+
+    /// Creates an account whose use changes rarely and is read often. Each change writes a count that all threads share,
+    /// and each read needs only that count.
+    pub fn read_mostly(limit: usize) -> Account {
+        Account::of(Counter::new(limit, 0), None)
     }
 
     /// Creates an account in which requests above `above` bytes leave 1/8 of the limit to smaller ones. Large requests
     /// wait for each other in the child account `name`, where they do not block small ones.
     pub fn with_large_queue(limit: usize, above: usize, name: &'static str) -> Account {
         let large = Account::new(limit - limit / 8);
-        let account = Account::of(limit, Some(LargeQueue { above, account: large.clone() }));
+        let account = Account::of(Counter::new(limit, limit / 2), Some(LargeQueue { above, account: large.clone() }));
         account.add(name, large);
         account
     }
 
-    fn of(limit: usize, large_queue: Option<LargeQueue>) -> Account {
-        let counter = Counter::new(limit);
+    fn of(counter: Counter, large_queue: Option<LargeQueue>) -> Account {
         let queue_lock = tokio::sync::Mutex::new(());
         Account(Arc::new(State { counter, queue_lock, large_queue, children: Mutex::default() }))
     }

@@ -140,7 +140,7 @@ fn used_bytes_equal_all_permits_and_charges_on_any_threads() {
     for seed in 0..50 {
         let random = crate::Random::seeded(seed);
         let below = |limit: usize| random.next_u64() as usize % limit;
-        let account = Account::new(LIMIT);
+        let account = if seed % 4 == 0 { Account::read_mostly(LIMIT) } else { Account::new(LIMIT) };
         let charges = [(); 4].map(|()| account.charge(0));
         let mut permits = [None, None, None, None];
 

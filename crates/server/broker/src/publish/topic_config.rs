@@ -130,7 +130,6 @@ fn log_options(
     settings: &Settings,
     memory: &LogAccounts,
 ) -> LogOptions {
-    let defaults = LogOptions::default();
     // Only what is in a closed segment is compacted: the active one is closed before its records have waited for too long.
     let segment_ms = match options.cleanup_policy.compact {
         true if options.max_compaction_lag_ms > 0 => options.segment_ms.min(options.max_compaction_lag_ms),
@@ -155,8 +154,8 @@ fn log_options(
         flush_ms: options.flush_ms,
         preallocate: options.preallocate,
         padding_writes_per_second: u32::try_from(settings.get_int(key!("vltava.log.padding.writes.per.second"))).ok(),
-        producer_id_expiration_ms: producers.expiration_ms.unwrap_or(defaults.producer_id_expiration_ms),
-        transaction_verification: producers.verifies.unwrap_or(defaults.transaction_verification),
+        producer_id_expiration_ms: producers.expiration_ms.unwrap_or(LogOptions::DEFAULT_PRODUCER_ID_EXPIRATION_MS),
+        transaction_verification: producers.verifies.unwrap_or(true),
         max_producers: settings.get_long(key!("vltava.max.producers.per.partition")) as usize,
         memory: memory.clone(),
     }

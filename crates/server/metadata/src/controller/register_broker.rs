@@ -22,6 +22,7 @@ use crate::features::METADATA_VERSION;
 use crate::image::{Broker, Endpoint, FeatureRange};
 
 /// The most brokers that may be registered.
+/// The probes in `schema/protocol.txt` have the same limit.
 pub const MAX_BROKERS: usize = 10_000;
 
 /// A broker registers.

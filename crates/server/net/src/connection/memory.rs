@@ -69,7 +69,7 @@ impl<S: Service> Connection<'_, S> {
         let received = receive(self);
 
         // The connection's own buffers are reported separately.
-        let allocated = meter.taken() - (self.buffer_memory() - buffers_before);
+        let allocated = meter.net_allocated() - (self.buffer_memory() - buffers_before);
         self.in_flight.charge(first_new, usize::try_from(allocated).unwrap_or(0));
         received
     }

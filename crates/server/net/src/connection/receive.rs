@@ -104,18 +104,17 @@ impl<S: Service> Connection<'_, S> {
 
     /// Starts the requests whose frames are complete, as far as the limits allow, and returns their number.
     fn start_requests(&mut self, context: &mut Context<'_>) -> Result<usize, End> {
-        // A request may block on the disk.
-        self.rest_of_chain.release();
-
         let first_new = self.in_flight.len();
         let meter = Meter::start();
         let mut started = 0;
         let mut invalid_frame = None;
 
-        while self.can_start_request() && meter.taken() < MAX_UNREPORTED_BYTES {
+        while self.can_start_request() && meter.net_allocated() < MAX_UNREPORTED_BYTES {
             self.update_limits();
             match self.frames.cut() {
                 Ok(Cut::Frame(frame)) => {
+                    // The request may block on the disk.
+                    self.rest_of_chain.release();
                     started += 1;
                     self.start_request(frame, context);
                     if self.ending.is_some() {

@@ -7,7 +7,7 @@
 //!  │  ├─ unauthenticated        wait
 //!  │  ├─ answers                reject   a connection starts no request until its responses are sent
 //!  │  └─ peer_requests, peer_answers     the same for other nodes, with `large_peer_requests`
-//!  ├─ large_work                wait     `work.rs`
+//!  ├─ large_work                wait     one request has all of it, and the others wait on the locks in `work.rs`
 //!  ├─ controller                wait
 //!  ├─ producers                 reject   new producers of the largest topics (`storage::LogAccounts`)
 //!  ├─ indexes                   evict    the largest move to their files (`lifecycle/log_memory.rs`)
@@ -79,7 +79,8 @@ impl Memory {
         let responses = |name| connections.child(name, limit(key!("vltava.answer.memory.bytes")));
 
         let work_limit = limit(key!("vltava.work.memory.bytes"));
-        let work = WorkScheduler::new(work_limit / 4 / threads, node.child("large_work", work_limit / 2));
+        let large_work = node.add("large_work", Account::read_mostly(work_limit / 2));
+        let work = WorkScheduler::new(work_limit / 4 / threads, large_work);
 
         let index_bytes = limit(key!("vltava.index.memory.bytes"));
         let log_limits = LogLimits {

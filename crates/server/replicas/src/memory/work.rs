@@ -83,7 +83,7 @@ impl WorkScheduler {
     pub fn run_large<T>(&self, work: impl FnOnce() -> T) -> T {
         runtime::share_woken_task();
         let _turn = self.turn.lock();
-        // A nested call gets no permit, and uses that of its caller.
+        // Only the holder of the turn uses the account. A nested call gets no permit, and uses that of its caller.
         let _memory = self.large.try_acquire(self.large.limit());
         self.turns.fetch_add(1, Ordering::Relaxed);
         work()

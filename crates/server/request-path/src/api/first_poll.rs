@@ -5,17 +5,25 @@
 //! For a large request, `in_turns` in `serve.rs` does them. No later poll has this guarantee.
 //!
 //! [`SharedWrite`] relies on it, and only a [`FirstPoll`] can create one. A handler receives that token when the
-//! connection starts it, and can neither create nor copy one.
+//! connection starts it, and can neither create nor copy one. The compiler cannot see a token that is kept across a
+//! wait, so debug builds assert that it is used in the first poll.
 
+use std::cell::Cell;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
 
 use net::Reply;
+use pin_project_lite::pin_project;
 use replicas::partition::Partition;
 
 use super::serve::{NotStarted, Undecoded};
 use crate::request::{Context, Outcome, Session};
+
+thread_local! {
+    /// In debug builds: this thread is in the first poll of a handler that has a token.
+    static IS_FIRST_POLL: Cell<bool> = const { Cell::new(false) };
+}
 
 /// The request has not waited yet. Its handler must give this token up before it waits for anything else, which
 /// `RequestOrder` does for Produce.
@@ -29,6 +37,7 @@ impl FirstPoll {
         session: &Session,
         partitions: impl Iterator<Item = &'p Arc<Partition>>,
     ) -> SharedWrite {
+        debug_assert!(IS_FIRST_POLL.get(), "the request has waited, so no shared write follows this poll");
         session.add_pending_writes(partitions);
         SharedWrite { has_yielded: false }
     }
@@ -53,6 +62,28 @@ impl Future for SharedWrite {
     }
 }
 
+pin_project! {
+    /// A handler that keeps `IS_FIRST_POLL` up to date.
+    struct Tracked<F> {
+        #[pin]
+        handler: F,
+        is_first_poll: bool,
+    }
+}
+
+impl<F: Future> Future for Tracked<F> {
+    type Output = F::Output;
+
+    #[inline]
+    fn poll(self: Pin<&mut Self>, task: &mut std::task::Context<'_>) -> Poll<F::Output> {
+        let this = self.project();
+        if cfg!(debug_assertions) {
+            IS_FIRST_POLL.set(std::mem::take(this.is_first_poll));
+        }
+        this.handler.poll(task)
+    }
+}
+
 impl Undecoded {
     /// Like [`Undecoded::start`], and gives the handler its request's only [`FirstPoll`].
     #[inline]
@@ -65,6 +96,9 @@ impl Undecoded {
         O: Into<Outcome<R::Response>>,
         F: Future<Output = O> + Send + 'static,
     {
-        self.start(move |context: Context, request: R| handler(context, request, FirstPoll(())))
+        self.start(move |context: Context, request: R| Tracked {
+            handler: handler(context, request, FirstPoll(())),
+            is_first_poll: true,
+        })
     }
 }

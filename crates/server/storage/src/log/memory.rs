@@ -57,10 +57,11 @@ struct NodeAccounts {
 impl LogAccounts {
     /// Creates the accounts as children of `parent`.
     pub fn new(parent: &Account, limits: LogLimits) -> LogAccounts {
-        let producers = ProducerMemory::new(parent.child("producers", limits.producer_bytes));
-        let indexes = parent.child("indexes", limits.index_bytes);
-        let tails = indexes.child("tail_caches", limits.tail_bytes);
-        let segments = parent.child("segments", limits.segments.saturating_mul(SEGMENT_BYTES));
+        let producers = ProducerMemory::new(parent.add("producers", Account::read_mostly(limits.producer_bytes)));
+        let indexes = parent.add("indexes", Account::read_mostly(limits.index_bytes));
+        let tails = indexes.add("tail_caches", Account::read_mostly(limits.tail_bytes));
+        let segments = parent.add("segments", Account::read_mostly(limits.segments.saturating_mul(SEGMENT_BYTES)));
+
         LogAccounts { node: Arc::new(NodeAccounts { producers, indexes, tails, segments }), topic: Arc::default() }
     }
 

@@ -39,6 +39,8 @@ use crate::lake::TableState;
 use crate::progress::Position;
 use crate::writer::Writer;
 
+/// The engine checks the resident size each time that it has allocated this much.
+const HEAP_CHECK_BYTES: usize = 256 << 10;
 /// While this many tables are busy, no records are read.
 const MAX_JOBS: usize = 8;
 const TICK: Duration = Duration::from_millis(200);
@@ -99,8 +101,10 @@ impl Engine {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            if let Some(ceiling) = &engine.shared.config.ceiling {
-                ceiling.keep();
+            if let Some(resident_bytes) = engine.shared.config.purge_above_bytes
+                && runtime::heap::has_allocated(HEAP_CHECK_BYTES)
+            {
+                runtime::heap::purge_above(resident_bytes);
             }
             let may_read = engine.jobs.len() < MAX_JOBS && engine.memory <= engine.shared.config.buffer_bytes;
             let consumer = engine.consumer.as_mut().filter(|_| may_read);

@@ -99,7 +99,8 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
     }
     if request.wants_client_metrics() {
         response.set_client_metrics(client_metrics::json(node, &request));
-    } else if request.wants_fitness() && context.would_allow(Operation::Describe, Resource::CLUSTER) {
+    }
+    if request.wants_fitness() && context.would_allow(Operation::Describe, Resource::CLUSTER) {
         response.set_fitness(&node.fitness.describe());
     }
     response.set_is_filtered_by_topic(request.groups_of_topic().is_some());
