@@ -128,7 +128,7 @@ impl<'h, S: Service> Connection<'h, S> {
         let stopping = pin!(stop.cancelled());
         let aborting = pin!(abort.cancelled());
         let mut stopping = WakeFilter::new(stopping);
-        let mut aborting = WakeFilter::new(cutting);
+        let mut aborting = WakeFilter::new(aborting);
 
         let mut poll = |context: &mut Context<'_>, rest_of_chain: RestOfChain| {
             self.rest_of_chain = rest_of_chain;
