@@ -1,7 +1,7 @@
 //! A remote segment without records that stands in for lost ones, so that readers and compaction pass the gap.
 //!
 //! It aborts the transactions whose markers may have been in the gap. Otherwise `read_committed` consumers could get
-//! aborted records. A transaction for whose marker the gap has no offset gets only an index entry, which ends at the
+//! aborted records. If the gap has no free offset for a marker, the transaction gets only an index entry, ending at the
 //! gap's first offset. So a fetch response must not continue past this segment, and the caller must remove that
 //! transaction's records.
 
@@ -33,8 +33,8 @@ pub struct GapFiller {
 }
 
 impl GapFiller {
-    /// Takes the indexes of the segments on both sides, of which the later one ends at `after_end`. `None` if they are
-    /// invalid.
+    /// Takes the indexes of the segments before and after the gap. The later segment ends at `after_end`. Returns
+    /// `None` if the indexes are invalid.
     pub fn new(
         gap: Range<Offset>,
         [_, _, producers_before, ..]: &[Bytes; 5],
@@ -44,7 +44,7 @@ impl GapFiller {
         let mut history = epoch_file::decode(epochs).ok()?;
         history.retain(|it| it.1 < gap.end);
 
-        // Where each producer's first transaction starts that the later segment aborts or leaves open.
+        // By producer: the first offset of its earliest transaction that the later segment aborts or leaves open.
         let after = Producers::from_snapshot(producers_after, after_end, usize::MAX).ok()?;
         let mut later: BTreeMap<i64, Offset> = after.open_transactions().map(|(first, id)| (id, first)).collect();
         let aborted_after = txn_index::decode_remote(aborted_after, gap.end).ok()?;

@@ -10,7 +10,7 @@ use super::{Cluster, Node};
 use crate::connection::RequestError;
 
 /// The limit on cached coordinators. The cache is cleared when it is full.
-const MAX_REMEMBERED: usize = 10_000;
+const MAX_CACHED_COORDINATORS: usize = 10_000;
 /// The most keys in one FindCoordinator request.
 const MAX_PREFETCHED: usize = 1_000;
 /// The first version of FindCoordinator that accepts several keys.
@@ -48,7 +48,7 @@ impl Cluster {
             return Ok(node);
         }
         let node = self.find_coordinator(kind, key, deadline).await?;
-        self.remember_coordinator(kind, key, node);
+        self.cache_coordinator(kind, key, node);
         Ok(node)
     }
 
@@ -78,17 +78,17 @@ impl Cluster {
 
         for found in response.coordinators.iter().filter(|found| found.error_code == 0) {
             let host = found.host.as_str().to_owned();
-            self.learn_node(Node { id: found.node_id, host, port: found.port, rack: None });
-            self.remember_coordinator(kind, found.key.as_str(), found.node_id);
+            self.add_node(Node { id: found.node_id, host, port: found.port, rack: None });
+            self.cache_coordinator(kind, found.key.as_str(), found.node_id);
         }
     }
 
-    fn remember_coordinator(&self, kind: CoordinatorKind, key: &str, node: NodeId) {
-        let mut remembered = self.shared().coordinators.lock();
-        if remembered.len() >= MAX_REMEMBERED {
-            remembered.clear();
+    fn cache_coordinator(&self, kind: CoordinatorKind, key: &str, node: NodeId) {
+        let mut cache = self.shared().coordinators.lock();
+        if cache.len() >= MAX_CACHED_COORDINATORS {
+            cache.clear();
         }
-        remembered.insert((kind, key.to_owned()), node);
+        cache.insert((kind, key.to_owned()), node);
     }
 
     /// The cached coordinator, if there is one.
@@ -123,12 +123,12 @@ impl Cluster {
         let response = connection.request_version(version, &request, timeout).await.map_err(Ok)?;
         let node = read(response)?;
         let id = node.id;
-        self.learn_node(node);
+        self.add_node(node);
         Ok(id)
     }
 
     /// Adds a node from a FindCoordinator response. It is kept until the next metadata update.
-    fn learn_node(&self, node: Node) {
+    fn add_node(&self, node: Node) {
         self.shared().metadata.send_if_modified(|metadata| {
             let is_new = metadata.nodes.get(&node.id) != Some(&node) && !metadata.nodes.contains_key(&node.id);
             if is_new {

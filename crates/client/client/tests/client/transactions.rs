@@ -24,7 +24,7 @@ async fn last_stable(subject: &Subject, topic: &str) -> i64 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transaction_is_seen_as_a_whole_after_its_commit() {
+async fn transaction_becomes_visible_atomically_at_commit() {
     let subject = Subject::start().await;
     if !subject.has_transactions().await {
         return;
@@ -45,7 +45,8 @@ async fn a_transaction_is_seen_as_a_whole_after_its_commit() {
         }
         assert_eq!(last_stable(&subject, &topic).await, 2 * round);
         producer.commit_transaction().await.expect("committed");
-        eventually_eq("the commit is seen", async || last_stable(&subject, &topic).await, 2 * round + 2).await;
+        eventually_eq("the last stable offset advances", async || last_stable(&subject, &topic).await, 2 * round + 2)
+            .await;
     }
     producer.begin_transaction().expect("ready");
     producer.commit_transaction().await.expect("an empty transaction commits");
@@ -76,7 +77,7 @@ async fn transaction_commits_after_an_aborted_one() {
         sent.await.expect("written");
     }
     // Apache Kafka responds to EndTxn before it has written the markers.
-    eventually("all that was committed can be read", async || {
+    eventually("all committed records are readable", async || {
         let records = read(&subject.servers, &topic, 0, 1).await;
         records.iter().filter(|record| record.value.as_deref() == Some(b"yes")).count() == 3
     })
@@ -96,7 +97,7 @@ async fn the_newer_producer_with_an_id_fences_the_older_one() {
     old.begin_transaction().expect("ready");
     old.send(ProducerRecord::to(&topic).value("old")).await.expect("accepted").await.expect("written");
     let new = producer(&subject, &id);
-    new.init_transactions().await.expect("it takes the id over");
+    new.init_transactions().await.expect("the new producer fences the old one");
     let rejection = old.commit_transaction().await.expect_err("fenced");
     assert_eq!(rejection.code(), Some(ErrorCode::ProducerFenced), "{rejection}");
     assert!(old.send(ProducerRecord::to(&topic).value("old")).await.is_err());
@@ -133,7 +134,7 @@ async fn offsets_are_committed_with_the_transaction_or_not_at_all() {
     producer.abort_transaction().await.expect("aborted");
     send(7).await;
     producer.commit_transaction().await.expect("committed");
-    eventually_eq("the offset is seen", async || committed().await, Some(7)).await;
+    eventually_eq("the committed offset is visible", async || committed().await, Some(7)).await;
     send(9).await;
     producer.abort_transaction().await.expect("aborted");
     assert_eq!(committed().await, Some(7));

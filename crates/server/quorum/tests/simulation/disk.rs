@@ -57,9 +57,9 @@ impl Disk {
     }
 
     /// Simulates a power failure: a random prefix of the unflushed batches survives.
-    pub fn lose_power(&mut self, chance: &mut Chance) {
+    pub fn lose_power(&mut self, random: &mut Chance) {
         let unsynced = self.log.iter().filter(|batch| batch.end_offset() > self.synced_end).count();
-        let lost = chance.between(0, unsynced as u64 + 1) as usize;
+        let lost = random.between(0, unsynced as u64 + 1) as usize;
         self.log.truncate(self.log.len() - lost);
         self.committed.take_if(|_| self.truncations.is_multiple_of(3));
         self.truncations += 1;
@@ -71,31 +71,31 @@ impl Disk {
             self.synced_end = self.end_offset();
         }
 
-        let mut facts = RecoveredLog {
+        let mut recovered = RecoveredLog {
             end_offset: self.end_offset(),
             synced_end_offset: self.synced_end,
             ..RecoveredLog::default()
         };
-        facts.identity = self.identity;
-        facts.committed.extend(self.committed);
+        recovered.identity = self.identity;
+        recovered.committed.extend(self.committed);
         if let Some(voters) = &self.bootstrap {
-            facts.kraft_versions.push((-1, 1));
-            facts.voters.push((-1, voters.clone()));
+            recovered.kraft_versions.push((-1, 1));
+            recovered.voters.push((-1, voters.clone()));
         }
 
         for batch in &self.log {
-            if facts.epochs.last().is_none_or(|last| last.epoch < batch.epoch) {
-                facts.epochs.push(EpochStart { epoch: batch.epoch, start_offset: batch.base_offset });
+            if recovered.epochs.last().is_none_or(|last| last.epoch < batch.epoch) {
+                recovered.epochs.push(EpochStart { epoch: batch.epoch, start_offset: batch.base_offset });
             }
             for (offset, record) in (batch.base_offset..).zip(&batch.control) {
                 match record {
-                    ControlRecord::KRaftVersion(level) => facts.kraft_versions.push((offset, *level)),
-                    ControlRecord::Voters(voters) => facts.voters.push((offset, voters.clone())),
+                    ControlRecord::KRaftVersion(level) => recovered.kraft_versions.push((offset, *level)),
+                    ControlRecord::Voters(voters) => recovered.voters.push((offset, voters.clone())),
                     _ => {}
                 }
             }
         }
-        facts
+        recovered
     }
 
     pub fn checksum(&self, offset: Offset) -> Option<u64> {
@@ -111,19 +111,19 @@ impl Disk {
 /// Encodes batches for the state machine. The bytes contain the numbers of the client records.
 pub fn encode_batches(batches: &[Batch]) -> Batches {
     let mut bytes = Vec::new();
-    let mut facts = Vec::new();
+    let mut infos = Vec::new();
     for batch in batches {
         bytes.extend((batch.data.len() as u64).to_be_bytes());
         bytes.extend(batch.written_at.to_be_bytes());
         bytes.extend(batch.data.iter().flat_map(|number| number.to_be_bytes()));
-        facts.push(BatchInfo {
+        infos.push(BatchInfo {
             base_offset: batch.base_offset,
             last_offset: batch.end_offset() - 1,
             epoch: batch.epoch,
             control: batch.control.clone(),
         });
     }
-    Batches { bytes: Bytes::from(bytes), batches: facts }
+    Batches { bytes: Bytes::from(bytes), batches: infos }
 }
 
 /// Decodes the batches on the follower.
@@ -133,12 +133,12 @@ pub fn decode_batches(batches: &Batches) -> Vec<Batch> {
         number.copy_from_slice(chunk);
         u64::from_be_bytes(number)
     });
-    let read = batches.batches.iter().map(|facts| {
+    let read = batches.batches.iter().map(|info| {
         let count = numbers.next().expect("a count") as usize;
         Batch {
-            base_offset: facts.base_offset,
-            epoch: facts.epoch,
-            control: facts.control.clone(),
+            base_offset: info.base_offset,
+            epoch: info.epoch,
+            control: info.control.clone(),
             written_at: numbers.next().expect("a time"),
             data: numbers.by_ref().take(count).collect(),
         }

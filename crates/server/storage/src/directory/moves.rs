@@ -33,13 +33,13 @@ impl LogDirectory {
 
         let name = names::future_directory(log.partition(), Uuid::from_bytes(runtime::random_bytes()));
         self.futures.lock().insert(name.clone());
-        let moved = self.take_over_as(&name, log, from, how);
+        let moved = self.move_via_future_directory(&name, log, from, how);
         self.futures.lock().remove(&name);
 
         // Only one directory has the log. A stale entry in the other affects only a later log of the same name.
-        let without = if log.is_in(&self.health) { from } else { self };
-        if without.failure().is_none()
-            && let Err(error) = without.forget(std::slice::from_ref(log.partition()))
+        let stale = if log.is_in(&self.health) { from } else { self };
+        if stale.failure().is_none()
+            && let Err(error) = stale.forget(std::slice::from_ref(log.partition()))
         {
             tracing::warn!(partition = %log.partition(), %error, "cannot remove the checkpointed offsets of a log that is in another directory");
         }
@@ -55,7 +55,7 @@ impl LogDirectory {
         Ok(kept)
     }
 
-    fn take_over_as(
+    fn move_via_future_directory(
         &self,
         name: &str,
         log: &Log,

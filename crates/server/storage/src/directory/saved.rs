@@ -1,4 +1,4 @@
-//! A finished copy of truncated records, as `vltava log resend` uses it: on a disk, or through the copy's broker.
+//! A completed copy of truncated records. `vltava log resend` reads it from disk or through the broker that has it.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -100,7 +100,9 @@ impl SavedCopy {
             while let Some(found) = file.next_found()? {
                 match found {
                     Found::Batch { bytes, .. } => batches.extend_from_slice(&bytes),
-                    Found::Corruption(damage) => return Err(io::Error::new(io::ErrorKind::InvalidData, damage.reason)),
+                    Found::Corruption(corruption) => {
+                        return Err(io::Error::new(io::ErrorKind::InvalidData, corruption.reason));
+                    }
                 }
                 if batches.len() >= SavedCopy::READ_BYTES {
                     return Ok((batches.into(), CopyPosition { segment: from.segment, byte: file.position() }));

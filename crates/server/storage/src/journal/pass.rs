@@ -1,7 +1,7 @@
 //! One file of the journal, and the logs that depend on it.
 //!
-//! An fsync takes half the time if the file has not grown, because it then writes no metadata. So the file grows in steps
-//! of zeros, and later passes overwrite it.
+//! An fsync takes half the time if the file has not grown, because it then writes no metadata. So the file is extended
+//! with zero padding, and later passes overwrite it.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -20,7 +20,7 @@ use crate::segment::Health;
 
 /// The file grows in steps of this size.
 const STEP_BYTES: u64 = 256 * 1024;
-/// A larger frame gets no zeros behind it, because few more frames would fit into them.
+/// A larger frame is not followed by zero padding, because few more frames would fit into it.
 const MAX_PADDED_FRAME: u64 = STEP_BYTES / 4;
 
 #[derive(Clone, Debug)]
@@ -38,7 +38,7 @@ pub(super) struct Pass {
     length: u64,
     /// By token: the log, and the offset up to which this file has its records.
     dependents: BTreeMap<u64, (Weak<Log>, Offset)>,
-    /// By partition and token: the base offset of each segment of which the file may have entries that apply.
+    /// By partition and token: the base offset of each segment for which the file may have entries to replay.
     segments: BTreeMap<(TopicPartition, u64), Offset>,
 }
 

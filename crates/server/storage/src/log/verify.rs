@@ -134,7 +134,7 @@ impl Log {
     ) -> Result<Located<Checked>, StorageError> {
         self.dir.check()?;
         let (state, truncations) = {
-            // A truncation counts itself and publishes the shorter log under this lock.
+            // A truncation increments `truncations` and publishes the shorter log under this lock.
             let _sync_guard = self.sync_lock.lock();
             (self.state.load(), self.truncations.load(Ordering::Acquire))
         };
@@ -192,7 +192,7 @@ impl Log {
     }
 }
 
-/// Does the batch have another leader epoch than the log has for its offsets?
+/// Returns true if the batch's leader epoch differs from the log's epoch for its offsets.
 pub(super) fn has_other_epoch(epochs: &Epochs, batch: &Header) -> bool {
     let epoch = batch.leader_epoch();
     epoch != NO_EPOCH && epochs.epoch_of(batch.last_offset()).is_some_and(|expected| expected != epoch)
@@ -265,8 +265,8 @@ impl Walk<'_> {
             let base = header.map_or(self.limit, |header| header.base_offset());
             // A compressed message of format 0 or 1 names only its last offset.
             let is_gap = base > self.gaps_end && !header.is_some_and(|header| header.is_legacy());
-            let is_cut_off = header.is_none() && (self.end..self.limit).contains(&self.last_indexed);
-            if base > offset && (fault.is_some() || is_gap || is_cut_off) {
+            let is_truncated = header.is_none() && (self.end..self.limit).contains(&self.last_indexed);
+            if base > offset && (fault.is_some() || is_gap || is_truncated) {
                 if offset > range.start {
                     break;
                 }
@@ -308,8 +308,10 @@ impl Walk<'_> {
             let (reason, skipped) = match self.batch_at(self.position)? {
                 Err(reason) => (reason, 1),
                 Ok(header) => {
-                    let must_adjoin = has_overlap || (fault.is_some() && self.end >= self.compacted_end);
-                    let Some(reason) = self.misfit(&header, must_adjoin)? else { return Ok((Some(header), fault)) };
+                    let must_be_contiguous = has_overlap || (fault.is_some() && self.end >= self.compacted_end);
+                    let Some(reason) = self.neighbour_mismatch(&header, must_be_contiguous)? else {
+                        return Ok((Some(header), fault));
+                    };
                     has_overlap = true;
                     (reason, header.size() as u64)
                 }
@@ -329,13 +331,14 @@ impl Walk<'_> {
         };
 
         let base = header.base_offset();
-        let behind = position + header.size() as u64;
+        let batch_end = position + header.size() as u64;
         if !(self.end..self.limit).contains(&base) || !(base..self.limit).contains(&header.last_offset()) {
             return Ok(Err(format!("the offsets from {base} are not between {} and {}", self.end, self.limit)));
         }
 
         // A corrupt length must not cause a large allocation.
-        if behind > self.size || (header.size() > 16 * CHUNK && behind < self.size && self.header_at(behind)?.is_none())
+        if batch_end > self.size
+            || (header.size() > 16 * CHUNK && batch_end < self.size && self.header_at(batch_end)?.is_none())
         {
             return Ok(Err(format!("invalid batch size of {} bytes", header.size())));
         }
@@ -350,14 +353,14 @@ impl Walk<'_> {
     }
 
     /// Checks the base offset and the epoch of the current batch against its neighbours.
-    fn misfit(&mut self, header: &Header, must_adjoin: bool) -> io::Result<Option<String>> {
-        let behind = self.position + header.size() as u64;
-        let next = if behind < self.size { self.header_at(behind)? } else { None };
+    fn neighbour_mismatch(&mut self, header: &Header, must_be_contiguous: bool) -> io::Result<Option<String>> {
+        let batch_end = self.position + header.size() as u64;
+        let next = if batch_end < self.size { self.header_at(batch_end)? } else { None };
         let next = next.filter(|next| (self.end..self.limit).contains(&next.base_offset()));
-        let fits = match next.map(|next| next.base_offset()).or((behind == self.size).then_some(self.limit)) {
-            Some(next_base) if must_adjoin => next_base == header.next_offset(),
+        let fits = match next.map(|next| next.base_offset()).or((batch_end == self.size).then_some(self.limit)) {
+            Some(next_base) if must_be_contiguous => next_base == header.next_offset(),
             Some(next_base) => next_base >= header.next_offset() || header.base_offset() == self.end,
-            None => !must_adjoin,
+            None => !must_be_contiguous,
         };
         if !fits {
             return Ok(Some(format!("base offset {} does not fit the next batch", header.base_offset())));
@@ -367,12 +370,12 @@ impl Walk<'_> {
         let is_corrupt = has_other_epoch(&self.epochs, header)
             && !self.follows_other_epoch
             && !next.is_some_and(|next| has_other_epoch(&self.epochs, &next))
-            && !self.neighbours_in_other_segments(behind).any(|it| has_other_epoch(&self.epochs, &it));
+            && !self.neighbours_in_other_segments(batch_end).any(|it| has_other_epoch(&self.epochs, &it));
         Ok(is_corrupt.then(|| format!("leader epoch {} differs from leader-epoch-checkpoint", header.leader_epoch())))
     }
 
-    /// The batches next to the current one, which ends at `behind`, that lie in other segments and can be read.
-    fn neighbours_in_other_segments(&self, behind: u64) -> impl Iterator<Item = Header> {
+    /// The batches next to the current one, which ends at `batch_end`, that lie in other segments and can be read.
+    fn neighbours_in_other_segments(&self, batch_end: u64) -> impl Iterator<Item = Header> {
         let headers = |index: usize, near: u64| {
             let segment = self.state.segments.get(index)?;
             let start = segment.indexed_position(near).ok()?;
@@ -384,7 +387,7 @@ impl Walk<'_> {
         };
 
         let previous = self.index.checked_sub(1).filter(|_| self.position == 0);
-        let next = (behind == self.size).then_some(self.index + 1);
+        let next = (batch_end == self.size).then_some(self.index + 1);
         let before = previous.and_then(|index| headers(index, u64::MAX)?.last());
         before.into_iter().chain(next.and_then(|index| headers(index, 0)?.next()))
     }

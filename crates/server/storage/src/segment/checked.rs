@@ -1,5 +1,5 @@
-//! The part of a segment whose batch headers a read has just checked. With small batches the check costs a good part of
-//! a read, and several consumers often read the same backlog.
+//! The part of a segment whose batch headers a read has just checked. With small batches the check is a large part of a
+//! read's cost, and several consumers often read the same backlog.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use runtime::{Clock, File};
 
-/// The page cache can drop the checked bytes, and the disk may return others.
+/// A check expires, because the page cache can evict the checked bytes and the disk may return different ones.
 const MAX_AGE: Duration = Duration::from_secs(10);
 /// A file's modification time is coarser than the clock, so a newer one may not show the next write.
 const MIN_FILE_AGE_MS: i64 = 50;
@@ -26,14 +26,14 @@ impl FileVersion {
         Some(FileVersion { modified_ms, seen_at: clock.monotonic() })
     }
 
-    fn holds_at(self, now: FileVersion) -> bool {
+    fn is_valid_at(self, now: FileVersion) -> bool {
         self.modified_ms == now.modified_ms && now.seen_at < self.seen_at + MAX_AGE
     }
 }
 
 type CheckedRange = (FileVersion, Range<u64>);
 
-/// One range of file positions. Any write to the file ends its validity.
+/// One range of file positions. Any write to the file invalidates it.
 #[derive(Debug, Default)]
 pub(crate) struct Checked(Mutex<Option<Box<CheckedRange>>>);
 
@@ -41,15 +41,15 @@ impl Checked {
     /// Returns true if these batches and the one after them were checked.
     pub(crate) fn covers(&self, now: FileVersion, wanted: &Range<u64>) -> bool {
         let checked = self.0.lock();
-        checked
-            .as_deref()
-            .is_some_and(|(then, range)| then.holds_at(now) && range.start <= wanted.start && wanted.end < range.end)
+        checked.as_deref().is_some_and(|(version, range)| {
+            version.is_valid_at(now) && range.start <= wanted.start && wanted.end < range.end
+        })
     }
 
     pub(crate) fn add(&self, now: FileVersion, new: Range<u64>) {
         let mut checked = self.0.lock();
         match checked.as_deref_mut() {
-            Some((then, range)) if then.holds_at(now) && range.start <= new.end && new.start <= range.end => {
+            Some((version, range)) if version.is_valid_at(now) && range.start <= new.end && new.start <= range.end => {
                 *range = range.start.min(new.start)..range.end.max(new.end);
             }
             _ => *checked = Some(Box::new((now, new))),
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn check_holds_for_adjoining_ranges_until_a_write_or_its_expiry() {
+    fn adjacent_checked_ranges_merge_and_are_valid_until_a_write_or_expiry() {
         let version = |modified_ms, seconds| FileVersion { modified_ms, seen_at: Duration::from_secs(seconds) };
         let checked = Checked::default();
         checked.add(version(1, 0), 10..20);

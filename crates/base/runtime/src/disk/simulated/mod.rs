@@ -174,17 +174,17 @@ impl SimulatedDisk {
         self.1.open();
     }
 
-    /// Reads of open files with this in their path block, as if the bytes were not in the page cache.
+    /// Blocks reads of open files whose path contains `part`, as if the bytes were not in the page cache.
     pub fn block_reads_of(&self, part: &str) {
         self.2.close_to(part);
     }
 
-    /// Reads continue.
+    /// Unblocks reads.
     pub fn unblock_reads(&self) {
         self.2.open();
     }
 
-    /// The number of threads that are blocked in a held read or write.
+    /// The number of threads that are blocked in a read or write.
     pub fn blocked_threads(&self) -> usize {
         self.1.waiting() + self.2.waiting()
     }

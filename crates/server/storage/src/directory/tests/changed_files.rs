@@ -137,7 +137,7 @@ impl Node {
     }
 
     /// Makes the directory look as if Kafka had stopped in it.
-    fn forget_summary(&self) {
+    fn remove_logs_checkpoint(&self) {
         self.disk.remove_file(&self.root.join(names::LOGS)).unwrap();
     }
 }
@@ -159,12 +159,12 @@ fn batches(offsets: std::ops::Range<Offset>) -> Vec<u8> {
 }
 
 #[test]
-fn missing_partition_is_reported_and_makes_the_stop_unclean() {
-    for is_kafkas in [false, true] {
+fn missing_partition_is_reported_and_makes_the_shutdown_unclean() {
+    for written_by_kafka in [false, true] {
         let mut node = Node::stopped_with(3);
         node.disk.remove_dir_all(&node.partition_path()).unwrap();
-        if is_kafkas {
-            node.forget_summary();
+        if written_by_kafka {
+            node.remove_logs_checkpoint();
         }
         let loaded = node.start();
         assert_eq!((loaded.missing, loaded.clean_broker_epoch), (vec![node.partition.clone()], None));
@@ -190,12 +190,12 @@ fn partition_that_was_never_written_or_was_deleted_is_not_missing() {
 }
 
 #[test]
-fn shortened_partition_makes_the_stop_unclean() {
-    for (segment, is_kafkas, end) in [(10, false, 10), (10, true, 10), (5, false, 13)] {
+fn shortened_partition_makes_the_shutdown_unclean() {
+    for (segment, written_by_kafka, end) in [(10, false, 10), (10, true, 10), (5, false, 13)] {
         let mut node = Node::stopped_with(13);
         node.remove_segment(segment);
-        if is_kafkas {
-            node.forget_summary();
+        if written_by_kafka {
+            node.remove_logs_checkpoint();
         }
         let loaded = node.start();
         assert_eq!((loaded.shortened, loaded.clean_broker_epoch), (vec![node.partition.clone()], None));
@@ -208,7 +208,7 @@ fn shortened_partition_makes_the_stop_unclean() {
 }
 
 #[test]
-fn corrupt_partition_makes_the_stop_unclean_and_is_not_truncated() {
+fn corrupt_partition_makes_the_shutdown_unclean_and_is_not_truncated() {
     for appended in [Vec::new(), batches(13..14)] {
         let mut node = Node::stopped_with(13);
         node.edit(&node.file(10, names::LOG), |content| {
@@ -228,10 +228,10 @@ fn corrupt_partition_makes_the_stop_unclean_and_is_not_truncated() {
 /// A broker that stops before it has registered closes its logs with the epoch that it found.
 #[test]
 fn clean_epoch_survives_a_start_that_writes_only_to_the_metadata_log() {
-    for is_kafkas in [false, true] {
+    for written_by_kafka in [false, true] {
         let mut node = Node::stopped_with(13);
-        if is_kafkas {
-            node.forget_summary();
+        if written_by_kafka {
+            node.remove_logs_checkpoint();
         }
         for round in 0..3 {
             let loaded = node.start();
@@ -319,7 +319,7 @@ fn restored_segments_are_served_although_retention_had_deleted_them() {
 }
 
 #[test]
-fn edited_log_start_checkpoint_counts() {
+fn edited_log_start_checkpoint_takes_effect() {
     let mut node = Node::stopped_with(7);
     node.edit(&node.root.join(names::LOG_STARTS), |content| *content = b"0\n1\nt 0 4\n".to_vec());
     node.start();
@@ -342,7 +342,7 @@ fn records_that_kafka_appended_to_the_metadata_log_are_kept() {
 #[test]
 fn kafkas_empty_checkpoint_files_have_no_entries() {
     let mut node = Node::stopped_with(7);
-    node.forget_summary();
+    node.remove_logs_checkpoint();
     for name in [names::RECOVERY_POINTS, names::LOG_STARTS, names::HIGH_WATERMARKS, names::CLEANED_TO] {
         node.disk.write_replacing(&node.root.join(name), b"").unwrap();
     }
@@ -352,7 +352,7 @@ fn kafkas_empty_checkpoint_files_have_no_entries() {
 }
 
 #[test]
-fn invalid_time_index_is_rebuilt_and_retention_keeps_young_records() {
+fn invalid_time_index_is_rebuilt_and_retention_keeps_recent_records() {
     type Change = fn(&mut Vec<u8>);
     let changes: [Change; 5] = [
         |content| content.extend([0; 1200]),
@@ -362,12 +362,12 @@ fn invalid_time_index_is_rebuilt_and_retention_keeps_young_records() {
         Vec::clear,
     ];
     for (number, change) in changes.into_iter().enumerate() {
-        for is_kafkas in [false, true] {
+        for written_by_kafka in [false, true] {
             let mut node = Node::stopped_with(13);
             let before = node.backup();
             [0, 5, 10].iter().for_each(|&segment| node.edit(&node.file(segment, names::TIME_INDEX), change));
-            if is_kafkas {
-                node.forget_summary();
+            if written_by_kafka {
+                node.remove_logs_checkpoint();
             }
             node.start();
             assert!(node.log().retain(NOW + 1000).unwrap().is_none(), "change {number}");

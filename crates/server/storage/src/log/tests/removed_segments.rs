@@ -1,9 +1,9 @@
-//! A closed segment that is removed from a log whose offsets cannot show the loss.
+//! Detection of removed closed segments, including when the log's offsets do not reveal the loss.
 
 use super::*;
 
 #[test]
-fn segment_that_is_removed_just_after_a_compaction_is_missed_after_a_kill() {
+fn segment_removed_just_after_compaction_is_reported_missing_after_a_kill() {
     for (is_removed, has_failed) in [(false, false), (true, false), (false, true), (true, true)] {
         let mut fixture = LogFixture::new(LogOptions { segment_bytes: 200, compact: true, ..LogOptions::default() });
         for key in 0..5 {
@@ -31,7 +31,7 @@ fn segment_that_is_removed_just_after_a_compaction_is_missed_after_a_kill() {
 }
 
 #[test]
-fn segment_that_is_removed_from_a_running_log_is_corruption_and_no_failure_of_the_directory() {
+fn segment_removed_from_a_running_log_is_reported_as_corrupt_and_the_directory_stays_online() {
     for is_directory_gone in [false, true] {
         let mut fixture = LogFixture::new(LogOptions { segment_bytes: 200, ..LogOptions::default() });
         for _ in 0..3 {
