@@ -9,12 +9,12 @@ use vltava_client::{
     TopicPartition, TransactionFilter, UpgradeType,
 };
 
-use crate::fixture::{Subject, unique};
+use crate::fixture::{Fixture, unique};
 
 #[tokio::test(start_paused = true)]
-async fn topics_are_created_described_grown_and_deleted() {
-    let subject = Subject::start().await;
-    let admin = subject.admin();
+async fn topics_are_created_described_expanded_and_deleted() {
+    let fixture = Fixture::start().await;
+    let admin = fixture.admin();
     let one = unique("one");
     let two = unique("two");
     let new = || [NewTopic::new(&one, 2, 1).config("retention.ms", "86400000"), NewTopic::with_defaults(&two)];
@@ -25,7 +25,7 @@ async fn topics_are_created_described_grown_and_deleted() {
     let created = created[&one].as_ref().expect("created");
     assert_eq!((created.partitions, created.replication_factor), (Some(2), Some(1)));
     assert_eq!(
-        created.configs.as_ref().expect("the caller may describe it")["retention.ms"].as_deref(),
+        created.configs.as_ref().expect("the caller may describe the configuration")["retention.ms"].as_deref(),
         Some("86400000")
     );
 
@@ -48,9 +48,12 @@ async fn topics_are_created_described_grown_and_deleted() {
     assert_eq!(by_id[&created.id].as_ref().expect("described").name, one);
 
     let grow = |total| BTreeMap::from([(one.clone(), NewPartitions { total, assignments: None })]);
-    admin.create_partitions(grow(5), Execution::Apply).await[&one].as_ref().expect("grown");
+    admin.create_partitions(grow(5), Execution::Apply).await[&one].as_ref().expect("expanded");
     let shrunk = admin.create_partitions(grow(1), Execution::Apply).await;
-    assert_eq!(shrunk[&one].as_ref().expect_err("never shrinks").code(), Some(ErrorCode::InvalidPartitions));
+    assert_eq!(
+        shrunk[&one].as_ref().expect_err("the partition count cannot decrease").code(),
+        Some(ErrorCode::InvalidPartitions)
+    );
 
     admin.delete_topics([&two]).await[&two].as_ref().expect("deleted");
     admin.delete_topics_by_id([created.id]).await[&created.id].as_ref().expect("deleted");
@@ -61,11 +64,11 @@ async fn topics_are_created_described_grown_and_deleted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_description_of_many_partitions_is_complete() {
-    let subject = Subject::start().await;
-    let wide = subject.topic(120).await;
-    let narrow = subject.topic(1).await;
-    let described = subject.admin().describe_topics([&wide, &narrow]).await;
+async fn describe_topics_returns_all_partitions_of_a_large_topic() {
+    let fixture = Fixture::start().await;
+    let wide = fixture.topic(120).await;
+    let narrow = fixture.topic(1).await;
+    let described = fixture.admin().describe_topics([&wide, &narrow]).await;
     let numbers: Vec<i32> =
         described[&wide].as_ref().expect("described").partitions.iter().map(|it| it.partition).collect();
     assert_eq!(numbers, (0..120).collect::<Vec<_>>());
@@ -73,10 +76,10 @@ async fn a_description_of_many_partitions_is_complete() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn offsets_of_an_empty_partition_are_its_ends() {
-    let subject = Subject::start().await;
-    let admin = subject.admin();
-    let topic = subject.topic(2).await;
+async fn list_offsets_and_delete_records_handle_empty_partitions() {
+    let fixture = Fixture::start().await;
+    let admin = fixture.admin();
+    let topic = fixture.topic(2).await;
     let partition = |number| TopicPartition::new(topic.as_str(), number);
     for (spec, offset) in [
         (OffsetSpec::Earliest, Some(0)),
@@ -107,14 +110,14 @@ async fn offsets_of_an_empty_partition_are_its_ends() {
 
 #[tokio::test(start_paused = true)]
 async fn configurations_are_described_and_changed() {
-    let subject = Subject::start().await;
-    let admin = subject.admin();
-    let topic = ConfigResource::topic(subject.topic(1).await);
+    let fixture = Fixture::start().await;
+    let admin = fixture.admin();
+    let topic = ConfigResource::topic(fixture.topic(1).await);
     let value = async |key: &str| {
         let options = DescribeConfigs { synonyms: true, documentation: true };
         let described = admin.describe_configs([topic.clone()], options).await;
         let entries = described[&topic].as_ref().expect("described").clone();
-        entries.into_iter().find(|entry| entry.name == key).expect("a key of topics")
+        entries.into_iter().find(|entry| entry.name == key).expect("a topic configuration key")
     };
     let before = value("cleanup.policy").await;
     assert_eq!((before.value.as_deref(), before.source), (Some("delete"), ConfigSource::Default));
@@ -126,15 +129,15 @@ async fn configurations_are_described_and_changed() {
     assert_eq!(value("cleanup.policy").await.value.as_deref(), Some("delete"));
     admin.alter_configs(change(set()), Execution::Apply).await[&topic].as_ref().expect("set");
     let both = async || (value("cleanup.policy").await, value("retention.ms").await);
-    wait_until("the change is seen", both, |(policy, retention)| {
+    wait_until("the change is visible", both, |(policy, retention)| {
         policy.value.as_deref() == Some("delete,compact") && retention.source == ConfigSource::DynamicTopic
     })
     .await;
-    let back = vec![ConfigChange::subtract("cleanup.policy", "compact"), ConfigChange::delete("retention.ms")];
-    admin.alter_configs(change(back), Execution::Apply).await[&topic].as_ref().expect("changed back");
+    let revert = vec![ConfigChange::subtract("cleanup.policy", "compact"), ConfigChange::delete("retention.ms")];
+    admin.alter_configs(change(revert), Execution::Apply).await[&topic].as_ref().expect("reverted");
     let wrong = vec![ConfigChange::set("retention.ms", "soon")];
     let rejection = admin.alter_configs(change(wrong), Execution::Apply).await;
-    assert_eq!(rejection[&topic].as_ref().expect_err("no number").code(), Some(ErrorCode::InvalidConfig));
+    assert_eq!(rejection[&topic].as_ref().expect_err("not a number").code(), Some(ErrorCode::InvalidConfig));
 
     let node = admin.nodes().await.expect("nodes")[0].id;
     let broker = ConfigResource::broker(node);
@@ -147,9 +150,9 @@ async fn configurations_are_described_and_changed() {
 
 #[tokio::test(start_paused = true)]
 async fn offsets_of_a_group_without_members_are_set_listed_and_deleted() {
-    let subject = Subject::start().await;
-    let admin = subject.admin();
-    let topic = subject.topic(3).await;
+    let fixture = Fixture::start().await;
+    let admin = fixture.admin();
+    let topic = fixture.topic(3).await;
     let group = unique("group");
     let partition = |number| TopicPartition::new(topic.as_str(), number);
     let offset = |offset, text: &str| CommittedOffset { metadata: text.to_owned(), ..CommittedOffset::new(offset) };
@@ -192,9 +195,9 @@ async fn offsets_of_a_group_without_members_are_set_listed_and_deleted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_cluster_describes_itself() {
-    let subject = Subject::start().await;
-    let admin = subject.admin();
+async fn cluster_quorum_and_features_are_described() {
+    let fixture = Fixture::start().await;
+    let admin = fixture.admin();
     let cluster = admin.describe_cluster(false).await.expect("described");
     assert_eq!(cluster.nodes.len(), 1);
     assert!(cluster.controller.is_some() && !cluster.cluster_id.is_empty() && !cluster.nodes[0].is_fenced);
@@ -227,13 +230,13 @@ async fn the_cluster_describes_itself() {
 
 #[tokio::test(start_paused = true)]
 async fn replicas_directories_and_leaders_are_described() {
-    let subject = Subject::start().await;
-    let admin = subject.admin();
-    let topic = subject.topic(1).await;
+    let fixture = Fixture::start().await;
+    let admin = fixture.admin();
+    let topic = fixture.topic(1).await;
     let partition = TopicPartition::new(topic.as_str(), 0);
     let node = admin.nodes().await.expect("nodes")[0].id;
-    let moving = admin.list_partition_reassignments(None).await.expect("listed");
-    assert!(moving.is_empty());
+    let reassignments = admin.list_partition_reassignments(None).await.expect("listed");
+    assert!(reassignments.is_empty());
 
     let cancel = [(partition.clone(), None)];
     let rejection = admin.alter_partition_reassignments(cancel).await;
@@ -242,7 +245,7 @@ async fn replicas_directories_and_leaders_are_described() {
 
     let elected = admin.elect_leaders(ElectionType::Preferred, Some(std::slice::from_ref(&partition))).await;
     let elected = elected.expect("a response");
-    let not_needed = elected[&partition].as_ref().expect_err("it leads already");
+    let not_needed = elected[&partition].as_ref().expect_err("the preferred replica is already the leader");
     assert_eq!(not_needed.code(), Some(ErrorCode::ElectionNotNeeded));
 
     let directories = admin.describe_log_dirs([node]).await;
@@ -259,9 +262,9 @@ async fn replicas_directories_and_leaders_are_described() {
 
 #[tokio::test(start_paused = true)]
 async fn unsupported_or_unknown_transactions_return_errors() {
-    let subject = Subject::start().await;
-    let admin = subject.admin();
-    // A broker without transactions supports neither request. A broker with them has no transaction yet.
+    let fixture = Fixture::start().await;
+    let admin = fixture.admin();
+    // A broker without transaction support rejects both requests. Any other broker has no transactions yet.
     let listed = admin.list_transactions(&TransactionFilter::default()).await.expect("nodes are known");
     for error in listed.failed.values() {
         assert_eq!(error.code(), Some(ErrorCode::UnsupportedVersion));
@@ -273,7 +276,7 @@ async fn unsupported_or_unknown_transactions_return_errors() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn voter_changes_are_repeated_after_an_election() {
+async fn voter_changes_are_retried_after_an_election() {
     testkit::simulate();
     let broker = crate::scripted::ScriptedBroker::start(&[]).await;
     let admin = vltava_client::Admin::new(vltava_client::AdminConfig::new(broker.address.as_str())).unwrap();

@@ -12,33 +12,33 @@ use vltava_client::{
 const MODULE: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required";
 const UNSECURED: &str = "org.apache.kafka.common.security.oauthbearer.internals.unsecured";
 
-fn configured(broker: &TestBroker, set: &[(&str, &str)]) -> Result<Admin, String> {
+fn admin_with(broker: &TestBroker, overrides: &[(&str, &str)]) -> Result<Admin, String> {
     let servers = broker.sasl_address().to_string();
     let mut all = vec![
         ("bootstrap.servers", servers.as_str()),
         ("security.protocol", "SASL_PLAINTEXT"),
         ("sasl.mechanism", "OAUTHBEARER"),
     ];
-    all.extend(set);
+    all.extend(overrides);
     let (config, warnings) = AdminConfig::from_properties(all).map_err(|error| error.to_string())?;
     assert!(warnings.is_empty(), "{warnings:?}");
     assert!(!format!("{config:?}").contains("admin-secret"));
     Ok(Admin::new(config).expect("valid"))
 }
 
-async fn failure(admin: &Admin) -> ConnectFailure {
-    match admin.describe_cluster(false).await.expect_err("it cannot connect") {
+async fn connect_failure(admin: &Admin) -> ConnectFailure {
+    match admin.describe_cluster(false).await.expect_err("the connection fails") {
         AdminError::Request(RequestError::Connect(error)) => error.reason,
-        other => panic!("not about the connection: {other}"),
+        other => panic!("not a connection error: {other}"),
     }
 }
 
-/// The number of requests of an API that the broker has handled, over all versions.
+/// Returns how many requests the broker has handled for an API, summed over all versions.
 fn request_count(broker: &TestBroker, api: &str) -> u64 {
-    let line = format!("kafka_network_requestmetrics_requests_total{{request=\"{api}\",");
+    let prefix = format!("kafka_network_requestmetrics_requests_total{{request=\"{api}\",");
     let metrics = broker.server().metrics();
-    let counted = metrics.lines().filter(|found| found.starts_with(&line));
-    counted.map(|found| found.rsplit(' ').next().expect("a value").parse::<u64>().expect("a number")).sum()
+    let samples = metrics.lines().filter(|line| line.starts_with(&prefix));
+    samples.map(|line| line.rsplit(' ').next().expect("a value").parse::<u64>().expect("a number")).sum()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -53,11 +53,11 @@ async fn tokens_come_from_a_provider_or_a_file() {
 
     let login =
         format!("{MODULE} clientId=\"admin\" clientSecret=\"admin-secret\" ssl.truststore.certificates=\"{roots}\";");
-    let admin = configured(&broker, &[url, ("sasl.jaas.config", &login)]).expect("a valid configuration");
+    let admin = admin_with(&broker, &[url, ("sasl.jaas.config", &login)]).expect("a valid configuration");
     admin.describe_cluster(false).await.expect("authenticated");
 
     let wrong = [("sasl.jaas.config", &*login.replace("admin-secret", "guess")), url];
-    let rejection = failure(&configured(&broker, &wrong).expect("a valid configuration")).await;
+    let rejection = connect_failure(&admin_with(&broker, &wrong).expect("a valid configuration")).await;
     assert!(
         matches!(&rejection, ConnectFailure::Authentication(message) if message.contains("invalid_client")),
         "{rejection:?}"
@@ -67,7 +67,7 @@ async fn tokens_come_from_a_provider_or_a_file() {
     let file = directory.path().join("token");
     Disk::os().write_replacing(&file, provider.token("admin").as_bytes()).expect("written");
     let file = format!("file://{}", file.display());
-    let admin = configured(&broker, &[("sasl.oauthbearer.token.endpoint.url", &file)]).expect("a valid configuration");
+    let admin = admin_with(&broker, &[("sasl.oauthbearer.token.endpoint.url", &file)]).expect("a valid configuration");
     admin.describe_cluster(false).await.expect("authenticated");
 }
 
@@ -76,12 +76,12 @@ async fn rejected_token_reports_the_brokers_error() {
     let provider = IdentityProvider::start().await;
     let broker = provider.broker(&[("sasl.oauthbearer.expected.audience", "somebody-else")]).await;
     let url = provider.tokens_url();
-    let set = [
+    let settings = [
         ("sasl.oauthbearer.token.endpoint.url", url.as_str()),
         ("sasl.oauthbearer.client.credentials.client.id", "admin"),
         ("sasl.oauthbearer.client.credentials.client.secret", "admin-secret"),
     ];
-    let rejection = failure(&configured(&broker, &set).expect("a valid configuration")).await;
+    let rejection = connect_failure(&admin_with(&broker, &settings).expect("a valid configuration")).await;
     assert!(
         matches!(&rejection, ConnectFailure::Authentication(message) if message.contains("invalid_token")),
         "{rejection:?}"
@@ -90,7 +90,7 @@ async fn rejected_token_reports_the_brokers_error() {
 
 /// The client renews its token and reauthenticates without reconnecting.
 #[tokio::test(start_paused = true)]
-async fn a_session_is_renewed_on_its_connection() {
+async fn session_is_renewed_without_reconnecting() {
     testkit::simulate();
     let validator = format!("{UNSECURED}.OAuthBearerUnsecuredValidatorCallbackHandler");
     let broker = TestBroker::secured_with(&[
@@ -100,18 +100,18 @@ async fn a_session_is_renewed_on_its_connection() {
     .await;
     let handler = format!("{UNSECURED}.OAuthBearerUnsecuredLoginCallbackHandler");
     let login = format!("{MODULE} unsecuredLoginStringClaim_sub=\"admin\" unsecuredLoginLifetimeSeconds=\"5\";");
-    let set = [("sasl.login.callback.handler.class", handler.as_str()), ("sasl.jaas.config", login.as_str())];
-    let admin = configured(&broker, &set).expect("a valid configuration");
+    let settings = [("sasl.login.callback.handler.class", handler.as_str()), ("sasl.jaas.config", login.as_str())];
+    let admin = admin_with(&broker, &settings).expect("a valid configuration");
     admin.describe_cluster(false).await.expect("authenticated");
     let connections = request_count(&broker, "ApiVersions");
-    let logins = request_count(&broker, "SaslHandshake");
+    let handshakes = request_count(&broker, "SaslHandshake");
 
-    // This outlasts four tokens.
+    // The loop runs for four token lifetimes.
     for _ in 0..200 {
         tokio::time::sleep(Duration::from_millis(100)).await;
         admin.describe_cluster(false).await.expect("the session continues");
     }
-    assert!(request_count(&broker, "SaslHandshake") >= logins + 3);
+    assert!(request_count(&broker, "SaslHandshake") >= handshakes + 3);
     assert_eq!(request_count(&broker, "ApiVersions"), connections, "the client has reconnected");
 }
 
@@ -122,22 +122,23 @@ async fn requests_succeed_while_the_providers_tokens_are_replaced() {
     let broker = provider.broker(&[]).await;
     let url = provider.tokens_url();
     let login = format!("{MODULE} clientId=\"admin\" clientSecret=\"admin-secret\";");
-    let set = [("sasl.oauthbearer.token.endpoint.url", url.as_str()), ("sasl.jaas.config", login.as_str())];
-    let admin = configured(&broker, &set).expect("a valid configuration");
+    let settings = [("sasl.oauthbearer.token.endpoint.url", url.as_str()), ("sasl.jaas.config", login.as_str())];
+    let admin = admin_with(&broker, &settings).expect("a valid configuration");
 
     let counts = async || {
         admin.describe_cluster(false).await.expect("the session continues");
         (provider.asked_for_tokens(), request_count(&broker, "SaslHandshake"))
     };
-    let (_, first_logins) = counts().await;
-    let has_renewed = |&(tokens, logins): &(usize, u64)| tokens > 2 && logins >= first_logins + 3;
+    let (_, initial_handshakes) = counts().await;
+    let has_renewed = |&(tokens, handshakes): &(usize, u64)| tokens > 2 && handshakes >= initial_handshakes + 3;
     testkit::wait_until("the client has authenticated with new tokens", counts, has_renewed).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_oauth_configuration_is_named_in_the_error() {
     let broker = TestBroker::secured_with(&[]).await;
-    let rejection = |set: &[(&str, &str)]| configured(&broker, set).map(|_| ()).expect_err("an invalid configuration");
+    let rejection =
+        |overrides: &[(&str, &str)]| admin_with(&broker, overrides).map(|_| ()).expect_err("an invalid configuration");
     assert!(rejection(&[]).contains("sasl.oauthbearer.token.endpoint.url"));
     assert!(rejection(&[("sasl.oauthbearer.token.endpoint.url", "ftp://x/")]).contains("ftp://x/"));
     assert!(rejection(&[("sasl.oauthbearer.token.endpoint.url", "http://localhost/")]).contains("client.id"));
@@ -148,8 +149,8 @@ async fn invalid_oauth_configuration_is_named_in_the_error() {
 
     let unsecured = format!("{UNSECURED}.OAuthBearerUnsecuredLoginCallbackHandler");
     let login = format!("{MODULE} unsecuredLoginStringClaim_sub=\"admin\";");
-    let admin = configured(&broker, &[("sasl.login.callback.handler.class", &unsecured), ("sasl.jaas.config", &login)]);
-    let rejection = failure(&admin.expect("a valid configuration")).await;
+    let admin = admin_with(&broker, &[("sasl.login.callback.handler.class", &unsecured), ("sasl.jaas.config", &login)]);
+    let rejection = connect_failure(&admin.expect("a valid configuration")).await;
     assert!(
         matches!(&rejection, ConnectFailure::Authentication(message) if message.contains("SCRAM-SHA-512")),
         "{rejection:?}"
@@ -162,7 +163,7 @@ async fn consumer_with_an_expired_static_token_gets_an_error() {
     let keys = [("sasl.oauthbearer.clock.skew.seconds", "0"), ("connections.max.reauth.ms", "600000")];
     let broker = provider.broker(&keys).await;
     let admin =
-        configured(&broker, &[("sasl.oauthbearer.token", &provider.token("admin"))]).expect("a valid configuration");
+        admin_with(&broker, &[("sasl.oauthbearer.token", &provider.token("admin"))]).expect("a valid configuration");
     admin.create_topics([NewTopic::new("t", 1, 1)], Execution::Apply).await;
     provider.set_lifetime(Duration::from_secs(2));
 
@@ -177,13 +178,13 @@ async fn consumer_with_an_expired_static_token_gets_an_error() {
     ];
     let mut consumer =
         Consumer::new(ConsumerConfig::from_properties(keys).expect("a valid configuration").0).expect("valid");
-    consumer.assign([TopicPartition::new("t", 0)]).expect("it has no group");
-    let error = consumer.poll(Duration::from_secs(60)).await.expect_err("the poll does not wait for ever");
+    consumer.assign([TopicPartition::new("t", 0)]).expect("no group");
+    let error = consumer.poll(Duration::from_secs(60)).await.expect_err("the poll fails before its timeout");
     assert!(error.to_string().contains("authentication"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn consumer_reports_only_a_rejection_that_lasts() {
+async fn consumer_reports_only_persistent_authentication_failures() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[("connections.max.reauth.ms", "2000")]).await;
     let servers = broker.sasl_address().to_string();
@@ -197,15 +198,15 @@ async fn consumer_reports_only_a_rejection_that_lasts() {
     let admin = Admin::new(AdminConfig::from_properties(keys).expect("a valid configuration").0).expect("valid");
     admin.create_topics([NewTopic::new("t", 1, 1)], Execution::Apply).await;
     let (config, _) = ConsumerConfig::from_properties(keys).expect("a valid configuration");
-    let password = config.client.sasl_password.clone().expect("it is set");
+    let password = config.client.sasl_password.clone().expect("the password is set");
     let mut consumer = Consumer::new(config).expect("valid");
-    consumer.assign([TopicPartition::new("t", 0)]).expect("it has no group");
+    consumer.assign([TopicPartition::new("t", 0)]).expect("no group");
 
     // Together, the rejections last longer than `request.timeout.ms`.
     for text in ["admin-secret", "wrong"].repeat(3) {
         password.renew_token(&Secret::from(text));
         consumer.poll(Duration::from_secs(20)).await.expect("the rejection may be temporary");
     }
-    let error = consumer.poll(Duration::from_secs(60)).await.expect_err("the rejection has lasted");
+    let error = consumer.poll(Duration::from_secs(60)).await.expect_err("the rejection is persistent");
     assert!(error.to_string().contains("authentication"), "{error}");
 }

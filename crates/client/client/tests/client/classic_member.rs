@@ -1,4 +1,4 @@
-//! The member of a classic group that the consumer, Connect and Streams share.
+//! Tests of `ClassicMember`, the classic group protocol client that the consumer, Connect and Streams share.
 
 use std::time::Duration;
 
@@ -6,13 +6,13 @@ use bytes::Bytes;
 use vltava_client::{ClassicMember, ClientConfig, Consumer, ConsumerConfig, CoordinatorLink, ErrorCode, MemberError};
 use wire::JoinGroupResponse;
 
-use crate::fixture::{Subject, unique};
+use crate::fixture::{Fixture, unique};
 use crate::scripted::ScriptedBroker;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn member(subject: &Subject, group: &str, protocol_type: &'static str) -> ClassicMember {
-    let link = CoordinatorLink::new(ClientConfig::new(subject.servers.as_str()), group).expect("a valid configuration");
+fn member(fixture: &Fixture, group: &str, protocol_type: &'static str) -> ClassicMember {
+    let link = CoordinatorLink::new(ClientConfig::new(fixture.servers.as_str()), group).expect("a valid configuration");
     link.classic_member(protocol_type, TIMEOUT, TIMEOUT)
 }
 
@@ -27,7 +27,7 @@ async fn join(member: &ClassicMember) -> Result<JoinGroupResponse, MemberError> 
     }
 }
 
-/// The leader assigns each member its subscription.
+/// Joins and syncs the group. The leader uses each member's subscription as that member's assignment.
 async fn rebalance(member: &ClassicMember) -> JoinGroupResponse {
     let joined = join(member).await.expect("the member joins");
     let assignments = joined.members.iter().map(|it| (it.member_id.to_string(), it.metadata.clone())).collect();
@@ -37,30 +37,30 @@ async fn rebalance(member: &ClassicMember) -> JoinGroupResponse {
 
 #[tokio::test(start_paused = true)]
 async fn heartbeats_report_that_a_member_joins_or_leaves() {
-    let subject = Subject::start().await;
+    let fixture = Fixture::start().await;
     let group = unique("group");
-    let first = member(&subject, &group, "test");
-    let second = member(&subject, &group, "test");
+    let first = member(&fixture, &group, "test");
+    let second = member(&fixture, &group, "test");
     rebalance(&first).await;
-    let follow = async {
+    let first_rejoins = async {
         while first.heartbeat().await.is_ok() {}
         // The second member's JoinGroup is delayed now, and does not block its heartbeat.
         assert!(matches!(second.heartbeat().await, Err(MemberError::Lost(_) | MemberError::Rebalance)));
         rebalance(&first).await
     };
-    assert_eq!(tokio::join!(follow, rebalance(&second)).0.members.len(), 2);
+    assert_eq!(tokio::join!(first_rejoins, rebalance(&second)).0.members.len(), 2);
     second.leave("test").await.unwrap();
     assert!(matches!(first.heartbeat().await, Err(MemberError::Rebalance)));
 
-    let error = join(&member(&subject, &group, "other")).await.unwrap_err();
+    let error = join(&member(&fixture, &group, "other")).await.unwrap_err();
     assert!(matches!(error, MemberError::Rejected(ErrorCode::InconsistentGroupProtocol)), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn only_unknown_member_id_clears_the_member_id() {
-    let subject = Subject::start().await;
+    let fixture = Fixture::start().await;
     let group = unique("group");
-    let member = member(&subject, &group, "test");
+    let member = member(&fixture, &group, "test");
     let mut joined = rebalance(&member).await;
     joined.generation_id += 1;
     assert!(matches!(member.sync(&joined, Vec::new()).await, Err(MemberError::Lost(ErrorCode::IllegalGeneration))));
@@ -72,9 +72,9 @@ async fn only_unknown_member_id_clears_the_member_id() {
 
 #[tokio::test(start_paused = true)]
 async fn fenced_member_is_rejected_and_does_not_remove_its_successor() {
-    let subject = Subject::start().await;
+    let fixture = Fixture::start().await;
     let group = unique("group");
-    let [old, new] = [(); 2].map(|()| member(&subject, &group, "test").with_instance_id("a"));
+    let [old, new] = [(); 2].map(|()| member(&fixture, &group, "test").with_instance_id("a"));
     rebalance(&old).await;
     let joined = rebalance(&new).await;
     assert!(matches!(old.heartbeat().await, Err(MemberError::Rejected(ErrorCode::FencedInstanceId))));

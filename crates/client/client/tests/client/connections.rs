@@ -6,9 +6,9 @@ use testkit::{TestBroker, TestCluster};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use vltava_client::{Admin, AdminConfig, AdminError, ClientConfig, ConnectFailure, RequestError};
 
-use crate::fixture::Subject;
+use crate::fixture::Fixture;
 
-const SHORT: Duration = Duration::from_millis(500);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Returns the error of `list_topics`.
 async fn failure(config: AdminConfig) -> AdminError {
@@ -18,7 +18,7 @@ async fn failure(config: AdminConfig) -> AdminError {
 fn reason(error: &AdminError) -> &ConnectFailure {
     match error {
         AdminError::Request(RequestError::Connect(error)) => &error.reason,
-        other => panic!("not about the connection: {other}"),
+        other => panic!("not a connection error: {other}"),
     }
 }
 
@@ -48,7 +48,7 @@ async fn timeout_error_names_the_closed_address() {
 
 #[tokio::test]
 async fn http_and_tls_ports_are_detected_immediately() {
-    // The call's timeout is beyond the deadline.
+    // The API timeout is longer than the test's deadline, so only an immediate failure passes.
     let config = |address: &str| AdminConfig::new(address).api_timeout(Duration::from_hours(1));
     let http = server_responding_with(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
     let error = testkit::in_time("HTTP is recognized", failure(config(&http))).await;
@@ -64,14 +64,14 @@ async fn unresponsive_port_is_reported() {
     testkit::simulate();
     let listener = testkit::Listener::bind().await;
     let address = listener.address().to_string();
-    let client = ClientConfig::new(&address).request_timeout(SHORT);
+    let client = ClientConfig::new(&address).request_timeout(SHORT_TIMEOUT);
     let error = failure(AdminConfig::new(client)).await;
-    assert_eq!(reason(&error), &ConnectFailure::Silent(SHORT));
+    assert_eq!(reason(&error), &ConnectFailure::Silent(SHORT_TIMEOUT));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn controller_and_broker_ports_are_distinguished() {
-    // Controllers advertise their quorum address, so the port must be chosen before the start.
+    // Controllers advertise their quorum address, so the port must be chosen before the node starts.
     let controller = format!("127.0.0.1:{}", testkit::free_port());
     let listeners = format!("PLAINTEXT://127.0.0.1:0,CONTROLLER://{controller}");
     let broker = TestBroker::in_memory_with(&[("listeners", listeners.as_str())]).await;
@@ -88,9 +88,9 @@ async fn controller_and_broker_ports_are_distinguished() {
 
 #[tokio::test(start_paused = true)]
 async fn one_good_address_among_bad_ones_is_enough() {
-    let subject = Subject::start().await;
+    let fixture = Fixture::start().await;
     let http = server_responding_with(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
-    let servers = format!("127.0.0.1:1,{http},{}", subject.servers);
+    let servers = format!("127.0.0.1:1,{http},{}", fixture.servers);
     let admin = Admin::new(AdminConfig::new(servers.as_str())).expect("valid");
     admin.list_topics().await.expect("the third address is a broker's");
 }
@@ -103,13 +103,14 @@ async fn client_rebootstraps_when_its_broker_stops() {
     let admin = Admin::new(AdminConfig::new(servers.as_str())).expect("valid");
     let port = async || admin.nodes().await.expect("one broker responds")[0].port;
     let before = port().await;
-    let (gone, survivor) = if before == i32::from(first.address().port()) { (first, second) } else { (second, first) };
-    gone.stop().await;
+    let (stopped, survivor) =
+        if before == i32::from(first.address().port()) { (first, second) } else { (second, first) };
+    stopped.stop().await;
     assert_eq!(port().await, i32::from(survivor.address().port()));
 }
 
 #[tokio::test]
-async fn closed_ports_are_reported_before_the_timeout_of_the_call() {
+async fn closed_ports_are_reported_before_the_api_timeout() {
     let ports = [testkit::ClosedPort::bind(), testkit::ClosedPort::bind()];
     let closed = format!("{},PLAINTEXT://{}", ports[0], ports[1]);
     let mut config = AdminConfig::new(closed.as_str()).api_timeout(Duration::from_hours(1));
@@ -123,13 +124,13 @@ async fn closed_ports_are_reported_before_the_timeout_of_the_call() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn timeout_keeps_its_cause_when_the_last_lookup_is_cut_short() {
+async fn timeout_keeps_its_cause_when_the_last_lookup_is_interrupted() {
     testkit::simulate();
     let network = testkit::Proxy::start().await;
     let address = network.address().to_string();
     let advertised = format!("PLAINTEXT://{address}");
-    let set = [("offsets.topic.replication.factor", "3"), ("advertised.listeners", &advertised)];
-    let broker = TestBroker::in_memory_with(&set).await;
+    let settings = [("offsets.topic.replication.factor", "3"), ("advertised.listeners", &advertised)];
+    let broker = TestBroker::in_memory_with(&settings).await;
     network.pass_to(broker.address());
 
     for pause_at_ms in (7_000..10_000).step_by(250) {

@@ -9,7 +9,7 @@ use vltava_client::{
     IsolationLevel, NewTopic, OffsetReset, Producer, ProducerConfig, ProducerRecord, TopicPartition,
 };
 
-use crate::fixture::{Subject, eventually_eq, unique};
+use crate::fixture::{Fixture, eventually_eq, unique};
 use crate::scripted::ScriptedBroker;
 use crate::unreliable::Proxy;
 
@@ -18,15 +18,15 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 /// The timeout of one poll.
 const POLL_TIMEOUT: Duration = Duration::from_millis(500);
 
-fn config(subject: &Subject) -> ConsumerConfig {
-    ConsumerConfig::new(subject.servers.as_str()).offset_reset(OffsetReset::Earliest)
+fn config(fixture: &Fixture) -> ConsumerConfig {
+    ConsumerConfig::new(fixture.servers.as_str()).offset_reset(OffsetReset::Earliest)
 }
 
 fn consumer(config: ConsumerConfig) -> Consumer {
     Consumer::new(config).expect("a valid configuration")
 }
 
-/// Writes values into a partition.
+/// Produces the values to a partition.
 pub(crate) async fn write(servers: &str, topic: &str, partition: i32, values: impl IntoIterator<Item = String>) {
     let config = ProducerConfig::new(servers).batch_size(1_000usize);
     let producer = Producer::new(config).expect("a valid configuration");
@@ -58,13 +58,13 @@ pub(crate) fn value(record: &ConsumerRecord) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn everything_is_read_once_and_in_the_order_of_its_partition() {
-    let subject = Subject::start().await;
-    let topic = subject.topic(3).await;
+async fn every_record_is_read_once_in_partition_order() {
+    let fixture = Fixture::start().await;
+    let topic = fixture.topic(3).await;
     for partition in 0..3 {
-        write(&subject.servers, &topic, partition, (0..1_000).map(|number| format!("{partition} {number}"))).await;
+        write(&fixture.servers, &topic, partition, (0..1_000).map(|number| format!("{partition} {number}"))).await;
     }
-    let mut consumer = consumer(config(&subject).max_poll_records(70usize).max_partition_fetch_bytes(2_000usize));
+    let mut consumer = consumer(config(&fixture).max_poll_records(70usize).max_partition_fetch_bytes(2_000usize));
     consumer.assign((0..3).map(|partition| TopicPartition::new(topic.as_str(), partition))).expect("no group");
     let mut found: BTreeMap<i32, Vec<String>> = BTreeMap::new();
     for record in poll_records(&mut consumer, 3_000).await {
@@ -83,10 +83,10 @@ async fn everything_is_read_once_and_in_the_order_of_its_partition() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_idle_partition_that_is_assigned_again_has_a_lag() {
-    let subject = Subject::start().await;
-    let partition = TopicPartition::new(subject.topic(1).await.as_str(), 0);
-    let mut consumer = consumer(config(&subject));
+async fn lag_is_known_after_an_idle_partition_is_reassigned() {
+    let fixture = Fixture::start().await;
+    let partition = TopicPartition::new(fixture.topic(1).await.as_str(), 0);
+    let mut consumer = consumer(config(&fixture));
     for _ in 0..2 {
         consumer.assign([]).expect("no group");
         consumer.assign([partition.clone()]).expect("no group");
@@ -101,8 +101,8 @@ async fn an_idle_partition_that_is_assigned_again_has_a_lag() {
 
 #[tokio::test(start_paused = true)]
 async fn records_are_intact_with_every_codec() {
-    let subject = Subject::start().await;
-    let topic = subject.topic(1).await;
+    let fixture = Fixture::start().await;
+    let topic = fixture.topic(1).await;
     for codec in [
         CompressionType::None,
         CompressionType::Gzip,
@@ -110,7 +110,7 @@ async fn records_are_intact_with_every_codec() {
         CompressionType::Lz4,
         CompressionType::Zstd,
     ] {
-        let producer = Producer::new(ProducerConfig::new(subject.servers.as_str()).compression(codec));
+        let producer = Producer::new(ProducerConfig::new(fixture.servers.as_str()).compression(codec));
         let producer = producer.expect("a valid configuration");
         let headers = [("h", Some(&b"1"[..])), ("h", None)];
         for number in 0..100 {
@@ -121,7 +121,7 @@ async fn records_are_intact_with_every_codec() {
         }
         producer.close().await;
     }
-    let mut consumer = consumer(config(&subject));
+    let mut consumer = consumer(config(&fixture));
     consumer.assign([TopicPartition::new(topic.as_str(), 0)]).expect("no group");
     let records = poll_records(&mut consumer, 500).await;
     assert_eq!(value(&records[150]), "Gzip 50");
@@ -131,47 +131,47 @@ async fn records_are_intact_with_every_codec() {
 
 #[tokio::test(start_paused = true)]
 async fn position_is_reset_when_metadata_is_already_cached() {
-    let subject = Subject::start().await;
-    let topic = subject.topic(1).await;
+    let fixture = Fixture::start().await;
+    let topic = fixture.topic(1).await;
     let partition = TopicPartition::new(topic.as_str(), 0);
-    write(&subject.servers, &topic, 0, ["old".to_owned()]).await;
-    let set = config(&subject).offset_reset(OffsetReset::Earliest).api_timeout(Duration::from_secs(10));
-    let mut consumer = consumer(set);
+    write(&fixture.servers, &topic, 0, ["old".to_owned()]).await;
+    let config = config(&fixture).offset_reset(OffsetReset::Earliest).api_timeout(Duration::from_secs(10));
+    let mut consumer = consumer(config);
     consumer.assign([partition.clone()]).expect("no group");
     // This loads the metadata before the first call of `position`.
-    consumer.end_offsets([partition.clone()]).await.expect("there is an end");
+    consumer.end_offsets([partition.clone()]).await.expect("the end offset is listed");
     assert_eq!(consumer.position(&partition).await, Ok(0));
 }
 
 #[tokio::test(start_paused = true)]
 async fn start_position_follows_auto_offset_reset() {
-    let subject = Subject::start().await;
-    let topic = subject.topic(1).await;
+    let fixture = Fixture::start().await;
+    let topic = fixture.topic(1).await;
     let partition = TopicPartition::new(topic.as_str(), 0);
-    write(&subject.servers, &topic, 0, ["old".to_owned()]).await;
-    let first = async |reset: OffsetReset| {
-        let mut consumer = consumer(config(&subject).offset_reset(reset));
+    write(&fixture.servers, &topic, 0, ["old".to_owned()]).await;
+    let start_position = async |reset: OffsetReset| {
+        let mut consumer = consumer(config(&fixture).offset_reset(reset));
         consumer.assign([partition.clone()]).expect("no group");
         consumer.position(&partition).await
     };
-    assert_eq!(first(OffsetReset::Earliest).await, Ok(0));
-    assert_eq!(first(OffsetReset::Latest).await, Ok(1));
-    assert_eq!(first(OffsetReset::ByDuration(Duration::from_secs(3_600))).await, Ok(0));
-    assert_eq!(first(OffsetReset::ByDuration(Duration::ZERO)).await, Ok(1));
+    assert_eq!(start_position(OffsetReset::Earliest).await, Ok(0));
+    assert_eq!(start_position(OffsetReset::Latest).await, Ok(1));
+    assert_eq!(start_position(OffsetReset::ByDuration(Duration::from_secs(3_600))).await, Ok(0));
+    assert_eq!(start_position(OffsetReset::ByDuration(Duration::ZERO)).await, Ok(1));
 
     let no_offset = ConsumerError::NoOffset { partition: partition.clone() };
-    assert_eq!(first(OffsetReset::None).await, Err(no_offset));
+    assert_eq!(start_position(OffsetReset::None).await, Err(no_offset));
 }
 
 #[tokio::test(start_paused = true)]
 async fn seek_clears_the_no_offset_error() {
-    let subject = Subject::start().await;
-    let topic = subject.topic(3).await;
+    let fixture = Fixture::start().await;
+    let topic = fixture.topic(3).await;
     let partitions = [0, 1, 2].map(|number| TopicPartition::new(topic.as_str(), number));
     for partition in 0..3 {
-        write(&subject.servers, &topic, partition, ["value".to_owned()]).await;
+        write(&fixture.servers, &topic, partition, ["value".to_owned()]).await;
     }
-    let mut consumer = consumer(config(&subject).offset_reset(OffsetReset::None));
+    let mut consumer = consumer(config(&fixture).offset_reset(OffsetReset::None));
     consumer.assign(partitions.clone()).expect("no group");
     let first = consumer.poll(POLL_TIMEOUT).await.expect_err("there is no offset and no reset policy");
     assert!(first.partition().is_some_and(|partition| partitions.contains(partition)), "{first}");
@@ -207,24 +207,24 @@ async fn dropped_consumer_closes_its_fetch_session() {
     poll_records(&mut consumer, 1).await;
     assert_eq!(broker.metric(SESSIONS), Some(1.0));
     drop(consumer);
-    eventually_eq("its session has ended", async || broker.metric(SESSIONS), Some(0.0)).await;
+    eventually_eq("the fetch session is closed", async || broker.metric(SESSIONS), Some(0.0)).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn out_of_range_offset_is_reset_or_reported() {
-    let subject = Subject::start().await;
-    let topic = subject.topic(1).await;
+    let fixture = Fixture::start().await;
+    let topic = fixture.topic(1).await;
     let partition = TopicPartition::new(topic.as_str(), 0);
-    write(&subject.servers, &topic, 0, (0..10).map(|number| number.to_string())).await;
-    let deleted = subject.admin().delete_records([(partition.clone(), 5)]).await;
+    write(&fixture.servers, &topic, 0, (0..10).map(|number| number.to_string())).await;
+    let deleted = fixture.admin().delete_records([(partition.clone(), 5)]).await;
     assert_eq!(deleted[&partition], Ok(5));
 
-    let mut resetting = consumer(config(&subject));
+    let mut resetting = consumer(config(&fixture));
     resetting.assign([partition.clone()]).expect("no group");
     resetting.seek(&partition, 2).expect("assigned");
     assert_eq!(value(&poll_records(&mut resetting, 5).await[0]), "5");
 
-    let mut strict = consumer(config(&subject).offset_reset(OffsetReset::None));
+    let mut strict = consumer(config(&fixture).offset_reset(OffsetReset::None));
     strict.assign([partition.clone()]).expect("no group");
     strict.seek(&partition, 2).expect("assigned");
     let rejection = tokio::time::timeout(WAIT_TIMEOUT, async {
@@ -240,13 +240,13 @@ async fn out_of_range_offset_is_reset_or_reported() {
 
 #[tokio::test(start_paused = true)]
 async fn seeking_and_pausing_take_effect_at_once() {
-    let subject = Subject::start().await;
-    let topic = subject.topic(2).await;
+    let fixture = Fixture::start().await;
+    let topic = fixture.topic(2).await;
     let [one, two] = [0, 1].map(|number| TopicPartition::new(topic.as_str(), number));
     for partition in 0..2 {
-        write(&subject.servers, &topic, partition, (0..100).map(|number| number.to_string())).await;
+        write(&fixture.servers, &topic, partition, (0..100).map(|number| number.to_string())).await;
     }
-    let mut consumer = consumer(config(&subject).max_poll_records(10usize));
+    let mut consumer = consumer(config(&fixture).max_poll_records(10usize));
     assert!(matches!(consumer.poll(POLL_TIMEOUT).await, Err(ConsumerError::WrongUse(_))));
     consumer.assign([one.clone(), two.clone()]).expect("no group");
     poll_records(&mut consumer, 10).await;
@@ -275,11 +275,11 @@ async fn seeking_and_pausing_take_effect_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn stream_yields_records_in_order() {
-    let subject = Subject::start().await;
-    let topic = subject.topic(1).await;
+    let fixture = Fixture::start().await;
+    let topic = fixture.topic(1).await;
     let partition = TopicPartition::new(topic.as_str(), 0);
-    write(&subject.servers, &topic, 0, (0..700).map(|number| number.to_string())).await;
-    let mut consumer = consumer(config(&subject));
+    write(&fixture.servers, &topic, 0, (0..700).map(|number| number.to_string())).await;
+    let mut consumer = consumer(config(&fixture));
     consumer.assign([partition.clone()]).expect("no group");
     let mut stream = consumer.stream();
     for number in 0..650 {
@@ -295,10 +295,10 @@ async fn stream_yields_records_in_order() {
 
 #[tokio::test(start_paused = true)]
 async fn cancelled_poll_loses_no_records() {
-    let subject = Subject::start().await;
-    let topic = subject.topic(1).await;
-    write(&subject.servers, &topic, 0, (0..2_000).map(|number| number.to_string())).await;
-    let mut consumer = consumer(config(&subject).max_poll_records(20usize).max_partition_fetch_bytes(1_000usize));
+    let fixture = Fixture::start().await;
+    let topic = fixture.topic(1).await;
+    write(&fixture.servers, &topic, 0, (0..2_000).map(|number| number.to_string())).await;
+    let mut consumer = consumer(config(&fixture).max_poll_records(20usize).max_partition_fetch_bytes(1_000usize));
     consumer.assign([TopicPartition::new(topic.as_str(), 0)]).expect("no group");
     let mut next = 0;
     let all = async {
@@ -343,12 +343,12 @@ async fn no_record_is_lost_or_duplicated_when_connections_break() {
 
 #[tokio::test(start_paused = true)]
 async fn committed_transactions_are_read_and_aborted_ones_are_not() {
-    let subject = Subject::start().await;
-    if !subject.has_transactions().await {
+    let fixture = Fixture::start().await;
+    if !fixture.has_transactions().await {
         return;
     }
-    let topic = subject.topic(1).await;
-    let config = ProducerConfig::new(subject.servers.as_str()).transactional_id(unique("id"));
+    let topic = fixture.topic(1).await;
+    let config = ProducerConfig::new(fixture.servers.as_str()).transactional_id(unique("id"));
     let producer = Producer::new(config).expect("a valid configuration");
     producer.init_transactions().await.expect("the transactional id is unused");
     let mut expected = Vec::new();
@@ -369,14 +369,14 @@ async fn committed_transactions_are_read_and_aborted_ones_are_not() {
     }
     let partition = TopicPartition::new(topic.as_str(), 0);
     for (isolation, count) in [(IsolationLevel::ReadCommitted, 15), (IsolationLevel::ReadUncommitted, 30)] {
-        let mut consumer = consumer(self::config(&subject).isolation_level(isolation));
+        let mut consumer = consumer(self::config(&fixture).isolation_level(isolation));
         consumer.assign([partition.clone()]).expect("no group");
         let values: Vec<String> = poll_records(&mut consumer, count).await.iter().map(value).collect();
         if isolation == IsolationLevel::ReadCommitted {
             assert_eq!(values, expected);
         }
         eventually_eq(
-            "the position goes beyond the last marker",
+            "the position advances past the last marker",
             async || {
                 assert!(consumer.poll(Duration::from_millis(1)).await.expect("polled").is_empty());
                 consumer.position(&partition).await
@@ -388,14 +388,14 @@ async fn committed_transactions_are_read_and_aborted_ones_are_not() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn partitions_are_changed_without_a_group() {
-    let subject = Subject::start().await;
-    let topic = subject.topic(2).await;
+async fn manual_assignment_can_change_without_a_group() {
+    let fixture = Fixture::start().await;
+    let topic = fixture.topic(2).await;
     for partition in 0..2 {
-        write(&subject.servers, &topic, partition, (0..10).map(|number| number.to_string())).await;
+        write(&fixture.servers, &topic, partition, (0..10).map(|number| number.to_string())).await;
     }
     let [one, two] = [0, 1].map(|number| TopicPartition::new(topic.as_str(), number));
-    let mut consumer = consumer(config(&subject));
+    let mut consumer = consumer(config(&fixture));
     assert!(matches!(consumer.subscribe([topic.as_str()]), Err(ConsumerError::WrongUse(_))));
     consumer.assign([one.clone()]).expect("no group");
     poll_records(&mut consumer, 10).await;
@@ -409,22 +409,22 @@ async fn partitions_are_changed_without_a_group() {
 async fn rejected_fetch_is_retried() {
     testkit::simulate();
     let broker = ScriptedBroker::start(&[]).await;
-    // The backoff outlasts the metadata refresh, which also wakes the consumer.
+    // The backoff must end after the metadata refresh, because the refresh also wakes the consumer.
     let settings = [("bootstrap.servers", broker.address.as_str()), ("retry.backoff.ms", "300")];
     let (config, _) = ConsumerConfig::from_properties(settings).expect("a valid configuration");
     let mut consumer = Consumer::new(config).expect("a valid configuration");
     let partition = TopicPartition::new("t", 0);
     consumer.assign([partition.clone()]).expect("no subscription");
-    consumer.seek(&partition, 0).expect("it is assigned");
+    consumer.seek(&partition, 0).expect("the partition is assigned");
     assert_eq!(consumer.poll(Duration::from_secs(20)).await.expect("the retry succeeds").len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_idle_partition_does_not_delay_a_busy_one() {
-    let subject = Subject::start().await;
-    let topic = subject.topic(2).await;
-    write(&subject.servers, &topic, 0, (0..1_000).map(|number| number.to_string())).await;
-    let mut config = config(&subject).max_partition_fetch_bytes(1usize).fetch_max_wait(WAIT_TIMEOUT * 2);
+    let fixture = Fixture::start().await;
+    let topic = fixture.topic(2).await;
+    write(&fixture.servers, &topic, 0, (0..1_000).map(|number| number.to_string())).await;
+    let mut config = config(&fixture).max_partition_fetch_bytes(1usize).fetch_max_wait(WAIT_TIMEOUT * 2);
     config.client.request_timeout = WAIT_TIMEOUT * 3;
     let mut consumer = consumer(config);
     let partitions = [0, 1].map(|number| TopicPartition::new(topic.as_str(), number));

@@ -10,12 +10,12 @@ use vltava_client::{
     QuotaMatch, ScramChange, ScramMechanism,
 };
 
-use crate::fixture::{Subject, eventually_eq, unique};
+use crate::fixture::{Fixture, eventually_eq, unique};
 
 #[tokio::test(start_paused = true)]
 async fn scram_credentials_are_created_and_deleted() {
-    let subject = Subject::start().await;
-    let admin = subject.admin();
+    let fixture = Fixture::start().await;
+    let admin = fixture.admin();
     let user = unique("user");
     let set = |mechanism, password: &str| {
         (user.clone(), ScramChange::Set { mechanism, password: password.into(), iterations: Some(4_096) })
@@ -27,15 +27,15 @@ async fn scram_credentials_are_created_and_deleted() {
         described[&user].as_ref().map(BTreeMap::len).map_err(|error| error.code())
     };
     eventually_eq("both credentials exist", async || mechanisms().await, Ok(2)).await;
-    let gone = ScramMechanism::ALL.map(|mechanism| (user.clone(), ScramChange::Delete(mechanism)));
-    admin.alter_scram_credentials(gone).await[&user].as_ref().expect("gone");
+    let deletions = ScramMechanism::ALL.map(|mechanism| (user.clone(), ScramChange::Delete(mechanism)));
+    admin.alter_scram_credentials(deletions).await[&user].as_ref().expect("deleted");
     eventually_eq("no credential exists", async || mechanisms().await, Err(Some(ErrorCode::ResourceNotFound))).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn scram_changes_of_one_user_are_applied_in_order() {
-    let subject = Subject::start().await;
-    let admin = subject.admin();
+    let fixture = Fixture::start().await;
+    let admin = fixture.admin();
     let user = unique("user");
     let mechanism = ScramMechanism::Sha256;
     let set = |iterations| (user.clone(), ScramChange::Set { mechanism, password: "secret".into(), iterations });
@@ -52,10 +52,10 @@ async fn scram_changes_of_one_user_are_applied_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_producer_over_its_quota_delivers_everything_in_the_end() {
-    let subject = Subject::start().await;
-    let admin = subject.admin();
-    let topic = subject.topic(1).await;
+async fn throttled_producer_eventually_delivers_all_records() {
+    let fixture = Fixture::start().await;
+    let admin = fixture.admin();
+    let topic = fixture.topic(1).await;
     let id = unique("client");
     let entity = QuotaEntity(BTreeMap::from([(QuotaEntityKind::ClientId, Some(id.clone()))]));
     let key = "producer_byte_rate".to_owned();
@@ -68,14 +68,14 @@ async fn a_producer_over_its_quota_delivers_everything_in_the_end() {
     eventually_eq(
         "the quota is visible",
         async || {
-            let known = admin.describe_client_quotas(&filter).await.expect("described");
-            known.get(&entity).and_then(|quotas| quotas.get(&key)).copied()
+            let described = admin.describe_client_quotas(&filter).await.expect("described");
+            described.get(&entity).and_then(|quotas| quotas.get(&key)).copied()
         },
         Some(2_000.0),
     )
     .await;
     let mut config = ProducerConfig::new(
-        vltava_client::ClientConfig::new(subject.servers.as_str())
+        vltava_client::ClientConfig::new(fixture.servers.as_str())
             .client_id(&id)
             .request_timeout(Duration::from_secs(1)),
     );
@@ -86,7 +86,7 @@ async fn a_producer_over_its_quota_delivers_everything_in_the_end() {
     for number in 0..12 {
         let record = ProducerRecord::to(&topic).value(&value);
         let delivered = producer.send(record).await.expect("accepted").await.expect("delivered");
-        assert_eq!(delivered.offset, Some(number), "once, and in order");
+        assert_eq!(delivered.offset, Some(number), "each record is written once and in order");
     }
 }
 
@@ -110,7 +110,7 @@ async fn delegation_token_authenticates_as_its_owner() {
     assert!(!format!("{token:?}").contains(&token.password()));
 
     let options = format!("username=\"{}\" password=\"{}\" tokenauth=\"true\"", token.id, token.password());
-    let by_token = connect("SCRAM-SHA-512", "scram.ScramLoginModule", &options);
+    let token_admin = connect("SCRAM-SHA-512", "scram.ScramLoginModule", &options);
     let acl = Acl {
         kind: AclResourceType::Topic,
         pattern: PatternType::Literal,
@@ -120,10 +120,10 @@ async fn delegation_token_authenticates_as_its_owner() {
         operation: Granted::One(AclOperation::Read),
         permission: AclPermission::Allow,
     };
-    by_token.create_acls([acl.clone()]).await[&acl].as_ref().expect("a super user is authorized");
-    assert_eq!(by_token.describe_acls(&AclFilter::default()).await.expect("described"), [acl]);
+    token_admin.create_acls([acl.clone()]).await[&acl].as_ref().expect("a super user is authorized");
+    assert_eq!(token_admin.describe_acls(&AclFilter::default()).await.expect("described"), [acl]);
 
-    let rejection = by_token
+    let rejection = token_admin
         .create_delegation_token(NewDelegationToken::default())
         .await
         .expect_err("a token cannot create tokens");

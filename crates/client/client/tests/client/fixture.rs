@@ -6,22 +6,22 @@ use vltava_client::{
     Admin, AdminConfig, Execution, IsolationLevel, NewTopic, OffsetSpec, TopicDescription, TopicPartition,
 };
 
-/// The broker that a test connects to.
-pub(crate) struct Subject {
+/// The broker that a test connects to, either in-process or external.
+pub(crate) struct Fixture {
     pub(crate) servers: String,
     _broker: Option<TestBroker>,
 }
 
-impl Subject {
+impl Fixture {
     /// Uses the broker at `BOOTSTRAP` if that is set. Otherwise starts an in-process broker in virtual time.
-    pub(crate) async fn start() -> Subject {
+    pub(crate) async fn start() -> Fixture {
         if let Some(servers) = testkit::external_cluster() {
-            return Subject { servers, _broker: None };
+            return Fixture { servers, _broker: None };
         }
         testkit::simulate();
-        let set = [("group.initial.rebalance.delay.ms", "0"), ("auto.create.topics.enable", "false")];
-        let broker = TestBroker::in_memory_with(&set).await;
-        Subject { servers: broker.address().to_string(), _broker: Some(broker) }
+        let settings = [("group.initial.rebalance.delay.ms", "0"), ("auto.create.topics.enable", "false")];
+        let broker = TestBroker::in_memory_with(&settings).await;
+        Fixture { servers: broker.address().to_string(), _broker: Some(broker) }
     }
 
     pub(crate) fn admin(&self) -> Admin {
@@ -50,12 +50,12 @@ impl Subject {
         self.wait_for_leaders(&name, |_| true).await;
     }
 
-    /// Waits until the leaders serve the topic that has this name and passes the test.
+    /// Waits until the topic's description satisfies `is_wanted` and the leaders serve all its partitions.
     pub(crate) async fn wait_for_leaders(&self, name: &str, is_wanted: impl Fn(&TopicDescription) -> bool) {
         let admin = self.admin();
         eventually("the topic has leaders", async || {
             let Some(Ok(topic)) = admin.describe_topics([name]).await.remove(name) else { return false };
-            // Apache Kafka names a leader in Metadata before that broker has opened the partition.
+            // Apache Kafka reports a leader in Metadata before that broker has opened the partition.
             let ends = (0..topic.partitions.len() as i32).map(|it| (TopicPartition::new(name, it), OffsetSpec::Latest));
             is_wanted(&topic)
                 && !topic.partitions.is_empty()

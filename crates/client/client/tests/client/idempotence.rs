@@ -31,7 +31,7 @@ async fn send(broker: &ScriptedBroker, count: usize, delivery_timeout: Duration)
     outcomes
 }
 
-const LONG: Duration = Duration::from_secs(60);
+const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn numbers(range: impl Iterator<Item = usize>) -> Vec<String> {
     range.map(|number| number.to_string()).collect()
@@ -41,14 +41,14 @@ fn numbers(range: impl Iterator<Item = usize>) -> Vec<String> {
 async fn retriable_errors_are_retried_in_order() {
     testkit::simulate();
     let retriable = [
-        BatchAction::Rejected(ErrorCode::NotLeaderOrFollower),
-        BatchAction::Written,
-        BatchAction::WrittenBut(ErrorCode::NotEnoughReplicasAfterAppend),
-        BatchAction::Rejected(ErrorCode::NotEnoughReplicas),
-        BatchAction::WrittenBut(ErrorCode::RequestTimedOut),
+        BatchAction::Reject(ErrorCode::NotLeaderOrFollower),
+        BatchAction::Append,
+        BatchAction::AppendAndFail(ErrorCode::NotEnoughReplicasAfterAppend),
+        BatchAction::Reject(ErrorCode::NotEnoughReplicas),
+        BatchAction::AppendAndFail(ErrorCode::RequestTimedOut),
     ];
     let broker = ScriptedBroker::start(&retriable).await;
-    let outcomes = send(&broker, 40, LONG).await;
+    let outcomes = send(&broker, 40, LONG_TIMEOUT).await;
     assert!(outcomes.iter().all(Result::is_ok), "{outcomes:?}");
     assert_eq!(broker.values(), numbers(0..40));
     assert_eq!(broker.epochs(), [0]);
@@ -57,8 +57,9 @@ async fn retriable_errors_are_retried_in_order() {
 #[tokio::test(start_paused = true)]
 async fn producer_recovers_from_unknown_producer_id() {
     testkit::simulate();
-    let broker = ScriptedBroker::start(&[BatchAction::Written, BatchAction::Written, BatchAction::Forgotten]).await;
-    let outcomes = send(&broker, 30, LONG).await;
+    let broker =
+        ScriptedBroker::start(&[BatchAction::Append, BatchAction::Append, BatchAction::DropProducerState]).await;
+    let outcomes = send(&broker, 30, LONG_TIMEOUT).await;
     assert!(outcomes.iter().all(Result::is_ok), "{outcomes:?}");
     assert_eq!(broker.values(), numbers(0..30));
 }
@@ -66,8 +67,8 @@ async fn producer_recovers_from_unknown_producer_id() {
 #[tokio::test(start_paused = true)]
 async fn permanently_rejected_batch_leaves_no_sequence_gap() {
     testkit::simulate();
-    let broker = ScriptedBroker::start(&[BatchAction::Written, BatchAction::Rejected(ErrorCode::InvalidRecord)]).await;
-    let outcomes = send(&broker, 30, LONG).await;
+    let broker = ScriptedBroker::start(&[BatchAction::Append, BatchAction::Reject(ErrorCode::InvalidRecord)]).await;
+    let outcomes = send(&broker, 30, LONG_TIMEOUT).await;
     let failed: Vec<usize> = (0..30).filter(|number| outcomes[*number].is_err()).collect();
     assert_eq!(failed, [1], "{outcomes:?}");
     assert_eq!(outcomes[1].as_ref().expect_err("rejected").code(), Some(ErrorCode::InvalidRecord));
@@ -82,9 +83,9 @@ async fn expired_batches_do_not_block_later_ones() {
     let producer = producer(&broker, Duration::from_secs(3));
     let send = async |value: &str| producer.send(ProducerRecord::to("t").value(value)).await.expect("accepted");
     send("before").await.await.expect("written");
-    broker.set_default_action(Some(BatchAction::Rejected(ErrorCode::NotEnoughReplicas)));
-    let late = [send("late 1").await, send("late 2").await];
-    for delivery in late {
+    broker.set_default_action(Some(BatchAction::Reject(ErrorCode::NotEnoughReplicas)));
+    let expiring = [send("late 1").await, send("late 2").await];
+    for delivery in expiring {
         let failed = delivery.await.expect_err("rejected until the delivery timeout");
         assert!(
             failed.to_string().contains("NOT_ENOUGH_REPLICAS"),
@@ -98,20 +99,20 @@ async fn expired_batches_do_not_block_later_ones() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_duplicate_counts_as_written() {
+async fn duplicate_sequence_number_is_treated_as_success() {
     testkit::simulate();
-    let broker = ScriptedBroker::start(&[BatchAction::WrittenBut(ErrorCode::DuplicateSequenceNumber)]).await;
-    let outcomes = send(&broker, 5, LONG).await;
+    let broker = ScriptedBroker::start(&[BatchAction::AppendAndFail(ErrorCode::DuplicateSequenceNumber)]).await;
+    let outcomes = send(&broker, 5, LONG_TIMEOUT).await;
     assert_eq!(outcomes[0], Ok(-1), "the response has no offset");
     assert_eq!(broker.values(), numbers(0..5));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_renumbered_batch_that_is_out_of_order_again_gets_another_epoch() {
+async fn repeated_out_of_order_error_bumps_the_epoch_again() {
     testkit::simulate();
-    let out_of_order = BatchAction::Rejected(ErrorCode::OutOfOrderSequenceNumber);
-    let broker = ScriptedBroker::start(&[BatchAction::Written, out_of_order, out_of_order]).await;
-    let outcomes = send(&broker, 2, LONG).await;
+    let out_of_order = BatchAction::Reject(ErrorCode::OutOfOrderSequenceNumber);
+    let broker = ScriptedBroker::start(&[BatchAction::Append, out_of_order, out_of_order]).await;
+    let outcomes = send(&broker, 2, LONG_TIMEOUT).await;
     assert!(outcomes.iter().all(Result::is_ok), "{outcomes:?}");
     assert_eq!((broker.values(), broker.epochs()), (numbers(0..2), vec![0, 2]));
 }
@@ -121,5 +122,5 @@ async fn a_negative_timestamp_is_rejected() {
     testkit::simulate();
     let broker = ScriptedBroker::start(&[]).await;
     let record = ProducerRecord { timestamp_ms: Some(-5), ..ProducerRecord::to("t") };
-    assert_eq!(producer(&broker, LONG).send(record).await.err(), Some(SendError::InvalidTimestamp(-5)));
+    assert_eq!(producer(&broker, LONG_TIMEOUT).send(record).await.err(), Some(SendError::InvalidTimestamp(-5)));
 }

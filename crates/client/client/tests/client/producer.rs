@@ -9,12 +9,12 @@ use vltava_client::{
     SendError,
 };
 
-use crate::fixture::{Subject, eventually, eventually_eq, unique};
+use crate::fixture::{Fixture, eventually, eventually_eq, unique};
 use crate::reading::{read, values};
 use crate::unreliable::Proxy;
 
-fn config(subject: &Subject) -> ProducerConfig {
-    ProducerConfig::new(subject.servers.as_str())
+fn config(fixture: &Fixture) -> ProducerConfig {
+    ProducerConfig::new(fixture.servers.as_str())
 }
 
 fn producer(config: ProducerConfig) -> Producer {
@@ -32,8 +32,8 @@ async fn write_eventually(producer: &Producer, topic: &str, value: &str) {
 
 #[tokio::test(start_paused = true)]
 async fn records_round_trip_with_every_codec() {
-    let subject = Subject::start().await;
-    let topic = subject.topic(1).await;
+    let fixture = Fixture::start().await;
+    let topic = fixture.topic(1).await;
     let codecs = [
         CompressionType::None,
         CompressionType::Gzip,
@@ -43,12 +43,12 @@ async fn records_round_trip_with_every_codec() {
     ];
     let mut expected = Vec::new();
     for (index, codec) in codecs.into_iter().enumerate() {
-        let producer = producer(config(&subject).compression(codec));
-        let full = "value ".repeat(200);
-        let doubled = [("a", Some(&b"1"[..])), ("a", None), ("", Some(b""))];
+        let producer = producer(config(&fixture).compression(codec));
+        let long_value = "value ".repeat(200);
+        let duplicate_headers = [("a", Some(&b"1"[..])), ("a", None), ("", Some(b""))];
         let time = 1_700_000_000_000 + index as i64;
         let records = [
-            ProducerRecord::to(&topic).key("k").value(&full).headers(&doubled).timestamp_ms(time),
+            ProducerRecord::to(&topic).key("k").value(&long_value).headers(&duplicate_headers).timestamp_ms(time),
             ProducerRecord::to(&topic).key("").value("").timestamp_ms(time - 7),
             ProducerRecord::to(&topic).timestamp_ms(time + 7),
         ];
@@ -62,7 +62,7 @@ async fn records_round_trip_with_every_codec() {
         }
         producer.close().await;
     }
-    let found = read(&subject.servers, &topic, 0, 0).await.into_iter().map(|record| {
+    let found = read(&fixture.servers, &topic, 0, 0).await.into_iter().map(|record| {
         let headers = record.headers.iter().map(|header| {
             (String::from_utf8_lossy(&header.key).into_owned(), header.value.as_ref().map(|value| value.to_vec()))
         });
@@ -75,9 +75,9 @@ async fn records_round_trip_with_every_codec() {
 
 #[tokio::test(start_paused = true)]
 async fn many_small_batches_keep_their_order() {
-    let subject = Subject::start().await;
-    let topic = subject.topic(1).await;
-    let producer = producer(config(&subject).batch_size(200usize).linger(Duration::ZERO));
+    let fixture = Fixture::start().await;
+    let topic = fixture.topic(1).await;
+    let producer = producer(config(&fixture).batch_size(200usize).linger(Duration::ZERO));
     let mut deliveries = Vec::new();
     for number in 0..5_000 {
         let value = number.to_string();
@@ -88,28 +88,28 @@ async fn many_small_batches_keep_their_order() {
         assert_eq!(delivery.await.expect("written").offset, Some(number as i64));
     }
     let expected: Vec<String> = (0..5_000).map(|number| number.to_string()).collect();
-    assert_eq!(values(&subject.servers, &topic, 0).await, expected);
+    assert_eq!(values(&fixture.servers, &topic, 0).await, expected);
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_decide_the_partition_and_records_without_one_are_spread() {
-    let subject = Subject::start().await;
-    let topic = subject.topic(4).await;
-    let producer = producer(config(&subject).batch_size(300usize));
+async fn keyed_records_are_hashed_and_keyless_records_are_spread() {
+    let fixture = Fixture::start().await;
+    let topic = fixture.topic(4).await;
+    let producer = producer(config(&fixture).batch_size(300usize));
     let mut by_key: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
-    let mut without = BTreeSet::new();
+    let mut keyless_partitions = BTreeSet::new();
     let long = "value ".repeat(50);
     for number in 0..400 {
         let key = format!("key {}", number % 10);
         let keyed = producer.send(ProducerRecord::to(&topic).key(&key).value("x")).await.expect("accepted");
-        let plain = producer.send(ProducerRecord::to(&topic).value(&long)).await.expect("accepted");
+        let keyless = producer.send(ProducerRecord::to(&topic).value(&long)).await.expect("accepted");
         by_key.entry(key).or_default().insert(keyed.await.expect("written").partition.partition);
-        without.insert(plain.await.expect("written").partition.partition);
+        keyless_partitions.insert(keyless.await.expect("written").partition.partition);
     }
     for (key, partitions) in by_key {
         assert_eq!(partitions, BTreeSet::from([vltava_client::partition_for_key(key.as_bytes(), 4)]));
     }
-    assert_eq!(without.len(), 4);
+    assert_eq!(keyless_partitions.len(), 4);
 
     let chosen = producer.send(ProducerRecord::to(&topic).key("key 1").partition(2)).await.expect("accepted");
     assert_eq!(chosen.await.expect("written").partition.partition, 2);
@@ -117,9 +117,9 @@ async fn keys_decide_the_partition_and_records_without_one_are_spread() {
 
 #[tokio::test(start_paused = true)]
 async fn round_robin_partitioner_cycles_through_partitions() {
-    let subject = Subject::start().await;
-    let topic = subject.topic(3).await;
-    let producer = producer(config(&subject).partitioner(Partitioner::RoundRobin));
+    let fixture = Fixture::start().await;
+    let topic = fixture.topic(3).await;
+    let producer = producer(config(&fixture).partitioner(Partitioner::RoundRobin));
     let mut partitions = Vec::new();
     for _ in 0..6 {
         let delivery = producer.send(ProducerRecord::to(&topic).key("one key")).await.expect("accepted");
@@ -130,16 +130,16 @@ async fn round_robin_partitioner_cycles_through_partitions() {
 
 #[tokio::test(start_paused = true)]
 async fn records_are_written_with_acks_1_and_0() {
-    let subject = Subject::start().await;
-    let topic = subject.topic(1).await;
+    let fixture = Fixture::start().await;
+    let topic = fixture.topic(1).await;
     for (acks, offset) in [(Acks::Leader, Some(0)), (Acks::None, None)] {
-        let producer = producer(config(&subject).acks(acks).idempotence(false));
+        let producer = producer(config(&fixture).acks(acks).idempotence(false));
         let delivery = producer.send(ProducerRecord::to(&topic).value("x")).await.expect("accepted");
         assert_eq!(delivery.await.expect("sent").offset, offset);
     }
     eventually_eq(
-        "the record without acknowledgement is there",
-        async || read(&subject.servers, &topic, 0, 0).await.len(),
+        "the record sent with acks=0 is in the log",
+        async || read(&fixture.servers, &topic, 0, 0).await.len(),
         2,
     )
     .await;
@@ -147,9 +147,9 @@ async fn records_are_written_with_acks_1_and_0() {
 
 #[tokio::test(start_paused = true)]
 async fn invalid_sends_return_errors() {
-    let subject = Subject::start().await;
-    let topic = subject.topic(1).await;
-    let producer = producer(config(&subject).max_block(Duration::from_secs(1)).max_request_size(10_000usize));
+    let fixture = Fixture::start().await;
+    let topic = fixture.topic(1).await;
+    let producer = producer(config(&fixture).max_block(Duration::from_secs(1)).max_request_size(10_000usize));
     // On a busy machine, the first Metadata response takes longer than `max.block.ms`.
     eventually("the producer knows the topic", async || producer.send(ProducerRecord::to(&topic)).await.is_ok()).await;
     producer.flush().await;
@@ -160,7 +160,7 @@ async fn invalid_sends_return_errors() {
     let rejection = producer.send(ProducerRecord::to(&topic).partition(7)).await.expect_err("no such partition");
     assert!(matches!(rejection, SendError::NoPartition(_)), "{rejection}");
 
-    let rejection = producer.send(ProducerRecord::to("not a name")).await.expect_err("no such name");
+    let rejection = producer.send(ProducerRecord::to("not a name")).await.expect_err("an invalid topic name");
     assert_eq!(rejection.code(), Some(ErrorCode::InvalidTopicException), "{rejection}");
 
     let rejection = producer.send(ProducerRecord::to(&unique("missing"))).await.expect_err("no such topic");
@@ -169,9 +169,9 @@ async fn invalid_sends_return_errors() {
 
 #[tokio::test(start_paused = true)]
 async fn record_above_max_request_size_is_rejected_although_it_fits_an_open_batch() {
-    let subject = Subject::start().await;
-    let topic = subject.topic(1).await;
-    let lingering = config(&subject).linger(Duration::from_secs(600)).delivery_timeout(Duration::from_secs(900));
+    let fixture = Fixture::start().await;
+    let topic = fixture.topic(1).await;
+    let lingering = config(&fixture).linger(Duration::from_secs(600)).delivery_timeout(Duration::from_secs(900));
     let producer = producer(lingering.batch_size(100_000usize).max_request_size(10_000usize));
     let first = producer.send(ProducerRecord::to(&topic).value("x")).await.expect("accepted");
     let large = vec![0; 10_001];
@@ -183,11 +183,11 @@ async fn record_above_max_request_size_is_rejected_although_it_fits_an_open_batc
 
 #[tokio::test(start_paused = true)]
 async fn batch_that_is_too_large_for_the_topic_is_split() {
-    let subject = Subject::start().await;
+    let fixture = Fixture::start().await;
     let topic = unique("topic");
-    subject.create(vltava_client::NewTopic::new(&topic, 1, 1).config("max.message.bytes", "1000")).await;
+    fixture.create(vltava_client::NewTopic::new(&topic, 1, 1).config("max.message.bytes", "1000")).await;
     let producer =
-        producer(config(&subject).linger(Duration::from_secs(60)).delivery_timeout(Duration::from_secs(100)));
+        producer(config(&fixture).linger(Duration::from_secs(60)).delivery_timeout(Duration::from_secs(100)));
     let mut deliveries = Vec::new();
     for number in 0..60 {
         let value = format!("{number:0100}");
@@ -198,13 +198,13 @@ async fn batch_that_is_too_large_for_the_topic_is_split() {
         assert_eq!(delivery.await.expect("written").offset, Some(number as i64));
     }
     let found: Vec<usize> =
-        values(&subject.servers, &topic, 0).await.iter().map(|value| value.parse().expect("a number")).collect();
+        values(&fixture.servers, &topic, 0).await.iter().map(|value| value.parse().expect("a number")).collect();
     assert_eq!(found, (0..60).collect::<Vec<_>>());
 
     let value = "x".repeat(2_000);
-    let alone = producer.send(ProducerRecord::to(&topic).value(&value)).await.expect("accepted");
+    let oversized = producer.send(ProducerRecord::to(&topic).value(&value)).await.expect("accepted");
     producer.flush().await;
-    assert_eq!(alone.await.expect_err("too large").code(), Some(ErrorCode::MessageTooLarge));
+    assert_eq!(oversized.await.expect_err("too large").code(), Some(ErrorCode::MessageTooLarge));
 
     let after = producer.send(ProducerRecord::to(&topic).value("after")).await.expect("accepted");
     producer.flush().await;
@@ -239,7 +239,7 @@ async fn buffer_fills_and_records_expire_while_the_broker_is_unreachable() {
             Ok(delivery) => waiting.push(delivery),
             Err(error) => break error,
         }
-        assert!(waiting.len() < 10, "20,000 bytes cannot hold so much");
+        assert!(waiting.len() < 10, "the records exceed the buffer of 20,000 bytes");
     };
     assert!(matches!(rejection, SendError::BufferFull(_)), "{rejection}");
     for delivery in waiting {
@@ -256,8 +256,8 @@ async fn no_record_is_lost_duplicated_or_reordered_when_connections_break() {
     let proxy = Proxy::to("127.0.0.1:1").await;
     let advertised = format!("PLAINTEXT://{}", proxy.address());
     let broker = TestBroker::in_memory_with(&[("advertised.listeners", &advertised)]).await;
-    let own = broker.address().to_string();
-    proxy.forward_to(&own);
+    let broker_address = broker.address().to_string();
+    proxy.forward_to(&broker_address);
     let admin = vltava_client::Admin::new(vltava_client::AdminConfig::new(proxy.address())).expect("valid");
     let created = admin.create_topics([vltava_client::NewTopic::new("t", 2, 1)], Execution::Apply).await;
     assert!(created.values().all(Result::is_ok), "{created:?}");
@@ -273,13 +273,13 @@ async fn no_record_is_lost_duplicated_or_reordered_when_connections_break() {
     }
     producer.flush().await;
     for delivery in deliveries {
-        delivery.await.expect("written in the end");
+        delivery.await.expect("written after retries");
     }
     assert!(proxy.broken() > 5, "only {} connections were broken", proxy.broken());
     for partition in 0..2 {
         let expected: Vec<String> =
             (0..10_000).filter(|number| number % 2 == partition).map(|number| number.to_string()).collect();
-        assert_eq!(values(&own, "t", partition).await, expected, "partition {partition}");
+        assert_eq!(values(&broker_address, "t", partition).await, expected, "partition {partition}");
     }
 }
 
@@ -292,8 +292,8 @@ async fn expired_in_flight_batches_do_not_corrupt_other_batches() {
     let proxy = Proxy::to("127.0.0.1:1").await;
     let advertised = format!("PLAINTEXT://{}", proxy.address());
     let broker = TestBroker::in_memory_with(&[("advertised.listeners", &advertised)]).await;
-    let own = broker.address().to_string();
-    proxy.forward_to(&own);
+    let broker_address = broker.address().to_string();
+    proxy.forward_to(&broker_address);
     let admin = vltava_client::Admin::new(vltava_client::AdminConfig::new(proxy.address())).expect("valid");
     let topics = TOPICS.map(|topic| vltava_client::NewTopic::new(topic, 1, 1));
     let created = admin.create_topics(topics, Execution::Apply).await;
@@ -305,7 +305,7 @@ async fn expired_in_flight_batches_do_not_corrupt_other_batches() {
 
     let value = |topic: &str, number: usize| format!("{topic} {number} ").repeat(1 + number % 40);
     let mut written = 0;
-    let mut late = 0;
+    let mut expired = 0;
     for round in 0..5 {
         write_eventually(&producer, "one", &value("one", 0)).await;
         let mut waiting = Vec::new();
@@ -320,13 +320,13 @@ async fn expired_in_flight_batches_do_not_corrupt_other_batches() {
             }
         }
         for delivery in waiting {
-            late += usize::from(delivery.await.is_err());
+            expired += usize::from(delivery.await.is_err());
         }
-        proxy.forward_to(&own);
+        proxy.forward_to(&broker_address);
     }
-    assert!(written > 0 && late > 0, "{written} first records were written, and {late} others timed out");
+    assert!(written > 0 && expired > 0, "{written} first records were written, and {expired} others timed out");
     for topic in TOPICS {
-        for found in values(&own, topic, 0).await {
+        for found in values(&broker_address, topic, 0).await {
             let number = found.split(' ').nth(1).and_then(|number| number.parse().ok());
             assert_eq!(Some(found), number.map(|number| value(topic, number)), "in {topic}");
         }
@@ -334,10 +334,10 @@ async fn expired_in_flight_batches_do_not_corrupt_other_batches() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn records_of_a_dropped_producer_fail_and_those_of_a_closed_one_do_not() {
-    let subject = Subject::start().await;
-    let topic = subject.topic(1).await;
-    let slow = || config(&subject).linger(Duration::from_secs(60)).delivery_timeout(Duration::from_secs(100));
+async fn drop_fails_pending_records_and_close_flushes_them() {
+    let fixture = Fixture::start().await;
+    let topic = fixture.topic(1).await;
+    let slow = || config(&fixture).linger(Duration::from_secs(60)).delivery_timeout(Duration::from_secs(100));
     let dropped = producer(slow());
     let lost = dropped.send(ProducerRecord::to(&topic).value("lost")).await.expect("accepted");
     drop(dropped);
@@ -351,23 +351,23 @@ async fn records_of_a_dropped_producer_fail_and_those_of_a_closed_one_do_not() {
 
 #[tokio::test(start_paused = true)]
 async fn send_all_keeps_the_order_across_batches_and_partitions() {
-    let subject = Subject::start().await;
-    let topic = subject.topic(2).await;
+    let fixture = Fixture::start().await;
+    let topic = fixture.topic(2).await;
     let texts: Vec<String> = (0..300).map(|number| format!("value {number}")).collect();
     let records = texts.iter().zip(0..).map(|(text, number)| {
         ProducerRecord::to(&topic).partition(number / 200).value(text).timestamp_ms(1_700_000_000_000)
     });
-    let producer = producer(config(&subject).batch_size(500usize));
+    let producer = producer(config(&fixture).batch_size(500usize));
     let deliveries = producer.send_all(&records.collect::<Vec<_>>()).await.expect("accepted");
     assert_eq!(deliveries.written().await.expect("written").and_then(|last| last.offset), Some(99));
-    assert_eq!(values(&subject.servers, &topic, 0).await, texts[..200]);
-    assert_eq!(values(&subject.servers, &topic, 1).await, texts[200..]);
+    assert_eq!(values(&fixture.servers, &topic, 0).await, texts[..200]);
+    assert_eq!(values(&fixture.servers, &topic, 1).await, texts[200..]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn try_send_each_fills_open_batches_and_gives_each_record_its_position() {
-    let subject = Subject::start().await;
-    let topic = subject.topic(2).await;
+    let fixture = Fixture::start().await;
+    let topic = fixture.topic(2).await;
     let texts: Vec<String> = (0..300).map(|number| format!("value {number}")).collect();
     let records = Vec::from_iter(texts.iter().enumerate().map(|(number, text)| {
         let record = ProducerRecord::to(&topic).value(text).timestamp_ms(1_700_000_000_000);
@@ -377,16 +377,16 @@ async fn try_send_each_fills_open_batches_and_gives_each_record_its_position() {
             _ => record.partition(number as i32 / 7 % 2),
         }
     }));
-    let producer = producer(config(&subject).batch_size(500usize));
+    let producer = producer(config(&fixture).batch_size(500usize));
     let mut deliveries = Vec::new();
-    let mut taken = 0;
+    let mut accepted_count = 0;
     while let Some(next) = records.get(deliveries.len()) {
         deliveries.push(producer.send(*next).await.expect("accepted"));
-        taken += producer.try_send_each(records[deliveries.len()..].iter().copied(), |it| deliveries.push(it));
+        accepted_count += producer.try_send_each(records[deliveries.len()..].iter().copied(), |it| deliveries.push(it));
     }
-    assert!(taken > 0);
+    assert!(accepted_count > 0);
     producer.flush().await;
-    let stored = [values(&subject.servers, &topic, 0).await, values(&subject.servers, &topic, 1).await];
+    let stored = [values(&fixture.servers, &topic, 0).await, values(&fixture.servers, &topic, 1).await];
     assert_eq!(stored[0].len() + stored[1].len(), texts.len());
     for ((record, text), delivery) in records.iter().zip(&texts).zip(deliveries) {
         let written = delivery.await.expect("written");

@@ -1,10 +1,11 @@
-//! Released code still compiles: a literal may name every field of a configuration, and a match every error.
+//! Source compatibility with released versions. User code may list every field of a configuration in a struct literal,
+//! and every variant of an error in a match.
 //!
 //! Do not extend these lists. A new key belongs in a `non_exhaustive` struct, and a new failure in an existing variant.
 
 use vltava_client::*;
 
-/// Writes the struct as a literal without `..`, which fails to compile if it has another field.
+/// Writes the struct as a literal without `..`, which fails to compile if the struct gains a field.
 macro_rules! assert_fields {
     ($name:ident: $($field:ident)*) => {
         let default = $name::default();
@@ -13,7 +14,7 @@ macro_rules! assert_fields {
     };
 }
 
-/// Writes a match without `_`, which fails to compile if the enum has another variant.
+/// Writes a match without `_`, which fails to compile if the enum gains a variant.
 macro_rules! assert_variants {
     ($name:ident: $($variant:ident)*) => {
         const _: fn(&$name) = |value| match value {

@@ -37,20 +37,20 @@ const SUPPORTED_APIS: [(ApiKey, i16); 13] = [
     (ApiKey::InitProducerId, 3),
     (ApiKey::OffsetForLeaderEpoch, 3),
 ];
-/// The delay of a fetch response without records.
+/// How long the broker delays an empty fetch response.
 const EMPTY_FETCH_DELAY: Duration = Duration::from_millis(5);
 
 /// How the broker handles a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BatchAction {
     /// Validates and appends the batch.
-    Written,
+    Append,
     /// Rejects the batch with this code.
-    Rejected(ErrorCode),
+    Reject(ErrorCode),
     /// Appends the batch, but responds with this code.
-    WrittenBut(ErrorCode),
+    AppendAndFail(ErrorCode),
     /// Drops the producer's state and responds with UNKNOWN_PRODUCER_ID.
-    Forgotten,
+    DropProducerState,
 }
 
 /// A broker with one topic `t` of one partition.
@@ -71,7 +71,7 @@ struct State {
     next_producer: i64,
     log: Log,
     /// Whether the topic also has a partition 1 without a leader.
-    has_leaderless: bool,
+    has_leaderless_partition: bool,
     heartbeat_errors: VecDeque<ErrorCode>,
     voter_errors: VecDeque<ErrorCode>,
 }
@@ -112,21 +112,21 @@ impl ScriptedBroker {
     }
 
     /// Gives access to the log that consumers fetch.
-    pub(crate) fn with_log<T>(&self, act: impl FnOnce(&mut Log) -> T) -> T {
-        act(&mut self.state.lock().log)
+    pub(crate) fn with_log<T>(&self, access: impl FnOnce(&mut Log) -> T) -> T {
+        access(&mut self.state.lock().log)
     }
 
     /// Adds a partition 1 without a leader.
     pub(crate) fn add_leaderless_partition(&self) {
-        self.state.lock().has_leaderless = true;
+        self.state.lock().has_leaderless_partition = true;
     }
 
-    /// The next heartbeats get these errors.
+    /// Fails the next heartbeats with these error codes.
     pub(crate) fn fail_heartbeats(&self, codes: &[ErrorCode]) {
         self.state.lock().heartbeat_errors.extend(codes);
     }
 
-    /// The next changes of the voters get these errors.
+    /// Fails the next AddRaftVoter and RemoveRaftVoter requests with these error codes.
     pub(crate) fn fail_voter_changes(&self, codes: &[ErrorCode]) {
         self.state.lock().voter_errors.extend(codes);
     }
@@ -136,7 +136,7 @@ impl ScriptedBroker {
         self.state.lock().values.clone()
     }
 
-    /// The epochs of the batches that were written, each once.
+    /// The producer epochs of the appended batches, without consecutive duplicates.
     pub(crate) fn epochs(&self) -> Vec<i16> {
         let mut epochs = self.state.lock().epochs.clone();
         epochs.dedup();
@@ -166,16 +166,16 @@ fn respond(frame: Bytes, state: &mut State) -> Bytes {
     let version = header.request_api_version;
     let encoded = match api {
         ApiKey::ApiVersions => {
-            let newer = version > 2;
-            let rows = SUPPORTED_APIS.iter().map(|(api, last)| wire::api_versions_response::ApiKey {
+            let is_too_new = version > 2;
+            let api_keys = SUPPORTED_APIS.iter().map(|(api, last)| wire::api_versions_response::ApiKey {
                 api_key: api.code(),
                 min_version: 0,
                 max_version: *last,
                 ..Default::default()
             });
-            let error_code = if newer { ErrorCode::UnsupportedVersion.code() } else { 0 };
-            let response = ApiVersionsResponse { error_code, api_keys: rows.collect(), ..Default::default() };
-            response_frame(correlation, api, if newer { 0 } else { version }, &response)
+            let error_code = if is_too_new { ErrorCode::UnsupportedVersion.code() } else { 0 };
+            let response = ApiVersionsResponse { error_code, api_keys: api_keys.collect(), ..Default::default() };
+            response_frame(correlation, api, if is_too_new { 0 } else { version }, &response)
         }
         ApiKey::Metadata => response_frame(correlation, api, version, &metadata(state)),
         ApiKey::InitProducerId => {
@@ -236,7 +236,7 @@ fn respond(frame: Bytes, state: &mut State) -> Bytes {
 fn metadata(state: &State) -> MetadataResponse {
     let broker = Broker { node_id: 1, host: "127.0.0.1".into(), port: state.port.into(), ..Broker::default() };
     let mut partitions = vec![Partition { leader_id: 1, leader_epoch: state.log.epoch(), ..Partition::default() }];
-    if state.has_leaderless {
+    if state.has_leaderless_partition {
         let error_code = ErrorCode::LeaderNotAvailable.code();
         partitions.push(Partition { partition_index: 1, leader_id: -1, error_code, ..Partition::default() });
     }
@@ -247,24 +247,25 @@ fn metadata(state: &State) -> MetadataResponse {
 impl State {
     fn produce(&mut self, request: &ProduceRequest) -> ProduceResponse {
         let records = request.topic_data[0].partition_data[0].records.as_ref().expect("records");
-        let (code, base_offset) = self.batch(records.as_bytes().expect("bytes"));
+        let (code, base_offset) = self.handle_batch(records.as_bytes().expect("bytes"));
         let partition = PartitionResponse { error_code: code.code(), base_offset, ..PartitionResponse::default() };
         let response = Response { name: "t".into(), partition_responses: vec![partition], ..Response::default() };
         ProduceResponse { responses: vec![response], ..ProduceResponse::default() }
     }
 
-    /// Kafka's checks of a batch of an idempotent producer.
-    fn batch(&mut self, bytes: &Bytes) -> (ErrorCode, i64) {
-        let action = self.script.pop_front().or(self.default_action).unwrap_or(BatchAction::Written);
+    /// Applies the next scripted action and Kafka's idempotence checks to a batch.
+    /// Returns the error code and the base offset.
+    fn handle_batch(&mut self, bytes: &Bytes) -> (ErrorCode, i64) {
+        let action = self.script.pop_front().or(self.default_action).unwrap_or(BatchAction::Append);
         let view = BatchView::parse(bytes).expect("a batch");
         view.check_crc().expect("intact");
         match action {
-            BatchAction::Rejected(code) => return (code, -1),
-            BatchAction::Forgotten => {
+            BatchAction::Reject(code) => return (code, -1),
+            BatchAction::DropProducerState => {
                 self.producers.remove(&view.producer_id());
                 return (ErrorCode::UnknownProducerId, -1);
             }
-            BatchAction::Written | BatchAction::WrittenBut(_) => {}
+            BatchAction::Append | BatchAction::AppendAndFail(_) => {}
         }
         let epoch = view.producer_epoch();
         let sequence = view.base_sequence();
@@ -292,7 +293,7 @@ impl State {
         self.values
             .extend(values.map(|record| String::from_utf8_lossy(&record.value.unwrap_or_default()).into_owned()));
         match action {
-            BatchAction::WrittenBut(code) => (code, -1),
+            BatchAction::AppendAndFail(code) => (code, -1),
             _ => (ErrorCode::None, offset),
         }
     }

@@ -15,15 +15,15 @@ pub(crate) struct Log {
     /// The leader epoch and value of each record, indexed by offset.
     records: Vec<(i32, String)>,
     epoch: i32,
-    /// The number of fetches that are still to be rejected.
+    /// The number of upcoming fetches to reject.
     fetches_to_reject: usize,
     /// Whether the last fetch returned no records.
     was_fetch_empty: bool,
     /// The leader epoch in the last ListOffsets request.
-    pub(crate) listed_in: Option<i32>,
+    pub(crate) list_offsets_epoch: Option<i32>,
 }
 
-/// A log with one record, which rejects the first fetch.
+/// The default log has one record and rejects the first fetch.
 impl Default for Log {
     fn default() -> Log {
         Log { fetches_to_reject: 1, ..Log::new(0, &["v"]) }
@@ -31,13 +31,13 @@ impl Default for Log {
 }
 
 impl Log {
-    /// A log whose records were all written in this epoch.
+    /// Creates a log with all records in the given leader epoch.
     pub(crate) fn new(epoch: i32, values: &[&str]) -> Log {
         let records = values.iter().map(|value| (epoch, (*value).to_owned())).collect();
-        Log { records, epoch, fetches_to_reject: 0, was_fetch_empty: false, listed_in: None }
+        Log { records, epoch, fetches_to_reject: 0, was_fetch_empty: false, list_offsets_epoch: None }
     }
 
-    /// Starts a new leader epoch, which keeps the first `kept` records and appends `writes`.
+    /// Starts a new leader epoch. The new leader keeps the first `kept` records and appends `writes`.
     pub(crate) fn change_leader(&mut self, kept: usize, writes: &[&str]) {
         let epoch = self.epoch + 1;
         self.epoch = epoch;
@@ -50,7 +50,7 @@ impl Log {
         self.epoch
     }
 
-    /// Returns and clears the flag for an empty fetch, whose response the broker delays.
+    /// Returns whether the last fetch was empty, and clears the flag. The broker delays empty responses.
     pub(crate) fn was_fetch_empty(&mut self) -> bool {
         std::mem::take(&mut self.was_fetch_empty)
     }
@@ -72,7 +72,7 @@ impl Log {
         FetchResponse { responses: vec![topic], ..FetchResponse::default() }
     }
 
-    /// The batches from an offset on, one for each record.
+    /// Returns one batch per record, starting at `offset`.
     fn read(&mut self, leader_epoch: i32, offset: usize) -> Result<Vec<u8>, ErrorCode> {
         if self.fetches_to_reject > 0 || leader_epoch < self.epoch {
             self.fetches_to_reject = self.fetches_to_reject.saturating_sub(1);
@@ -92,7 +92,7 @@ impl Log {
     pub(crate) fn list_offsets(&mut self, request: &ListOffsetsRequest) -> ListOffsetsResponse {
         let is_end = request.topics[0].partitions[0].timestamp == LATEST;
         let offset = if is_end { self.records.len() as i64 } else { 0 };
-        self.listed_in = Some(request.topics[0].partitions[0].current_leader_epoch);
+        self.list_offsets_epoch = Some(request.topics[0].partitions[0].current_leader_epoch);
         let partition = list_offsets_response::Partition { offset, ..Default::default() };
         let topic =
             list_offsets_response::Topic { name: "t".into(), partitions: vec![partition], ..Default::default() };

@@ -6,14 +6,14 @@ use testkit::{Authority, Socket, TestBroker};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use vltava_client::{Admin, AdminConfig, AdminError, ConnectFailure, RequestError, Secret};
 
-/// A call then fails when the server closes its connection, instead of retrying until its timeout.
+/// Makes a call fail as soon as the server closes the connection, instead of retrying until the API timeout.
 const FAIL_FAST: (&str, &str) = ("bootstrap.connect.timeout.ms", "1");
 
-const EXPIRED: &str = "kafka_server_socket_server_metrics_expired_connections_killed_count";
+const EXPIRED_CONNECTIONS_METRIC: &str = "kafka_server_socket_server_metrics_expired_connections_killed_count";
 const LISTENERS: &str = "SSL://127.0.0.1:0,SASL_SSL://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0,PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0";
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required user_admin=\"admin-secret\" user_alice=\"alice-secret\";";
 
-async fn broker(authority: &Authority, set: &[(&str, &str)]) -> TestBroker {
+async fn broker(authority: &Authority, settings: &[(&str, &str)]) -> TestBroker {
     let (key, chain) = authority.issue("localhost");
     let roots = authority.certificate();
     let mut all = vec![
@@ -27,29 +27,29 @@ async fn broker(authority: &Authority, set: &[(&str, &str)]) -> TestBroker {
         ("super.users", "User:admin;User:CN=admin"),
         ("connection.failed.authentication.delay.ms", "0"),
     ];
-    all.extend(set);
+    all.extend(settings);
     TestBroker::secured_with(&all).await
 }
 
-fn login(user: &str, password: &str) -> String {
+fn jaas_config(user: &str, password: &str) -> String {
     format!(
         "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"{user}\" password=\"{password}\";"
     )
 }
 
-fn admin(broker: &TestBroker, protocol: &str, set: &[(&str, &str)]) -> Admin {
+fn admin(broker: &TestBroker, protocol: &str, settings: &[(&str, &str)]) -> Admin {
     let servers = broker.address_of(protocol).to_string();
     let mut all = vec![("bootstrap.servers", servers.as_str()), ("security.protocol", protocol)];
-    all.extend(set);
+    all.extend(settings);
     let (config, warnings) = AdminConfig::from_properties(all).expect("a valid configuration");
     assert!(warnings.is_empty(), "{warnings:?}");
     Admin::new(config).expect("valid")
 }
 
 async fn failure(admin: &Admin) -> ConnectFailure {
-    match admin.describe_cluster(false).await.expect_err("it cannot connect") {
+    match admin.describe_cluster(false).await.expect_err("the connection fails") {
         AdminError::Request(RequestError::Connect(error)) => error.reason,
-        other => panic!("not about the connection: {other}"),
+        other => panic!("not a connection error: {other}"),
     }
 }
 
@@ -69,16 +69,16 @@ async fn valid_credentials_work_with_every_security_protocol() {
     let broker = broker(&authority, &[]).await;
     let (key, chain) = authority.issue("admin");
     let roots = authority.certificate();
-    let login = login("admin", "admin-secret");
+    let jaas = jaas_config("admin", "admin-secret");
     let trust = ("ssl.truststore.certificates", roots.as_str());
-    let own = [("ssl.keystore.key", key.as_str()), ("ssl.keystore.certificate.chain", chain.as_str())];
-    let sasl = [("sasl.mechanism", "PLAIN"), ("sasl.jaas.config", login.as_str())];
-    for (protocol, set) in [
-        ("SSL", [&own[..], &[trust]].concat()),
+    let keystore = [("ssl.keystore.key", key.as_str()), ("ssl.keystore.certificate.chain", chain.as_str())];
+    let sasl = [("sasl.mechanism", "PLAIN"), ("sasl.jaas.config", jaas.as_str())];
+    for (protocol, settings) in [
+        ("SSL", [&keystore[..], &[trust]].concat()),
         ("SASL_SSL", [&sasl[..], &[trust]].concat()),
         ("SASL_PLAINTEXT", sasl.to_vec()),
     ] {
-        let nodes = admin(&broker, protocol, &set).describe_cluster(false).await.expect("authenticated").nodes;
+        let nodes = admin(&broker, protocol, &settings).describe_cluster(false).await.expect("authenticated").nodes;
         assert_eq!(nodes.len(), 1, "{protocol}");
     }
 }
@@ -88,10 +88,10 @@ async fn authentication_and_tls_failures_report_their_cause() {
     let authority = Authority::default();
     let broker = broker(&authority, &[]).await;
     let roots = authority.certificate();
-    let others = Authority::default().certificate();
-    let right = login("admin", "admin-secret");
-    let wrong = login("admin", "x");
-    let with = |protocol: &str, set: &[(&str, &str)]| admin(&broker, protocol, set);
+    let untrusted_roots = Authority::default().certificate();
+    let right = jaas_config("admin", "admin-secret");
+    let wrong = jaas_config("admin", "x");
+    let with = |protocol: &str, settings: &[(&str, &str)]| admin(&broker, protocol, settings);
     let plain = ("sasl.mechanism", "PLAIN");
     let rejection = failure(&with("SASL_PLAINTEXT", &[plain, ("sasl.jaas.config", &wrong)])).await;
     assert!(
@@ -106,7 +106,7 @@ async fn authentication_and_tls_failures_report_their_cause() {
     );
     let sasl = [plain, ("sasl.jaas.config", right.as_str())];
     let rejection =
-        failure(&with("SASL_SSL", &[&sasl[..], &[("ssl.truststore.certificates", &others)]].concat())).await;
+        failure(&with("SASL_SSL", &[&sasl[..], &[("ssl.truststore.certificates", &untrusted_roots)]].concat())).await;
     assert!(matches!(rejection, ConnectFailure::TlsHandshake(_)), "{rejection:?}");
     // A TLS client connects to a plaintext listener.
     let trust = ("ssl.truststore.certificates", roots.as_str());
@@ -124,32 +124,33 @@ async fn expired_certificates_are_rejected() {
     let trust = ("ssl.truststore.certificates", roots.as_str());
     // The first day of 2020.
     let (key, chain) = authority.issue_until("localhost", 1_577_836_800);
-    let old = broker(&authority, &[("ssl.keystore.key", &key), ("ssl.keystore.certificate.chain", &chain)]).await;
-    let login = login("admin", "admin-secret");
-    let sasl = [("sasl.mechanism", "PLAIN"), ("sasl.jaas.config", login.as_str()), trust];
-    let rejection = failure(&admin(&old, "SASL_SSL", &sasl)).await;
+    let expired_broker =
+        broker(&authority, &[("ssl.keystore.key", &key), ("ssl.keystore.certificate.chain", &chain)]).await;
+    let jaas = jaas_config("admin", "admin-secret");
+    let sasl = [("sasl.mechanism", "PLAIN"), ("sasl.jaas.config", jaas.as_str()), trust];
+    let rejection = failure(&admin(&expired_broker, "SASL_SSL", &sasl)).await;
     assert!(
         matches!(&rejection, ConnectFailure::TlsHandshake(message) if message == "the certificate expired on 2020-01-01"),
         "{rejection:?}"
     );
-    let subject = broker(&authority, &[]).await;
+    let valid_broker = broker(&authority, &[]).await;
     let (key, chain) = authority.issue_until("admin", 1_577_836_800);
-    let own = [("ssl.keystore.key", key.as_str()), ("ssl.keystore.certificate.chain", chain.as_str()), trust];
-    let rejection = failure(&admin(&subject, "SSL", &[&own[..], &[FAIL_FAST]].concat())).await;
+    let keystore = [("ssl.keystore.key", key.as_str()), ("ssl.keystore.certificate.chain", chain.as_str()), trust];
+    let rejection = failure(&admin(&valid_broker, "SSL", &[&keystore[..], &[FAIL_FAST]].concat())).await;
     // The TLS alert may be lost if the server closes the connection before the client reads it.
     assert!(matches!(rejection, ConnectFailure::TlsHandshake(_) | ConnectFailure::ClosedAtOnce), "{rejection:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_outlives_its_sessions() {
+async fn client_keeps_working_across_session_expiry() {
     testkit::simulate();
     let authority = Authority::default();
     let broker = broker(&authority, &[("connections.max.reauth.ms", "300")]).await;
-    let login = login("admin", "admin-secret");
-    let admin = admin(&broker, "SASL_PLAINTEXT", &[("sasl.mechanism", "PLAIN"), ("sasl.jaas.config", &login)]);
+    let jaas = jaas_config("admin", "admin-secret");
+    let admin = admin(&broker, "SASL_PLAINTEXT", &[("sasl.mechanism", "PLAIN"), ("sasl.jaas.config", &jaas)]);
     let end = tokio::time::Instant::now() + Duration::from_secs(1);
     while tokio::time::Instant::now() < end {
-        admin.describe_cluster(false).await.expect("a new session in time");
+        admin.describe_cluster(false).await.expect("the session is renewed in time");
     }
 }
 
@@ -173,29 +174,30 @@ async fn client_reauthenticates_in_time_when_responses_are_slow() {
     let mut listener = testkit::Listener::bind().await;
     let slow = listener.address().to_string();
     let advertised = format!("SASL_PLAINTEXT://{slow},PLAINTEXT://127.0.0.1:0");
-    let set = [("connections.max.reauth.ms", "4000"), ("advertised.listeners", &advertised)];
-    let broker = TestBroker::secured_with(&set).await;
+    let settings = [("connections.max.reauth.ms", "4000"), ("advertised.listeners", &advertised)];
+    let broker = TestBroker::secured_with(&settings).await;
     let target = broker.sasl_address();
     tokio::spawn(async move {
         while let Ok(client) = listener.accept().await {
             let server = testkit::connect(target).await.expect("a connection");
-            // Counted from the response, 85 % of the session would end after the third request, which is too late.
+            // The client renews at 85 % of the session lifetime. If it measured from the delayed response, it would
+            // renew only after the third request, which is too late.
             tokio::spawn(delay_responses(client, server, Duration::from_millis(1_400)));
         }
     });
 
-    let login = login("admin", "admin-secret");
-    let set = [("bootstrap.servers", slow.as_str()), ("sasl.mechanism", "PLAIN"), ("sasl.jaas.config", &login)];
-    let admin = admin(&broker, "SASL_PLAINTEXT", &set);
+    let jaas = jaas_config("admin", "admin-secret");
+    let settings = [("bootstrap.servers", slow.as_str()), ("sasl.mechanism", "PLAIN"), ("sasl.jaas.config", &jaas)];
+    let admin = admin(&broker, "SASL_PLAINTEXT", &settings);
     for _ in 0..10 {
         admin.describe_cluster(false).await.expect("a response");
     }
-    assert_eq!(broker.metric(EXPIRED), Some(0.0));
+    assert_eq!(broker.metric(EXPIRED_CONNECTIONS_METRIC), Some(0.0));
 }
 
-/// A token that is about to expire gets such a session.
+/// The broker grants such a short session for a token that is about to expire.
 #[tokio::test(start_paused = true)]
-async fn awaited_secret_keeps_its_connection_after_a_session_of_under_a_second() {
+async fn client_awaiting_renewal_keeps_its_connection_after_a_subsecond_session() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[("connections.max.reauth.ms", "500")]).await;
     let pairs = [
@@ -213,13 +215,13 @@ async fn awaited_secret_keeps_its_connection_after_a_session_of_under_a_second()
         admin.describe_cluster(false).await.expect("a response");
         tokio::time::sleep(Duration::from_millis(600)).await;
     }
-    assert_eq!(broker.metric(EXPIRED), Some(0.0));
+    assert_eq!(broker.metric(EXPIRED_CONNECTIONS_METRIC), Some(0.0));
 }
 
 #[test]
 fn configuration_errors_name_the_key_and_hide_secrets() {
-    let rejection = |set: &[(&str, &str)]| {
-        let all = [&[("bootstrap.servers", "a:1")], set].concat();
+    let rejection = |settings: &[(&str, &str)]| {
+        let all = [&[("bootstrap.servers", "a:1")], settings].concat();
         AdminConfig::from_properties(all).expect_err("an invalid configuration").to_string()
     };
     assert!(
@@ -233,8 +235,8 @@ fn configuration_errors_name_the_key_and_hide_secrets() {
     let broken = [&plain[..], &[("sasl.jaas.config", "x required password=\"my-secret\"")]].concat();
     assert!(!rejection(&broken).contains("my-secret"));
 
-    let login = login("a", "my-secret");
-    let all = [&[("bootstrap.servers", "a:1")], &plain[..], &[("sasl.jaas.config", login.as_str())]].concat();
+    let jaas = jaas_config("a", "my-secret");
+    let all = [&[("bootstrap.servers", "a:1")], &plain[..], &[("sasl.jaas.config", jaas.as_str())]].concat();
     let (config, _) = AdminConfig::from_properties(all).expect("a valid configuration");
     assert!(!format!("{config:?}").contains("my-secret"));
 }

@@ -10,38 +10,38 @@ use vltava_client::{
     ShareConsumerConfig, ShareRecord, TopicPartition,
 };
 
-use crate::fixture::{Subject, eventually, unique};
+use crate::fixture::{Fixture, eventually, unique};
 
 /// A partition with records, and a share group that starts at offset 0.
 struct Queue {
-    subject: Subject,
+    fixture: Fixture,
     partition: TopicPartition,
     group: String,
 }
 
 impl Queue {
     async fn new(records: usize) -> Queue {
-        let subject = Subject::start().await;
-        let topic = subject.topic(1).await;
+        let fixture = Fixture::start().await;
+        let topic = fixture.topic(1).await;
         let group = unique("workers");
-        let producer = Producer::new(ProducerConfig::new(subject.servers.as_str())).unwrap();
+        let producer = Producer::new(ProducerConfig::new(fixture.servers.as_str())).unwrap();
         for number in 0..records {
             drop(producer.send(ProducerRecord::to(&topic).value(&number.to_string())).await.unwrap());
         }
         producer.close().await;
-        let queue = Queue { subject, partition: TopicPartition::new(topic, 0), group };
+        let queue = Queue { fixture, partition: TopicPartition::new(topic, 0), group };
         assert_eq!(queue.reset(0).await, None);
         queue
     }
 
     async fn reset(&self, offset: i64) -> Option<ErrorCode> {
         let offsets = [(self.partition.clone(), offset)].into();
-        let results = self.subject.admin().alter_share_group_offsets(&self.group, &offsets).await;
+        let results = self.fixture.admin().alter_share_group_offsets(&self.group, &offsets).await;
         results.and_then(|it| it[&self.partition].clone()).err().map(|error| error.code().unwrap())
     }
 
     fn config(&self) -> ShareConsumerConfig {
-        let config = ShareConsumerConfig::new(self.subject.servers.as_str(), &self.group);
+        let config = ShareConsumerConfig::new(self.fixture.servers.as_str(), &self.group);
         config.acquire_mode(AcquireMode::RecordLimit).fetch_max_wait(Duration::from_millis(50))
     }
 
@@ -52,26 +52,26 @@ impl Queue {
     }
 }
 
-async fn take(consumer: &mut ShareConsumer, limit: usize) -> Vec<ShareRecord> {
+async fn poll_records(consumer: &mut ShareConsumer, limit: usize) -> Vec<ShareRecord> {
     let records = consumer.poll_at_most(limit, Duration::from_secs(60)).await.unwrap();
     assert!((1..=limit).contains(&records.len()), "{} records", records.len());
     records
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_record_returns_with_the_next_count_until_it_is_finished() {
+async fn released_record_is_redelivered_with_a_higher_delivery_count() {
     let queue = Queue::new(300).await;
     let random = Random::seeded(1);
     let mut consumer = queue.join(queue.config());
-    let mut open: BTreeMap<i64, i16> = (0..300).map(|offset| (offset, 1)).collect();
-    while !open.is_empty() {
-        let mut records = take(&mut consumer, 1 + random.next_u64() as usize % 30).await;
+    let mut pending: BTreeMap<i64, i16> = (0..300).map(|offset| (offset, 1)).collect();
+    while !pending.is_empty() {
+        let mut records = poll_records(&mut consumer, 1 + random.next_u64() as usize % 30).await;
         records.sort_by_cached_key(|_| random.next_u64());
         for record in records {
             let offset = record.offset;
             let count = record.delivery_count();
             let choice = random.next_u64() % 5;
-            assert_eq!(open.remove(&offset), Some(count), "offset {offset}");
+            assert_eq!(pending.remove(&offset), Some(count), "offset {offset}");
             assert_eq!(record.value.as_deref(), Some(offset.to_string().as_bytes()));
             if random.next_u64().is_multiple_of(20) {
                 record.renew();
@@ -82,14 +82,14 @@ async fn a_record_returns_with_the_next_count_until_it_is_finished() {
                 2 => record.release(),
                 _ => drop(record),
             }
-            open.extend((choice > 1 && count < 5).then_some((offset, count + 1)));
+            pending.extend((choice > 1 && count < 5).then_some((offset, count + 1)));
         }
         if random.next_u64().is_multiple_of(3) {
             consumer.commit().await.unwrap();
         }
     }
     consumer.close().await.unwrap();
-    let offsets = queue.subject.admin().list_share_group_offsets(&queue.group).await.unwrap();
+    let offsets = queue.fixture.admin().list_share_group_offsets(&queue.group).await.unwrap();
     assert_eq!(offsets[&queue.partition].as_ref().unwrap().lag, Some(0));
 }
 
@@ -99,23 +99,23 @@ async fn an_acknowledgement_fails_after_the_connection_has_closed() {
     let mut config = queue.config();
     config.client.connections_max_idle = Duration::from_millis(500);
     let mut first = queue.join(config);
-    let held = take(&mut first, 1).await.remove(0);
+    let acquired = poll_records(&mut first, 1).await.remove(0);
     let mut second = queue.join(queue.config());
-    let again = take(&mut second, 1).await.remove(0);
-    assert_eq!((again.offset, again.delivery_count()), (0, 2));
-    held.accept();
+    let redelivered = poll_records(&mut second, 1).await.remove(0);
+    assert_eq!((redelivered.offset, redelivered.delivery_count()), (0, 2));
+    acquired.accept();
     assert!(first.commit().await.unwrap_err().partitions.contains_key(&queue.partition));
-    again.accept();
+    redelivered.accept();
     second.close().await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
 async fn offsets_change_only_while_the_share_group_is_empty() {
     let queue = Queue::new(10).await;
-    let admin = queue.subject.admin();
+    let admin = queue.fixture.admin();
     let group = &queue.group;
     let mut consumer = queue.join(queue.config());
-    take(&mut consumer, 1).await.into_iter().for_each(ShareRecord::accept);
+    poll_records(&mut consumer, 1).await.into_iter().for_each(ShareRecord::accept);
     let described = admin.describe_groups([group]).await.remove(group).unwrap().unwrap();
     assert_eq!((described.kind, &described.members[0].assignment), (GroupKind::Share, &vec![queue.partition.clone()]));
     assert_eq!(queue.reset(7).await, Some(ErrorCode::NonEmptyGroup));

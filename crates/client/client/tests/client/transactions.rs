@@ -7,30 +7,30 @@ use vltava_client::{
     ProducerConfig, ProducerRecord, SendError, TopicPartition, TransactionError,
 };
 
-use crate::fixture::{Subject, eventually, eventually_eq, unique};
+use crate::fixture::{Fixture, eventually, eventually_eq, unique};
 use crate::reading::read;
 
-fn producer(subject: &Subject, id: &str) -> Producer {
-    let config = ProducerConfig::new(subject.servers.as_str()).transactional_id(id.to_owned());
+fn producer(fixture: &Fixture, id: &str) -> Producer {
+    let config = ProducerConfig::new(fixture.servers.as_str()).transactional_id(id.to_owned());
     Producer::new(config.max_block(Duration::from_secs(20))).expect("a valid configuration")
 }
 
-/// The offset up to which committed records can be read.
-async fn last_stable(subject: &Subject, topic: &str) -> i64 {
+/// Returns the last stable offset of partition 0.
+async fn last_stable_offset(fixture: &Fixture, topic: &str) -> i64 {
     let partition = TopicPartition::new(topic, 0);
     let requested = [(partition.clone(), OffsetSpec::Latest)];
-    let listed = subject.admin().list_offsets(requested, IsolationLevel::ReadCommitted).await;
-    listed[&partition].as_ref().expect("listed").offset.expect("every log has an end")
+    let listed = fixture.admin().list_offsets(requested, IsolationLevel::ReadCommitted).await;
+    listed[&partition].as_ref().expect("listed").offset.expect("the partition has an end offset")
 }
 
 #[tokio::test(start_paused = true)]
 async fn transaction_becomes_visible_atomically_at_commit() {
-    let subject = Subject::start().await;
-    if !subject.has_transactions().await {
+    let fixture = Fixture::start().await;
+    if !fixture.has_transactions().await {
         return;
     }
-    let topic = subject.topic(2).await;
-    let producer = producer(&subject, &unique("id"));
+    let topic = fixture.topic(2).await;
+    let producer = producer(&fixture, &unique("id"));
     assert!(matches!(producer.begin_transaction(), Err(TransactionError::WrongState { .. })));
     producer.init_transactions().await.expect("the transactional id is unused");
     let outside = producer.send(ProducerRecord::to(&topic).value("x")).await;
@@ -43,10 +43,14 @@ async fn transaction_becomes_visible_atomically_at_commit() {
             // Each earlier transaction has written one record and one marker.
             assert_eq!(delivery.await.expect("written").offset, Some(2 * round));
         }
-        assert_eq!(last_stable(&subject, &topic).await, 2 * round);
+        assert_eq!(last_stable_offset(&fixture, &topic).await, 2 * round);
         producer.commit_transaction().await.expect("committed");
-        eventually_eq("the last stable offset advances", async || last_stable(&subject, &topic).await, 2 * round + 2)
-            .await;
+        eventually_eq(
+            "the last stable offset advances",
+            async || last_stable_offset(&fixture, &topic).await,
+            2 * round + 2,
+        )
+        .await;
     }
     producer.begin_transaction().expect("ready");
     producer.commit_transaction().await.expect("an empty transaction commits");
@@ -54,12 +58,12 @@ async fn transaction_becomes_visible_atomically_at_commit() {
 
 #[tokio::test(start_paused = true)]
 async fn transaction_commits_after_an_aborted_one() {
-    let subject = Subject::start().await;
-    if !subject.has_transactions().await {
+    let fixture = Fixture::start().await;
+    if !fixture.has_transactions().await {
         return;
     }
-    let topic = subject.topic(1).await;
-    let producer = producer(&subject, &unique("id"));
+    let topic = fixture.topic(1).await;
+    let producer = producer(&fixture, &unique("id"));
     producer.init_transactions().await.expect("the transactional id is unused");
     for _ in 0..3 {
         producer.begin_transaction().expect("ready");
@@ -78,25 +82,25 @@ async fn transaction_commits_after_an_aborted_one() {
     }
     // Apache Kafka responds to EndTxn before it has written the markers.
     eventually("all committed records are readable", async || {
-        let records = read(&subject.servers, &topic, 0, 1).await;
+        let records = read(&fixture.servers, &topic, 0, 1).await;
         records.iter().filter(|record| record.value.as_deref() == Some(b"yes")).count() == 3
     })
     .await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_newer_producer_with_an_id_fences_the_older_one() {
-    let subject = Subject::start().await;
-    if !subject.has_transactions().await {
+async fn new_producer_fences_the_old_one_with_the_same_transactional_id() {
+    let fixture = Fixture::start().await;
+    if !fixture.has_transactions().await {
         return;
     }
-    let topic = subject.topic(1).await;
+    let topic = fixture.topic(1).await;
     let id = unique("id");
-    let old = producer(&subject, &id);
+    let old = producer(&fixture, &id);
     old.init_transactions().await.expect("the transactional id is unused");
     old.begin_transaction().expect("ready");
     old.send(ProducerRecord::to(&topic).value("old")).await.expect("accepted").await.expect("written");
-    let new = producer(&subject, &id);
+    let new = producer(&fixture, &id);
     new.init_transactions().await.expect("the new producer fences the old one");
     let rejection = old.commit_transaction().await.expect_err("fenced");
     assert_eq!(rejection.code(), Some(ErrorCode::ProducerFenced), "{rejection}");
@@ -110,16 +114,16 @@ async fn the_newer_producer_with_an_id_fences_the_older_one() {
 
 #[tokio::test(start_paused = true)]
 async fn offsets_are_committed_with_the_transaction_or_not_at_all() {
-    let subject = Subject::start().await;
-    if !subject.has_transactions().await {
+    let fixture = Fixture::start().await;
+    if !fixture.has_transactions().await {
         return;
     }
-    let topic = subject.topic(1).await;
+    let topic = fixture.topic(1).await;
     let group = unique("group");
-    let producer = producer(&subject, &unique("id"));
+    let producer = producer(&fixture, &unique("id"));
     producer.init_transactions().await.expect("the transactional id is unused");
     let partition = TopicPartition::new(topic.as_str(), 0);
-    let admin = subject.admin();
+    let admin = fixture.admin();
     let committed = async || {
         let listed = admin.list_group_offsets(&group, Some(std::slice::from_ref(&partition))).await;
         listed.expect("listed")[&partition].clone().expect("no error").map(|it| it.offset)
@@ -142,9 +146,9 @@ async fn offsets_are_committed_with_the_transaction_or_not_at_all() {
 
 #[tokio::test(start_paused = true)]
 async fn stream_continues_after_a_response_with_only_a_marker() {
-    let subject = Subject::start().await;
-    let topic = subject.topic(1).await;
-    let producer = producer(&subject, &unique("id"));
+    let fixture = Fixture::start().await;
+    let topic = fixture.topic(1).await;
+    let producer = producer(&fixture, &unique("id"));
     producer.init_transactions().await.expect("the transactional id is unused");
     for _ in 0..3 {
         producer.begin_transaction().expect("ready");
@@ -152,7 +156,7 @@ async fn stream_continues_after_a_response_with_only_a_marker() {
         producer.commit_transaction().await.expect("committed");
     }
     let batch_by_batch = [("max.partition.fetch.bytes", "1"), ("auto.offset.reset", "earliest")];
-    let pairs = batch_by_batch.into_iter().chain([("bootstrap.servers", subject.servers.as_str())]);
+    let pairs = batch_by_batch.into_iter().chain([("bootstrap.servers", fixture.servers.as_str())]);
     let (config, _) = ConsumerConfig::from_properties(pairs).expect("known keys");
     let mut consumer = Consumer::new(config).expect("a valid configuration");
     consumer.assign([TopicPartition::new(topic.as_str(), 0)]).expect("no group");
@@ -163,15 +167,15 @@ async fn stream_continues_after_a_response_with_only_a_marker() {
             assert_eq!(stream.next().await.expect("a record").offset, offset);
         }
     });
-    eventually("all three are read", async || reader.is_finished()).await;
-    reader.await.expect("in their order");
+    eventually("all three records are read", async || reader.is_finished()).await;
+    reader.await.expect("the records are in order");
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_abort_that_was_not_waited_for_cannot_become_a_commit() {
-    let subject = Subject::start().await;
-    let topic = subject.topic(1).await;
-    let producer = producer(&subject, &unique("id"));
+async fn commit_is_rejected_after_a_cancelled_abort_call() {
+    let fixture = Fixture::start().await;
+    let topic = fixture.topic(1).await;
+    let producer = producer(&fixture, &unique("id"));
     producer.init_transactions().await.expect("the transactional id is unused");
     producer.begin_transaction().expect("ready");
     producer.send(ProducerRecord::to(&topic).value("half")).await.expect("accepted").await.expect("written");
@@ -185,10 +189,10 @@ async fn an_abort_that_was_not_waited_for_cannot_become_a_commit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_record_that_the_sender_has_not_seen_yet_is_aborted_too() {
-    let subject = Subject::start().await;
-    let topic = subject.topic(1).await;
-    let producer = producer(&subject, &unique("id"));
+async fn abort_fails_a_record_that_the_sender_has_not_processed() {
+    let fixture = Fixture::start().await;
+    let topic = fixture.topic(1).await;
+    let producer = producer(&fixture, &unique("id"));
     producer.init_transactions().await.expect("the transactional id is unused");
     producer.begin_transaction().expect("ready");
     // This task runs on the sender's thread, so the sender cannot run between the send and the abort.
@@ -198,6 +202,6 @@ async fn a_record_that_the_sender_has_not_seen_yet_is_aborted_too() {
         waiting.await
     });
     let outcome =
-        tokio::time::timeout(Duration::from_secs(20), aborted).await.expect("it does not wait for the record");
+        tokio::time::timeout(Duration::from_secs(20), aborted).await.expect("the abort does not wait for the record");
     assert_eq!(outcome.expect("no panic"), Err(SendError::Aborted));
 }

@@ -8,7 +8,7 @@ use testkit::{Listener, Socket, connect};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Notify;
 
-/// A proxy.
+/// A TCP proxy that can close connections on demand or after a byte limit.
 pub(crate) struct Proxy {
     address: String,
     rules: Arc<Rules>,
@@ -24,7 +24,7 @@ struct Rules {
 }
 
 impl Proxy {
-    /// A proxy to this address.
+    /// Starts a proxy that forwards to `target`.
     pub(crate) async fn to(target: &str) -> Proxy {
         let mut listener = Listener::bind().await;
         let address = listener.address().to_string();
@@ -58,7 +58,7 @@ impl Proxy {
         self.rules.break_after.store(bytes, Ordering::SeqCst);
     }
 
-    /// How many connections were broken.
+    /// Returns the number of connections that were closed at the byte limit.
     pub(crate) fn broken(&self) -> usize {
         self.rules.broken.load(Ordering::SeqCst)
     }
