@@ -35,7 +35,7 @@ fn append(log: &Log, count: usize) {
 }
 
 #[test]
-fn compactions_of_many_logs_share_writes_and_the_file_is_never_ahead() {
+fn cleaner_checkpoint_writes_are_batched_and_never_ahead_of_the_logs() {
     let disk = formatted();
     let directory = open(&disk, "c", 1).unwrap();
     let stored = || directory.read_offsets(names::CLEANED_TO).unwrap();
@@ -62,9 +62,9 @@ fn open_errors_name_cause_and_remedy() {
     let disk = formatted();
     let path = Path::new("/d");
     let message = |result: Result<LogDirectory, DirectoryError>| result.err().unwrap().to_string();
-    let held = open(&disk, "c", 1).unwrap();
+    let first_open = open(&disk, "c", 1).unwrap();
     assert!(message(open(&disk, "c", 1)).contains("another process"));
-    drop(held);
+    drop(first_open);
     assert!(message(open(&disk, "other", 1)).contains("belongs to cluster c, not to other"));
     assert!(message(open(&disk, "c", 2)).contains("belongs to node 1, not to 2"));
     let again = LogDirectory::format(&disk, path, "c", 1).unwrap_err();
@@ -87,7 +87,7 @@ fn directory_without_an_id_gets_a_persistent_one() {
 }
 
 #[test]
-fn checkpoint_files_are_kafkas_and_change_only_with_the_logs() {
+fn checkpoint_files_use_kafkas_format_and_are_written_only_on_change() {
     let disk = formatted();
     let directory = open(&disk, "c", 1).unwrap();
     directory.load(&|_| Arc::default(), 1).unwrap();
@@ -117,16 +117,16 @@ fn concurrent_checkpoint_does_not_pass_offsets_of_a_deleted_log_to_its_successor
     let directory = open(&disk, "c", 1).unwrap();
     directory.load(&|_| Arc::default(), 1).unwrap();
     let name = TopicPartition::new("t", 0);
-    let former = [directory.create_log(name.clone(), Uuid::from_bytes([1; 16]), Arc::default())];
-    append(&former[0], 9);
-    former[0].advance_high_watermark(9);
-    former[0].delete_records_before(9).unwrap();
-    directory.write_log_starts(&former).unwrap();
-    former[0].delete().unwrap().unwrap().run().unwrap();
+    let deleted = [directory.create_log(name.clone(), Uuid::from_bytes([1; 16]), Arc::default())];
+    append(&deleted[0], 9);
+    deleted[0].advance_high_watermark(9);
+    deleted[0].delete_records_before(9).unwrap();
+    directory.write_log_starts(&deleted).unwrap();
+    deleted[0].delete().unwrap().unwrap().run().unwrap();
     directory.forget(std::slice::from_ref(&name)).unwrap();
-    directory.checkpoint(&former).unwrap();
+    directory.checkpoint(&deleted).unwrap();
     append(&directory.create_log(name, Uuid::from_bytes([2; 16]), Arc::default()), 3);
-    drop((former, directory));
+    drop((deleted, directory));
 
     let loaded = open(&disk, "c", 1).unwrap().load(&|_| Arc::default(), 1).unwrap();
     assert_eq!((loaded.logs[0].log_start_offset(), loaded.logs[0].log_end_offset()), (0, 3));
@@ -151,7 +151,7 @@ fn concurrent_checkpoint_keeps_the_start_offset_of_a_newer_log() {
 }
 
 #[test]
-fn high_watermarks_survive_within_the_log() {
+fn high_watermarks_survive_clean_and_unclean_restarts() {
     let disk = formatted();
     for clean in [true, false] {
         let directory = open(&disk, "c", 1).unwrap();
@@ -244,7 +244,7 @@ fn offline_directory_rejects_writes_and_reports_the_first_failure() {
 }
 
 #[test]
-fn unreadable_checkpoint_is_named() {
+fn load_error_names_the_unreadable_checkpoint_file() {
     let disk = formatted();
     disk.write_durably(Path::new("/d/recovery-point-offset-checkpoint"), b"garbage").unwrap();
     let error = open(&disk, "c", 1).unwrap().load(&|_| Arc::default(), 1).unwrap_err();
@@ -282,7 +282,7 @@ fn unreadable_directory_is_listed_as_offline_without_an_id() {
     assert!(directories.choose().is_none() && directories.by_id(Uuid::DIRECTORY_LOST).is_none());
     LogDirectory::format(&disk, Path::new("/e"), "c", 1).unwrap();
     let missing = LogDirectory::open(&disk, Path::new("/f"), "c", 1, Clock::manual(0)).unwrap_err();
-    assert!(missing.is_failure(), "a disk that is gone");
+    assert!(missing.is_failure(), "a missing directory counts as a disk failure");
     disk.remove_file(Path::new("/e/meta.properties")).unwrap();
     let unformatted = LogDirectory::open(&disk, Path::new("/e"), "c", 1, Clock::manual(0)).unwrap_err();
     assert!(!unformatted.is_failure(), "the operator must format it, or correct the configuration");
@@ -335,7 +335,7 @@ fn corrupt_log_stays_failed_after_a_clean_shutdown_until_it_is_removed() {
     append(&successor, 1);
     drop((successor, directory));
     let loaded = open(&disk, "c", 1).unwrap().load(&|_| Arc::default(), 1).unwrap();
-    assert!(loaded.failed.is_empty(), "it inherited the recovery point of another log: {:?}", loaded.failed);
+    assert!(loaded.failed.is_empty(), "the new log inherited the old log's recovery point: {:?}", loaded.failed);
 }
 
 #[test]
@@ -365,7 +365,7 @@ fn recovery_keeps_a_copy_of_the_batches_behind_a_corrupt_one() {
         let mut bytes = disk.read(segment).unwrap();
         let end = bytes.len() / 5 * (corrupt + 1);
         let at = if in_length { end - bytes.len() / 5 + 11 } else { end - 2 };
-        // Recovery would correct a single bit of the length.
+        // Flip two bits, because recovery would correct a single flipped bit in the length.
         bytes[at] ^= 0x81;
         disk.write_durably(segment, &bytes).unwrap();
 
@@ -378,7 +378,7 @@ fn recovery_keeps_a_copy_of_the_batches_behind_a_corrupt_one() {
 }
 
 #[test]
-fn recovery_keeps_a_copy_of_the_segments_behind_a_removed_one() {
+fn recovery_keeps_a_copy_of_the_segments_after_a_removed_one() {
     let disk = formatted();
     let directory = open(&disk, "c", 1).unwrap();
     directory.load(&|_| Arc::default(), 1).unwrap();
@@ -397,7 +397,7 @@ fn recovery_keeps_a_copy_of_the_segments_behind_a_removed_one() {
 }
 
 #[test]
-fn log_start_that_rises_after_a_clean_stop_counts_as_missing_records() {
+fn log_start_offset_raised_after_a_clean_shutdown_is_reported_as_missing_records() {
     let disk = formatted();
     let directory = open(&disk, "c", 1).unwrap();
     directory.load(&|_| Arc::default(), 1).unwrap();

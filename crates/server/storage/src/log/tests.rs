@@ -162,7 +162,7 @@ pub(super) fn end_transaction(log: &Log, id: i64, epoch: i16, committed: bool) -
     log.append(Append { batch, leader_epoch: 0, origin: Origin::Coordinator { transaction_version: 1 }, guard: None })
 }
 
-/// The base offsets of all visible batches from this offset on.
+/// The base offsets of all visible batches, starting at offset `from`.
 pub(super) fn read_all(log: &Log, mut from: Offset, isolation: Isolation) -> Vec<Offset> {
     let mut offsets = Vec::new();
     loop {

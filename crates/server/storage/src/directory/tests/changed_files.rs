@@ -39,7 +39,7 @@ impl Node {
         node
     }
 
-    /// A node that was stopped cleanly with this many records.
+    /// A node that was stopped cleanly with `count` records.
     fn stopped_with(count: usize) -> Node {
         let mut node = Node::new("t");
         node.append(count);
@@ -47,7 +47,7 @@ impl Node {
         node
     }
 
-    /// Starts the node. If it is running, that is a crash.
+    /// Starts the node. If the node is already running, this simulates a crash and a restart.
     fn start(&mut self) -> LoadedLogs {
         self.running = None;
         let directory = LogDirectory::open(&self.disk, &self.root, "c", 1, Clock::manual(NOW)).unwrap();
@@ -131,12 +131,12 @@ impl Node {
         self.backup().into_iter().filter_map(segment).collect()
     }
 
-    /// Removes the gap markers, as Kafka does when it opens the log, or an operator who accepts the gaps.
+    /// Removes the gap markers, as Kafka does when it opens the log and as an operator does to accept the gaps.
     fn accept_gaps(&self) {
         self.remove(crate::log::is_gap_marker);
     }
 
-    /// Makes the directory look as if Kafka had stopped in it.
+    /// Makes the directory look as if Kafka had used it last.
     fn remove_logs_checkpoint(&self) {
         self.disk.remove_file(&self.root.join(names::LOGS)).unwrap();
     }
@@ -225,7 +225,7 @@ fn corrupt_partition_makes_the_shutdown_unclean_and_is_not_truncated() {
     }
 }
 
-/// A broker that stops before it has registered closes its logs with the epoch that it found.
+/// A broker that stops before it has registered closes its logs with the broker epoch that it loaded at startup.
 #[test]
 fn clean_epoch_survives_a_start_that_writes_only_to_the_metadata_log() {
     for written_by_kafka in [false, true] {
@@ -267,7 +267,7 @@ fn log_ends_where_a_restored_copy_ends() {
 }
 
 #[test]
-fn copy_of_the_same_size_is_detected() {
+fn replaced_segment_of_the_same_size_is_detected() {
     let mut node = Node::stopped_with(3);
     node.edit(&node.file(0, names::LOG), |content| *content = [batches(0..2), batches(8..9)].concat());
     assert_eq!(node.start().failed.len(), 1, "the log has recorded no gap");
@@ -285,7 +285,7 @@ fn file_modified_in_place_is_detected_on_a_real_disk() {
     let stamps = || node.disk.list_with_stamps(&node.partition_path()).unwrap();
     let before = stamps();
     let file = node.disk.open(&node.file(0, names::LOG), Open::ReadWrite).unwrap();
-    // Modification times advance in ticks.
+    // Modification times have the resolution of a kernel tick, so write until the time changes.
     while stamps() == before {
         file.write_all_at(&[IoSlice::new(&batch_at(8))], batches(0..2).len() as u64).unwrap();
     }
@@ -293,7 +293,7 @@ fn file_modified_in_place_is_detected_on_a_real_disk() {
 }
 
 #[test]
-fn log_starts_at_the_first_segment_that_was_left() {
+fn log_starts_at_the_first_remaining_segment() {
     let mut node = Node::stopped_with(20);
     node.remove_segment(0);
     node.remove_segment(5);
@@ -326,7 +326,7 @@ fn edited_log_start_checkpoint_takes_effect() {
     assert_eq!(node.range(), (4, 7));
 }
 
-/// Kafka's quorum leaves the clean-shutdown marker in place.
+/// Kafka's KRaft controller leaves the clean-shutdown marker in place.
 #[test]
 fn records_that_kafka_appended_to_the_metadata_log_are_kept() {
     let mut node = Node::new(CLUSTER_METADATA);
@@ -404,7 +404,7 @@ fn change() -> impl Strategy<Value = Change> {
 }
 
 /// The intact batches of the segment files, read without the code under test.
-fn in_files(node: &Node) -> Vec<(Offset, Vec<u8>)> {
+fn batches_on_disk(node: &Node) -> Vec<(Offset, Vec<u8>)> {
     let mut found = Vec::new();
     for (_, content) in node.segments() {
         let intact = Batches::new(&content).map_while(Result::ok).take_while(BatchView::crc_is_valid);
@@ -413,9 +413,9 @@ fn in_files(node: &Node) -> Vec<(Offset, Vec<u8>)> {
     found
 }
 
-fn end_of_files(node: &Node) -> Offset {
+fn end_offset_on_disk(node: &Node) -> Offset {
     let last_segment = node.segments().last().map_or(0, |(base_offset, _)| *base_offset);
-    in_files(node).last().map_or(0, |(offset, _)| offset + 1).max(last_segment)
+    batches_on_disk(node).last().map_or(0, |(offset, _)| offset + 1).max(last_segment)
 }
 
 fn apply(node: &Node, change: &Change, backups: &[Backup]) {
@@ -437,7 +437,7 @@ fn apply(node: &Node, change: &Change, backups: &[Backup]) {
         Change::Shorten(bytes) => node.edit(&last, |content| content.truncate(content.len().saturating_sub(bytes))),
         Change::PadLastSegment(bytes) => node.edit(&last, |content| content.extend(vec![0; bytes])),
         Change::Append(count, rolls) => {
-            let end = end_of_files(node);
+            let end = end_offset_on_disk(node);
             let size = batch_at(0).len();
             let keep_intact = |content: &mut Vec<u8>| {
                 let intact = Batches::new(content).map_while(Result::ok).take_while(BatchView::crc_is_valid).count();
@@ -457,18 +457,19 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn log_is_what_its_files_contain(runs in prop::collection::vec((1..9usize, prop::collection::vec(change(), 0..3)), 1..6)) {
-        let (mut node, mut backups) = (Node::new("t"), Vec::new());
+    fn loaded_log_matches_its_files(runs in prop::collection::vec((1..9usize, prop::collection::vec(change(), 0..3)), 1..6)) {
+        let mut node = Node::new("t");
+        let mut backups = Vec::new();
         for (count, changes) in runs {
             node.append(count);
             backups.push(node.backup());
             node.stop();
             backups.push(node.backup());
-            let before = in_files(&node);
-            let end_before = end_of_files(&node);
+            let before = batches_on_disk(&node);
+            let end_before = end_offset_on_disk(&node);
             changes.iter().for_each(|change| apply(&node, change, &backups));
-            let expected = in_files(&node);
-            let range = (node.segments()[0].0, end_of_files(&node));
+            let expected = batches_on_disk(&node);
+            let range = (node.segments()[0].0, end_offset_on_disk(&node));
 
             let loaded = node.start();
             prop_assert!(loaded.failed.is_empty(), "{:?}", loaded.failed);

@@ -7,7 +7,7 @@ use super::*;
 use crate::log::{Isolation, Origin};
 use crate::segment::SpaceLevel;
 
-const MARKS: SpaceThresholds = SpaceThresholds { warn: 10_000, reject: 5_000, read_only: 2_000, reserve: 1_000 };
+const THRESHOLDS: SpaceThresholds = SpaceThresholds { warn: 10_000, reject: 5_000, read_only: 2_000, reserve: 1_000 };
 const COORDINATOR: Origin = Origin::Coordinator { transaction_version: 1 };
 
 struct DirectoryFixture {
@@ -41,12 +41,12 @@ impl DirectoryFixture {
     /// Resizes a filler file so that `bytes` stay free on the disk.
     fn leave_free(&self, bytes: u64) {
         let file = self.simulated.disk().open(Path::new("/filler"), Open::Create).unwrap();
-        let room = self.directory.free_space().unwrap().available + file.len().unwrap();
-        file.set_len(room - bytes).unwrap();
+        let available = self.directory.free_space().unwrap().available + file.len().unwrap();
+        file.set_len(available - bytes).unwrap();
     }
 
     fn check_space(&self) -> SpaceLevel {
-        self.directory.update_space_level(&MARKS).unwrap()
+        self.directory.update_space_level(&THRESHOLDS).unwrap()
     }
 }
 
@@ -55,7 +55,7 @@ fn producers_then_coordinators_are_rejected_until_space_is_freed() {
     let fixture = DirectoryFixture::new();
     assert_eq!(fixture.check_space(), SpaceLevel::Enough);
     assert!(fixture.directory.has_reserve());
-    for (left, room, producers, coordinators) in [
+    for (free_bytes, level, producers, coordinators) in [
         (9_000, SpaceLevel::Little, true, true),
         (4_000, SpaceLevel::Scarce, false, true),
         (5_400, SpaceLevel::Scarce, false, true),
@@ -64,8 +64,8 @@ fn producers_then_coordinators_are_rejected_until_space_is_freed() {
         (3_000, SpaceLevel::Scarce, false, true),
         (50_000, SpaceLevel::Enough, true, true),
     ] {
-        fixture.leave_free(left);
-        assert_eq!(fixture.check_space(), room, "{left}");
+        fixture.leave_free(free_bytes);
+        assert_eq!(fixture.check_space(), level, "{free_bytes}");
         let accepts = |origin| match fixture.write(origin) {
             Ok(()) => true,
             Err(error) => {
@@ -73,12 +73,12 @@ fn producers_then_coordinators_are_rejected_until_space_is_freed() {
                 false
             }
         };
-        assert_eq!((accepts(Origin::Client), accepts(COORDINATOR)), (producers, coordinators), "{left}");
+        assert_eq!((accepts(Origin::Client), accepts(COORDINATOR)), (producers, coordinators), "{free_bytes}");
     }
 }
 
 #[test]
-fn no_batch_overtakes_one_rejected_on_a_full_disk() {
+fn producer_order_is_preserved_after_a_rejection_on_a_full_disk() {
     // The batch is rejected either before the write or by the write.
     for is_detected_early in [true, false] {
         let fixture = DirectoryFixture::new();
@@ -108,7 +108,7 @@ fn thresholds_are_capped_on_a_small_disk() {
     let large = SpaceThresholds { warn: 1 << 40, reject: 1 << 40, read_only: 1 << 40, reserve: 1 << 40 };
     let small = SpaceThresholds { warn: 100_000, reject: 50_000, read_only: 20_000, reserve: 10_000 };
     assert_eq!(large.on_disk_of(1_000_000), small);
-    assert_eq!(MARKS.on_disk_of(1_000_000), MARKS);
+    assert_eq!(THRESHOLDS.on_disk_of(1_000_000), THRESHOLDS);
 }
 
 #[test]
@@ -119,12 +119,12 @@ fn checkpoint_releases_the_reserve_and_it_is_recreated() {
     fixture.leave_free(0);
     // Free space has not been checked yet, so the write itself fails and is rolled back.
     assert!(matches!(fixture.write(Origin::Client), Err(StorageError::DiskFull { .. })));
-    assert!(fixture.directory.has_reserve(), "not for producers");
+    assert!(fixture.directory.has_reserve(), "a producer's write does not release the reserve");
     fixture.directory.checkpoint(&fixture.logs).unwrap();
     assert!(!fixture.directory.has_reserve());
     assert!(
         matches!(fixture.write(COORDINATOR), Err(StorageError::NearlyFull { .. })),
-        "the freed space is not for coordinators"
+        "coordinators may not use the freed space"
     );
     assert_eq!(fixture.check_space(), SpaceLevel::Exhausted);
     let removal = fixture.logs[0].delete().unwrap().unwrap();
@@ -153,7 +153,7 @@ fn start_on_a_full_disk_uses_the_reserve_of_the_previous_process() {
 #[test]
 fn space_blocked_by_a_quota_does_not_count_as_free() {
     let fixture = DirectoryFixture::new();
-    // The check first creates the reserve file, which a quota prevents.
+    // The space check first creates the reserve file, and a disk quota makes that write fail.
     fixture.simulated.fail_after(1, Fault::Full);
     assert_eq!(fixture.check_space(), SpaceLevel::Scarce);
     assert!(!fixture.simulated.disk().exists(Path::new("/d/vltava-reserve")));
@@ -187,7 +187,7 @@ fn aborted_transaction_on_a_full_disk_is_indexed_once_space_is_freed() {
     assert_eq!(aborted(&fixture.logs[0]), all);
     fixture.logs[0].release_files();
     fixture.simulated.set_full(true);
-    assert!(fixture.directory.checkpoint(&fixture.logs).is_err(), "recovery would trust the file");
+    assert!(fixture.directory.checkpoint(&fixture.logs).is_err(), "recovery would trust the incomplete index");
     assert_eq!(fixture.logs[0].recovery_point(), 0);
     fixture.simulated.set_full(false);
     fixture.directory.checkpoint(&fixture.logs).unwrap();

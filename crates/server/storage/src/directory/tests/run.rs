@@ -1,4 +1,4 @@
-//! Tests what startup concludes from `vltava-run` after a kill, on the operating system's files.
+//! Tests how startup uses `vltava-run` to detect lost data after a kill, mostly on a real file system.
 
 use runtime::Open;
 
@@ -6,7 +6,8 @@ use super::*;
 
 const LAST_SEGMENT: &str = "t-0/00000000000000000003.log";
 
-/// Writes two segments and deletes another log, ends without closing, applies `change`, and starts twice.
+/// Writes a log with two segments, deletes another log, and stops without a clean shutdown. Then applies `change`,
+/// starts twice, and returns whether the previous run counts as intact.
 fn is_intact_after(change: impl FnOnce(&Disk, &Path)) -> bool {
     let disk = Disk::os();
     let temporary = tempfile::tempdir().unwrap();
@@ -50,7 +51,7 @@ fn restore(disk: &Disk, directory: &Path, name: &str) {
 }
 
 #[test]
-fn logs_are_intact_after_a_kill_unless_files_were_removed_cut_or_restored() {
+fn logs_are_intact_after_a_kill_unless_files_were_removed_truncated_or_restored() {
     assert_eq!(is_intact_after(|_, _| {}), Disk::os().boot_id().is_some());
     assert!(!is_intact_after(|disk, path| disk.remove_dir_all(&path.join("t-0")).unwrap()));
     assert!(!is_intact_after(|disk, path| disk.remove_file(&path.join(LAST_SEGMENT)).unwrap()));

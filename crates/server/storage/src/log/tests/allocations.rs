@@ -5,19 +5,19 @@ use std::cell::Cell;
 
 use super::*;
 
-/// Files in memory and indexes grow by doubling, which takes fewer allocations than this.
-const GROWTH: usize = 30;
+/// An upper bound on the allocations of in-memory files and indexes, which grow by doubling.
+const MAX_GROWTH_ALLOCATIONS: usize = 30;
 
 thread_local! {
     static ALLOCATIONS: Cell<usize> = const { Cell::new(0) };
 }
 
 /// Counts each thread's allocations. `runtime::heap::Meter` would miss memory that is freed again.
-struct Counting;
+struct CountingAllocator;
 
 #[allow(unsafe_code, reason = "an allocator cannot be written without it")]
 // SAFETY: all calls are passed on unchanged, and counting neither allocates nor unwinds.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATIONS.set(ALLOCATIONS.get() + 1);
         // SAFETY: the caller upholds the `GlobalAlloc` contract, which is all that the system allocator requires.
@@ -43,7 +43,7 @@ unsafe impl GlobalAlloc for Counting {
 }
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 /// Runs `work`, and adds its allocations to `total`.
 fn count<T>(total: &mut usize, work: impl FnOnce() -> T) -> T {
@@ -60,7 +60,7 @@ fn produce(log: &Log, append: &Append) {
 }
 
 /// A log whose next writes go into the tail cache.
-fn followed_log(tail_limit: usize) -> LogFixture {
+fn log_with_tail_reader(tail_limit: usize) -> LogFixture {
     let fixture = LogFixture::new(super::tail::with_tail_limit(tail_limit));
     fixture.log().read(0, u32::MAX, true, Isolation::LogEnd).unwrap();
     fixture
@@ -71,8 +71,8 @@ fn appends_to_a_leader_and_its_follower_allocate_nothing() {
     const WARM_UP: Offset = 50;
 
     for (tail_limit, value_bytes) in [(0, 10), (0, 1000), (1 << 20, 1000)] {
-        let leader = followed_log(tail_limit);
-        let follower = followed_log(tail_limit);
+        let leader = log_with_tail_reader(tail_limit);
+        let follower = log_with_tail_reader(tail_limit);
         let mut allocations = 0;
 
         for offset in 0..500 {
@@ -91,18 +91,21 @@ fn appends_to_a_leader_and_its_follower_allocate_nothing() {
                 count(&mut allocations, || log.advance_high_watermark(offset));
             }
         }
-        assert!(allocations < 2 * GROWTH, "{allocations} allocations for values of {value_bytes} bytes");
+        assert!(
+            allocations < 2 * MAX_GROWTH_ALLOCATIONS,
+            "{allocations} allocations for values of {value_bytes} bytes"
+        );
     }
 }
 
 #[test]
 fn reads_of_one_fetch_share_their_allocations() {
-    let fixture = followed_log(0);
+    let fixture = log_with_tail_reader(0);
     for _ in 0..3 {
         fixture.append(1, 100);
     }
 
-    // Offset 2 is one write behind, and the others need several writes in one piece.
+    // A read from offset 2 returns only the last write. The other reads must combine several writes in one buffer.
     for from in 0..3 {
         let mut buffer = ReadBuffer::default();
         let mut response = Vec::new();
@@ -111,7 +114,7 @@ fn reads_of_one_fetch_share_their_allocations() {
             let read = || fixture.log().read_into(from, u32::MAX, true, Isolation::LogEnd, &mut buffer);
             response.push(count(&mut allocations, read).unwrap().slice.unwrap());
         }
-        assert!(allocations < GROWTH, "{allocations} allocations from offset {from}");
+        assert!(allocations < MAX_GROWTH_ALLOCATIONS, "{allocations} allocations from offset {from}");
 
         for mut slice in response {
             let cached = slice.bytes.take();
@@ -122,7 +125,7 @@ fn reads_of_one_fetch_share_their_allocations() {
 
 #[test]
 fn reads_beyond_the_buffers_limit_come_from_the_file() {
-    let fixture = followed_log(0);
+    let fixture = log_with_tail_reader(0);
     fixture.append(1, 100);
     let batch = fixture.log().read(0, u32::MAX, true, Isolation::LogEnd).unwrap().slice.unwrap().read().unwrap();
 

@@ -16,7 +16,7 @@ fn unused_log_creates_no_files() {
     fixture.checkpoint();
     fixture.restart();
     assert!(!fixture.disk.exists(Path::new("/logs/orders-3")));
-    assert_eq!(fixture.log().topic_id(), Uuid::from_bytes([7; 16]), "and is known after a restart");
+    assert_eq!(fixture.log().topic_id(), Uuid::from_bytes([7; 16]), "the topic id survives a restart");
     assert_eq!(fixture.append(1, 10).base_offset, 0);
     let names =
         ["00000000000000000000.log", "leader-epoch-checkpoint", "partition.metadata", "vltava-gaps-0-0.deleted"];
@@ -24,7 +24,7 @@ fn unused_log_creates_no_files() {
 }
 
 #[test]
-fn file_holds_the_batches_as_they_are_with_offsets_and_epoch() {
+fn segment_stores_batches_with_their_assigned_offsets_and_epochs() {
     let fixture = LogFixture::new(LogOptions::default());
     let log = fixture.log();
     for (epoch, offset) in [(0, 0), (0, 3), (5, 6)] {
@@ -34,13 +34,13 @@ fn file_holds_the_batches_as_they_are_with_offsets_and_epoch() {
     let content = fixture.disk.read(&fixture.path("00000000000000000000.log")).unwrap();
     let batches: Vec<_> = Batches::new(&content).map(Result::unwrap).collect();
     assert!(batches.iter().all(|batch| batch.crc_is_valid()));
-    let placed: Vec<_> = batches.iter().map(|batch| (batch.base_offset(), batch.leader_epoch())).collect();
-    assert_eq!(placed, [(0, 0), (3, 0), (6, 5)]);
+    let assigned: Vec<_> = batches.iter().map(|batch| (batch.base_offset(), batch.leader_epoch())).collect();
+    assert_eq!(assigned, [(0, 0), (3, 0), (6, 5)]);
     assert_eq!(fixture.disk.read(&fixture.path("leader-epoch-checkpoint")).unwrap(), b"0\n2\n0 0\n5 6\n");
 }
 
 #[test]
-fn remembered_producers_are_counted() {
+fn producer_count_includes_every_tracked_producer() {
     let fixture = LogFixture::new(unverified());
     for id in 0..3 {
         fixture.log().append(Append::from_client(from_producer(id, 0, 0, 1, false), 0)).unwrap();
@@ -130,14 +130,14 @@ fn duplicate_returns_its_original_offsets_after_a_restart() {
     for sequence in 0..3 {
         fixture.log().append(Append::from_client(from_producer(5, 1, sequence * 2, 2, false), 0)).unwrap();
     }
-    let again = |fixture: &LogFixture, sequence| {
+    let retry = |fixture: &LogFixture, sequence| {
         let info = fixture.log().append(Append::from_client(from_producer(5, 1, sequence, 2, false), 0)).unwrap();
         (info.base_offset, info.last_offset, info.duplicate)
     };
-    assert_eq!(again(&fixture, 0), (0, 1, true));
-    assert_eq!(again(&fixture, 4), (4, 5, true));
+    assert_eq!(retry(&fixture, 0), (0, 1, true));
+    assert_eq!(retry(&fixture, 4), (4, 5, true));
     fixture.restart();
-    assert_eq!(again(&fixture, 4), (4, 5, true));
+    assert_eq!(retry(&fixture, 4), (4, 5, true));
     assert_eq!(fixture.log().log_end_offset(), 6);
 }
 
@@ -163,7 +163,7 @@ fn segments_roll_by_record_timestamps() {
     assert_eq!(fixture.log().segment_count(), 1);
     fixture.clock.advance(Duration::from_secs(3600));
     append(5500);
-    assert_eq!(fixture.log().segment_count(), 1, "the clock does not matter where records have a time");
+    assert_eq!(fixture.log().segment_count(), 1, "the clock is ignored if records have timestamps");
     append(6001);
     assert_eq!(fixture.log().segment_count(), 2);
 }
@@ -185,7 +185,7 @@ fn segment_rolls_when_its_index_is_full() {
 }
 
 #[test]
-fn follower_takes_batches_as_they_are() {
+fn follower_appends_batches_unchanged() {
     let fixture = LogFixture::new(LogOptions { segment_bytes: 1000, ..LogOptions::default() });
     let log = fixture.log();
     let batch = |offset, epoch| {
@@ -197,8 +197,12 @@ fn follower_takes_batches_as_they_are() {
         log.append_as_follower(&Bytes::from(parts.concat()), epoch).map(|info| info.map(|info| info.last_offset))
     };
     assert_eq!(appended(&[], 0).unwrap(), None);
-    let cut = batch(9, 1)[..100].to_vec();
-    assert_eq!(appended(&[batch(0, 0), batch(4, 0), batch(8, 1), cut], 1).unwrap(), Some(8), "compaction left gaps");
+    let incomplete = batch(9, 1)[..100].to_vec();
+    assert_eq!(
+        appended(&[batch(0, 0), batch(4, 0), batch(8, 1), incomplete], 1).unwrap(),
+        Some(8),
+        "compaction left gaps"
+    );
     assert_eq!(
         appended(&[batch(9, 1), batch(10, 2)], 1).unwrap(),
         Some(9),
@@ -216,7 +220,7 @@ fn follower_takes_batches_as_they_are() {
 }
 
 #[test]
-fn metadata_log_has_no_gaps_and_one_epoch_a_time() {
+fn metadata_log_rejects_gaps_and_mismatched_epochs() {
     let fixture = LogFixture::new(LogOptions::default());
     let log = fixture.log();
     let batch = |offset, epoch| {
@@ -226,7 +230,7 @@ fn metadata_log_has_no_gaps_and_one_epoch_a_time() {
     };
     log.append_metadata(&batch(0, 3), 3).unwrap();
     assert!(log.append_metadata(&batch(2, 3), 3).is_err(), "a gap");
-    assert!(log.append_metadata(&batch(1, 2), 3).is_err(), "another epoch");
+    assert!(log.append_metadata(&batch(1, 2), 3).is_err(), "a different epoch");
     let two = Bytes::from([batch(1, 3), batch(2, 3)].concat());
     assert_eq!(log.append_metadata(&two, 3).unwrap().unwrap().last_offset, 2);
     assert_eq!(log.log_end_offset(), 3);
@@ -250,14 +254,14 @@ fn queued_batches_become_visible_together() {
     let log = fixture.log();
     let queue = |batch| log.queue(&Append::from_client(batch, 0)).unwrap();
     let first = queue(from_producer(1, 0, 0, 2, false));
-    let again = queue(from_producer(1, 0, 0, 2, false));
+    let retry = queue(from_producer(1, 0, 0, 2, false));
     let second = queue(plain(1, 10, 1));
     assert_eq!(log.log_end_offset(), 0, "nothing is visible before it is written");
     assert_eq!(log.size(), 0);
     log.write_queued();
     assert_eq!(read_all(log, 0, Isolation::LogEnd), [0, 2]);
-    let placed = |queued: Queued| queued.written().map(|info| (info.base_offset, info.duplicate)).unwrap();
-    assert_eq!((placed(first), placed(again), placed(second)), ((0, false), (0, true), (2, false)));
+    let assigned = |queued: Queued| queued.written().map(|info| (info.base_offset, info.duplicate)).unwrap();
+    assert_eq!((assigned(first), assigned(retry), assigned(second)), ((0, false), (0, true), (2, false)));
     assert_eq!(fixture.append(1, 10).base_offset, 3);
 }
 
@@ -297,15 +301,14 @@ fn full_queue_is_written_automatically() {
     let mut queued = Vec::new();
     while log.log_end_offset() == 0 {
         queued.push(log.queue(&Append::from_client(plain(1, 4_000, 1), 0)).unwrap());
-        assert!(queued.len() < 100, "a queue has a limit in bytes");
+        assert!(queued.len() < 100, "the queue has a byte limit");
     }
-    let many = fixture.log();
-    let end = many.log_end_offset();
+    let end = log.log_end_offset();
     for _ in 0..1_000 {
-        queued.push(many.queue(&Append::from_client(plain(1, 1, 1), 0)).unwrap());
+        queued.push(log.queue(&Append::from_client(plain(1, 1, 1), 0)).unwrap());
     }
-    assert!(many.log_end_offset() > end, "and one in batches");
-    many.write_queued();
+    assert!(log.log_end_offset() > end, "the queue also limits the number of batches");
+    log.write_queued();
     assert!(queued.into_iter().all(|queued| queued.written().is_ok()));
 }
 
@@ -334,10 +337,10 @@ fn batch_with_a_stale_leader_epoch_is_rejected() {
     let log = fixture.log();
     let queue = |epoch| log.queue(&Append::from_client(plain(1, 10, 1), epoch));
     let first = queue(5).unwrap();
-    assert_eq!(queue(4).unwrap_err().code(), ErrorCode::NotLeaderOrFollower, "after one that is queued");
+    assert_eq!(queue(4).unwrap_err().code(), ErrorCode::NotLeaderOrFollower, "after a queued batch");
     log.write_queued();
     assert_eq!(first.written().unwrap().base_offset, 0);
-    assert_eq!(queue(4).unwrap_err().code(), ErrorCode::NotLeaderOrFollower, "after one that is written");
+    assert_eq!(queue(4).unwrap_err().code(), ErrorCode::NotLeaderOrFollower, "after a written batch");
     assert_eq!(log.log_end_offset(), 1);
 }
 
@@ -353,7 +356,7 @@ fn queued_append_fails_when_the_directory_goes_offline() {
 }
 
 #[test]
-fn no_batch_overtakes_one_rejected_at_the_memory_limit() {
+fn producer_order_is_preserved_after_a_rejection_at_the_memory_limit() {
     let memory = with_producer_limit(1);
     let fixture = LogFixture::new(LogOptions { memory: memory.clone(), ..LogOptions::default() });
     let send = |id, sequence| {
@@ -384,7 +387,7 @@ fn flood_on_one_partition_rejects_new_producers_of_its_topic_only() {
 
 #[test]
 fn markers_add_producers_at_the_memory_limit_only_without_verification() {
-    for (transaction_verification, remembered) in [(true, 1), (false, 3)] {
+    for (transaction_verification, expected_count) in [(true, 1), (false, 3)] {
         let memory = with_producer_limit(1);
         let fixture = LogFixture::new(LogOptions { memory, transaction_verification, ..LogOptions::default() });
         let guard = fixture.log().begin_verification(1, 0, 0, false).unwrap();
@@ -394,19 +397,19 @@ fn markers_add_producers_at_the_memory_limit_only_without_verification() {
         }
         assert_eq!(fixture.log().log_end_offset(), 4);
         let known = fixture.log().active_producers().unwrap();
-        assert!(known.len() == remembered && known.iter().all(|it| it.transaction_start.is_none()), "{known:?}");
+        assert!(known.len() == expected_count && known.iter().all(|it| it.transaction_start.is_none()), "{known:?}");
     }
 }
 
 #[test]
-fn follower_remembers_the_epoch_of_a_marker_although_its_memory_is_full() {
+fn follower_tracks_the_epoch_of_a_marker_even_at_the_memory_limit() {
     let fixture = LogFixture::new(LogOptions { memory: with_producer_limit(0), ..LogOptions::default() });
     let leader = LogFixture::new(LogOptions::default());
     end_transaction(leader.log(), 7, 3, false).unwrap();
     let fetched = leader.log().read(0, u32::MAX, true, Isolation::LogEnd).unwrap().slice.unwrap().read().unwrap();
     fixture.log().append_as_follower(&fetched, 0).unwrap();
     assert_eq!(fixture.log().active_producers().unwrap().len(), 1);
-    assert!(end_transaction(fixture.log(), 7, 2, true).is_err(), "the new leader takes a fenced epoch");
+    assert!(end_transaction(fixture.log(), 7, 2, true).is_err(), "the new leader accepted a fenced epoch");
 }
 
 #[test]
@@ -425,11 +428,11 @@ fn closed_idle_log_resumes_with_its_state() {
     let send =
         |log: &Log, sequence| log.append(Append::from_client(from_producer(1, 0, sequence, 1, true), 0)).unwrap();
     (0..3).for_each(|sequence| assert!(!send(fixture.log(), sequence).duplicate));
-    assert!(!fixture.log().close_if_idle().unwrap(), "it was written since its checkpoint");
+    assert!(!fixture.log().close_if_idle().unwrap(), "the log was written to after its last checkpoint");
     fixture.checkpoint();
     assert!(fixture.log().close_if_idle().unwrap() && !fixture.log().close_if_idle().unwrap());
     fixture.log().advance_high_watermark(3);
-    assert_eq!(fixture.log().last_stable_offset(), 0, "its transaction is open");
+    assert_eq!(fixture.log().last_stable_offset(), 0, "the transaction is still open");
     assert!(send(fixture.log(), 2).duplicate);
     assert_eq!(send(fixture.log(), 3).base_offset, 3);
     fixture.checkpoint();
@@ -439,7 +442,7 @@ fn closed_idle_log_resumes_with_its_state() {
 }
 
 #[test]
-fn closed_idle_log_remembers_a_recent_rejection() {
+fn recent_rejection_still_applies_after_an_idle_log_is_closed() {
     let fixture = LogFixture::new(LogOptions { memory: with_producer_limit(1), ..LogOptions::default() });
     let send = |id, sequence| fixture.log().append(Append::from_client(from_producer(id, 0, sequence, 1, false), 0));
     assert!(send(1, 0).is_ok() && send(2, 0).is_err());
@@ -460,7 +463,10 @@ fn rejection_blocks_other_producers_only_after_many_rejections() {
         assert!(send(0, 0).is_ok() && (1..=rejected_count).all(|id| send(id, 50).is_err()));
         fixture.log().expire_producers_after(0);
         assert!(send(rejected_count, 51).is_err());
-        assert!(fixture.log().begin_verification(98, 0, batch::NO_SEQUENCE, false).is_ok(), "offsets have no order");
+        assert!(
+            fixture.log().begin_verification(98, 0, batch::NO_SEQUENCE, false).is_ok(),
+            "offset commits have no sequence numbers"
+        );
         fixture.log().expire_producers_after(0);
         assert_eq!(send(99, 7).is_err(), is_blocked, "{rejected_count}");
         fixture.log().expire_producers_after(0);
@@ -474,9 +480,9 @@ fn producers_of_a_closed_idle_log_use_memory_until_they_expire() {
     let fixture = LogFixture::new(LogOptions { memory: memory.clone(), ..LogOptions::default() });
     fixture.log().append(Append::from_client(from_producer(1, 0, 0, 1, false), 0)).unwrap();
     fixture.checkpoint();
-    let taken = memory.producer_bytes();
+    let bytes_before = memory.producer_bytes();
     assert!(fixture.log().close_if_idle().unwrap());
-    assert_eq!((memory.producer_bytes(), memory.segments(), memory.index_bytes()), (taken, 1, 0));
+    assert_eq!((memory.producer_bytes(), memory.segments(), memory.index_bytes()), (bytes_before, 1, 0));
     fixture.log().expire_producers_after(0);
     assert_eq!(memory.producer_bytes(), 0);
     assert!(fixture.log().active_producers().unwrap().is_empty());
@@ -484,7 +490,7 @@ fn producers_of_a_closed_idle_log_use_memory_until_they_expire() {
 
 #[test]
 fn failed_close_of_an_idle_log_keeps_the_index() {
-    // The disk is full at each operation in turn.
+    // Each iteration fails a different disk operation with a disk-full error.
     for operation in 0.. {
         let simulated = SimulatedDisk::new(1);
         let fixture = LogFixture::on(simulated.disk(), LogOptions::default());

@@ -1,4 +1,4 @@
-//! Truncation, retention, deletion, and syncs.
+//! Truncation, retention, deletion, and fsyncs.
 
 use super::*;
 
@@ -61,7 +61,7 @@ fn epoch_without_records_does_not_outlive_a_truncation() {
 }
 
 #[test]
-fn old_segments_are_deleted_and_the_rest_stays() {
+fn retention_deletes_only_eligible_segments() {
     let options = LogOptions { segment_bytes: 1000, retention_ms: 5000, ..LogOptions::default() };
     let mut fixture = LogFixture::new(options.clone());
     for n in 0..10 {
@@ -71,21 +71,25 @@ fn old_segments_are_deleted_and_the_rest_stays() {
     log.sync().unwrap();
     assert!(log.retain(7_500).unwrap().is_none(), "nothing is deleted above the high watermark");
     log.advance_high_watermark(10);
-    assert!(log.retain(5_000).unwrap().is_none(), "exactly as old as allowed");
+    assert!(log.retain(5_000).unwrap().is_none(), "a segment exactly at retention.ms is kept");
     let removal = log.retain(7_500).unwrap().unwrap();
     assert_eq!(removal.delay(), Duration::from_secs(60));
     assert_eq!((log.log_start_offset(), log.segment_count()), (3, 7));
     assert_eq!(read_all(log, 3, Isolation::LogEnd), (3..10).collect::<Vec<_>>());
-    let waiting = |fixture: &LogFixture| {
+    let pending_deletions = |fixture: &LogFixture| {
         fixture.names().iter().filter(|name| name.ends_with(".deleted") && !is_gap_marker(name)).count()
     };
-    assert!(waiting(&fixture) >= 3);
+    assert!(pending_deletions(&fixture) >= 3);
     removal.run().unwrap();
-    assert_eq!(waiting(&fixture), 0);
+    assert_eq!(pending_deletions(&fixture), 0);
 
     fixture.log().update_options(Arc::new(LogOptions { retention_bytes: 1500, retention_ms: -1, ..options.clone() }));
     fixture.log().retain(0).unwrap().unwrap().run().unwrap();
-    assert_eq!(fixture.log().log_start_offset(), 7, "as few as keep at least 1500 bytes");
+    assert_eq!(
+        fixture.log().log_start_offset(),
+        7,
+        "retention keeps the fewest segments that total at least 1500 bytes"
+    );
 
     fixture.log().update_options(Arc::new(LogOptions { delete: false, ..options.clone() }));
     assert!(fixture.log().retain(i64::MAX).unwrap().is_none(), "cleanup.policy=compact");
@@ -96,13 +100,17 @@ fn old_segments_are_deleted_and_the_rest_stays() {
     fixture.log().update_options(Arc::new(options));
     fixture.log().retain(i64::MAX).unwrap().unwrap().run().unwrap();
     let log = fixture.log();
-    assert_eq!((log.log_start_offset(), log.log_end_offset(), log.size()), (10, 10, 0), "even the active one");
+    assert_eq!(
+        (log.log_start_offset(), log.log_end_offset(), log.size()),
+        (10, 10, 0),
+        "the active segment is deleted too"
+    );
     fixture.restart();
     assert_eq!((fixture.log().log_start_offset(), fixture.append(1, 1).base_offset), (10, 10));
 }
 
 #[test]
-fn records_without_a_time_are_as_old_as_their_file() {
+fn retention_uses_the_file_time_for_records_without_timestamps() {
     const HOUR: i64 = 3_600_000;
     let root = tempfile::tempdir().unwrap();
     let disk = Disk::os();
@@ -119,7 +127,7 @@ fn records_without_a_time_are_as_old_as_their_file() {
 }
 
 #[test]
-fn min_compaction_lag_counts_from_the_file_for_records_without_timestamps() {
+fn min_compaction_lag_uses_the_file_time_for_records_without_timestamps() {
     const HOUR: i64 = 3_600_000;
     let root = tempfile::tempdir().unwrap();
     let disk = Disk::os();
@@ -143,7 +151,7 @@ fn records_are_deleted_up_to_the_high_watermark_only() {
     fixture.log().advance_high_watermark(8);
     assert_eq!(fixture.log().delete_records_before(9).unwrap_err().code(), ErrorCode::OffsetOutOfRange);
     assert_eq!(fixture.log().delete_records_before(5).unwrap(), 5);
-    assert_eq!(fixture.log().delete_records_before(2).unwrap(), 5, "it never goes back");
+    assert_eq!(fixture.log().delete_records_before(2).unwrap(), 5, "the log start offset never decreases");
     assert_eq!(fixture.log().read(4, 1, true, Isolation::LogEnd).unwrap_err().code(), ErrorCode::OffsetOutOfRange);
     assert_eq!(read_all(fixture.log(), 5, Isolation::LogEnd), [0], "the read returns the whole batch");
     fixture.restart();
@@ -164,11 +172,11 @@ fn deleted_log_frees_its_directory_name_immediately() {
     assert_eq!(rejected.code(), ErrorCode::NotLeaderOrFollower);
     let directory = fixture.directory.as_ref().unwrap();
     assert_eq!(directory.log_count(), 0);
-    let again = directory.create_log(partition(), Uuid::from_bytes([8; 16]), fixture.options.clone());
-    again.append(Append::from_client(plain(1, 1, 1), 0)).unwrap();
+    let recreated = directory.create_log(partition(), Uuid::from_bytes([8; 16]), fixture.options.clone());
+    recreated.append(Append::from_client(plain(1, 1, 1), 0)).unwrap();
     removal.run().unwrap();
     assert!(directory.leftovers().unwrap().removal.is_none());
-    assert!(fixture.disk.exists(Path::new("/logs/orders-3")), "the new one is untouched");
+    assert!(fixture.disk.exists(Path::new("/logs/orders-3")), "the new log is untouched");
 }
 
 #[test]
@@ -190,7 +198,7 @@ fn flushed_offset_and_flush_intervals_are_tracked() {
 }
 
 #[test]
-fn epoch_begins_at_the_end_before_it_has_records() {
+fn new_epoch_starts_at_the_log_end_before_it_has_records() {
     let mut fixture = LogFixture::new(LogOptions::default());
     let end = |fixture: &LogFixture, epoch| {
         fixture.log().epoch_end_offset(epoch).map(|end| (end.epoch, end.end_offset)).unwrap()

@@ -1,4 +1,4 @@
-//! The cost of checkpoints, and recovery after light ones.
+//! The cost of checkpoints, and recovery after light checkpoints, which write no producer snapshot and no indexes.
 
 use runtime::Random;
 
@@ -48,7 +48,7 @@ fn check_indexes_under_power_cuts(seed: u64) {
     let random = Random::seeded(seed);
     let below = |limit: usize| (random.next_u64() % limit as u64) as usize;
     let mut fixture = LogFixture::on(simulated.disk(), LogOptions { index_interval_bytes: 0, ..unverified() });
-    let mut times = vec![1000];
+    let mut timestamps = vec![1000];
     let mut durable = 1;
     fixture.append(1, 10);
     fixture.checkpoint();
@@ -62,20 +62,20 @@ fn check_indexes_under_power_cuts(seed: u64) {
             simulated.fail_after(below(16) as u64, Fault::PowerCut);
         }
         let result = match action {
-            0..=2 => directory.checkpoint(logs).map(|()| durable = times.len()),
+            0..=2 => directory.checkpoint(logs).map(|()| durable = timestamps.len()),
             3 => log.checkpoint().map(drop),
             4 => log.roll(),
             5 => log.close_if_idle().map(drop),
             6 => log.evict_index(),
             7 => directory.close(logs, EPOCH, 1),
             8 => {
-                times.truncate(times.len().saturating_sub(below(30)).max(1));
-                durable = durable.min(times.len());
-                log.truncate_to(times.len() as Offset).and_then(|_| directory.lower_recovery_points(logs))
+                timestamps.truncate(timestamps.len().saturating_sub(below(30)).max(1));
+                durable = durable.min(timestamps.len());
+                log.truncate_to(timestamps.len() as Offset).and_then(|_| directory.lower_recovery_points(logs))
             }
             _ => (0..below(50)).try_for_each(|_| {
-                let time = 1000 + (times.len() * 5 + below(40)) as i64;
-                times.push(time);
+                let time = 1000 + (timestamps.len() * 5 + below(40)) as i64;
+                timestamps.push(time);
                 log.append(Append::from_client(plain(1, 10, time), 0)).map(drop)
             }),
         };
@@ -88,23 +88,23 @@ fn check_indexes_under_power_cuts(seed: u64) {
             assert!(fixture.crash().is_empty(), "seed {seed}, step {step}");
         }
         let end = fixture.log().log_end_offset() as usize;
-        assert!((durable..=times.len()).contains(&end), "seed {seed}, step {step}");
-        times.truncate(end);
-        for time in (0..8).map(|_| times[below(end)]).chain(times.iter().copied().max()) {
+        assert!((durable..=timestamps.len()).contains(&end), "seed {seed}, step {step}");
+        timestamps.truncate(end);
+        for time in (0..8).map(|_| timestamps[below(end)]).chain(timestamps.iter().copied().max()) {
             let found = fixture.log().offset_for_timestamp(time, u64::MAX).unwrap().map(|it| it.offset as usize);
-            assert_eq!(found, times.iter().position(|&it| it >= time), "seed {seed}, step {step}");
+            assert_eq!(found, timestamps.iter().position(|&it| it >= time), "seed {seed}, step {step}");
         }
     }
 }
 
 #[test]
-fn indexes_are_right_after_checkpoints_evictions_and_power_cuts() {
+fn indexes_are_correct_after_checkpoints_evictions_and_power_cuts() {
     types::test_size::seeds(0..100).for_each(check_indexes_under_power_cuts);
 }
 
 #[test]
 #[ignore = "repeats a test with more seeds"]
-fn indexes_are_right_under_many_seeds() {
+fn indexes_are_correct_under_many_seeds() {
     (100..3_000).for_each(check_indexes_under_power_cuts);
 }
 

@@ -1,4 +1,4 @@
-//! Writers, readers, syncs and retention at the same time, on files of the operating system.
+//! Concurrent writes, reads, fsyncs, checkpoints and retention.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::mpsc;

@@ -5,7 +5,7 @@ use runtime::SimulatedDisk;
 use super::*;
 
 #[test]
-fn segment_that_ends_at_a_checkpoint_keeps_its_times() {
+fn segment_that_ends_at_a_checkpoint_keeps_its_time_index() {
     for seed in 0..32 {
         let simulated = SimulatedDisk::new(seed);
         let mut fixture = LogFixture::on(simulated.disk(), unverified());

@@ -5,7 +5,7 @@ use super::*;
 const FIRST: &str = "00000000000000000000.log";
 
 #[test]
-fn recovery_keeps_batches_whose_epoch_falls() {
+fn recovery_keeps_batches_with_a_decreasing_epoch() {
     for is_flushed in [false, true] {
         let mut fixture = LogFixture::new(LogOptions::default());
         fixture.log().append(Append::from_client(plain(2, 10, 1000), 5)).unwrap();
@@ -25,7 +25,7 @@ fn recovery_keeps_batches_whose_epoch_falls() {
 }
 
 #[test]
-fn power_loss_does_not_bring_truncated_batches_back_behind_new_ones() {
+fn truncated_batches_do_not_reappear_after_new_ones_on_power_loss() {
     for seed in 0..40 {
         let simulated = SimulatedDisk::new(seed);
         let mut fixture = LogFixture::on(simulated.disk(), LogOptions::default());

@@ -11,7 +11,7 @@ const PER_SEGMENT: usize = 6;
 const CLEANER: CleanerOptions =
     CleanerOptions { dedupe_bytes: 1 << 12, load_factor: 0.9, io_bytes: 1000, fsyncs_first: true };
 
-/// Two segments of committed batches with two records each, and the size of a batch.
+/// Returns a log with two segments of committed two-record batches, and the size of one batch.
 fn filled() -> (LogFixture, usize) {
     let size = plain(2, 20, 1000).size();
     let segment_bytes = (PER_SEGMENT * size) as u32;
@@ -31,7 +31,7 @@ fn flip(fixture: &LogFixture, size: usize, batch: usize, bit: usize) {
     fixture.disk.open(&path, Open::ReadWrite).unwrap().write_all_at(&[IoSlice::new(&[byte])], position as u64).unwrap();
 }
 
-/// Returns the bytes that a consumer reads from an offset on, and whether it then gets CORRUPT_MESSAGE.
+/// Returns the bytes that a consumer reads starting at `from`, and whether it then gets CORRUPT_MESSAGE.
 fn consume(log: &Log, mut from: Offset, max_bytes: usize) -> (Vec<u8>, bool) {
     let mut bytes = Vec::new();
     loop {
@@ -70,7 +70,8 @@ fn no_read_returns_or_skips_a_batch_with_a_flipped_header_bit() {
         }
         for (batch, bit) in (0..BATCHES).flat_map(|batch| (0..HEADER_BITS).map(move |bit| (batch, bit))) {
             flip(&fixture, size, batch, bit);
-            let (log, case) = (fixture.log(), format!("bit {bit} of batch {batch}, inherited: {is_inherited}"));
+            let log = fixture.log();
+            let case = format!("bit {bit} of batch {batch}, inherited: {is_inherited}");
             for max_bytes in [1, 3 * size, usize::MAX] {
                 assert!(consume(log, 0, max_bytes) == (intact[..batch * size].to_vec(), true), "{case}");
             }
@@ -101,7 +102,7 @@ fn recovery_corrects_a_flipped_base_offset() {
             flip(&fixture, size, batch, bit);
             assert!(fixture.crash().is_empty());
             fixture.log().advance_high_watermark(Offset::MAX);
-            // After a clean stop, recovery reads at most the end of the log, and a read finds the rest.
+            // After a clean stop, recovery reads at most the end of the log, so a read detects any earlier corruption.
             let found = consume(fixture.log(), 0, usize::MAX);
             let is_reported = is_clean && found == (intact[..batch * size].to_vec(), true);
             assert!(found == (intact, false) || is_reported, "bit {bit} of batch {batch}, clean: {is_clean}");
@@ -111,7 +112,7 @@ fn recovery_corrects_a_flipped_base_offset() {
 }
 
 #[test]
-fn recovery_does_not_fit_an_intact_batch_to_the_flipped_one_at_which_it_starts() {
+fn recovery_that_starts_at_a_flipped_base_offset_does_not_rewrite_the_next_batch() {
     for bit in 0..5 {
         let mut fixture = LogFixture::new(LogOptions { index_interval_bytes: 0, ..LogOptions::default() });
         (0..12).for_each(|_| _ = fixture.append(2, 20));
@@ -127,7 +128,7 @@ fn recovery_does_not_fit_an_intact_batch_to_the_flipped_one_at_which_it_starts()
 }
 
 #[test]
-fn recovery_does_not_move_a_batch_that_the_next_segment_confirms() {
+fn recovery_keeps_a_base_offset_that_is_consistent_with_the_next_segment() {
     let mut fixture = LogFixture::new(LogOptions::default());
     fixture.log().append_as_follower(&[batch_at(0), batch_at(3)].concat().into(), 5).unwrap();
     fixture.log().roll().unwrap();
@@ -139,7 +140,7 @@ fn recovery_does_not_move_a_batch_that_the_next_segment_confirms() {
 }
 
 #[test]
-fn compacted_segment_that_is_copied_into_a_stopped_log_opens_whole() {
+fn compacted_segment_copied_into_a_stopped_log_keeps_all_batches() {
     let mut fixture = LogFixture::new(LogOptions::default());
     fixture.log().append_as_follower(&batch_at(0), 5).unwrap();
     fixture.stop();
@@ -149,7 +150,7 @@ fn compacted_segment_that_is_copied_into_a_stopped_log_opens_whole() {
 }
 
 #[test]
-fn epochs_of_a_log_in_a_recreated_topic_are_no_corruption_at_segment_boundaries() {
+fn epoch_reset_at_a_segment_boundary_of_a_recreated_topic_is_not_corruption() {
     let size = plain(2, 20, 1000).size();
     let fixture = LogFixture::new(LogOptions { segment_bytes: size as u32, ..LogOptions::default() });
     for epoch in [0, 3, 4, 4, 0] {
@@ -173,7 +174,7 @@ fn recovery_keeps_the_leader_epochs_despite_a_flipped_one() {
 }
 
 #[test]
-fn follower_takes_only_explained_gaps_and_remembers_them() {
+fn follower_accepts_only_gaps_within_the_gap_limits_and_persists_the_limits() {
     let mut fixture = LogFixture::new(LogOptions::default());
     let append = |offset, limits| fixture.log().append_with_gaps(&batch_at(offset), 5, |_| limits).is_ok();
     let limits = GapLimits { known: 4, inherited: 7 };
@@ -208,7 +209,7 @@ fn log_without_a_valid_marker_may_have_gaps_up_to_its_end() {
 }
 
 #[test]
-fn gaps_of_compaction_stay_valid_under_another_policy() {
+fn compaction_gaps_stay_valid_after_the_cleanup_policy_changes() {
     let mut fixture = LogFixture::new(LogOptions { segment_bytes: 200, ..LogOptions::default() });
     (0..7).for_each(|offset| _ = fixture.log().append_as_follower(&batch_at(offset), 5).unwrap());
     fixture.log().advance_high_watermark(Offset::MAX);

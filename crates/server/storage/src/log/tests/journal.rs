@@ -31,7 +31,10 @@ impl Node {
         let create = |number| node.directory().create_log(TopicPartition::new("t", number), id, node.options.clone());
         node.logs = (0..logs).map(create).collect();
         node.append(10);
-        assert!(!sync_through_journal(&node.logs).is_durable.contains(&true), "a log joins with an fsync");
+        assert!(
+            !sync_through_journal(&node.logs).is_durable.contains(&true),
+            "a log needs a direct fsync to join the journal"
+        );
         node.logs.iter().for_each(|log| assert_eq!(log.sync().unwrap(), 1));
         node
     }
@@ -67,7 +70,7 @@ impl Node {
         self.start();
     }
 
-    /// One record for each log, always with the same key.
+    /// Appends one record to each log, always with the same key.
     fn append(&self, bytes: usize) {
         for log in &self.logs {
             let mut builder = BatchBuilder::new(0);
@@ -93,15 +96,15 @@ impl Node {
         self.simulated.trace().iter().filter(|line| line.contains("sync ")).count()
     }
 
-    /// The lengths of the files with "journal" in their names.
+    /// The paths and lengths of the files with "journal" in their names.
     fn journal_files(&self, directory: &str) -> Vec<(PathBuf, u64)> {
         let entries = self.simulated.disk().list(Path::new(directory)).unwrap().into_iter();
         let found = entries.filter(|entry| entry.name.contains("journal"));
         found.map(|entry| (Path::new(directory).join(entry.name), entry.length)).collect()
     }
 
-    /// Removes what `find -name '*PATTERN*' -delete` would, durably.
-    fn sweep(&self, pattern: &str) {
+    /// Durably removes the files that `find -name '*PATTERN*' -delete` would remove.
+    fn remove_matching(&self, pattern: &str) {
         let disk = self.simulated.disk();
         for (path, _) in files_below(&disk, Path::new(ROOT)) {
             if path.to_string_lossy().contains(pattern) {
@@ -118,8 +121,8 @@ impl Node {
         self.simulated.disk().write_durably(Path::new(path), &content).unwrap();
     }
 
-    /// The offsets in the copies of journal entries that a start could not place.
-    fn unplaced(&self) -> Vec<Offset> {
+    /// The base offsets of the journaled batches that startup could not replay and saved in stray directories instead.
+    fn unreplayed_offsets(&self) -> Vec<Offset> {
         let mut offsets = Vec::new();
         for stray in self.directory().strays().unwrap().iter().filter(|it| it.truncation == Some(Truncation::Unplaced))
         {
@@ -137,7 +140,7 @@ impl Node {
     }
 }
 
-/// The path and the content of each file in a directory and in those below it.
+/// The path and the content of each file in a directory and its subdirectories.
 fn files_below(disk: &Disk, directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut files = Vec::new();
     for entry in disk.list(directory).unwrap() {
@@ -181,7 +184,7 @@ fn start_after_a_kill_fsyncs_the_segments_before_it_removes_the_journal() {
 }
 
 #[test]
-fn journal_is_replayed_if_the_page_cache_was_lost_without_a_restart_of_the_machine() {
+fn journal_is_replayed_if_the_page_cache_was_lost_without_a_reboot() {
     let mut node = Node::new(1, 1, 1 << 20);
     node.directory().record_boot().unwrap();
     let size = node.logs[0].size();
@@ -212,7 +215,7 @@ fn offline_readers_can_tell_that_a_log_relies_on_the_journal() {
 }
 
 #[test]
-fn large_batches_and_new_segments_are_left_to_a_direct_fsync() {
+fn large_batches_and_new_segments_need_a_direct_fsync() {
     let node = Node::new(1, 2, 1 << 22);
     assert_eq!(node.round(200_000).is_durable, [false, false]);
     assert!(node.journal_bytes() == 0 && node.logs[0].bypasses_journal());
@@ -223,7 +226,7 @@ fn large_batches_and_new_segments_are_left_to_a_direct_fsync() {
 }
 
 #[test]
-fn round_that_has_filled_a_frame_leaves_only_large_parts_to_a_direct_fsync() {
+fn only_large_writes_need_a_direct_fsync_once_a_round_has_filled_a_frame() {
     let mut node = Node::new(1, 72, 1 << 26);
     let (small, large) = node.logs.split_last().unwrap();
     for log in large {
@@ -306,7 +309,7 @@ fn compacted_segment_is_not_overwritten() {
         let log = node.logs[0].clone();
         log.roll().unwrap();
         log.advance_high_watermark(4);
-        // Without the first fsync, only the replacement takes the log out of the journal.
+        // The cleaner does not fsync first, so only the segment replacement removes the log from the journal.
         let options = CleanerOptions { dedupe_bytes: 4096, load_factor: 0.9, io_bytes: 4096, fsyncs_first: false };
         let cleanable = log.cleanable(None, 1_000_000).unwrap().unwrap();
         log.clean(&cleanable, &options, 1_000_000, &|_| true, &|it| it.run().unwrap()).unwrap().unwrap();
@@ -318,8 +321,8 @@ fn compacted_segment_is_not_overwritten() {
 }
 
 #[test]
-fn withdrawn_entries_stay_withdrawn_wherever_the_start_is_interrupted() {
-    // The withdrawal is in the other file than the entries, and each of the two files is the older one once.
+fn withdrawn_entries_are_not_replayed_after_an_interrupted_startup() {
+    // The withdrawal and the entries are in different journal files. The loop covers both orders of the two files.
     for rotations in [1, 2] {
         for cut in 0.. {
             let mut node = Node::new(cut, 1, 1 << 20);
@@ -336,7 +339,7 @@ fn withdrawn_entries_stay_withdrawn_wherever_the_start_is_interrupted() {
             let is_interrupted = !node.simulated.is_powered();
             node.simulated.clear_faults();
             node.cut_power();
-            assert_eq!((node.ends(), node.unplaced()), (vec![rotations], vec![]), "cut {cut}");
+            assert_eq!((node.ends(), node.unreplayed_offsets()), (vec![rotations], vec![]), "cut {cut}");
             if !is_interrupted {
                 break;
             }
@@ -356,7 +359,7 @@ fn entries_are_replayed_across_both_files_in_either_order() {
         }
         node.commit(700);
         node.cut_power();
-        assert_eq!((node.ends(), node.unplaced()), (vec![rotations + 2; 2], vec![]), "seed {seed}");
+        assert_eq!((node.ends(), node.unreplayed_offsets()), (vec![rotations + 2; 2], vec![]), "seed {seed}");
     }
 }
 
@@ -366,14 +369,14 @@ fn sweep_of_deleted_files_loses_nothing_and_brings_nothing_back() {
         let mut node = Node::new(seed, 3, 1 << 20);
         node.commit(700);
         if seed % 2 == 0 {
-            node.sweep(".deleted");
+            node.remove_matching(".deleted");
         }
         node.commit(700);
         node.logs[2].truncate_to(2).unwrap();
         node.simulated.restore_power();
-        node.sweep(".deleted");
+        node.remove_matching(".deleted");
         node.start();
-        assert_eq!((node.ends(), node.unplaced()), (vec![3, 3, 2], vec![]), "seed {seed}");
+        assert_eq!((node.ends(), node.unreplayed_offsets()), (vec![3, 3, 2], vec![]), "seed {seed}");
     }
 }
 
@@ -381,17 +384,17 @@ fn sweep_of_deleted_files_loses_nothing_and_brings_nothing_back() {
 fn checkpoint_takes_a_log_without_its_marker_out_of_the_journal() {
     let node = Node::new(1, 1, 1 << 20);
     node.commit(100);
-    node.sweep(".deleted");
+    node.remove_matching(".deleted");
     node.directory().checkpoint(&node.logs).unwrap();
     assert_eq!(node.round(100).is_durable, [false]);
 
     node.logs[0].sync().unwrap();
     node.commit(100);
-    assert_eq!(node.journal_files("/logs/t-0").len(), 1, "it has joined again");
+    assert_eq!(node.journal_files("/logs/t-0").len(), 1, "the log has rejoined the journal");
 }
 
 #[test]
-fn running_node_notices_a_removed_or_emptied_journal() {
+fn running_node_detects_a_removed_or_emptied_journal() {
     for seed in 0..6 {
         let mut node = Node::new(seed, 3, 1 << 20);
         node.commit(700);
@@ -400,7 +403,7 @@ fn running_node_notices_a_removed_or_emptied_journal() {
         assert_eq!(node.simulated.operations(), operations, "an intact journal costs no write");
 
         if seed % 2 == 0 {
-            node.sweep("vltava-journal-");
+            node.remove_matching("vltava-journal-");
         } else {
             let journal = node.simulated.disk().open(Path::new("/logs/vltava-journal-0"), Open::ReadWrite).unwrap();
             journal.set_len(0).and_then(|()| journal.sync_data()).unwrap();
@@ -418,7 +421,7 @@ fn journal_that_is_removed_after_a_power_cut_is_reported() {
     node.commit(700);
     assert!(node.simulated.disk().exists(Path::new("/logs/vltava-must-replay-its-journal")));
     node.simulated.restore_power();
-    node.sweep("vltava-journal-");
+    node.remove_matching("vltava-journal-");
     node.start();
     assert_eq!(node.directory().corrupt_journals().len(), 1);
 }
@@ -432,12 +435,12 @@ fn entries_that_do_not_continue_their_segment_are_kept_and_change_nothing() {
     }
     type Change = fn(&mut Vec<u8>);
     let changes: [Change; 4] = [
-        // An older copy, behind which the entries would leave a hole.
+        // The segment is an older copy, so replaying the entries would leave a hole.
         Vec::clear,
-        // Another program has appended a batch of the same size, or of another one.
+        // Another program has appended a batch of the same size or of a different size.
         |segment| segment.extend(other_batch(1, 100)),
         |segment| segment.extend(other_batch(1, 5)),
-        // It has replaced the batch before.
+        // Another program has replaced the preceding batch.
         |segment| *segment = other_batch(0, 10),
     ];
     for (number, change) in changes.into_iter().enumerate() {
@@ -451,7 +454,7 @@ fn entries_that_do_not_continue_their_segment_are_kept_and_change_nothing() {
         let before = node.simulated.disk().read(Path::new(SEGMENT)).unwrap();
         node.start();
         assert_eq!(node.simulated.disk().read(Path::new(SEGMENT)).unwrap(), before, "change {number}");
-        assert_eq!(node.unplaced(), [1, 2], "change {number}");
+        assert_eq!(node.unreplayed_offsets(), [1, 2], "change {number}");
     }
 }
 
@@ -462,21 +465,21 @@ fn entries_of_a_removed_partition_are_kept_and_those_of_a_deleted_one_are_not() 
     drop(node.logs[1].delete().unwrap());
     node.simulated.disk().remove_dir_all(Path::new("/logs/t-0")).unwrap();
     node.start();
-    assert_eq!((node.ends(), node.unplaced()), (vec![], vec![1]));
+    assert_eq!((node.ends(), node.unreplayed_offsets()), (vec![], vec![1]));
 }
 
 #[test]
-fn deleted_values_leave_the_journal_with_the_files_of_their_log() {
+fn removing_a_deleted_log_also_removes_its_records_from_the_journal() {
     let mut node = Node::new(1, 3, 1 << 20);
     node.commit(100);
     let removals: Vec<_> = node.logs.drain(1..).map(|log| log.delete().unwrap().unwrap()).collect();
     for (number, removal) in removals.into_iter().enumerate() {
         removal.run().unwrap();
-        assert_eq!(node.journal_bytes() == 0, number == 0, "one drain serves both");
+        assert_eq!(node.journal_bytes() == 0, number == 0, "one journal drain covers both deleted logs");
         node.commit(100);
     }
     node.cut_power();
-    assert_eq!((node.ends(), node.unplaced()), (vec![4], vec![]));
+    assert_eq!((node.ends(), node.unreplayed_offsets()), (vec![4], vec![]));
 }
 
 #[test]
@@ -492,7 +495,7 @@ fn journal_of_an_earlier_copy_is_not_replayed_over_a_clean_shutdown() {
         disk.write_durably(path, content).unwrap();
     }
     node.start();
-    assert_eq!((node.ends(), node.unplaced()), (vec![2], vec![2]));
+    assert_eq!((node.ends(), node.unreplayed_offsets()), (vec![2], vec![2]));
 }
 
 /// An earlier build wrote these files. It acknowledged `value-0` to `value-7` in four partitions before a power cut.
@@ -515,7 +518,7 @@ fn journal_of_format_version_1_is_replayed_unless_it_would_leave_a_hole() {
         assert_eq!(node.journal_files(ROOT), []);
 
         if length == 0 {
-            assert_eq!((node.ends(), node.unplaced()), (vec![0], vec![3, 4, 5, 6, 7]));
+            assert_eq!((node.ends(), node.unreplayed_offsets()), (vec![0], vec![3, 4, 5, 6, 7]));
             continue;
         }
         assert_eq!(read_all(&node.logs[0], 0, Isolation::LogEnd), Vec::from_iter(0..8));
@@ -543,7 +546,7 @@ fn corrupt_journal_marks_the_previous_run_as_not_intact() {
 }
 
 #[test]
-fn corrupt_journal_is_kept_and_reported_wherever_startup_is_interrupted() {
+fn corrupt_journal_is_kept_and_reported_after_an_interrupted_startup() {
     for cut in 0.. {
         let mut node = Node::new(cut, 1, 1 << 20);
         node.directory().record_run(&crate::Run::new(5, true, Vec::new()), &|| node.logs.clone()).unwrap();
@@ -565,7 +568,7 @@ fn corrupt_journal_is_kept_and_reported_wherever_startup_is_interrupted() {
 }
 
 #[test]
-fn later_corrupt_journal_replaces_the_kept_one() {
+fn only_the_latest_corrupt_journal_is_kept() {
     let mut node = Node::new(1, 1, 1 << 20);
     for _ in 0..3 {
         (0..3).for_each(|_| node.commit(100));

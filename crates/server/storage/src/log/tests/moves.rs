@@ -1,4 +1,4 @@
-//! A log that changes its log directory while it is used.
+//! Moving a log to another log directory while the log is in use.
 
 use std::cell::RefCell;
 use std::sync::atomic::AtomicBool;
@@ -6,8 +6,8 @@ use std::sync::atomic::AtomicBool;
 use super::*;
 use crate::{CleanerOptions, Move, MoveProgress, Pace, resolve_duplicates};
 
-/// The fixture's directory and another one on the same disk.
-fn other(fixture: &LogFixture) -> LogDirectory {
+/// Opens a second log directory on the fixture's disk, and formats it first if necessary.
+fn open_other_directory(fixture: &LogFixture) -> LogDirectory {
     if !fixture.disk.exists(Path::new("/others")) {
         LogDirectory::format(&fixture.disk, Path::new("/others"), CLUSTER, 1).unwrap();
     }
@@ -25,24 +25,28 @@ fn fill(fixture: &LogFixture, batches: usize) {
 }
 
 /// Moves the log, and calls `before_chunk` before each chunk is copied.
-fn take_over(
+fn run_move(
     log: &Log,
     from: &LogDirectory,
     to: &LogDirectory,
     before_chunk: impl Fn() -> Pace,
 ) -> Result<Result<Option<Removal>, Pace>, StorageError> {
     let progress = MoveProgress::default();
-    let pace = |_| before_chunk();
+    let throttle = |_| before_chunk();
     let on_moved = || {};
-    to.take_over(log, from, Move { chunk_bytes: 500, final_round_bytes: 300, ..Move::new(&progress, &pace, &on_moved) })
+    to.take_over(
+        log,
+        from,
+        Move { chunk_bytes: 500, final_round_bytes: 300, ..Move::new(&progress, &throttle, &on_moved) },
+    )
 }
 
-/// Moves the log there and back.
+/// Moves the log to the second directory and back.
 pub(in crate::log) fn move_and_move_back(fixture: &LogFixture) {
     let source = fixture.directory.as_ref().unwrap();
-    let target = other(fixture);
+    let target = open_other_directory(fixture);
     for (from, to) in [(source, &target), (&target, source)] {
-        let removal = take_over(fixture.log(), from, to, || Pace::Continue).unwrap().unwrap();
+        let removal = run_move(fixture.log(), from, to, || Pace::Continue).unwrap().unwrap();
         removal.map_or(Ok(()), Removal::run).unwrap();
     }
 }
@@ -70,14 +74,14 @@ fn content(fixture: &LogFixture, path: &str) -> String {
 fn moved_log_is_unchanged_and_accepts_appends() {
     let fixture = LogFixture::new(small());
     let source = fixture.directory.as_ref().unwrap();
-    let target = other(&fixture);
+    let target = open_other_directory(&fixture);
     fill(&fixture, 20);
     fixture.log().advance_high_watermark(50);
     fixture.log().delete_records_before(10).unwrap();
     source.set_cleaned_to(fixture.log(), 7).unwrap();
     let before = read_all(fixture.log());
     let reading = fixture.log().read(12, 700, true, Isolation::LogEnd).unwrap();
-    let removal = take_over(fixture.log(), source, &target, || Pace::Continue).unwrap().unwrap().unwrap();
+    let removal = run_move(fixture.log(), source, &target, || Pace::Continue).unwrap().unwrap().unwrap();
     assert!(read_all(fixture.log()) == before);
     assert!(!reading.slice.unwrap().read().unwrap().is_empty(), "an in-flight read keeps its files open");
     assert_eq!(
@@ -109,10 +113,10 @@ fn moved_log_is_unchanged_and_accepts_appends() {
 }
 
 #[test]
-fn log_without_files_moves_in_memory_alone() {
+fn moving_a_log_without_files_creates_no_files() {
     let fixture = LogFixture::new(small());
-    let target = other(&fixture);
-    let moved = take_over(fixture.log(), fixture.directory.as_ref().unwrap(), &target, || Pace::Continue).unwrap();
+    let target = open_other_directory(&fixture);
+    let moved = run_move(fixture.log(), fixture.directory.as_ref().unwrap(), &target, || Pace::Continue).unwrap();
     assert!(moved.unwrap().is_none() && names(&fixture, "/others").is_empty());
     fixture.append(1, 10);
     assert_eq!((names(&fixture, "/others"), names(&fixture, "/logs")), (vec!["orders-3".to_owned()], vec![]));
@@ -145,9 +149,9 @@ fn changes_during_a_move_reach_the_copy() {
             Pace::Continue
         };
         let source = fixture.directory.as_ref().unwrap();
-        let target = other(&fixture);
-        let removal = take_over(fixture.log(), source, &target, before_chunk).unwrap().unwrap().unwrap();
-        assert!(*round.borrow() >= 5, "all of it happened");
+        let target = open_other_directory(&fixture);
+        let removal = run_move(fixture.log(), source, &target, before_chunk).unwrap().unwrap().unwrap();
+        assert!(*round.borrow() >= 5, "every change was applied");
         let end = fixture.log().log_end_offset();
         let read = read_all(fixture.log());
         let start = fixture.log().log_start_offset();
@@ -155,7 +159,7 @@ fn changes_during_a_move_reach_the_copy() {
         // A restart finds the same log.
         let options = fixture.options.clone();
         drop(target);
-        let loaded = other(&fixture).load(&|_| options.clone(), 1).unwrap();
+        let loaded = open_other_directory(&fixture).load(&|_| options.clone(), 1).unwrap();
         let log = &loaded.logs[0];
         assert_eq!((log.log_start_offset(), log.log_end_offset()), (start, end));
         assert!(read_all(log) == read);
@@ -167,31 +171,31 @@ fn cancelled_move_leaves_no_files_and_stopped_move_leaves_a_removable_copy() {
     let fixture = LogFixture::new(small());
     fill(&fixture, 10);
     let source = fixture.directory.as_ref().unwrap();
-    let target = other(&fixture);
-    assert_eq!(take_over(fixture.log(), source, &target, || Pace::Cancel).unwrap().unwrap_err(), Pace::Cancel);
+    let target = open_other_directory(&fixture);
+    assert_eq!(run_move(fixture.log(), source, &target, || Pace::Cancel).unwrap().unwrap_err(), Pace::Cancel);
     assert!(names(&fixture, "/others").is_empty() && fixture.log().path() == Path::new("/logs/orders-3"));
-    let looked = || {
-        assert!(target.leftovers().unwrap().removal.is_none(), "a copy that is made now is no leftover");
+    let check_and_stop = || {
+        assert!(target.leftovers().unwrap().removal.is_none(), "a copy in progress is not a leftover");
         Pace::Stop
     };
-    assert_eq!(take_over(fixture.log(), source, &target, looked).unwrap().unwrap_err(), Pace::Stop);
-    let left = target.leftovers().unwrap();
-    assert_eq!(left.moving, [partition()]);
-    left.removal.unwrap().run().unwrap();
+    assert_eq!(run_move(fixture.log(), source, &target, check_and_stop).unwrap().unwrap_err(), Pace::Stop);
+    let leftovers = target.leftovers().unwrap();
+    assert_eq!(leftovers.moving, [partition()]);
+    leftovers.removal.unwrap().run().unwrap();
     assert!(names(&fixture, "/others").is_empty());
     fixture.append(1, 10);
 }
 
 #[test]
-fn deletion_ends_a_move() {
+fn deletion_aborts_a_move() {
     let fixture = LogFixture::new(small());
     fill(&fixture, 10);
-    let target = other(&fixture);
+    let target = open_other_directory(&fixture);
     let delete = || {
         let _ = fixture.log().delete().unwrap();
         Pace::Continue
     };
-    let error = take_over(fixture.log(), fixture.directory.as_ref().unwrap(), &target, delete).unwrap_err();
+    let error = run_move(fixture.log(), fixture.directory.as_ref().unwrap(), &target, delete).unwrap_err();
     assert!(matches!(error, StorageError::Deleted { .. }), "{error}");
     assert!(names(&fixture, "/others").is_empty() && target.failure().is_none());
 }
@@ -200,9 +204,9 @@ fn deletion_ends_a_move() {
 fn move_fails_if_the_target_directory_exists() {
     let fixture = LogFixture::new(small());
     fixture.append(1, 10);
-    let target = other(&fixture);
+    let target = open_other_directory(&fixture);
     fixture.disk.create_dir_all(Path::new("/others/orders-3")).unwrap();
-    let error = take_over(fixture.log(), fixture.directory.as_ref().unwrap(), &target, || Pace::Continue).unwrap_err();
+    let error = run_move(fixture.log(), fixture.directory.as_ref().unwrap(), &target, || Pace::Continue).unwrap_err();
     assert!(matches!(error, StorageError::Occupied { .. }) && error.code() == ErrorCode::KafkaStorageError);
     assert!(target.failure().is_none() && fixture.directory.as_ref().unwrap().failure().is_none());
     fixture.append(1, 10);
@@ -220,7 +224,7 @@ fn compaction_waits_while_a_log_moves() {
         assert!(fixture.log().clean(&cleanable, &options, 0, &|_| true, &drop).unwrap().is_none());
         Pace::Continue
     };
-    take_over(fixture.log(), fixture.directory.as_ref().unwrap(), &other(&fixture), clean)
+    run_move(fixture.log(), fixture.directory.as_ref().unwrap(), &open_other_directory(&fixture), clean)
         .unwrap()
         .unwrap()
         .unwrap()
@@ -230,15 +234,15 @@ fn compaction_waits_while_a_log_moves() {
 
 #[test]
 fn longer_of_two_copies_is_used_and_the_other_is_kept() {
-    for ahead in ["/logs", "/others"] {
+    for longer in ["/logs", "/others"] {
         let fixture = LogFixture::new(small());
-        drop(other(&fixture));
+        drop(open_other_directory(&fixture));
         fixture.append(3, 100);
         let LogFixture { disk, clock, options, directory, log } = fixture;
-        let behind = if ahead == "/logs" { "/others" } else { "/logs" };
+        let shorter = if longer == "/logs" { "/others" } else { "/logs" };
         drop((log, directory));
         let open = |root: &str| LogDirectory::open(&disk, Path::new(root), CLUSTER, 1, clock.clone()).unwrap();
-        for (root, count) in [(ahead, 5), (behind, 4)] {
+        for (root, count) in [(longer, 5), (shorter, 4)] {
             let directory = open(root);
             let mut logs = directory.load(&|_| options.clone(), 1).unwrap().logs;
             let id = Uuid::from_bytes([7; 16]);
@@ -256,32 +260,32 @@ fn longer_of_two_copies_is_used_and_the_other_is_kept() {
         resolve_duplicates(&mut loaded).unwrap();
         let logs: Vec<_> = loaded.iter().flat_map(|(_, found)| &found.logs).collect();
         assert_eq!(logs.len(), 1);
-        assert_eq!((logs[0].log_end_offset(), logs[0].path()), (5, Path::new(ahead).join("orders-3")));
-        let kept = disk.list(Path::new(behind)).unwrap();
+        assert_eq!((logs[0].log_end_offset(), logs[0].path()), (5, Path::new(longer).join("orders-3")));
+        let kept = disk.list(Path::new(shorter)).unwrap();
         assert_eq!(kept.iter().filter(|entry| entry.name.ends_with("-stray")).count(), 1);
     }
 }
 
 /// Sets a flag when a thread ends, also after a panic.
-struct Ended<'a>(&'a AtomicBool);
+struct SetOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Ended<'_> {
+impl Drop for SetOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Release);
     }
 }
 
 #[test]
-fn writers_and_readers_do_not_notice_moves() {
+fn moves_are_transparent_to_writers_and_readers() {
     let fixture = LogFixture::new(LogOptions { segment_bytes: 20_000, ..small() });
     let source = fixture.directory.as_ref().unwrap();
-    let target = other(&fixture);
+    let target = open_other_directory(&fixture);
     let log = fixture.log();
     let done = AtomicBool::new(false);
     fixture.append(1, 10);
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            let _ended = Ended(&done);
+            let _guard = SetOnDrop(&done);
             for offset in 1..3000 {
                 let info = log.append(Append::from_client(plain(1, 40, 1000), 0)).unwrap();
                 assert_eq!(info.base_offset, offset);
@@ -310,7 +314,7 @@ fn writers_and_readers_do_not_notice_moves() {
         let mut moves = 0;
         while !done.load(Ordering::Acquire) || moves < 4 {
             let (from, to) = if moves % 2 == 0 { (source, &target) } else { (&target, source) };
-            take_over(log, from, to, || Pace::Continue).unwrap().unwrap().unwrap().run().unwrap();
+            run_move(log, from, to, || Pace::Continue).unwrap().unwrap().unwrap().run().unwrap();
             moves += 1;
         }
         reader.join().unwrap();

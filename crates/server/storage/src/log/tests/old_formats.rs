@@ -39,7 +39,7 @@ fn old_messages() -> Vec<Vec<u8>> {
     vec![record(0, 0, 0), record(0, 1, 1), wrapper(0, 2..5), record(1, 5, 5), wrapper(1, 6..9), record(1, 9, 9)]
 }
 
-/// A log whose first segment was written by an old Kafka.
+/// A log whose first segment was written by an old version of Kafka.
 fn with_old_segment(options: LogOptions) -> LogFixture {
     let mut fixture = LogFixture::new(options);
     fixture.disk.create_dir_all(&fixture.path("")).unwrap();

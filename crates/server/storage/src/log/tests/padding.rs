@@ -41,7 +41,7 @@ fn padding_is_truncated_after_a_kill() {
 }
 
 #[test]
-fn zeros_below_the_recovery_point_are_no_padding() {
+fn zeros_below_the_recovery_point_are_not_padding() {
     let mut fixture = busy(Disk::memory());
     fixture.checkpoint();
     let last = fixture.log().size() as usize / 3 * 2;
@@ -64,7 +64,7 @@ fn survives_power_cut(batches: usize, work: impl Fn(&mut LogFixture)) {
 }
 
 #[test]
-fn padding_does_not_come_back_in_front_of_a_synced_segment() {
+fn padding_does_not_reappear_before_a_flushed_segment() {
     survives_power_cut(4, |fixture| {
         fixture.log().roll().unwrap();
         fixture.append(1, 100);
@@ -73,7 +73,7 @@ fn padding_does_not_come_back_in_front_of_a_synced_segment() {
 }
 
 #[test]
-fn padding_does_not_come_back_where_recovery_does_not_look() {
+fn padding_does_not_reappear_in_segments_that_recovery_skips() {
     survives_power_cut(3, |fixture| {
         fixture.log().roll().unwrap();
         fixture.checkpoint();

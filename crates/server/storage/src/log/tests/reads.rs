@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn reads_give_whole_batches_that_fit() {
+fn reads_return_whole_batches_within_max_bytes() {
     let fixture = LogFixture::new(LogOptions { index_interval_bytes: 300, ..LogOptions::default() });
     let sizes: Vec<u64> = (0..50)
         .map(|n| {
@@ -53,13 +53,13 @@ fn consumers_see_up_to_the_high_watermark() {
         assert!(log.advance_high_watermark(high_watermark));
         assert_eq!(read_all(log, 0, Isolation::HighWatermark), (0..high_watermark).collect::<Vec<_>>());
     }
-    assert!(!log.advance_high_watermark(3), "it never goes back");
-    assert!(!log.advance_high_watermark(99), "nor beyond the end");
+    assert!(!log.advance_high_watermark(3), "the high watermark never decreases");
+    assert!(!log.advance_high_watermark(99), "the high watermark never passes the log end");
     assert_eq!(log.high_watermark(), 30);
 }
 
 #[test]
-fn read_committed_stops_at_the_first_open_transaction_and_names_the_aborted() {
+fn read_committed_stops_at_the_first_open_transaction_and_lists_aborted_ones() {
     let fixture = LogFixture::new(LogOptions { segment_bytes: 200, ..unverified() });
     let log = fixture.log();
     let append = |batch| log.append(Append::from_client(batch, 0)).unwrap().base_offset;
@@ -84,14 +84,14 @@ fn read_committed_stops_at_the_first_open_transaction_and_names_the_aborted() {
 }
 
 #[test]
-fn offsets_are_found_by_time_also_inside_compressed_batches() {
+fn timestamp_lookup_finds_offsets_inside_compressed_batches() {
     let options = LogOptions { segment_bytes: 2000, index_interval_bytes: 200, ..LogOptions::default() };
     let mut fixture = LogFixture::new(options);
     for base in 0..40i64 {
         let codec = Codec::ALL[(base % 5) as usize];
         let mut builder = BatchBuilder::new(0).compression(Compression::new(codec));
         for record in 0..5 {
-            // Inside a batch the times go down and up: 4 0 1 2 3.
+            // The timestamps within a batch are out of order: 4 0 1 2 3.
             builder.append(base * 100 + (record + 4) % 5, None, Some(&[base as u8; 40]), &[]);
         }
         fixture.log().append(Append::from_client(trusted(builder), 7)).unwrap();
@@ -130,7 +130,7 @@ fn batch_is_never_altered_between_append_and_read() {
     fixture.log().append(Append::from_client(ValidatedBatch::trusted(&bytes).unwrap(), 3)).unwrap();
     let slice = fixture.log().read(4, 1000, true, Isolation::LogEnd).unwrap().slice.unwrap();
     let read = slice.read().unwrap();
-    assert_eq!(read[16..], bytes[16..], "all but offset and epoch");
+    assert_eq!(read[16..], bytes[16..], "only the offset and the epoch may change");
     let record = Records::new(&read).unwrap().next().unwrap().unwrap();
     assert_eq!((record.offset, record.value.as_deref()), (4, Some(&b"value"[..])));
 }
@@ -149,7 +149,7 @@ fn corrupt_base_offset_never_moves_a_reader_backwards() {
     file.write_all_at(&[IoSlice::new(&(1i64 << 40).to_be_bytes())], 0).unwrap();
     fixture.open();
     let read = fixture.log().read(2, 2 * size, true, Isolation::LogEnd).unwrap();
-    assert_eq!((read.slice.unwrap().position, read.next_offset), (size.into(), 6), "the other batches are whole");
+    assert_eq!((read.slice.unwrap().position, read.next_offset), (size.into(), 6), "the other batches are intact");
     let error = fixture.log().read(0, 2 * size, true, Isolation::LogEnd).unwrap_err();
     assert!(matches!(error, StorageError::Corrupt { .. }), "{error}");
 }
@@ -174,8 +174,8 @@ fn aborts_written_together_are_both_reported() {
     log.advance_high_watermark(log.log_end_offset());
     // The read covers only the first records of both transactions, and must report both as aborted.
     let size = log.read(0, u32::MAX, true, Isolation::LastStable).unwrap().slice.unwrap().length;
-    let some = size / 2;
-    let mut aborted = log.read(0, some, true, Isolation::LastStable).unwrap().aborted;
+    let half = size / 2;
+    let mut aborted = log.read(0, half, true, Isolation::LastStable).unwrap().aborted;
     aborted.sort_unstable();
     assert_eq!(aborted, [(1, 0), (2, 1)]);
 }

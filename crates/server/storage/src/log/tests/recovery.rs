@@ -1,4 +1,4 @@
-//! Recovery after a crash, a torn write, a run of Kafka, or bit rot.
+//! Recovery after a crash, a torn write, bit rot, or use of the directory by Kafka.
 
 use super::*;
 
@@ -70,7 +70,7 @@ fn corrupt_closed_segment_above_the_recovery_point_is_not_truncated_after_a_kill
 }
 
 #[test]
-fn epochs_cover_the_log_when_a_crash_takes_back_its_start_offset() {
+fn epochs_cover_the_log_when_a_crash_reverts_its_start_offset() {
     let mut fixture = populated_log();
     let before = fixture.log().epoch_starts().unwrap();
     fixture.checkpoint();
@@ -108,7 +108,7 @@ fn clean_start_reads_no_file_of_an_unchanged_partition() {
     let mut fixture = populated_log();
     let end = fixture.log().log_end_offset();
     fixture.stop();
-    // A disk in memory has no modification times, so the start sees this only if it reads the files.
+    // An in-memory disk has no modification times, so startup detects these writes only if it reads the files.
     for entry in fixture.disk.list(&fixture.path("")).unwrap() {
         let file = fixture.disk.open(&fixture.path(&entry.name), Open::ReadWrite).unwrap();
         file.write_all_at(&[IoSlice::new(&vec![0xab; entry.length as usize])], 0).unwrap();
@@ -120,11 +120,11 @@ fn clean_start_reads_no_file_of_an_unchanged_partition() {
 }
 
 #[test]
-fn logs_checkpoint_is_ignored_with_another_shutdown_marker() {
+fn logs_checkpoint_is_ignored_if_the_shutdown_marker_differs() {
     let mut fixture = populated_log();
     fixture.stop();
-    let mark = Path::new("/logs/.kafka_cleanshutdown");
-    fixture.disk.write_durably(mark, br#"{"version":0,"brokerEpoch":43}"#).unwrap();
+    let marker_path = Path::new("/logs/.kafka_cleanshutdown");
+    fixture.disk.write_durably(marker_path, br#"{"version":0,"brokerEpoch":43}"#).unwrap();
     // Kafka appends a batch in the meantime.
     let mut builder = BatchBuilder::new(150).leader_epoch(2);
     builder.append(1, None, Some(b"x"), &[]);
@@ -164,7 +164,7 @@ fn torn_tail_is_truncated_to_the_last_whole_batch() {
             assert_eq!(fixture.disk.read(&fixture.path(ACTIVE)).unwrap().len(), ends[whole as usize - 1]);
             assert_eq!(fixture.append(1, 10).base_offset, whole * 2);
             assert!(fixture.crash().is_empty());
-            assert_eq!(fixture.log().log_end_offset(), whole * 2 + 1, "and again");
+            assert_eq!(fixture.log().log_end_offset(), whole * 2 + 1, "after a second crash");
         }
     }
 }
@@ -196,7 +196,8 @@ fn flipped_bit_above_the_recovery_point_truncates_the_log() {
     }
 }
 
-/// Three batches above the recovery point, in a directory that knows the boot id. Returns also the size of one.
+/// Returns a log with three batches above the recovery point, and the size of one batch. The log directory has
+/// recorded the boot id.
 fn running() -> (LogFixture, usize) {
     let fixture = LogFixture::new(LogOptions::default());
     fixture.directory.as_ref().unwrap().record_boot().unwrap();
@@ -234,7 +235,7 @@ fn corrupt_batch_is_not_truncated_after_a_kill_or_a_later_reboot() {
 }
 
 #[test]
-fn write_that_a_kill_interrupts_is_truncated_also_if_its_records_are_batches() {
+fn write_interrupted_by_a_kill_is_truncated_even_if_its_records_contain_batches() {
     let inner = BatchBuilder::end_transaction(1, 0, 0, EndTransactionMarker { committed: true, coordinator_epoch: 0 });
     let mut outer = BatchBuilder::new(6);
     outer.append(1000, Some(&inner.build().unwrap()), Some(b"value"), &[]);
@@ -365,7 +366,10 @@ fn interrupted_removals_and_compactions_are_finished_or_undone() {
         assert!(!names.iter().any(|name| name.ends_with(suffix)), "{suffix}: {names:?}");
     }
     assert!(!names.contains(&"00000000000000000777.index".to_owned()), "an index without a segment");
-    assert!(names.contains(&"00000000000000000000-0000000001.checkpoint.deleted".to_owned()), "not this crate's");
+    assert!(
+        names.contains(&"00000000000000000000-0000000001.checkpoint.deleted".to_owned()),
+        "the file belongs to another crate"
+    );
     assert_eq!(read_all(fixture.log(), 0, Isolation::LogEnd)[0], expected);
     assert_eq!(fixture.log().log_end_offset(), 150);
 }
@@ -411,7 +415,7 @@ fn snapshots_beyond_the_end_are_removed() {
 }
 
 #[test]
-fn producers_of_deleted_segments_are_known_after_a_crash() {
+fn producer_state_from_deleted_segments_survives_a_crash() {
     let mut fixture = LogFixture::new(LogOptions { segment_bytes: 1000, retention_bytes: 2000, ..unverified() });
     fixture.log().append(Append::from_client(from_producer(7, 0, 0, 3, false), 0)).unwrap();
     for n in 0..10 {
@@ -513,12 +517,14 @@ fn power_cut_during_recovery_loses_no_flushed_data() {
     }
 }
 
-/// A segment has lost its end, but the next one is intact: unflushed files survive independently. Compaction leaves the
-/// same gap in a flushed log.
+/// A power cut can shorten one segment and leave the next one intact, because unflushed files reach the disk
+/// independently. Compaction leaves the same kind of gap in a flushed log.
 #[test]
 fn power_cut_gap_truncates_the_log_but_compaction_gap_does_not() {
     let is_marker = |name: &String| name.ends_with(".unsynced.deleted");
-    for (how, left) in [("lost", vec![0]), ("synced", vec![0, 2, 3, 4, 5]), ("opened by Kafka", vec![0, 2, 3, 4, 5])] {
+    for (how, remaining) in
+        [("lost", vec![0]), ("synced", vec![0, 2, 3, 4, 5]), ("opened by Kafka", vec![0, 2, 3, 4, 5])]
+    {
         let mut fixture = LogFixture::new(LogOptions { segment_bytes: 1000, ..LogOptions::default() });
         for _ in 0..6 {
             fixture.append(1, 300);
@@ -544,15 +550,15 @@ fn power_cut_gap_truncates_the_log_but_compaction_gap_does_not() {
         fixture.tamper(ACTIVE, |content| content.truncate(content.len() / 2));
         for _ in 0..2 {
             assert!(fixture.crash().is_empty());
-            assert_eq!(read_all(fixture.log(), 0, Isolation::LogEnd), left, "{how}");
-            assert_eq!(fixture.log().log_end_offset(), left.last().unwrap() + 1, "{how}");
+            assert_eq!(read_all(fixture.log(), 0, Isolation::LogEnd), remaining, "{how}");
+            assert_eq!(fixture.log().log_end_offset(), remaining.last().unwrap() + 1, "{how}");
             assert!(!fixture.names().iter().any(is_marker), "{how}: recovery removes the markers");
         }
     }
 }
 
 #[test]
-fn gap_of_the_leaders_log_between_two_segments_is_no_loss() {
+fn replicated_gap_between_two_segments_is_not_data_loss() {
     let mut fixture = LogFixture::new(LogOptions { segment_bytes: 1000, ..LogOptions::default() });
     let offsets = [0, 1, 7, 8, 20];
     for offset in offsets {
@@ -567,7 +573,7 @@ fn gap_of_the_leaders_log_between_two_segments_is_no_loss() {
 
 /// One fsync per log would make a startup with ten thousand logs slow.
 #[test]
-fn recovery_of_a_whole_log_syncs_none_of_its_files() {
+fn recovery_of_an_intact_log_fsyncs_none_of_its_files() {
     for checkpoint_after in [None, Some(1), Some(8), Some(9), Some(10)] {
         let simulated = SimulatedDisk::new(0);
         let mut fixture =

@@ -65,7 +65,7 @@ fn segment_removed_from_a_running_log_is_reported_as_corrupt_and_the_directory_s
 }
 
 #[test]
-fn scan_ends_when_its_log_is_deleted() {
+fn scan_fails_when_its_log_is_deleted() {
     let fixture = LogFixture::new(unverified());
     fixture.append(2, 10);
     let check = || fixture.log().check_batches(0..2, 1000, Gaps::Allowed);

@@ -8,7 +8,7 @@ use crate::Truncation;
 const CLEANER: CleanerOptions =
     CleanerOptions { dedupe_bytes: 1 << 12, load_factor: 0.9, io_bytes: 1000, fsyncs_first: true };
 
-/// A flushed log with several epochs and segments. The seed decides its batches.
+/// A flushed log with several epochs and segments. The seed determines its batches.
 fn filled(disk: Disk, seed: u64) -> LogFixture {
     let options = LogOptions { segment_bytes: 1500, index_interval_bytes: 300, ..LogOptions::default() };
     let fixture = LogFixture::on(disk, options);
@@ -41,7 +41,8 @@ fn corrupt(fixture: &LogFixture, change: impl FnOnce(&mut Vec<u8>)) {
     file.sync_data().unwrap();
 }
 
-/// The patches for the first segment; `None` if the other log lacks one.
+/// Builds the patches that repair the first segment of `log`. Returns `None` if `other` lacks an intact copy of a
+/// required batch.
 fn patches(log: &Log, other: &Log, gaps: Gaps) -> Option<Patches> {
     let mut range = log.segment_range(0).unwrap();
     let mut patches = Patches::new();
@@ -101,33 +102,35 @@ fn every_flipped_bit_of_a_segment_is_found_and_repaired() {
 fn two_corrupt_replicas_are_restored_exactly_or_left_unchanged() {
     let mut repaired = 0;
     for seed in 0..300 {
-        let (benches, random) = ([0, 1].map(|_| filled(Disk::memory(), seed)), Random::seeded(!seed));
-        let (intact, below) = (bytes_of(&benches[0]), |limit: usize| random.next_u64() as usize % limit);
-        for fixture in &benches {
+        let replicas = [0, 1].map(|_| filled(Disk::memory(), seed));
+        let random = Random::seeded(!seed);
+        let intact = bytes_of(&replicas[0]);
+        let below = |limit: usize| random.next_u64() as usize % limit;
+        for fixture in &replicas {
             corrupt(fixture, |bytes| match (below(4), below(bytes.len())) {
                 (0, at) => bytes.truncate(at),
                 (1, at) => bytes.iter_mut().skip(at).take(below(300)).for_each(|byte| *byte = 0),
                 (_, at) => bytes[at] ^= 1 << below(8),
             });
         }
-        let Some(patches) = patches(benches[0].log(), benches[1].log(), Gaps::Rejected) else { continue };
-        let before = bytes_of(&benches[0]);
-        let is_repaired = benches[0].log().repair(0, &patches, Gaps::Rejected).is_ok();
-        assert!(bytes_of(&benches[0]) == if is_repaired { intact } else { before }, "seed {seed}");
+        let Some(patches) = patches(replicas[0].log(), replicas[1].log(), Gaps::Rejected) else { continue };
+        let before = bytes_of(&replicas[0]);
+        let is_repaired = replicas[0].log().repair(0, &patches, Gaps::Rejected).is_ok();
+        assert!(bytes_of(&replicas[0]) == if is_repaired { intact } else { before }, "seed {seed}");
         repaired += usize::from(is_repaired);
     }
     assert!(repaired > 100, "{repaired}");
 }
 
 #[test]
-fn patch_that_lacks_a_batch_or_has_another_epoch_is_rejected() {
+fn patch_with_a_missing_batch_or_a_wrong_epoch_is_rejected() {
     let fixture = filled(Disk::memory(), 2);
     let other = filled(Disk::memory(), 2);
     corrupt(&fixture, |bytes| bytes[30] ^= 1);
     let before = bytes_of(&fixture);
-    let mut foreign = patches(fixture.log(), other.log(), Gaps::Allowed).unwrap();
-    batch::set_leader_epoch(foreign.get_mut(&0).unwrap(), 9);
-    for patches in [Patches::new(), Patches::from([(0, Vec::new())]), foreign] {
+    let mut wrong_epoch = patches(fixture.log(), other.log(), Gaps::Allowed).unwrap();
+    batch::set_leader_epoch(wrong_epoch.get_mut(&0).unwrap(), 9);
+    for patches in [Patches::new(), Patches::from([(0, Vec::new())]), wrong_epoch] {
         for gaps in [Gaps::Allowed, Gaps::Rejected] {
             assert!(matches!(fixture.log().repair(0, &patches, gaps), Err(StorageError::Corrupt { .. })));
             assert!(bytes_of(&fixture) == before);
@@ -147,7 +150,7 @@ fn compaction_stops_at_a_corrupt_base_offset() {
 }
 
 /// Runs `work` with a power cut at each of its disk operations and after the last, and checks the recovered log.
-fn cut_power_everywhere(
+fn cut_power_at_each_operation(
     prepare: impl Fn(&LogFixture),
     work: impl Fn(&LogFixture, u64) -> Result<(), StorageError>,
     check: impl Fn(&LogFixture, u64, bool),
@@ -180,7 +183,7 @@ fn repair_survives_a_power_cut_at_any_operation() {
         let intact = bytes_of(&others[seed as usize]);
         Patches::from([(0, Batches::new(&intact).next().unwrap().unwrap().bytes().to_vec())])
     };
-    cut_power_everywhere(
+    cut_power_at_each_operation(
         |fixture| corrupt(fixture, |bytes| bytes[62] ^= 1),
         |fixture, seed| fixture.log().repair(0, &patch(seed), Gaps::Rejected).map(drop),
         |fixture, seed, is_done| {
@@ -205,7 +208,7 @@ fn truncated_records_are_in_the_log_or_in_a_copy_after_a_power_cut_at_any_operat
         directory.keep_copy(fixture.log(), offset, Truncation::Committed)?;
         fixture.log().truncate_to(offset).map(drop)
     };
-    cut_power_everywhere(
+    cut_power_at_each_operation(
         |_| {},
         truncate,
         |fixture, seed, _| {
@@ -222,7 +225,7 @@ fn truncated_records_are_in_the_log_or_in_a_copy_after_a_power_cut_at_any_operat
 }
 
 #[test]
-fn copies_keep_to_their_limit_and_leave_a_note_beyond_it() {
+fn copies_stay_within_their_limit_and_report_omitted_bytes() {
     let fixture = filled(Disk::memory(), 3);
     let directory = fixture.directory.as_ref().unwrap();
     let all = bytes_of(&fixture);
@@ -249,7 +252,7 @@ fn truncating_an_empty_log_creates_no_directory() {
 }
 
 #[test]
-fn tombstone_is_never_gone_above_the_purged_offset_after_a_power_cut() {
+fn purged_offset_covers_a_removed_tombstone_after_a_power_cut() {
     let clean = |log: &Log, cleaned_to, now_ms| {
         let cleanable = log.cleanable(cleaned_to, now_ms)?.unwrap();
         log.clean_replica(&cleanable, Some(log.log_end_offset()), &CLEANER, now_ms, &|_| true, &drop).map(drop)
@@ -261,7 +264,7 @@ fn tombstone_is_never_gone_above_the_purged_offset_after_a_power_cut() {
         fixture.log().roll().unwrap();
         fixture.log().advance_high_watermark(Offset::MAX);
     };
-    cut_power_everywhere(
+    cut_power_at_each_operation(
         |fixture| {
             fixture.log().update_options(Arc::new(LogOptions { compact: true, ..LogOptions::default() }));
             append(fixture, b"deleted", None);
@@ -272,8 +275,8 @@ fn tombstone_is_never_gone_above_the_purged_offset_after_a_power_cut() {
         |fixture, _| clean(fixture.log(), Some(fixture.log().log_end_offset() - 1), 1 << 40),
         |fixture, _, is_done| {
             let tombstone = fixture.log().log_end_offset() - 2;
-            let is_there = read_all(fixture.log(), 0, Isolation::LogEnd).contains(&tombstone);
-            assert!((is_there && !is_done) || fixture.log().purged_offset().unwrap() == tombstone + 1);
+            let is_present = read_all(fixture.log(), 0, Isolation::LogEnd).contains(&tombstone);
+            assert!((is_present && !is_done) || fixture.log().purged_offset().unwrap() == tombstone + 1);
         },
     );
 }

@@ -1,4 +1,4 @@
-//! A blocked disk operation blocks neither the runtime's only worker nor, in a checkpoint, the log's writer.
+//! A slow disk operation does not block the runtime's only worker, and a slow checkpoint does not block appends.
 
 use std::sync::mpsc;
 
@@ -22,10 +22,11 @@ fn runs_concurrently(simulated: &SimulatedDisk, fixture: &LogFixture, blocked: f
     let log = fixture.log.clone().unwrap();
     let first = workers.spawn(async move { blocked(&log) });
     while simulated.blocked_threads() == 0 {
-        assert!(!first.is_finished(), "the disk held nothing");
+        assert!(!first.is_finished(), "the task finished without blocking on the disk");
         std::thread::yield_now();
     }
-    let ((done, finished), log) = (mpsc::channel(), fixture.log.clone().unwrap());
+    let (done, finished) = mpsc::channel();
+    let log = fixture.log.clone().unwrap();
     workers.spawn(async move {
         other(&log);
         done.send(())
@@ -92,7 +93,7 @@ fn fetch_does_not_wait_for_the_leader_epochs_that_a_checkpoint_writes() {
 
 /// Linux throttles writers in this way: a few writes sleep, and all others are fast.
 #[test]
-fn writes_that_sleep_now_and_then_keep_the_whole_directory_slow() {
+fn occasional_slow_writes_mark_the_whole_directory_as_slow() {
     let (simulated, fixture) = filled();
     let directory = fixture.directory.as_ref().unwrap();
     let other = directory.create_log(TopicPartition::new("other", 0), Uuid::ZERO, fixture.options.clone());

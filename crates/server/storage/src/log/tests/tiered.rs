@@ -1,4 +1,4 @@
-//! A log that starts before its first segment.
+//! Tiered logs, where the log start offset is below the first local segment.
 
 use super::*;
 
@@ -14,7 +14,7 @@ fn filled(disk: Disk) -> LogFixture {
     fixture
 }
 
-/// Returns whether the last stop counts as clean.
+/// Reopens the log, and returns whether the last shutdown counts as clean.
 fn reopen(fixture: &mut LogFixture) -> bool {
     fixture.log = None;
     fixture.directory = None;
@@ -28,7 +28,7 @@ fn reopen(fixture: &mut LogFixture) -> bool {
     loaded.clean_broker_epoch.is_some()
 }
 
-/// The log has no gap, and knows the epoch and the producer of every offset.
+/// Checks that the log has no gap and that it tracks the epoch and the producer of every offset.
 fn check(log: &Log) {
     let start = log.local_start_offset();
     let end = log.log_end_offset();

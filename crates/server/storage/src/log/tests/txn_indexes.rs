@@ -1,4 +1,4 @@
-//! A `.txnindex` that is lost or corrupt.
+//! Detecting and rebuilding a lost or corrupt `.txnindex` file.
 
 use super::*;
 
@@ -39,7 +39,7 @@ fn rebuilt_by_scan(fixture: &LogFixture) -> bool {
 }
 
 #[test]
-fn lost_or_corrupt_index_is_rebuilt_by_the_start_or_without_a_checksum_by_the_scan() {
+fn lost_or_corrupt_index_is_rebuilt_at_startup_or_by_the_scan_if_it_has_no_checksum() {
     let intact = indexes(&with_aborts());
     assert!(intact.len() > 2);
     for ((name, _), how) in intact.iter().flat_map(|index| (0..8).map(move |how| (index, how))) {
@@ -62,7 +62,7 @@ fn lost_or_corrupt_index_is_rebuilt_by_the_start_or_without_a_checksum_by_the_sc
 }
 
 #[test]
-fn compaction_rebuilds_a_lost_index_first_and_leaves_none_that_looks_corrupt() {
+fn compaction_rebuilds_a_lost_index_first_and_leaves_valid_indexes() {
     let [intact, rebuilt] = [false, true].map(|is_lost| {
         let mut fixture = with_aborts();
         fixture.restart();
@@ -82,11 +82,11 @@ fn compaction_rebuilds_a_lost_index_first_and_leaves_none_that_looks_corrupt() {
 #[test]
 fn offline_verification_reports_a_lost_index() {
     let fixture = with_aborts();
-    let damages = || {
+    let corruption_count = || {
         let log = fixture.path(&names::file_name(0, names::LOG));
         crate::inspect::verify_segment(&fixture.disk, &log, |_, _| {}).unwrap().damages.len()
     };
-    assert_eq!(damages(), 0);
+    assert_eq!(corruption_count(), 0);
     corrupt(&fixture, &names::file_name(0, names::TXN_INDEX), 0);
-    assert_eq!(damages(), 1);
+    assert_eq!(corruption_count(), 1);
 }

@@ -35,7 +35,7 @@ fn fill(log: &Log, mut seed: u64) -> Vec<bool> {
 }
 
 #[test]
-fn the_search_skips_exactly_markers_and_aborted_records_and_resumes_at_its_limit() {
+fn search_skips_only_markers_and_aborted_records_and_can_resume_after_its_limit() {
     for seed in 0..8 {
         let fixture = LogFixture::new(LogOptions { segment_bytes: 1024, ..unverified() });
         let is_record = fill(fixture.log(), seed);

@@ -1,4 +1,4 @@
-//! Copies of a running node's directory, in which each file is from another moment.
+//! Copies of a running node's directory, in which each file was copied at a different time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,12 +12,12 @@ type Files = BTreeMap<PathBuf, Vec<u8>>;
 /// Batches by their base offsets.
 type Served = BTreeMap<Offset, Vec<u8>>;
 
-/// A node's directory after each of its steps, and all batches that each log has had.
+/// A node's directory after each of its steps, and all batches ever written to each log.
 #[derive(Default)]
 struct History {
-    moments: Vec<Files>,
+    snapshots: Vec<Files>,
     written: [Served; 2],
-    /// The directory after the clean shutdown that follows, and what each log served then.
+    /// The directory after the final clean shutdown. `served` has the batches that each log served at that point.
     closed: Files,
     served: Vec<Served>,
 }
@@ -74,7 +74,7 @@ fn run_node(random: &Random) -> History {
             3 => compact(&directory, &logs[1]),
             _ => round.flush.into_iter().for_each(|flush| flush.run().unwrap()),
         }
-        history.moments.push(files_below(&disk, Path::new(ROOT)).into_iter().collect());
+        history.snapshots.push(files_below(&disk, Path::new(ROOT)).into_iter().collect());
     }
 
     history.served = logs.iter().map(|log| served(log)).collect();
@@ -90,13 +90,14 @@ fn compact(directory: &LogDirectory, log: &Log) {
     directory.set_cleaned_to(log, log.state.load().active().unwrap().base_offset).unwrap();
 }
 
-/// Takes each file at one of these moments, if it exists then. A growing segment may be read during a write.
-fn copy(moments: &[Files], random: &Random) -> Files {
+/// Copies each file from a randomly chosen snapshot, if it exists there. A growing segment may be copied in the middle
+/// of a write.
+fn copy(snapshots: &[Files], random: &Random) -> Files {
     let mut files = Files::new();
-    for path in moments.iter().flat_map(Files::keys).collect::<BTreeSet<_>>() {
-        let moment = random.next_u64() as usize % moments.len();
-        let Some(mut content) = moments[moment].get(path).cloned() else { continue };
-        if let Some(next) = moments.get(moment + 1).and_then(|files| files.get(path))
+    for path in snapshots.iter().flat_map(Files::keys).collect::<BTreeSet<_>>() {
+        let snapshot = random.next_u64() as usize % snapshots.len();
+        let Some(mut content) = snapshots[snapshot].get(path).cloned() else { continue };
+        if let Some(next) = snapshots.get(snapshot + 1).and_then(|files| files.get(path))
             && path.extension().is_some_and(|it| it == "log")
             && next.starts_with(&content)
         {
@@ -105,12 +106,12 @@ fn copy(moments: &[Files], random: &Random) -> Files {
         files.insert(path.clone(), content);
     }
 
-    // A disk in memory has no file identities, so write a different identity to mark the directory as a copy.
+    // An in-memory disk has no file identities, so write a different identity to mark the directory as a copy.
     files.insert("/logs/vltava-boot".into(), b"memory 1 1\n".to_vec());
     files
 }
 
-/// The most that a consumer can get from Apache Kafka: the whole batches of the segments, with rising offsets.
+/// An upper bound on what Apache Kafka would serve: the complete batches in the segments, with increasing offsets.
 fn served_by_kafka(files: &Files, partition: &TopicPartition) -> Served {
     let starts = files.get(Path::new("/logs/log-start-offset-checkpoint")).map(|it| offset_checkpoint::decode(it));
     let mut next = starts.and_then(|it| it.unwrap().get(partition).copied()).unwrap_or(0);
@@ -188,7 +189,8 @@ fn check_copy(history: &History, files: &Files, name: &str) {
     }
 }
 
-/// A second pass without `--delete` brings all files up to the clean shutdown, and leaves those that are gone by then.
+/// A second `rsync` pass without `--delete` updates all files to their state after the clean shutdown. Files that the
+/// node has deleted since the first pass stay in the copy.
 fn check_second_pass(history: &History, mut files: Files, name: &str) {
     files.extend(history.closed.clone());
     let (directory, loaded) = open(&disk_with(&files), Path::new(ROOT));
@@ -203,14 +205,14 @@ fn check_second_pass(history: &History, mut files: Files, name: &str) {
 }
 
 #[test]
-fn copy_with_each_file_from_another_moment_serves_at_least_what_kafka_would() {
+fn non_atomic_copy_serves_at_least_what_kafka_would() {
     for seed in 0..if types::test_size::is_short() { 4 } else { 100 } {
         let random = Random::seeded(seed);
         let history = run_node(&random);
         for number in 0..30 {
             let length = 1 + random.next_u64() as usize % 30;
-            let first = random.next_u64() as usize % (history.moments.len() - length + 1);
-            let files = copy(&history.moments[first..first + length], &random);
+            let first = random.next_u64() as usize % (history.snapshots.len() - length + 1);
+            let files = copy(&history.snapshots[first..first + length], &random);
             let name = format!("seed {seed}, copy {number}");
             check_copy(&history, &files, &name);
             check_second_pass(&history, files, &name);
@@ -235,7 +237,7 @@ fn incomplete_batch_below_the_recovery_point_is_corrupt_only_in_the_original() {
     segment.set_len(logs[0].size() - 5).unwrap();
     drop((directory, logs));
 
-    // File times advance in ticks.
+    // File times have the resolution of a kernel tick, so copy until the copy is newer.
     let changed_ns = |root: &Path| disk.changed_ns(&root.join(names::META)).ok();
     while changed_ns(&copy) <= changed_ns(&original) {
         for (path, content) in files_below(&disk, &original) {

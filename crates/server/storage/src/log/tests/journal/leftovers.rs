@@ -1,4 +1,4 @@
-//! Files and journal entries from another moment or an earlier replica, which must not replace current records.
+//! Stale files and journal entries, from an older copy or an earlier replica, must not replace current records.
 
 use super::*;
 
@@ -23,12 +23,12 @@ fn write_segment(node: &Node, base_offset: Offset, content: &[u8]) {
 }
 
 #[test]
-fn gap_in_a_compacted_log_does_not_replace_unplaced_entries() {
+fn gap_in_a_compacted_log_does_not_make_unreplayed_entries_redundant() {
     let mut node = Node::new(1, 1, 1 << 20);
     (0..2).for_each(|_| node.commit(100));
     node.simulated.restore_power();
     node.edit(SEGMENT, Vec::clear);
-    node.sweep("vltava-gaps-");
+    node.remove_matching("vltava-gaps-");
     write_segment(&node, 3, &batches(3..4));
     node.start();
     node.logs[0].advance_high_watermark(Offset::MAX);
@@ -36,7 +36,7 @@ fn gap_in_a_compacted_log_does_not_replace_unplaced_entries() {
     for copy in node.directory().strays().unwrap() {
         assert!(!node.directory().remove_redundant_copy(&copy, &node.logs[0]).unwrap());
     }
-    assert_eq!(node.unplaced(), [1, 2]);
+    assert_eq!(node.unreplayed_offsets(), [1, 2]);
 }
 
 #[test]
@@ -60,7 +60,7 @@ fn flipped_bit_in_a_base_offset_of_a_copy_loses_no_later_segment() {
 }
 
 #[test]
-fn leftover_segment_does_not_replace_one_of_the_clean_shutdown() {
+fn leftover_segment_does_not_replace_a_cleanly_closed_segment() {
     let mut node = Node::new(1, 0, 0);
     write_segment(&node, 5, &batches(5..8));
     node.start();
@@ -74,7 +74,7 @@ fn leftover_segment_does_not_replace_one_of_the_clean_shutdown() {
 }
 
 #[test]
-fn leftover_journal_is_not_replayed_wherever_the_start_is_interrupted() {
+fn leftover_journal_is_not_replayed_after_an_interrupted_startup() {
     for cut in 0.. {
         let mut node = Node::new(1, 1, 1 << 20);
         (0..2).for_each(|_| node.commit(100));
@@ -109,5 +109,5 @@ fn replica_that_is_added_again_inherits_no_journal_entries() {
     node.append(10);
     node.logs[0].sync().unwrap();
     node.cut_power();
-    assert_eq!((node.ends(), node.unplaced()), (vec![1], vec![]));
+    assert_eq!((node.ends(), node.unreplayed_offsets()), (vec![1], vec![]));
 }

@@ -1,4 +1,4 @@
-//! Which records startup reports as lost, and when the copy of a torn log is removed.
+//! Reporting of lost records at startup, and removal of the copy that recovery keeps after a torn write.
 
 use super::*;
 use crate::{GapLimits, Loss, LossState, Run};
@@ -10,8 +10,8 @@ fn append(log: &Log, value: u8, epoch: LeaderEpoch) {
     log.advance_high_watermark(Offset::MAX);
 }
 
-/// A stopped node whose log had the offsets 0 to 4 committed, those from 1 on in epoch 3. Also returns the size of the
-/// first batch.
+/// Returns a stopped node and the size of its first batch. Offsets 0 to 4 are committed, and offsets 1 to 4 are in
+/// leader epoch 3.
 fn committed() -> (Node, usize) {
     let node = Node::new(1, 1, 0);
     let size = node.logs[0].size() as usize;
@@ -28,7 +28,7 @@ fn only_loss(node: &Node) -> Loss {
 }
 
 #[test]
-fn short_log_is_listed_once_wherever_the_start_is_interrupted() {
+fn shortened_log_is_listed_once_after_an_interrupted_startup() {
     for cut in 0.. {
         let (mut node, size) = committed();
         node.edit(SEGMENT, |segment| segment.truncate(size));
@@ -62,10 +62,10 @@ fn records_are_lost_from_the_first_offset_that_has_a_later_epoch_or_none() {
 }
 
 #[test]
-fn leader_finds_its_loss_without_the_file_of_epochs() {
+fn leader_detects_its_loss_without_the_committed_epochs_file() {
     let (mut node, size) = committed();
     node.edit(SEGMENT, |segment| segment.truncate(size));
-    node.sweep(names::COMMITTED_EPOCHS);
+    node.remove_matching(names::COMMITTED_EPOCHS);
     node.start();
     (0..9).for_each(|_| append(&node.logs[0], 0, 4));
     assert_eq!(only_loss(&node).first_lost(&node.logs[0], Some(4)).unwrap(), Some(1));
@@ -79,7 +79,7 @@ fn removed_partition_is_listed_and_a_deleted_one_is_not() {
     let loss = only_loss(&node);
     assert_eq!((loss.topic_id, loss.first, loss.end), (Uuid::from_bytes([7; 16]), 0, 5));
 
-    // The power fails before the checkpoint files forget the log.
+    // The power fails before the log is removed from the checkpoint files.
     let (mut node, _) = committed();
     node.start();
     node.directory().checkpoint(&node.logs).unwrap();
@@ -111,7 +111,7 @@ fn copy_of_a_torn_log_is_removed_only_when_the_same_batches_are_committed() {
 }
 
 #[test]
-fn broken_batch_is_torn_only_if_the_file_system_was_mounted_again() {
+fn invalid_batch_counts_as_a_torn_write_only_after_a_remount() {
     for is_same_mount in [true, false] {
         let (mut node, size) = committed();
         node.start();
