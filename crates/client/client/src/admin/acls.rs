@@ -82,7 +82,7 @@ impl Admin {
                     operation,
                     permission_type,
                     ..
-                } = raw(filter);
+                } = wire_filter(filter);
                 Ok(DescribeAclsRequest {
                     resource_type_filter,
                     resource_name_filter,
@@ -102,8 +102,8 @@ impl Admin {
                 let found = response.resources.iter().flat_map(|resource| {
                     let entries = resource.acls.iter();
                     let entry = |it: &wire::describe_acls_response::Acl| {
-                        let numbers = [resource.resource_type, resource.pattern_type, it.operation, it.permission_type];
-                        acl(numbers, &resource.resource_name, &it.principal, &it.host)
+                        let codes = [resource.resource_type, resource.pattern_type, it.operation, it.permission_type];
+                        acl(codes, &resource.resource_name, &it.principal, &it.host)
                     };
                     entries.filter_map(entry).collect::<Vec<_>>()
                 });
@@ -156,15 +156,18 @@ impl Admin {
     fn delete_acls_boxed(&self, filters: Vec<AclFilter>) -> Boxed<'_, Each<AclFilter, Vec<Acl>>> {
         Box::pin(async move {
             let build = |filters: &[AclFilter], _| {
-                Ok(DeleteAclsRequest { filters: filters.iter().map(raw).collect(), ..DeleteAclsRequest::default() })
+                Ok(DeleteAclsRequest {
+                    filters: filters.iter().map(wire_filter).collect(),
+                    ..DeleteAclsRequest::default()
+                })
             };
 
             let call = Call::new("delete_acls", is_controller_retry);
             self.rounds(call, Route::Any, filters, build, |filters, response| {
                 let outcomes = response.filter_results.into_iter().map(|result| {
                     let deleted = result.matching_acls.iter().filter_map(|it| {
-                        let numbers = [it.resource_type, it.pattern_type, it.operation, it.permission_type];
-                        acl(numbers, &it.resource_name, &it.principal, &it.host)
+                        let codes = [it.resource_type, it.pattern_type, it.operation, it.permission_type];
+                        acl(codes, &it.resource_name, &it.principal, &it.host)
                     });
                     let deleted = deleted.collect();
                     // If one ACL could not be deleted, the whole filter fails with its error.
@@ -182,7 +185,7 @@ impl Admin {
     }
 }
 
-fn raw(filter: &AclFilter) -> Filter {
+fn wire_filter(filter: &AclFilter) -> Filter {
     Filter {
         resource_type_filter: filter.kind.map_or(ANY, AclResourceType::code),
         resource_name_filter: filter.name.as_ref().map(Str::from),

@@ -12,8 +12,8 @@ use crate::join_all::{Boxed, join_all};
 impl Admin {
     /// Sends the request to each of these brokers at the same time.
     ///
-    /// Each broker gets one attempt, so a broker that is down does not delay the call until its timeout. With Apache
-    /// Kafka, the call fails with UNSUPPORTED_VERSION.
+    /// Each broker gets one attempt, so the call does not keep retrying a broker that is down. With Apache Kafka, the
+    /// call fails with UNSUPPORTED_VERSION.
     pub async fn describe_activity(
         &self,
         brokers: &[NodeId],

@@ -21,7 +21,7 @@ use crate::join_all::Boxed;
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 /// The first versions of DescribeCluster that support the endpoint type and fenced brokers.
-const KINDS_SINCE: i16 = 1;
+const ENDPOINT_TYPE_SINCE: i16 = 1;
 const FENCED_SINCE: i16 = 2;
 /// The first version of UpdateFeatures that supports upgrade types.
 const UPGRADE_TYPES_SINCE: i16 = 1;
@@ -111,7 +111,7 @@ impl Admin {
             };
             let build = |_: &[()], version| {
                 let is_unsupported =
-                    (version < KINDS_SINCE && endpoint_type != BROKERS) || (version < FENCED_SINCE && fenced);
+                    (version < ENDPOINT_TYPE_SINCE && endpoint_type != BROKERS) || (version < FENCED_SINCE && fenced);
                 if is_unsupported {
                     return Err(AdminError::refused(types::ErrorCode::UnsupportedVersion));
                 }
@@ -204,16 +204,20 @@ impl Admin {
         Box::pin(async move {
             let timeout_ms = self.broker_timeout_ms();
             let build = |names: &[String], version| {
-                let typed = version >= UPGRADE_TYPES_SINCE;
-                if !typed && execution == Execution::ValidateOnly {
+                let has_upgrade_types = version >= UPGRADE_TYPES_SINCE;
+                if !has_upgrade_types && execution == Execution::ValidateOnly {
                     return Err(AdminError::refused(types::ErrorCode::UnsupportedVersion));
                 }
                 let updated = names.iter().filter_map(|name| Some((name, updates.get(name)?)));
                 let updated = updated.map(|(name, update)| UpdatedFeature {
                     feature: name.into(),
                     max_version_level: update.level,
-                    allow_downgrade: !typed && update.upgrade_type != UpgradeType::Upgrade,
-                    upgrade_type: if typed { update.upgrade_type as i8 } else { UpgradeType::Upgrade as i8 },
+                    allow_downgrade: !has_upgrade_types && update.upgrade_type != UpgradeType::Upgrade,
+                    upgrade_type: if has_upgrade_types {
+                        update.upgrade_type as i8
+                    } else {
+                        UpgradeType::Upgrade as i8
+                    },
                     ..UpdatedFeature::default()
                 });
                 Ok(UpdateFeaturesRequest {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 /// Adds `collect_map` to iterators of pairs.
 pub(crate) trait CollectMap<K: Ord, V>: Iterator<Item = (K, V)> + Sized {
-    /// Inserts the pairs one at a time. The last value of a key counts, as with `collect`.
+    /// Inserts the pairs one at a time. For a duplicate key, the last value wins, as with `collect`.
     fn collect_map(self) -> BTreeMap<K, V> {
         let mut map = BTreeMap::new();
         for (key, value) in self {

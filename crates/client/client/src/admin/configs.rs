@@ -53,7 +53,7 @@ pub struct ConfigResource {
 }
 
 impl ConfigResource {
-    /// The resource of this kind with this name.
+    /// Creates a resource from its type and name.
     pub fn new(kind: ConfigResourceKind, name: impl Into<String>) -> ConfigResource {
         ConfigResource { kind, name: name.into() }
     }
@@ -248,12 +248,12 @@ impl ConfigChange {
         ConfigChange { name: name.into(), operation: ConfigOperation::Delete, value: None }
     }
 
-    /// Adds a value to a key of type list.
+    /// Appends a value to a list-valued key.
     pub fn append(name: impl Into<String>, value: impl Into<String>) -> ConfigChange {
         ConfigChange { operation: ConfigOperation::Append, ..ConfigChange::set(name, value) }
     }
 
-    /// Removes a value from a key of type list.
+    /// Removes a value from a list-valued key.
     pub fn subtract(name: impl Into<String>, value: impl Into<String>) -> ConfigChange {
         ConfigChange { operation: ConfigOperation::Subtract, ..ConfigChange::set(name, value) }
     }

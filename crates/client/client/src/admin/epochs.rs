@@ -1,4 +1,4 @@
-//! Queries the end offsets of leader epochs, with which the consumer detects log truncation (KIP-320).
+//! Queries the end offsets of leader epochs. The consumer uses them to detect log truncation (KIP-320).
 
 use std::collections::BTreeMap;
 

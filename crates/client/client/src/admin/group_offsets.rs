@@ -15,7 +15,7 @@ use crate::cluster::{CoordinatorKind, error_of};
 use crate::group::{CommittedOffset, commit_parts};
 use crate::join_all::Boxed;
 
-/// The last versions of OffsetCommit and OffsetFetch that name topics; later ones use ids.
+/// The last versions of OffsetCommit and OffsetFetch that identify topics by name; later ones use topic ids.
 const NAMES_UNTIL: i16 = 9;
 /// The first version of OffsetFetch that supports several groups.
 const GROUPS_SINCE: i16 = 8;
@@ -35,7 +35,7 @@ impl Admin {
         self.list_group_offsets_boxed(group, partitions, false).await
     }
 
-    /// As [`Admin::list_group_offsets`], but a partition whose offset is in an unfinished transaction fails with
+    /// Like [`Admin::list_group_offsets`], but a partition whose offset is in an unfinished transaction fails with
     /// UNSTABLE_OFFSET_COMMIT (Kafka's `requireStable`).
     pub async fn list_stable_group_offsets(
         &self,
@@ -123,8 +123,8 @@ impl Admin {
         })
     }
 
-    /// All committed offsets of several groups, with one request for each coordinator. A partition that the broker
-    /// reports with an error is left out. Brokers before Apache Kafka 3.0 fail with UNSUPPORTED_VERSION.
+    /// Returns all committed offsets of several groups, with one request for each coordinator. A partition that the
+    /// broker reports with an error is omitted. Brokers before Apache Kafka 3.0 fail with UNSUPPORTED_VERSION.
     pub async fn list_offsets_of_groups(&self, groups: &[String]) -> Each<String, BTreeMap<TopicPartition, Offset>> {
         self.list_offsets_of_groups_boxed(groups).await
     }
@@ -163,7 +163,7 @@ impl Admin {
     }
 
     /// Commits offsets for a group. The group must be empty, because members would overwrite the offsets; otherwise the
-    /// partitions fail with UNKNOWN_MEMBER_ID. Thousands of offsets are committed in several requests.
+    /// partitions fail with UNKNOWN_MEMBER_ID. A commit with thousands of offsets is split into several requests.
     ///
     /// Java's equivalent is `Admin.alterConsumerGroupOffsets`.
     pub async fn alter_group_offsets(
@@ -186,7 +186,7 @@ impl Admin {
             for part in commit_parts(group, &offsets, |(key, committed)| (key, committed.metadata.len())) {
                 match self.commit_part(group, part.iter().cloned().collect_map()).await {
                     Ok(done) => outcomes.extend(done),
-                    Err(error) => return rest_failed(outcomes, offsets.iter().map(|(key, _)| key), error),
+                    Err(error) => return fail_remaining(outcomes, offsets.iter().map(|(key, _)| key), error),
                 }
             }
             Ok(outcomes)
@@ -225,9 +225,9 @@ impl Admin {
         self.for_group(call, group, build, |response: wire::OffsetCommitResponse| {
             // After a coordinator change, the response has the same error for each partition.
             let first = response.topics.iter().flat_map(|topic| &topic.partitions).next();
-            let moved =
+            let coordinator_error =
                 first.and_then(|it| error_of(it.error_code, None)).filter(|(code, _)| is_coordinator_change(*code));
-            if let Some(rejection) = moved {
+            if let Some(rejection) = coordinator_error {
                 return Err(rejection);
             }
             let outcomes = response.topics.iter().flat_map(|topic| {
@@ -265,7 +265,7 @@ impl Admin {
             for part in commit_parts(group, &partitions, |key| (key, 0)) {
                 match self.delete_part(group, part).await {
                     Ok(done) => outcomes.extend(done),
-                    Err(error) => return rest_failed(outcomes, partitions.iter(), error),
+                    Err(error) => return fail_remaining(outcomes, partitions.iter(), error),
                 }
             }
             Ok(outcomes)
@@ -320,8 +320,9 @@ impl Admin {
     }
 }
 
-/// The result of a call whose request failed. If earlier requests have taken effect, their outcomes are kept.
-fn rest_failed<'a>(
+/// Builds the result of a call after one of its requests has failed. The outcomes of earlier requests are kept, and the
+/// remaining partitions get `error`. If there are no earlier outcomes, the whole call fails.
+fn fail_remaining<'a>(
     mut outcomes: Each<TopicPartition, ()>,
     all: impl Iterator<Item = &'a TopicPartition>,
     error: AdminError,

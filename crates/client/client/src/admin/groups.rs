@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use types::{ErrorCode, NodeId, SharedSort, Str, TopicPartition};
-use wire::consumer_group_describe_response as new_protocol;
+use wire::consumer_group_describe_response as consumer_protocol;
 use wire::describe_groups_response as classic_protocol;
 use wire::{
     ConsumerGroupDescribeRequest, ConsumerProtocolAssignment, DeleteGroupsRequest, DescribeGroupsRequest,
@@ -192,7 +192,7 @@ impl Admin {
     fn describe_groups_boxed(&self, groups: Vec<String>) -> Boxed<'_, Each<String, GroupDescription>> {
         Box::pin(async move {
             let groups: Vec<String> = groups;
-            let mut described = self.describe_new_groups(groups).await;
+            let mut described = self.describe_consumer_protocol_groups(groups).await;
             let classic = missing(&described);
             if !classic.is_empty() {
                 described.extend(self.describe_classic_groups(classic).await);
@@ -217,7 +217,7 @@ impl Admin {
         })
     }
 
-    async fn describe_new_groups(&self, groups: Vec<String>) -> Each<String, GroupDescription> {
+    async fn describe_consumer_protocol_groups(&self, groups: Vec<String>) -> Each<String, GroupDescription> {
         let call = Call::new("describe_groups", is_coordinator_change);
         let build = |groups: &[String], _| {
             let group_ids = groups.iter().map(Into::into).collect();
@@ -225,7 +225,7 @@ impl Admin {
         };
 
         self.rounds(call, Route::Coordinator(CoordinatorKind::Group, String::clone), groups, build, |_, response| {
-            response.groups.into_iter().map(new_group).collect()
+            response.groups.into_iter().map(consumer_group).collect()
         })
         .await
     }
@@ -287,7 +287,7 @@ impl<T> Gathered<T> {
     }
 }
 
-/// Whether the group may still exist with another protocol.
+/// Returns true if the group was not found or its type is not supported, so it may exist as another group type.
 fn is_missing(outcome: &Result<GroupDescription, AdminError>) -> bool {
     let code = outcome.as_ref().err().and_then(AdminError::code);
     matches!(code, Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion))
@@ -297,7 +297,7 @@ fn missing(described: &Each<String, GroupDescription>) -> Vec<String> {
     described.iter().filter(|(_, outcome)| is_missing(outcome)).map(|(group, _)| group.clone()).collect()
 }
 
-fn new_group(group: new_protocol::Group) -> (String, KeyResult<GroupDescription>) {
+fn consumer_group(group: consumer_protocol::Group) -> (String, KeyResult<GroupDescription>) {
     let members = group.members.into_iter().map(|member| {
         let current = member.assignment.topic_partitions;
         let target = member.target_assignment.topic_partitions;

@@ -16,7 +16,7 @@ pub struct PartitionLag {
     pub committed: Option<CommittedOffset>,
     /// The end offset; `None` if it could not be queried.
     pub end: Option<Offset>,
-    /// The index in [`GroupDescription::members`] of the member that is assigned the partition.
+    /// The member that owns the partition, as an index into [`GroupDescription::members`].
     pub member: Option<usize>,
 }
 
@@ -105,7 +105,7 @@ impl Admin {
                 let specs = targets.iter().filter_map(move |(key, target)| Some((key.clone(), spec(*target)?)));
                 self.list_offsets(specs, IsolationLevel::ReadUncommitted)
             };
-            let firsts = list(|_| Some(OffsetSpec::Earliest)).await;
+            let starts = list(|_| Some(OffsetSpec::Earliest)).await;
             let ends = list(|_| Some(OffsetSpec::Latest)).await;
             let times = list(|target| match target {
                 OffsetTarget::Timestamp(timestamp_ms) => Some(OffsetSpec::Timestamp(timestamp_ms)),
@@ -128,7 +128,7 @@ impl Admin {
             };
 
             let plan = |key: &TopicPartition, target| {
-                let first = known(&firsts, key)?.unwrap_or(0);
+                let first = known(&starts, key)?.unwrap_or(0);
                 let end = known(&ends, key)?.unwrap_or(first);
                 let committed = match committed.get(key) {
                     Some(Err(error)) => return Err(error.clone()),

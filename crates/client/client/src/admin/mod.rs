@@ -3,9 +3,9 @@
 //! Every call routes its requests to the responsible brokers, retries retriable errors, and returns a result for each
 //! key (`rounds.rs`). Each family of calls has its own file.
 //!
-//! The compiler generates an `async fn` again in each crate that awaits it, and a generic one for each type of
-//! argument. So a public method only collects its arguments. Its work is in a private method `…_boxed`, which is
-//! compiled once, in this crate.
+//! The compiler generates an `async fn` again in each crate that awaits it, and a generic one again for each argument
+//! type. A public method therefore only collects its arguments and calls a private method `…_boxed`, which is compiled
+//! once, in this crate.
 
 mod acls;
 mod activity;

@@ -1,8 +1,8 @@
 //! Proposes replica assignments that spread partitions evenly over brokers, and each partition's replicas over racks.
 //!
-//! The brokers form a ring in which racks alternate as far as possible. A topic's leaders are assigned round-robin. The
-//! followers come after their leader at a shift that grows with each pass around the ring, and unused racks are
-//! preferred.
+//! The brokers form a ring in which racks alternate as far as possible. A topic's leaders are assigned round-robin.
+//! Followers are taken from the brokers after the leader, at a distance that grows with each pass around the ring.
+//! Racks that have no replica yet are preferred.
 
 use std::collections::BTreeMap;
 
@@ -60,7 +60,7 @@ fn choose_replicas(ring: &[&Node], leader: usize, shift: usize, replicas: usize)
     let mut order = vec![ring[leader]];
     order.extend((0..others).map(|step| ring[(leader + 1 + (shift.wrapping_add(step)) % others) % ring.len()]));
     let mut chosen: Vec<&Node> = Vec::new();
-    // Choose one broker from each rack first, then fill up with the remaining brokers.
+    // Choose one broker from each rack first, then add the remaining brokers.
     for broker in &order {
         let is_new_rack = broker.rack.is_none() || chosen.iter().all(|it| it.rack != broker.rack);
         if chosen.len() < replicas && is_new_rack {

@@ -13,16 +13,18 @@ use crate::join_all::Boxed;
 pub struct VoterEndpoint {
     /// The listener's name.
     pub name: String,
-    /// Host name or address.
+    /// The host name or IP address.
     pub host: String,
-    /// Port.
+    /// The port.
     pub port: u16,
 }
 
 impl Admin {
-    /// Adds a controller to the voters, like Java's `Admin.addRaftVoter`. It must have caught up with the leader.
+    /// Adds a controller to the voters, like Java's `Admin.addRaftVoter`. The controller must have caught up with the
+    /// leader.
     ///
-    /// The request is repeated after an election, and then fails with DUPLICATE_VOTER if the first one took effect.
+    /// The client retries after a leader election. The retry fails with DUPLICATE_VOTER if the first request took
+    /// effect.
     pub async fn add_raft_voter(
         &self,
         voter_id: NodeId,
@@ -68,7 +70,8 @@ impl Admin {
 
     /// Removes a controller from the voters, like Java's `Admin.removeRaftVoter`.
     ///
-    /// The request is repeated after an election, and then fails with VOTER_NOT_FOUND if the first one took effect.
+    /// The client retries after a leader election. The retry fails with VOTER_NOT_FOUND if the first request took
+    /// effect.
     pub async fn remove_raft_voter(&self, voter_id: NodeId, voter_directory_id: Uuid) -> Result<(), AdminError> {
         self.remove_raft_voter_boxed(voter_id, voter_directory_id).await
     }
@@ -94,7 +97,8 @@ impl Admin {
     }
 }
 
-/// A quorum leader that resigns fails its pending change of the voters with NOT_LEADER_OR_FOLLOWER.
+/// Returns true if a voter change should be retried. A leader that resigns fails its pending change with
+/// NOT_LEADER_OR_FOLLOWER.
 fn is_quorum_leader_change(code: ErrorCode) -> bool {
     code == ErrorCode::NotLeaderOrFollower || is_controller_retry(code)
 }

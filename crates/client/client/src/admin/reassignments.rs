@@ -57,8 +57,8 @@ impl Admin {
         Box::pin(async move { self.reassign(targets.into_iter().collect_map(), true).await })
     }
 
-    /// Reassigns partitions without changing their replication factor. The controller rejects a target of another size
-    /// with INVALID_REPLICATION_FACTOR (KIP-860). Apache Kafka before 4.1 does not check this.
+    /// Reassigns partitions without changing their replication factor. The controller rejects a target with a different
+    /// replica count with INVALID_REPLICATION_FACTOR (KIP-860). Apache Kafka before 4.1 does not check this.
     pub async fn move_partitions(
         &self,
         targets: impl IntoIterator<Item = (TopicPartition, Vec<NodeId>)>,

@@ -100,7 +100,7 @@ impl Admin {
             if keys.iter().any(|key| specs[key].since() > version) {
                 return Err(AdminError::refused(ErrorCode::UnsupportedVersion));
             }
-            // With the epoch, a broker that is behind on the metadata rejects the request (KIP-320).
+            // Send the leader epoch, so that a broker with stale metadata rejects the request (KIP-320).
             let metadata = self.cluster().metadata();
             let epoch = |topic: &str, partition| metadata.leader(topic, partition).map_or(NO_EPOCH, |(_, epoch)| epoch);
             let topics = by_topic(keys).into_iter().map(|(name, partitions)| Topic {

@@ -26,7 +26,7 @@ use crate::long_wait;
 /// The number of retries for an unknown topic. A topic that was just created may not be in a broker's metadata yet.
 const MISSING_TOPIC_ROUNDS: u32 = 4;
 /// How long the client keeps the metadata of a topic that a call has used.
-const KEEP_METADATA: Duration = Duration::from_mins(1);
+const METADATA_TTL: Duration = Duration::from_mins(1);
 
 /// A value, or the error code and message from a response.
 pub(crate) type KeyResult<V> = Result<V, (ErrorCode, Option<String>)>;
@@ -130,7 +130,7 @@ impl<K> Route<K> {
     }
 }
 
-/// What the response reports for each key of a request: `None` if it omits the key.
+/// The status of each key of a request, or `None` if the response omits the key.
 type Statuses = Vec<Option<KeyResult<()>>>;
 
 /// Sends one request for the keys with these ascending indices, with a timeout, and stores the successful results.
@@ -245,8 +245,8 @@ impl Admin {
     ) -> Failures<Failure> {
         let exchanged = async {
             let connection = self.cluster().connect(&broker, deadline).await?;
-            let left = deadline.saturating_duration_since(Instant::now());
-            exchange(connection, keys.clone(), left.min(self.cluster().config().request_timeout)).await
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            exchange(connection, keys.clone(), remaining.min(self.cluster().config().request_timeout)).await
         };
         let statuses = match exchanged.await {
             Ok(statuses) => statuses,
@@ -277,11 +277,11 @@ impl Admin {
     ) -> Vec<Destination> {
         let cluster = self.cluster();
         if let Targets::Leader(partitions) = targets {
-            return self.at_leaders(&select(partitions, keys), rounds, deadline).await;
+            return self.route_to_leaders(&select(partitions, keys), rounds, deadline).await;
         }
         let metadata = match self.metadata(rounds, deadline).await {
             Ok(metadata) => metadata,
-            Err(error) => return vec![Err(without_metadata(error)); keys.len()],
+            Err(error) => return vec![Err(metadata_failure(error)); keys.len()],
         };
         match targets {
             Targets::Any => vec![self.any_node(deadline).await; keys.len()],
@@ -299,7 +299,7 @@ impl Admin {
                 if rounds == 0 && nodes.iter().flatten().any(|id| !metadata.nodes.contains_key(id)) {
                     self.discover_nodes(deadline).await;
                 }
-                self.at_nodes(&select(nodes, keys), deadline).await
+                self.route_to_nodes(&select(nodes, keys), deadline).await
             }
             Targets::Coordinator(kind, names) => {
                 if rounds == 0 {
@@ -314,7 +314,8 @@ impl Admin {
         }
     }
 
-    /// Any broker, or else the active controller: a standby controller forwards nothing (KIP-919).
+    /// Returns any broker. With `bootstrap.controllers`, prefers the active controller, because a standby controller
+    /// does not forward requests (KIP-919).
     async fn any_node(&self, deadline: Instant) -> Destination {
         let cluster = self.cluster();
         let active = (cluster.kind() == ServerKind::Controller).then(|| cluster.metadata().controller);
@@ -324,29 +325,29 @@ impl Admin {
         }
     }
 
-    /// Refreshes the cached metadata, which lacks the nodes that have started since. The requests to the known nodes do
-    /// not depend on it, so they keep half of the time, and an error is ignored.
+    /// Refreshes the metadata to find nodes that have started since it was cached. Requests to known nodes do not
+    /// depend on the refresh, so it uses at most half of the remaining time, and its errors are ignored.
     async fn discover_nodes(&self, deadline: Instant) {
         let now = Instant::now();
         let halfway = now + deadline.saturating_duration_since(now) / 2;
         let _ = self.cluster().fresh_metadata(halfway).await;
     }
 
-    /// The keys without a node all go to the same broker.
-    async fn at_nodes(&self, nodes: &[Option<i32>], deadline: Instant) -> Vec<Destination> {
+    /// Finds the broker for each node id. Keys without a node id all go to the same broker.
+    async fn route_to_nodes(&self, nodes: &[Option<i32>], deadline: Instant) -> Vec<Destination> {
         let any = if nodes.contains(&None) { Some(self.any_node(deadline).await) } else { None };
-        nodes.iter().filter_map(|node| node.map(|id| self.at_node(id)).or_else(|| any.clone())).collect()
+        nodes.iter().filter_map(|node| node.map(|id| self.route_to_node(id)).or_else(|| any.clone())).collect()
     }
 
-    fn at_node(&self, node: i32) -> Destination {
-        // A node that fresh metadata lacks is down or does not exist, so the call does not wait for it.
+    fn route_to_node(&self, node: i32) -> Destination {
+        // A node that is missing from fresh metadata is down or does not exist, so the call does not wait for it.
         self.cluster().broker(node, Purpose::Data).map_err(|error| Failure::Fatal(error.into()))
     }
 
     /// Finds the leader of each partition.
-    async fn at_leaders(&self, keys: &[TopicPartition], rounds: u32, deadline: Instant) -> Vec<Destination> {
+    async fn route_to_leaders(&self, keys: &[TopicPartition], rounds: u32, deadline: Instant) -> Vec<Destination> {
         let cluster = self.cluster();
-        cluster.want_topics(keys.iter().map(|key| &key.topic), Some(KEEP_METADATA));
+        cluster.want_topics(keys.iter().map(|key| &key.topic), Some(METADATA_TTL));
         let known = self.metadata(rounds, deadline).await;
         let complete = |metadata: &Metadata| keys.iter().all(|key| metadata.topic(&key.topic).is_some());
         let metadata = match known {
@@ -355,7 +356,7 @@ impl Admin {
             Err(error) => Err(error),
         };
         match metadata {
-            Err(error) => vec![Err(without_metadata(error)); keys.len()],
+            Err(error) => vec![Err(metadata_failure(error)); keys.len()],
             Ok(metadata) => keys.iter().map(|key| self.leader(&metadata, key, rounds)).collect(),
         }
     }
@@ -415,8 +416,8 @@ fn restore_causes(unrouted: &mut [(usize, Failure)], previous: &[(usize, AdminEr
     }
 }
 
-/// The metadata lookup already retries until the deadline, so its error is final.
-fn without_metadata(error: RequestError) -> Failure {
+/// Makes a metadata error fatal, because the lookup has already retried until the deadline.
+fn metadata_failure(error: RequestError) -> Failure {
     Failure::Fatal(error.into())
 }
 
@@ -443,20 +444,20 @@ fn group(
     (groups, unrouted)
 }
 
-/// The keys in ascending order, each once.
+/// Sorts the keys and removes duplicates.
 fn sorted<K: Ord>(mut keys: Vec<K>) -> Vec<K> {
     keys.sort();
     keys.dedup();
     keys
 }
 
-/// The keys with these indices.
+/// Returns the keys at these indices.
 fn select<K: Clone>(keys: &[K], indices: &[usize]) -> Vec<K> {
     indices.iter().map(|&index| keys[index].clone()).collect()
 }
 
 /// Moves the successful results for the sorted `keys` into `done`. Results for other keys are ignored. If the response
-/// has a key twice, the last result counts.
+/// has a key twice, the last result wins.
 fn store<K: Clone + Ord, V>(keys: &[K], results: Vec<(K, KeyResult<V>)>, done: &mut Each<K, V>) -> Statuses {
     let mut statuses: Statuses = vec![None; keys.len()];
     for (key, result) in results.into_iter().rev() {

@@ -129,28 +129,28 @@ impl Admin {
 
     fn alter_scram_credentials_boxed(&self, changes: Vec<(String, ScramChange)>) -> Boxed<'_, Each<String, ()>> {
         Box::pin(async move {
-            let mut left: BTreeMap<String, VecDeque<ScramChange>> = BTreeMap::new();
-            changes.into_iter().for_each(|(user, change)| left.entry(user).or_default().push_back(change));
-            let mut outcomes: Each<String, ()> = left.keys().map(|user| (user.clone(), Ok(()))).collect_map();
+            let mut remaining: BTreeMap<String, VecDeque<ScramChange>> = BTreeMap::new();
+            changes.into_iter().for_each(|(user, change)| remaining.entry(user).or_default().push_back(change));
+            let mut outcomes: Each<String, ()> = remaining.keys().map(|user| (user.clone(), Ok(()))).collect_map();
             // A request may contain only one change for each user.
-            while !left.is_empty() {
-                let round: BTreeMap<String, ScramChange> = left
+            while !remaining.is_empty() {
+                let round: BTreeMap<String, ScramChange> = remaining
                     .iter_mut()
                     .filter_map(|(user, changes)| Some((user.clone(), changes.pop_front()?)))
                     .collect_map();
-                for (user, outcome) in self.alter_one_each(&round).await {
+                for (user, outcome) in self.alter_one_credential_per_user(&round).await {
                     if outcome.is_err() {
-                        left.remove(&user);
+                        remaining.remove(&user);
                         outcomes.insert(user, outcome);
                     }
                 }
-                left.retain(|_, changes| !changes.is_empty());
+                remaining.retain(|_, changes| !changes.is_empty());
             }
             outcomes
         })
     }
 
-    async fn alter_one_each(&self, changes: &BTreeMap<String, ScramChange>) -> Each<String, ()> {
+    async fn alter_one_credential_per_user(&self, changes: &BTreeMap<String, ScramChange>) -> Each<String, ()> {
         let build = |users: &[String], _| {
             let mut request = AlterUserScramCredentialsRequest::default();
             for user in users {
@@ -184,7 +184,7 @@ impl Admin {
         password: &Secret,
         iterations: u32,
     ) -> Result<Upsertion, AdminError> {
-        // Key derivation is slow, so reject an iteration count that the broker would reject before starting it.
+        // Key derivation is slow, so fail early if the broker would reject the iteration count.
         if iterations > security::sasl::MAX_ITERATIONS {
             return Err(AdminError::Refused {
                 code: ErrorCode::UnacceptableCredential,

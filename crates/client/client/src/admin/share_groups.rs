@@ -19,20 +19,21 @@ use crate::join_all::Boxed;
 
 const COORDINATOR: Route<String> = Route::Coordinator(CoordinatorKind::Group, String::clone);
 
-/// The progress of a share group in one partition. The values are unknown until the group first fetches from it.
+/// The progress of a share group in one partition. The values are unknown until the group's first fetch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ShareOffset {
-    /// All records before this offset are finished. Later records may be finished too.
+    /// The share-partition start offset. Delivery is complete for all records before it, and possibly for some later
+    /// ones.
     pub start_offset: Option<Offset>,
     /// The epoch of the leader that last stored the state.
     pub leader_epoch: Option<i32>,
-    /// The number of offsets that are not finished (KIP-1226).
+    /// The number of offsets for which delivery is not complete (KIP-1226).
     pub lag: Option<i64>,
 }
 
 impl Admin {
-    /// Describes share groups. A group that does not exist, or is of another kind, fails with GROUP_ID_NOT_FOUND.
+    /// Describes share groups. A group that does not exist, or has a different type, fails with GROUP_ID_NOT_FOUND.
     pub async fn describe_share_groups(&self, groups: &[String]) -> Each<String, GroupDescription> {
         self.describe_share_groups_boxed(groups).await
     }
@@ -57,7 +58,7 @@ impl Admin {
         })
     }
 
-    /// The start offset and lag of a share group in each of its partitions.
+    /// Returns the start offset and lag of a share group in each of its partitions.
     pub async fn list_share_group_offsets(&self, group: &str) -> Result<Each<TopicPartition, ShareOffset>, AdminError> {
         self.list_share_group_offsets_boxed(group).await
     }
@@ -170,10 +171,10 @@ impl Admin {
             };
 
             self.for_group(call, group, build, |response: wire::AlterShareGroupOffsetsResponse| {
-                let mut results = unanswered(call, offsets.keys());
+                let mut results = initial_results(call, offsets.keys());
                 for topic in &response.responses {
                     for it in &topic.partitions {
-                        let result = part(it.error_code, it.error_message.as_ref(), ())?;
+                        let result = partition_result(it.error_code, it.error_message.as_ref(), ())?;
                         results.insert(key(&topic.topic_name, it.partition_index), result);
                     }
                 }
@@ -209,7 +210,7 @@ impl Admin {
             };
 
             self.for_group(call, group, build, |response: wire::DeleteShareGroupOffsetsResponse| {
-                let mut results = unanswered(call, topics.iter());
+                let mut results = initial_results(call, topics.iter());
                 for it in &response.responses {
                     let result = key_result(it.error_code, it.error_message.as_ref(), ()).map_err(response_error);
                     results.insert(it.topic_name.to_string(), result);
@@ -221,12 +222,12 @@ impl Admin {
     }
 }
 
-fn unanswered<'a, K: Clone + Ord + 'a>(call: Call, keys: impl Iterator<Item = &'a K>) -> Each<K, ()> {
+fn initial_results<'a, K: Clone + Ord + 'a>(call: Call, keys: impl Iterator<Item = &'a K>) -> Each<K, ()> {
     keys.map(|key| (key.clone(), Err(AdminError::Unanswered(call.name)))).collect()
 }
 
-/// The result of one partition. If its share coordinator is moving, the outer error makes the call retry.
-fn part<V>(code: i16, message: Option<&Str>, value: V) -> KeyResult<Result<V, AdminError>> {
+/// Converts the result of one partition. A share coordinator change becomes the outer error, so that the call retries.
+fn partition_result<V>(code: i16, message: Option<&Str>, value: V) -> KeyResult<Result<V, AdminError>> {
     match key_result(code, message, value) {
         Err(error) if is_coordinator_change(error.0) => Err(error),
         result => Ok(result.map_err(response_error)),

@@ -12,9 +12,9 @@ use super::{Admin, Each, GroupDescription, GroupKind, GroupMember};
 use crate::cluster::CoordinatorKind;
 use crate::join_all::Boxed;
 
-/// The protocol type with which brokers list streams groups.
+/// The protocol type of streams groups in ListGroups responses.
 const PROTOCOL_TYPE: &str = "streams";
-/// The only assignor of brokers that do not report one.
+/// The default for brokers that report no assignor. They support only this one.
 const ASSIGNOR: &str = "sticky";
 
 /// A streams group.
@@ -47,13 +47,13 @@ pub struct StreamsGroupDescription {
 pub struct StreamsSubtopology {
     /// The subtopology id.
     pub id: String,
-    /// The user's topics that it reads.
+    /// The user topics that the subtopology reads.
     pub source_topics: Vec<String>,
-    /// The repartition topics that it reads.
+    /// The repartition topics that the subtopology reads.
     pub repartition_source_topics: Vec<String>,
-    /// The repartition topics that it writes.
+    /// The repartition topics that the subtopology writes.
     pub repartition_sink_topics: Vec<String>,
-    /// The changelogs of its stores.
+    /// The changelog topics of the subtopology's state stores.
     pub changelog_topics: Vec<String>,
 }
 
@@ -67,7 +67,7 @@ pub struct StreamsGroupMember {
     pub epoch: i32,
     /// The `client.id`.
     pub client_id: String,
-    /// The host that it connects from.
+    /// The host that the member connects from.
     pub host: String,
     /// The process id of the member's instance.
     pub process_id: String,
@@ -90,7 +90,7 @@ pub struct StreamsTasks {
 }
 
 impl Admin {
-    /// Describes streams groups. A group that does not exist, or is of another kind, fails with GROUP_ID_NOT_FOUND.
+    /// Describes streams groups. A group that does not exist, or has a different type, fails with GROUP_ID_NOT_FOUND.
     pub async fn describe_streams_groups<N: Into<String>>(
         &self,
         groups: impl IntoIterator<Item = N>,
@@ -117,13 +117,15 @@ impl Admin {
         described
     }
 
-    /// Describes streams groups as groups of consumers: a member has the input partitions of its active tasks.
+    /// Describes streams groups as consumer groups. A member's assignment consists of the input partitions of its
+    /// active tasks.
     pub(super) async fn describe_streams_as_groups(&self, groups: Vec<String>) -> Each<String, GroupDescription> {
         let described = self.request_streams_groups(groups).await;
         let running = described.values().flatten().filter(|group| !group.members.is_empty());
         let topics: BTreeSet<&String> =
             running.flat_map(|it| &it.subtopologies).flat_map(StreamsSubtopology::inputs).collect();
-        // A subtopology has as many tasks as its widest input has partitions, so other inputs may lack a partition.
+        // A subtopology's task count is the highest partition count of its input topics, so a task's partition may not
+        // exist in every input topic.
         let topics = self.describe_topics(topics).await;
         let exists = |topic: &str, partition: i32| match topics.get(topic) {
             Some(Ok(topic)) => usize::try_from(partition).is_ok_and(|partition| partition < topic.partitions.len()),

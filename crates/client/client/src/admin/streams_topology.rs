@@ -1,4 +1,4 @@
-//! The topology descriptions of streams groups (KIP-1331). Only Apache Kafka with a plug-in stores them.
+//! The topology descriptions of streams groups (KIP-1331). Only Apache Kafka stores them, and it needs a plugin.
 
 use types::{ErrorCode, Str};
 use wire::StreamsGroupDescribeRequest;
@@ -14,7 +14,8 @@ const SOURCE: i8 = 1;
 const SINK: i8 = 3;
 
 impl Admin {
-    /// The topologies of streams groups as Java's `Topology.describe()` prints them; `None` if none is stored.
+    /// Returns the topology of each streams group in the format of Java's `Topology.describe()`, or `None` if the
+    /// broker has not stored one.
     pub async fn describe_streams_topologies(&self, groups: Vec<String>) -> Each<String, Option<String>> {
         self.describe_streams_topologies_boxed(groups).await
     }

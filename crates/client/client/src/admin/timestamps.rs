@@ -1,4 +1,4 @@
-//! The timestamps of the records at given offsets, from which a caller computes a group's lag in seconds.
+//! Looks up record timestamps by offset, so that a caller can compute a group's lag in seconds.
 //!
 //! No Kafka API returns them, so this module fetches the batch at each offset.
 
@@ -18,11 +18,11 @@ use crate::join_all::Boxed;
 const MAX_DECOMPRESSED_BYTES: u64 = 8 << 20;
 const MAX_HEADERS: i32 = 10_000;
 
-/// The last version of Fetch that names topics.
+/// The last version of Fetch that identifies topics by name.
 const NAMES_UNTIL: i16 = 12;
 /// The bytes fetched for each partition. A partition whose batch does not fit is fetched again with the next size.
 const PARTITION_BYTES: [i32; 3] = [16 << 10, 128 << 10, 2 << 20];
-/// The limit of one response.
+/// The maximum size of one response.
 const MAX_RESPONSE_BYTES: i32 = 16 << 20;
 
 /// The result of one fetch for one partition.
@@ -39,9 +39,9 @@ enum Probe {
 }
 
 impl Admin {
-    /// The timestamp of the first record at or after an offset in each partition, or `None` if no record follows.
-    /// Transaction markers are skipped. The call sends at most three requests to each leader, and needs Read on the
-    /// topics. An offset outside the log fails with OFFSET_OUT_OF_RANGE.
+    /// Returns the timestamp of the first record at or after an offset in each partition, or `None` if no record
+    /// follows. Transaction markers are skipped. The call sends at most three requests to each leader, and needs the
+    /// Read permission on the topics. An offset outside the log fails with OFFSET_OUT_OF_RANGE.
     pub async fn record_timestamps(
         &self,
         offsets: BTreeMap<TopicPartition, Offset>,
@@ -118,7 +118,7 @@ impl Admin {
     }
 }
 
-/// Searches fetched batches, of which the last may be incomplete, for the first record at or after `offset`.
+/// Searches fetched batches for the first record at or after `offset`. The last batch may be incomplete.
 fn first_timestamp(mut bytes: Bytes, mut offset: Offset, high_watermark: Offset) -> Probe {
     while let Ok((size, header)) = BatchView::parse_stored(&bytes).map(|view| (view.bytes().len(), *view.header())) {
         let records = match Records::with_limit(&bytes, DecompressionLimit::bytes(MAX_DECOMPRESSED_BYTES)) {

@@ -1,4 +1,4 @@
-//! Delegation tokens, with which a client authenticates as a user without that user's credentials (KIP-48).
+//! Delegation tokens (KIP-48). A token lets a client authenticate as a user without that user's credentials.
 
 use std::fmt;
 use std::time::Duration;
@@ -67,7 +67,7 @@ pub struct NewDelegationToken {
 }
 
 impl Admin {
-    /// Creates a delegation token. The client must be authenticated, and not with a delegation token.
+    /// Creates a delegation token. The client must have authenticated by some means other than a delegation token.
     ///
     /// Java's equivalent is `Admin.createDelegationToken`.
     pub async fn create_delegation_token(&self, token: NewDelegationToken) -> Result<DelegationToken, AdminError> {
@@ -80,8 +80,9 @@ impl Admin {
     ) -> Boxed<'_, Result<DelegationToken, AdminError>> {
         Box::pin(async move {
             const CALL: &str = "create_delegation_token";
-            let owner = token.owner.as_deref().map(parts).transpose()?;
-            let renewers = token.renewers.iter().map(|renewer| parts(renewer)).collect::<Result<Vec<_>, _>>()?;
+            let owner = token.owner.as_deref().map(split_principal).transpose()?;
+            let renewers =
+                token.renewers.iter().map(|renewer| split_principal(renewer)).collect::<Result<Vec<_>, _>>()?;
             let build = |_: &[()], _| {
                 let renewers = renewers.iter().map(|(kind, name)| Renewer {
                     principal_type: (*kind).into(),
@@ -198,7 +199,7 @@ impl Admin {
     ) -> Boxed<'a, Result<Vec<DelegationToken>, AdminError>> {
         Box::pin(async move {
             const CALL: &str = "describe_delegation_tokens";
-            let owners = owners.into_iter().map(parts).collect::<Result<Vec<_>, _>>()?;
+            let owners = owners.into_iter().map(split_principal).collect::<Result<Vec<_>, _>>()?;
             let build = |_: &[()], _| {
                 let owners = owners.iter().map(|(kind, name)| Owner {
                     principal_type: (*kind).into(),
@@ -232,7 +233,7 @@ impl Admin {
     }
 }
 
-fn parts(principal: &str) -> Result<(&str, &str), AdminError> {
+fn split_principal(principal: &str) -> Result<(&str, &str), AdminError> {
     let invalid = || AdminError::Invalid(format!("`{principal}` is not a valid principal: use the form User:alice"));
     principal.split_once(':').ok_or_else(invalid)
 }

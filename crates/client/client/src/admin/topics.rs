@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use types::{ErrorCode, NodeId, SharedSort, Str, Uuid};
-use wire::create_partitions_request::{Assignment as GrowAssignment, Topic as GrowTopic};
+use wire::create_partitions_request::{Assignment as PartitionsAssignment, Topic as PartitionsTopic};
 use wire::create_topics_request::{Assignment, Config, Topic};
 use wire::delete_topics_request::Topic as DeletedTopic;
 use wire::describe_topic_partitions_request::{Cursor, Topic as DescribedTopic};
 use wire::describe_topic_partitions_response::Topic as TopicPage;
 use wire::metadata_request::Topic as MetadataTopic;
-use wire::metadata_response::Topic as KnownTopic;
+use wire::metadata_response::Topic as MetadataResponseTopic;
 use wire::{
     CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, DescribeTopicPartitionsRequest, MetadataRequest,
 };
@@ -272,20 +272,23 @@ impl Admin {
         Box::pin(async move {
             let timeout_ms = self.broker_timeout_ms();
             let build = |names: &[String], _| {
-                let grown = names.iter().filter_map(|name| Some((name, topics.get(name)?)));
-                let grown = grown.map(|(name, new)| GrowTopic {
+                let entries = names.iter().filter_map(|name| Some((name, topics.get(name)?)));
+                let entries = entries.map(|(name, new)| PartitionsTopic {
                     name: name.into(),
                     count: new.total,
                     assignments: new.assignments.as_ref().map(|assignments| {
                         let nodes = assignments.iter();
                         nodes
-                            .map(|ids| GrowAssignment { broker_ids: ids.clone(), ..GrowAssignment::default() })
+                            .map(|ids| PartitionsAssignment {
+                                broker_ids: ids.clone(),
+                                ..PartitionsAssignment::default()
+                            })
                             .collect()
                     }),
-                    ..GrowTopic::default()
+                    ..PartitionsTopic::default()
                 });
                 Ok(CreatePartitionsRequest {
-                    topics: grown.collect(),
+                    topics: entries.collect(),
                     timeout_ms,
                     validate_only: execution == Execution::ValidateOnly,
                     ..CreatePartitionsRequest::default()
@@ -294,8 +297,8 @@ impl Admin {
 
             let call = Call::new("create_partitions", is_controller_retry);
             self.rounds(call, Route::Controller, topics.keys().cloned(), build, |_, response| {
-                let grown = response.results.into_iter();
-                grown.map(|it| (it.name.into(), key_result(it.error_code, it.error_message.as_ref(), ()))).collect()
+                let entries = response.results.into_iter();
+                entries.map(|it| (it.name.into(), key_result(it.error_code, it.error_message.as_ref(), ()))).collect()
             })
             .await
         })
@@ -324,8 +327,8 @@ impl Admin {
         })
     }
 
-    /// Describes all topics that the caller may describe, in the order of their names, with one Metadata request. The
-    /// descriptions have no eligible leader replicas.
+    /// Describes all topics that the caller may describe, sorted by name, with one Metadata request. The descriptions
+    /// do not include eligible leader replicas.
     pub async fn describe_all_topics(&self) -> Result<Vec<TopicDescription>, AdminError> {
         self.describe_all_topics_boxed().await
     }
@@ -336,7 +339,8 @@ impl Admin {
             let build = |_: &[()], _| Ok(MetadataRequest { topics: None, ..MetadataRequest::default() });
             let outcome =
                 self.rounds(Call::new(CALL, |code| code.is_retriable()), Route::Any, [()], build, |_, response| {
-                    let mut topics: Vec<TopicDescription> = response.topics.into_iter().flat_map(known_topic).collect();
+                    let mut topics: Vec<TopicDescription> =
+                        response.topics.into_iter().flat_map(metadata_description).collect();
                     topics.shared_sort_by(|a, b| a.name.cmp(&b.name));
                     vec![((), key_result(response.error_code, None, topics))]
                 });
@@ -362,7 +366,7 @@ impl Admin {
         names.sort();
         names.dedup();
         let mut found = BTreeMap::new();
-        // A page has no more topics than partitions. Further names would only be sent again with each page.
+        // A page holds at most `PAGE_PARTITIONS` topics. Any more names would be resent with every page request.
         for names in names.chunks(PAGE_PARTITIONS as usize) {
             found.extend(self.describe_in_pages(names.to_vec()).await);
         }
@@ -376,7 +380,7 @@ impl Admin {
             let page = self.describe_page(&names, cursor.clone()).await;
             let (topics, next) = match page {
                 Ok(page) => page,
-                // Brokers before 3.8 have Metadata only.
+                // Brokers before 3.8 do not support DescribeTopicPartitions.
                 Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) && found.is_empty() => {
                     return self.describe_by_metadata(names).await;
                 }
@@ -395,8 +399,8 @@ impl Admin {
                 _ => break,
             }
         }
-        let unanswered = names.into_iter().filter(|name| !found.contains_key(name)).collect::<Vec<_>>();
-        found.extend(unanswered.into_iter().map(|name| (name, Err(AdminError::Unanswered("describe_topics")))));
+        let omitted = names.into_iter().filter(|name| !found.contains_key(name)).collect::<Vec<_>>();
+        found.extend(omitted.into_iter().map(|name| (name, Err(AdminError::Unanswered("describe_topics")))));
         found
     }
 
@@ -438,7 +442,7 @@ impl Admin {
 
         self.rounds(call, Route::Any, names, build, |_, response| {
             let topics = response.topics.into_iter();
-            topics.filter_map(|topic| Some((topic.name.clone()?.into(), known_topic(topic)))).collect()
+            topics.filter_map(|topic| Some((topic.name.clone()?.into(), metadata_description(topic)))).collect()
         })
         .await
     }
@@ -461,7 +465,7 @@ impl Admin {
             };
 
             self.rounds(call, Route::Any, ids, build, |_, response| {
-                response.topics.into_iter().map(|topic| (topic.topic_id, known_topic(topic))).collect()
+                response.topics.into_iter().map(|topic| (topic.topic_id, metadata_description(topic))).collect()
             })
             .await
         })
@@ -527,7 +531,7 @@ fn add_page(found: &mut Each<String, TopicDescription>, topic: TopicPage) {
     found.insert(name, key_result(topic.error_code, None, description).map_err(rejection));
 }
 
-fn known_topic(topic: KnownTopic) -> KeyResult<TopicDescription> {
+fn metadata_description(topic: MetadataResponseTopic) -> KeyResult<TopicDescription> {
     let mut partitions: Vec<PartitionDescription> = topic
         .partitions
         .into_iter()

@@ -24,7 +24,7 @@ pub struct ActiveProducer {
     pub last_sequence: i32,
     /// The timestamp of the producer's last write.
     pub last_timestamp_ms: TimestampMs,
-    /// The epoch of the coordinator that wrote its last marker; `None` without one.
+    /// The epoch of the coordinator that wrote the producer's last marker; `None` if there is no marker.
     pub coordinator_epoch: Option<i32>,
     /// The first offset of the producer's open transaction in this partition, if there is one.
     pub transaction_start_offset: Option<Offset>,

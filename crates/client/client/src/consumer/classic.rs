@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!            Join                       assignment
-//!   Idle ───────────▶ join, sync ─────────────────▶ Member: heartbeats ──▶ "rebalance": asks the consumer to prepare
+//!   Idle ───────────▶ join, sync ─────────────────▶ Member: heartbeats ──▶ "rebalance": the consumer is notified
 //!    ▲                    ▲                            │                            │
 //!    │                    └──────────── Join ──────────┼────────────────────────────┘
 //!    └──── left, fenced, or not polled for max.poll.interval.ms
@@ -43,7 +43,8 @@ impl ClassicTask {
     pub(super) fn new(membership: Membership) -> ClassicTask {
         let config = &membership.config;
         let mut member = membership.link().classic_member("consumer", config.session_timeout, config.max_poll_interval);
-        // Commits read the identity. The task sends no heartbeat during a join, so one connection is enough.
+        // The committer shares the member id and generation. The task sends no heartbeat during a join, so one
+        // connection is enough.
         member.identity = membership.shared.member.clone();
         member.heartbeats = Purpose::Coordination;
         ClassicTask { membership, member, last: (Vec::new(), -1) }
@@ -78,10 +79,10 @@ impl ClassicTask {
                         let _ = done.send(());
                     }
                     // The classic protocol does not acknowledge assignments.
-                    Command::Settled(_) => {}
+                    Command::Applied(_) => {}
                     Command::Join(mut spec) => {
                         if !is_member {
-                            // The consumer may have sent this before it learned that it lost its partitions.
+                            // The consumer may have sent this command before it learned that it lost its partitions.
                             spec.owned.clear();
                         }
                         tokio::select! {
@@ -131,14 +132,14 @@ impl ClassicTask {
                     }
                 }
                 Err(MemberError::Lost(code)) => {
-                    self.forget_membership(false);
+                    self.reset_membership(false);
                     self.membership.notify(Notice::Lost(code.to_string()));
                     return Some(LoopExit::Left);
                 }
                 Err(MemberError::Rejected(
                     code @ (ErrorCode::FencedInstanceId | ErrorCode::GroupAuthorizationFailed),
                 )) => {
-                    self.forget_membership(true);
+                    self.reset_membership(true);
                     self.membership.notify(Notice::Failed(self.membership.group_error(code, None)));
                     return Some(LoopExit::Left);
                 }
@@ -155,7 +156,7 @@ impl ClassicTask {
     }
 
     /// Clears the membership state, and the member id too if `reset_id` is set.
-    pub(super) fn forget_membership(&mut self, reset_id: bool) {
+    pub(super) fn reset_membership(&mut self, reset_id: bool) {
         self.member.reset(reset_id);
         *self.membership.shared.leader_counts.lock() = None;
         self.last.0.clear();
@@ -167,7 +168,7 @@ impl ClassicTask {
         if is_dynamic {
             let _ = tokio::time::timeout(LEAVE_TIMEOUT, self.member.leave(reason)).await;
         }
-        self.forget_membership(is_dynamic);
+        self.reset_membership(is_dynamic);
     }
 
     /// Returns the partition counts of the topics, refreshing the metadata if a topic is unknown.

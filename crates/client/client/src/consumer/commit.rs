@@ -18,7 +18,7 @@ use crate::config::GroupProtocol;
 use crate::connection::{Connection, RequestError};
 use crate::group::{CommittedOffset, ConsumerGroupMetadata, commit_parts};
 
-/// The last versions of both requests that name topics; later ones use ids.
+/// The last versions of both requests that identify topics by name; later ones use topic ids.
 const NAMES_UNTIL: i16 = 9;
 /// The first OffsetFetch versions with `require_stable` and with several groups.
 const STABLE_SINCE: i16 = 7;
@@ -26,7 +26,7 @@ const GROUPS_SINCE: i16 = 8;
 
 /// Offsets by partition.
 pub(super) type Offsets = BTreeMap<TopicPartition, CommittedOffset>;
-/// The id of the topic that each offset was read from, where it is known.
+/// The topic id for each offset, if known.
 pub(super) type TopicIds = BTreeMap<TopicPartition, Uuid>;
 
 /// Commits and looks up offsets of one group. Cheap to clone.
@@ -35,7 +35,7 @@ pub(super) struct Committer {
     pub(super) cluster: Cluster,
     /// The member's current id and generation.
     pub(super) member: Arc<Mutex<ConsumerGroupMetadata>>,
-    pub(super) departures: Arc<AtomicI32>,
+    pub(super) ended_memberships: Arc<AtomicI32>,
     pub(super) protocol: GroupProtocol,
 }
 
@@ -44,10 +44,10 @@ pub(super) struct Committer {
 const MISSING_TOPIC_ATTEMPTS: u32 = 4;
 
 /// Why an attempt failed.
-enum Failed {
+enum AttemptError {
     Retriable(String),
     /// The broker does not know a topic.
-    Missing(ErrorCode),
+    UnknownTopic(ErrorCode),
     Fatal(CommitError),
 }
 
@@ -64,13 +64,15 @@ impl Retries {
     }
 
     /// Waits for the retry backoff, or returns an error if no attempt is left.
-    async fn pause(&mut self, cluster: &Cluster, failed: Failed) -> Result<(), CommitError> {
+    async fn back_off(&mut self, cluster: &Cluster, failed: AttemptError) -> Result<(), CommitError> {
         self.failures += 1;
         let last = match failed {
-            Failed::Fatal(error) => return Err(error),
-            Failed::Missing(code) if self.failures >= MISSING_TOPIC_ATTEMPTS => return Err(CommitError::Refused(code)),
-            Failed::Missing(code) => code.to_string(),
-            Failed::Retriable(last) => last,
+            AttemptError::Fatal(error) => return Err(error),
+            AttemptError::UnknownTopic(code) if self.failures >= MISSING_TOPIC_ATTEMPTS => {
+                return Err(CommitError::Refused(code));
+            }
+            AttemptError::UnknownTopic(code) => code.to_string(),
+            AttemptError::Retriable(last) => last,
         };
 
         let next = Instant::now() + cluster.retry_backoff(self.failures);
@@ -83,29 +85,30 @@ impl Retries {
 }
 
 impl Committer {
-    /// A number that changes whenever another member may have owned this member's partitions, or `None` for a
-    /// non-member. In the consumer protocol, a member keeps its partitions across epochs.
-    pub(super) fn tenure(&self) -> Option<i32> {
+    /// Returns a number that changes whenever this member's partitions may have been assigned to another member.
+    /// Returns `None` if the consumer is not a member. In the consumer protocol, a member keeps its partitions across
+    /// epochs.
+    pub(super) fn ownership_epoch(&self) -> Option<i32> {
         let member = self.member.lock();
         (member.generation_id >= 0).then(|| match self.protocol {
             GroupProtocol::Classic => member.generation_id,
-            GroupProtocol::Consumer => self.departures.load(Ordering::SeqCst),
+            GroupProtocol::Consumer => self.ended_memberships.load(Ordering::SeqCst),
         })
     }
 
-    /// Commits the offsets, retrying retriable errors until the timeout. `tenure` is the value of [`Self::tenure`] when
-    /// the commit was requested.
+    /// Commits the offsets, retrying retriable errors until the timeout. `ownership_epoch` is the value of
+    /// [`Self::ownership_epoch`] when the commit was requested.
     pub(super) async fn commit(
         &self,
         (offsets, ids): (&Offsets, &TopicIds),
-        tenure: Option<i32>,
+        ownership_epoch: Option<i32>,
         timeout: Duration,
     ) -> Result<(), CommitError> {
         let mut retries = Retries::new(timeout);
         while !offsets.is_empty() {
             // A member that has rejoined may have other partitions now, and must not overwrite the new owners' offsets.
-            let was_member = tenure.is_some() || self.departures.load(Ordering::SeqCst) > 0;
-            if was_member && self.tenure() != tenure {
+            let was_member = ownership_epoch.is_some() || self.ended_memberships.load(Ordering::SeqCst) > 0;
+            if was_member && self.ownership_epoch() != ownership_epoch {
                 return Err(CommitError::Fenced(match self.protocol {
                     GroupProtocol::Classic => ErrorCode::IllegalGeneration,
                     GroupProtocol::Consumer => ErrorCode::StaleMemberEpoch,
@@ -113,7 +116,7 @@ impl Committer {
             }
             match self.commit_once(offsets, ids, retries.deadline).await {
                 Ok(()) => break,
-                Err(failed) => retries.pause(&self.cluster, failed).await?,
+                Err(failed) => retries.back_off(&self.cluster, failed).await?,
             }
         }
         Ok(())
@@ -129,12 +132,12 @@ impl Committer {
         loop {
             match self.fetch_once(partitions, retries.deadline).await {
                 Ok(offsets) => return Ok(offsets),
-                Err(failed) => retries.pause(&self.cluster, failed).await?,
+                Err(failed) => retries.back_off(&self.cluster, failed).await?,
             }
         }
     }
 
-    async fn coordinator(&self, group: &str, deadline: Instant) -> Result<Connection, Failed> {
+    async fn coordinator(&self, group: &str, deadline: Instant) -> Result<Connection, AttemptError> {
         let connected = async {
             let node = self.cluster.coordinator(CoordinatorKind::Group, group, deadline).await?;
             let broker = self.cluster.broker(node, Purpose::Data).map_err(Ok)?;
@@ -142,20 +145,20 @@ impl Committer {
         };
         connected.await.map_err(|error: NoCoordinator| match error {
             Ok(error) => self.request_failed(group, error),
-            Err((code, _)) if code.is_retriable() => Failed::Retriable(code.to_string()),
-            Err((code, _)) => Failed::Fatal(CommitError::Refused(code)),
+            Err((code, _)) if code.is_retriable() => AttemptError::Retriable(code.to_string()),
+            Err((code, _)) => AttemptError::Fatal(CommitError::Refused(code)),
         })
     }
 
-    fn request_failed(&self, group: &str, error: RequestError) -> Failed {
+    fn request_failed(&self, group: &str, error: RequestError) -> AttemptError {
         if !error.is_retriable() {
-            return Failed::Fatal(error.into());
+            return AttemptError::Fatal(error.into());
         }
         self.cluster.forget_coordinator(CoordinatorKind::Group, group);
-        Failed::Retriable(error.to_string())
+        AttemptError::Retriable(error.to_string())
     }
 
-    async fn commit_once(&self, offsets: &Offsets, ids: &TopicIds, deadline: Instant) -> Result<(), Failed> {
+    async fn commit_once(&self, offsets: &Offsets, ids: &TopicIds, deadline: Instant) -> Result<(), AttemptError> {
         let member = self.member.lock().clone();
         let connection = self.coordinator(&member.group_id, deadline).await?;
         let offsets: Vec<_> = offsets.iter().collect();
@@ -170,9 +173,9 @@ impl Committer {
         connection: &Connection,
         member: &ConsumerGroupMetadata,
         topics: Vec<CommitTopic>,
-    ) -> Result<(), Failed> {
+    ) -> Result<(), AttemptError> {
         // A commit by name would also apply to a topic that has been recreated since the records were read.
-        let at_most = if topics.iter().any(|it| it.topic_id.is_zero()) { NAMES_UNTIL } else { NAMES_UNTIL + 1 };
+        let max_version = if topics.iter().any(|it| it.topic_id.is_zero()) { NAMES_UNTIL } else { NAMES_UNTIL + 1 };
         let request = OffsetCommitRequest {
             group_id: (&member.group_id).into(),
             generation_id_or_member_epoch: member.generation_id,
@@ -183,7 +186,7 @@ impl Committer {
         };
 
         let exchange = async {
-            let version = connection.version::<OffsetCommitRequest>(at_most)?;
+            let version = connection.version::<OffsetCommitRequest>(max_version)?;
             connection.request_version(version, &request, self.cluster.config().request_timeout).await
         };
         let response = exchange.await.map_err(|error| self.request_failed(&member.group_id, error))?;
@@ -194,7 +197,7 @@ impl Committer {
         Ok(())
     }
 
-    fn check_code(&self, group: &str, code: ErrorCode) -> Result<(), Failed> {
+    fn check_code(&self, group: &str, code: ErrorCode) -> Result<(), AttemptError> {
         use ErrorCode::{
             CoordinatorLoadInProgress, CoordinatorNotAvailable, FencedInstanceId, IllegalGeneration, NotCoordinator,
             RebalanceInProgress, RequestTimedOut, StaleMemberEpoch, UnknownMemberId, UnknownTopicOrPartition,
@@ -204,21 +207,23 @@ impl Committer {
             ErrorCode::None => Ok(()),
             NotCoordinator | CoordinatorNotAvailable | RequestTimedOut => {
                 self.cluster.forget_coordinator(CoordinatorKind::Group, group);
-                Err(Failed::Retriable(code.to_string()))
+                Err(AttemptError::Retriable(code.to_string()))
             }
-            CoordinatorLoadInProgress | UnstableOffsetCommit => Err(Failed::Retriable(code.to_string())),
-            UnknownTopicOrPartition | ErrorCode::UnknownTopicId => Err(Failed::Missing(UnknownTopicOrPartition)),
+            CoordinatorLoadInProgress | UnstableOffsetCommit => Err(AttemptError::Retriable(code.to_string())),
+            UnknownTopicOrPartition | ErrorCode::UnknownTopicId => {
+                Err(AttemptError::UnknownTopic(UnknownTopicOrPartition))
+            }
             // The retry uses the new epoch, which a heartbeat has returned or will return soon.
-            StaleMemberEpoch if self.member.lock().generation_id >= 0 => Err(Failed::Retriable(code.to_string())),
-            RebalanceInProgress => Err(Failed::Fatal(CommitError::Rebalancing)),
+            StaleMemberEpoch if self.member.lock().generation_id >= 0 => Err(AttemptError::Retriable(code.to_string())),
+            RebalanceInProgress => Err(AttemptError::Fatal(CommitError::Rebalancing)),
             UnknownMemberId | IllegalGeneration | FencedInstanceId | StaleMemberEpoch => {
-                Err(Failed::Fatal(CommitError::Fenced(code)))
+                Err(AttemptError::Fatal(CommitError::Fenced(code)))
             }
-            code => Err(Failed::Fatal(CommitError::Refused(code))),
+            code => Err(AttemptError::Fatal(CommitError::Refused(code))),
         }
     }
 
-    async fn fetch_once(&self, partitions: &[TopicPartition], deadline: Instant) -> Result<Offsets, Failed> {
+    async fn fetch_once(&self, partitions: &[TopicPartition], deadline: Instant) -> Result<Offsets, AttemptError> {
         let member = self.member.lock().clone();
         let group = &member.group_id;
         let connection = self.coordinator(group, deadline).await?;
@@ -237,7 +242,7 @@ impl Committer {
             // The group has removed this member. After the next heartbeat detects that, the retry is sent as a
             // non-member.
             if as_member && code == ErrorCode::UnknownMemberId {
-                return Err(Failed::Retriable(code.to_string()));
+                return Err(AttemptError::Retriable(code.to_string()));
             }
             self.check_code(group, code)?;
         }
@@ -351,20 +356,20 @@ mod tests {
             let cluster = Cluster::new(&config, &config.bootstrap_servers, ServerKind::Broker, false);
             let member =
                 Arc::new(Mutex::new(ConsumerGroupMetadata { generation_id: 3, ..ConsumerGroupMetadata::new("g") }));
-            let committer = Committer { cluster, member, departures: Arc::default(), protocol };
+            let committer = Committer { cluster, member, ended_memberships: Arc::default(), protocol };
             let offsets = Offsets::from([(TopicPartition::new("t", 0), CommittedOffset::new(7))]);
-            let tenure = committer.tenure();
+            let ownership_epoch = committer.ownership_epoch();
             // There is no broker, so a commit that is not fenced fails with another error.
             let is_fenced = async || {
                 matches!(
-                    committer.commit((&offsets, &TopicIds::new()), tenure, Duration::ZERO).await,
+                    committer.commit((&offsets, &TopicIds::new()), ownership_epoch, Duration::ZERO).await,
                     Err(CommitError::Fenced(_))
                 )
             };
             assert!(!is_fenced().await);
             committer.member.lock().generation_id = 4;
             assert_eq!(is_fenced().await, protocol == GroupProtocol::Classic);
-            committer.departures.fetch_add(1, Ordering::SeqCst);
+            committer.ended_memberships.fetch_add(1, Ordering::SeqCst);
             assert!(is_fenced().await);
             let requested_while_fenced = committer.commit((&offsets, &TopicIds::new()), None, Duration::ZERO).await;
             assert!(matches!(requested_while_fenced, Err(CommitError::Fenced(_))));

@@ -10,13 +10,13 @@ use super::commit::{Committer, Offsets, TopicIds};
 use super::error::CommitError;
 
 /// The maximum number of queued commits.
-const MAX_WAITING: usize = 1_000;
+const MAX_PENDING_COMMITS: usize = 1_000;
 
 #[derive(Debug)]
 struct Job {
     offsets: Offsets,
     ids: TopicIds,
-    tenure: Option<i32>,
+    ownership_epoch: Option<i32>,
     timeout: Duration,
     done: oneshot::Sender<Result<(), CommitError>>,
 }
@@ -27,30 +27,30 @@ pub(super) struct Commits(mpsc::Sender<Job>);
 
 impl Commits {
     pub(super) fn start(committer: Committer) -> Commits {
-        let (sender, mut jobs) = mpsc::channel::<Job>(MAX_WAITING);
+        let (sender, mut jobs) = mpsc::channel::<Job>(MAX_PENDING_COMMITS);
         tokio::spawn(async move {
-            while let Some(Job { offsets, ids, tenure, timeout, done }) = jobs.recv().await {
+            while let Some(Job { offsets, ids, ownership_epoch, timeout, done }) = jobs.recv().await {
                 // The caller may have stopped waiting.
-                let _ = done.send(committer.commit((&offsets, &ids), tenure, timeout).await);
+                let _ = done.send(committer.commit((&offsets, &ids), ownership_epoch, timeout).await);
             }
         });
         Commits(sender)
     }
 
-    /// Queues a commit. `tenure` is the current value of `Committer::tenure`.
+    /// Queues a commit. `ownership_epoch` is the current value of `Committer::ownership_epoch`.
     pub(super) fn push(
         &self,
         offsets: Offsets,
         ids: TopicIds,
-        tenure: Option<i32>,
+        ownership_epoch: Option<i32>,
         timeout: Duration,
     ) -> Result<PendingCommit, CommitError> {
         let (done, outcome) = oneshot::channel();
         let full = |_| CommitError::TimedOut {
             after: Duration::ZERO,
-            last: format!("{MAX_WAITING} commits are already pending"),
+            last: format!("{MAX_PENDING_COMMITS} commits are already pending"),
         };
-        self.0.try_send(Job { offsets, ids, tenure, timeout, done }).map_err(full)?;
+        self.0.try_send(Job { offsets, ids, ownership_epoch, timeout, done }).map_err(full)?;
         Ok(PendingCommit(outcome))
     }
 }

@@ -50,7 +50,7 @@ pub enum ConsumerError {
         partition: TopicPartition,
         /// The offset at which reading failed.
         offset: Offset,
-        /// What is wrong with it.
+        /// A description of the corruption.
         reason: String,
     },
     /// A partition cannot be read.

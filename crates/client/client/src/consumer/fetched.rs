@@ -34,16 +34,16 @@ pub(crate) struct Fetched {
     /// Replaces the default limit on the decompressed size of a batch.
     pub(crate) decompression_limit: Option<DecompressionLimit>,
     pub(crate) max_headers: i32,
-    /// The offset after a batch whose records could not be read although its header is intact.
+    /// The end offset of a batch that has a valid header but unreadable records.
     pub(crate) failed_batch_end: Option<Offset>,
     /// The tag and the size of the response. Its partitions share one buffer.
     pub(super) response: (u64, usize),
-    /// The size of the current batch, if it has been decompressed into a buffer of its own.
+    /// The size of the current batch, if it has been decompressed into a separate buffer.
     pub(super) decompressed_bytes: usize,
 }
 
 impl Fetched {
-    /// `aborted` are pairs of first offset and producer id, in any order.
+    /// `aborted` lists the first offset and producer id of each aborted transaction, in any order.
     pub(crate) fn new(
         partition: TopicPartition,
         batches: Bytes,
@@ -98,12 +98,12 @@ impl Fetched {
                 }
             };
             let log_time = records.header().timestamp_type() == batch::TimestampType::LogAppendTime;
-            let after = records.header().next_offset();
+            let batch_end = records.header().next_offset();
             match records.next() {
                 None => {
                     let epoch = *epoch;
                     self.current = None;
-                    self.skip_to(after, epoch);
+                    self.skip_to(batch_end, epoch);
                 }
                 // Brokers return whole batches, so skip the records before the fetch offset.
                 Some(Ok(record)) if record.offset < self.next_offset => {}
@@ -125,7 +125,7 @@ impl Fetched {
                     // Stop reading this response, or every call would return the same error.
                     self.current = None;
                     self.rest.clear();
-                    self.failed_batch_end = Some(after);
+                    self.failed_batch_end = Some(batch_end);
                     return Some(Err(self.corrupt(error.to_string())));
                 }
             }
@@ -139,27 +139,27 @@ impl Fetched {
                 Ok(view) => view,
                 // Brokers truncate the last batch at the fetch size limit.
                 Err(batch::BatchError::Incomplete { .. }) => return Ok(false),
-                Err(error) => return Err(self.abandon(&error)),
+                Err(error) => return Err(self.discard_remaining(&error)),
             };
             let size = view.bytes().len();
             if self.check_crcs
                 && let Err(error) = view.check_crc()
             {
-                return Err(self.abandon(&error));
+                return Err(self.discard_remaining(&error));
             }
             let header = *view.header();
-            let whole = self.rest.slice(..size);
-            let hidden = self.is_hidden(&header, &whole);
+            let batch_bytes = self.rest.slice(..size);
+            let is_skipped = self.should_skip(&header, &batch_bytes);
             self.rest.advance(size);
             let epoch = Some(header.leader_epoch()).filter(|epoch| *epoch >= 0);
-            if hidden || header.next_offset() <= self.next_offset {
+            if is_skipped || header.next_offset() <= self.next_offset {
                 self.skip_to(header.next_offset(), epoch);
                 continue;
             }
             let limit = self.decompression_limit.unwrap_or_else(|| DecompressionLimit::for_stored(size));
-            let records = Records::with_limit(&whole, limit).map_err(|error| {
+            let records = Records::with_limit(&batch_bytes, limit).map_err(|error| {
                 self.failed_batch_end = Some(header.next_offset());
-                self.abandon(&error)
+                self.discard_remaining(&error)
             })?;
             self.decompressed_bytes = if records.unread_bytes() > size { records.unread_bytes() } else { 0 };
             self.current = Some((records.limit_headers(self.max_headers), epoch));
@@ -176,20 +176,20 @@ impl Fetched {
         }
     }
 
-    fn abandon(&mut self, error: &batch::BatchError) -> String {
+    fn discard_remaining(&mut self, error: &batch::BatchError) -> String {
         self.rest.clear();
         error.to_string()
     }
 
     /// Whether the batch is skipped: a control batch, or part of an aborted transaction.
-    fn is_hidden(&mut self, header: &batch::Header, whole: &Bytes) -> bool {
+    fn should_skip(&mut self, header: &batch::Header, batch_bytes: &Bytes) -> bool {
         if self.isolation == IsolationLevel::ReadCommitted && header.has_producer_id() {
             while let Some((_, producer)) = self.aborted.front().filter(|(first, _)| *first <= header.last_offset()) {
                 self.aborting.insert(*producer);
                 self.aborted.pop_front();
             }
             if header.is_control() {
-                if is_abort(whole) {
+                if is_abort(batch_bytes) {
                     self.aborting.remove(&header.producer_id());
                 }
             } else if header.is_transactional() && self.aborting.contains(&header.producer_id()) {
@@ -205,8 +205,8 @@ impl Fetched {
 }
 
 /// Whether the control batch is an abort marker.
-fn is_abort(whole: &Bytes) -> bool {
-    let record = Records::new(whole).ok().and_then(|mut records| records.next()).and_then(Result::ok);
+fn is_abort(batch_bytes: &Bytes) -> bool {
+    let record = Records::new(batch_bytes).ok().and_then(|mut records| records.next()).and_then(Result::ok);
     let marker = record
         .and_then(|record| EndTransactionMarker::parse(record.key.as_deref(), record.value.as_deref()).ok().flatten());
     marker.is_some_and(|marker| !marker.committed)
@@ -307,10 +307,13 @@ mod tests {
 
     #[test]
     fn incomplete_batch_is_left_for_the_next_fetch() {
-        let whole = values(0, None, &["a"]);
-        let mut cut = values(1, None, &["b"]);
-        cut.truncate(cut.len() - 1);
-        assert_eq!(read(&[whole, cut], 0, Vec::new(), IsolationLevel::ReadUncommitted), (vec!["a".to_owned()], 1));
+        let batch_bytes = values(0, None, &["a"]);
+        let mut truncated = values(1, None, &["b"]);
+        truncated.truncate(truncated.len() - 1);
+        assert_eq!(
+            read(&[batch_bytes, truncated], 0, Vec::new(), IsolationLevel::ReadUncommitted),
+            (vec!["a".to_owned()], 1)
+        );
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The fetcher: at most one request in flight per broker, for the partitions that have no buffered records.
 //!
-//! A poll sends the requests, and the responses are buffered until later polls. So the next records are fetched while
-//! the application processes the previous ones. Each partition buffers at most one response.
+//! A poll sends the requests, and the responses are buffered until later polls. The next records are therefore fetched
+//! while the application processes the previous ones. Each partition buffers at most one response.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::config::{ConsumerConfig, OffsetReset};
 use crate::connection::{Connection, Outcome, RequestError, ResponseTarget};
 use crate::long_wait::LongWait;
 
-/// The last version that names topics; later ones use ids.
+/// The last Fetch version that identifies topics by name; later ones use topic ids.
 const NAMES_UNTIL: i16 = 12;
 
 /// The state of each assigned partition.
@@ -56,13 +56,13 @@ struct BrokerFetch {
     connecting: bool,
     wait: LongWait,
     connection: Option<Connection>,
-    rejection: Option<Rejection>,
+    auth_failures: Option<AuthFailures>,
 }
 
-/// A series of logins that a broker has rejected. A short one is not reported, because the broker may be about to get a
-/// new signing key or password.
+/// Consecutive authentication failures at one broker. They are reported only if they persist, because the broker may be
+/// about to receive a new signing key or password.
 #[derive(Debug)]
-struct Rejection {
+struct AuthFailures {
     since: Instant,
     /// When the latest attempt began. The consumer may see its result much later.
     last_attempt: Instant,
@@ -132,7 +132,8 @@ impl Fetcher {
         let mut wanted: BTreeMap<NodeId, BTreeMap<TopicPartition, FetchParams>> = BTreeMap::new();
         let waiting: BTreeSet<&TopicPartition> = self.ready.iter().map(|fetched| &fetched.partition).collect();
         let mut leaderless = false;
-        // The brokers of partitions with buffered records, and of other partitions that are known to have more.
+        // A broker is draining if one of its partitions has buffered records. It is lagging if one of its other
+        // partitions is known to have more records to fetch.
         let mut draining = BTreeSet::new();
         let mut lagging = BTreeSet::new();
 
@@ -196,16 +197,16 @@ impl Fetcher {
         if leaderless {
             self.cluster.refresh();
         }
-        // Forget the rejections of a broker that is not needed now: they may be stale when it is needed again.
+        // Clear the authentication failures of brokers with nothing to fetch. They may be stale by the next fetch.
         for (node, broker) in &mut self.brokers {
-            broker.rejection.take_if(|_| !wanted.contains_key(node));
+            broker.auth_failures.take_if(|_| !wanted.contains_key(node));
         }
 
         // With many lagging partitions, responses would otherwise arrive faster than polls empty them.
         let is_full = self.ready.iter().map(Fetched::unread_bytes).sum::<usize>() >= self.config.fetch_max_bytes;
         for (node, wanted) in wanted {
             // The broker would park a fetch of idle partitions for `fetch.max.wait.ms`, and the busy partitions would
-            // have to wait for it. So the fetch is sent when their buffered records are gone.
+            // have to wait for it. The fetch is therefore deferred until polls have drained the buffered records.
             if is_revoking || (lagging.contains(&node) && !is_full) || !draining.contains(&node) {
                 self.send_fetch(node, wanted, states);
             }
@@ -227,14 +228,19 @@ impl Fetcher {
         };
 
         let all_have_ids = wanted.values().all(|requested| !requested.topic_id.is_zero());
-        let at_most = if all_have_ids { i16::MAX } else { NAMES_UNTIL };
-        let version = match connection.version::<FetchRequest>(at_most) {
+        let max_version = if all_have_ids { i16::MAX } else { NAMES_UNTIL };
+        let version = match connection.version::<FetchRequest>(max_version) {
             Ok(version) => version,
             Err(error) => return self.fail(error),
         };
-        // The broker omits an unchanged partition of the session. One that was assigned again would never learn its end.
-        let lacks_end = |partition| states.get(partition).is_some_and(|state| state.high_watermark.is_none());
-        if wanted.keys().any(|partition| lacks_end(partition) && broker.session.requested(partition).is_some()) {
+        // The broker omits an unchanged partition of the session. The consumer would then never receive the high
+        // watermark of a partition that has been assigned to it again.
+        let lacks_high_watermark =
+            |partition| states.get(partition).is_some_and(|state| state.high_watermark.is_none());
+        if wanted
+            .keys()
+            .any(|partition| lacks_high_watermark(partition) && broker.session.requested(partition).is_some())
+        {
             broker.session.renew();
         }
 
@@ -251,14 +257,14 @@ impl Fetcher {
             Err(error) => {
                 broker.session.end();
                 broker.connection = None;
-                // Either way an event follows, and with it the next attempt.
+                // Both branches send an event, which triggers the next attempt.
                 if error.is_retriable() { self.connect(node) } else { self.fail(error) }
             }
         }
     }
 
     fn fail(&self, error: RequestError) {
-        // The consumer owns both ends.
+        // The send cannot fail, because the consumer owns both ends of the channel.
         let _ = self.events.send(Event::Failed(error.into()));
     }
 
@@ -268,8 +274,8 @@ impl Fetcher {
         };
         if let Some(entry) = self.brokers.get_mut(&node) {
             entry.connecting = true;
-            if let Some(rejection) = &mut entry.rejection {
-                rejection.last_attempt = Instant::now();
+            if let Some(auth_failures) = &mut entry.auth_failures {
+                auth_failures.last_attempt = Instant::now();
             }
         }
 
@@ -290,7 +296,7 @@ impl Fetcher {
     ) {
         let broker = self.brokers.entry(node).or_default();
         broker.connecting = false;
-        let rejection = broker.rejection.take();
+        let auth_failures = broker.auth_failures.take();
         match outcome {
             Ok(connection) => {
                 if self.frees_buffers {
@@ -307,13 +313,14 @@ impl Fetcher {
                     state.preferred.take_if(|(preferred, _)| *preferred == node);
                 }
                 self.cluster.refresh();
-                // Older connections may still work, so no other request need report this.
+                // Older connections may still work, so other requests may never report an authentication failure.
                 let error = RequestError::from(error);
                 if error.is_rejected_login() {
                     let now = Instant::now();
-                    let rejection =
-                        broker.rejection.insert(rejection.unwrap_or(Rejection { since: now, last_attempt: now }));
-                    if rejection.last_attempt - rejection.since >= self.cluster.config().request_timeout {
+                    let auth_failures = broker
+                        .auth_failures
+                        .insert(auth_failures.unwrap_or(AuthFailures { since: now, last_attempt: now }));
+                    if auth_failures.last_attempt - auth_failures.since >= self.cluster.config().request_timeout {
                         self.fail(error);
                     }
                 }
@@ -398,8 +405,8 @@ impl Fetcher {
                 // Ignore the data if a seek or a reassignment happened since the request.
                 let current = in_flight.serials.get(&partition) == Some(&state.serial);
                 if current && state.offset() == Some(requested.offset) {
-                    let taken = self.take(partition, requested, data, &response.node_endpoints, state);
-                    errors.extend(taken);
+                    let error = self.handle_partition(partition, requested, data, &response.node_endpoints, state);
+                    errors.extend(error);
                 }
             }
         }
@@ -407,7 +414,7 @@ impl Fetcher {
     }
 
     /// Handles the response for one partition.
-    fn take(
+    fn handle_partition(
         &mut self,
         partition: TopicPartition,
         requested: FetchParams,
@@ -422,7 +429,7 @@ impl Fetcher {
         }
 
         match ErrorCode::from_code(response.error_code) {
-            ErrorCode::None => self.take_records(partition, requested, response, state),
+            ErrorCode::None => self.buffer_records(partition, requested, response, state),
             ErrorCode::OffsetOutOfRange => {
                 if state.preferred.take().is_some() {
                     // The follower may be lagging. Retry at the leader.
@@ -456,14 +463,14 @@ impl Fetcher {
         }
     }
 
-    fn take_records(
+    fn buffer_records(
         &mut self,
         partition: TopicPartition,
         requested: FetchParams,
         response: PartitionResponse,
         state: &mut PartitionState,
     ) -> Option<ConsumerError> {
-        state.valid_in = state.valid_in.max(requested.leader_epoch);
+        state.validated_epoch = state.validated_epoch.max(requested.leader_epoch);
         let known = |offset: Offset| Some(offset).filter(|offset| *offset >= 0);
         state.high_watermark = known(response.high_watermark).or(state.high_watermark);
         state.last_stable = known(response.last_stable_offset).or(state.last_stable);
@@ -577,21 +584,22 @@ fn request(config: &ConsumerConfig, session: SessionRequest, version: i16) -> Fe
 #[cfg(test)]
 mod tests {
     use wire::MetadataResponse;
-    use wire::metadata_response::{Broker, Partition as Led, Topic as Named};
+    use wire::metadata_response::{Broker, Partition as MetadataPartition, Topic as MetadataTopic};
 
     use super::*;
     use crate::cluster::Metadata;
     use crate::connection::ServerKind;
 
     /// Metadata in which partition 0 of `t` has a leader with this epoch.
-    fn led_in(leader_epoch: i32) -> Metadata {
+    fn with_leader_epoch(leader_epoch: i32) -> Metadata {
         with_topic_id(Uuid::ZERO, leader_epoch)
     }
 
     fn with_topic_id(topic_id: Uuid, leader_epoch: i32) -> Metadata {
         let broker = Broker { node_id: 1, host: "h".into(), port: 1, ..Broker::default() };
-        let partition = Led { leader_id: 1, leader_epoch, ..Led::default() };
-        let topic = Named { name: Some("t".into()), topic_id, partitions: vec![partition], ..Named::default() };
+        let partition = MetadataPartition { leader_id: 1, leader_epoch, ..MetadataPartition::default() };
+        let topic =
+            MetadataTopic { name: Some("t".into()), topic_id, partitions: vec![partition], ..MetadataTopic::default() };
         let response = MetadataResponse { brokers: vec![broker], topics: vec![topic], ..MetadataResponse::default() };
         Metadata::default().with_response(&response)
     }
@@ -650,13 +658,16 @@ mod tests {
         let (events, _event_receiver) = mpsc::unbounded_channel();
         let mut fetcher = Fetcher::new(cluster.clone(), config, responses, events);
         let mut state = PartitionState::new(Position::At { offset: 7, epoch: Some(3) }, 0);
-        for (epoch, taken) in [(4, 0), (3, 1)] {
-            cluster.update_metadata(led_in(epoch));
+        for (epoch, buffered) in [(4, 0), (3, 1)] {
+            cluster.update_metadata(with_leader_epoch(epoch));
             let requested = FetchParams { topic_id: Uuid::ZERO, offset: 7, leader_epoch: 3, max_bytes: 1 };
             let records = wire::Records::Bytes(bytes::Bytes::from_static(b"records"));
             let response = PartitionResponse { records: Some(records), ..PartitionResponse::default() };
-            assert_eq!(fetcher.take(TopicPartition::new("t", 0), requested, response, &[], &mut state), None);
-            assert_eq!(fetcher.ready.len(), taken, "leader of epoch {epoch}");
+            assert_eq!(
+                fetcher.handle_partition(TopicPartition::new("t", 0), requested, response, &[], &mut state),
+                None
+            );
+            assert_eq!(fetcher.ready.len(), buffered, "leader of epoch {epoch}");
         }
     }
 }

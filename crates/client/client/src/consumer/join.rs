@@ -32,7 +32,7 @@ impl ClassicTask {
                 }
                 Err(MemberError::Rebalance) => {}
                 Err(MemberError::Lost(code)) => {
-                    self.forget_membership(false);
+                    self.reset_membership(false);
                     if !std::mem::take(&mut spec.owned).is_empty() {
                         // Other members own the partitions that this member kept.
                         self.membership.notify(Notice::Lost(code.to_string()));
@@ -51,7 +51,7 @@ impl ClassicTask {
                 }
             }
         };
-        self.forget_membership(true);
+        self.reset_membership(true);
         self.membership.notify(Notice::Failed(self.membership.group_error(code, message)));
         false
     }
@@ -69,12 +69,12 @@ impl ClassicTask {
     }
 
     fn protocol(&self, strategy: AssignmentStrategy, spec: &JoinSpec) -> (&'static str, Bytes) {
-        let (had, generation) = &self.last;
+        let (previous, generation) = &self.last;
         let subscription = Subscription {
             topics: spec.topics.clone(),
             owned: spec.owned.clone(),
             generation: *generation,
-            user_data: strategy.user_data(had, *generation),
+            user_data: strategy.user_data(previous, *generation),
             rack: Some(self.membership.config.client_rack.clone()).filter(|rack| !rack.is_empty()),
         };
         (strategy.name(), subscription.to_bytes())

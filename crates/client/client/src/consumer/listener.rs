@@ -30,9 +30,9 @@ pub trait RebalanceListener: Send {
         BTreeMap::new()
     }
 
-    /// Whether the group waits after [`revoked`](RebalanceListener::revoked) until the application calls
-    /// [`Consumer::complete_revocation`](crate::Consumer::complete_revocation). The application can flush and commit
-    /// asynchronously in between. It must do so within `max.poll.interval.ms`.
+    /// Returns true if the rebalance should wait after [`revoked`](RebalanceListener::revoked) until the application
+    /// calls [`Consumer::complete_revocation`](crate::Consumer::complete_revocation). The application can flush and
+    /// commit asynchronously in between. It must do so within `max.poll.interval.ms`.
     fn defers_revocation(&self) -> bool {
         false
     }

@@ -26,20 +26,20 @@ impl Consumer {
             self.look_up_committed(unknown);
         }
 
-        // This must come second. Without a group, the step above requests a reset, and nothing else would wake the
-        // consumer to perform it.
+        // Resets must be looked up second. Without a group, the step above requests a reset, and nothing else would
+        // wake the consumer to perform it.
         let to_reset = self.states.iter().filter_map(|(partition, state)| match state.position {
             Position::ToReset(spec) if due(state) => Some((partition.clone(), state.serial, spec)),
             _ => None,
         });
         let to_reset: Vec<_> = to_reset.collect();
         if !to_reset.is_empty() {
-            self.look_up_ends(to_reset);
+            self.look_up_reset_offsets(to_reset);
         }
     }
 
     /// Sends a separate ListOffsets request to each leader, so that an unresponsive one does not delay the others.
-    fn look_up_ends(&mut self, requested: Vec<(TopicPartition, u64, OffsetSpec)>) {
+    fn look_up_reset_offsets(&mut self, requested: Vec<(TopicPartition, u64, OffsetSpec)>) {
         let metadata = self.cluster.metadata();
         let mut by_leader: BTreeMap<Option<NodeId>, Vec<_>> = BTreeMap::new();
         for requested in requested {
@@ -98,20 +98,20 @@ impl Consumer {
 
     /// Applies `auto.offset.reset` to a partition without a committed offset.
     fn reset(&mut self, partition: &TopicPartition) {
-        let pause = Instant::now() + self.cluster.retry_backoff(1);
+        let retry_at = Instant::now() + self.cluster.retry_backoff(1);
         let Some(state) = self.states.get_mut(partition) else { return };
         match reset_spec(self.config.offset_reset) {
             Some(spec) => state.position = Position::ToReset(spec),
             None => {
                 state.position = Position::Unknown;
-                state.not_before = Some(pause);
+                state.not_before = Some(retry_at);
                 self.pending_errors.add(ConsumerError::NoOffset { partition: partition.clone() });
             }
         }
     }
 
-    pub(super) fn take_committed(&mut self, requested: &Requested, outcome: Result<Offsets, CommitError>) {
-        let pause = Instant::now() + self.cluster.retry_backoff(1);
+    pub(super) fn handle_committed_offsets(&mut self, requested: &Requested, outcome: Result<Offsets, CommitError>) {
+        let retry_at = Instant::now() + self.cluster.retry_backoff(1);
         let mut failed = false;
         for (partition, serial) in requested {
             let Some(state) = self.states.get_mut(partition) else { continue };
@@ -130,7 +130,7 @@ impl Consumer {
                 },
                 Err(_) => {
                     state.position = Position::Unknown;
-                    state.not_before = Some(pause);
+                    state.not_before = Some(retry_at);
                     failed = true;
                 }
             }
@@ -145,8 +145,12 @@ impl Consumer {
         }
     }
 
-    pub(super) fn take_listed(&mut self, requested: &Requested, mut outcomes: Each<TopicPartition, ListedOffset>) {
-        let pause = Instant::now() + self.cluster.retry_backoff(1);
+    pub(super) fn handle_listed_offsets(
+        &mut self,
+        requested: &Requested,
+        mut outcomes: Each<TopicPartition, ListedOffset>,
+    ) {
+        let retry_at = Instant::now() + self.cluster.retry_backoff(1);
         for (partition, serial) in requested {
             let Some(state) = self.states.get_mut(partition) else { continue };
             let Position::Resetting(spec) = state.position else { continue };
@@ -161,7 +165,7 @@ impl Consumer {
                 Some(Ok(_)) => state.position = Position::ToReset(OffsetSpec::Latest),
                 failed => {
                     state.position = Position::ToReset(spec);
-                    state.not_before = Some(pause);
+                    state.not_before = Some(retry_at);
                     if let Some(Err(error)) = failed {
                         let is_retriable = error.code().is_none_or(types::ErrorCode::is_retriable);
                         tracing::debug!(%partition, %error, "cannot look up a log end offset");
@@ -188,13 +192,14 @@ impl Consumer {
         positions
     }
 
-    /// When the next automatic commit is due. It waits for the previous one, so that a slow coordinator builds no queue.
+    /// Returns when the next automatic commit is due. Returns `None` while one is pending, so that commits do not queue
+    /// up at a slow coordinator.
     pub(super) fn auto_commit_time(&self) -> Option<Instant> {
         (self.auto_commits() && !self.is_auto_commit_pending).then_some(self.next_auto_commit)
     }
 
-    /// Starts an automatic commit if one is due. The returned records count as consumed, because the application polls
-    /// again.
+    /// Starts an automatic commit if one is due. The records of earlier polls count as consumed, because the
+    /// application has called `poll` again.
     pub(super) fn maybe_auto_commit(&mut self) {
         let now = Instant::now();
         if self.auto_commit_time().is_none_or(|due| now < due) {

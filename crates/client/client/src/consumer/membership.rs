@@ -21,7 +21,7 @@ use crate::config::ConsumerConfig;
 use crate::coordinator_link::CoordinatorLink;
 use crate::group::ConsumerGroupMetadata;
 
-/// The timeout for leaving the group. After it, the session expires at the coordinator.
+/// The timeout for leaving the group. If it elapses, the coordinator removes the member at the session timeout.
 pub(super) const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A command from the consumer to the membership task.
@@ -30,12 +30,12 @@ pub(super) enum Command {
     /// Join the group, or update the subscription.
     Join(JoinSpec),
     /// The consumer has applied the assignment with this number. Only the consumer protocol uses this.
-    Settled(u64),
+    Applied(u64),
     /// Leave the group. The sender completes when the request has finished or timed out.
     Leave(oneshot::Sender<()>),
 }
 
-/// The subscription with which a consumer joins.
+/// The subscription that a consumer sends when it joins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct JoinSpec {
     /// The subscribed topics.
@@ -46,7 +46,7 @@ pub(super) struct JoinSpec {
     pub(super) owned: Vec<TopicPartition>,
 }
 
-/// An event that changes the assignment at the next poll. All but the first come from the membership task.
+/// An event that changes the assignment at the next poll. All variants except `Revoked` come from the membership task.
 #[derive(Debug)]
 pub(super) enum Notice {
     /// The commit for the revocation with this serial number has finished.
@@ -66,8 +66,8 @@ pub(super) enum Notice {
 pub(super) struct Shared {
     /// The member's id and generation.
     pub(super) member: Arc<Mutex<ConsumerGroupMetadata>>,
-    /// How often the membership has ended. Consumer protocol only.
-    pub(super) departures: Arc<AtomicI32>,
+    /// The number of times that the membership has ended. Consumer protocol only.
+    pub(super) ended_memberships: Arc<AtomicI32>,
     /// When the last poll ended.
     last_poll: Mutex<Instant>,
     polling: AtomicBool,
@@ -81,7 +81,7 @@ impl Shared {
         member.group_instance_id.clone_from(&config.group_instance_id);
         Shared {
             member: Arc::new(Mutex::new(member)),
-            departures: Arc::default(),
+            ended_memberships: Arc::default(),
             last_poll: Mutex::new(Instant::now()),
             polling: AtomicBool::new(false),
             leader_counts: Mutex::new(None),
@@ -89,7 +89,7 @@ impl Shared {
     }
 
     /// Marks the application as polling until the guard is dropped.
-    pub(super) fn polls(self: &Arc<Shared>) -> Polling {
+    pub(super) fn start_polling(self: &Arc<Shared>) -> Polling {
         self.polling.store(true, Ordering::Release);
         Polling(self.clone())
     }

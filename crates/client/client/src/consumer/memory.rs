@@ -1,20 +1,20 @@
-//! Control over fetched records that no poll has returned, for programs that run many consumers in one memory budget.
+//! Manages the memory of buffered records, for programs that run many consumers in one memory budget.
 
 use super::Consumer;
 
 impl Consumer {
-    /// Frees the buffer of a fetch response with its last record. By default, each broker connection keeps up to two
-    /// for later responses, which is faster. Call this before the first poll.
+    /// Makes the consumer free the buffer of each fetch response when its last record is dropped. By default, each
+    /// broker connection keeps up to two buffers for reuse, which is faster. Call this before the first poll.
     pub fn free_receive_buffers(&mut self) {
         self.fetcher.frees_buffers = true;
     }
 
-    /// The memory of the fetch responses that have records which no poll has returned.
+    /// Returns the size in bytes of the fetch responses that still contain buffered records.
     pub fn buffered_bytes(&self) -> usize {
         self.fetcher.buffered_bytes()
     }
 
-    /// Drops the fetched records that no poll has returned. The positions stay, so later polls fetch them again.
+    /// Discards the buffered records. The positions do not change, so later polls fetch the records again.
     pub fn discard_buffered(&mut self) {
         self.fetcher.due |= !self.fetcher.ready.is_empty();
         self.fetcher.ready.clear();

@@ -8,8 +8,8 @@
 //!                       └──▶ commits.rs, commit.rs: a task         (offsets)
 //! ```
 //!
-//! Slow work runs in a task or on a connection and reports its result as an event. So a poll never blocks and is cancel
-//! safe, and the assignment changes only while the application polls.
+//! Slow work runs in a task or on a connection and reports its result as an event. A poll therefore never blocks and is
+//! cancel safe, and the assignment changes only while the application polls.
 //!
 //! | topic | file |
 //! |---|---|
@@ -96,9 +96,9 @@ enum Event {
     Connected(NodeId, Result<Connection, ConnectError>),
     /// An error to report to the application.
     Failed(ConsumerError),
-    /// Committed offsets were looked up, for these partitions with these serial numbers.
+    /// The result of a committed offset lookup, with the requested partitions and their serial numbers.
     Committed(Vec<(TopicPartition, u64)>, Result<Offsets, CommitError>),
-    /// The ends of logs were looked up.
+    /// The result of a ListOffsets lookup for a position reset.
     Listed(Vec<(TopicPartition, u64)>, Each<TopicPartition, ListedOffset>),
     /// The result of OffsetsForLeaderEpoch requests.
     EpochEnds(Vec<Validation>, Each<TopicPartition, Option<EpochEnd>>),
@@ -128,8 +128,8 @@ enum Subscribed {
 /// then call [`poll`](Self::poll) in a loop. One task owns and polls the consumer. Keys and values are bytes: there are
 /// no deserializers.
 ///
-/// Call [`close`](Self::close) at the end. A consumer that is only dropped does not commit or leave its group, so its
-/// partitions are reassigned only after the session timeout.
+/// Call [`close`](Self::close) at the end. A consumer that is dropped without `close` does not commit or leave its
+/// group, so its partitions are reassigned only after the session timeout.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -239,7 +239,7 @@ impl Consumer {
             sender,
             metadata_changed,
             listener: None,
-            phase: Phase::Settled,
+            phase: Phase::Stable,
             notices: VecDeque::new(),
             rejoin: false,
             failed: None,
@@ -413,7 +413,7 @@ impl Group {
         let committer = Committer {
             cluster: cluster.clone(),
             member: shared.member.clone(),
-            departures: shared.departures.clone(),
+            ended_memberships: shared.ended_memberships.clone(),
             protocol,
         };
 

@@ -36,7 +36,7 @@ impl Consumer {
         self.seek(partition, offset)?;
         let state = self.partition_state(partition)?;
         state.position = Position::At { offset, epoch: leader_epoch };
-        state.valid_in = types::NO_EPOCH;
+        state.validated_epoch = types::NO_EPOCH;
         Ok(())
     }
 
@@ -60,7 +60,7 @@ impl Consumer {
         state.serial = serial;
         state.not_before = None;
         state.reset_from = None;
-        self.pending_errors.forget(partition);
+        self.pending_errors.discard(partition);
         Ok(())
     }
 
@@ -92,8 +92,9 @@ impl Consumer {
         known.collect()
     }
 
-    /// Returns what `auto.offset.reset` has skipped since the last call, usually because retention deleted it unread:
-    /// the assigned partition, the first skipped offset and the number of offsets.
+    /// Returns the offsets that `auto.offset.reset` has skipped since the last call, usually because retention deleted
+    /// the records before they were read. Each entry has the assigned partition, the first skipped offset and the
+    /// number of offsets.
     pub fn take_skipped(&mut self) -> Vec<(TopicPartition, Offset, u64)> {
         let skipped = self.states.iter_mut().filter_map(|(partition, state)| {
             state.skipped.take().map(|(first, count)| (partition.clone(), first, count))
@@ -193,10 +194,10 @@ impl Consumer {
 
     pub(super) fn commit(&self, offsets: Offsets) -> Result<PendingCommit, CommitError> {
         let group = self.group.as_ref().ok_or(CommitError::NoGroup)?;
-        let tenure = group.committer.tenure();
-        // An empty group accepts commits from any client, even from a former member whose partitions other members have
-        // consumed further.
-        if tenure.is_none() && self.is_subscribed() && !offsets.is_empty() {
+        let ownership_epoch = group.committer.ownership_epoch();
+        // An empty group accepts commits from any client, so a former member could overwrite the later offsets that
+        // other members have committed.
+        if ownership_epoch.is_none() && self.is_subscribed() && !offsets.is_empty() {
             return Err(CommitError::Fenced(ErrorCode::UnknownMemberId));
         }
 
@@ -206,6 +207,6 @@ impl Consumer {
             Some((partition.clone(), read.or_else(|| Some(metadata.topic(&partition.topic)?.id))?))
         });
         let ids = ids.collect();
-        group.commits.push(offsets, ids, tenure, self.config.api_timeout)
+        group.commits.push(offsets, ids, ownership_epoch, self.config.api_timeout)
     }
 }

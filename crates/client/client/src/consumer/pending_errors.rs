@@ -1,7 +1,7 @@
 //! Errors that have not been reported to the application yet.
 //!
-//! Only the latest error of a partition is kept, and a seek or a revocation discards it. So an application that polls
-//! rarely gets at most one error for each partition, and none that it has already handled.
+//! Only the latest error of a partition is kept, and a seek or a revocation discards it. An application that rarely
+//! polls therefore gets at most one error for each partition, and none that it has already handled.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -32,7 +32,7 @@ impl PendingErrors {
     }
 
     /// Discards the error of this partition.
-    pub(super) fn forget(&mut self, partition: &TopicPartition) {
+    pub(super) fn discard(&mut self, partition: &TopicPartition) {
         self.by_partition.remove(partition);
     }
 
@@ -68,7 +68,7 @@ mod tests {
         }
         let last = ConsumerError::OffsetOutOfRange { partition: partition(1), offset: 7 };
         pending_errors.add(last.clone());
-        pending_errors.forget(&partition(0));
+        pending_errors.discard(&partition(0));
         assert_eq!(pending_errors.take(|partition| partition.partition != 2), Some(last));
         assert_eq!(pending_errors.take(|partition| partition.partition != 2), None);
     }

@@ -21,7 +21,7 @@ impl Consumer {
     /// It is cancel safe: dropping the future loses no records. After an error, polling can continue unless
     /// [`ConsumerError::is_fatal`] is true.
     pub async fn poll(&mut self, timeout: Duration) -> Result<ConsumerRecords, ConsumerError> {
-        let _polling = self.group.as_ref().map(|group| group.shared.polls());
+        let _polling = self.group.as_ref().map(|group| group.shared.start_polling());
         let max_records = self.config.max_poll_records;
         self.returned_records = usize::MAX;
         let mut records = Vec::new();
@@ -179,7 +179,7 @@ impl Consumer {
     }
 
     /// Starts lookups and fetches, and sets the timer to the next retry or to `latest`, whichever is earlier. Returns
-    /// false if that time has already come.
+    /// false if that time has already passed.
     fn start_requests(&mut self, context: &mut Context<'_>, latest: Option<Instant>) -> bool {
         // Read the clock first, so that a backoff that ends during these calls still sets the timer.
         let now = Instant::now();
@@ -195,9 +195,9 @@ impl Consumer {
         if self.timer.deadline() > next || self.timer.is_elapsed() {
             self.timer.as_mut().reset(next);
         }
-        let sleeps = self.timer.as_mut().poll(context).is_pending();
-        self.fetcher.due |= !sleeps;
-        sleeps
+        let is_timer_pending = self.timer.as_mut().poll(context).is_pending();
+        self.fetcher.due |= !is_timer_pending;
+        is_timer_pending
     }
 
     pub(super) fn handle_event(&mut self, event: Event) {
@@ -205,9 +205,9 @@ impl Consumer {
             Event::Group(notice) => self.notices.push_back(notice),
             Event::Connected(node, outcome) => self.fetcher.connected(node, outcome, &mut self.states),
             Event::Failed(error) => self.pending_errors.add(error),
-            Event::Committed(requested, outcome) => self.take_committed(&requested, outcome),
-            Event::Listed(requested, outcomes) => self.take_listed(&requested, outcomes),
-            Event::EpochEnds(validations, ends) => self.take_epoch_ends(validations, ends),
+            Event::Committed(requested, outcome) => self.handle_committed_offsets(&requested, outcome),
+            Event::Listed(requested, outcomes) => self.handle_listed_offsets(&requested, outcomes),
+            Event::EpochEnds(validations, ends) => self.handle_epoch_ends(validations, ends),
             Event::AutoCommitted(offsets, outcome) => self.finish_auto_commit(&offsets, outcome),
         }
     }

@@ -18,7 +18,7 @@ use crate::long_wait::LongWait;
 /// The fetch position of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Position {
-    /// The committed offset is to be looked up.
+    /// The committed offset must be looked up.
     Unknown,
     /// The committed offset is being fetched.
     LookingUp,
@@ -29,7 +29,7 @@ pub(super) enum Position {
     /// The next record has this offset.
     At {
         offset: Offset,
-        /// The epoch of the record before it, where it is known.
+        /// The leader epoch of the previous record, if known.
         epoch: Option<i32>,
     },
 }
@@ -46,8 +46,8 @@ pub(super) struct PartitionState {
     pub(super) log_start: Option<Offset>,
     /// The preferred read replica, and when that preference expires (KIP-392).
     pub(super) preferred: Option<(NodeId, Instant)>,
-    /// The epoch of the last leader that is known to have everything before the position.
-    pub(super) valid_in: LeaderEpoch,
+    /// The epoch of the last leader that is known to have all records before the position.
+    pub(super) validated_epoch: LeaderEpoch,
     /// The id of the topic that the epochs belong to; zero before the first fetch.
     topic_id: Uuid,
     /// The cluster that has the topic with that id.
@@ -76,7 +76,7 @@ impl PartitionState {
             last_stable: None,
             log_start: None,
             preferred: None,
-            valid_in: NO_EPOCH,
+            validated_epoch: NO_EPOCH,
             topic_id: Uuid::ZERO,
             cluster_id: None,
             is_validating: false,
@@ -105,10 +105,10 @@ impl PartitionState {
         }
     }
 
-    /// Drops the epochs if the topic has another id: a new topic starts at epoch 0.
+    /// Clears the leader epochs if the topic id has changed, because a new topic starts at epoch 0.
     ///
-    /// Returns true if the topic was recreated, so that the offset means nothing either. In another cluster, the topic
-    /// may be a mirror with the same offsets.
+    /// Returns true if the topic was recreated, which also invalidates the offset. Returns false if the cluster has
+    /// changed too, because the topic may then be a mirror with the same offsets.
     pub(super) fn observe_topic(&mut self, cluster_id: Option<&Arc<str>>, topic_id: Uuid) -> bool {
         let known = std::mem::replace(&mut self.topic_id, topic_id);
         if known == topic_id {
@@ -119,21 +119,22 @@ impl PartitionState {
         if known.is_zero() {
             return false;
         }
-        self.valid_in = NO_EPOCH;
+        self.validated_epoch = NO_EPOCH;
         if let Position::At { epoch, .. } = &mut self.position {
             *epoch = None;
         }
         !topic_id.is_zero() && known_cluster == self.cluster_id
     }
 
-    /// The id of the topic that was fetched last, if that was in this cluster.
+    /// Returns the topic id of the last fetch, if that fetch was from the given cluster.
     pub(super) fn topic_id_in(&self, cluster_id: Option<&Arc<str>>) -> Option<Uuid> {
         Some(self.topic_id).filter(|id| !id.is_zero() && self.cluster_id.as_ref() == cluster_id)
     }
 
-    /// True if the position comes from a later leader than this one. This leader is deposed then (KIP-320).
+    /// Returns true if the position's epoch is newer than `leader_epoch`, which means that the leader has been deposed
+    /// (KIP-320).
     pub(super) fn is_ahead_of(&self, leader_epoch: LeaderEpoch) -> bool {
-        // Without topic ids, a topic that was created again looks the same as a deposed leader.
+        // Without topic ids, a recreated topic looks the same as a deposed leader.
         let is_comparable = leader_epoch >= 0 && !self.topic_id.is_zero();
         is_comparable && matches!(self.position, Position::At { epoch: Some(epoch), .. } if epoch > leader_epoch)
     }
@@ -141,7 +142,7 @@ impl PartitionState {
     /// Returns the epoch of the last consumed record if the position must be validated against a leader of this epoch.
     pub(super) fn epoch_to_validate(&self, leader_epoch: LeaderEpoch) -> Option<LeaderEpoch> {
         match self.position {
-            Position::At { epoch, .. } => epoch.filter(|epoch| leader_epoch > self.valid_in.max(*epoch)),
+            Position::At { epoch, .. } => epoch.filter(|epoch| leader_epoch > self.validated_epoch.max(*epoch)),
             _ => None,
         }
     }

@@ -9,7 +9,7 @@ use wire::consumer_protocol_assignment::{AssignedPartition, ConsumerProtocolAssi
 use wire::consumer_protocol_subscription::{ConsumerProtocolSubscription, OwnedPartition};
 use wire::{Message, Reader};
 
-/// The version that is written.
+/// The protocol version that this client writes.
 const VERSION: i16 = 3;
 
 /// A member's subscription.
@@ -48,7 +48,7 @@ fn read_versioned<M: Message>(bytes: &Bytes) -> Option<M> {
 }
 
 impl Subscription {
-    /// The bytes for JoinGroup.
+    /// Encodes the subscription for JoinGroup.
     pub(crate) fn to_bytes(&self) -> Bytes {
         let owned = by_topic(&self.owned).into_iter();
         let mut topics: Vec<&String> = self.topics.iter().collect();
@@ -78,7 +78,7 @@ impl Subscription {
     }
 }
 
-/// The bytes of an assignment for SyncGroup.
+/// Encodes an assignment for SyncGroup.
 pub(crate) fn assignment_to_bytes(partitions: &[TopicPartition]) -> Bytes {
     let assigned = by_topic(partitions).into_iter();
     versioned(&ConsumerProtocolAssignment {
@@ -124,7 +124,7 @@ pub(crate) fn sticky_to_bytes(owned: &[TopicPartition], generation: i32) -> Byte
     bytes.freeze()
 }
 
-/// Decodes the sticky assignor's user data. The oldest format has no generation, which gives −1.
+/// Decodes the sticky assignor's user data. The oldest format has no generation, so −1 is returned for it.
 pub(crate) fn sticky_from_bytes(bytes: &Bytes) -> Option<(Vec<TopicPartition>, i32)> {
     let mut rest = &bytes[..];
     let mut owned = Vec::new();
@@ -166,7 +166,7 @@ mod tests {
     /// The expected bytes are what `ConsumerProtocol`, `StickyAssignor` and `CooperativeStickyAssignor` of
     /// kafka-clients 4.3.1 write for the same values.
     #[test]
-    fn bytes_are_those_of_the_java_client() {
+    fn encodings_match_the_java_client() {
         let subscription = Subscription {
             topics: vec!["bc".to_owned(), "a".to_owned()],
             owned: partitions(),

@@ -1,13 +1,13 @@
 //! The consumer's side of a rebalance: revoking partitions and applying the new assignment.
 //!
 //! ```text
-//!  Settled ──rebalance──▶ Revoking (listener, commit) ──▶ Joining ──assigned──▶ [Revoking] ──▶ Settled
+//!  Stable ──rebalance──▶ Revoking (listener, commit) ──▶ Joining ──assigned──▶ [Revoking] ──▶ Stable
 //! ```
 //!
 //! Eager members revoke all partitions before they join. Cooperative members (all strategies are cooperative) keep
-//! consuming, revoke only what the assignment removes, and rejoin so that other members can get it (KIP-429). In the
-//! consumer protocol (KIP-848) there is no join phase: an assignment can arrive at any time, and is applied in the same
-//! way.
+//! consuming, revoke only what the assignment removes, and rejoin so that other members can be assigned those
+//! partitions (KIP-429). In the consumer protocol (KIP-848) there is no join phase: an assignment can arrive at any
+//! time, and is applied in the same way.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,19 +25,19 @@ use crate::config::{AssignmentStrategy, GroupProtocol};
 #[derive(Debug)]
 pub(super) enum Phase {
     /// No rebalance is in progress.
-    Settled,
+    Stable,
     /// These partitions are being revoked, and their offsets are being committed.
-    Revoking { serial: u64, partitions: BTreeSet<TopicPartition>, then: Then },
+    Revoking { serial: u64, partitions: BTreeSet<TopicPartition>, next_step: NextStep },
     /// The consumer waits for its assignment.
     Joining,
 }
 
 /// The step after a revocation.
 #[derive(Debug)]
-pub(super) enum Then {
+pub(super) enum NextStep {
     Join,
-    /// Apply this full assignment, which has this number.
-    Settle(BTreeSet<TopicPartition>, u64),
+    /// Apply the full assignment, and acknowledge it with the given number.
+    Apply(BTreeSet<TopicPartition>, u64),
 }
 
 impl Phase {
@@ -62,24 +62,24 @@ impl Consumer {
             // The coordinator's next assignment determines what to revoke.
             return self.request_join(Vec::new());
         }
-        if !matches!(self.phase, Phase::Settled) {
+        if !matches!(self.phase, Phase::Stable) {
             self.rejoin = true;
             return;
         }
 
         let wanted = self.subscription();
         let partitions = self.states.keys();
-        let leaving = partitions.filter(|partition| !self.is_cooperative() || !wanted.contains(&*partition.topic));
-        let leaving = leaving.cloned().collect();
-        self.revoke(leaving, Then::Join);
+        let to_revoke = partitions.filter(|partition| !self.is_cooperative() || !wanted.contains(&*partition.topic));
+        let to_revoke = to_revoke.cloned().collect();
+        self.revoke(to_revoke, NextStep::Join);
     }
 
-    fn revoke(&mut self, partitions: BTreeSet<TopicPartition>, then: Then) {
+    fn revoke(&mut self, partitions: BTreeSet<TopicPartition>, next_step: NextStep) {
         let offsets = self.offsets_to_commit(&partitions);
         self.serial += 1;
         let serial = self.serial;
         let is_deferred = !partitions.is_empty() && self.listener.as_ref().is_some_and(|it| it.defers_revocation());
-        self.phase = Phase::Revoking { serial, partitions, then };
+        self.phase = Phase::Revoking { serial, partitions, next_step };
         let pending = if offsets.is_empty() { None } else { self.commit(offsets).ok() };
         if is_deferred {
             return;
@@ -118,8 +118,8 @@ impl Consumer {
 
         let positions: BTreeMap<_, _> = positions.collect();
         if let Some(listener) = &mut self.listener {
-            let leaving: Vec<TopicPartition> = partitions.iter().cloned().collect();
-            offsets.extend(listener.revoked(&leaving, &positions));
+            let to_revoke: Vec<TopicPartition> = partitions.iter().cloned().collect();
+            offsets.extend(listener.revoked(&to_revoke, &positions));
         }
         offsets
     }
@@ -134,12 +134,12 @@ impl Consumer {
             return;
         }
 
-        let phase = std::mem::replace(&mut self.phase, Phase::Settled);
-        let Phase::Revoking { partitions, then, .. } = phase else { return };
+        let phase = std::mem::replace(&mut self.phase, Phase::Stable);
+        let Phase::Revoking { partitions, next_step, .. } = phase else { return };
         self.states.retain(|partition, _| !partitions.contains(partition));
-        match then {
-            Then::Join => self.join(),
-            Then::Settle(assigned, number) => self.settle(assigned, number, !partitions.is_empty()),
+        match next_step {
+            NextStep::Join => self.join(),
+            NextStep::Apply(assigned, number) => self.apply_assignment(assigned, number, !partitions.is_empty()),
         }
     }
 
@@ -168,8 +168,8 @@ impl Consumer {
     }
 
     /// Applies an assignment. `has_revoked` means that other members wait for partitions that this member revoked.
-    fn settle(&mut self, assigned: BTreeSet<TopicPartition>, number: u64, has_revoked: bool) {
-        self.phase = Phase::Settled;
+    fn apply_assignment(&mut self, assigned: BTreeSet<TopicPartition>, number: u64, has_revoked: bool) {
+        self.phase = Phase::Stable;
         self.fetcher.due = true;
         let added: Vec<TopicPartition> =
             assigned.into_iter().filter(|partition| !self.states.contains_key(partition)).collect();
@@ -182,7 +182,7 @@ impl Consumer {
             listener.assigned(&added);
         }
         if self.is_assigned_by_coordinator() {
-            self.send_command(Command::Settled(number));
+            self.send_command(Command::Applied(number));
         } else if std::mem::take(&mut self.rejoin) || has_revoked {
             self.rebalance();
         }
@@ -201,35 +201,35 @@ impl Consumer {
         match notice {
             Notice::Revoked(serial, outcome) => self.finish_revocation(serial, outcome),
             Notice::Rebalance => {
-                if matches!(self.phase, Phase::Settled) {
+                if matches!(self.phase, Phase::Stable) {
                     self.rebalance();
                 }
             }
             Notice::Assigned { number, partitions } => {
                 let assigned: BTreeSet<TopicPartition> = partitions.into_iter().collect();
-                let leaving = self.states.keys().filter(|partition| !assigned.contains(partition)).cloned();
-                let leaving: BTreeSet<TopicPartition> = leaving.collect();
-                self.revoke(leaving, Then::Settle(assigned, number));
+                let to_revoke = self.states.keys().filter(|partition| !assigned.contains(partition)).cloned();
+                let to_revoke: BTreeSet<TopicPartition> = to_revoke.collect();
+                self.revoke(to_revoke, NextStep::Apply(assigned, number));
             }
             Notice::Lost(reason) => {
                 tracing::info!(group = ?self.config.group_id, reason, "lost group membership; rejoining");
-                let joins_already = matches!(self.phase, Phase::Joining);
-                self.lose();
-                match joins_already {
+                let is_joining = matches!(self.phase, Phase::Joining);
+                self.drop_lost_partitions();
+                match is_joining {
                     true => self.phase = Phase::Joining,
                     false => self.rebalance(),
                 }
             }
             Notice::Failed(error) => {
-                self.lose();
+                self.drop_lost_partitions();
                 self.failed = Some(error);
             }
         }
     }
 
     /// Drops all partitions without a commit, because other members may already own them.
-    fn lose(&mut self) {
-        self.phase = Phase::Settled;
+    fn drop_lost_partitions(&mut self) {
+        self.phase = Phase::Stable;
         let lost: Vec<TopicPartition> = std::mem::take(&mut self.states).into_keys().collect();
         if let Some(listener) = &mut self.listener
             && !lost.is_empty()
@@ -285,7 +285,7 @@ impl Consumer {
         let all: BTreeSet<TopicPartition> = self.states.keys().cloned().collect();
         let offsets = self.offsets_to_commit(&all);
         self.states.clear();
-        self.phase = Phase::Settled;
+        self.phase = Phase::Stable;
         self.rejoin = false;
         if self.group.is_none() {
             return Ok(());

@@ -2,8 +2,8 @@
 //! partitions, and receives the target assignment.
 //!
 //! ```text
-//!            Join                assignment                       Settled
-//!   Away ───────────▶ heartbeats ─────────▶ the consumer revokes, ───────▶ the next heartbeat acknowledges, and
+//!            Join                assignment                       Applied
+//!   Idle ───────────▶ heartbeats ─────────▶ the consumer revokes, ───────▶ the next heartbeat acknowledges, and
 //!    ▲                                      commits and assigns            others get the revoked partitions
 //!    └──── left, fenced, or not polled for max.poll.interval.ms
 //! ```
@@ -36,10 +36,10 @@ use crate::long_wait::LongWait;
 const JOIN_EPOCH: i32 = 0;
 const LEAVE_EPOCH: i32 = -1;
 const STATIC_LEAVE_EPOCH: i32 = -2;
-/// The first version with patterns that the coordinator resolves, and with ids that members make themselves (KIP-1082).
+/// The first version that supports server-side regular expressions and client-generated member ids (KIP-1082).
 const PATTERNS_SINCE: i16 = 1;
 
-/// Partitions by the ids of their topics.
+/// Partition indexes by topic id.
 type Partitions = BTreeMap<Uuid, Vec<i32>>;
 
 /// The membership task of the consumer protocol.
@@ -51,12 +51,12 @@ pub(super) struct Reconciler {
     known: Option<MemberState>,
     /// The target assignment.
     target: Partitions,
-    /// The names of those topics, as far as they are known.
+    /// The known names of the topics in the target assignment.
     names: BTreeMap<Uuid, Arc<str>>,
     /// The assignment that the consumer is applying.
-    offered: Option<Partitions>,
+    applying: Option<Partitions>,
     /// The number of assignments passed to the consumer so far.
-    offers: u64,
+    assignment_number: u64,
     /// The number of failed heartbeats since the last success.
     failures: u32,
     wait: LongWait,
@@ -66,13 +66,13 @@ pub(super) struct Reconciler {
 #[derive(Clone, Debug, Default, PartialEq)]
 struct MemberState {
     spec: JoinSpec,
-    held: Partitions,
+    owned: Partitions,
     /// The number of acknowledged assignments.
     confirmed: u64,
 }
 
 /// A completed or failed heartbeat.
-struct Beat {
+struct Heartbeat {
     reported: MemberState,
     sent: Instant,
     outcome: Result<ConsumerGroupHeartbeatResponse, NoCoordinator>,
@@ -86,8 +86,8 @@ impl Reconciler {
             known: None,
             target: Partitions::new(),
             names: BTreeMap::new(),
-            offered: None,
-            offers: 0,
+            applying: None,
+            assignment_number: 0,
             failures: 0,
             wait: LongWait::default(),
         }
@@ -102,14 +102,14 @@ impl Reconciler {
                     if self.heartbeat_loop(&mut commands).await.is_none() {
                         return;
                     }
-                    self.forget_membership();
+                    self.reset_membership();
                 }
                 Command::Leave(done) => {
                     // The caller may have stopped waiting.
                     let _ = done.send(());
                 }
                 // This acknowledges an assignment of a membership that has ended.
-                Command::Settled(_) => {}
+                Command::Applied(_) => {}
             }
         }
     }
@@ -117,16 +117,16 @@ impl Reconciler {
     /// Sends heartbeats until the member leaves or is removed. Returns `None` if the consumer was dropped.
     async fn heartbeat_loop(&mut self, commands: &mut mpsc::UnboundedReceiver<Command>) -> Option<()> {
         let mut metadata = self.membership.cluster.metadata_changes();
-        let mut beat: Option<Boxed<'static, Beat>> = None;
+        let mut heartbeat: Option<Boxed<'static, Heartbeat>> = None;
         let mut next = Instant::now();
         loop {
             tokio::select! {
-                // The order matters: a heartbeat is sent before it is released, and queued commands share one
-                // heartbeat.
+                // The order matters: a heartbeat is sent before the request that completes it, and queued commands
+                // share one heartbeat.
                 biased;
-                ended = ended(&mut beat) => {
-                    beat = None;
-                    match self.handle_heartbeat(ended) {
+                completed = wait_for_heartbeat(&mut heartbeat) => {
+                    heartbeat = None;
+                    match self.handle_heartbeat(completed) {
                         Some(at) => next = at,
                         None => return Some(()),
                     }
@@ -134,7 +134,7 @@ impl Reconciler {
                 command = commands.recv() => {
                     match command? {
                         Command::Join(spec) => self.state.spec = spec,
-                        Command::Settled(number) => self.settled(number),
+                        Command::Applied(number) => self.handle_applied(number),
                         Command::Leave(done) => {
                             self.leave().await;
                             // The caller may have stopped waiting.
@@ -142,46 +142,46 @@ impl Reconciler {
                             return Some(());
                         }
                     }
-                    if beat.is_some() {
-                        self.release_heartbeat();
+                    if heartbeat.is_some() {
+                        self.complete_delayed_heartbeat();
                     }
                     next = Instant::now();
                 }
-                changed = metadata.changed(), if self.misses_topics() => {
+                changed = metadata.changed(), if self.has_unresolved_topics() => {
                     changed.ok()?;
-                    self.offer();
-                    if self.misses_topics() {
+                    self.publish_assignment();
+                    if self.has_unresolved_topics() {
                         self.membership.cluster.refresh();
                     }
                 }
-                () = tokio::time::sleep_until(next), if beat.is_none() => {
+                () = tokio::time::sleep_until(next), if heartbeat.is_none() => {
                     if self.membership.poll_interval_exceeded() {
                         self.leave().await;
                         let reason = "the consumer was not polled within `max.poll.interval.ms`";
                         self.membership.notify(Notice::Lost(reason.to_owned()));
                         return Some(());
                     }
-                    beat = Some(self.beat());
+                    heartbeat = Some(self.start_heartbeat());
                 }
             }
         }
     }
 
     /// Returns a future that sends a heartbeat and does not borrow this task.
-    fn beat(&self) -> Boxed<'static, Beat> {
+    fn start_heartbeat(&self) -> Boxed<'static, Heartbeat> {
         let membership = self.membership.clone();
         let reported = self.state.clone();
         let known = self.known.clone();
         Box::pin(async move {
             let sent = Instant::now();
             let outcome = send_heartbeat(&membership, &reported, known.as_ref()).await;
-            Beat { reported, sent, outcome }
+            Heartbeat { reported, sent, outcome }
         })
     }
 
     /// Makes the coordinator complete a delayed heartbeat. It does so when another request arrives on the connection,
     /// so this sends ApiVersions.
-    fn release_heartbeat(&self) {
+    fn complete_delayed_heartbeat(&self) {
         let cluster = &self.membership.cluster;
         let node = cluster.known_coordinator(CoordinatorKind::Group, &self.membership.group);
         let broker = node.and_then(|node| cluster.broker(node, Purpose::Coordination).ok());
@@ -194,16 +194,16 @@ impl Reconciler {
     }
 
     /// Handles a heartbeat's result. Returns the time of the next one, or `None` if the membership has ended.
-    fn handle_heartbeat(&mut self, beat: Beat) -> Option<Instant> {
-        let (code, message) = match beat.outcome {
+    fn handle_heartbeat(&mut self, heartbeat: Heartbeat) -> Option<Instant> {
+        let (code, message) = match heartbeat.outcome {
             Ok(response) => match ErrorCode::from_code(response.error_code) {
                 ErrorCode::None => {
                     self.wait.succeeded();
-                    return Some(self.take(beat.reported, beat.sent, response));
+                    return Some(self.handle_success(heartbeat.reported, heartbeat.sent, response));
                 }
                 code => (code, response.error_message.map(String::from)),
             },
-            Err(Ok(error)) if error.is_retriable() => return Some(self.try_again(&error)),
+            Err(Ok(error)) if error.is_retriable() => return Some(self.schedule_retry(&error)),
             Err(Ok(error)) => (error.code().unwrap_or(ErrorCode::UnknownServerError), Some(error.to_string())),
             Err(Err(rejection)) => rejection,
         };
@@ -216,10 +216,10 @@ impl Reconciler {
             }
             // A consumer that has not joined yet has no partitions to lose. For it, GROUP_ID_NOT_FOUND means that the
             // group has another type.
-            ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId => Some(self.try_again(&code)),
+            ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId => Some(self.schedule_retry(&code)),
             // The ACL may be granted later. The application learns the topic from the metadata error.
-            ErrorCode::TopicAuthorizationFailed => Some(self.try_again(&code)),
-            code if code.is_retriable() => Some(self.try_again(&code)),
+            ErrorCode::TopicAuthorizationFailed => Some(self.schedule_retry(&code)),
+            code if code.is_retriable() => Some(self.schedule_retry(&code)),
             code => {
                 self.membership.notify(Notice::Failed(self.membership.group_error(code, message)));
                 None
@@ -228,7 +228,7 @@ impl Reconciler {
     }
 
     /// Schedules a retry. The coordinator's view is unknown, so the next heartbeat sends the full state.
-    fn try_again(&mut self, cause: &dyn std::fmt::Display) -> Instant {
+    fn schedule_retry(&mut self, cause: &dyn std::fmt::Display) -> Instant {
         self.wait.failed("send heartbeats to the group", &format_args!("{}: {cause}", self.membership.group));
         self.known = None;
         self.failures += 1;
@@ -237,7 +237,12 @@ impl Reconciler {
     }
 
     /// Handles a successful response, which may have an assignment. Returns the time of the next heartbeat.
-    fn take(&mut self, reported: MemberState, sent: Instant, response: ConsumerGroupHeartbeatResponse) -> Instant {
+    fn handle_success(
+        &mut self,
+        reported: MemberState,
+        sent: Instant,
+        response: ConsumerGroupHeartbeatResponse,
+    ) -> Instant {
         let has_reported_owned = reported.reports_owned(self.known.as_ref());
         self.failures = 0;
         {
@@ -253,12 +258,12 @@ impl Reconciler {
             self.target = by_topic(assignment);
             self.names.retain(|id, _| self.target.contains_key(id));
         }
-        self.offer();
-        if self.misses_topics() {
+        self.publish_assignment();
+        if self.has_unresolved_topics() {
             self.membership.cluster.refresh();
         }
 
-        if is_assigned && self.offered.is_none() && !has_reported_owned {
+        if is_assigned && self.applying.is_none() && !has_reported_owned {
             // The assignment changes nothing, but the coordinator waits for its acknowledgement.
             self.state.confirmed += 1;
         }
@@ -271,14 +276,14 @@ impl Reconciler {
     }
 
     /// Whether the assignment has topic ids whose names are unknown.
-    fn misses_topics(&self) -> bool {
+    fn has_unresolved_topics(&self) -> bool {
         self.names.len() < self.target.len()
     }
 
     /// Passes the target assignment to the consumer, limited to the topics with known names. Does nothing if the
-    /// consumer already has it or is applying another.
-    fn offer(&mut self) {
-        if self.misses_topics() {
+    /// consumer already has that assignment or is still applying an earlier one.
+    fn publish_assignment(&mut self) {
+        if self.has_unresolved_topics() {
             for (name, topic) in &self.membership.cluster.metadata().topics {
                 if self.target.contains_key(&topic.id) {
                     self.names.insert(topic.id, name.clone());
@@ -286,30 +291,30 @@ impl Reconciler {
             }
         }
 
-        if self.offered.is_some() {
+        if self.applying.is_some() {
             return;
         }
-        let mut offered = self.target.clone();
-        offered.retain(|id, _| self.names.contains_key(id));
-        if offered == self.state.held {
+        let mut applying = self.target.clone();
+        applying.retain(|id, _| self.names.contains_key(id));
+        if applying == self.state.owned {
             return;
         }
 
-        let partitions = offered.iter().filter_map(|(id, numbers)| Some((self.names.get(id)?, numbers)));
+        let partitions = applying.iter().filter_map(|(id, numbers)| Some((self.names.get(id)?, numbers)));
         let partitions = partitions
             .flat_map(|(name, numbers)| numbers.iter().map(move |number| TopicPartition::new(name.clone(), *number)));
-        self.offers += 1;
-        self.membership.notify(Notice::Assigned { number: self.offers, partitions: partitions.collect() });
-        self.offered = Some(offered);
+        self.assignment_number += 1;
+        self.membership.notify(Notice::Assigned { number: self.assignment_number, partitions: partitions.collect() });
+        self.applying = Some(applying);
     }
 
     /// Records that the consumer has applied the assignment with this number. A number from an earlier membership is
     /// ignored.
-    fn settled(&mut self, number: u64) {
-        let Some(held) = self.offered.take_if(|_| number == self.offers) else { return };
-        self.state.held = held;
+    fn handle_applied(&mut self, number: u64) {
+        let Some(owned) = self.applying.take_if(|_| number == self.assignment_number) else { return };
+        self.state.owned = owned;
         self.state.confirmed += 1;
-        self.offer();
+        self.publish_assignment();
     }
 
     /// Leaves the group. A static member keeps its partitions until its session expires (KIP-345).
@@ -321,7 +326,7 @@ impl Reconciler {
         let is_static = member.group_instance_id.is_some();
         let request = ConsumerGroupHeartbeatRequest {
             member_epoch: if is_static { STATIC_LEAVE_EPOCH } else { LEAVE_EPOCH },
-            ..heartbeat_of(&member)
+            ..base_request(&member)
         };
         // Use the same connection as the heartbeat in flight, which could otherwise arrive later and rejoin.
         let _ =
@@ -329,22 +334,22 @@ impl Reconciler {
     }
 
     /// Clears the membership state and the owned partitions. The member id is kept.
-    fn forget_membership(&mut self) {
+    fn reset_membership(&mut self) {
         self.membership.shared.member.lock().generation_id = -1;
-        self.membership.shared.departures.fetch_add(1, Ordering::SeqCst);
+        self.membership.shared.ended_memberships.fetch_add(1, Ordering::SeqCst);
         self.known = None;
-        self.state.held.clear();
+        self.state.owned.clear();
         self.target.clear();
         self.names.clear();
-        self.offered = None;
+        self.applying = None;
         self.failures = 0;
     }
 }
 
 /// Waits for the heartbeat in flight. Never completes if there is none.
-async fn ended(beat: &mut Option<Boxed<'static, Beat>>) -> Beat {
-    match beat {
-        Some(beat) => beat.await,
+async fn wait_for_heartbeat(heartbeat: &mut Option<Boxed<'static, Heartbeat>>) -> Heartbeat {
+    match heartbeat {
+        Some(heartbeat) => heartbeat.await,
         None => std::future::pending().await,
     }
 }
@@ -369,7 +374,7 @@ async fn send_heartbeat(
 }
 
 /// A heartbeat with only the member's identity and epoch.
-fn heartbeat_of(member: &ConsumerGroupMetadata) -> ConsumerGroupHeartbeatRequest {
+fn base_request(member: &ConsumerGroupMetadata) -> ConsumerGroupHeartbeatRequest {
     ConsumerGroupHeartbeatRequest {
         group_id: (&member.group_id).into(),
         member_id: (&member.member_id).into(),
@@ -382,7 +387,7 @@ fn heartbeat_of(member: &ConsumerGroupMetadata) -> ConsumerGroupHeartbeatRequest
 impl MemberState {
     /// Whether the heartbeat lists the owned partitions: if they have changed, or to acknowledge an assignment.
     fn reports_owned(&self, known: Option<&MemberState>) -> bool {
-        known.is_none_or(|known| (&known.held, known.confirmed) != (&self.held, self.confirmed))
+        known.is_none_or(|known| (&known.owned, known.confirmed) != (&self.owned, self.confirmed))
     }
 
     /// Builds a heartbeat with the fields that differ from `known`.
@@ -393,9 +398,9 @@ impl MemberState {
         known: Option<&MemberState>,
         version: i16,
     ) -> ConsumerGroupHeartbeatRequest {
-        let mut request = heartbeat_of(member);
-        let (topics, pattern) = self.spec.in_version(version);
-        let before = known.map(|known| known.spec.in_version(version));
+        let mut request = base_request(member);
+        let (topics, pattern) = self.spec.for_version(version);
+        let before = known.map(|known| known.spec.for_version(version));
         if before.is_none_or(|(before, _)| before != topics) {
             request.subscribed_topic_names = Some(topics.iter().map(Str::from).collect());
         }
@@ -405,9 +410,9 @@ impl MemberState {
             request.subscribed_topic_regex = Some(pattern.unwrap_or_default().into());
         }
         if self.reports_owned(known) {
-            let held = self.held.iter();
+            let topics = self.owned.iter();
             let owned =
-                held.map(|(id, numbers)| Owned { topic_id: *id, partitions: numbers.clone(), ..Owned::default() });
+                topics.map(|(id, numbers)| Owned { topic_id: *id, partitions: numbers.clone(), ..Owned::default() });
             request.topic_partitions = Some(owned.collect());
         }
 
@@ -423,7 +428,7 @@ impl MemberState {
 
 impl JoinSpec {
     /// The names and the pattern that are sent in this version.
-    fn in_version(&self, version: i16) -> (&[String], Option<&str>) {
+    fn for_version(&self, version: i16) -> (&[String], Option<&str>) {
         match &self.pattern {
             Some(pattern) if version >= PATTERNS_SINCE => (&[], Some(pattern.as_str())),
             _ => (&self.topics, None),
@@ -465,15 +470,15 @@ mod tests {
         let topic = Uuid::from_bytes([7; 16]);
         let partitions = |numbers: &[i32]| Partitions::from([(topic, numbers.to_vec())]);
         for numbers in [&[0, 1][..], &[2]] {
-            reconciler.forget_membership();
+            reconciler.reset_membership();
             reconciler.names.insert(topic, "t".into());
             reconciler.target = partitions(numbers);
-            reconciler.offer();
+            reconciler.publish_assignment();
         }
-        reconciler.settled(1);
-        assert_eq!(reconciler.state.held, Partitions::new(), "the latest assignment is not applied yet");
-        reconciler.settled(2);
-        assert_eq!(reconciler.state.held, partitions(&[2]));
+        reconciler.handle_applied(1);
+        assert_eq!(reconciler.state.owned, Partitions::new(), "the latest assignment is not applied yet");
+        reconciler.handle_applied(2);
+        assert_eq!(reconciler.state.owned, partitions(&[2]));
     }
 
     #[tokio::test]
@@ -483,8 +488,8 @@ mod tests {
             reconciler.membership.shared.member.lock().generation_id = epoch;
             let error_code = ErrorCode::GroupIdNotFound.code();
             let response = ConsumerGroupHeartbeatResponse { error_code, ..ConsumerGroupHeartbeatResponse::default() };
-            let beat = Beat { reported: MemberState::default(), sent: Instant::now(), outcome: Ok(response) };
-            assert_eq!(reconciler.handle_heartbeat(beat), None);
+            let heartbeat = Heartbeat { reported: MemberState::default(), sent: Instant::now(), outcome: Ok(response) };
+            assert_eq!(reconciler.handle_heartbeat(heartbeat), None);
             match received.recv().await {
                 Some(Event::Group(Notice::Lost(_))) => assert!(was_member),
                 Some(Event::Group(Notice::Failed(error))) => assert!(!was_member && error.is_fatal(), "{error}"),

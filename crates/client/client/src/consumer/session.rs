@@ -1,4 +1,4 @@
-//! Fetch sessions (KIP-227): the broker remembers a consumer's partitions, so a request lists only the changes.
+//! Fetch sessions (KIP-227): the broker caches a consumer's partitions, so a request lists only the changes.
 
 use std::collections::BTreeMap;
 
@@ -7,13 +7,13 @@ use types::{ErrorCode, Offset, TopicPartition, Uuid};
 /// No session yet: the request is a full fetch that opens one.
 const NO_SESSION: i32 = 0;
 const FIRST_EPOCH: i32 = 0;
-/// Ends the session that the request names.
+/// The epoch that closes a session.
 const FINAL_EPOCH: i32 = -1;
 
 /// The fetch parameters of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FetchParams {
-    /// The topic's id; zero where it is not known.
+    /// The topic's id; zero if unknown.
     pub(super) topic_id: Uuid,
     pub(super) offset: Offset,
     pub(super) leader_epoch: i32,
@@ -40,7 +40,7 @@ pub(super) struct SessionRequest {
 }
 
 impl Session {
-    /// The request for exactly these partitions.
+    /// Builds the next request, and makes `wanted` the session's partitions.
     pub(super) fn request(&mut self, wanted: BTreeMap<TopicPartition, FetchParams>) -> SessionRequest {
         if self.id == NO_SESSION || self.epoch == FIRST_EPOCH {
             self.known = wanted;
@@ -106,7 +106,7 @@ impl Session {
         self.known.iter().map(|(partition, requested)| (requested.topic_id, partition.topic.clone())).collect()
     }
 
-    /// The parameters with which a partition was last requested.
+    /// Returns the parameters of the last request for a partition.
     pub(super) fn requested(&self, partition: &TopicPartition) -> Option<&FetchParams> {
         self.known.get(partition)
     }

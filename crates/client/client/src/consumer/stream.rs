@@ -29,7 +29,7 @@ impl<'a> RecordStream<'a> {
     /// Waits for the next record. It is cancel safe. After a cancellation, the consumer no longer counts as polling.
     pub async fn next(&mut self) -> Result<ConsumerRecord, ConsumerError> {
         self.waiting = None;
-        let _waiting = self.consumer.group.as_ref().map(|group| group.shared.polls());
+        let _waiting = self.consumer.group.as_ref().map(|group| group.shared.start_polling());
         loop {
             if let Some(record) = std::future::poll_fn(|context| self.poll_record(context)).await {
                 return record;
@@ -55,7 +55,7 @@ impl Stream for RecordStream<'_> {
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = &mut *self;
         if this.waiting.is_none() {
-            this.waiting = this.consumer.group.as_ref().map(|group| group.shared.polls());
+            this.waiting = this.consumer.group.as_ref().map(|group| group.shared.start_polling());
         }
         let record = std::task::ready!(this.poll_record(context));
         this.waiting = None;
@@ -88,7 +88,7 @@ mod tests {
         let mut stream = consumer.stream();
         assert_eq!(stream.next().await.expect("a record").offset, 0);
         let error = ConsumerError::WrongUse("injected".to_owned());
-        events.send(Event::Failed(error.clone())).expect("the consumer is there");
+        events.send(Event::Failed(error.clone())).expect("the consumer is alive");
         assert_eq!(stream.next().await, Err(error));
         assert_eq!(stream.next().await.expect("the next record").offset, 1);
     }

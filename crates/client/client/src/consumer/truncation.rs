@@ -1,12 +1,12 @@
-//! Log truncation detection (KIP-320). A new leader may lack records that the previous leader returned, and have others
-//! at their offsets.
+//! Log truncation detection (KIP-320). A new leader may lack records that the previous leader returned, and may have
+//! different records at those offsets.
 //!
 //! ```text
 //!  position 7, last record of epoch 3 ──▶ leader of epoch 4: "epoch 3 ended at 5" ──▶ resume at 5, or fail
 //! ```
 //!
-//! So before it fetches from a leader with a newer epoch than that of the last consumed record, the consumer validates
-//! its position with OffsetsForLeaderEpoch.
+//! If the leader's epoch is newer than the epoch of the last consumed record, the consumer validates its position with
+//! OffsetsForLeaderEpoch before it fetches.
 
 use std::collections::BTreeMap;
 
@@ -51,12 +51,12 @@ impl Consumer {
         }
     }
 
-    pub(super) fn take_epoch_ends(
+    pub(super) fn handle_epoch_ends(
         &mut self,
         validations: Vec<Validation>,
         mut ends: Each<TopicPartition, Option<EpochEnd>>,
     ) {
-        let pause = Instant::now() + self.cluster.retry_backoff(1);
+        let retry_at = Instant::now() + self.cluster.retry_backoff(1);
         for validation in validations {
             let Some(state) = self.states.get_mut(&validation.partition) else { continue };
             state.is_validating = false;
@@ -66,24 +66,24 @@ impl Consumer {
                 continue;
             }
             match ends.remove(&validation.partition) {
-                Some(Ok(Some(end))) if end.offset >= offset => state.valid_in = validation.leader_epoch,
-                Some(Ok(end)) => self.truncated(validation, offset, end),
+                Some(Ok(Some(end))) if end.offset >= offset => state.validated_epoch = validation.leader_epoch,
+                Some(Ok(end)) => self.handle_truncation(validation, offset, end),
                 Some(Err(error)) if error.code().is_some_and(|code| !code.is_retriable()) => {
                     tracing::debug!(partition = %validation.partition, %error, "the leader did not return the end offset of an epoch");
-                    state.valid_in = validation.leader_epoch;
+                    state.validated_epoch = validation.leader_epoch;
                 }
-                _ => state.not_before = Some(pause),
+                _ => state.not_before = Some(retry_at),
             }
         }
     }
 
     /// Handles a leader's log that diverges at `end`, before the position.
-    fn truncated(&mut self, validation: Validation, position: Offset, end: Option<EpochEnd>) {
-        let pause = Instant::now() + self.cluster.retry_backoff(1);
+    fn handle_truncation(&mut self, validation: Validation, position: Offset, end: Option<EpochEnd>) {
+        let retry_at = Instant::now() + self.cluster.retry_backoff(1);
         self.serial += 1;
         let Some(state) = self.states.get_mut(&validation.partition) else { return };
         let Some(spec) = reset_spec(self.config.offset_reset) else {
-            state.not_before = Some(pause);
+            state.not_before = Some(retry_at);
             let partition = validation.partition;
             let end = end.map(|end| end.offset);
             self.pending_errors.add(ConsumerError::Truncated { partition, position, end });
@@ -92,7 +92,7 @@ impl Consumer {
         state.reset_from = end.is_none().then_some(position);
         tracing::warn!(partition = %validation.partition, position, ?end, "log truncation detected: consumed records are no longer in the log");
         state.serial = self.serial;
-        state.valid_in = validation.leader_epoch;
+        state.validated_epoch = validation.leader_epoch;
         state.position = match end {
             Some(end) => Position::At { offset: end.offset, epoch: Some(end.epoch) },
             None => Position::ToReset(spec),

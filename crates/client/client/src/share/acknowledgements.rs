@@ -1,4 +1,4 @@
-//! Acknowledgements that wait for a request, and their form in ShareFetch and ShareAcknowledge.
+//! Pending acknowledgements, and their encoding in ShareFetch and ShareAcknowledge.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use wire::{share_acknowledge_request, share_fetch_request};
 use super::record::Acquisition;
 use super::{Member, PartitionId, Partitions};
 
-/// The values are those of the protocol.
+/// The type of an acknowledgement. The discriminants are Kafka's wire codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AcknowledgeType {
     /// The offset has no record.
@@ -19,14 +19,14 @@ pub(super) enum AcknowledgeType {
     Renew = 4,
 }
 
-/// The first offset, the last offset and their type.
+/// The first offset, the last offset and the acknowledgement type.
 pub(super) type Range = (Offset, Offset, AcknowledgeType);
 
 /// Ranges by partition and first offset. They do not overlap.
 #[derive(Debug, Default)]
 pub(super) struct Acknowledgements(BTreeMap<PartitionId, (TopicPartition, BTreeMap<Offset, Range>)>);
 
-/// The `Topics` field for these partitions. The generated types of the two requests differ only in their module.
+/// Builds the `Topics` field for these partitions. The generated types of the two requests differ only in their module.
 macro_rules! topics {
     ($request:ident, $acknowledgements:expr, $ids:expr) => {{
         let mut topics: BTreeMap<Uuid, Vec<$request::Partition>> = BTreeMap::new();
@@ -56,11 +56,15 @@ impl Acknowledgements {
         self.0.keys().all(|id| partitions.contains_key(id))
     }
 
-    pub(super) fn add(&mut self, of: &Acquisition, range: Range) {
-        self.0.entry(of.id).or_insert_with(|| (of.partition.clone(), BTreeMap::new())).1.insert(range.0, range);
+    pub(super) fn add(&mut self, acquisition: &Acquisition, range: Range) {
+        self.0
+            .entry(acquisition.id)
+            .or_insert_with(|| (acquisition.partition.clone(), BTreeMap::new()))
+            .1
+            .insert(range.0, range);
     }
 
-    /// Removes a partition for which the response has this result.
+    /// Removes a partition's acknowledgements, and records a failure if `code` is an error.
     pub(super) fn complete(&mut self, id: PartitionId, code: i16, member: &Member) {
         if let Some((partition, _)) = self.0.remove(&id).filter(|_| code != 0) {
             member.fail(&partition, ErrorCode::from_code(code));
@@ -82,7 +86,7 @@ impl Acknowledgements {
         topics!(share_acknowledge_request, self, self.0.keys())
     }
 
-    /// A partition's ranges in ascending order. Adjacent ranges of one type are joined.
+    /// A partition's ranges in ascending order. Adjacent ranges of the same type are merged.
     fn merged(&self, id: &PartitionId) -> Vec<Range> {
         let mut merged: Vec<Range> = Vec::new();
         for &(first, last, kind) in self.0.get(id).into_iter().flat_map(|(_, ranges)| ranges.values()) {

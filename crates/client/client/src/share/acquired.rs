@@ -8,13 +8,13 @@ use super::acknowledgements::{AcknowledgeType, Range};
 use crate::IsolationLevel;
 use crate::consumer::{ConsumerError, ConsumerRecord, Fetched};
 
-/// Each acquired offset is in `records` or in `missing`.
+/// The acquired offsets of one partition. Each is either in `records` or in `missing`.
 #[derive(Debug, Default)]
 pub(super) struct Acquired {
-    /// With their delivery counts.
+    /// The acquired records and their delivery counts.
     pub(super) records: Vec<(ConsumerRecord, i16)>,
-    /// A gap if the batches show that there is no record. Offsets that could not be read are released instead,
-    /// because the broker archives a gap.
+    /// The offsets without a record. They are acknowledged as gaps if the batches show that no record exists. Offsets
+    /// that could not be read are released instead, because the broker archives a gap.
     pub(super) missing: Vec<Range>,
     pub(super) error: Option<ConsumerError>,
 }
@@ -70,7 +70,9 @@ mod tests {
         for seed in 0..500 {
             let random = Random::seeded(seed);
             let below = |limit: usize| random.next_u64() as usize % limit;
-            let (mut bytes, mut stored, mut offset) = (Vec::new(), Vec::new(), 0);
+            let mut bytes = Vec::new();
+            let mut stored = Vec::new();
+            let mut offset = 0;
             for _ in 0..6 {
                 offset += below(3) as i64;
                 let mut builder = BatchBuilder::new(offset);

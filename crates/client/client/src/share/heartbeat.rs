@@ -1,4 +1,4 @@
-//! Membership in a share group. Unlike KIP-848 it has no revocation: a new assignment applies at once.
+//! Membership in a share group. Unlike in KIP-848, there is no revocation: a new assignment applies at once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,8 +17,8 @@ use crate::watch;
 
 const JOIN_EPOCH: i32 = 0;
 const LEAVE_EPOCH: i32 = -1;
-/// The coordinator assigns a partition only after it has initialized its state. So heartbeats start at this interval
-/// after a new subscription, and slow down to the group's interval.
+/// The first heartbeat interval after a subscription change. The coordinator assigns a partition only after
+/// initializing its share state, so heartbeats start fast and then back off to the group's interval.
 const FIRST_INTERVAL: Duration = Duration::from_millis(25);
 /// How often a member that has left checks whether the application polls again.
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
@@ -56,13 +56,13 @@ pub(super) async fn run(
     loop {
         let subscription = topics.borrow_and_update().clone();
         let is_stalled = task.member.last_poll.lock().elapsed() > task.member.config.max_poll_interval;
-        let pause = if subscription.is_empty() || is_stalled {
+        let delay = if subscription.is_empty() || is_stalled {
             task.leave().await;
             IDLE_INTERVAL
         } else {
             task.heartbeat(subscription).await
         };
-        if matches!(timeout(pause, topics.changed()).await, Ok(Err(_))) {
+        if matches!(timeout(delay, topics.changed()).await, Ok(Err(_))) {
             return task.leave().await;
         }
     }
@@ -152,7 +152,7 @@ impl Heartbeats {
     }
 }
 
-/// True for errors that the consumer retries without reporting them.
+/// Returns true for errors that the consumer retries without reporting them.
 pub(super) fn is_retriable(error: &ConsumerError) -> bool {
     match error {
         ConsumerError::Request(error) => error.is_retriable(),

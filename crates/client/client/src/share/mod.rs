@@ -6,7 +6,7 @@
 //!                                        └──▶ ShareRecord ──accept, release, reject, renew
 //! ```
 //!
-//! Only `poll` starts a fetch, because a record's acquisition lock runs from the moment it is fetched.
+//! Only `poll` starts a fetch, because a record's acquisition lock timer starts when the record is fetched.
 
 mod acknowledgements;
 mod acquired;
@@ -34,9 +34,10 @@ use crate::consumer::ConsumerError;
 use crate::watch;
 use session::{Command, Fetch, FetchResult, Inbox};
 
-/// The timeout of `close` for leaving the group. After it, the member's session expires at the coordinator.
+/// The timeout of `close` for leaving the group. If it elapses, the coordinator removes the member at the session
+/// timeout.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long `poll_one_leader` waits for a leader beyond `fetch.max.wait.ms` before it turns to the next.
+/// How long `poll_one_leader` waits for a leader beyond `fetch.max.wait.ms` before it tries the next leader.
 const SLOW_LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A topic id and a partition index.
@@ -52,7 +53,7 @@ type Assignment = Result<BTreeMap<Uuid, Vec<i32>>, ConsumerError>;
 #[error("acknowledgements failed, so records may be delivered again: {}", list(partitions))]
 #[non_exhaustive]
 pub struct AcknowledgeError {
-    /// The first error of each partition. INVALID_RECORD_STATE means that an acquisition lock had ended.
+    /// The first error of each partition. INVALID_RECORD_STATE means that an acquisition lock had expired.
     pub partitions: BTreeMap<TopicPartition, ErrorCode>,
 }
 
@@ -100,7 +101,7 @@ impl Drop for SessionHandle {
 }
 
 /// A member of a share group, like Java's `KafkaShareConsumer` with explicit acknowledgement. Delivery is at least
-/// once, and there is no order between batches.
+/// once, and ordering across batches is not guaranteed.
 ///
 /// The group's `share.auto.offset.reset` sets where a new group starts; the default is the end of the log.
 ///
@@ -254,9 +255,9 @@ impl ShareConsumer {
         }
     }
 
-    /// Makes one fetch at the next leader in turn, and returns its records, which may be none. It is cancel safe.
+    /// Fetches once from the next leader in round-robin order, and returns the records, if any. It is cancel safe.
     ///
-    /// [`poll`](Self::poll) fetches from all leaders at once, and so acquires records that the caller has not asked for
+    /// [`poll`](Self::poll) fetches from all leaders at once, and so acquires records that the caller has not requested
     /// yet. Each acquisition counts towards the delivery limit. This call is for callers that may never poll again.
     pub async fn poll_one_leader(&mut self, max_records: usize) -> Result<Vec<ShareRecord>, ConsumerError> {
         let now = Instant::now();
@@ -273,7 +274,7 @@ impl ShareConsumer {
             let count = leaders.len();
             self.rotation.fetches = self.rotation.fetches.wrapping_add(1);
             if let Some((node, partitions)) = leaders.into_iter().nth(self.rotation.fetches % count.max(1)) {
-                // A leader waits for records only after all have been found empty.
+                // Use a long poll only after every leader has returned an empty response.
                 let wait = if self.rotation.empty < count { Duration::ZERO } else { max_wait };
                 self.start_fetch(node, partitions, max_records.clamp(1, self.member.config.max_poll_records), wait);
                 self.rotation.deadline = Some(now + max_wait + SLOW_LEADER_TIMEOUT);
@@ -308,7 +309,7 @@ impl ShareConsumer {
         self.flush(false).await
     }
 
-    /// Commits, releases the records that have no acknowledgement, and leaves the group.
+    /// Commits, releases all unacknowledged records, and leaves the group.
     pub async fn close(mut self) -> Result<(), AcknowledgeError> {
         let result = self.flush(true).await;
         drop(self.topics);
@@ -320,7 +321,7 @@ impl ShareConsumer {
         let mut completions = Vec::new();
         for session in self.sessions.values_mut() {
             let acknowledged = session.inbox.acknowledged.load(Ordering::Acquire);
-            // A commit must not wait for the long fetch of a session that has no acknowledgements.
+            // A commit must not wait for the long poll of a session that has no acknowledgements.
             if is_closing || acknowledged > session.committed {
                 let (done, completion) = oneshot::channel();
                 let _ =
@@ -338,7 +339,8 @@ impl ShareConsumer {
 
     /// Resolves the topic ids of the assignment, and requests metadata if one is unknown.
     fn assigned(&self, metadata: &Metadata) -> Result<Partitions, ConsumerError> {
-        let (topics, assignment) = (self.topics.borrow(), self.assignment.borrow());
+        let topics = self.topics.borrow();
+        let assignment = self.assignment.borrow();
         if topics.is_empty() {
             return Err(ConsumerError::WrongUse("the share consumer has no topics: subscribe first".to_owned()));
         }

@@ -12,12 +12,12 @@ use super::acknowledgements::AcknowledgeType;
 use super::session::{Command, Inbox};
 use crate::consumer::ConsumerRecord;
 
-/// What the records of one partition in one response have in common.
+/// The state shared by all records of one partition in one ShareFetch response.
 #[derive(Debug)]
 pub(super) struct Acquisition {
     pub(super) id: PartitionId,
     pub(super) partition: TopicPartition,
-    /// The number of the fetch. It distinguishes two deliveries of one record.
+    /// The sequence number of the fetch. It distinguishes two deliveries of one record.
     pub(super) serial: u64,
     pub(super) lock_timeout: Duration,
     pub(super) inbox: Arc<Inbox>,
@@ -33,12 +33,12 @@ pub struct ShareRecord {
     pub(super) record: ConsumerRecord,
     pub(super) delivery_count: i16,
     pub(super) acquisition: Arc<Acquisition>,
-    /// Sent when the record is dropped.
+    /// The acknowledgement to send when the record is dropped.
     pub(super) outcome: AcknowledgeType,
 }
 
 impl ShareRecord {
-    /// How often the group has acquired this record. It is 1 for the first delivery.
+    /// Returns the number of times that the group has acquired this record, which is 1 for the first delivery.
     pub fn delivery_count(&self) -> i16 {
         self.delivery_count
     }
@@ -61,12 +61,13 @@ impl ShareRecord {
         self.outcome = AcknowledgeType::Accept;
     }
 
-    /// Returns the record for another attempt. At the group's delivery limit this has the effect of `reject`.
+    /// Releases the record for redelivery. At the group's delivery limit, this is the same as `reject`.
     pub fn release(mut self) {
         self.outcome = AcknowledgeType::Release;
     }
 
-    /// Ends delivery without success. The record goes to the group's dead letter topic, if there is one.
+    /// Marks the record as unprocessable, so that it is not delivered again. The record goes to the group's dead letter
+    /// topic, if there is one.
     pub fn reject(mut self) {
         self.outcome = AcknowledgeType::Reject;
     }

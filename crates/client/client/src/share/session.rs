@@ -28,10 +28,10 @@ const OPEN_EPOCH: i32 = 0;
 const CLOSE_EPOCH: i32 = -1;
 /// How long acknowledgements wait for a fetch that can carry them.
 const LINGER: Duration = Duration::from_millis(20);
-/// The pause after a failed fetch. It doubles up to `retry.backoff.ms`.
-const FIRST_RETRY_PAUSE: Duration = Duration::from_millis(5);
+/// The initial backoff after a failed fetch. It doubles up to `retry.backoff.ms`.
+const INITIAL_RETRY_BACKOFF: Duration = Duration::from_millis(5);
 
-/// The queue of commands is bounded by the records that the application holds.
+/// A command for a session task. The number of records that the application holds bounds the command queue.
 #[derive(Debug)]
 pub(super) enum Command {
     Fetch(Fetch),
@@ -53,7 +53,7 @@ pub(super) struct Fetch {
     pub(super) partitions: Partitions,
     pub(super) max_records: usize,
     pub(super) max_wait: Duration,
-    /// Where the records send their acknowledgements.
+    /// The inbox that receives the acknowledgements of the fetched records.
     pub(super) inbox: Arc<Inbox>,
 }
 
@@ -80,9 +80,10 @@ struct State {
     epoch: i32,
     partitions: Partitions,
     /// The records that the application holds, each with the serial of its latest delivery.
-    held: foldhash::HashMap<(PartitionId, Offset), u64>,
+    unacknowledged: foldhash::HashMap<(PartitionId, Offset), u64>,
     pending: Acknowledgements,
-    /// They get a request of their own: a group may forbid them, and a partition's acknowledgements fail together.
+    /// Pending lock renewals. They are sent in a separate request, because a group may forbid renewals and all
+    /// acknowledgements of a partition fail together.
     renewals: Acknowledgements,
 }
 
@@ -104,7 +105,7 @@ pub(super) async fn run(
         };
         match command {
             Err(_) => session.flush().await,
-            Ok(Some(Command::Acknowledge(of, offset, kind))) => session.add(&of, offset, kind),
+            Ok(Some(Command::Acknowledge(acquisition, offset, kind))) => session.add(&acquisition, offset, kind),
             Ok(Some(Command::Fetch(fetch))) => drop(results.send(session.fetch(fetch).await)),
             Ok(Some(Command::Commit(done))) => {
                 session.flush().await;
@@ -122,17 +123,18 @@ pub(super) async fn run(
 }
 
 impl Session {
-    fn add(&mut self, of: &Acquisition, offset: Offset, kind: AcknowledgeType) {
-        if self.state.held.get(&(of.id, offset)) != Some(&of.serial) {
-            // The lock has ended, which has released the record. This must not acknowledge a later delivery.
+    fn add(&mut self, acquisition: &Acquisition, offset: Offset, kind: AcknowledgeType) {
+        if self.state.unacknowledged.get(&(acquisition.id, offset)) != Some(&acquisition.serial) {
+            // The acquisition lock has ended, so the broker has released the record. Drop the acknowledgement, or it
+            // could apply to a later delivery.
             if kind != AcknowledgeType::Release {
-                self.member.fail(&of.partition, ErrorCode::InvalidRecordState);
+                self.member.fail(&acquisition.partition, ErrorCode::InvalidRecordState);
             }
         } else if kind == AcknowledgeType::Renew {
-            self.state.renewals.add(of, (offset, offset, kind));
+            self.state.renewals.add(acquisition, (offset, offset, kind));
         } else {
-            self.state.held.remove(&(of.id, offset));
-            self.state.pending.add(of, (offset, offset, kind));
+            self.state.unacknowledged.remove(&(acquisition.id, offset));
+            self.state.pending.add(acquisition, (offset, offset, kind));
         }
     }
 
@@ -185,7 +187,7 @@ impl Session {
         error_of(code, message).map_or(Ok(()), |(code, message)| Err(self.member.group_error(code, message)))
     }
 
-    /// Forgets the session. The next fetch opens a new one.
+    /// Discards the session and fails its pending acknowledgements. The next fetch opens a new one.
     fn reset(&mut self, code: Option<ErrorCode>) {
         let ended = take(&mut self.state);
         for mut waiting in [ended.pending, ended.renewals] {
@@ -194,7 +196,8 @@ impl Session {
     }
 
     async fn fetch(&mut self, fetch: Fetch) -> FetchResult {
-        // A partition in a ShareFetch joins the session, so acknowledgements of other partitions cannot go with it.
+        // Listing a partition in a ShareFetch adds it to the session, so acknowledgements for partitions outside this
+        // fetch must be sent separately.
         if !self.state.renewals.is_empty() || !self.state.pending.is_within(&fetch.partitions) {
             self.flush().await;
         }
@@ -216,7 +219,7 @@ impl Session {
                 cluster.refresh()
             }
             if records.is_empty() {
-                let backoff = Backoff::new(FIRST_RETRY_PAUSE, cluster.config().retry_backoff);
+                let backoff = Backoff::new(INITIAL_RETRY_BACKOFF, cluster.config().retry_backoff);
                 sleep(backoff.delay(self.failures, cluster.random().next_u64())).await;
             }
         } else {
@@ -292,7 +295,8 @@ impl Session {
                 let Some(partition) = fetch.partitions.get(&id).cloned() else { continue };
                 let code = ErrorCode::from_code(it.error_code);
                 if matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch) {
-                    let (leader, epoch) = (it.current_leader.leader_id, it.current_leader.leader_epoch);
+                    let leader = it.current_leader.leader_id;
+                    let epoch = it.current_leader.leader_epoch;
                     self.member.cluster.leader_moved(&partition.topic, id.1, leader, epoch, endpoints.clone());
                 }
                 if code != ErrorCode::None {
@@ -308,7 +312,7 @@ impl Session {
                 errors.extend(found.error);
                 found.missing.into_iter().for_each(|range| self.state.pending.add(&acquisition, range));
                 for (record, delivery_count) in found.records {
-                    self.state.held.insert((id, record.offset), serial);
+                    self.state.unacknowledged.insert((id, record.offset), serial);
                     let acquisition = acquisition.clone();
                     let outcome = AcknowledgeType::Release;
                     records.push(ShareRecord { record, delivery_count, acquisition, outcome });

@@ -45,7 +45,7 @@ impl Member {
     }
 }
 
-/// Number of partitions of each topic. A topic that does not exist is missing.
+/// Number of partitions of each topic. Topics that do not exist are omitted.
 pub(crate) type PartitionCounts = BTreeMap<Arc<str>, usize>;
 
 /// The assigned partitions by member id.

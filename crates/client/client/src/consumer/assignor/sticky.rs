@@ -17,7 +17,7 @@ pub(super) fn assign(
     owned: impl Fn(&Member) -> (Vec<TopicPartition>, i32),
 ) -> Assignments {
     let claims: Vec<(Vec<TopicPartition>, i32)> = members.iter().map(|member| owned(member)).collect();
-    let mut balancer = Balancer::keeping(members, counts, &claims);
+    let mut balancer = Balancer::from_claims(members, counts, &claims);
     balancer.assign_unowned(counts);
     balancer.balance();
     let named = balancer.owned.into_iter().enumerate();
@@ -30,11 +30,11 @@ struct Balancer<'a> {
     subscribers: BTreeMap<&'a str, Vec<usize>>,
     owned: Vec<BTreeSet<TopicPartition>>,
     /// The previous owner of each partition. Returning a partition to it does not count as a move.
-    former: BTreeMap<TopicPartition, usize>,
+    previous_owners: BTreeMap<TopicPartition, usize>,
 }
 
 impl<'a> Balancer<'a> {
-    fn keeping(
+    fn from_claims(
         members: &[&Member],
         counts: &'a PartitionCounts,
         claims: &[(Vec<TopicPartition>, i32)],
@@ -60,16 +60,16 @@ impl<'a> Balancer<'a> {
         }
 
         let mut owned = vec![BTreeSet::new(); members.len()];
-        let mut former = BTreeMap::new();
+        let mut previous_owners = BTreeMap::new();
         for (partition, (_, claimants)) in latest {
             let [index] = claimants[..] else { continue };
             let exists = counts.get(&partition.topic).is_some_and(|count| (partition.partition as usize) < *count);
             if exists && partition.partition >= 0 && members[index].subscribes_to(&partition.topic) {
                 owned[index].insert(partition.clone());
-                former.insert(partition.clone(), index);
+                previous_owners.insert(partition.clone(), index);
             }
         }
-        Balancer { subscribers, owned, former }
+        Balancer { subscribers, owned, previous_owners }
     }
 
     fn assign_unowned(&mut self, counts: &PartitionCounts) {
@@ -99,7 +99,8 @@ impl<'a> Balancer<'a> {
         self.owned.iter().enumerate().map(|(index, partitions)| (partitions.len(), index))
     }
 
-    /// Terminates because every move reduces the sum of the squared loads.
+    /// Moves partitions until the assignment is balanced. The loop terminates because every move reduces the sum of the
+    /// squared loads.
     fn balance(&mut self) {
         while let Some((partition, from, to)) = self.next_move() {
             self.owned[from].remove(&partition);
@@ -121,7 +122,7 @@ impl<'a> Balancer<'a> {
             // Moving a partition that has already moved costs nothing extra. Among equals, the last partition moves
             // first.
             let chosen = movable.max_by_key(|(partition, _)| {
-                let kept = self.former.get(*partition) == Some(&index);
+                let kept = self.previous_owners.get(*partition) == Some(&index);
                 (!kept, (*partition).clone())
             });
             if let Some((partition, to)) = chosen {

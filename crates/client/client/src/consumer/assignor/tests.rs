@@ -157,23 +157,23 @@ proptest! {
     }
 
     #[test]
-    fn when_a_member_leaves_only_its_partitions_move((members, topics) in groups(), gone in 0usize..7) {
+    fn when_a_member_leaves_only_its_partitions_move((members, topics) in groups(), leaver in 0usize..7) {
         prop_assume!(members.len() > 1);
-        let gone = gone % members.len();
+        let leaver = leaver % members.len();
         // With identical subscriptions, no remaining member has to lose a partition.
         let common = members[0].subscription.clone();
         let members: Vec<Member> =
             members.into_iter().map(|member| Member { subscription: common.clone(), ..member }).collect();
         let strategy = AssignmentStrategy::Sticky;
         let first = strategy.assign(&members, &topics);
-        let mut left = next(&members, &first, strategy, 1);
-        let id = left.remove(gone).id;
-        let second = strategy.assign(&left, &topics);
-        check(&left, &topics, &second)?;
-        prop_assert!(is_balanced(&left, &second));
+        let mut remaining = next(&members, &first, strategy, 1);
+        let id = remaining.remove(leaver).id;
+        let second = strategy.assign(&remaining, &topics);
+        check(&remaining, &topics, &second)?;
+        prop_assert!(is_balanced(&remaining, &second));
         for (member, partitions) in &second {
             let kept = first[member].iter().filter(|partition| partitions.contains(partition)).count();
-            prop_assert_eq!(kept, first[member].len(), "{} lost something although only {} left", member, id);
+            prop_assert_eq!(kept, first[member].len(), "{} lost a partition although only {} left", member, id);
         }
     }
 
@@ -188,8 +188,8 @@ proptest! {
             assigned = strategy.assign(&all, &topics);
             for member in &all {
                 for partition in &assigned[&member.id] {
-                    let foreign = |other: &Member| other.id != member.id && other.subscription.owned.contains(partition);
-                    prop_assert!(!all.iter().any(foreign), "{partition} is still owned by another member");
+                    let is_other_owner = |other: &Member| other.id != member.id && other.subscription.owned.contains(partition);
+                    prop_assert!(!all.iter().any(is_other_owner), "{partition} is still owned by another member");
                 }
             }
             all = next(&all, &assigned, strategy, generation);
