@@ -188,7 +188,8 @@ proptest! {
             assigned = strategy.assign(&all, &topics);
             for member in &all {
                 for partition in &assigned[&member.id] {
-                    let is_other_owner = |other: &Member| other.id != member.id && other.subscription.owned.contains(partition);
+                    let is_other_owner =
+                        |other: &Member| other.id != member.id && other.subscription.owned.contains(partition);
                     prop_assert!(!all.iter().any(is_other_owner), "{partition} is still owned by another member");
                 }
             }
