@@ -18,14 +18,14 @@ use crate::cluster::Purpose;
 use crate::coordinator_link::{CoordinatorError, CoordinatorLink};
 use crate::group::ConsumerGroupMetadata;
 
-/// The time that a response may take beyond the rebalance timeout.
+/// The time added to the rebalance timeout when waiting for a JoinGroup or SyncGroup response.
 const JOIN_MARGIN: Duration = Duration::from_secs(5);
-/// Vltava's coordinator delays a heartbeat for up to half of this, whatever `request.timeout.ms` is.
+/// Vltava's coordinator delays a heartbeat for up to half of this time, regardless of `request.timeout.ms`.
 pub(crate) const MIN_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The first version of LeaveGroup that has a list of members.
 const LEAVE_LIST_VERSION: i16 = 3;
 
-/// Why a member's request has failed, by what the caller must do next.
+/// The error of a member's request, classified by the action that the caller must take.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum MemberError {
@@ -75,7 +75,8 @@ pub struct ClassicMember {
     session_timeout: Duration,
     rebalance_timeout: Duration,
     pub(crate) identity: Arc<Mutex<ConsumerGroupMetadata>>,
-    /// The connection for heartbeats. With one of their own, they continue while the coordinator delays a JoinGroup.
+    /// The connection for heartbeats. On a separate connection, heartbeats continue while the coordinator delays a
+    /// JoinGroup.
     pub(crate) heartbeats: Purpose,
 }
 
@@ -101,7 +102,7 @@ impl CoordinatorLink {
 }
 
 impl ClassicMember {
-    /// Makes it a static member (KIP-345).
+    /// Sets `group.instance.id`, which makes this a static member (KIP-345).
     pub fn with_instance_id(self, id: impl Into<String>) -> ClassicMember {
         self.identity.lock().group_instance_id = Some(id.into());
         self
@@ -137,7 +138,7 @@ impl ClassicMember {
         self.check(response.error_code).map(|()| response)
     }
 
-    /// Sends the leader's assignments by member id, and returns this member's. A follower passes none.
+    /// Sends the leader's assignments by member id, and returns this member's. A follower passes an empty list.
     pub async fn sync(
         &self,
         joined: &JoinGroupResponse,
@@ -161,7 +162,7 @@ impl ClassicMember {
         self.check(response.error_code).map(|()| response.assignment)
     }
 
-    /// Sends one heartbeat. It may run beside a join; a response about an earlier generation is ignored.
+    /// Sends one heartbeat. It may run concurrently with a join; a response about an earlier generation is ignored.
     pub async fn heartbeat(&self) -> Result<(), MemberError> {
         let member = self.identity();
         let request = HeartbeatRequest {
@@ -171,14 +172,14 @@ impl ClassicMember {
             group_instance_id: member.group_instance_id.as_ref().map(Into::into),
             ..Default::default()
         };
-        // Half the session leaves time to find a new coordinator.
+        // Waiting at most half the session timeout leaves time to find a new coordinator.
         let timeout = self.link.request_timeout().max(MIN_HEARTBEAT_TIMEOUT).min(self.session_timeout / 2);
         let response = self.link.send_on(self.heartbeats, &request, i16::MAX, timeout).await?;
-        let now = self.identity();
-        if now != member && now.generation_id >= 0 { Ok(()) } else { self.check(response.error_code) }
+        let current = self.identity();
+        if current != member && current.generation_id >= 0 { Ok(()) } else { self.check(response.error_code) }
     }
 
-    /// Leaves the group, also as a static member. If this fails, the session timeout removes the member.
+    /// Leaves the group, even if this is a static member. If this fails, the session timeout removes the member.
     pub async fn leave(&self, reason: &str) -> Result<(), MemberError> {
         let member = self.identity();
         if member.member_id.is_empty() && member.group_instance_id.is_none() {

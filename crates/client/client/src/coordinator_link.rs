@@ -14,7 +14,7 @@ use crate::connection::{Connection, RequestError, ServerKind, Traffic};
 /// Why a request got no response from the coordinator.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum CoordinatorError {
-    /// The request or the search for the coordinator failed.
+    /// The request or the coordinator lookup failed.
     #[error(transparent)]
     Request(#[from] RequestError),
     /// A broker rejected FindCoordinator.
@@ -32,7 +32,7 @@ pub enum CoordinatorError {
 /// A connection to the coordinator of one group. Clones share it.
 ///
 /// It finds the coordinator with the first request, and again after a request has failed. It does not retry, and it
-/// does not read responses: call [`forget`](CoordinatorLink::forget) after `NOT_COORDINATOR` or
+/// does not inspect responses: call [`forget`](CoordinatorLink::forget) after `NOT_COORDINATOR` or
 /// `COORDINATOR_NOT_AVAILABLE`.
 #[derive(Clone, Debug)]
 pub struct CoordinatorLink {

@@ -1,9 +1,10 @@
-//! Where a client gets its connections, its wall clock and its random numbers: from the operating system, unless a
+//! The source of a client's connections, wall clock and random numbers. They come from the operating system, unless a
 //! simulation has replaced them for the current thread.
 //!
 //! Tasks and timers are those of the caller's tokio runtime. A runtime with one thread and paused time runs them in a
 //! repeatable order, provided that the client makes no random choice of its own. So every `select!` is `biased`, the
-//! client uses [`crate::watch`] in place of tokio's, and the order of a randomly seeded hash map decides nothing.
+//! client uses [`crate::watch`] in place of tokio's, and no behaviour depends on the iteration order of a randomly
+//! seeded hash map.
 
 use std::cell::RefCell;
 use std::io;
@@ -23,7 +24,7 @@ pub trait Network: Send + Sync {
     fn connect(&self, client_id: &str, address: &str) -> Connecting;
 }
 
-/// What a simulation gives to the clients of its thread.
+/// The network, clock and random source that a simulation provides to the clients on its thread.
 #[derive(Clone)]
 pub struct Environment {
     /// Opens all connections to brokers and controllers.
@@ -47,7 +48,7 @@ impl Environment {
     }
 }
 
-/// Ends [`Environment::enter`] when it is dropped.
+/// The guard from [`Environment::enter`]. Dropping it restores the system environment.
 #[derive(Debug)]
 #[must_use]
 pub struct Entered(());

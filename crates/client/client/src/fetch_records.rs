@@ -56,7 +56,8 @@ impl FetchedRecords {
         batches.collect()
     }
 
-    /// The offset to fetch next. It advances with the iteration, also over transaction markers and aborted records.
+    /// The offset to fetch next. It advances with the iteration, and moves past transaction markers and aborted
+    /// records.
     pub fn next_offset(&self) -> Offset {
         self.records.next_offset()
     }
@@ -108,7 +109,8 @@ impl Iterator for FetchedRecords {
 }
 
 impl Admin {
-    /// Reads records from these offsets on, with one Fetch request to each leader. It does not wait for new records.
+    /// Reads records starting at these offsets, with one Fetch request to each leader. It does not wait for new
+    /// records.
     ///
     /// A partition returns at most `max_partition_bytes`. Only the first partition with records in each request may
     /// exceed that, by one batch. So a partition with a larger batch can return nothing although it has records.
@@ -140,7 +142,7 @@ impl Admin {
             Ok(FetchRequest { isolation_level: isolation as i8, topics: topics.collect(), ..FetchRequest::default() })
         };
 
-        // A corrupt batch stays corrupt, although Kafka counts its code as retriable.
+        // Kafka classifies CORRUPT_MESSAGE as retriable, but a retry would read the same corrupt batch.
         let call = Call::new("fetch_records", |code| code != ErrorCode::CorruptMessage && is_retriable(code));
         let call = call.at_most(LAST_VERSION_WITH_NAMES);
         self.rounds(call, Route::Leader(TopicPartition::clone), offsets.keys().cloned(), build, |keys, response| {
@@ -150,7 +152,8 @@ impl Admin {
     }
 }
 
-/// A result for each of `keys`. A throttled response has no partitions; these get a result without records.
+/// A result for each of `keys`. A partition that is missing from the response, as in a throttled one, gets a result
+/// without records.
 fn read(
     offsets: &BTreeMap<TopicPartition, Offset>,
     keys: &[TopicPartition],

@@ -8,26 +8,28 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A leader election or the restart of a broker takes less.
+/// How long an operation must fail before it is logged. A leader election or a broker restart takes less time.
 const LOG_AFTER: Duration = Duration::from_secs(10);
-/// After a longer gap, the loop was idle, and its next failure begins a new series.
+/// The maximum time between the failures of one series. A longer gap means that the loop was idle.
 const MAX_GAP: Duration = Duration::from_secs(600);
 
 /// The reporter gets each failure of an operation that has waited this long.
 const REPORT_AFTER: Duration = Duration::from_secs(4);
-/// The same for an operation without a response. It is later, so that a known cause comes first.
+/// The delay before an operation without a response is reported. It exceeds `REPORT_AFTER`, so that a known cause is
+/// reported first.
 const REPORT_SILENCE_AFTER: Duration = Duration::from_secs(6);
 
 static REPORTER: OnceLock<fn(&str)> = OnceLock::new();
 
-/// Passes a failure to the reporter if the operation began long ago. `operation` follows "cannot".
+/// Passes a failure to the reporter if the operation began at least `REPORT_AFTER` ago. `operation` follows "cannot" in
+/// the message.
 pub(crate) fn report(began: Instant, operation: &str, cause: &dyn Display) {
     if let Some(reporter) = REPORTER.get().filter(|_| began.elapsed() >= REPORT_AFTER) {
         reporter(&format!("cannot {operation}: {cause}"));
     }
 }
 
-/// Awaits a call, and informs the reporter if it takes long.
+/// Awaits a call, and informs the reporter if the call is slow.
 pub(crate) async fn report_if_slow<T>(call: &str, mut work: impl Future<Output = T> + Unpin) -> T {
     if let Some(reporter) = REPORTER.get() {
         match tokio::time::timeout(REPORT_SILENCE_AFTER, &mut work).await {
@@ -51,7 +53,7 @@ struct Series {
 }
 
 impl LongWait {
-    /// Installs the reporter for all clients of this process. It is called again for each further failure.
+    /// Installs the reporter for all clients of this process. The reporter is called again for each further failure.
     pub fn report_to(reporter: fn(&str)) {
         REPORTER.get_or_init(|| reporter);
     }

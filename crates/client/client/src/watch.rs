@@ -1,5 +1,5 @@
 //! tokio's `watch` channel, except that waiting tasks wake in the order in which they began to wait. tokio's order is
-//! random, so a simulation could not repeat a run. The methods have the meaning that they have in tokio.
+//! random, so a simulation could not repeat a run. The methods behave as they do in tokio.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ pub fn channel<T>(value: T) -> (Sender<T>, Receiver<T>) {
     (sender, receiver)
 }
 
-/// Changes the value.
+/// The sending half of the channel.
 #[derive(Debug)]
 pub struct Sender<T> {
     // Fields are dropped in this order, so the receivers find the channel closed when they wake.
@@ -70,7 +70,7 @@ impl<T> Sender<T> {
     }
 }
 
-/// Reads the value, and remembers which version it has seen.
+/// The receiving half of the channel. It tracks which version of the value it has seen.
 #[derive(Debug)]
 pub struct Receiver<T> {
     value: watch::Receiver<T>,
@@ -109,7 +109,7 @@ impl<T> Receiver<T> {
         // A loop over a value that keeps changing must still let other tasks run.
         tokio::task::coop::consume_budget().await;
         loop {
-            // It is created before the check, so that no change is missed.
+            // The future is created before the check, so that no change is missed.
             let notified = self.changed.notified();
             // The sender may store a last value just before it closes, so the value is checked after the channel.
             let is_open = self.value.has_changed();

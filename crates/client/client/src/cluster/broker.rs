@@ -61,7 +61,7 @@ impl Broker {
         self.0.peer.lock().node
     }
 
-    /// How long the last successful connection setup took: two round trips or more.
+    /// How long the last successful connection setup took. A setup needs at least two round trips.
     pub(crate) fn setup_time(&self) -> Duration {
         *self.0.setup_time.lock()
     }
@@ -77,7 +77,7 @@ impl Broker {
     }
 
     /// Updates the node's address. If it has changed, the current connection is released.
-    pub(crate) fn move_to(&self, address: &str) {
+    pub(crate) fn set_address(&self, address: &str) {
         let mut peer = self.0.peer.lock();
         if peer.address != address {
             address.clone_into(&mut peer.address);
@@ -86,7 +86,7 @@ impl Broker {
         }
     }
 
-    /// The connection, if there is one now.
+    /// The connection, if it is open.
     pub(crate) fn ready(&self) -> Option<Connection> {
         match &*self.0.state.borrow() {
             State::Ready(connection) if !connection.is_closed() => Some(connection.clone()),

@@ -11,10 +11,10 @@ use crate::connection::RequestError;
 
 /// The limit on cached coordinators. The cache is cleared when it is full.
 const MAX_CACHED_COORDINATORS: usize = 10_000;
-/// The most keys in one FindCoordinator request.
+/// The maximum number of keys in one FindCoordinator request.
 const MAX_PREFETCHED: usize = 1_000;
 /// The first version of FindCoordinator that accepts several keys.
-const MANY_KEYS_SINCE: i16 = 4;
+const FIRST_BATCHED_VERSION: i16 = 4;
 
 /// The key type of FindCoordinator. The discriminants are the protocol's values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,8 +52,8 @@ impl Cluster {
         Ok(node)
     }
 
-    /// Finds the coordinators of several keys with one request, so that [`Cluster::coordinator`] needs none. It skips
-    /// the keys that fail: `coordinator` requests them again and returns their errors.
+    /// Finds the coordinators of several keys with one request, so that [`Cluster::coordinator`] finds them in the
+    /// cache. It skips the keys that fail: `coordinator` requests them again and returns their errors.
     pub(crate) async fn prefetch_coordinators(&self, kind: CoordinatorKind, keys: &[String], deadline: Instant) {
         let mut coordinator_keys: Vec<Str> = Vec::new();
         for key in keys {
@@ -67,7 +67,7 @@ impl Cluster {
         }
         let Ok(connection) = self.connect_any(deadline).await else { return };
         let Ok(version) = connection.version::<FindCoordinatorRequest>(i16::MAX) else { return };
-        if version < MANY_KEYS_SINCE {
+        if version < FIRST_BATCHED_VERSION {
             return;
         }
 
@@ -110,12 +110,12 @@ impl Cluster {
         self.known_metadata(deadline).await.map_err(Ok)?;
         let connection = self.connect_any(deadline).await.map_err(Ok)?;
         let version = connection.version::<FindCoordinatorRequest>(i16::MAX).map_err(Ok)?;
-        let many = version >= MANY_KEYS_SINCE;
+        let is_batched = version >= FIRST_BATCHED_VERSION;
 
         let request = FindCoordinatorRequest {
             key_type: kind as i8,
-            key: if many { Default::default() } else { key.into() },
-            coordinator_keys: if many { vec![key.into()] } else { Vec::new() },
+            key: if is_batched { Default::default() } else { key.into() },
+            coordinator_keys: if is_batched { vec![key.into()] } else { Vec::new() },
             ..FindCoordinatorRequest::default()
         };
 

@@ -1,4 +1,4 @@
-//! Leaves a silent node as soon as the cluster has replaced it, long before `request.timeout.ms`.
+//! Disconnects from an unresponsive node as soon as the cluster has replaced it, long before `request.timeout.ms`.
 //!
 //! While a response is late, the node gets an ApiVersions probe on another connection, and other brokers get Metadata
 //! and FindCoordinator requests. The connection is closed in two cases:
@@ -6,8 +6,8 @@
 //! - The metadata no longer lists the node.
 //! - The node does not respond to the probe, and it has lost a leadership or a coordinator role that this client uses.
 //!
-//! Its requests then fail as after any disconnect, so the usual rules for retries and sequence numbers apply. A node
-//! that is only slow keeps its connections.
+//! The connection's requests then fail as after any disconnect, so the usual rules for retries and sequence numbers
+//! apply. A node that is only slow keeps its connections.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
@@ -21,10 +21,11 @@ use super::{Broker, Cluster, Handle, Metadata, Purpose, hedge};
 use crate::connection::{FailoverCheck, LATE_AFTER, ServerKind};
 use crate::join_all::Boxed;
 
-/// A probe gets twice the measured connection setup time, within these bounds.
+/// The probe timeout is twice the measured connection setup time, within these bounds.
 const MIN_PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 const MAX_PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The interval between checks of a silent node is a twentieth of its silence, within these bounds.
+/// The interval between checks of an unresponsive node is 1/20 of the time that it has been unresponsive, within these
+/// bounds.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_INTERVAL: Duration = Duration::from_secs(1);
 /// After a check, requests that any broker can serve avoid the node for this long.
@@ -32,30 +33,30 @@ const AVOID_FOR: Duration = Duration::from_secs(2);
 /// Limit on the coordinators that one check looks up.
 const MAX_LOOKUPS: usize = 4;
 
-/// Recent events of the nodes in the metadata.
+/// Recent signs of failure for each node in the metadata.
 #[derive(Debug, Default)]
-pub(super) struct Suspicions {
-    /// When a response of the node was last found to be late.
+pub(super) struct NodeHealth {
+    /// The last time that a response from each node was late.
     late: BTreeMap<NodeId, Instant>,
-    /// When the node was last found to have lost a role.
-    deposed: BTreeMap<NodeId, Instant>,
+    /// The last time that each node was seen to lose a leadership or a coordinator role.
+    lost_role: BTreeMap<NodeId, Instant>,
 }
 
-impl Suspicions {
+impl NodeHealth {
     pub(super) fn avoids(&self, broker: &Broker) -> bool {
         broker.node().and_then(|node| self.late.get(&node)).is_some_and(|at| at.elapsed() < AVOID_FOR)
     }
 
-    /// Records the leaderships that have moved, and forgets the nodes that are gone.
+    /// Records the leaderships that have moved, and removes the nodes that are no longer in the metadata.
     pub(super) fn observe(&mut self, old: &Metadata, new: &Metadata, kind: ServerKind) {
         let topics = old.topics.iter().filter_map(|(name, topic)| Some((topic, new.topic(name)?)));
         let partitions = topics.flat_map(|(old, new)| old.partitions.iter().zip(&new.partitions));
         // A broker reports an arbitrary broker as the controller.
         let controllers = (kind == ServerKind::Controller).then_some((old.controller, new.controller));
         let leaders = partitions.map(|(old, new)| (old.leader, new.leader)).chain(controllers);
-        let deposed: BTreeSet<NodeId> = leaders.filter(|(old, new)| old != new).map(|(old, _)| old).collect();
-        self.deposed.extend(deposed.into_iter().map(|node| (node, Instant::now())));
-        for events in [&mut self.late, &mut self.deposed] {
+        let lost_role: BTreeSet<NodeId> = leaders.filter(|(old, new)| old != new).map(|(old, _)| old).collect();
+        self.lost_role.extend(lost_role.into_iter().map(|node| (node, Instant::now())));
+        for events in [&mut self.late, &mut self.lost_role] {
             events.retain(|node, _| new.nodes.contains_key(node));
         }
     }
@@ -88,26 +89,27 @@ impl NodeCheck {
     /// Returns true as soon as the node is known to be replaced, or false when the next check is due.
     async fn run_once(&self, cluster: &Cluster, since: Instant, is_connected: bool) -> bool {
         let mut metadata = cluster.metadata_changes();
-        // The list is empty during a new bootstrap.
+        // The node list is empty while the client rebootstraps.
         let is_unlisted = |it: &std::sync::Arc<Metadata>| !it.nodes.is_empty() && !it.nodes.contains_key(&self.node);
         tokio::select! {
             biased;
             true = async { metadata.wait_for(is_unlisted).await.is_ok() } => true,
-            is_deposed = self.is_silent_and_deposed(cluster, since, is_connected) => is_deposed,
+            is_replaced = self.is_silent_and_replaced(cluster, since, is_connected) => is_replaced,
         }
     }
 
-    async fn is_silent_and_deposed(&self, cluster: &Cluster, since: Instant, is_connected: bool) -> bool {
+    async fn is_silent_and_replaced(&self, cluster: &Cluster, since: Instant, is_connected: bool) -> bool {
         if cluster.metadata().nodes.len() < 2 {
             sleep(LATE_AFTER).await;
             return false;
         }
 
-        let suspicions = &cluster.shared().suspicions;
+        let node_health = &cluster.shared().node_health;
         let is_silent = !is_connected || !self.responds(cluster).await;
-        // Brokers delay fetches and heartbeats on purpose. Another late response may come from an isolated leader.
+        // Brokers delay fetches and heartbeats on purpose. Any other late response may mean that the leader is
+        // isolated.
         if is_silent || self.purpose == Purpose::Data {
-            suspicions.lock().late.insert(self.node, Instant::now());
+            node_health.lock().late.insert(self.node, Instant::now());
             cluster.refresh();
         }
 
@@ -118,7 +120,7 @@ impl NodeCheck {
 
         let interval = (since.elapsed() / 20).clamp(MIN_INTERVAL, MAX_INTERVAL);
         tokio::join!(self.look_up_coordinators(cluster), sleep(interval));
-        suspicions.lock().deposed.get(&self.node).is_some_and(|&at| at >= since)
+        node_health.lock().lost_role.get(&self.node).is_some_and(|&at| at >= since)
     }
 
     /// Probes the node, on its data connection if that is open and idle.
@@ -141,7 +143,7 @@ impl NodeCheck {
             let found = timeout_at(deadline, cluster.find_coordinator(kind, &key, deadline)).await;
             if matches!(found, Ok(Ok(node)) if node != self.node) {
                 cluster.forget_coordinator(kind, &key);
-                cluster.shared().suspicions.lock().deposed.insert(self.node, Instant::now());
+                cluster.shared().node_health.lock().lost_role.insert(self.node, Instant::now());
             }
         }
     }

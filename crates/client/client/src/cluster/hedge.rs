@@ -1,6 +1,7 @@
 //! Hedged requests: if the chosen broker does not respond soon, other brokers get the same request.
 //!
-//! A frozen broker accepts connections and stays in the metadata until it is fenced, so only its silence reveals it.
+//! A frozen broker accepts connections and stays in the metadata until it is fenced, so the client can detect it only
+//! by the missing response.
 
 use std::future::{pending, poll_fn};
 use std::task::Poll;
@@ -12,13 +13,14 @@ use super::{Broker, Cluster, Purpose, Shared, connect_timeout};
 use crate::connection::{Connection, RequestError, api_versions_request};
 use crate::join_all::Boxed;
 
-/// The time between the requests to two brokers.
+/// The delay before the request is sent to the next broker.
 const HEDGE_DELAY: Duration = Duration::from_millis(500);
 /// Limit on the brokers that are tried besides the first one.
 const MAX_HEDGES: usize = 4;
 
 impl Shared {
-    /// The result of `first`, unless another broker succeeds earlier. `request` must be safe to repeat and to abandon.
+    /// Returns the result from `first`, unless another broker succeeds earlier. `request` must be safe to repeat and to
+    /// cancel.
     pub(super) async fn hedged<'a, T: Send + 'a>(
         &'a self,
         first: &Broker,
@@ -53,11 +55,12 @@ impl Shared {
 }
 
 impl Cluster {
-    /// The broker with the lowest load. If none has a connection, the one that has responded as a bootstrap address.
+    /// Returns the least-loaded broker. If no broker is connected, prefers one that has responded at a bootstrap
+    /// address.
     pub(crate) fn working_broker(&self) -> Broker {
-        let least = self.any_broker();
-        if least.ready().is_some() {
-            return least;
+        let least_loaded = self.any_broker();
+        if least_loaded.ready().is_some() {
+            return least_loaded;
         }
         let bootstrap = self.shared().bootstrap_nodes.lock().clone();
         let working: Vec<String> =
@@ -65,11 +68,11 @@ impl Cluster {
         let metadata = self.metadata();
         let node = metadata.nodes.values().find(|node| working.contains(&node.address()));
         let broker = node.and_then(|node| self.broker(node.id, Purpose::Data).ok());
-        broker.filter(|it| it.backoff_until().is_none()).unwrap_or(least)
+        broker.filter(|it| it.backoff_until().is_none()).unwrap_or(least_loaded)
     }
 
-    /// A broker that has just responded: `first`, or another one if `first` is silent. The caller's own request may
-    /// change the cluster, so only the connection setup or an ApiVersions request is hedged.
+    /// Returns a broker that has just responded: `first`, or another broker if `first` does not respond. The caller's
+    /// own request may change the cluster, so only the connection setup or an ApiVersions request is hedged.
     pub(crate) async fn responsive_broker(&self, first: Broker, deadline: Instant) -> Result<Broker, RequestError> {
         if self.metadata().nodes.len() < 2 {
             return Ok(first);

@@ -105,9 +105,10 @@ impl Metadata {
         }
     }
 
-    /// Forgets nodes and leaders for a new bootstrap. Leader epochs stay, so that a deposed leader is not accepted
-    /// again. The topic id keeps them from applying to another cluster; without an id they are dropped.
-    pub(crate) fn forget_nodes(&mut self) {
+    /// Clears the nodes and leaders before a rebootstrap. Leader epochs are kept, so that a former leader is not
+    /// accepted again. The topic id ensures that they do not apply to another cluster, so the epochs of a topic without
+    /// an id are dropped.
+    pub(crate) fn clear_nodes(&mut self) {
         self.nodes.clear();
         for topic in self.topics.values_mut().map(Arc::make_mut) {
             for partition in &mut topic.partitions {
@@ -118,11 +119,11 @@ impl Metadata {
     }
 
     /// True if the response names a leader that was ignored for its old epoch, and no newer leader is known.
-    pub(crate) fn lacks_leader_of(&self, response: &MetadataResponse) -> bool {
+    pub(crate) fn has_stale_leader(&self, response: &MetadataResponse) -> bool {
         response.topics.iter().any(|topic| {
             let Some(name) = &topic.name else { return false };
-            let mut led = topic.partitions.iter().filter(|partition| partition.leader_id >= 0);
-            led.any(|partition| self.leader(name, partition.partition_index).is_none())
+            let mut with_leaders = topic.partitions.iter().filter(|partition| partition.leader_id >= 0);
+            with_leaders.any(|partition| self.leader(name, partition.partition_index).is_none())
         })
     }
 
@@ -208,36 +209,36 @@ mod tests {
     }
 
     #[test]
-    fn an_older_leader_does_not_come_back() {
+    fn leader_with_an_older_epoch_is_ignored() {
         let first = Metadata::default().with_response(&response_with(1, 5));
         assert_eq!(first.with_response(&response_with(2, 4)).leader("t", 0), Some((1, 5)));
         assert_eq!(first.with_response(&response_with(2, 6)).leader("t", 0), Some((2, 6)));
         assert!(first.with_leader("t", 0, 2, 5).is_none());
         assert_eq!(first.with_leader("t", 0, 2, 6).expect("newer").leader("t", 0), Some((2, 6)));
-        assert!(first.with_leader("t", 0, 9, 6).is_none(), "a node without an address is no use");
+        assert!(first.with_leader("t", 0, 9, 6).is_none(), "a leader without a known address is ignored");
     }
 
     #[test]
-    fn leader_epochs_outlast_a_new_bootstrap_of_the_same_cluster() {
+    fn leader_epochs_survive_a_rebootstrap_of_the_same_cluster() {
         let of_topic = |id: u8, leader, epoch| {
             let mut response = response_with(leader, epoch);
             response.topics[0].topic_id = Uuid::from_bytes([id; 16]);
             response
         };
         let mut known = Metadata::default().with_response(&of_topic(1, 1, 5));
-        known.forget_nodes();
+        known.clear_nodes();
         let stale = of_topic(1, 2, 4);
         assert_eq!(known.with_response(&stale).leader("t", 0), None);
-        assert!(known.with_response(&stale).lacks_leader_of(&stale));
+        assert!(known.with_response(&stale).has_stale_leader(&stale));
         assert_eq!(known.with_response(&of_topic(1, 1, 5)).leader("t", 0), Some((1, 5)));
         assert_eq!(known.with_response(&of_topic(2, 2, 0)).leader("t", 0), Some((2, 0)), "another cluster's topic");
     }
 
     #[test]
     fn out_of_range_partition_indices_are_ignored() {
-        let mut strange = response_with(1, 0);
-        strange.topics[0].partitions[0].partition_index = 70_000;
-        let metadata = Metadata::default().with_response(&strange);
+        let mut response = response_with(1, 0);
+        response.topics[0].partitions[0].partition_index = 70_000;
+        let metadata = Metadata::default().with_response(&response);
         assert_eq!(metadata.leader("t", 0), None);
     }
 }

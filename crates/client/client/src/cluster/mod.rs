@@ -36,7 +36,7 @@ pub use metadata::Node;
 use crate::config::{ClientConfig, without_scheme};
 use crate::connection::{Connection, Dialer, Peer, RequestError, ServerKind, Traffic};
 use crate::watch;
-use failover::{NodeCheck, Suspicions};
+use failover::{NodeCheck, NodeHealth};
 
 /// The purpose of a connection. Requests that the broker may delay use separate connections, so that they do not block
 /// other requests.
@@ -50,7 +50,7 @@ pub(crate) enum Purpose {
     Heartbeat,
     /// A consumer's fetches, which the broker delays until it has records.
     Fetch,
-    /// Shows whether the node responds at all while the other connections wait.
+    /// Probes that check whether the node is responsive while requests on its other connections are pending.
     Probe,
 }
 
@@ -63,19 +63,19 @@ pub(crate) enum Interest {
     All,
 }
 
-/// Why there is no metadata.
+/// The failure of a metadata request.
 #[derive(Clone, Debug)]
-struct NoMetadata {
+struct MetadataFailure {
     error: RequestError,
     /// Whether the error is not retried.
     is_final: bool,
     /// No broker has responded yet, and every bootstrap address has failed.
     is_unreachable: bool,
-    /// The bootstrap addresses have rejected every login for `request.timeout.ms`.
-    is_lasting: bool,
+    /// Authentication has failed at the bootstrap addresses on every attempt for `request.timeout.ms`.
+    is_persistent: bool,
 }
 
-impl NoMetadata {
+impl MetadataFailure {
     fn rejected_login(&self) -> Option<&RequestError> {
         (self.is_final && self.error.is_rejected_login()).then_some(&self.error)
     }
@@ -85,7 +85,7 @@ impl NoMetadata {
 #[derive(Clone, Debug)]
 pub(crate) struct Cluster(Arc<Handle>);
 
-/// Ends the task that keeps the metadata fresh.
+/// Aborts the metadata refresh task when it is dropped.
 #[derive(Debug)]
 struct Handle {
     shared: Arc<Shared>,
@@ -111,12 +111,12 @@ struct Shared {
     interest: Mutex<Interest>,
     metadata: watch::Sender<Arc<Metadata>>,
     /// The error of the last metadata request, if it failed.
-    last_failure: watch::Sender<Option<NoMetadata>>,
+    last_failure: watch::Sender<Option<MetadataFailure>>,
     wanted: Notify,
-    /// The last metadata was older than a leader epoch that the client has seen.
+    /// Whether the last metadata response had an older leader epoch than the client had already seen.
     is_stale: AtomicBool,
     coordinators: Mutex<BTreeMap<(CoordinatorKind, String), NodeId>>,
-    suspicions: Mutex<Suspicions>,
+    node_health: Mutex<NodeHealth>,
 }
 
 impl Cluster {
@@ -138,10 +138,10 @@ impl Cluster {
                 wanted: Notify::new(),
                 is_stale: AtomicBool::new(false),
                 coordinators: Mutex::default(),
-                suspicions: Mutex::default(),
+                node_health: Mutex::default(),
             });
             shared.fill_bootstrap_nodes();
-            let task = tokio::spawn(refresh::keep_fresh(shared.clone())).abort_handle();
+            let task = tokio::spawn(refresh::refresh_loop(shared.clone())).abort_handle();
             Handle { shared, task }
         }))
     }
@@ -213,9 +213,9 @@ impl Cluster {
     /// Replaces the set of topics whose metadata is kept.
     pub(crate) fn set_interest(&self, interest: Interest) {
         let changed = {
-            let mut present = self.shared().interest.lock();
-            let changed = *present != interest;
-            *present = interest;
+            let mut current = self.shared().interest.lock();
+            let changed = *current != interest;
+            *current = interest;
             changed
         };
         if changed {
@@ -264,7 +264,7 @@ impl Cluster {
                 changed = last_failure.changed() => {
                     changed.map_err(|_| RequestError::Closed)?;
                     let last = last_failure.borrow_and_update().clone();
-                    if let Some(NoMetadata { error, is_final: true, .. }) = last {
+                    if let Some(MetadataFailure { error, is_final: true, .. }) = last {
                         return Err(error);
                     }
                 }
@@ -276,19 +276,19 @@ impl Cluster {
         }
     }
 
-    /// The error of the last metadata request, if all bootstrap addresses have rejected the login for
-    /// `request.timeout.ms`. A shorter rejection may come from a broker that lacks a new signing key or password.
+    /// The error of the last metadata request, if authentication has failed at all bootstrap addresses for
+    /// `request.timeout.ms`. A shorter failure may be caused by a broker that lacks a new signing key or password.
     pub(crate) fn rejected_login(&self) -> Option<RequestError> {
-        self.shared().last_failure.borrow().as_ref().filter(|it| it.is_lasting)?.rejected_login().cloned()
+        self.shared().last_failure.borrow().as_ref().filter(|it| it.is_persistent)?.rejected_login().cloned()
     }
 
-    /// Calls `notify` whenever all bootstrap addresses have rejected the login. The next attempt needs a new request
-    /// for metadata, so this does not wait until the rejection has lasted.
+    /// Calls `notify` whenever authentication has failed at all bootstrap addresses. Only a new metadata request starts
+    /// the next attempt, so this function does not wait for the failure to persist.
     pub(crate) fn on_rejected_login<F: Fn()>(&self, notify: F) -> impl Future<Output = ()> + use<F> {
         let mut last_failure = self.shared().last_failure.subscribe();
         async move {
             while last_failure.changed().await.is_ok() {
-                if last_failure.borrow_and_update().as_ref().and_then(NoMetadata::rejected_login).is_some() {
+                if last_failure.borrow_and_update().as_ref().and_then(MetadataFailure::rejected_login).is_some() {
                     notify();
                 }
             }
@@ -358,7 +358,7 @@ impl Cluster {
     }
 }
 
-/// The broker has not responded to the first request of a connection since `began`.
+/// The error for a connection attempt that started at `began` and got no response to its first request.
 fn connect_timeout(broker: &Broker, began: Instant) -> RequestError {
     RequestError::TimedOut { api: wire::ApiKey::ApiVersions, peer: broker.peer().to_string(), after: began.elapsed() }
 }
@@ -372,7 +372,7 @@ impl Shared {
         nodes.retain(|(id, _), _| metadata.nodes.contains_key(id));
         for ((id, _), broker) in nodes.iter() {
             if let Some(node) = metadata.nodes.get(id) {
-                broker.move_to(&node.address());
+                broker.set_address(&node.address());
             }
         }
     }
@@ -395,16 +395,16 @@ impl Shared {
     }
 
     fn any_broker(&self) -> Broker {
-        self.least(Broker::load)
+        self.best_by(Broker::load)
     }
 
     /// The broker for the next Metadata request. A broker that has lost the controller keeps returning old metadata,
     /// so an open connection gets no preference after a stale response.
     fn metadata_broker(&self) -> Broker {
-        if self.is_stale.swap(false, Ordering::Relaxed) { self.least(|_| ()) } else { self.any_broker() }
+        if self.is_stale.swap(false, Ordering::Relaxed) { self.best_by(|_| ()) } else { self.any_broker() }
     }
 
-    /// The brokers of the metadata, or the bootstrap addresses while there is none.
+    /// The brokers in the metadata, or the bootstrap addresses if no broker is known.
     fn candidates(&self) -> Vec<Broker> {
         let ids: BTreeSet<NodeId> = self.metadata.borrow().nodes.keys().copied().collect();
         let known: Vec<Broker> = ids.into_iter().filter_map(|id| self.broker(id, Purpose::Data).ok()).collect();
@@ -412,10 +412,10 @@ impl Shared {
     }
 
     /// The broker with the lowest rank. Ties are broken randomly, to spread clients over the brokers.
-    fn least<R: Ord>(&self, rank: impl Fn(&Broker) -> R) -> Broker {
+    fn best_by<R: Ord>(&self, rank: impl Fn(&Broker) -> R) -> Broker {
         let best = self.candidates().into_iter().min_by_key(|broker| {
-            let chance = self.random.next_u64();
-            (broker.backoff_until(), self.suspicions.lock().avoids(broker), rank(broker), chance)
+            let tie_breaker = self.random.next_u64();
+            (broker.backoff_until(), self.node_health.lock().avoids(broker), rank(broker), tie_breaker)
         });
         best.expect("a configuration without addresses is rejected when the client is created")
     }
@@ -429,12 +429,12 @@ impl Shared {
         *self.bootstrap_nodes.lock() = self.bootstrap.iter().map(broker).collect();
     }
 
-    /// Forgets all nodes and returns to the bootstrap addresses.
+    /// Discards all nodes and returns to the bootstrap addresses.
     fn rebootstrap(&self) {
         tracing::info!(bootstrap = ?self.bootstrap, "no known broker is reachable; rebootstrapping");
         self.nodes.lock().clear();
         self.coordinators.lock().clear();
-        self.metadata.send_modify(|metadata| Arc::make_mut(metadata).forget_nodes());
+        self.metadata.send_modify(|metadata| Arc::make_mut(metadata).clear_nodes());
         self.fill_bootstrap_nodes();
     }
 }

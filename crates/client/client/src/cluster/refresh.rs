@@ -16,7 +16,7 @@ use wire::metadata_request::Topic;
 use wire::metadata_response::{Broker as WireBroker, MetadataResponse};
 use wire::{DescribeClusterRequest, MetadataRequest};
 
-use super::{Broker, Interest, NoMetadata, Shared};
+use super::{Broker, Interest, MetadataFailure, Shared};
 use crate::config::RecoveryStrategy;
 use crate::connection::{ConnectError, ConnectFailure, RequestError, ServerKind};
 use crate::join_all::Boxed;
@@ -29,7 +29,7 @@ const CONTROLLERS: i8 = 2;
 const MIN_REFRESH_DELAY: Duration = Duration::from_millis(10);
 
 /// Runs until it is aborted.
-pub(super) async fn keep_fresh(shared: Arc<Shared>) {
+pub(super) async fn refresh_loop(shared: Arc<Shared>) {
     let config = shared.dialer.config.clone();
     let backoff = Backoff::new(config.retry_backoff, config.retry_backoff_max);
     let mut progress = Progress::new();
@@ -66,7 +66,7 @@ pub(super) async fn keep_fresh(shared: Arc<Shared>) {
                     progress.failed(&broker, &error);
                     if progress.must_rebootstrap(&shared, &error) {
                         shared.rebootstrap();
-                        progress.begin_again();
+                        progress.reset();
                     }
                     let is_unreachable = progress.is_unreachable(&shared);
                     let limit = config.bootstrap_connect_timeout;
@@ -76,14 +76,14 @@ pub(super) async fn keep_fresh(shared: Arc<Shared>) {
                     if broker.node().is_none() {
                         rejected_since = error.is_rejected_login().then(|| rejected_since.unwrap_or_else(Instant::now));
                     }
-                    shared.last_failure.send_replace(Some(NoMetadata {
+                    shared.last_failure.send_replace(Some(MetadataFailure {
                         error: last.unwrap_or(error),
                         is_final,
                         is_unreachable,
-                        is_lasting: rejected_since.is_some_and(|since| since.elapsed() >= config.request_timeout),
+                        is_persistent: rejected_since.is_some_and(|since| since.elapsed() >= config.request_timeout),
                     }));
                     if is_final {
-                        progress.begin_again();
+                        progress.reset();
                         break false;
                     }
                 }
@@ -91,10 +91,10 @@ pub(super) async fn keep_fresh(shared: Arc<Shared>) {
             if progress.untried(&shared).is_none() {
                 // The first pass over the bootstrap addresses counts as one failure.
                 let skipped = progress.tried.len().saturating_sub(1) as u32;
-                let pause = backoff.delay(failures.saturating_sub(skipped), shared.random.next_u64());
-                // One attempt falls on the end of `bootstrap.connect.timeout.ms`.
+                let delay = backoff.delay(failures.saturating_sub(skipped), shared.random.next_u64());
+                // Shorten the backoff so that one attempt is made when `bootstrap.connect.timeout.ms` expires.
                 let left = config.bootstrap_connect_timeout.saturating_sub(first_attempt.elapsed());
-                tokio::time::sleep(if left.is_zero() { pause } else { pause.min(left) }).await;
+                tokio::time::sleep(if left.is_zero() { delay } else { delay.min(left) }).await;
             }
         };
 
@@ -104,7 +104,8 @@ pub(super) async fn keep_fresh(shared: Arc<Shared>) {
 }
 
 /// The delay between two refreshes. Refresh calls during the delay share the next request. A caller that waits for a
-/// leader calls repeatedly, so the delay doubles with each unchanged response to limit the load on the cluster.
+/// leader requests refreshes repeatedly, so the delay doubles with each unchanged response to limit the load on the
+/// cluster.
 struct RefreshDelay {
     backoff: Backoff,
     longest: Duration,
@@ -130,8 +131,9 @@ struct Progress {
     last_response: Instant,
     failed_nodes: BTreeSet<NodeId>,
     /// The bootstrap addresses that failed with a non-retriable error, each with its error.
-    wrong_addresses: Vec<(String, RequestError)>,
-    /// The bootstrap addresses that have failed before the first response, and whether nothing is there to connect to.
+    fatal_errors: Vec<(String, RequestError)>,
+    /// The bootstrap addresses that have failed before the first response, each with the result of `is_unreachable_error` for its
+    /// error.
     tried: BTreeMap<String, bool>,
 }
 
@@ -141,7 +143,7 @@ impl Progress {
             has_responded: false,
             last_response: Instant::now(),
             failed_nodes: BTreeSet::new(),
-            wrong_addresses: Vec::new(),
+            fatal_errors: Vec::new(),
             tried: BTreeMap::new(),
         }
     }
@@ -150,7 +152,7 @@ impl Progress {
         *self = Progress { has_responded: true, ..Progress::new() };
     }
 
-    fn begin_again(&mut self) {
+    fn reset(&mut self) {
         *self = Progress { has_responded: self.has_responded, ..Progress::new() };
     }
 
@@ -160,17 +162,17 @@ impl Progress {
             Some(node) => drop(self.failed_nodes.insert(node)),
             None => {
                 if !self.has_responded {
-                    self.tried.insert(address.clone(), is_absent(error));
+                    self.tried.insert(address.clone(), is_unreachable_error(error));
                 }
-                self.wrong_addresses.retain(|(known, _)| *known != address);
+                self.fatal_errors.retain(|(known, _)| *known != address);
                 if !error.is_retriable() {
-                    self.wrong_addresses.push((address, error.clone()));
+                    self.fatal_errors.push((address, error.clone()));
                 }
             }
         }
     }
 
-    /// After a first failure, a bootstrap address that has not been tried. It needs no backoff.
+    /// Returns an untried bootstrap address once another one has failed. The client tries it without a backoff.
     fn untried(&self, shared: &Shared) -> Option<Broker> {
         let is_untried = |broker: &&Broker| !self.tried.is_empty() && !self.tried.contains_key(&broker.peer().address);
         shared.bootstrap_nodes.lock().iter().find(is_untried).cloned()
@@ -192,14 +194,14 @@ impl Progress {
 
     /// Returns an error if all bootstrap addresses have failed with non-retriable errors.
     fn final_failure(&self, shared: &Shared) -> Option<RequestError> {
-        let all_wrong = self.wrong_addresses.len() >= shared.bootstrap.len();
-        self.wrong_addresses.first().filter(|_| all_wrong).map(|(_, error)| error.clone())
+        let all_failed = self.fatal_errors.len() >= shared.bootstrap.len();
+        self.fatal_errors.first().filter(|_| all_failed).map(|(_, error)| error.clone())
     }
 }
 
-/// True if the port is closed, the host is unknown or has no route, or the listener closes new connections, as one with
-/// another security protocol does.
-fn is_absent(error: &RequestError) -> bool {
+/// True if the port is closed, the host is unknown or has no route, or the listener closes new connections, as a
+/// listener with a different security protocol does.
+fn is_unreachable_error(error: &RequestError) -> bool {
     use ConnectFailure::{ClosedAtOnce, ClosedInTlsHandshake, Refused, UnknownHost, Unreachable};
     match error {
         RequestError::Connect(ConnectError { reason, .. }) => {
@@ -209,13 +211,13 @@ fn is_absent(error: &RequestError) -> bool {
     }
 }
 
-/// One attempt on this node, and on others if it is silent.
+/// Requests metadata from `first`, and from other nodes if `first` does not respond.
 async fn fetch_hedged<'a>(shared: &'a Shared, first: &Broker) -> Result<MetadataResponse, RequestError> {
     let request = |broker: Broker| -> Boxed<'a, _> { Box::pin(async move { fetch_from(shared, &broker).await }) };
     shared.hedged(first, request).await
 }
 
-/// One attempt on one node.
+/// Requests metadata from one node, without retries.
 async fn fetch_from(shared: &Shared, broker: &Broker) -> Result<MetadataResponse, RequestError> {
     let connection = broker.connection().await?;
     if shared.dialer.kind == ServerKind::Controller {
@@ -283,8 +285,8 @@ impl Shared {
         self.metadata.send_modify(|known| {
             let updated = known.with_response(response);
             has_changed = updated.nodes != known.nodes || updated.topics != known.topics;
-            self.is_stale.fetch_or(updated.lacks_leader_of(response), Ordering::Relaxed);
-            self.suspicions.lock().observe(known, &updated, self.dialer.kind);
+            self.is_stale.fetch_or(updated.has_stale_leader(response), Ordering::Relaxed);
+            self.node_health.lock().observe(known, &updated, self.dialer.kind);
             *known = Arc::new(updated);
         });
         self.last_failure.send_replace(None);
@@ -303,12 +305,12 @@ mod tests {
         let random = Random::seeded(1);
         let mut after =
             |has_changed, idle_ms| refresh_delay.after_response(has_changed, Duration::from_millis(idle_ms), &random);
-        let least = Duration::from_millis(12);
-        let most = Duration::from_millis(80);
+        let short = Duration::from_millis(12);
+        let long = Duration::from_millis(80);
         for (has_changed, idle_ms) in [(true, 0), (false, 101)] {
-            assert!(after(has_changed, idle_ms) <= least);
+            assert!(after(has_changed, idle_ms) <= short);
             let delays: Vec<Duration> = (0..10).map(|_| after(false, 0)).collect();
-            assert!(delays[0] <= least && delays[9] >= most, "{delays:?}");
+            assert!(delays[0] <= short && delays[9] >= long, "{delays:?}");
         }
     }
 }

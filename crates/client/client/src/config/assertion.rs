@@ -1,4 +1,4 @@
-//! The token request that the keys `sasl.oauthbearer.assertion.*` describe (KIP-1139).
+//! Builds a token request from the `sasl.oauthbearer.assertion.*` keys (KIP-1139).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ pub(super) const DEFAULT_RETRIEVER: &str = "org.apache.kafka.common.security.oau
 const JWT_BEARER_RETRIEVER: &str = "org.apache.kafka.common.security.oauthbearer.JwtBearerJwtRetriever";
 const PREFIX: &str = "sasl.oauthbearer.assertion";
 
-/// The request with an assertion, or `None` if the client uses a secret. Kafka chooses by the same keys.
+/// The request with an assertion, or `None` if the client uses a secret. Kafka's client uses the same keys to decide.
 pub(super) fn request(
     config: &LoginConfig,
     client_id: Option<&str>,
@@ -38,9 +38,9 @@ fn assertion(config: &LoginConfig) -> Result<Field, String> {
     let algorithm = &config.assertion_algorithm;
     let claims =
         [("iss", &config.assertion_issuer), ("sub", &config.assertion_subject), ("aud", &config.assertion_audience)];
-    let seconds = |claim: &str, value: usize, most: i64| {
-        let seconds = i64::try_from(value).ok().filter(|seconds| *seconds <= most);
-        seconds.ok_or_else(|| format!("`{PREFIX}.claim.{claim}.seconds` is {value}: it must be at most {most}"))
+    let seconds = |claim: &str, value: usize, max: i64| {
+        let seconds = i64::try_from(value).ok().filter(|seconds| *seconds <= max);
+        seconds.ok_or_else(|| format!("`{PREFIX}.claim.{claim}.seconds` is {value}: it must be at most {max}"))
     };
     Ok(Field::Assertion(Arc::new(Assertion {
         disk: Disk::os(),
@@ -57,7 +57,7 @@ fn assertion(config: &LoginConfig) -> Result<Field, String> {
     })))
 }
 
-/// The path in a key. As in Kafka, the file must be readable when the client is configured.
+/// Validates the path that `key` is set to. As in Kafka, the file must be readable when the client is configured.
 fn file(key: &str, path: &Option<String>) -> Result<Option<PathBuf>, String> {
     let Some(path) = path else { return Ok(None) };
     match Disk::os().read_bounded(Path::new(path), security::jwt::MAX_TOKEN_BYTES) {

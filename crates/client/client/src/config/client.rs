@@ -96,7 +96,7 @@ settings! {
         /// The socket's send buffer size (`SO_SNDBUF`). `None` lets the operating system tune it.
         "send.buffer.bytes" send_buffer: Option<usize> = None;
         /// If every bootstrap address still refuses or closes connections or does not resolve after this time, calls
-        /// fail without waiting for their own timeout. 0 turns this off. Only this client has the key.
+        /// fail without waiting for their own timeout. 0 disables the check. The key is specific to this client.
         "bootstrap.connect.timeout.ms" bootstrap_connect_timeout: Duration = Duration::ZERO;
         /// The socket's receive buffer size (`SO_RCVBUF`). `None` lets the operating system tune it.
         "receive.buffer.bytes" receive_buffer: Option<usize> = None;
@@ -107,16 +107,16 @@ settings! {
         /// A login module in JAAS syntax, with `username` and `password`, or for OAUTHBEARER with `clientId` and
         /// `clientSecret`.
         "sasl.jaas.config" sasl_jaas_config: Option<Secret> = None;
-        /// The user for PLAIN and SCRAM, unless `sasl.jaas.config` is set. The key is librdkafka's.
+        /// The user for PLAIN and SCRAM, unless `sasl.jaas.config` is set. This is a librdkafka key.
         "sasl.username" sasl_username: Option<String> = None;
-        /// The password for `sasl.username`. The key is librdkafka's.
+        /// The password for `sasl.username`. This is a librdkafka key.
         "sasl.password" sasl_password: Option<Secret> = None;
-        /// The Java callback handler whose behaviour OAUTHBEARER follows: Kafka's for identity providers, Kafka's for
-        /// unsigned tokens, Strimzi's, or that of AWS MSK IAM. No class is loaded.
+        /// The Java callback handler to emulate for OAUTHBEARER: Kafka's handler for identity providers or for unsigned
+        /// tokens, Strimzi's handler, or the AWS MSK IAM handler. No class is loaded.
         "sasl.login.callback.handler.class" sasl_login_callback_handler_class: Option<String> = None;
         /// The token endpoint (`https://…`), or a token file that another process keeps up to date (`file:///…`).
         "sasl.oauthbearer.token.endpoint.url" sasl_token_endpoint: Option<String> = None;
-        /// A token for OAUTHBEARER that is used as it is and never renewed. Only this client has the key.
+        /// A token for OAUTHBEARER that is used unchanged and never renewed. The key is specific to this client.
         "sasl.oauthbearer.token" sasl_token: Option<Secret> = None;
         /// The client's id at the identity provider.
         "sasl.oauthbearer.client.credentials.client.id" sasl_client_id: Option<String> = None;
@@ -162,9 +162,9 @@ settings! {
         "ssl.keystore.certificate.chain" ssl_keystore_certificate_chain: Option<Secret> = None;
         /// The password of the private key.
         "ssl.key.password" ssl_key_password: Option<Secret> = None;
-        /// A PEM file with the client's certificate chain, unless a key store is set. The key is librdkafka's.
+        /// A PEM file with the client's certificate chain, unless a key store is set. This is a librdkafka key.
         "ssl.certificate.location" ssl_certificate_location: Option<String> = None;
-        /// A PEM file with the private key of that certificate. The key is librdkafka's.
+        /// A PEM file with the private key of that certificate. This is a librdkafka key.
         "ssl.key.location" ssl_key_location: Option<String> = None;
         /// `https` verifies the server's host name against its certificate. An empty value disables that check.
         "ssl.endpoint.identification.algorithm" ssl_endpoint_identification: String = "https".to_owned();
@@ -214,7 +214,7 @@ impl From<String> for ClientConfig {
     }
 }
 
-/// The address without a listener name or protocol in front, such as `PLAINTEXT://`. Kafka's client ignores it too.
+/// Strips a listener name or protocol prefix, such as `PLAINTEXT://`. Kafka's client ignores it too.
 pub(crate) fn without_scheme(address: &str) -> &str {
     address.split_once("://").map_or(address, |(_, address)| address)
 }
@@ -243,8 +243,8 @@ mod tests {
     #[test]
     fn addresses_need_a_host_and_a_port() {
         assert!(ClientConfig::new("localhost:9092,[::1]:9093").check().is_ok());
-        for wrong in ["localhost", "localhost:", ":9092", "localhost:0", "localhost:kafka", "localhost:70000"] {
-            assert!(matches!(ClientConfig::new(wrong).check(), Err(ConfigError::Invalid { .. })), "{wrong}");
+        for invalid in ["localhost", "localhost:", ":9092", "localhost:0", "localhost:kafka", "localhost:70000"] {
+            assert!(matches!(ClientConfig::new(invalid).check(), Err(ConfigError::Invalid { .. })), "{invalid}");
         }
     }
 }

@@ -115,7 +115,7 @@ impl AssignmentStrategy {
     }
 }
 
-/// Names as on the wire, or the classes of the Java client.
+/// Accepts the protocol names and the Java client's class names.
 impl Setting for Vec<AssignmentStrategy> {
     const EXPECTED: &str = "a list of range, roundrobin, sticky and cooperative-sticky";
     fn parse(text: &str) -> Option<Vec<AssignmentStrategy>> {
@@ -306,9 +306,10 @@ mod tests {
         assert_eq!(reset("by_duration:P1D"), Some(OffsetReset::ByDuration(Duration::from_secs(86_400))));
         let long = Duration::from_millis(86_400_000 + 2 * 3_600_000 + 3 * 60_000 + 4_500);
         assert_eq!(reset("by_duration:P1DT2H3M4.5S"), Some(OffsetReset::ByDuration(long)));
-        for wrong in ["by_duration:", "by_duration:1h", "by_duration:P", "by_duration:PT", "by_duration:-PT1S", "first"]
+        for invalid in
+            ["by_duration:", "by_duration:1h", "by_duration:P", "by_duration:PT", "by_duration:-PT1S", "first"]
         {
-            assert_eq!(reset(wrong), None, "{wrong}");
+            assert_eq!(reset(invalid), None, "{invalid}");
         }
     }
 
@@ -325,7 +326,7 @@ mod tests {
             let pairs = [("bootstrap.servers", "a:1"), ("group.protocol", protocol), (key, value)];
             ConsumerConfig::from_properties(pairs).map(|(config, _)| config)
         };
-        let config = read("CONSUMER", "group.remote.assignor", "range").expect("they belong together");
+        let config = read("CONSUMER", "group.remote.assignor", "range").expect("the key is valid for this protocol");
         assert_eq!(
             (config.group_protocol, config.group_remote_assignor.as_deref()),
             (GroupProtocol::Consumer, Some("range"))
@@ -338,7 +339,7 @@ mod tests {
             ("consumer", "partition.assignment.strategy", "range"),
             ("classic", "group.remote.assignor", "range"),
         ] {
-            let message = read(protocol, key, value).expect_err("they exclude each other").to_string();
+            let message = read(protocol, key, value).expect_err("the key is invalid for this protocol").to_string();
             assert_eq!(message, format!("`{key}` cannot be set with `group.protocol={protocol}`"));
         }
         assert!(matches!(read("streams", "group.id", "g"), Err(ConfigError::Invalid { .. })));

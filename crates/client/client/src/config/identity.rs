@@ -1,4 +1,4 @@
-//! The logins that can use an identity of this process: Kerberos and MSK IAM.
+//! Authentication mechanisms that can use the process's own credentials: Kerberos and MSK IAM.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,8 +16,8 @@ const AWS_PACKAGE: &str = "software.amazon.msk.auth.iam.";
 const AWS_BEARER_HANDLER: &str = "software.amazon.msk.auth.iam.IAMOAuthBearerLoginCallbackHandler";
 const SERVICE_NAME: &str = "sasl.kerberos.service.name";
 
-/// What a configuration would do with the AWS role, a keytab or a ticket cache of this process. A program that takes
-/// client configurations from its users must check this, because a broker can reuse the token that it receives.
+/// Describes how a configuration would use this process's AWS role, keytab or ticket cache. A program that accepts
+/// client configurations from its users must check for such use, because a broker can reuse the token that it receives.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ProcessLogin {
@@ -25,16 +25,16 @@ pub struct ProcessLogin {
     pub servers: Vec<String>,
     /// The keytab or the ticket cache, if the configuration names one.
     pub file: Option<String>,
-    /// It uses the default keytab or ticket cache.
+    /// Whether the configuration uses the default keytab or ticket cache.
     pub uses_default_file: bool,
 }
 
 impl ProcessLogin {
-    /// `None` if the keys use no identity of this process. It reads no file.
+    /// Returns `None` if the configuration does not use the process's own credentials. Does not read any file.
     pub fn of<K: AsRef<str>, V: AsRef<str>>(pairs: impl IntoIterator<Item = (K, V)>) -> Option<ProcessLogin> {
         let mut admin = AdminConfig::default();
         for (key, value) in with_java_names(pairs) {
-            // No client starts with an invalid value.
+            // An invalid value can be ignored here, because it prevents the client from starting.
             let _ = admin.set(&key, value.trim());
         }
         let config = Some(&admin.client).filter(|config| config.security_protocol.has_sasl())?;
@@ -51,20 +51,20 @@ impl ProcessLogin {
         Some(ProcessLogin { servers, uses_default_file: file.is_none(), file })
     }
 
-    /// The first bootstrap address that `allowed` has neither as `host:port` nor as `host`.
+    /// Returns the first bootstrap address that is not listed in `allowed`, either as `host:port` or as `host`.
     pub fn unlisted_server(&self, allowed: &[String]) -> Option<&str> {
         self.servers.iter().map(String::as_str).find(|server| !is_listed_server(server, allowed))
     }
 }
 
-/// Whether `allowed` has the address `host:port` as such or as `host`.
+/// Whether `server` is listed in `allowed`, either as `host:port` or as `host`.
 #[doc(hidden)]
 pub fn is_listed_server(server: &str, allowed: &[String]) -> bool {
     let is_listed = |name: &str| allowed.iter().any(|it| it.eq_ignore_ascii_case(name));
     is_listed(server) || server.rsplit_once(':').is_some_and(|(host, _)| is_listed(host))
 }
 
-/// The keytab or the ticket cache that a client's key, or an option of its login module, names.
+/// Returns the keytab or ticket cache path in a client property or a login module option, if there is one.
 #[doc(hidden)]
 pub fn kerberos_file<'a>(name: &str, value: &'a str) -> Option<&'a str> {
     kerberos::option_file(if name.ends_with("sasl.kerberos.keytab") { "keyTab" } else { name }, value)
@@ -77,14 +77,14 @@ pub(super) fn is_aws_handler(key: &str, value: &str) -> bool {
 
 fn modules(config: &ClientConfig) -> Result<Vec<LoginModule>, String> {
     let Some(text) = &config.sasl_jaas_config else { return Ok(Vec::new()) };
-    LoginModule::parse(text.reveal()).map_err(of_module)
+    LoginModule::parse(text.reveal()).map_err(jaas_error)
 }
 
 fn options(config: &ClientConfig) -> Result<BTreeMap<String, String>, String> {
     Ok(modules(config)?.into_iter().flat_map(|module| module.options).collect())
 }
 
-fn of_module(error: impl std::fmt::Display) -> String {
+fn jaas_error(error: impl std::fmt::Display) -> String {
     format!("`sasl.jaas.config`: {error}")
 }
 
@@ -98,7 +98,7 @@ pub(super) fn msk_form(config: &ClientConfig) -> Option<Form> {
 }
 
 pub(super) fn msk(config: &ClientConfig, form: Form) -> Result<Arc<MskLogin>, String> {
-    MskLogin::new(form, &options(config)?, Environment::of_process(), Clock::system()).map(Arc::new).map_err(of_module)
+    MskLogin::new(form, &options(config)?, Environment::of_process(), Clock::system()).map(Arc::new).map_err(jaas_error)
 }
 
 pub(super) fn kerberos(config: &ClientConfig) -> Result<Arc<Initiator>, String> {
@@ -108,7 +108,7 @@ pub(super) fn kerberos(config: &ClientConfig) -> Result<Arc<Initiator>, String> 
 
 /// The login and the service name, from Java's login module or from librdkafka's keys.
 fn kerberos_login(config: &ClientConfig) -> Result<(kerberos::Login, String), String> {
-    let unless = |problem: &str| {
+    let gssapi_error = |problem: &str| {
         format!(
             "`sasl.mechanism` is GSSAPI (the default), but {problem}: set it to PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, \
              OAUTHBEARER or AWS_MSK_IAM, or configure Kerberos with Krb5LoginModule and `{SERVICE_NAME}`"
@@ -116,7 +116,7 @@ fn kerberos_login(config: &ClientConfig) -> Result<(kerberos::Login, String), St
     };
     // Otherwise a program that checks its users' passwords with a client would accept any password.
     if config.sasl_username.is_some() || config.sasl_password.is_some() {
-        return Err(unless("a user name or a password is set"));
+        return Err(gssapi_error("a user name or a password is set"));
     }
     let modules = modules(config)?;
     let keys = config.login_config();
@@ -125,10 +125,10 @@ fn kerberos_login(config: &ClientConfig) -> Result<(kerberos::Login, String), St
         let principal = keys.kerberos_principal.clone();
         let keytab = keys.kerberos_keytab.as_deref().and_then(|path| kerberos::option_file("keyTab", path));
         let login = match (keytab, principal) {
-            _ if !modules.is_empty() => return Err(unless("`sasl.jaas.config` has another login module")),
+            _ if !modules.is_empty() => return Err(gssapi_error("`sasl.jaas.config` has another login module")),
             (Some(path), Some(principal)) => kerberos::Login::Keytab { principal, path: Some(path.to_owned()) },
             (Some(_), None) => return Err("`sasl.kerberos.keytab` needs `sasl.kerberos.principal`".to_owned()),
-            (None, None) if service.is_none() => return Err(unless("no Kerberos key is set")),
+            (None, None) if service.is_none() => return Err(gssapi_error("no Kerberos key is set")),
             (None, _) => kerberos::Login::TicketCache { principal: None, path: None },
         };
         return Ok((login, service.map_or("kafka", String::as_str).to_owned()));
@@ -144,5 +144,5 @@ fn kerberos_login(config: &ClientConfig) -> Result<(kerberos::Login, String), St
             return Err(format!("`{SERVICE_NAME}` is not set: set it to the brokers' service, such as kafka"));
         }
     };
-    Ok((kerberos::Login::of(module).map_err(of_module)?, service))
+    Ok((kerberos::Login::of(module).map_err(jaas_error)?, service))
 }

@@ -1,6 +1,6 @@
 //! The key names and values of librdkafka and kcat, translated to those of the Java client.
 
-/// librdkafka's name of a key, and Java's.
+/// Pairs of a librdkafka key and the equivalent Java key.
 pub(super) const RENAMED: &[(&str, &str)] = &[
     ("compression.codec", "compression.type"),
     ("fetch.message.max.bytes", "max.partition.fetch.bytes"),
@@ -49,8 +49,9 @@ pub(super) const WITHOUT_EFFECT: &[&str] = &[
     "statistics.interval.ms",
 ];
 
-/// Replaces librdkafka's keys and values by those of the Java client. If both names of a key are present, Java's
-/// counts. The `from_properties` functions call this; use it to merge settings from several sources first.
+/// Replaces librdkafka's keys and values with those of the Java client. If both names of a key are present, the Java
+/// name takes precedence. The `from_properties` functions call this; use it to merge settings from several sources
+/// first.
 pub fn with_java_names<K: AsRef<str>, V: AsRef<str>>(pairs: impl IntoIterator<Item = (K, V)>) -> Vec<(String, String)> {
     let pairs: Vec<(K, V)> = pairs.into_iter().collect();
     let pairs: Vec<(&str, &str)> = pairs.iter().map(|(key, value)| (key.as_ref(), value.as_ref())).collect();

@@ -19,7 +19,7 @@ const UNSECURED: &str =
 /// Kafka's class that requests tokens from an identity provider.
 const SECURED: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginCallbackHandler";
 /// The key of the token endpoint.
-const TOKENS: &str = "sasl.oauthbearer.token.endpoint.url";
+const TOKEN_ENDPOINT_KEY: &str = "sasl.oauthbearer.token.endpoint.url";
 
 /// The client's SASL mechanism and credentials.
 pub(crate) struct Login {
@@ -31,7 +31,7 @@ pub(crate) enum Credential {
     Password {
         user: String,
         password: Secret,
-        /// The user is a delegation token.
+        /// Whether `user` is the id of a delegation token.
         by_token: bool,
     },
     Bearer {
@@ -56,7 +56,7 @@ impl fmt::Debug for Login {
 }
 
 impl Login {
-    /// The secret with its generation, if the program replaces it when it has expired.
+    /// Returns the secret and its generation, if the application renews the secret after it expires.
     pub(crate) fn awaited_secret(&self) -> Option<(Secret, u64)> {
         let (Credential::Password { password: secret, .. } | Credential::Token(secret)) = &self.credential else {
             return None;
@@ -158,13 +158,16 @@ fn bearer(config: &ClientConfig, options: BTreeMap<String, String>) -> Result<Cr
 
 fn grant(config: &ClientConfig, options: &BTreeMap<String, String>) -> Result<Grant, String> {
     let url = config.sasl_token_endpoint.as_ref();
-    let url = url.ok_or_else(|| format!("`{TOKENS}` is not set: set it to the identity provider's token endpoint"))?;
-    let location = Location::parse(url).map_err(|error| format!("`{TOKENS}` is {}: {error}", shown(url)))?;
+    let url = url.ok_or_else(|| {
+        format!("`{TOKEN_ENDPOINT_KEY}` is not set: set it to the identity provider's token endpoint")
+    })?;
+    let location =
+        Location::parse(url).map_err(|error| format!("`{TOKEN_ENDPOINT_KEY}` is {}: {error}", shown(url)))?;
     let times = EndpointTimes { connect: config.sasl_login_connect_timeout, read: config.sasl_login_read_timeout };
-    let of_module = |error: String| format!("`sasl.jaas.config`: {error}");
+    let jaas_error = |error: String| format!("`sasl.jaas.config`: {error}");
     let uri = match &location {
         Location::File(_) => {
-            return Source::new(&location, options, &Disk::os(), times).map(Grant::File).map_err(of_module);
+            return Source::new(&location, options, &Disk::os(), times).map(Grant::File).map_err(jaas_error);
         }
         Location::Web(uri) => uri,
     };
@@ -172,14 +175,14 @@ fn grant(config: &ClientConfig, options: &BTreeMap<String, String>) -> Result<Gr
         tracing::warn!(from = %location, "the token endpoint is not encrypted, so the client secret and tokens can be intercepted; use https");
     }
     let option = |name: &str| options.get(name).map(|value| value.trim().to_owned()).filter(|value| !value.is_empty());
-    let endpoint = || Endpoint::new(uri, options, &Disk::os(), times).map_err(of_module);
+    let endpoint = || Endpoint::new(uri, options, &Disk::os(), times).map_err(jaas_error);
     let client_id = config.sasl_client_id.clone().or_else(|| option("clientId"));
     let scope = config.sasl_scope.clone().or_else(|| option("scope"));
     let login = config.login_config();
     if let Some(request) = super::assertion::request(&login, client_id.as_deref(), scope.as_deref())? {
         return Ok(Grant::Request(endpoint()?, request));
     }
-    let needed = |set: Option<String>, key: &str, name: &str| {
+    let required = |set: Option<String>, key: &str, name: &str| {
         set.or_else(|| option(name)).ok_or_else(|| {
             if login.assertion_key_file.is_some() {
                 return "an assertion needs `sasl.oauthbearer.assertion.claim.iss`".to_owned();
@@ -189,8 +192,8 @@ fn grant(config: &ClientConfig, options: &BTreeMap<String, String>) -> Result<Gr
     };
     let secret = config.sasl_client_secret.as_ref().and_then(Secret::own_text).map(str::to_owned);
     let credentials = ClientCredentials {
-        id: needed(client_id, "client.id", "clientId")?,
-        secret: needed(secret, "client.secret", "clientSecret")?,
+        id: required(client_id, "client.id", "clientId")?,
+        secret: required(secret, "client.secret", "clientSecret")?,
         scope,
         encodes_header: config.sasl_header_urlencode,
     };

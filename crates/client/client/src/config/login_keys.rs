@@ -1,7 +1,8 @@
 //! `LoginConfig`: the keys of Kerberos and of OAuth assertions.
 //!
-//! Programs may write a `ClientConfig` as a literal with all its fields, so it cannot gain one. These keys are stored
-//! in its opaque field `sasl_client_secret`, whose setter and key keep them.
+//! Programs may write a `ClientConfig` as a literal with all its fields, so adding a field would break them. These keys
+//! are therefore stored in the opaque field `sasl_client_secret`. Setting that field through its setter or its property
+//! preserves them.
 
 use super::{ClientConfig, ConfigError, Secret, Table, settings};
 
@@ -12,9 +13,9 @@ settings! {
     pub struct LoginConfig {
         /// The first part of the brokers' Kerberos principals, such as `kafka`.
         "sasl.kerberos.service.name" kerberos_service_name: Option<String> = None;
-        /// The keytab for GSSAPI, unless `sasl.jaas.config` is set. The key is librdkafka's.
+        /// The keytab for GSSAPI, unless `sasl.jaas.config` is set. This is a librdkafka key.
         "sasl.kerberos.keytab" kerberos_keytab: Option<String> = None;
-        /// The client's principal in that keytab. The key is librdkafka's.
+        /// The client's principal in that keytab. This is a librdkafka key.
         "sasl.kerberos.principal" kerberos_principal: Option<String> = None;
         /// Kafka's `JwtBearerJwtRetriever` posts the assertion as the grant. The default posts it in place of a secret.
         "sasl.oauthbearer.jwt.retriever.class" jwt_retriever_class: String = super::assertion::DEFAULT_RETRIEVER.to_owned();
@@ -34,7 +35,7 @@ settings! {
         "sasl.oauthbearer.assertion.claim.sub" assertion_subject: Option<String> = None;
         /// An assertion's audience.
         "sasl.oauthbearer.assertion.claim.aud" assertion_audience: Option<String> = None;
-        /// For how many seconds an assertion is valid.
+        /// The lifetime of an assertion, in seconds.
         "sasl.oauthbearer.assertion.claim.exp.seconds" assertion_lifetime_seconds: usize = 300;
         /// How many seconds before its creation an assertion becomes valid.
         "sasl.oauthbearer.assertion.claim.nbf.seconds" assertion_not_before_seconds: usize = 60;
@@ -44,7 +45,7 @@ settings! {
 }
 
 impl LoginConfig {
-    /// Sets one key of a client. Returns false if it is not one of these.
+    /// Sets one key of a client. Returns false if the key does not belong to `LoginConfig`.
     pub(super) fn set_in(client: &mut ClientConfig, key: &str, value: &str) -> Result<bool, ConfigError> {
         let mut login = client.login_config();
         let is_known = login.set(key, value)?;

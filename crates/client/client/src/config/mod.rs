@@ -1,8 +1,9 @@
 //! Typed client configuration with Kafka's keys and defaults. Build it with setters, or parse it from properties.
 //!
 //! Each setting is a public field with a setter of the same name, and its documentation names the Kafka key.
-//! [`ClientConfig`] has the settings common to all clients, and the other structs contain it in their field `client`. A
-//! struct that is not `non_exhaustive` cannot gain a field, so further keys are in [`LoginConfig`].
+//! [`ClientConfig`] has the settings common to all clients, and the other structs contain it in their field `client`.
+//! Adding a field to a struct that is not `non_exhaustive` would break the API, so additional keys are in
+//! [`LoginConfig`].
 
 mod admin;
 mod assertion;
@@ -160,18 +161,18 @@ pub(crate) fn fill<K: AsRef<str>, V: AsRef<str>>(
 
 fn warning(table: &impl Table, key: &str) -> KeyWarning {
     let nearest = config::nearest_of(table.keys().into_iter(), key).map(str::to_owned);
-    let is_of_java = || include_str!("java.tsv").lines().any(|line| line.split('\t').next() == Some(key));
+    let is_java_key = || include_str!("java.tsv").lines().any(|line| line.split('\t').next() == Some(key));
     let known = WITHOUT_EFFECT.contains(&key)
         || librdkafka::WITHOUT_EFFECT.contains(&key)
         || (WITHOUT_EFFECT_PREFIXES.iter().any(|prefix| key.starts_with(prefix))
-            && (nearest.is_none() || is_of_java()));
+            && (nearest.is_none() || is_java_key()));
     if known {
         return KeyWarning::WithoutEffect(key.to_owned());
     }
     KeyWarning::Unknown { key: key.to_owned(), nearest }
 }
 
-/// Declares a table of settings: each row is a key of Kafka, a field, its type, its default.
+/// Declares a table of settings: each row has a Kafka key and the field's name, type and default.
 macro_rules! settings {
     (
         $(#[$doc:meta])*
@@ -273,11 +274,11 @@ mod tests {
     }
 
     const JAVA: &str = include_str!("java.tsv");
-    /// Java gives sockets buffers of a fixed size; here the system sizes them.
+    /// Java sets fixed socket buffer sizes by default. This client lets the operating system choose them.
     const BUFFERS: [&str; 2] = ["send.buffer.bytes", "receive.buffer.bytes"];
 
-    /// Each key of Java's client is known, and its default changes nothing.
-    fn has_defaults_of_java<T: Table + Default + fmt::Debug>(column: usize) {
+    /// Asserts that each key of the Java client is known and has the same default.
+    fn assert_java_defaults<T: Table + Default + fmt::Debug>(column: usize) {
         let default = format!("{:?}", T::default());
         let rows = JAVA.lines().skip(1).map(|line| line.split('\t').collect::<Vec<_>>());
         for row in rows.filter(|row| row[column] != ".") {
@@ -295,9 +296,9 @@ mod tests {
 
     #[test]
     fn names_and_defaults_are_those_of_the_java_client() {
-        has_defaults_of_java::<ProducerConfig>(1);
-        has_defaults_of_java::<ConsumerConfig>(2);
-        has_defaults_of_java::<AdminConfig>(3);
+        assert_java_defaults::<ProducerConfig>(1);
+        assert_java_defaults::<ConsumerConfig>(2);
+        assert_java_defaults::<AdminConfig>(3);
     }
 
     #[test]

@@ -156,8 +156,8 @@ impl ProducerConfig {
         let is_explicit = pairs.iter().any(|(key, _)| key.as_ref() == "enable.idempotence");
         let mut config = ProducerConfig::default();
         let warnings = fill(&mut config, pairs)?;
-        let fits = config.acks == Acks::All && config.retries > 0;
-        if !is_explicit && config.transactional_id.is_none() && !fits {
+        let allows_idempotence = config.acks == Acks::All && config.retries > 0;
+        if !is_explicit && config.transactional_id.is_none() && !allows_idempotence {
             config.idempotence = false;
         }
         config.check()?;

@@ -48,7 +48,7 @@ fn read_store(location: &str) -> Result<Vec<u8>, String> {
     Disk::os().read_bounded(Path::new(location), tls::store::MAX_STORE_BYTES).map_err(|error| error.to_string())
 }
 
-/// The texts of `ssl.certificate.location` and `ssl.key.location`, if they are set and no key store is.
+/// Reads the files at `ssl.certificate.location` and `ssl.key.location`, unless a key store is configured.
 fn separate_pem_files(config: &ClientConfig) -> Result<Option<(String, String)>, String> {
     let read = |key: &str, location: &str| {
         let text = read_store(location)

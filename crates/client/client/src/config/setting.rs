@@ -30,20 +30,20 @@ impl Setting for String {
 /// A string that `Debug` output hides, such as a password or a private key.
 #[derive(Clone)]
 pub struct Secret {
-    /// `None` if this exists only to store `login`.
+    /// `None` if the secret exists only to store `login`.
     text: Option<String>,
-    renewed: Arc<Mutex<Renewed>>,
+    renewed: Arc<Mutex<RenewalState>>,
     login: Option<Box<LoginConfig>>,
 }
 
-/// What the clones of a secret share.
+/// The renewal state, shared by all clones of a secret.
 #[derive(Default)]
-struct Renewed {
+struct RenewalState {
     text: Option<String>,
     /// The number of renewals.
     generation: u64,
     awaits_renewal: bool,
-    /// Why a broker has rejected the current text of a secret that awaits a renewal.
+    /// The broker's reason for rejecting the current value. Set only if the secret awaits renewal.
     rejection: Option<String>,
 }
 
@@ -56,8 +56,8 @@ impl PartialEq for Secret {
 impl Eq for Secret {}
 
 impl Secret {
-    /// Replaces a `sasl.oauthbearer.token` or a `sasl.password`, also in all its clones. Running clients use the new one
-    /// the next time that they authenticate. It has no effect on other keys.
+    /// Replaces a `sasl.oauthbearer.token` or a `sasl.password`, in this secret and all its clones. Running clients use
+    /// the new value the next time they authenticate. It has no effect on other keys.
     pub fn renew_token(&self, token: &Secret) {
         let token = token.token();
         let mut renewed = self.renewed.lock();
@@ -66,9 +66,9 @@ impl Secret {
         renewed.rejection = None;
     }
 
-    /// For a token or a password that the program replaces with [`renew_token`](Secret::renew_token), but perhaps only
-    /// after it has expired. A client then treats a rejected login like an unreachable broker, and keeps its state. It
-    /// tries again after the next renewal. An idle connection re-authenticates only before its next request.
+    /// Marks a token or password that the application replaces with [`renew_token`](Secret::renew_token), possibly only
+    /// after it has expired. A client then treats an authentication failure like an unreachable broker, and keeps its
+    /// state. It tries again after the next renewal. An idle connection re-authenticates only before its next request.
     #[must_use]
     pub fn awaiting_renewal(self) -> Secret {
         self.renewed.lock().awaits_renewal = true;
@@ -79,19 +79,19 @@ impl Secret {
         self.renewed.lock().text.clone().unwrap_or_else(|| self.reveal().to_owned())
     }
 
-    /// The number of renewals, if the secret awaits them.
+    /// The number of renewals, or `None` if the secret is not marked as awaiting renewal.
     pub(crate) fn generation(&self) -> Option<u64> {
         let renewed = self.renewed.lock();
         renewed.awaits_renewal.then_some(renewed.generation)
     }
 
-    /// Why a broker has rejected a secret that awaits a renewal. The next renewal clears it.
+    /// Returns the broker's reason for rejecting a secret that awaits renewal. The next renewal clears it.
     pub fn rejection(&self) -> Option<String> {
         self.renewed.lock().rejection.clone()
     }
 
-    /// It has no effect if the secret has been renewed since the login began.
-    pub(crate) fn note_rejection(&self, generation: u64, cause: &str) {
+    /// Records the broker's rejection, unless the secret has been renewed since the authentication began.
+    pub(crate) fn record_rejection(&self, generation: u64, cause: &str) {
         let mut renewed = self.renewed.lock();
         if renewed.generation == generation {
             renewed.rejection = Some(cause.to_owned());
@@ -111,7 +111,7 @@ impl Secret {
         self.login.as_deref()
     }
 
-    /// The same secret, storing these keys. `None` if there is neither a text nor keys.
+    /// Returns `secret` with `login` stored in it, or `None` if both the secret's text and `login` are absent.
     pub(super) fn with_login(secret: Option<Secret>, login: Option<LoginConfig>) -> Option<Secret> {
         let (text, renewed) = secret.map(|secret| (secret.text, secret.renewed)).unwrap_or_default();
         (text.is_some() || login.is_some()).then(|| Secret { text, renewed, login: login.map(Box::new) })

@@ -145,10 +145,10 @@ mod tests {
 
     #[tokio::test]
     async fn disconnect_during_authentication_is_retriable() {
-        let (mut ours, theirs) = tokio::io::duplex(64);
-        drop(theirs);
+        let (mut client, server) = tokio::io::duplex(64);
+        drop(server);
         let request = SaslHandshakeRequest { mechanism: "PLAIN".into() };
-        let result = DirectTransport::new(&mut ours, "test").request(1, &request).await;
+        let result = DirectTransport::new(&mut client, "test").request(1, &request).await;
         assert!(result.is_err_and(|failure| !failure.is_final()));
     }
 }

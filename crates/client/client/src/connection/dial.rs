@@ -49,7 +49,7 @@ pub(crate) struct Dialer {
     security: Arc<OnceLock<Result<Security, String>>>,
     software_name: &'static str,
     failover: Option<Arc<dyn FailoverCheck>>,
-    /// For raw connections.
+    /// The timeout for detecting a half-open connection. It applies only to raw connections.
     pub(super) half_open_limit: Option<Duration>,
 }
 
@@ -66,13 +66,13 @@ impl Dialer {
         }
     }
 
-    /// The same dialer for one node. Its connections and connection attempts end when that node is replaced.
+    /// Adds a node's failover check. The dialer's connections and connection attempts end when that node is replaced.
     pub(crate) fn with_failover(self, check: Arc<dyn FailoverCheck>) -> Dialer {
         Dialer { failover: Some(check), ..self }
     }
 
-    /// The same dialer with another client software name.
-    pub(super) fn named(self, software_name: &'static str) -> Dialer {
+    /// Sets the client software name.
+    pub(super) fn with_software_name(self, software_name: &'static str) -> Dialer {
         Dialer { software_name, ..self }
     }
 
@@ -94,7 +94,7 @@ impl Dialer {
 
         let outcome = tokio::select! {
             biased;
-            outcome = self.reach(peer, setup_timeout) => outcome,
+            outcome = self.establish(peer, setup_timeout) => outcome,
             Some(failure) = replaced => Err(failure),
         };
 
@@ -104,7 +104,7 @@ impl Dialer {
         outcome.map_err(|reason| ConnectError { address, reason })
     }
 
-    async fn reach(&self, peer: Peer, setup_timeout: Duration) -> Result<Connection, ConnectFailure> {
+    async fn establish(&self, peer: Peer, setup_timeout: Duration) -> Result<Connection, ConnectFailure> {
         let login = self.begin_login(&peer.address).await?;
         let stream = match environment::network() {
             Some(network) => self.simulated(&*network, &peer.address, setup_timeout).await?,
@@ -113,7 +113,7 @@ impl Dialer {
         open(stream, peer, self.kind, &self.config, login, self.failover.clone(), self.traffic.clone()).await
     }
 
-    /// Connects and authenticates, and leaves the stream to the caller.
+    /// Connects and authenticates, and returns the stream to the caller.
     pub(super) async fn connect_raw(&self, address: &str, setup: Duration) -> Result<RawConnection, ConnectFailure> {
         let exchange = self.begin_login(address).await?.map(|(_, exchange)| exchange);
         let stream = self.tcp(address, setup).await?;
@@ -124,7 +124,8 @@ impl Dialer {
         negotiate(self.secure(stream, address).await?, self.kind, &self.config, self.software_name, exchange).await
     }
 
-    /// Fetches a token if the mechanism needs one. This comes first, so that no server waits for it.
+    /// Fetches a token if the mechanism needs one. This happens before connecting, so that the server does not wait for
+    /// the token.
     async fn begin_login(&self, address: &str) -> Result<Option<(Arc<Login>, Exchange)>, ConnectFailure> {
         match &self.security()?.login {
             Some(login) => Ok(Some((login.clone(), login.begin(address).await?))),
@@ -147,7 +148,7 @@ impl Dialer {
         }
     }
 
-    /// A simulated network has no TLS.
+    /// Connects over a simulated network, which does not support TLS.
     async fn simulated(
         &self,
         network: &dyn Network,
@@ -155,7 +156,7 @@ impl Dialer {
         setup_timeout: Duration,
     ) -> Result<Box<dyn Stream>, ConnectFailure> {
         assert!(self.security()?.tls.is_none(), "TLS is not simulated");
-        within(setup_timeout, network.connect(&self.config.client_id, address)).await
+        connect_within(setup_timeout, network.connect(&self.config.client_id, address)).await
     }
 
     async fn tcp(&self, address: &str, setup_timeout: Duration) -> Result<TcpStream, ConnectFailure> {
@@ -170,7 +171,7 @@ impl Dialer {
 
         let mut failure = ConnectFailure::UnknownHost("the host name does not resolve".to_owned());
         for socket_address in found {
-            match within(setup_timeout, TcpStream::connect(socket_address)).await {
+            match connect_within(setup_timeout, TcpStream::connect(socket_address)).await {
                 Err(error) => failure = error,
                 Ok(stream) => {
                     let send = self.config.send_buffer;
@@ -185,7 +186,10 @@ impl Dialer {
 }
 
 /// Waits for one connection attempt.
-async fn within<S>(setup_timeout: Duration, attempt: impl Future<Output = io::Result<S>>) -> Result<S, ConnectFailure> {
+async fn connect_within<S>(
+    setup_timeout: Duration,
+    attempt: impl Future<Output = io::Result<S>>,
+) -> Result<S, ConnectFailure> {
     match timeout(setup_timeout, attempt).await {
         Err(_) => Err(ConnectFailure::ConnectTimeout(setup_timeout)),
         Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => Err(ConnectFailure::Refused),

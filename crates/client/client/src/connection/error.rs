@@ -149,7 +149,7 @@ fn without_preamble(reason: &str) -> &str {
     preambles.into_iter().find_map(|preamble| reason.strip_prefix(preamble)).unwrap_or(reason)
 }
 
-/// A duration for a message: whole milliseconds below a second, and tenths of a second above.
+/// Rounds a duration for display: to milliseconds if it is below one second, and otherwise to tenths of a second.
 pub(super) fn rounded(duration: &Duration) -> Duration {
     let step = if duration.as_secs() == 0 { 1 } else { 100 };
     let millis = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);

@@ -100,15 +100,15 @@ enum Expected {
     /// The final failure, after the server has sent this error message.
     Failure(String),
     Kerberos(kerberos::ClientExchange),
-    /// The JSON with which MSK accepts a client.
+    /// MSK's JSON response to a successful authentication.
     MskResponse,
 }
 
 impl Exchange {
-    /// The failure for the server's error message. MSK also rejects logins that a retry corrects.
+    /// Converts the server's error message to a failure. Some MSK authentication errors are retriable.
     pub(super) fn rejected(&self, message: String) -> ConnectFailure {
         if let Some((secret, generation)) = &self.awaited {
-            secret.note_rejection(*generation, &message);
+            secret.record_rejection(*generation, &message);
             return ConnectFailure::NoToken(message);
         }
         let is_retriable = self.msk.as_ref().is_some_and(|login| login.note_rejection(&message));
@@ -123,15 +123,15 @@ impl Exchange {
         failure(message, is_retriable)
     }
 
-    /// The next token, or none when the exchange is over.
+    /// Returns the client's next token, or `None` when the exchange is complete.
     pub(super) async fn next(&mut self, server_token: &[u8]) -> Result<Option<Bytes>, ConnectFailure> {
-        let wrong = |error: ScramError| ConnectFailure::Authentication(error.to_string());
+        let scram_failure = |error: ScramError| ConnectFailure::Authentication(error.to_string());
         let (next, expected) = match std::mem::replace(&mut self.expected, Expected::Nothing) {
             Expected::Challenge(mut scram) => {
-                let proof = scram.prove(server_token).map_err(wrong)?;
+                let proof = scram.prove(server_token).map_err(scram_failure)?;
                 (proof.into(), Expected::Signature(scram))
             }
-            Expected::Signature(scram) => return scram.check(server_token).map(|()| None).map_err(wrong),
+            Expected::Signature(scram) => return scram.check(server_token).map(|()| None).map_err(scram_failure),
             Expected::Acceptance if !server_token.is_empty() => (
                 Bytes::from_static(BEARER_NOTED),
                 Expected::Failure(String::from_utf8_lossy(server_token).into_owned()),

@@ -35,8 +35,8 @@ pub(super) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
     let version = if is_unsupported_version(&frame) { 0 } else { newest };
     let mut response = read(frame, version, 0)?;
     if response.error_code == ErrorCode::UnsupportedVersion.code() {
-        let served = response.api_keys.iter().find(|row| row.api_key == ApiKey::ApiVersions.code());
-        let version = served.map_or(0, |row| row.max_version.min(newest));
+        let supported = response.api_keys.iter().find(|row| row.api_key == ApiKey::ApiVersions.code());
+        let version = supported.map_or(0, |row| row.max_version.min(newest));
         let frame = request_versions(stream, client_id, software_name, version, 1).await?;
         response = read(frame, version, 1)?;
     }
@@ -80,12 +80,12 @@ async fn request_versions<S: AsyncRead + AsyncWrite + Unpin>(
 /// Reads the response frame, or identifies what the peer sent instead.
 async fn receive<S: AsyncRead + Unpin>(stream: &mut S) -> io::Result<Result<Bytes, ConnectFailure>> {
     let mut prefix = [0u8; LENGTH_SIZE];
-    let mut have = 0;
-    while have < LENGTH_SIZE {
-        match stream.read(&mut prefix[have..]).await? {
-            0 if have == 0 => return Ok(Err(ConnectFailure::ClosedAtOnce)),
-            0 => return Ok(Err(not_kafka(&prefix[..have]))),
-            read => have += read,
+    let mut filled = 0;
+    while filled < LENGTH_SIZE {
+        match stream.read(&mut prefix[filled..]).await? {
+            0 if filled == 0 => return Ok(Err(ConnectFailure::ClosedAtOnce)),
+            0 => return Ok(Err(not_kafka(&prefix[..filled]))),
+            read => filled += read,
         }
     }
 
@@ -195,8 +195,8 @@ mod tests {
         assert!(matches!(handshake_with(|_| None).await, Err(ConnectFailure::ClosedAtOnce)));
         let echo = handshake_with(|_| Some(Bytes::from_static(b"\0\0\0\x08\0\0\0\x63\0\0\0\0"))).await;
         assert!(matches!(echo, Err(ConnectFailure::NotKafka(_))));
-        let refused =
+        let rejected =
             handshake_with(|version| Some(encoded_response(0, version, ErrorCode::ClusterAuthorizationFailed))).await;
-        assert!(matches!(refused, Err(ConnectFailure::Handshake(ErrorCode::ClusterAuthorizationFailed))));
+        assert!(matches!(rejected, Err(ConnectFailure::Handshake(ErrorCode::ClusterAuthorizationFailed))));
     }
 }

@@ -12,9 +12,9 @@ use wire::frame::{LENGTH_SIZE, frame_length};
 /// The minimum size by which the buffer grows.
 const READ_BYTES: usize = 64 * 1024;
 /// Up to this size, a frame's declared length is allocated in advance. Beyond it, the buffer grows as bytes arrive.
-const TRUSTED_FRAME_BYTES: usize = 4 * 1024 * 1024;
+const MAX_PREALLOCATED_BYTES: usize = 4 * 1024 * 1024;
 /// A larger buffer is not kept for reuse.
-const KEPT_BYTES: usize = 4 * 1024 * 1024;
+const MAX_RETAINED_BYTES: usize = 4 * 1024 * 1024;
 /// The maximum frame size. Kafka limits a response only by the range of its length field.
 pub(super) const MAX_FRAME_BYTES: usize = 1 << 30;
 
@@ -31,7 +31,7 @@ pub(super) struct Inbox {
     /// The previous buffer, which is reused once its frames are dropped. Alternating between two buffers avoids the
     /// page faults of a new allocation for each response.
     previous: BytesMut,
-    /// Once set, a buffer above [`READ_BYTES`] is freed with its frames instead of being used again.
+    /// If set, a buffer larger than [`READ_BYTES`] is freed with its frames instead of being reused.
     pub(super) frees_buffers: Arc<AtomicBool>,
 }
 
@@ -43,22 +43,22 @@ impl Inbox {
         context: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
         self.reserve_for_read();
-        // `poll_read_buf` of tokio-util in safe code: the stream's future lives for this poll only.
+        // This is a safe equivalent of tokio-util's `poll_read_buf`. The read future lives only for this poll.
         let read = std::pin::pin!(stream.read_buf(&mut self.buffer));
         read.poll(context)
     }
 
-    /// Reserves capacity for the rest of the current frame, limited by `TRUSTED_FRAME_BYTES` and the bytes received.
+    /// Reserves capacity for the rest of the current frame, limited by `MAX_PREALLOCATED_BYTES` and the bytes received.
     fn reserve_for_read(&mut self) {
-        if self.buffer.is_empty() && self.full_capacity > self.kept_bytes() {
+        if self.buffer.is_empty() && self.full_capacity > self.max_retained_bytes() {
             // Release a large buffer, so that an idle connection does not keep it after one large response.
             self.buffer = BytesMut::new();
             self.full_capacity = 0;
         }
 
-        let announced = self.announced().unwrap_or(0);
-        let trusted = announced.min(TRUSTED_FRAME_BYTES.max(2 * self.buffer.len()));
-        let wanted = trusted.saturating_sub(self.buffer.len()).max(READ_BYTES / 2);
+        let declared_size = self.declared_size().unwrap_or(0);
+        let preallocated = declared_size.min(MAX_PREALLOCATED_BYTES.max(2 * self.buffer.len()));
+        let wanted = preallocated.saturating_sub(self.buffer.len()).max(READ_BYTES / 2);
         let more = wanted.max(READ_BYTES);
         if self.buffer.capacity() - self.buffer.len() >= wanted || self.buffer.try_reclaim(more) {
             return;
@@ -68,17 +68,17 @@ impl Inbox {
         if self.buffer.capacity() == self.full_capacity {
             self.buffer.reserve(more);
         } else {
-            self.change_buffers(more);
+            self.swap_buffers(more);
         }
         self.full_capacity = self.buffer.capacity();
     }
 
-    fn kept_bytes(&self) -> usize {
-        if self.frees_buffers.load(Ordering::Relaxed) { READ_BYTES } else { KEPT_BYTES }
+    fn max_retained_bytes(&self) -> usize {
+        if self.frees_buffers.load(Ordering::Relaxed) { READ_BYTES } else { MAX_RETAINED_BYTES }
     }
 
     /// Switches to the previous buffer, or to a new one if that is still in use.
-    fn change_buffers(&mut self, more: usize) {
+    fn swap_buffers(&mut self, more: usize) {
         let needed = self.buffer.len() + more;
         let mut next = std::mem::take(&mut self.previous);
         if !next.try_reclaim(needed) {
@@ -86,14 +86,14 @@ impl Inbox {
         }
         next.extend_from_slice(&self.buffer);
         let mut full = std::mem::replace(&mut self.buffer, next);
-        if self.full_capacity <= self.kept_bytes() {
+        if self.full_capacity <= self.max_retained_bytes() {
             full.clear();
             self.previous = full;
         }
     }
 
     /// The declared size of the first frame, including its length prefix.
-    fn announced(&self) -> Option<usize> {
+    fn declared_size(&self) -> Option<usize> {
         let prefix = self.buffer.first_chunk::<LENGTH_SIZE>()?;
         frame_length(*prefix).ok().map(|length| length.saturating_add(LENGTH_SIZE))
     }
@@ -166,12 +166,12 @@ mod tests {
     #[tokio::test]
     async fn buffer_of_a_large_response_is_released() {
         let mut inbox = Inbox::default();
-        for length in [2 * KEPT_BYTES, LENGTH] {
+        for length in [2 * MAX_RETAINED_BYTES, LENGTH] {
             drop(receive(&mut inbox, length).await);
             // Prepare for the next read, as an idle connection does.
             inbox.reserve_for_read();
             let kept = inbox.buffer.capacity() + inbox.previous.capacity();
-            assert!((READ_BYTES / 2..KEPT_BYTES).contains(&kept), "{kept} bytes after {length}");
+            assert!((READ_BYTES / 2..MAX_RETAINED_BYTES).contains(&kept), "{kept} bytes after {length}");
         }
     }
 }

@@ -45,7 +45,7 @@ use throttle::Throttle;
 use traffic::OpenConnection;
 
 /// The capacity of the request queue. Callers wait when it is full.
-const QUEUE: usize = 256;
+const QUEUE_CAPACITY: usize = 256;
 
 /// The server at the other end of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,7 +118,7 @@ impl Connection {
         failover: Option<Arc<dyn FailoverCheck>>,
         traffic: Arc<Traffic>,
     ) -> Connection {
-        let (commands, received) = mpsc::channel(QUEUE);
+        let (commands, received) = mpsc::channel(QUEUE_CAPACITY);
         let in_flight = Arc::new(AtomicUsize::new(0));
         let throttle = Arc::new(Throttle::new());
         let limits = Limits {
@@ -146,7 +146,7 @@ impl Connection {
         }))
     }
 
-    /// Makes the connection free the buffer of each large response, instead of keeping it for the next.
+    /// Makes the connection free the buffer of each large response, instead of reusing it.
     pub(crate) fn free_receive_buffers(&self) {
         self.0.frees_buffers.store(true, Ordering::Relaxed);
     }
@@ -211,7 +211,7 @@ impl Connection {
         self.read::<R>(version, frame)
     }
 
-    /// Queues a request, whose response goes to `reply`. Requests are sent in queue order.
+    /// Queues a request. Its response is sent to `reply`. Requests are sent in queue order.
     pub(crate) async fn send<R: Request>(
         &self,
         version: i16,

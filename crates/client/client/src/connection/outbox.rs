@@ -66,12 +66,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_may_end_anywhere() {
-        for cut in 0..=6 {
+    fn partial_write_may_end_at_any_byte() {
+        for written_bytes in 0..=6 {
             let mut outbox = Outbox { pieces: [&b"ab"[..], b"c", b"def"].map(Bytes::from_static).into() };
-            outbox.advance(cut);
+            outbox.advance(written_bytes);
             let rest: Vec<u8> = outbox.pieces.iter().flatten().copied().collect();
-            assert_eq!(rest, &b"abcdef"[cut..]);
+            assert_eq!(rest, &b"abcdef"[written_bytes..]);
         }
     }
 }

@@ -31,12 +31,12 @@ pub struct RawDialer(Dialer);
 impl RawDialer {
     /// A dialer for broker listeners. `software_name` is sent in ApiVersions (KIP-511).
     pub fn for_brokers(config: ClientConfig, software_name: &'static str) -> RawDialer {
-        RawDialer(Dialer::new(Arc::new(config), ServerKind::Broker).named(software_name))
+        RawDialer(Dialer::new(Arc::new(config), ServerKind::Broker).with_software_name(software_name))
     }
 
     /// A dialer for controller listeners.
     pub fn for_controllers(config: ClientConfig, software_name: &'static str) -> RawDialer {
-        RawDialer(Dialer::new(Arc::new(config), ServerKind::Controller).named(software_name))
+        RawDialer(Dialer::new(Arc::new(config), ServerKind::Controller).with_software_name(software_name))
     }
 
     /// Makes a connection fail when the peer's kernel has acknowledged nothing for this long. Linux only.

@@ -6,8 +6,8 @@
 //! ```
 //!
 //! Responses to earlier requests still arrive in order during the exchange. A connection that was unused for a whole
-//! session is closed instead, and so is one whose re-authentication fails. The next caller then opens a new connection
-//! and gets the error from that attempt.
+//! session is closed instead. A failed re-authentication also closes the connection. The next caller then opens a new
+//! connection and gets the error from that attempt.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -25,9 +25,9 @@ use super::task::Command;
 use super::{RequestError, ResponseTarget, Versions};
 use crate::config::{ClientConfig, Login};
 
-/// The part of a session's lifetime after which it is renewed.
-const USED_LIFETIME: f64 = 0.85;
-/// Brokers reject a re-authentication that follows the previous one sooner.
+/// The fraction of a session's lifetime after which the session is renewed.
+const RENEWAL_FRACTION: f64 = 0.85;
+/// The minimum interval between re-authentications. Brokers reject more frequent ones.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Re-authenticates one connection.
@@ -40,7 +40,7 @@ pub(super) struct Renewal {
     since: Instant,
     due: Pin<Box<Sleep>>,
     work: Option<Work>,
-    /// The secret may have expired while there is no request, so only a request begins a renewal.
+    /// Whether only a request starts a renewal, because the secret may have expired while the connection is idle.
     is_lazy: bool,
 }
 
@@ -78,7 +78,7 @@ impl Renewal {
             client_id: config.client_id.clone(),
             timeout: config.request_timeout,
             since: Instant::now(),
-            due: Box::pin(tokio::time::sleep(lifetime.mul_f64(USED_LIFETIME))),
+            due: Box::pin(tokio::time::sleep(lifetime.mul_f64(RENEWAL_FRACTION))),
             work: None,
         }
     }
@@ -97,7 +97,7 @@ impl Renewal {
         is_due
     }
 
-    /// `last_use` is when the last request was sent.
+    /// Drives the renewal and returns the next event. `last_use` is when the last request was sent.
     pub(super) fn poll(&mut self, context: &mut Context<'_>, last_use: Instant) -> Poll<Event> {
         let Some(work) = &mut self.work else {
             if self.is_lazy {
@@ -117,7 +117,7 @@ impl Renewal {
                 Ok(lifetime) => {
                     self.since = Instant::now();
                     if let Some(lifetime) = lifetime {
-                        self.due.as_mut().reset(self.since + lifetime.mul_f64(USED_LIFETIME));
+                        self.due.as_mut().reset(self.since + lifetime.mul_f64(RENEWAL_FRACTION));
                     }
                     Event::Renewed(lifetime)
                 }

@@ -1,4 +1,4 @@
-//! Notices that a connection's responses are late, and runs a failover check until the server sends something.
+//! Detects late responses on a connection, and runs a failover check until the server sends data.
 
 use std::fmt::Debug;
 use std::pin::Pin;
@@ -18,7 +18,7 @@ pub(super) const REPLACED: &str = "it does not respond, and other nodes have tak
 
 /// Detects that the cluster has replaced an unresponsive server.
 pub(crate) trait FailoverCheck: Debug + Send + Sync {
-    /// Completes if the cluster has replaced the server. `since` is the start of the server's silence.
+    /// Completes if the cluster has replaced the server. `since` is the time at which the server stopped responding.
     fn replaced(&self, since: Instant, is_connected: bool) -> Boxed<'static, ()>;
 }
 
@@ -36,13 +36,14 @@ impl Silence {
         Silence { check, since: None, timer: Box::pin(sleep(LATE_AFTER)), running: None }
     }
 
-    /// Bytes have arrived, or no request is in flight.
+    /// Resets the tracking. Called when bytes arrive or when no request is in flight.
     pub(super) fn end(&mut self) {
         self.since = None;
         self.running = None;
     }
 
-    /// Polled while requests are in flight. Ready if they should be abandoned. A throttle time is not silence.
+    /// Polled while requests are in flight. Returns `Ready` if they should be abandoned. Time during which the
+    /// connection is throttled does not count.
     pub(super) fn poll_replaced(&mut self, context: &mut Context<'_>, throttle: &Throttle) -> Poll<()> {
         let since = *self.since.get_or_insert_with(Instant::now);
         loop {

@@ -45,7 +45,7 @@ pub(super) struct Command {
 }
 
 /// A request that was sent.
-struct Waiting {
+struct PendingRequest {
     api: ApiKey,
     correlation: i32,
     timeout: Duration,
@@ -54,13 +54,13 @@ struct Waiting {
 }
 
 /// Why a connection ended.
-enum Ending {
+enum CloseReason {
     /// All handles were dropped, or the connection was idle for too long.
     Unused,
     /// The server closed it, or an I/O or protocol error occurred.
     Broken(String),
     /// A request timed out.
-    Late,
+    TimedOut,
     /// The server is silent, and the cluster has replaced it.
     Replaced,
 }
@@ -71,9 +71,9 @@ pub(super) struct Task<S> {
     commands: mpsc::Receiver<Command>,
     outbox: Outbox,
     inbox: Inbox,
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<PendingRequest>,
     /// Requests that expect no response, kept until they are written to the socket.
-    unsent: Vec<Waiting>,
+    unsent: Vec<PendingRequest>,
     in_flight: Arc<AtomicUsize>,
     throttle: Arc<Throttle>,
     /// Fires at the earliest request deadline, or at the idle timeout.
@@ -82,7 +82,7 @@ pub(super) struct Task<S> {
     /// Set if the SASL session expires.
     renewal: Option<Renewal>,
     /// A request that waits for the renewal.
-    held: Option<Command>,
+    deferred: Option<Command>,
     last_use: Instant,
     /// True until the first response on a connection without SASL. A SASL listener responds to ApiVersions, and closes
     /// the connection on the next request.
@@ -103,7 +103,7 @@ pub(super) struct Limits {
     pub(super) renewal: Option<Renewal>,
     /// Whether the connection uses SASL.
     pub(super) has_sasl: bool,
-    /// Ends it early after a failover.
+    /// Closes the connection early after a failover.
     pub(super) silence: Option<Silence>,
 }
 
@@ -130,7 +130,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
             timer: Box::pin(tokio::time::sleep(limits.idle)),
             max_idle: limits.idle,
             renewal: limits.renewal,
-            held: None,
+            deferred: None,
             last_use: Instant::now(),
             may_need_sasl: !limits.has_sasl,
             silence: limits.silence,
@@ -138,29 +138,29 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
         }
     }
 
-    /// The switch of [`Connection::free_receive_buffers`](super::Connection::free_receive_buffers).
+    /// The flag that is set by [`Connection::free_receive_buffers`](super::Connection::free_receive_buffers).
     pub(super) fn frees_buffers(&self) -> Arc<AtomicBool> {
         self.inbox.frees_buffers.clone()
     }
 
     pub(super) async fn run(mut self) {
-        let ending = std::future::poll_fn(|context| self.poll(context)).await;
+        let close_reason = std::future::poll_fn(|context| self.poll(context)).await;
         self.commands.close();
-        if let Ending::Broken(reason) = &ending {
+        if let CloseReason::Broken(reason) = &close_reason {
             tracing::debug!(peer = %self.peer, reason, "connection ended");
         }
-        if let Some(command) = self.held.take() {
+        if let Some(command) = self.deferred.take() {
             self.begin(command);
         }
-        self.fail_all(&ending).await;
+        self.fail_all(&close_reason).await;
     }
 
-    fn poll(&mut self, context: &mut Context<'_>) -> Poll<Ending> {
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<CloseReason> {
         let mut open = true;
         loop {
             let mut progress = false;
             while open && self.waiting.len() < MAX_IN_FLIGHT && !self.is_renewing() {
-                if let Some(command) = self.held.take() {
+                if let Some(command) = self.deferred.take() {
                     self.begin(command);
                     progress = true;
                     continue;
@@ -168,7 +168,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
                 match self.commands.poll_recv(context) {
                     Poll::Ready(Some(command)) => {
                         if self.renewal.as_mut().is_some_and(Renewal::precedes_request) {
-                            self.held = Some(command);
+                            self.deferred = Some(command);
                         } else {
                             self.begin(command);
                         }
@@ -182,21 +182,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
             progress |= self.renew(context);
             match self.outbox.poll_flush(&mut self.stream, context) {
                 Poll::Ready(Ok(())) => self.unsent.drain(..).for_each(|sent| sent.reply.send(Ok(Bytes::new()))),
-                Poll::Ready(Err(error)) => return Poll::Ready(Ending::Broken(error.to_string())),
+                Poll::Ready(Err(error)) => return Poll::Ready(CloseReason::Broken(error.to_string())),
                 Poll::Pending => {}
             }
 
             if !open && self.waiting.is_empty() && self.unsent.is_empty() {
-                return Poll::Ready(Ending::Unused);
+                return Poll::Ready(CloseReason::Unused);
             }
             match self.receive(context) {
                 Ok(received) => progress |= received,
-                Err(reason) => return Poll::Ready(Ending::Broken(reason)),
+                Err(reason) => return Poll::Ready(CloseReason::Broken(reason)),
             }
 
             if let Poll::Ready(()) = self.timer.as_mut().poll(context) {
-                if let Some(ending) = self.on_timer() {
-                    return Poll::Ready(ending);
+                if let Some(close_reason) = self.on_timer() {
+                    return Poll::Ready(close_reason);
                 }
                 progress = true;
             }
@@ -207,13 +207,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
         }
     }
 
-    fn poll_silence(&mut self, context: &mut Context<'_>) -> Poll<Ending> {
+    fn poll_silence(&mut self, context: &mut Context<'_>) -> Poll<CloseReason> {
         let Some(silence) = &mut self.silence else { return Poll::Pending };
         if self.waiting.is_empty() && self.unsent.is_empty() {
             silence.end();
             return Poll::Pending;
         }
-        silence.poll_replaced(context, &self.throttle).map(|()| Ending::Replaced)
+        silence.poll_replaced(context, &self.throttle).map(|()| CloseReason::Replaced)
     }
 
     fn is_renewing(&self) -> bool {
@@ -246,7 +246,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
         if deadline < self.timer.deadline() {
             self.timer.as_mut().reset(deadline);
         }
-        let request = Waiting { api, correlation, timeout, deadline, reply };
+        let request = PendingRequest { api, correlation, timeout, deadline, reply };
         match request.reply {
             ResponseTarget::NoResponse(..) => self.unsent.push(request),
             ResponseTarget::One(_) | ResponseTarget::Tagged(..) => self.waiting.push_back(request),
@@ -290,40 +290,41 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
     }
 
     /// Checks for a request timeout or the idle timeout, and otherwise resets the timer.
-    fn on_timer(&mut self) -> Option<Ending> {
+    fn on_timer(&mut self) -> Option<CloseReason> {
         let now = Instant::now();
-        let earliest = self.waiting.iter().chain(&self.unsent).map(|waiting| self.late_at(waiting)).min();
+        let earliest = self.waiting.iter().chain(&self.unsent).map(|waiting| self.effective_deadline(waiting)).min();
         let next = match earliest {
-            Some(deadline) if deadline <= now => return Some(Ending::Late),
+            Some(deadline) if deadline <= now => return Some(CloseReason::TimedOut),
             Some(deadline) => deadline,
-            None if now.duration_since(self.last_use) >= self.max_idle => return Some(Ending::Unused),
+            None if now.duration_since(self.last_use) >= self.max_idle => return Some(CloseReason::Unused),
             None => self.last_use + self.max_idle,
         };
         self.timer.as_mut().reset(next);
         None
     }
 
-    fn late_at(&self, waiting: &Waiting) -> Instant {
+    fn effective_deadline(&self, waiting: &PendingRequest) -> Instant {
         self.throttle.extend(waiting.deadline, waiting.timeout)
     }
 
-    async fn fail_all(mut self, ending: &Ending) {
+    async fn fail_all(mut self, close_reason: &CloseReason) {
         let now = Instant::now();
         let peer = self.peer.to_string();
-        let reason = match ending {
-            Ending::Unused => "it was idle".to_owned(),
-            Ending::Broken(reason) if self.may_need_sasl => format!("{reason}{SASL_HINT}"),
-            Ending::Broken(reason) => reason.clone(),
-            Ending::Replaced => REPLACED.to_owned(),
-            Ending::Late => "an earlier request timed out".to_owned(),
+        let reason = match close_reason {
+            CloseReason::Unused => "it was idle".to_owned(),
+            CloseReason::Broken(reason) if self.may_need_sasl => format!("{reason}{SASL_HINT}"),
+            CloseReason::Broken(reason) => reason.clone(),
+            CloseReason::Replaced => REPLACED.to_owned(),
+            CloseReason::TimedOut => "an earlier request timed out".to_owned(),
         };
 
         let disconnected = |api| RequestError::Disconnected { api, peer: peer.clone(), reason: reason.clone() };
         for waiting in std::mem::take(&mut self.waiting).into_iter().chain(std::mem::take(&mut self.unsent)) {
-            let late = matches!(ending, Ending::Late) && self.late_at(&waiting) <= now;
-            let Waiting { api, timeout, reply, .. } = waiting;
+            let is_timed_out =
+                matches!(close_reason, CloseReason::TimedOut) && self.effective_deadline(&waiting) <= now;
+            let PendingRequest { api, timeout, reply, .. } = waiting;
             let timed_out = RequestError::TimedOut { api, peer: peer.clone(), after: timeout };
-            reply.send(Err(if late { timed_out } else { disconnected(api) }));
+            reply.send(Err(if is_timed_out { timed_out } else { disconnected(api) }));
         }
 
         self.in_flight.store(0, Ordering::Relaxed);
@@ -357,7 +358,7 @@ mod tests {
         };
         let versions = Versions::new(&ApiVersionsResponse { api_keys: vec![row], ..Default::default() });
         let peer = Peer { node: Some(1), address: "test:1".to_owned() };
-        // Like TLS, it keeps what is written until it is flushed.
+        // Like TLS, the `BufWriter` buffers writes until it is flushed.
         (Connection::start(tokio::io::BufWriter::new(ours), peer, versions, config, None, None, Arc::default()), theirs)
     }
 
@@ -410,8 +411,8 @@ mod tests {
         let long_request =
             tokio::spawn(async move { long_request.request_within(&MetadataRequest::default(), 4 * TIMEOUT).await });
         let correlation = next_correlation(&mut server).await;
-        let late = connection.request_within(&MetadataRequest::default(), TIMEOUT).await;
-        assert!(matches!(late, Err(RequestError::TimedOut { after: TIMEOUT, .. })), "{late:?}");
+        let result = connection.request_within(&MetadataRequest::default(), TIMEOUT).await;
+        assert!(matches!(result, Err(RequestError::TimedOut { after: TIMEOUT, .. })), "{result:?}");
         let other = long_request.await.expect("no panic");
         assert!(matches!(other, Err(RequestError::Disconnected { .. })), "{other:?}");
         assert!(connection.is_closed());
@@ -451,7 +452,7 @@ mod tests {
         let long = MetadataRequest { topics: Some(vec![topic; 1_000]), ..MetadataRequest::default() };
         let (sender, mut done) = mpsc::unbounded_channel();
         connection.send(12, &long, TIMEOUT, ResponseTarget::NoResponse(7, sender)).await.expect("queued");
-        assert!(tokio::time::timeout(TIMEOUT / 2, done.recv()).await.is_err(), "the other side has not taken it");
+        assert!(tokio::time::timeout(TIMEOUT / 2, done.recv()).await.is_err(), "the server has not read the request");
         next_correlation(&mut server).await;
         assert!(matches!(done.recv().await, Some((7, Ok(_)))));
     }

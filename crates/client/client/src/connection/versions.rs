@@ -44,7 +44,7 @@ impl Versions {
         Versions { apis: apis.collect(), features }
     }
 
-    /// The newest stable version of this request, no higher than `at_most`, that both sides have.
+    /// The newest stable version of this request, no higher than `at_most`, that both sides support.
     pub(crate) fn pick<R: Request>(&self, at_most: i16) -> Option<i16> {
         let (first, last) = *self.apis.get(&R::CODE)?;
         let ours = Api::of::<R>().stable_versions();
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_version_that_both_have_is_taken() {
+    fn newest_common_version_is_chosen() {
         let newest = *ApiKey::Metadata.stable_versions().end();
         let versions = supporting(&[(ApiKey::Metadata, 0, newest + 3), (ApiKey::Fetch, 4, 11)]);
         assert_eq!(versions.pick::<MetadataRequest>(i16::MAX), Some(newest));
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_common_version_there_is_none() {
+    fn pick_returns_none_without_a_common_version() {
         let newest = *ApiKey::Fetch.versions().end();
         let versions = supporting(&[(ApiKey::Fetch, newest + 1, newest + 2)]);
         assert_eq!(versions.pick::<FetchRequest>(i16::MAX), None);

@@ -3,7 +3,7 @@
 //! ```text
 //!  send ──▶ topic ──▶ partition: [full][full][open ← record]      bytes of all batches ≤ buffer.memory
 //!                        │ first batch, or one more is full
-//!                        └──▶ awakened ──▶ sender
+//!                        └──▶ newly_active ──▶ sender
 //! ```
 //!
 //! The sender is woken when an inactive partition gets records and when a batch is full. It is not woken while the
@@ -36,15 +36,15 @@ pub(super) struct Limits {
     pub(super) transactional: bool,
 }
 
-/// All waiting records.
+/// The records that wait to be sent.
 #[derive(Debug)]
 pub(super) struct Accumulator {
     limits: Limits,
     budget: Account,
-    spares: BufferPool,
+    buffer_pool: BufferPool,
     /// The hasher is fixed, so that a simulation visits the topics in the same order in each run.
     topics: RwLock<HashMap<Arc<str>, Arc<TopicQueue>, FixedState>>,
-    awakened: Mutex<Vec<Arc<PartitionQueue>>>,
+    newly_active: Mutex<Vec<Arc<PartitionQueue>>>,
     wake: Notify,
     /// The incomplete batches, by serial number.
     incomplete: Mutex<BTreeMap<u64, Arc<Completion>>>,
@@ -53,7 +53,7 @@ pub(super) struct Accumulator {
     skips_linger: AtomicUsize,
 }
 
-/// One topic.
+/// The partition queues and the partitioner state of one topic.
 #[derive(Debug)]
 pub(super) struct TopicQueue {
     pub(super) name: Arc<str>,
@@ -67,7 +67,7 @@ pub(super) struct TopicQueue {
     round_robin_counter: AtomicU32,
 }
 
-/// One partition.
+/// The queued batches of one partition.
 #[derive(Debug)]
 pub(super) struct PartitionQueue {
     pub(super) partition: TopicPartition,
@@ -86,7 +86,7 @@ pub(super) struct PartitionQueue {
 struct QueueState {
     batches: VecDeque<OpenBatch>,
     /// Whether the sender has been notified of this queue.
-    awake: bool,
+    is_active: bool,
     /// The size of the last batch, as an estimate for the next one.
     last_size: usize,
 }
@@ -107,7 +107,7 @@ pub(super) enum Appended {
     /// The record was appended.
     Done {
         delivery: Delivery,
-        /// Bytes that it added.
+        /// The number of bytes that the record added to the batch.
         bytes: usize,
         /// Whether a full batch is queued, so that the sticky partitioner may switch.
         between_batches: bool,
@@ -116,12 +116,12 @@ pub(super) enum Appended {
     NeedsMemory(usize),
 }
 
-/// What [`Accumulator::append_run`] has appended.
+/// The result of [`Accumulator::append_run`].
 pub(super) struct AppendedRun {
     pub(super) records: usize,
     pub(super) bytes: usize,
     pub(super) between_batches: bool,
-    /// False if a record was left.
+    /// False if the run stopped at a record that could not be appended.
     pub(super) is_complete: bool,
 }
 
@@ -141,9 +141,9 @@ impl Accumulator {
         Accumulator {
             limits,
             budget: Account::new(buffer_memory),
-            spares: BufferPool::new(limits.batch_size),
+            buffer_pool: BufferPool::new(limits.batch_size),
             topics: RwLock::default(),
-            awakened: Mutex::default(),
+            newly_active: Mutex::default(),
             wake: Notify::new(),
             incomplete: Mutex::default(),
             next_serial: AtomicU64::new(0),
@@ -194,7 +194,7 @@ impl Accumulator {
         self.topics.read().values().cloned().collect()
     }
 
-    /// Puts a record into the partition's last batch, or with a permit into a new one.
+    /// Appends a record to the partition's last batch. If the record does not fit, opens a new batch with `permit`.
     pub(super) fn append(
         &self,
         queue: &Arc<PartitionQueue>,
@@ -235,21 +235,21 @@ impl Accumulator {
         state.batches.push_back(open);
         queue.waiting.store(state.batches.len(), Ordering::Relaxed);
         let between_batches = state.batches.len() > 1;
-        let was_awake = std::mem::replace(&mut state.awake, true);
+        let was_active = std::mem::replace(&mut state.is_active, true);
         drop(state);
-        if !was_awake {
-            self.awakened.lock().push(queue.clone());
+        if !was_active {
+            self.newly_active.lock().push(queue.clone());
         }
 
-        if !was_awake || newly_full {
+        if !was_active || newly_full {
             self.wake_for(queue);
         }
         Appended::Done { delivery, bytes: size, between_batches }
     }
 
-    /// Appends leading records to the batch of `last` under one lock, and moves `last` along. `first` is the record
-    /// that `last` belongs to. Stops at a record that does not fit, has another destination or has no valid timestamp.
-    /// Returns the number of records that it appended.
+    /// Appends a prefix of `more` to the batch of `last` under one lock, and updates `last` to the last appended
+    /// record. On entry, `last` is the delivery of `first`. Stops at a record that does not fit, has another
+    /// destination or has no valid timestamp. Returns the number of records that it appended.
     pub(super) fn extend(&self, first: &ProducerRecord<'_>, last: &mut Delivery, more: &[ProducerRecord<'_>]) -> usize {
         let Some(queue) = first.partition.and_then(|number| self.topic(first.topic)?.partition(number)) else {
             return 0;
@@ -332,7 +332,8 @@ impl Accumulator {
 
     fn open_batch(&self, queue: &PartitionQueue, permit: Permit, last_size: usize) -> OpenBatch {
         let expected = (last_size + last_size / 8).clamp(512, self.limits.batch_size.max(512));
-        let mut builder = BatchBuilder::new(0).compression(self.limits.compression).buffer(self.spares.take(expected));
+        let mut builder =
+            BatchBuilder::new(0).compression(self.limits.compression).buffer(self.buffer_pool.take(expected));
         if self.limits.transactional {
             builder = builder.transactional();
         }
@@ -340,7 +341,7 @@ impl Accumulator {
         OpenBatch { serial, builder, completion, permit, created: Instant::now(), full: false }
     }
 
-    /// A completion for a new batch.
+    /// Registers a new batch, and returns its serial number and completion.
     pub(super) fn register(&self, partition: &TopicPartition) -> (u64, Arc<Completion>) {
         let serial = self.next_serial.fetch_add(1, Ordering::Relaxed);
         let completion = Completion::new(partition.clone());
@@ -358,7 +359,7 @@ impl Accumulator {
 
     /// Recycles the buffer of a batch that is no longer needed.
     pub(super) fn reuse(&self, bytes: Bytes) {
-        self.spares.give(bytes);
+        self.buffer_pool.recycle(bytes);
     }
 
     /// All incomplete batches.
@@ -389,8 +390,8 @@ impl Accumulator {
     }
 
     /// The partitions that got records since the last call.
-    pub(super) fn take_awakened(&self) -> Vec<Arc<PartitionQueue>> {
-        std::mem::take(&mut *self.awakened.lock())
+    pub(super) fn take_newly_active(&self) -> Vec<Arc<PartitionQueue>> {
+        std::mem::take(&mut *self.newly_active.lock())
     }
 
     /// While the guard lives, no batch waits for more records.
@@ -414,10 +415,10 @@ impl Drop for SkipLinger {
     }
 }
 
-/// The estimate moves down slowly and up fast, as in Kafka: a batch that turns out too large costs more than a small
-/// one.
-const RATIO_FALLS: f32 = 0.005;
-const RATIO_RISES: f32 = 0.05;
+/// The compression ratio estimate decreases slowly and increases quickly, as in Kafka, because an oversized batch costs
+/// more than an undersized one.
+const RATIO_DECREASE_STEP: f32 = 0.005;
+const RATIO_INCREASE_STEP: f32 = 0.05;
 
 impl TopicQueue {
     /// The partition with this number.
@@ -425,7 +426,7 @@ impl TopicQueue {
         self.partitions.read().get(usize::try_from(number).ok()?).cloned()
     }
 
-    /// How many partitions it has.
+    /// The topic's partition count.
     pub(super) fn count(&self) -> usize {
         self.count.load(Ordering::Acquire)
     }
@@ -466,10 +467,11 @@ impl TopicQueue {
                 .collect()
         };
 
-        let is_led = |queue: &PartitionQueue| queue.has_leader.load(Ordering::Relaxed);
-        let mut chosen = candidates(&|queue| is_led(queue) && !(adaptive && queue.is_avoided.load(Ordering::Relaxed)));
+        let has_known_leader = |queue: &PartitionQueue| queue.has_leader.load(Ordering::Relaxed);
+        let mut chosen =
+            candidates(&|queue| has_known_leader(queue) && !(adaptive && queue.is_avoided.load(Ordering::Relaxed)));
         if chosen.is_empty() {
-            chosen = candidates(&is_led);
+            chosen = candidates(&has_known_leader);
         }
 
         if chosen.is_empty() {
@@ -481,15 +483,15 @@ impl TopicQueue {
     /// The next partition in round-robin order, as in Java's `RoundRobinPartitioner`. Skips partitions without a leader
     /// unless none has one.
     pub(super) fn next_round_robin(&self) -> i32 {
-        let turn = (self.round_robin_counter.fetch_add(1, Ordering::Relaxed) & 0x7fff_ffff) as usize;
+        let counter = (self.round_robin_counter.fetch_add(1, Ordering::Relaxed) & 0x7fff_ffff) as usize;
         let partitions = self.partitions.read();
         let partitions = &partitions[..self.count().min(partitions.len())];
-        let led = partitions.iter().filter(|queue| queue.has_leader.load(Ordering::Relaxed));
-        let mut numbers: Vec<i32> = led.map(|queue| queue.partition.partition).collect();
+        let with_leader = partitions.iter().filter(|queue| queue.has_leader.load(Ordering::Relaxed));
+        let mut numbers: Vec<i32> = with_leader.map(|queue| queue.partition.partition).collect();
         if numbers.is_empty() {
             numbers = partitions.iter().map(|queue| queue.partition.partition).collect();
         }
-        numbers.get(turn % numbers.len().max(1)).copied().unwrap_or(0)
+        numbers.get(counter % numbers.len().max(1)).copied().unwrap_or(0)
     }
 
     fn ratio(&self) -> f32 {
@@ -500,7 +502,11 @@ impl TopicQueue {
     pub(super) fn record_compression(&self, before: usize, after: usize) {
         let seen = after as f32 / before.max(1) as f32;
         let known = self.ratio();
-        let next = if seen > known { (known + RATIO_RISES).max(seen) } else { (known - RATIO_FALLS).max(seen) };
+        let next = if seen > known {
+            (known + RATIO_INCREASE_STEP).max(seen)
+        } else {
+            (known - RATIO_DECREASE_STEP).max(seen)
+        };
         self.ratio.store(next.to_bits(), Ordering::Relaxed);
     }
 }
@@ -511,7 +517,7 @@ impl PartitionQueue {
         let mut state = self.state.lock();
         let several = state.batches.len() > 1;
         let Some(front) = state.batches.front() else {
-            state.awake = false;
+            state.is_active = false;
             return Readiness::Empty;
         };
         let due = front.created + linger;
@@ -538,9 +544,9 @@ impl PartitionQueue {
     }
 
     /// Removes the batches that were created at or before this time.
-    pub(super) fn take_older(&self, than: Instant) -> Vec<OpenBatch> {
+    pub(super) fn take_older(&self, cutoff: Instant) -> Vec<OpenBatch> {
         let mut state = self.state.lock();
-        let old = state.batches.iter().take_while(|batch| batch.created <= than).count();
+        let old = state.batches.iter().take_while(|batch| batch.created <= cutoff).count();
         let taken = state.batches.drain(..old).collect();
         self.waiting.store(state.batches.len(), Ordering::Relaxed);
         taken
@@ -555,7 +561,7 @@ fn append_record(builder: &mut BatchBuilder, record: &ProducerRecord<'_>, timest
     builder.append_record(timestamp_ms, record.key, record.value, record.header_bytes());
 }
 
-/// Bytes of a record in a batch of its own, not compressed.
+/// The uncompressed size of a batch that contains only this record.
 pub(super) fn size_alone(record: &ProducerRecord<'_>, timestamp_ms: TimestampMs) -> usize {
     HEADER_LENGTH + size_of(&BatchBuilder::new(0), record, timestamp_ms)
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 /// Limit on the pooled bytes. A busy producer opens a new batch soon after one is acknowledged.
-const KEPT_BYTES: usize = 4 * 1024 * 1024;
+const MAX_POOLED_BYTES: usize = 4 * 1024 * 1024;
 
 /// Empty buffers, each with the capacity for a full batch.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ impl BufferPool {
     }
 
     /// Pools a batch's buffer if it can hold a full batch and is not shared.
-    pub(super) fn give(&self, mut batch: Bytes) {
+    pub(super) fn recycle(&self, mut batch: Bytes) {
         if !batch.is_unique() {
             return;
         }
@@ -41,9 +41,9 @@ impl BufferPool {
         let mut buffer = Vec::from(batch);
         buffer.clear();
         // A batch with one large record has an oversized buffer.
-        let is_usual = (self.batch_size..=2 * self.batch_size).contains(&buffer.capacity());
+        let is_normal_size = (self.batch_size..=2 * self.batch_size).contains(&buffer.capacity());
         let mut buffers = self.buffers.lock();
-        if is_usual && (buffers.len() + 1) * self.batch_size <= KEPT_BYTES {
+        if is_normal_size && (buffers.len() + 1) * self.batch_size <= MAX_POOLED_BYTES {
             buffers.push(buffer);
         }
     }
@@ -61,32 +61,32 @@ mod tests {
     }
 
     #[test]
-    fn a_written_batch_leaves_its_buffer_to_the_next_one() {
-        let spares = BufferPool::new(1_000);
+    fn buffer_of_a_written_batch_is_reused() {
+        let pool = BufferPool::new(1_000);
         for length in [100, 900, 1_000] {
             let (written, address) = batch(1_000, length);
-            spares.give(written);
-            let next = spares.take(800);
+            pool.recycle(written);
+            let next = pool.take(800);
             assert_eq!((next.as_ptr(), next.len(), next.capacity()), (address, 0, 1_000));
         }
-        assert!(spares.buffers.lock().is_empty());
+        assert!(pool.buffers.lock().is_empty());
     }
 
     #[test]
     fn undersized_oversized_and_shared_buffers_are_not_pooled() {
-        let spares = BufferPool::new(1_000);
+        let pool = BufferPool::new(1_000);
         let (in_use, _) = batch(1_000, 1_000);
-        spares.give(in_use.clone());
-        spares.give(batch(600, 600).0);
-        spares.give(batch(5_000, 5_000).0);
-        assert!(spares.buffers.lock().is_empty());
+        pool.recycle(in_use.clone());
+        pool.recycle(batch(600, 600).0);
+        pool.recycle(batch(5_000, 5_000).0);
+        assert!(pool.buffers.lock().is_empty());
         assert!(in_use.iter().all(|byte| *byte == 7));
     }
 
     #[test]
     fn pool_size_is_limited() {
-        let spares = BufferPool::new(KEPT_BYTES / 2);
-        (0..5).for_each(|_| spares.give(batch(KEPT_BYTES / 2, 100).0));
-        assert_eq!(spares.buffers.lock().len(), 2);
+        let pool = BufferPool::new(MAX_POOLED_BYTES / 2);
+        (0..5).for_each(|_| pool.recycle(batch(MAX_POOLED_BYTES / 2, 100).0));
+        assert_eq!(pool.buffers.lock().len(), 2);
     }
 }

@@ -22,7 +22,8 @@ pub(super) enum BatchOutcome {
     Split(Vec<(i32, Arc<Completion>)>),
 }
 
-/// The result that a batch's records wait for. Most are polled after it is set, and then take no lock.
+/// The result that a batch's records wait for. Most deliveries are polled after the result is set, and then take no
+/// lock.
 #[derive(Debug)]
 pub(super) struct Completion {
     partition: TopicPartition,
@@ -38,7 +39,7 @@ impl Completion {
     /// Sets the result and wakes all waiters.
     pub(super) fn complete(&self, outcome: BatchOutcome) {
         let is_first = self.outcome.set(outcome).is_ok();
-        debug_assert!(is_first, "a batch ends once");
+        debug_assert!(is_first, "a batch is completed only once");
         // A waiter that missed the result has either registered a waker or will check again under the lock.
         let wakers = std::mem::take(&mut *self.wakers.lock());
         wakers.into_iter().for_each(Waker::wake);

@@ -113,7 +113,8 @@ fn parenthesized(message: Option<&str>) -> String {
     message.map(|message| format!(" ({message})")).unwrap_or_default()
 }
 
-/// As in Java's client, a principal that may write to no topic fails in InitProducerId, with the cluster's error code.
+/// The hint for an error message. As in Java's client, InitProducerId fails with CLUSTER_AUTHORIZATION_FAILED if the
+/// principal may not write to any topic.
 fn remedy(code: ErrorCode) -> &'static str {
     match code {
         ErrorCode::ClusterAuthorizationFailed => "; the principal needs Write on the topic, and no ACL may deny it",

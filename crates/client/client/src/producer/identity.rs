@@ -29,22 +29,22 @@ impl Identity {
 
 /// Why InitProducerId failed.
 #[derive(Clone, Debug)]
-pub(super) enum NoIdentity {
+pub(super) enum InitProducerIdError {
     Request(RequestError),
-    Refused(ErrorCode),
+    Rejected(ErrorCode),
 }
 
-impl NoIdentity {
+impl InitProducerIdError {
     pub(super) fn is_retriable(&self) -> bool {
         match self {
-            NoIdentity::Request(error) => error.is_retriable(),
-            NoIdentity::Refused(code) => code.is_retriable(),
+            InitProducerIdError::Request(error) => error.is_retriable(),
+            InitProducerIdError::Rejected(code) => code.is_retriable(),
         }
     }
 }
 
 /// A fresh identity for an idempotent producer without transactions, from any broker.
-pub(super) async fn fetch(cluster: &Cluster) -> Result<Identity, NoIdentity> {
+pub(super) async fn fetch(cluster: &Cluster) -> Result<Identity, InitProducerIdError> {
     let deadline = Instant::now() + cluster.config().request_timeout;
     let attempt = async {
         cluster.known_metadata(deadline).await?;
@@ -59,9 +59,9 @@ pub(super) async fn fetch(cluster: &Cluster) -> Result<Identity, NoIdentity> {
         connection.request(&request).await
     };
 
-    let response = attempt.await.map_err(NoIdentity::Request)?;
+    let response = attempt.await.map_err(InitProducerIdError::Request)?;
     match error_of(response.error_code, None) {
-        Some((code, _)) => Err(NoIdentity::Refused(code)),
+        Some((code, _)) => Err(InitProducerIdError::Rejected(code)),
         None => Ok(Identity { id: response.producer_id, epoch: response.producer_epoch }),
     }
 }

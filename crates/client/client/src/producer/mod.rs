@@ -149,7 +149,7 @@ impl Producer {
         let topic = match shared.accumulator.topic(record.topic) {
             Some(topic) if record.partition.is_none_or(|it| (it as usize) < topic.count()) => topic,
             _ => {
-                let topic = self.learn_topic(&record).await?;
+                let topic = self.wait_for_metadata(&record).await?;
                 self.check_still_open(transaction)?;
                 topic
             }
@@ -194,10 +194,10 @@ impl Producer {
 
     /// Like [`send`](Producer::send) for the leading records that fit into open batches, with one lock for each run of
     /// records that go to one partition. It never waits. Passes each record's delivery to `accept`, which must not use
-    /// the producer, and returns their number. Pass the next record to `send`, which opens a batch or reports the
-    /// error.
+    /// the producer, and returns the number of records appended. Pass the next record to `send`, which opens a batch or
+    /// reports the error.
     ///
-    /// It takes no record without a timestamp, and none in a transactional or round-robin producer.
+    /// It stops at a record without a timestamp. A transactional or round-robin producer appends no records.
     pub fn try_send_each<'a>(
         &self,
         records: impl IntoIterator<Item = ProducerRecord<'a>>,
@@ -241,7 +241,7 @@ impl Producer {
         self.shared().transactions.as_ref().map(|transactions| transactions.check_send()).transpose()
     }
 
-    /// A record that had to wait must not land in the next transaction.
+    /// Fails if the transaction has ended, so that a record that had to wait is not sent in the next transaction.
     fn check_still_open(&self, transaction: Option<u64>) -> Result<(), SendError> {
         if self.open_transaction()? == transaction { Ok(()) } else { Err(SendError::Aborted) }
     }
@@ -303,9 +303,9 @@ impl Producer {
         Ok(shared.accumulator.append(queue, record, timestamp_ms, &mut permit))
     }
 
-    /// Waits until the topic, and its partition if one is named, is known.
+    /// Waits until the metadata lists the record's topic, and its partition if the record specifies one.
     #[cold]
-    async fn learn_topic(&self, record: &ProducerRecord<'_>) -> Result<Arc<TopicQueue>, SendError> {
+    async fn wait_for_metadata(&self, record: &ProducerRecord<'_>) -> Result<Arc<TopicQueue>, SendError> {
         let shared = self.shared();
         let after = shared.config.max_block;
         let deadline = Instant::now() + after;
@@ -354,7 +354,7 @@ impl Producer {
 
     /// Returns the number of partitions of a topic. Waits up to `max.block.ms` for its metadata.
     pub async fn partitions_for(&self, topic: &str) -> Result<usize, SendError> {
-        Ok(self.learn_topic(&ProducerRecord::to(topic)).await?.count())
+        Ok(self.wait_for_metadata(&ProducerRecord::to(topic)).await?.count())
     }
 
     /// Sends all buffered records without waiting for `linger.ms`, and waits until every record sent before this call
@@ -366,7 +366,7 @@ impl Producer {
         }
     }
 
-    /// Flushes the buffered records, which `delivery.timeout.ms` limits, and drops this handle. Other clones remain
+    /// Flushes the buffered records and drops this handle. `delivery.timeout.ms` limits the wait. Other clones remain
     /// usable. The connections close with the last one.
     pub async fn close(self) {
         self.flush().await;

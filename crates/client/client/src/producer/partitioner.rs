@@ -57,13 +57,14 @@ impl Default for Sticky {
 impl Sticky {
     /// Returns the sticky partition. Calls `choose` if there is none yet, or if it is not below the partition `count`.
     pub(super) fn current(&self, count: usize, choose: impl FnOnce() -> i32) -> i32 {
-        let present = self.partition.load(Ordering::Relaxed);
-        if (0..count as i64).contains(&present) {
-            return present as i32;
+        let current_partition = self.partition.load(Ordering::Relaxed);
+        if (0..count as i64).contains(&current_partition) {
+            return current_partition as i32;
         }
         let chosen = choose();
         // If another thread chose first, its choice applies.
-        let raced = self.partition.compare_exchange(present, chosen.into(), Ordering::Relaxed, Ordering::Relaxed);
+        let raced =
+            self.partition.compare_exchange(current_partition, chosen.into(), Ordering::Relaxed, Ordering::Relaxed);
         raced.err().map_or(chosen, |other| other as i32)
     }
 

@@ -191,7 +191,7 @@ impl Sender {
             let (id, name) = if by_id { (id, "") } else { (Uuid::ZERO, &*partition.topic) };
             match results.get(&(id, name, partition.partition)).copied() {
                 Some(it) => {
-                    self.follow_leader(&partition, it, &response.node_endpoints);
+                    self.update_leader(&partition, it, &response.node_endpoints);
                     self.handle_batch_response(window_id, serial, batch_response(it));
                 }
                 None => {
@@ -207,7 +207,7 @@ impl Sender {
     }
 
     /// Applies the new leader that a former leader may report in its response (KIP-951).
-    fn follow_leader(&self, partition: &types::TopicPartition, it: &PartitionResponse, endpoints: &[NodeEndpoint]) {
+    fn update_leader(&self, partition: &types::TopicPartition, it: &PartitionResponse, endpoints: &[NodeEndpoint]) {
         let leader = &it.current_leader;
         if it.error_code == 0 || leader.leader_id < 0 {
             return;

@@ -71,28 +71,28 @@ impl Sender {
             ErrorCode::UnknownProducerId if idempotent => {
                 // The broker has lost the producer's state. That is harmless if all acknowledged records were deleted
                 // from the log.
-                let forgotten = acked_offset < response.log_start_offset;
+                let acked_records_deleted = acked_offset < response.log_start_offset;
                 if response.log_start_offset < 0 || renumbered {
                     return true;
                 }
-                if forgotten {
+                if acked_records_deleted {
                     let identity = window.identity;
                     window.renumber(identity);
                     return true;
                 }
                 if !transactional {
-                    self.bump_for.push(window_id);
+                    self.pending_bumps.push(window_id);
                 }
                 !transactional
             }
             ErrorCode::OutOfOrderSequenceNumber if idempotent => {
-                let follows = window.is_next_acknowledged(sequence);
-                if !unresolved && (renumbered || !follows) {
+                let is_next = window.follows_last_acked(sequence);
+                if !unresolved && (renumbered || !is_next) {
                     // An earlier batch failed. This one is retried after it.
                     return true;
                 }
-                if !transactional && (!unresolved || follows) {
-                    self.bump_for.push(window_id);
+                if !transactional && (!unresolved || is_next) {
+                    self.pending_bumps.push(window_id);
                 }
                 !transactional
             }
@@ -121,13 +121,13 @@ impl Sender {
         match &self.shared.transactions {
             Some(transactions) => transactions.failed(Some(response.code), &error.to_string()),
             // The unused sequence number leaves a gap, which requires a new epoch. If the retries are exhausted, the
-            // broker may have written the batch, and only the responses for later batches show that.
+            // broker may have written the batch, and only the responses for later batches show whether it did.
             None if self.identity != Some(Identity::NONE) => {
                 if attempts as usize > self.shared.config.retries {
                     self.windows[window_id].unresolved = true;
                     self.unresolved.push(window_id);
                 } else {
-                    self.bump_for.push(window_id);
+                    self.pending_bumps.push(window_id);
                 }
             }
             None => {}
@@ -135,7 +135,7 @@ impl Sender {
         self.shared.accumulator.complete(serial, BatchOutcome::Failed(error));
     }
 
-    /// Fails a batch that is not in a window, and its transaction.
+    /// Fails a batch that is not in a window, and also fails its transaction.
     fn abandon(&self, window_id: usize, serial: u64, reason: &str) {
         let failed =
             SendError::Batch { partition: self.windows[window_id].queue.partition.clone(), reason: reason.to_owned() };
@@ -180,18 +180,18 @@ impl Sender {
                 state: BatchState::Retry(Instant::now()),
                 leader_epoch: whole.leader_epoch,
                 renumbered: whole.renumbered,
-                overtaken_by: whole.overtaken_by,
+                later_batches_acked: whole.later_batches_acked,
                 last_error: None,
                 _permit: whole._permit.clone(),
             };
 
-            sequence = Sender::after(&part);
+            sequence = Sender::sequence_after(&part);
             self.windows[window_id].batches.insert(position, part);
         }
         self.shared.accumulator.complete(serial, BatchOutcome::Split(ends));
     }
 
-    /// The records of a batch in two halves.
+    /// Splits the records of a batch into two halves.
     fn split_records(&self, whole: &SentBatch) -> Option<Vec<(i32, BatchBuilder)>> {
         let limits = self.shared.accumulator.limits();
         let half = whole.count / 2;

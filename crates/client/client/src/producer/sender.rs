@@ -29,7 +29,7 @@ use types::{NodeId, TopicPartition};
 use super::Shared;
 use super::accumulator::{PartitionQueue, Readiness};
 use super::error::TransactionError;
-use super::identity::{Identity, NoIdentity};
+use super::identity::{Identity, InitProducerIdError};
 use super::request::InFlight;
 use super::transaction::Permission;
 use super::window::{Next, SentBatch, Window};
@@ -38,9 +38,9 @@ use crate::connection::{ConnectError, Connection, Outcome};
 use crate::watch;
 use availability::Availability;
 
-/// The longest sleep when there is no deadline.
+/// The maximum time that the task sleeps, which also applies when there is no deadline.
 const MAX_SLEEP: Duration = Duration::from_hours(1);
-/// The interest in a topic's metadata is renewed this many times per `metadata.max.idle.ms`.
+/// The expiry time of an active topic's metadata is extended this many times per `metadata.max.idle.ms`.
 const RENEWALS: u32 = 5;
 
 /// A command from the producer to the sender task.
@@ -54,7 +54,7 @@ pub(super) enum Command {
 /// The result of a task that the sender spawned.
 pub(super) enum Event {
     Connected(NodeId, Result<Connection, ConnectError>),
-    Identity(Result<Identity, NoIdentity>),
+    Identity(Result<Identity, InitProducerIdError>),
     Added(Vec<usize>, Result<(), TransactionError>),
 }
 
@@ -94,7 +94,7 @@ pub(super) struct Sender {
     pub(super) identity: Option<Identity>,
     is_requesting_identity: bool,
     /// The partitions whose batches get new sequence numbers at the next epoch bump (KIP-360).
-    pub(super) bump_for: Vec<usize>,
+    pub(super) pending_bumps: Vec<usize>,
     /// The partitions for the next AddPartitionsToTxn request.
     pending_adds: Vec<usize>,
     is_adding_partitions: bool,
@@ -128,7 +128,7 @@ impl Sender {
             metadata,
             identity: (!idempotent).then_some(Identity::NONE),
             is_requesting_identity: false,
-            bump_for: Vec::new(),
+            pending_bumps: Vec::new(),
             pending_adds: Vec::new(),
             is_adding_partitions: false,
             aborting: false,
@@ -167,8 +167,8 @@ impl Sender {
     }
 
     /// Gives each newly active partition a window, and adds it to its leader's list.
-    fn register_awakened(&mut self) {
-        for queue in self.shared.accumulator.take_awakened() {
+    fn register_newly_active(&mut self) {
+        for queue in self.shared.accumulator.take_newly_active() {
             let window_id = self.window_id_of(queue);
             self.list(window_id);
         }
@@ -177,7 +177,7 @@ impl Sender {
     /// Sends all ready batches and returns the next deadline.
     async fn send_ready(&mut self) -> Instant {
         let now = Instant::now();
-        self.register_awakened();
+        self.register_newly_active();
         // Once an abort has been handled, the next transaction may begin at any moment.
         if !self.aborting
             && let Some(failure) = self.shared.transactions.as_ref().and_then(|transactions| transactions.failure())
@@ -195,7 +195,7 @@ impl Sender {
 
         let leaders: Vec<NodeId> = self.leaders.keys().copied().collect();
         for node in leaders {
-            let due = self.serve(node, now).await;
+            let due = self.send_to_leader(node, now).await;
             next = next.min(due);
         }
 
@@ -270,22 +270,22 @@ impl Sender {
     }
 
     /// Sends the ready batches of one broker, and returns when to check it again.
-    async fn serve(&mut self, node: NodeId, now: Instant) -> Instant {
-        let far = now + MAX_SLEEP;
-        let Some(leader) = self.leaders.get(&node) else { return far };
+    async fn send_to_leader(&mut self, node: NodeId, now: Instant) -> Instant {
+        let idle_deadline = now + MAX_SLEEP;
+        let Some(leader) = self.leaders.get(&node) else { return idle_deadline };
         if leader.active.is_empty() || self.identity.is_none() {
             self.update_availability(node, false, true, now);
-            return far;
+            return idle_deadline;
         }
 
-        let mut due = far;
+        let mut due = idle_deadline;
         let mut sent = false;
         let mut is_connected = true;
         while self.leaders.get(&node).is_some_and(|leader| leader.in_flight < self.shared.config.max_in_flight) {
             match self.ready(node, now) {
                 Some(at) if at <= now => {}
                 at => {
-                    due = at.unwrap_or(far);
+                    due = at.unwrap_or(idle_deadline);
                     break;
                 }
             }
@@ -334,7 +334,7 @@ impl Sender {
         let Some(identity) = self.identity else { return Due::Blocked };
         let window = &self.windows[window_id];
         match window.next(now, config.max_in_flight, identity) {
-            Next::Again => Due::At(now),
+            Next::RetryFront => Due::At(now),
             Next::Later(at) => Due::At(at),
             Next::Blocked => Due::Blocked,
             Next::New => {
@@ -424,7 +424,7 @@ impl Sender {
     }
 
     /// The sequence number after a batch.
-    pub(super) fn after(batch: &SentBatch) -> i32 {
+    pub(super) fn sequence_after(batch: &SentBatch) -> i32 {
         increment_sequence(batch.base_sequence, batch.count)
     }
 }

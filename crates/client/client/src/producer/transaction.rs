@@ -32,11 +32,12 @@ use crate::group::{CommittedOffset, ConsumerGroupMetadata};
 /// The feature that selects the transaction protocol, and the first level that adds partitions implicitly.
 const FEATURE: &str = "transaction.version";
 const IMPLICIT_SINCE: i16 = 2;
-/// The versions of EndTxn and TxnOffsetCommit before that level, and of AddPartitionsToTxn that clients use.
+/// The last versions of EndTxn and TxnOffsetCommit for the protocol that adds partitions explicitly.
 const END_EXPLICIT: i16 = 4;
 const OFFSETS_EXPLICIT: i16 = 4;
 /// The last version of TxnOffsetCommit with topic names.
 const OFFSETS_BY_NAME: i16 = 5;
+/// The last version of AddPartitionsToTxn for clients.
 const ADD_PARTITIONS: i16 = 3;
 /// The last version of Produce that requires AddPartitionsToTxn first.
 pub(super) const PRODUCE_EXPLICIT: i16 = 11;
@@ -77,9 +78,9 @@ pub(super) struct Transactions {
 }
 
 /// How to handle the error code of a response.
-enum Verdict {
+enum ResponseAction {
     Done,
-    Again { find_coordinator: bool, code: ErrorCode },
+    Retry { find_coordinator: bool, code: ErrorCode },
     Failed(TransactionError),
 }
 
@@ -140,7 +141,7 @@ impl Transactions {
         if in_transaction || state.implicit { Permission::Send } else { Permission::AddPartitionFirst }
     }
 
-    /// A batch failed: the transaction has to be aborted.
+    /// Records a batch failure. The transaction must then be aborted, unless the error is fatal to the producer.
     pub(super) fn failed(&self, code: Option<ErrorCode>, reason: &str) {
         use ErrorCode::{
             ClusterAuthorizationFailed, ProducerFenced, TransactionalIdAuthorizationFailed, UnsupportedVersion,
@@ -230,7 +231,7 @@ impl Transactions {
         if commit {
             state.phase = Phase::Ending;
         } else if state.phase == Phase::Open {
-            // Batches that waited to be sent again leave a gap in the sequences, which only a new epoch closes.
+            // Dropping the batches that await a retry leaves a gap in the sequence numbers, which requires a new epoch.
             state.bump |= state.begun && !state.implicit;
             state.phase = Phase::Aborting;
         }
@@ -246,7 +247,8 @@ impl Transactions {
         };
 
         let mut next = identity;
-        // An abort after a failure goes to the coordinator even if nothing is known to have joined (KIP-890).
+        // After a failure, the abort is sent to the coordinator even if no partition is known to have been added
+        // (KIP-890).
         if begun || (implicit && !committed && bump) {
             let request = EndTxnRequest {
                 transactional_id: self.id.clone(),
@@ -311,7 +313,7 @@ impl Transactions {
         self.request_coordinator("send", || (request.clone(), ADD_PARTITIONS), first_error).await.map(drop)
     }
 
-    /// Makes offsets of a group part of the transaction.
+    /// Adds a group's offsets to the transaction.
     pub(super) async fn send_offsets(
         &self,
         offsets: &[(TopicPartition, CommittedOffset)],
@@ -395,9 +397,9 @@ impl Transactions {
                 }
                 Err(Err((code, _))) => code.to_string(),
                 Ok(response) => match classify(ErrorCode::from_code(code(&response)), call) {
-                    Verdict::Done => return Ok(response),
-                    Verdict::Failed(error) => return Err(self.fail(error)),
-                    Verdict::Again { find_coordinator, code } => {
+                    ResponseAction::Done => return Ok(response),
+                    ResponseAction::Failed(error) => return Err(self.fail(error)),
+                    ResponseAction::Retry { find_coordinator, code } => {
                         if find_coordinator {
                             self.cluster.forget_coordinator(kind, key);
                         }
@@ -470,7 +472,7 @@ impl Phase {
     }
 }
 
-fn classify(code: ErrorCode, call: &'static str) -> Verdict {
+fn classify(code: ErrorCode, call: &'static str) -> ResponseAction {
     use ErrorCode::{
         ConcurrentTransactions, CoordinatorLoadInProgress, CoordinatorNotAvailable, FencedInstanceId,
         GroupAuthorizationFailed, IllegalGeneration, InvalidProducerEpoch, InvalidProducerIdMapping, InvalidTxnState,
@@ -478,17 +480,17 @@ fn classify(code: ErrorCode, call: &'static str) -> Verdict {
         TransactionalIdAuthorizationFailed, UnknownMemberId, UnknownProducerId, UnsupportedVersion,
     };
 
-    let fatal = |code| Verdict::Failed(TransactionError::Fatal { code, message: None });
+    let fatal = |code| ResponseAction::Failed(TransactionError::Fatal { code, message: None });
     match code {
-        ErrorCode::None => Verdict::Done,
-        NotCoordinator | CoordinatorNotAvailable => Verdict::Again { find_coordinator: true, code },
-        CoordinatorLoadInProgress | ConcurrentTransactions => Verdict::Again { find_coordinator: false, code },
+        ErrorCode::None => ResponseAction::Done,
+        NotCoordinator | CoordinatorNotAvailable => ResponseAction::Retry { find_coordinator: true, code },
+        CoordinatorLoadInProgress | ConcurrentTransactions => ResponseAction::Retry { find_coordinator: false, code },
         // Older versions report fencing as INVALID_PRODUCER_EPOCH.
         ProducerFenced | InvalidProducerEpoch => fatal(ProducerFenced),
         TransactionalIdAuthorizationFailed | InvalidTxnState | InvalidProducerIdMapping | UnsupportedVersion => {
             fatal(code)
         }
-        _ if code.is_retriable() => Verdict::Again { find_coordinator: false, code },
+        _ if code.is_retriable() => ResponseAction::Retry { find_coordinator: false, code },
         TransactionAbortable
         | TopicAuthorizationFailed
         | GroupAuthorizationFailed
@@ -496,7 +498,7 @@ fn classify(code: ErrorCode, call: &'static str) -> Verdict {
         | UnknownMemberId
         | IllegalGeneration
         | OperationNotAttempted
-        | UnknownProducerId => Verdict::Failed(TransactionError::Abortable(format!("{call}: {code}"))),
+        | UnknownProducerId => ResponseAction::Failed(TransactionError::Abortable(format!("{call}: {code}"))),
         _ => fatal(code),
     }
 }

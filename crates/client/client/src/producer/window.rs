@@ -34,11 +34,11 @@ pub(super) struct SentBatch {
     pub(super) state: BatchState,
     /// The epoch of the leader that got the last attempt.
     pub(super) leader_epoch: LeaderEpoch,
-    /// True if it has got a new sequence number since it was last sent.
+    /// True if the batch was assigned a new sequence number since it was last sent.
     pub(super) renumbered: bool,
-    /// The later batches that were acknowledged before this one. A broken connection can report its failure after a new
-    /// one has delivered responses.
-    pub(super) overtaken_by: usize,
+    /// The number of later batches that were acknowledged before this one. A broken connection can report its failure
+    /// after a new one has delivered responses.
+    pub(super) later_batches_acked: usize,
     /// The error of the last attempt.
     pub(super) last_error: Option<SendError>,
     pub(super) _permit: Arc<Permit>,
@@ -49,7 +49,7 @@ pub(super) struct SentBatch {
 pub(super) enum BatchState {
     /// The batch awaits its response.
     Sent,
-    /// It will be sent again, not before this time.
+    /// The batch will be retried at or after this time.
     Retry(Instant),
 }
 
@@ -70,16 +70,16 @@ pub(super) struct Window {
     pub(super) in_transaction: bool,
     /// Whether the partition is on a leader's list or on the list of leaderless partitions.
     pub(super) listed: bool,
-    /// The epoch of the leader whose list it was last put on.
+    /// The leader epoch at the time when the partition was last added to a leader's list.
     pub(super) leader_epoch: LeaderEpoch,
 }
 
 /// What may be sent next.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Next {
-    /// The batch at the front, again.
-    Again,
-    /// A new one from the queue.
+    /// A retry of the batch at the front.
+    RetryFront,
+    /// A new batch from the queue.
     New,
     /// Nothing before this time.
     Later(Instant),
@@ -108,34 +108,35 @@ impl Window {
         if self.batches.iter().any(|batch| matches!(batch.state, BatchState::Retry(_))) {
             return match self.batches.front().map(|batch| (batch.state, batch.leader_epoch)) {
                 // The backoff protects the broker that failed. A new leader gets the batch at once (KIP-951).
-                Some((BatchState::Retry(at), tried)) if at <= now || tried < self.leader_epoch => Next::Again,
+                Some((BatchState::Retry(at), tried)) if at <= now || tried < self.leader_epoch => Next::RetryFront,
                 Some((BatchState::Retry(at), _)) => Next::Later(at),
                 _ => Next::Blocked,
             };
         }
 
-        // A broker accepts any sequence number from an unknown producer. So no batch may overtake a partition's first
-        // one, which is rejected if the leader does not know the new topic yet.
+        // A broker accepts any sequence number from an unknown producer. The leader may reject a partition's first
+        // batch because it does not know the new topic yet, so no other batch is sent until the first one is
+        // acknowledged.
         let max_in_flight =
             if identity != Identity::NONE && self.last_acked_offset.is_none() { 1 } else { max_in_flight };
-        let old_numbers = self.identity != identity && !self.batches.is_empty();
+        let has_old_identity = self.identity != identity && !self.batches.is_empty();
 
         // A broker recognizes a retry only among a producer's last five batches, acknowledged ones included.
-        let since_front = self.batches.len() + self.batches.front().map_or(0, |batch| batch.overtaken_by);
-        if since_front >= max_in_flight || self.unresolved || old_numbers { Next::Blocked } else { Next::New }
+        let since_front = self.batches.len() + self.batches.front().map_or(0, |batch| batch.later_batches_acked);
+        if since_front >= max_in_flight || self.unresolved || has_old_identity { Next::Blocked } else { Next::New }
     }
 
     /// Assigns the base sequence for a new batch of `count` records. Sequences restart at 0 with a new identity.
-    pub(super) fn number(&mut self, identity: Identity, count: i32) -> i32 {
+    pub(super) fn assign_sequence(&mut self, identity: Identity, count: i32) -> i32 {
         if self.identity != identity {
-            self.begin_numbers(identity);
+            self.reset_sequences(identity);
         }
         let base = self.next_sequence;
         self.next_sequence = increment_sequence(base, count);
         base
     }
 
-    fn begin_numbers(&mut self, identity: Identity) {
+    fn reset_sequences(&mut self, identity: Identity) {
         self.identity = identity;
         self.next_sequence = 0;
         self.last_acked_sequence = None;
@@ -143,13 +144,13 @@ impl Window {
 
     /// Rewrites the batches in the window with this identity and with sequence numbers from 0 (KIP-360).
     pub(super) fn renumber(&mut self, identity: Identity) {
-        self.begin_numbers(identity);
+        self.reset_sequences(identity);
         self.unresolved = false;
         for batch in &mut self.batches {
             batch.base_sequence = self.next_sequence;
             self.next_sequence = increment_sequence(self.next_sequence, batch.count);
             batch.renumbered = true;
-            batch.overtaken_by = 0;
+            batch.later_batches_acked = 0;
             // This client built the batch, so parsing it cannot fail.
             if let Ok(bytes) = batch::with_producer(&batch.bytes, identity.id, identity.epoch, batch.base_sequence) {
                 batch.bytes = bytes;
@@ -172,8 +173,8 @@ impl Window {
     pub(super) fn acknowledge(&mut self, serial: u64, base_offset: Option<i64>) -> Option<SentBatch> {
         let index = self.batches.iter().position(|batch| batch.serial == serial)?;
         let batch = self.batches.remove(index)?;
-        self.batches.range_mut(..index).for_each(|earlier| earlier.overtaken_by += 1);
-        if self.identity != Identity::NONE && batch.overtaken_by == 0 {
+        self.batches.range_mut(..index).for_each(|earlier| earlier.later_batches_acked += 1);
+        if self.identity != Identity::NONE && batch.later_batches_acked == 0 {
             self.last_acked_sequence = Some(increment_sequence(batch.base_sequence, batch.count - 1));
         }
         let last = base_offset.map(|base| base + i64::from(batch.count) - 1);
@@ -182,7 +183,7 @@ impl Window {
     }
 
     /// Whether `sequence` directly follows the last acknowledged sequence number.
-    pub(super) fn is_next_acknowledged(&self, sequence: i32) -> bool {
+    pub(super) fn follows_last_acked(&self, sequence: i32) -> bool {
         match self.last_acked_sequence {
             Some(last) => sequence == increment_sequence(last, 1),
             None => sequence == 0,
@@ -215,7 +216,7 @@ mod tests {
             transactional: false,
         };
         let accumulator = Accumulator::new(limits, 1 << 20);
-        Window::new(accumulator.topic_with("t", 1).partition(0).expect("it has one"))
+        Window::new(accumulator.topic_with("t", 1).partition(0).expect("the partition exists"))
     }
 
     fn send(window: &mut Window, serial: u64, count: i32, state: BatchState) {
@@ -224,7 +225,7 @@ mod tests {
             builder.append(0, None, None, &[]);
         }
 
-        let base_sequence = window.number(PRODUCER, count);
+        let base_sequence = window.assign_sequence(PRODUCER, count);
         let permit = runtime::Account::new(1).try_acquire(1).expect("free");
         window.batches.push_back(SentBatch {
             serial,
@@ -236,7 +237,7 @@ mod tests {
             state,
             leader_epoch: window.leader_epoch,
             renumbered: false,
-            overtaken_by: 0,
+            later_batches_acked: 0,
             last_error: None,
             _permit: Arc::new(permit),
         });
@@ -249,14 +250,14 @@ mod tests {
         assert_eq!(window.next(now, 5, PRODUCER), Next::New);
         send(&mut window, 1, 2, BatchState::Sent);
         send(&mut window, 2, 3, BatchState::Retry(now));
-        assert_eq!(window.next(now, 5, PRODUCER), Next::Blocked, "the one before it may fail as well");
+        assert_eq!(window.next(now, 5, PRODUCER), Next::Blocked, "the previous batch may fail as well");
         let later = now + Duration::from_millis(10);
-        window.find(1).expect("there").state = BatchState::Retry(later);
+        window.find(1).expect("the batch is in the window").state = BatchState::Retry(later);
         assert_eq!(window.next(now, 5, PRODUCER), Next::Later(later));
-        assert_eq!(window.next(later, 5, PRODUCER), Next::Again);
-        window.acknowledge(1, Some(40)).expect("there");
-        assert_eq!(window.next(later, 5, PRODUCER), Next::Again);
-        assert!(window.is_next_acknowledged(2) && !window.is_next_acknowledged(3));
+        assert_eq!(window.next(later, 5, PRODUCER), Next::RetryFront);
+        window.acknowledge(1, Some(40)).expect("the batch is in the window");
+        assert_eq!(window.next(later, 5, PRODUCER), Next::RetryFront);
+        assert!(window.follows_last_acked(2) && !window.follows_last_acked(3));
     }
 
     #[tokio::test(start_paused = true)]
@@ -268,7 +269,7 @@ mod tests {
         send(&mut window, 1, 2, BatchState::Retry(later));
         assert_eq!(window.next(now, 5, PRODUCER), Next::Later(later));
         window.leader_epoch = 5;
-        assert_eq!(window.next(now, 5, PRODUCER), Next::Again);
+        assert_eq!(window.next(now, 5, PRODUCER), Next::RetryFront);
     }
 
     #[tokio::test]
@@ -276,27 +277,27 @@ mod tests {
         let mut window = window();
         let now = Instant::now();
         send(&mut window, 0, 1, BatchState::Sent);
-        window.acknowledge(0, Some(0)).expect("there");
+        window.acknowledge(0, Some(0)).expect("the batch is in the window");
         send(&mut window, 1, 1, BatchState::Sent);
         for serial in 2..=5 {
             assert_eq!(window.next(now, 5, PRODUCER), Next::New);
             send(&mut window, serial, 1, BatchState::Sent);
-            window.acknowledge(serial, Some(serial as i64)).expect("there");
+            window.acknowledge(serial, Some(serial as i64)).expect("the batch is in the window");
         }
         assert_eq!(window.next(now, 5, PRODUCER), Next::Blocked);
-        window.acknowledge(1, Some(1)).expect("there");
+        window.acknowledge(1, Some(1)).expect("the batch is in the window");
         assert_eq!(window.next(now, 5, PRODUCER), Next::New);
-        assert!(window.is_next_acknowledged(6));
+        assert!(window.follows_last_acked(6));
     }
 
     #[tokio::test]
-    async fn nothing_overtakes_the_first_batch() {
+    async fn later_batches_wait_for_the_first_acknowledgement() {
         let mut window = window();
         let now = Instant::now();
         send(&mut window, 1, 2, BatchState::Sent);
         assert_eq!(window.next(now, 5, PRODUCER), Next::Blocked);
         assert_eq!(window.next(now, 5, Identity::NONE), Next::Blocked, "batches with the old identity are in flight");
-        window.acknowledge(1, Some(0)).expect("there");
+        window.acknowledge(1, Some(0)).expect("the batch is in the window");
         send(&mut window, 2, 2, BatchState::Sent);
         assert_eq!(window.next(now, 5, PRODUCER), Next::New);
     }
@@ -307,8 +308,8 @@ mod tests {
         send(&mut window, 1, 2, BatchState::Sent);
         send(&mut window, 2, 3, BatchState::Sent);
         assert_eq!(window.next_sequence, 5);
-        window.acknowledge(1, Some(0)).expect("there");
-        let bumped = PRODUCER.bumped().expect("many are left");
+        window.acknowledge(1, Some(0)).expect("the batch is in the window");
+        let bumped = PRODUCER.bumped().expect("the epochs are not exhausted");
         assert_eq!(
             window.next(Instant::now(), 5, bumped),
             Next::Blocked,
@@ -322,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn epochs_are_used_up_before_the_last_one() {
+    fn epoch_bump_never_uses_the_last_epoch() {
         assert_eq!(Identity { id: 1, epoch: i16::MAX - 1 }.bumped(), None);
         assert_eq!(Identity { id: 1, epoch: 4 }.bumped(), Some(Identity { id: 1, epoch: 5 }));
     }

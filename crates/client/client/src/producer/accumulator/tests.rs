@@ -25,7 +25,7 @@ fn append(accumulator: &Accumulator, queue: &Arc<PartitionQueue>, bytes: usize) 
 }
 
 fn queue(accumulator: &Accumulator) -> Arc<PartitionQueue> {
-    accumulator.topic_with("t", 1).partition(0).expect("it has one")
+    accumulator.topic_with("t", 1).partition(0).expect("the partition exists")
 }
 
 #[tokio::test(start_paused = true)]
@@ -53,18 +53,18 @@ async fn sender_is_notified_once_until_the_queue_is_empty() {
     for _ in 0..3 {
         assert!(append(&accumulator, &queue, 10));
     }
-    assert_eq!(accumulator.take_awakened().len(), 1);
+    assert_eq!(accumulator.take_newly_active().len(), 1);
     queue.take().expect("a batch");
     assert!(append(&accumulator, &queue, 10));
-    assert!(accumulator.take_awakened().is_empty(), "the sender has not yet seen that it was empty");
+    assert!(accumulator.take_newly_active().is_empty(), "the sender has not yet seen that it was empty");
     queue.take().expect("a batch");
     assert_eq!(queue.readiness(Instant::now(), LINGER, false), Readiness::Empty);
     assert!(append(&accumulator, &queue, 10));
-    assert_eq!(accumulator.take_awakened().len(), 1);
+    assert_eq!(accumulator.take_newly_active().len(), 1);
 }
 
 #[tokio::test]
-async fn memory_is_bounded_and_comes_back_with_the_batch() {
+async fn memory_is_bounded_and_released_with_the_batch() {
     let accumulator = accumulator(Compression::NONE);
     let queue = queue(&accumulator);
     for _ in 0..3 {
@@ -95,7 +95,7 @@ async fn compressible_batch_holds_more_records() {
 fn records_without_a_key_avoid_unavailable_leaders() {
     let accumulator = accumulator(Compression::NONE);
     let topic = accumulator.topic_with("t", 3);
-    let queue = |number| topic.partition(number).expect("there are three");
+    let queue = |number| topic.partition(number).expect("the partition exists");
     let chosen = |adaptive| (0..30).map(|random| topic.choose(adaptive, random)).collect::<BTreeSet<i32>>();
     queue(1).is_avoided.store(true, Ordering::Relaxed);
     assert_eq!((chosen(true), chosen(false)), (BTreeSet::from([0, 2]), BTreeSet::from([0, 1, 2])));
@@ -113,14 +113,16 @@ fn round_robin_skips_leaderless_partitions() {
     let topic = accumulator.topic_with("t", 3);
     let next = |count: usize| (0..count).map(|_| topic.next_round_robin()).collect::<Vec<i32>>();
     assert_eq!(next(4), [0, 1, 2, 0]);
-    topic.partition(1).expect("there are three").has_leader.store(false, Ordering::Relaxed);
+    topic.partition(1).expect("the partition exists").has_leader.store(false, Ordering::Relaxed);
     assert_eq!(next(4), [0, 2, 0, 2]);
-    (0..3).for_each(|number| topic.partition(number).expect("there").has_leader.store(false, Ordering::Relaxed));
+    for number in 0..3 {
+        topic.partition(number).expect("the partition exists").has_leader.store(false, Ordering::Relaxed);
+    }
     assert_eq!(next(3), [2, 0, 1]);
 }
 
 #[tokio::test]
-async fn many_threads_lose_nothing() {
+async fn concurrent_appends_lose_no_records() {
     let limits =
         Limits { batch_size: 1_000, max_request_size: 100_000, compression: Compression::NONE, transactional: false };
     let accumulator = Arc::new(Accumulator::new(limits, 1 << 30));

@@ -11,23 +11,23 @@ use super::Sender;
 /// Tracks whether a broker accepts the batches that are queued for it.
 #[derive(Debug, Default)]
 pub(super) struct Availability {
-    /// The time since which batches have been waiting and none was sent.
-    held_up_since: Option<Instant>,
+    /// The start of the period in which batches have been waiting and none was sent.
+    blocked_since: Option<Instant>,
     /// Whether the availability timeout has passed.
     is_avoided: bool,
 }
 
 impl Availability {
-    /// Records whether a request was `sent` and whether batches are still `held_up`. Returns the time at which the
+    /// Records whether a request was `sent` and whether batches are still `is_blocked`. Returns the time at which the
     /// availability timeout passes, if that is in the future.
-    fn note(&mut self, sent: bool, held_up: bool, now: Instant, timeout: Duration) -> Option<Instant> {
-        if sent || !held_up {
-            self.held_up_since = None;
+    fn update(&mut self, sent: bool, is_blocked: bool, now: Instant, timeout: Duration) -> Option<Instant> {
+        if sent || !is_blocked {
+            self.blocked_since = None;
         }
-        if held_up {
-            self.held_up_since.get_or_insert(now);
+        if is_blocked {
+            self.blocked_since.get_or_insert(now);
         }
-        let until = self.held_up_since.map(|since| since + timeout);
+        let until = self.blocked_since.map(|since| since + timeout);
         self.is_avoided = until.is_some_and(|until| until <= now);
         until.filter(|until| *until > now)
     }
@@ -50,13 +50,13 @@ impl Sender {
         }
         let leader = self.leaders.get_mut(&node)?;
         let is_full = leader.in_flight >= config.max_in_flight;
-        let waits = leader.active.iter().any(|&window_id| self.windows[window_id].queue.has_waiting());
+        let has_batches = leader.active.iter().any(|&window_id| self.windows[window_id].queue.has_waiting());
         let was_avoided = leader.availability.is_avoided;
-        let again = leader.availability.note(sent, waits && (is_full || !is_connected), now, timeout);
+        let next_check = leader.availability.update(sent, has_batches && (is_full || !is_connected), now, timeout);
         if leader.availability.is_avoided != was_avoided {
             self.publish_availability();
         }
-        again
+        next_check
     }
 
     /// Sets the `is_avoided` flag of each partition for the partitioner.
@@ -89,21 +89,21 @@ mod tests {
         let begin = Instant::now();
         let at = |ms: u64| begin + Duration::from_millis(ms);
         let mut broker = Availability::default();
-        assert_eq!(broker.note(true, false, at(0), TIMEOUT), None);
-        assert_eq!(broker.note(false, true, at(100), TIMEOUT), Some(at(1_100)));
-        assert_eq!(broker.note(false, true, at(500), TIMEOUT), Some(at(1_100)));
+        assert_eq!(broker.update(true, false, at(0), TIMEOUT), None);
+        assert_eq!(broker.update(false, true, at(100), TIMEOUT), Some(at(1_100)));
+        assert_eq!(broker.update(false, true, at(500), TIMEOUT), Some(at(1_100)));
         assert!(!broker.is_avoided);
-        assert_eq!(broker.note(false, true, at(1_100), TIMEOUT), None);
+        assert_eq!(broker.update(false, true, at(1_100), TIMEOUT), None);
         assert!(broker.is_avoided);
         assert_eq!(
-            broker.note(true, true, at(1_200), TIMEOUT),
+            broker.update(true, true, at(1_200), TIMEOUT),
             Some(at(2_200)),
             "a request was sent, and more batches wait"
         );
         assert!(!broker.is_avoided);
-        broker.note(false, true, at(2_200), TIMEOUT);
+        broker.update(false, true, at(2_200), TIMEOUT);
         assert!(broker.is_avoided);
-        assert_eq!(broker.note(false, false, at(2_300), TIMEOUT), None);
+        assert_eq!(broker.update(false, false, at(2_300), TIMEOUT), None);
         assert!(!broker.is_avoided, "the waiting batches have expired");
     }
 }

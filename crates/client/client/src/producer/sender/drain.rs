@@ -41,7 +41,7 @@ impl Sender {
         let identity = self.identity?;
         let max_in_flight = self.shared.config.max_in_flight;
         match self.windows[window_id].next(now, max_in_flight, identity) {
-            Next::Again => {
+            Next::RetryFront => {
                 let window = &mut self.windows[window_id];
                 let front = window.batches.front_mut()?;
                 front.state = BatchState::Sent;
@@ -73,7 +73,7 @@ impl Sender {
         let window = &mut self.windows[window_id];
 
         let base_sequence =
-            if identity == Identity::NONE { batch::NO_SEQUENCE } else { window.number(identity, count) };
+            if identity == Identity::NONE { batch::NO_SEQUENCE } else { window.assign_sequence(identity, count) };
         let built = builder.producer(identity.id, identity.epoch, base_sequence).build();
         let bytes = match built {
             Ok(bytes) => bytes,
@@ -105,7 +105,7 @@ impl Sender {
             state: BatchState::Sent,
             leader_epoch: window.leader_epoch,
             renumbered: false,
-            overtaken_by: 0,
+            later_batches_acked: 0,
             last_error: None,
             _permit: Arc::new(permit),
         });

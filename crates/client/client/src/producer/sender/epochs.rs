@@ -1,12 +1,12 @@
 //! Gets the producer id, and bumps the epoch when the sequence numbers have a gap (KIP-360).
 
 use super::{Event, Sender};
-use crate::producer::identity::{self, NoIdentity};
+use crate::producer::identity::{self, InitProducerIdError};
 
 impl Sender {
     pub(super) fn request_identity(&mut self) {
-        let waits = self.leaders.values().any(|leader| !leader.active.is_empty()) || !self.leaderless.is_empty();
-        if self.shared.transactions.is_some() || self.is_requesting_identity || !waits {
+        let has_batches = self.leaders.values().any(|leader| !leader.active.is_empty()) || !self.leaderless.is_empty();
+        if self.shared.transactions.is_some() || self.is_requesting_identity || !has_batches {
             return;
         }
 
@@ -15,7 +15,7 @@ impl Sender {
         let events = self.events.clone();
         tokio::spawn(async move {
             let mut fetched = identity::fetch(&cluster).await;
-            if fetched.as_ref().is_err_and(NoIdentity::is_retriable) {
+            if fetched.as_ref().is_err_and(InitProducerIdError::is_retriable) {
                 tokio::time::sleep(cluster.retry_backoff(1)).await;
                 fetched = identity::fetch(&cluster).await;
             }
@@ -33,8 +33,8 @@ impl Sender {
             if window.unresolved && !window.batches.is_empty() {
                 self.unresolved.push(window_id);
             } else if std::mem::take(&mut window.unresolved) {
-                if !window.is_next_acknowledged(window.next_sequence) && !transactional {
-                    self.bump_for.push(window_id);
+                if !window.follows_last_acked(window.next_sequence) && !transactional {
+                    self.pending_bumps.push(window_id);
                 }
                 self.list(window_id);
             }
@@ -44,9 +44,9 @@ impl Sender {
     /// Bumps the epoch after a gap in the sequence numbers (KIP-360). A transactional producer does so when the
     /// transaction ends.
     pub(super) fn bump(&mut self) {
-        let Some(identity) = self.identity.filter(|_| !self.bump_for.is_empty()) else { return };
+        let Some(identity) = self.identity.filter(|_| !self.pending_bumps.is_empty()) else { return };
         if self.shared.transactions.is_some() {
-            self.bump_for.clear();
+            self.pending_bumps.clear();
             return;
         }
 
@@ -57,7 +57,7 @@ impl Sender {
         };
 
         self.identity = Some(bumped);
-        for window_id in std::mem::take(&mut self.bump_for) {
+        for window_id in std::mem::take(&mut self.pending_bumps) {
             self.windows[window_id].renumber(bumped);
             self.list(window_id);
         }

@@ -10,7 +10,7 @@ use crate::connection::ConnectError;
 use crate::long_wait;
 use crate::producer::delivery::BatchOutcome;
 use crate::producer::error::SendError;
-use crate::producer::identity::NoIdentity;
+use crate::producer::identity::InitProducerIdError;
 use crate::producer::window::BatchState;
 
 impl Sender {
@@ -21,7 +21,7 @@ impl Sender {
                     Ok(connection) => Link::Up(connection),
                     Err(error) => {
                         tracing::debug!(node, %error, "cannot reach a partition leader");
-                        self.remember_failure(node, &error);
+                        self.record_connect_error(node, &error);
                         self.report("connect to a partition leader", &error);
                         self.shared.cluster.refresh();
                         Link::Down
@@ -38,15 +38,15 @@ impl Sender {
             Event::Identity(Err(error)) if error.is_retriable() => {
                 self.is_requesting_identity = false;
                 match &error {
-                    NoIdentity::Request(error) => self.report("get a producer id", error),
-                    NoIdentity::Refused(code) => self.report("get a producer id", code),
+                    InitProducerIdError::Request(error) => self.report("get a producer id", error),
+                    InitProducerIdError::Rejected(code) => self.report("get a producer id", code),
                 }
             }
             Event::Identity(Err(error)) => {
                 self.is_requesting_identity = false;
                 self.fail_waiting(&|partition| match &error {
-                    NoIdentity::Request(error) => SendError::Request { partition, error: error.clone() },
-                    NoIdentity::Refused(code) => SendError::Refused { partition, code: *code, message: None },
+                    InitProducerIdError::Request(error) => SendError::Request { partition, error: error.clone() },
+                    InitProducerIdError::Rejected(code) => SendError::Refused { partition, code: *code, message: None },
                 });
             }
             Event::Added(window_ids, outcome) => {
@@ -64,7 +64,7 @@ impl Sender {
         }
     }
 
-    /// Reports a failure that has delayed the oldest batch for long.
+    /// Reports a failure if the oldest batch has been waiting for a long time.
     fn report(&self, operation: &str, cause: &dyn Display) {
         if let Some(oldest) = self.windows.iter().filter_map(|window| window.oldest()).min() {
             long_wait::report(oldest, operation, cause);
@@ -72,7 +72,7 @@ impl Sender {
     }
 
     /// Stores a connection error, so that a batch that times out can report it.
-    fn remember_failure(&mut self, node: NodeId, error: &ConnectError) {
+    fn record_connect_error(&mut self, node: NodeId, error: &ConnectError) {
         let Some(leader) = self.leaders.get(&node) else { return };
         for &window_id in &leader.active {
             let window = &mut self.windows[window_id];
@@ -89,7 +89,7 @@ impl Sender {
                 self.identity = Some(identity);
                 self.transaction = number;
                 self.aborting = false;
-                self.bump_for.clear();
+                self.pending_bumps.clear();
                 for window in &mut self.windows {
                     window.in_transaction = false;
                     window.unresolved = false;
@@ -98,7 +98,7 @@ impl Sender {
             Command::Abort(done) => {
                 self.aborting = true;
                 self.pending_adds.clear();
-                self.register_awakened();
+                self.register_newly_active();
                 self.fail_waiting(&|_| SendError::Aborted);
                 // The caller may have stopped waiting.
                 let _ = done.send(());
@@ -114,10 +114,10 @@ impl Sender {
                 self.shared.accumulator.complete(open.serial, BatchOutcome::Failed(error(partition.clone())));
             }
             let batches = std::mem::take(&mut window.batches).into_iter();
-            let (again, sent): (VecDeque<_>, VecDeque<_>) =
+            let (retrying, sent): (VecDeque<_>, VecDeque<_>) =
                 batches.partition(|batch| matches!(batch.state, BatchState::Retry(_)));
             window.batches = sent;
-            for batch in again {
+            for batch in retrying {
                 self.shared.accumulator.complete(batch.serial, BatchOutcome::Failed(error(partition.clone())));
             }
         }

@@ -13,7 +13,7 @@ impl Sender {
     /// Fails the batches that are older than `delivery.timeout.ms`.
     pub(super) fn expire(&mut self, now: Instant) {
         if self.next_expiry.is_none_or(|at| at > now) {
-            self.note_waiting();
+            self.schedule_expiry();
             return;
         }
 
@@ -32,7 +32,7 @@ impl Sender {
     }
 
     /// Sets the next expiry from the queued batches, which can expire before they are sent.
-    fn note_waiting(&mut self) {
+    fn schedule_expiry(&mut self) {
         if self.next_expiry.is_none() {
             let oldest = self.windows.iter().filter_map(|window| window.queue.oldest()).min();
             self.next_expiry = oldest.map(|oldest| oldest + self.shared.config.delivery_timeout);
@@ -50,7 +50,7 @@ impl Sender {
             BatchOutcome::Failed(SendError::TimedOut { partition: partition.clone(), after: timeout, last })
         };
 
-        let late: Vec<u64> =
+        let expired: Vec<u64> =
             window.batches.iter().filter(|batch| batch.created <= cutoff).map(|batch| batch.serial).collect();
         // Fail the transaction before completing the batches, so that a commit that waits for them sees the failure.
         if let Some(transactions) = &self.shared.transactions
@@ -59,7 +59,7 @@ impl Sender {
             transactions.failed(None, "records expired before they were delivered");
         }
 
-        for serial in late {
+        for serial in expired {
             if let Some(batch) = window.remove(serial) {
                 // The broker may have written the batch. New batches wait until that is resolved.
                 if idempotent && !std::mem::replace(&mut window.unresolved, true) {
