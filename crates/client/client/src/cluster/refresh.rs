@@ -132,8 +132,8 @@ struct Progress {
     failed_nodes: BTreeSet<NodeId>,
     /// The bootstrap addresses that failed with a non-retriable error, each with its error.
     fatal_errors: Vec<(String, RequestError)>,
-    /// The bootstrap addresses that have failed before the first response, each with the result of `is_unreachable_error` for its
-    /// error.
+    /// The bootstrap addresses that have failed before the first response, each with the result of
+    /// `is_unreachable_error`.
     tried: BTreeMap<String, bool>,
 }
 
