@@ -17,16 +17,16 @@ pub struct BatchInfo {
     pub last_offset: Offset,
     /// Its partition leader epoch.
     pub epoch: LeaderEpoch,
-    /// Its records if it is a control batch: the first has the base offset, and so on.
+    /// The records of a control batch, at consecutive offsets from `base_offset`. Empty for a data batch.
     pub control: Vec<ControlRecord>,
 }
 
-/// Batches as they were fetched.
+/// The batches of a Fetch response.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Batches {
     /// The bytes of all batches.
     pub bytes: Bytes,
-    /// The batches in the order of the bytes.
+    /// The batches, in the order in which they appear in `bytes`.
     pub batches: Vec<BatchInfo>,
 }
 
@@ -36,8 +36,8 @@ impl Batches {
         self.batches.is_empty()
     }
 
-    /// Do the batches continue a log that ends at `end_offset` with a record of `last_epoch`, in an epoch not above
-    /// `epoch`?
+    /// Returns true if the batches follow `end_offset` without a gap, and their epochs never decrease and lie between
+    /// `last_epoch` and `epoch`.
     pub(crate) fn continue_log(&self, end_offset: Offset, last_epoch: LeaderEpoch, epoch: LeaderEpoch) -> bool {
         let mut next = (end_offset, last_epoch);
         self.batches.iter().all(|batch| {
@@ -59,21 +59,21 @@ impl Batches {
 mod tests {
     use super::*;
 
-    fn batches(facts: &[(Offset, Offset, LeaderEpoch)]) -> Batches {
+    fn batches(ranges: &[(Offset, Offset, LeaderEpoch)]) -> Batches {
         let batch = |&(base_offset, last_offset, epoch): &(Offset, Offset, LeaderEpoch)| BatchInfo {
             base_offset,
             last_offset,
             epoch,
             control: Vec::new(),
         };
-        Batches { bytes: Bytes::new(), batches: facts.iter().map(batch).collect() }
+        Batches { bytes: Bytes::new(), batches: ranges.iter().map(batch).collect() }
     }
 
     #[test]
     fn batches_must_continue_the_log() {
         assert!(batches(&[(10, 12, 3), (13, 13, 4)]).continue_log(10, 3, 4));
         assert!(batches(&[]).continue_log(10, 3, 4));
-        for wrong in [
+        for invalid in [
             &[(11, 12, 3)][..],
             &[(10, 9, 3)],
             &[(10, 12, 3), (14, 14, 4)],
@@ -82,7 +82,7 @@ mod tests {
             &[(10, 12, 4), (13, 14, 3)],
             &[(10, Offset::MAX, 3)],
         ] {
-            assert!(!batches(wrong).continue_log(10, 3, 4), "{wrong:?}");
+            assert!(!batches(invalid).continue_log(10, 3, 4), "{invalid:?}");
         }
     }
 }

@@ -1,9 +1,8 @@
 //! The file names and framing rules of metadata log snapshots (KIP-630).
 //!
-//! `00000000000000001234-0000000007.checkpoint` holds the state after all records below offset 1234, the last of which
-//! has
-//! epoch 7. The body is a sequence of record batches with offsets from 0, all of them in the snapshot's epoch,
-//! uncompressed:
+//! `00000000000000001234-0000000007.checkpoint` holds the state after all records below offset 1234. The last of these
+//! records has epoch 7. The body is a sequence of record batches with offsets from 0, all of them in the snapshot's
+//! epoch, uncompressed:
 //!
 //! ```text
 //! control batch   SnapshotHeader, then (kraft.version ≥ 1) KRaftVersion and Voters
@@ -18,7 +17,7 @@ use std::fmt;
 
 use types::{LeaderEpoch, Offset};
 
-/// Names a snapshot: where it ends (exclusive) and the epoch of the last record in it.
+/// Identifies a snapshot by its end offset (exclusive) and the epoch of its last record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SnapshotId {
     /// The epoch of the last record in it. Ids are ordered by the epoch first.
@@ -36,7 +35,7 @@ impl SnapshotId {
         SnapshotId { epoch, end_offset }
     }
 
-    /// The file's name in its final form.
+    /// The file name of the complete snapshot.
     pub fn file_name(&self) -> String {
         format!("{self}{SUFFIX}")
     }
@@ -76,7 +75,7 @@ pub enum Stage {
 }
 
 impl CheckpointName {
-    /// Reads a file name; `None` for every other file. A partial file has a random part before its ending.
+    /// Parses a snapshot file name. Returns `None` for other files. A partial file has a random part before its suffix.
     pub fn parse(name: &str) -> Option<CheckpointName> {
         let (stage, stem) = if let Some(stem) = name.strip_suffix(PARTIAL_SUFFIX) {
             (Stage::Partial, stem)

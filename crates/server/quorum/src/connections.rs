@@ -49,7 +49,7 @@ impl Connections {
         }
     }
 
-    /// May a request be sent to the peer?
+    /// Returns true if a request may be sent to the peer.
     pub(crate) fn is_ready(&self, id: NodeId, now: Duration) -> bool {
         match self.states.get(&id) {
             None => true,
@@ -66,9 +66,9 @@ impl Connections {
     }
 
     /// Completes a request and makes the peer ready. Returns the request type, or `None` if it is not in flight.
-    pub(crate) fn complete(&mut self, id: NodeId, number: u64) -> Option<RequestKind> {
+    pub(crate) fn complete(&mut self, id: NodeId, correlation_id: u64) -> Option<RequestKind> {
         match self.states.get(&id) {
-            Some(State::Waiting { correlation, kind, .. }) if *correlation == number => {
+            Some(State::Waiting { correlation, kind, .. }) if *correlation == correlation_id => {
                 let kind = *kind;
                 self.states.remove(&id);
                 Some(kind)
@@ -84,17 +84,17 @@ impl Connections {
         }
     }
 
-    /// Has the request to this peer timed out?
+    /// Returns true if the request to this peer has timed out.
     pub(crate) fn has_timed_out(&self, id: NodeId, now: Duration) -> bool {
         matches!(self.states.get(&id), Some(State::Waiting { until, .. }) if *until <= now)
     }
 
-    /// Is the peer in its retry backoff?
+    /// Returns true if the peer is in its retry backoff.
     pub(crate) fn is_backing_off(&self, id: NodeId, now: Duration) -> bool {
         matches!(self.states.get(&id), Some(State::BackingOff { until }) if *until > now)
     }
 
-    /// Is any request in flight? A fetch is sent only if none is, so that no offset is fetched twice.
+    /// Returns true if any request is in flight. A fetch is sent only if none is, so that no offset is fetched twice.
     pub(crate) fn any_in_flight(&self, now: Duration) -> bool {
         self.states.values().any(|state| matches!(state, State::Waiting { until, .. } if *until > now))
     }
@@ -128,24 +128,24 @@ mod tests {
     #[test]
     fn response_matches_once_by_peer_and_correlation_id() {
         let mut connections = Connections::new(2_000, 20);
-        let number = connections.sent(1, RequestKind::Fetch, ms(0));
-        assert_eq!(connections.complete(2, number), None);
-        assert_eq!(connections.complete(1, number + 1), None);
-        assert_eq!(connections.complete(1, number), Some(RequestKind::Fetch));
-        assert_eq!(connections.complete(1, number), None);
+        let correlation_id = connections.sent(1, RequestKind::Fetch, ms(0));
+        assert_eq!(connections.complete(2, correlation_id), None);
+        assert_eq!(connections.complete(1, correlation_id + 1), None);
+        assert_eq!(connections.complete(1, correlation_id), Some(RequestKind::Fetch));
+        assert_eq!(connections.complete(1, correlation_id), None);
     }
 
     #[test]
     fn response_to_an_earlier_role_is_ignored() {
         let mut connections = Connections::new(2_000, 20);
-        let number = connections.sent(1, RequestKind::Vote, ms(0));
+        let correlation_id = connections.sent(1, RequestKind::Vote, ms(0));
         connections.reset_all();
-        assert_eq!(connections.complete(1, number), None);
-        assert_ne!(connections.sent(1, RequestKind::Vote, ms(0)), number);
+        assert_eq!(connections.complete(1, correlation_id), None);
+        assert_ne!(connections.sent(1, RequestKind::Vote, ms(0)), correlation_id);
     }
 
     #[test]
-    fn silent_peer_is_ready_again_after_the_timeout() {
+    fn unresponsive_peer_is_ready_again_after_the_timeout() {
         let mut connections = Connections::new(2_000, 20);
         connections.sent(1, RequestKind::Fetch, ms(0));
         assert!(!connections.is_ready(1, ms(1_999)) && connections.any_in_flight(ms(1_999)));

@@ -12,7 +12,7 @@ use crate::voters::{InvalidVoters, VoterSet};
 
 /// The version in which every value is written and read.
 const VALUE_VERSION: i16 = 0;
-/// Bytes of a control record's key.
+/// The size of a control record's key.
 const KEY_BYTES: usize = 4;
 
 /// One control record.
@@ -27,7 +27,7 @@ pub enum ControlRecord {
     },
     /// The last record of a snapshot.
     SnapshotFooter,
-    /// The level of kraft.version from here on.
+    /// The new level of kraft.version.
     KRaftVersion(i16),
     /// The new voter set. It takes effect when the record is appended, before it is committed.
     Voters(VoterSet),
@@ -40,14 +40,14 @@ pub struct LeaderChange {
     pub leader_id: NodeId,
     /// The voters at that time.
     pub voters: Vec<NodeId>,
-    /// Those of them that voted for the leader.
+    /// The voters that voted for the leader.
     pub granting_voters: Vec<NodeId>,
 }
 
 /// A control record cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidControlRecord {
-    /// The key is not two int16 with version 0.
+    /// The key is not two int16 values, or its version is not 0.
     #[error("the key is not a control record key")]
     Key,
     /// The value cannot be decoded as the type in the key.
@@ -97,7 +97,7 @@ impl ControlRecord {
         }
     }
 
-    /// Reads a record; `None` for types that do not concern the quorum.
+    /// Decodes a record. Returns `None` for record types that the quorum does not use.
     pub fn read(key: &[u8], value: Bytes) -> Result<Option<ControlRecord>, InvalidControlRecord> {
         let key: [u8; KEY_BYTES] = key.try_into().map_err(|_| InvalidControlRecord::Key)?;
         if key[..2] != [0, 0] {
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn leader_change_is_version_0_as_every_reader_expects() {
+    fn leader_change_is_encoded_as_version_0() {
         let change = LeaderChange { leader_id: 1, voters: vec![1], granting_voters: vec![1] };
         let value = ControlRecord::LeaderChange(change).value().expect("encodes");
         // int16 version, int32 leader, two compact arrays of (int32, no tags), no tags.

@@ -1,10 +1,11 @@
-//! Which candidates a voter supports beyond Raft's rules, itself included.
+//! Voting restrictions in addition to Raft's rules. They also apply to a voter's own candidacy.
 //!
-//! 1. None whose log lacks a record that any peer, also a broker, has reported as committed.
+//! 1. A voter rejects a candidate that lacks a record that any peer, including a broker, has reported as committed.
 //! 2. A voter that started with an empty log may have acknowledged records that it no longer has. Until it has caught
-//!    up with a leader, it supports a candidate only if it has heard all other voters and none has a later log.
-//! 3. The exception is a new cluster. While no peer reports committed records, an empty voter supports an empty
-//!    candidate, and is complete from that vote on.
+//!    up with a leader, it votes for a candidate only if all other voters have reported their log ends and none is
+//!    ahead of the candidate.
+//! 3. The exception is a new cluster. While no peer reports committed records, a voter with an empty log may vote for a
+//!    candidate with an empty log. After that vote, its log counts as complete.
 //! 4. A voter that cannot write its log does not become a candidate.
 //!
 //! Rule 2 does not apply to a candidate that sends no `LogSummary`, such as Apache Kafka.
@@ -22,12 +23,12 @@ use crate::quorum::Quorum;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Completeness {
-    /// The log is empty, and nothing shows that the cluster is not new.
+    /// The log is empty, and the cluster appears to be new.
     #[default]
     New,
     /// The cluster has records, and this replica may have lost some.
     CatchingUp,
-    /// It took part in the first election, or has caught up with a leader.
+    /// This replica took part in the first election, or has caught up with a leader.
     Complete,
 }
 
@@ -38,18 +39,18 @@ pub enum Abstention {
     /// Another node has records that the next leader needs.
     #[error("node {node_id} has metadata up to {end}, which this node lacks")]
     Behind {
-        /// That node.
+        /// The node that has the records.
         node_id: NodeId,
         /// The end of those records.
         end: EpochEnd,
     },
-    /// These voters may have such records.
-    #[error("its metadata log was empty or has lost records, and the voters {0:?} may have a later one")]
+    /// These voters have not reported their log ends yet, and may have records that the next leader needs.
+    #[error("its metadata log was empty or has lost records, and the voters {0:?} may have a more recent log")]
     AwaitingVoters(Vec<NodeId>),
-    /// It would start a second log.
+    /// This voter's log is empty. As leader it would start a second, unrelated log.
     #[error("its metadata log is empty, but the cluster is not new")]
     Empty,
-    /// See `Input::Writable`.
+    /// This voter cannot write its log. See `Input::Writable`.
     #[error("it cannot write its metadata log")]
     Unwritable,
 }
@@ -58,11 +59,11 @@ pub enum Abstention {
 pub(crate) struct Eligibility {
     pub(crate) completeness: Completeness,
     pub(crate) is_writable: bool,
-    /// A leader's high watermark that the log has reached. The replica is complete when that is durable.
+    /// A leader's high watermark that the log has reached. The log is complete once it is durable up to this offset.
     pub(crate) caught_up_at: Option<Offset>,
-    /// During a step: the voters in the summary of the message's sender.
+    /// The voters listed in the sender's `LogSummary`. Set only while that sender's message is handled.
     pub(crate) sender_voters: Option<Vec<NodeId>>,
-    /// The log ends that peers have reported, while this replica is not complete.
+    /// The log ends that peers have reported. They are recorded only while this replica's log is not complete.
     ends: BTreeMap<NodeId, EpochEnd>,
     /// The latest committed position that a peer has reported, and that peer.
     committed: (EpochEnd, NodeId),
@@ -90,14 +91,14 @@ impl Eligibility {
         }
     }
 
-    /// Ends the state `New`.
+    /// Changes the state to `completeness` if it is still `New`.
     pub(crate) fn leave_new(&mut self, completeness: Completeness) {
         if self.completeness == Completeness::New {
             self.completeness = completeness;
         }
     }
 
-    fn note_end(&mut self, node_id: NodeId, end: EpochEnd) {
+    fn record_log_end(&mut self, node_id: NodeId, end: EpochEnd) {
         let has_space = self.ends.len() < MAX_OBSERVERS || self.ends.contains_key(&node_id);
         if self.completeness != Completeness::Complete && has_space {
             self.ends.insert(node_id, end);
@@ -106,7 +107,7 @@ impl Eligibility {
 }
 
 impl Quorum {
-    /// Why this voter cannot become a candidate now. A sole voter always can.
+    /// Returns the reason why this voter cannot become a candidate now, if any. A sole voter is always eligible.
     pub fn abstention(&self) -> Option<Abstention> {
         if self.voters().is_only(&self.options.local) {
             return None;
@@ -114,19 +115,19 @@ impl Quorum {
         if !self.eligibility.is_writable {
             return Some(Abstention::Unwritable);
         }
-        self.objection(self.log.end(), &self.voters().ids().collect::<Vec<_>>())
+        self.rejection_reason(self.log.end(), &self.voters().ids().collect::<Vec<_>>())
     }
 
-    /// Do the rules above allow a vote for this candidate?
+    /// Returns true if the rules of this module allow a vote for the candidate.
     pub(crate) fn supports(&mut self, request: &VoteRequest) -> bool {
         let end = EpochEnd { epoch: request.last_epoch, end_offset: request.end_offset };
-        self.eligibility.note_end(request.candidate.id, end);
+        self.eligibility.record_log_end(request.candidate.id, end);
         end.end_offset >= self.history.committed.end_offset
-            && self.objection(end, self.eligibility.sender_voters.as_deref().unwrap_or_default()).is_none()
+            && self.rejection_reason(end, self.eligibility.sender_voters.as_deref().unwrap_or_default()).is_none()
     }
 
-    /// The reason against a candidate with this log end and these voters.
-    fn objection(&self, candidate: EpochEnd, voters: &[NodeId]) -> Option<Abstention> {
+    /// Returns the reason to reject a candidate, if any, given its log end and its voter set.
+    fn rejection_reason(&self, candidate: EpochEnd, voters: &[NodeId]) -> Option<Abstention> {
         let Eligibility { completeness, ref ends, committed: (end, node_id), .. } = self.eligibility;
         if candidate.epoch < end.epoch || candidate.end_offset < end.end_offset {
             return Some(Abstention::Behind { node_id, end });
@@ -139,24 +140,24 @@ impl Quorum {
             _ => {}
         }
 
-        let mut unheard = Vec::new();
+        let mut unreported = Vec::new();
         for &node_id in voters.iter().filter(|&&id| id != self.options.local.id) {
             match ends.get(&node_id) {
                 Some(&end) if end > candidate => return Some(Abstention::Behind { node_id, end }),
                 Some(_) => {}
-                None => unheard.push(node_id),
+                None => unreported.push(node_id),
             }
         }
-        (!unheard.is_empty()).then_some(Abstention::AwaitingVoters(unheard))
+        (!unreported.is_empty()).then_some(Abstention::AwaitingVoters(unreported))
     }
 
-    /// Records what a peer with a related log reports.
-    pub(crate) fn note_summary(&mut self, peer: &LogSummary) {
+    /// Records the log end and committed position of a peer. The caller has checked that the logs are related.
+    pub(crate) fn record_summary(&mut self, peer: &LogSummary) {
         let eligibility = &mut self.eligibility;
         if peer.committed.end_offset > 0 && self.log.end_offset() == 0 && self.options.can_become_voter {
             eligibility.completeness = Completeness::CatchingUp;
         }
-        eligibility.note_end(peer.node_id, peer.end);
+        eligibility.record_log_end(peer.node_id, peer.end);
         if peer.committed > eligibility.committed.0 {
             eligibility.committed = (peer.committed, peer.node_id);
         }

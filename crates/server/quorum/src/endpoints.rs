@@ -8,7 +8,7 @@ pub const MAX_ENDPOINTS: usize = 64;
 /// One listener of a node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Endpoint {
-    /// The listener's name, in capitals as Kafka normalizes it.
+    /// The listener's name, in upper case, as Kafka normalizes it.
     pub name: Str,
     /// Host name or address.
     pub host: Str,
@@ -29,7 +29,7 @@ impl Endpoint {
     }
 }
 
-/// All listeners of a node, each name once, ordered by name: equal sets are equal values.
+/// All listeners of a node. They are unique and sorted by name, so that equal sets compare as equal.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Endpoints(Vec<Endpoint>);
 
@@ -42,7 +42,7 @@ impl Endpoints {
         Endpoints(all)
     }
 
-    /// A node with one listener.
+    /// Creates a set with one listener.
     pub fn single(name: impl Into<Str>, host: impl Into<Str>, port: u16) -> Endpoints {
         Endpoints(vec![Endpoint::new(name, host, port)])
     }
@@ -52,7 +52,7 @@ impl Endpoints {
         self.0.is_empty()
     }
 
-    /// How many listeners are known.
+    /// The number of listeners.
     pub fn len(&self) -> usize {
         self.0.len()
     }
@@ -68,7 +68,7 @@ impl Endpoints {
     }
 }
 
-/// The destination of a request. Bootstrap servers, whose ids are unknown, get ids from −2 downward.
+/// The destination of a request. The node ids of bootstrap servers are unknown, so they get ids from −2 downward.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Destination {
     /// The node's id, or a negative number for a bootstrap server.
@@ -80,7 +80,7 @@ pub struct Destination {
 }
 
 impl Destination {
-    /// The node `id` at an endpoint.
+    /// Creates the destination for node `id` at `endpoint`.
     pub fn at(id: NodeId, endpoint: &Endpoint) -> Destination {
         Destination { id, host: endpoint.host.clone(), port: endpoint.port }
     }
@@ -117,11 +117,11 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_read() {
+    fn host_and_port_are_parsed() {
         assert_eq!(parse_host_port("[::1]:9093"), Some(("::1", 9093)));
         assert_eq!(parse_host_port("host:1"), Some(("host", 1)));
-        for wrong in ["host", ":1", "::1:9093", "host:70000", "[::1:9093"] {
-            assert_eq!(parse_host_port(wrong), None, "{wrong}");
+        for invalid in ["host", ":1", "::1:9093", "host:70000", "[::1:9093"] {
+            assert_eq!(parse_host_port(invalid), None, "{invalid}");
         }
     }
 }

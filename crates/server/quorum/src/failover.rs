@@ -10,16 +10,15 @@
 //! A failover only changes timing. The pre-vote is never skipped and the voting rules stay the same. While it lasts:
 //!
 //! - A follower grants pre-votes.
-//! - A voter that rejects a pre-vote is asked again after the retry backoff, because it may not have noticed the loss
-//!   yet.
-//! - Of two voters whose pre-votes cross, the one with the shorter log or the higher id stops its round.
+//! - A rejected pre-vote is retried after the retry backoff, because the voter may not have noticed the loss yet.
+//! - If two voters request pre-votes at the same time, the one with the shorter log or the higher id stops its round.
 //! - An election round times out after about `ROUND_TIMEOUT_MS`. Each further round gets more time, so that slow disks
 //!   and networks can complete one.
 //! - Fetches go to the leader and to all bootstrap servers in parallel and are not parked, so that an unresponsive node
 //!   does not delay the discovery of the new leader.
 //!
-//! After one fetch timeout plus one election timeout the configured timeouts apply again. That outlasts an Apache Kafka
-//! voter, which rejects pre-votes until its own fetch timeout expires.
+//! After one fetch timeout plus one election timeout the configured timeouts apply again. This period is long enough
+//! for an Apache Kafka voter, which rejects pre-votes until its own fetch timeout expires.
 
 use std::time::Duration;
 
@@ -36,7 +35,7 @@ pub(crate) const RANK_STEP_MS: i64 = 20;
 const PROBE_TIMEOUT_MS: i64 = 40;
 /// The timeout of the first election round.
 const ROUND_TIMEOUT_MS: i64 = 100;
-/// What each further round adds to the timeout.
+/// The increase of the timeout with each further round.
 const ROUND_TIMEOUT_STEP_MS: i64 = 50;
 /// The upper bound of the random part of a round's timeout.
 const ROUND_JITTER_MS: u64 = 10;
@@ -52,7 +51,7 @@ pub(crate) struct Failover {
     campaign_at: Duration,
     /// When the configured timeouts apply again.
     until: Duration,
-    /// The pre-vote rounds that this voter has started.
+    /// The number of pre-vote rounds that this voter has started.
     rounds: i64,
 }
 
@@ -64,7 +63,7 @@ impl Quorum {
         if !is_current || is_repeated || leader_id == self.options.local.id {
             return;
         }
-        let wait_ms = self.rank_without(leader_id) * RANK_STEP_MS;
+        let wait_ms = self.failover_rank(leader_id) * RANK_STEP_MS;
         self.begin_failover(now, leader_id, false, wait_ms);
         self.campaign_by(now.after_ms(PROBE_TIMEOUT_MS + wait_ms));
     }
@@ -93,7 +92,7 @@ impl Quorum {
         }
     }
 
-    /// Brings the start of the next pre-vote round forward to `moment`.
+    /// Brings the start of the next pre-vote round forward to `instant`.
     fn campaign_by(&mut self, instant: Duration) {
         let deadline = match &mut self.role {
             Role::Follower(follower) => Some(&mut follower.fetch_deadline),
@@ -116,25 +115,26 @@ impl Quorum {
         }
     }
 
-    /// Is `peer` the leader of the current epoch, and suspected on a hint alone?
+    /// Returns true if `peer` is the leader of the current epoch and was reported as lost, but has not resigned.
     pub(crate) fn suspects(&self, peer: NodeId) -> bool {
         self.failover
             .is_some_and(|failover| !failover.resigned && failover.leader_id == peer && failover.epoch == self.epoch())
     }
 
-    /// A leader works. Responses to the parallel fetches are dropped, so that no offset is fetched twice.
+    /// Ends the failover because a live leader was found. Responses to the parallel fetches are dropped, so that no
+    /// offset is fetched twice.
     pub(crate) fn end_failover(&mut self) {
         if self.failover.take().is_some() {
             self.connections.reset_all();
         }
     }
 
-    /// The leader of `epoch` is known. That ends the failover of an earlier epoch.
+    /// Ends a failover from an earlier epoch once the leader of `epoch` is known.
     pub(crate) fn end_failover_before(&mut self, epoch: LeaderEpoch) {
         self.failover.take_if(|failover| failover.epoch < epoch);
     }
 
-    /// Do the short timers apply?
+    /// Returns true while the short failover timers apply.
     pub(crate) fn is_failing_over(&self, now: Now) -> bool {
         self.active_failover(now).is_some()
     }
@@ -143,7 +143,7 @@ impl Quorum {
         self.failover.filter(|failover| now.monotonic < failover.until)
     }
 
-    /// This voter starts a pre-vote round.
+    /// Counts a pre-vote round that this voter starts.
     pub(crate) fn count_failover_round(&mut self) {
         if let Some(failover) = &mut self.failover {
             failover.rounds = failover.rounds.saturating_add(1);
@@ -154,13 +154,13 @@ impl Quorum {
     pub(crate) fn failover_round_ms(&mut self, now: Now) -> Option<i64> {
         let failover = self.active_failover(now)?;
         let growth_ms = (failover.rounds - 1).max(0).saturating_mul(ROUND_TIMEOUT_STEP_MS);
-        let stagger_ms = self.rank_without(failover.leader_id) * RANK_STEP_MS;
+        let stagger_ms = self.failover_rank(failover.leader_id) * RANK_STEP_MS;
         let jitter_ms = self.random.below(ROUND_JITTER_MS) as i64;
         Some(growth_ms.saturating_add(ROUND_TIMEOUT_MS + stagger_ms + jitter_ms))
     }
 
     /// The number of voters with a lower id than this replica, not counting the lost leader.
-    pub(crate) fn rank_without(&self, leader_id: NodeId) -> i64 {
+    pub(crate) fn failover_rank(&self, leader_id: NodeId) -> i64 {
         let local = self.options.local.id;
         self.membership.voters().ids().filter(|&id| id != leader_id && id < local).count() as i64
     }

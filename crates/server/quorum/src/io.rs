@@ -55,7 +55,7 @@ pub enum Input {
         /// The epoch in which the fsync was requested.
         epoch: LeaderEpoch,
     },
-    /// This node wrote a snapshot of its own.
+    /// This node has written a snapshot.
     SnapshotStored(SnapshotInfo),
     /// The log start offset advanced to the end of a snapshot, and older snapshots were deleted.
     LogStartAdvanced {
@@ -71,7 +71,7 @@ pub enum Input {
         /// The voters in it.
         voters: Option<VoterSet>,
     },
-    /// The snapshot of `Output::InstallSnapshot` is not valid; the log is as it was.
+    /// The snapshot of `Output::InstallSnapshot` is invalid. The log is unchanged.
     SnapshotRejected {
         /// The rejected snapshot.
         id: SnapshotId,
@@ -110,7 +110,7 @@ pub enum Input {
 /// An action for the driver to execute.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Output {
-    /// Write `quorum-state`, durably, before anything that follows.
+    /// Write and fsync `quorum-state` before executing any later output.
     Persist(QuorumState),
     /// Append one control batch at the end of the log.
     AppendControl {
@@ -121,11 +121,11 @@ pub enum Output {
         /// The records.
         records: Vec<ControlRecord>,
     },
-    /// Append fetched batches as they are.
+    /// Append fetched batches unchanged.
     Append(Batches),
     /// Truncate the log.
     Truncate {
-        /// The new end.
+        /// The new log end offset.
         end_offset: Offset,
     },
     /// Start an fsync of the log, then report `LogSynced` with the same values.
@@ -166,7 +166,7 @@ pub enum Output {
     },
     /// This replica is no longer the leader. Its uncommitted records may or may not survive.
     LostLeadership {
-        /// The epoch that was led.
+        /// The epoch in which this replica was the leader.
         epoch: LeaderEpoch,
     },
     /// The epoch or the known leader changed.
@@ -208,7 +208,7 @@ pub enum Alarm {
         named: NodeId,
         /// The epoch.
         epoch: LeaderEpoch,
-        /// The leader that is known.
+        /// The leader that this replica knows.
         known: Option<NodeId>,
     },
     /// The leader requests the truncation of committed records.
@@ -225,7 +225,7 @@ pub enum Alarm {
     /// Fetched batches do not continue the log.
     #[error("fetched records do not start at the log end offset {end_offset}")]
     InvalidRecords {
-        /// Where the log ends.
+        /// The log end offset.
         end_offset: Offset,
     },
     /// An offered or downloaded snapshot is invalid.
@@ -245,7 +245,7 @@ pub enum Alarm {
     /// The majority of the voters did not fetch.
     #[error("resigning as leader of epoch {0}: a majority of the voters did not fetch in time")]
     QuorumLost(LeaderEpoch),
-    /// A peer has the same cluster id, but other committed records.
+    /// A peer has the same cluster id, but different committed records.
     #[error(
         "the metadata log of node {node_id} has another origin or other committed records than this node's \
          (committed there: {theirs}; here: {own})"
@@ -255,7 +255,7 @@ pub enum Alarm {
         node_id: NodeId,
         /// The end of its committed records.
         theirs: EpochEnd,
-        /// The end of this replica's.
+        /// The end of this replica's committed records.
         own: EpochEnd,
     },
     /// This replica is the only voter of its quorum, and a leader of another quorum has the same cluster id.
@@ -271,7 +271,7 @@ pub enum Alarm {
     },
 }
 
-/// Names a peer in a message. Bootstrap servers have negative ids, which mean nothing to an operator.
+/// Describes a peer for an alarm message. Bootstrap servers have negative ids, which mean nothing to an operator.
 fn peer(id: NodeId) -> String {
     if id < 0 { "a bootstrap server".to_owned() } else { format!("node {id}") }
 }

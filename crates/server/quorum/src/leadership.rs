@@ -42,7 +42,8 @@ impl Quorum {
         LeaderHint { epoch: self.election.epoch, leader_id, address }
     }
 
-    /// The endpoints of the leader that a hint names: those it carries, or those of the voter set.
+    /// The endpoints of the leader in `hint`. They come from the hint if it has an address, and otherwise from the
+    /// voter set.
     fn hinted_endpoints(&self, hint: &LeaderHint) -> Endpoints {
         match (&hint.address, hint.leader_id) {
             (Some(address), Some(_)) => Endpoints::single(&self.options.listener, &address.host, address.port),
@@ -134,19 +135,21 @@ impl Quorum {
         LeaderReport::Learned
     }
 
-    /// Is this replica the only voter, with a log that ends in an epoch that it committed alone?
+    /// Returns true if this replica is the only voter and has committed the last epoch of its log on its own.
     ///
-    /// Then no other node of its quorum can lead this or a later epoch: a voter from an earlier voter set needs this
-    /// replica's vote, and has an older log. Such a leader belongs to another quorum with the same cluster id. Equal
-    /// offsets and epochs do not mean equal records there, so fetching from it would join two unrelated logs.
+    /// In that case no other node of its quorum can lead this or a later epoch: a voter from an earlier voter set needs
+    /// this replica's vote, and has an older log. Any other leader must belong to a different quorum with the same
+    /// cluster id. Its log has different records at the same offsets and epochs, so fetching from it would merge two
+    /// unrelated logs.
     pub(crate) fn has_committed_alone(&self) -> bool {
         self.sole_voter_epoch == Some(self.log.last_epoch()) && self.membership.voters().is_only(&self.options.local)
     }
 
-    /// Is a request of an older epoch meant for another disk of this node, while this replica is the only voter?
+    /// Returns true if this replica is the only voter, and a request with an older epoch is addressed to a different
+    /// directory id of this node.
     ///
-    /// Then this node was formatted as a quorum of its own. Its epoch and leader must stay out of the response, because
-    /// they would depose the leader of the sender's quorum.
+    /// In that case this node was reformatted as a standalone quorum. The response must not include its epoch and
+    /// leader, because they would depose the leader of the sender's quorum.
     pub(crate) fn is_from_foreign_quorum(&self, voter: &Option<ReplicaKey>, epoch: LeaderEpoch) -> bool {
         epoch < self.election.epoch && !self.is_addressed_to_local(voter) && self.has_committed_alone()
     }

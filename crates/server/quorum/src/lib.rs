@@ -10,7 +10,7 @@
 //! |---|---|
 //! | R1 | an epoch has at most one leader |
 //! | R2, R3 | a replica's epoch never decreases, and it votes once per epoch, even across restarts |
-//! | R4, R5 | logs that agree on an offset and its epoch agree below; a leader's log holds everything committed |
+//! | R4, R5 | logs with the same epoch at an offset are equal up to it; a leader has all committed records |
 //! | R6, R7 | committed records are never lost or changed; the high watermark is monotonic and durable on a majority |
 //! | R8 | nothing is committed in an epoch before its first record |
 //! | R9 | voters change one at a time |

@@ -20,7 +20,7 @@ pub struct EpochStart {
     pub start_offset: Offset,
 }
 
-/// Where an epoch ends in a log. Ordered by the epoch first, as the logs of candidates are.
+/// Where an epoch ends in a log. Ordered by epoch, then by offset, which is how elections compare logs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EpochEnd {
     /// The requested epoch, or the largest earlier epoch in the log.
@@ -53,13 +53,13 @@ pub struct RecoveredLog {
     pub end_offset: Offset,
     /// The offset up to which the log is durable. It is the end offset if the driver fsyncs the log on opening it.
     pub synced_end_offset: Offset,
-    /// The epochs of the log, ascending (`leader-epoch-checkpoint`, or made by reading the log).
+    /// The epochs of the log, ascending (`leader-epoch-checkpoint`, or rebuilt from the log).
     pub epochs: Vec<EpochStart>,
     /// Complete snapshots; the bootstrap checkpoint `0-0` may be among them.
     pub snapshots: Vec<SnapshotInfo>,
-    /// The levels of kraft.version by the offset of their record; those of a snapshot have the offset `end_offset - 1`.
+    /// The kraft.version levels with their record offsets. A snapshot's level has the offset `end_offset - 1`.
     pub kraft_versions: Vec<(Offset, i16)>,
-    /// The voter sets by the offset of their record, likewise; those of the bootstrap checkpoint have the offset −1.
+    /// The voter sets with their record offsets, as in `kraft_versions`. The bootstrap checkpoint's set has offset −1.
     pub voters: Vec<(Offset, VoterSet)>,
     /// The last `Quorum::log_identity` that was stored.
     pub identity: Option<LogIdentity>,
@@ -70,7 +70,7 @@ pub struct RecoveredLog {
 /// The result of validating a replica's fetch offset and last fetched epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Position {
-    /// Both logs are equal up to there.
+    /// The logs are equal up to the fetch offset.
     Valid,
     /// The logs diverge, at this epoch end or earlier.
     Diverging(EpochEnd),
@@ -88,17 +88,17 @@ pub(crate) struct LogView {
 }
 
 impl LogView {
-    pub(crate) fn new(facts: &RecoveredLog) -> LogView {
+    pub(crate) fn new(recovered: &RecoveredLog) -> LogView {
         assert!(
-            0 <= facts.start_offset && facts.start_offset <= facts.end_offset,
-            "a log does not end before it starts"
+            0 <= recovered.start_offset && recovered.start_offset <= recovered.end_offset,
+            "the log start offset must be between 0 and the log end offset"
         );
         let view = LogView {
-            start_offset: facts.start_offset,
-            end_offset: facts.end_offset,
-            synced_end_offset: facts.synced_end_offset.clamp(facts.start_offset, facts.end_offset),
-            epochs: facts.epochs.clone(),
-            snapshots: facts
+            start_offset: recovered.start_offset,
+            end_offset: recovered.end_offset,
+            synced_end_offset: recovered.synced_end_offset.clamp(recovered.start_offset, recovered.end_offset),
+            epochs: recovered.epochs.clone(),
+            snapshots: recovered
                 .snapshots
                 .iter()
                 .filter(|snapshot| snapshot.id != SnapshotId::BOOTSTRAP)
@@ -122,7 +122,7 @@ impl LogView {
         self.synced_end_offset
     }
 
-    /// The epoch of the last record; of the snapshot the log starts at; 0 for an empty log.
+    /// The epoch of the last record. If the log is empty, the epoch of the latest snapshot, or 0 without a snapshot.
     pub(crate) fn last_epoch(&self) -> LeaderEpoch {
         match self.epochs.last() {
             Some(last) => last.epoch,
@@ -146,7 +146,7 @@ impl LogView {
         EpochEnd { epoch: self.last_epoch(), end_offset: self.end_offset }
     }
 
-    /// `end_offset` with the epoch of the record before it, if the log or the latest snapshot shows that.
+    /// Pairs `end_offset` with the epoch of the preceding record, taken from the log or the latest snapshot.
     pub(crate) fn position_at(&self, end_offset: Offset) -> Option<EpochEnd> {
         let snapshot = self.latest_snapshot().filter(|id| id.end_offset == end_offset);
         Some(EpochEnd { epoch: self.epoch_before(end_offset).or(snapshot.map(|id| id.epoch))?, end_offset })
@@ -171,7 +171,7 @@ impl LogView {
     /// Validates the fetch position of a replica whose log ends at `offset` with a record of `epoch`.
     pub(crate) fn position_of(&self, offset: Offset, epoch: LeaderEpoch) -> Position {
         if offset == 0 {
-            // An empty replica is served faster by a snapshot than by the whole log.
+            // An empty replica catches up faster from a snapshot than from the whole log.
             return self.latest_snapshot().map_or(Position::Valid, Position::Snapshot);
         }
         if let (Some(earliest), Some(latest)) = (self.earliest_snapshot(), self.latest_snapshot()) {
@@ -195,7 +195,7 @@ impl LogView {
         offset.min(self.end_offset)
     }
 
-    /// Records of `epoch` were appended up to `end_offset`.
+    /// Records an append in `epoch` that ends at `end_offset`.
     pub(crate) fn append(&mut self, epoch: LeaderEpoch, end_offset: Offset) {
         assert!(end_offset >= self.end_offset, "an append does not shorten the log");
         if end_offset > self.end_offset && self.epochs.last().is_none_or(|last| last.epoch < epoch) {
@@ -211,19 +211,19 @@ impl LogView {
         self.epochs.retain(|entry| entry.start_offset < self.end_offset);
     }
 
-    /// The log is durable up to `end_offset`.
+    /// Records that the log is durable up to `end_offset`.
     pub(crate) fn synced(&mut self, end_offset: Offset) {
         self.synced_end_offset = self.synced_end_offset.max(end_offset.min(self.end_offset));
     }
 
-    /// This replica wrote a snapshot of its own.
+    /// Records a snapshot that this replica has written.
     pub(crate) fn snapshot_stored(&mut self, snapshot: SnapshotInfo) {
         if snapshot.id != SnapshotId::BOOTSTRAP {
             self.snapshots.insert(snapshot.id, snapshot.size_bytes);
         }
     }
 
-    /// The log now starts at `start_offset`; snapshots that end before it are gone.
+    /// Advances the log start offset and drops the snapshots that end before it.
     pub(crate) fn start_advanced(&mut self, start_offset: Offset) {
         self.start_offset = start_offset.clamp(self.start_offset, self.end_offset);
         let start_offset = self.start_offset;
@@ -256,7 +256,7 @@ impl LogView {
         self.snapshots.get(&id).copied()
     }
 
-    /// Is the snapshot ahead of the log, so that it can replace the log?
+    /// Returns true if the snapshot is ahead of the log and so can replace it.
     pub(crate) fn is_behind(&self, id: SnapshotId) -> bool {
         (id.epoch, id.end_offset) > (self.last_epoch(), self.end_offset)
     }
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn log_behind_the_start_gets_a_snapshot() {
+    fn fetch_below_the_log_start_offset_gets_a_snapshot() {
         let id = SnapshotId::new(10, 1);
         let mut log = log(30, &[(1, 0), (3, 10), (5, 20)]);
         log.snapshot_stored(SnapshotInfo { id, size_bytes: 7 });
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn installed_snapshot_is_the_whole_log() {
+    fn installed_snapshot_replaces_the_whole_log() {
         let mut log = log(30, &[(1, 0)]);
         let id = SnapshotId::new(100, 8);
         assert!(log.is_behind(id));

@@ -16,8 +16,8 @@ pub(crate) struct Membership {
 }
 
 impl Membership {
-    pub(crate) fn new(static_voters: VoterSet, facts: &RecoveredLog) -> Membership {
-        Membership { static_voters, voters: facts.voters.clone(), kraft_versions: facts.kraft_versions.clone() }
+    pub(crate) fn new(static_voters: VoterSet, recovered: &RecoveredLog) -> Membership {
+        Membership { static_voters, voters: recovered.voters.clone(), kraft_versions: recovered.kraft_versions.clone() }
     }
 
     /// The current voter set.
@@ -35,22 +35,22 @@ impl Membership {
         self.kraft_versions.last().map_or(0, |(_, level)| *level)
     }
 
-    /// The level of kraft.version that the records below `end_offset` set.
+    /// The kraft.version in effect after the records below `end_offset`.
     pub(crate) fn kraft_version_before(&self, end_offset: Offset) -> i16 {
         last_before(&self.kraft_versions, end_offset).copied().unwrap_or(0)
     }
 
-    /// The voters that the records below `end_offset` set.
+    /// The voter set in effect after the records below `end_offset`.
     pub(crate) fn voters_before(&self, end_offset: Offset) -> Option<&VoterSet> {
         last_before(&self.voters, end_offset)
     }
 
-    /// Can voters be added and removed?
+    /// Returns true if voters can be added and removed.
     pub(crate) fn is_dynamic(&self) -> bool {
         self.kraft_version() >= 1
     }
 
-    /// A control record was appended at `offset`. Returns whether it concerns the voters.
+    /// Applies the control record appended at `offset`. Returns true if it is a Voters record.
     pub(crate) fn record(&mut self, offset: Offset, record: &ControlRecord) -> bool {
         match record {
             ControlRecord::KRaftVersion(level) => self.kraft_versions.push((offset, *level)),
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn last_voters_before_the_start_still_count() {
+    fn last_voter_set_before_the_log_start_offset_is_kept() {
         let mut membership = Membership::new(VoterSet::default(), &RecoveredLog::default());
         for (offset, text) in [(-1, "1@a:1"), (10, "1@a:1,2@b:1"), (20, "2@b:1")] {
             membership.record(offset, &ControlRecord::Voters(set(text)));

@@ -10,7 +10,7 @@ use crate::voters::{VersionRange, Voter, VoterSet};
 pub const MAX_WAITING_FETCHES: usize = 10_000;
 /// The maximum number of tracked observers. A new one evicts the observer with the oldest fetch.
 pub const MAX_OBSERVERS: usize = 10_000;
-/// The leader drops an observer that has not fetched for this time.
+/// The leader drops an observer that has not fetched for this long.
 pub const OBSERVER_SESSION_MS: i64 = 300_000;
 /// A new voter must have fetched within this time to be added.
 pub const CAUGHT_UP_WITHIN_MS: i64 = 3_600_000;
@@ -24,28 +24,29 @@ pub struct QuorumOptions {
     pub local: ReplicaKey,
     /// The first of `controller.listener.names`: the listener that requests are sent to.
     pub listener: Str,
-    /// Where this replica listens (as advertised), the listener above among them if it can become a voter.
+    /// This replica's advertised endpoints. They must include `listener` if the replica can become a voter.
     pub endpoints: Endpoints,
-    /// Which levels of kraft.version this replica supports.
+    /// The kraft.version levels that this replica supports.
     pub kraft_version: VersionRange,
     /// True for a controller, which may become a voter and so must fsync its log before each fetch. False for a broker.
     pub can_become_voter: bool,
     /// Whether an observer controller adds itself as a voter (`controller.quorum.auto.join.enable`).
     pub auto_join: bool,
     /// With an empty log, this replica needs the votes of all voters (`vltava.quorum.unanimous.bootstrap`). A voter
-    /// with records rejects it, so voters that lost their disks cannot start the log again.
+    /// with records rejects such a candidate, so voters that lost their disks cannot start a new log.
     pub unanimous_bootstrap: bool,
-    /// This replica is known to have lost its log. It supports no candidate with an empty log, itself included.
+    /// This replica is known to have lost its log. It does not vote for any candidate with an empty log, including
+    /// itself.
     pub has_lost_log: bool,
-    /// `controller.quorum.voters`; used while the log holds no voters.
+    /// `controller.quorum.voters`; used while the log has no Voters record.
     pub static_voters: VoterSet,
-    /// `controller.quorum.bootstrap.servers`; the static voters where it is empty.
+    /// `controller.quorum.bootstrap.servers`; if empty, the static voters are used.
     pub bootstrap_servers: Vec<Destination>,
     /// Without a leader, an election starts after one to two times this timeout.
     pub election_timeout_ms: i64,
-    /// A voter that could not fetch for this time starts an election.
+    /// A voter that could not fetch for this long starts an election.
     pub fetch_timeout_ms: i64,
-    /// The longest wait of a voter that is not the preferred successor of a leader that resigned.
+    /// The maximum time that a voter waits to start an election after the leader has resigned.
     pub election_backoff_max_ms: i64,
     /// The timeout of a request to a peer.
     pub request_timeout_ms: i64,
@@ -62,7 +63,7 @@ pub struct QuorumOptions {
 }
 
 impl QuorumOptions {
-    /// A controller with Kafka's defaults, without voters and bootstrap servers.
+    /// Creates the options of a controller with Kafka's defaults, and with no voters or bootstrap servers.
     pub fn new(cluster_id: impl Into<Str>, local: ReplicaKey, listener: impl Into<Str>, endpoints: Endpoints) -> Self {
         QuorumOptions {
             cluster_id: cluster_id.into(),
@@ -93,12 +94,12 @@ impl QuorumOptions {
         self.local.id
     }
 
-    /// This replica as a voter set describes it.
+    /// This replica's entry for a voter set.
     pub fn local_voter(&self) -> Voter {
         Voter { key: self.local, endpoints: self.endpoints.clone(), kraft_version: self.kraft_version }
     }
 
-    /// A leader without fetches of a majority for this time resigns: one and a half fetch timeouts.
+    /// The check-quorum timeout, 1.5 fetch timeouts. A leader resigns if a majority has not fetched for this long.
     pub(crate) fn check_quorum_ms(&self) -> i64 {
         self.fetch_timeout_ms + self.fetch_timeout_ms / 2
     }

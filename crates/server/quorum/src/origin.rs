@@ -1,14 +1,15 @@
-//! Keeps unrelated logs apart. Raft assumes that equal offsets and epochs mean equal records. That does not hold after
-//! a wrong format, or after a majority has lost records, so replicas compare a `LogSummary` in every message.
+//! Detects peers with an unrelated log. Raft assumes that equal offsets and epochs mean equal records. That does not
+//! hold after a node was formatted by mistake, or after a majority has lost records, so replicas compare a `LogSummary`
+//! in every message.
 //!
 //! | A peer's log is unrelated if | Typical cause |
 //! |---|---|
 //! | its origin, the checksum of its first batch, differs | `format --standalone`; a majority with new disks |
-//! | its last committed record cannot be in one log with this replica's | the same, where the origin is unknown |
-//! | a committed epoch starts with another batch there | a majority that was restored from old copies |
+//! | its committed position conflicts with this replica's | the same causes, if the origin is unknown |
+//! | a committed epoch starts with a different batch | a majority that was restored from old copies |
 //!
-//! A message of such a peer changes nothing, not even the epoch. Only committed batches are compared, so a first batch
-//! that is truncated later does not split a new cluster.
+//! A message from such a peer changes nothing, not even the epoch. Only committed batches are compared, so a first
+//! batch that is truncated later does not split a new cluster.
 
 use std::collections::BTreeMap;
 
@@ -21,39 +22,39 @@ use crate::log_view::{EpochEnd, LogView, RecoveredLog};
 use crate::message::{LogSummary, Request, Response};
 use crate::quorum::Quorum;
 
-/// The number of recent epochs whose checksums are kept.
+/// The maximum number of epoch checksums to keep. The oldest are dropped first.
 const MAX_CHECKSUMS: usize = 64;
 /// The top-level error for a peer with an unrelated log. Only peers that send a summary get it.
 const UNRELATED: ErrorCode = ErrorCode::InconsistentTopicId;
 
-/// What a replica must remember about its log. When it changes, the driver stores it durably before it executes
-/// the outputs of that step.
+/// The persistent state that describes a replica's log. When it changes, the driver stores it durably before it
+/// executes the outputs of that step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogIdentity {
     /// The checksum of the log's first batch, once that is committed.
     pub origin: Option<u64>,
-    /// Whether the log has all that this replica ever acknowledged.
+    /// Whether the log contains every record that this replica has acknowledged.
     pub completeness: Completeness,
 }
 
-/// What is known of the committed part of the log.
+/// The origin, end and epoch checksums of the committed part of the log.
 #[derive(Debug)]
 pub(crate) struct History {
     pub(crate) origin: Option<u64>,
-    /// The end of what is known to be committed, also from before the last start. It is never truncated.
+    /// The highest known committed position, including commits before the last restart. It never decreases.
     pub(crate) committed: EpochEnd,
     /// The checksum of the first batch of recent committed epochs; `None` if the log no longer has that batch.
     checksums: BTreeMap<LeaderEpoch, Option<u64>>,
-    /// The epoch whose leader has an unrelated log.
+    /// The epoch in which the leader was found to have an unrelated log.
     pub(crate) rejected_epoch: Option<LeaderEpoch>,
 }
 
 impl History {
-    pub(crate) fn new(facts: &RecoveredLog, log: &LogView) -> History {
-        let stored = facts.committed.iter().copied().filter(|end| log.position_at(end.end_offset) == Some(*end));
+    pub(crate) fn new(recovered: &RecoveredLog, log: &LogView) -> History {
+        let stored = recovered.committed.iter().copied().filter(|end| log.position_at(end.end_offset) == Some(*end));
         let snapshot = log.latest_snapshot().map(|id| EpochEnd { epoch: id.epoch, end_offset: id.end_offset });
         History {
-            origin: facts.identity.and_then(|it| it.origin).filter(|_| log.end_offset() > 0),
+            origin: recovered.identity.and_then(|it| it.origin).filter(|_| log.end_offset() > 0),
             committed: stored.chain(snapshot).max().unwrap_or_default(),
             checksums: BTreeMap::new(),
             rejected_epoch: None,
@@ -89,13 +90,13 @@ impl Quorum {
         self.log.position_at(self.history.committed.end_offset.min(durable))
     }
 
-    /// Has the leader of this epoch turned out to have an unrelated log?
+    /// Returns true if the leader of the current epoch was found to have an unrelated log.
     pub fn rejects_leader(&self) -> bool {
         self.history.rejected_epoch == Some(self.election.epoch)
     }
 
-    /// Reads the checksums of newly committed epochs. The driver calls this after the start and for each `Commit`.
-    /// `read` returns the checksum of the batch at an offset, if that batch starts with a LeaderChange record.
+    /// Reads the checksums of newly committed epochs. The driver calls this at startup and for each `Commit`. `read`
+    /// returns the checksum of the batch at an offset, if that batch starts with a LeaderChange record.
     pub fn read_checksums(&mut self, read: impl Fn(Offset) -> Option<u64>) {
         let history = &mut self.history;
         let reads_before_commit = types::canary::planted("origin-before-commit");
@@ -126,7 +127,8 @@ impl Quorum {
             return self.step(now, input, out);
         }
 
-        // An empty replica takes the origin together with the epoch, so that it cannot pass on the epoch alone.
+        // An empty replica adopts the sender's origin with its epoch, so that it never spreads the epoch without the
+        // origin.
         let is_first_contact = self.log.end_offset() == 0 && sender.voters.contains(&sender.node_id);
         let continues_log = matches!(&input, Input::Response { reply: Ok(Response::Fetch(fetch)), .. }
             if fetch.error.is_none() && fetch.diverging.is_none());
@@ -134,13 +136,13 @@ impl Quorum {
             self.history.origin = self.history.origin.or(sender.origin);
         }
 
-        self.note_summary(sender);
+        self.record_summary(sender);
         self.eligibility.sender_voters = Some(sender.voters.clone());
         self.step(now, input, out);
         self.eligibility.sender_voters = None;
     }
 
-    /// Is it certain that the peer's committed records and this replica's are not from one log?
+    /// Returns true if the peer's committed records cannot belong to the same log as this replica's.
     pub fn is_unrelated(&self, peer: &LogSummary) -> bool {
         let differ = |own: Option<u64>, other: Option<u64>| own.zip(other).is_some_and(|(own, other)| own != other);
         let own = self.history.committed;
@@ -155,7 +157,7 @@ impl Quorum {
         is_unrelated && !types::canary::planted("other-origin-followed")
     }
 
-    /// Rejects a message of a peer with an unrelated log. Returns the input to handle in its place.
+    /// Rejects a message from a peer with an unrelated log. Returns the input to handle in its place.
     fn reject(&mut self, sender: &LogSummary, input: Input, out: &mut Vec<Output>) -> Input {
         out.push(Output::Alarm(match &input {
             Input::Request { request: Request::BeginQuorumEpoch(begin), .. } if self.has_committed_alone() => {

@@ -44,7 +44,7 @@ impl Quorum {
         }
     }
 
-    /// Must this replica fsync its log before the next fetch?
+    /// Returns true if this replica must fsync its log before each fetch.
     pub(crate) fn must_sync(&self) -> bool {
         self.options.can_become_voter || self.is_voter()
     }

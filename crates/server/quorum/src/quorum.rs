@@ -57,7 +57,7 @@ pub struct Quorum {
     /// The last epoch in which this replica committed records as the only voter, since it started.
     pub(crate) sole_voter_epoch: Option<LeaderEpoch>,
     pub(crate) election: Election,
-    /// Where the leader of the epoch listens; empty while that is not known.
+    /// The endpoints of the current leader; empty if they are unknown.
     pub(crate) leader_endpoints: Endpoints,
     pub(crate) role: Role,
     pub(crate) log: LogView,
@@ -71,9 +71,9 @@ pub struct Quorum {
     pub(crate) persisted: Option<QuorumState>,
     pub(crate) sync_requested: Option<(Offset, LeaderEpoch)>,
     pub(crate) shutting_down: bool,
-    /// Set from the loss of a leader until a leader works again.
+    /// Set from the loss of a leader until a live leader is found.
     pub(crate) failover: Option<Failover>,
-    /// Counts transitions, so that a poll sees that it caused one.
+    /// The number of role transitions. `poll` uses it to detect that the role has changed.
     pub(crate) transitions: u64,
     announced: (LeaderEpoch, Option<NodeId>),
     polled_at: Duration,
@@ -298,7 +298,7 @@ impl Quorum {
         now.after_ms(self.failover_round_ms(now).map_or(configured_ms, |short_ms| short_ms.min(configured_ms)))
     }
 
-    /// Is this replica one of the voters?
+    /// Returns true if this replica is a voter.
     pub fn is_voter(&self) -> bool {
         self.membership.voters().contains(&self.options.local)
     }
@@ -308,7 +308,7 @@ impl Quorum {
         self.membership.voters().destination(id, &self.options.listener)
     }
 
-    /// Is the request's cluster id absent or equal to the local one?
+    /// Returns true if the request's cluster id is absent or equal to the local one.
     pub(crate) fn is_this_cluster(&self, cluster_id: &Option<types::Str>) -> bool {
         cluster_id.as_ref().is_none_or(|id| *id == self.options.cluster_id)
     }
@@ -316,22 +316,22 @@ impl Quorum {
 
 /// Accessors for the driver.
 impl Quorum {
-    /// The epoch the replica is in.
+    /// The current epoch.
     pub fn epoch(&self) -> LeaderEpoch {
         self.election.epoch
     }
 
-    /// The leader of the epoch, as far as it is known.
+    /// The leader of the current epoch, if known.
     pub fn leader_id(&self) -> Option<NodeId> {
         self.election.leader_id
     }
 
-    /// The node that this replica voted for in the epoch, if it has.
+    /// The node that this replica voted for in the current epoch, if any.
     pub fn voted_id(&self) -> Option<NodeId> {
         self.election.voted.map(|voted| voted.id)
     }
 
-    /// Where the leader listens; empty while that is not known.
+    /// The leader's endpoints; empty if they are unknown.
     pub fn leader_endpoints(&self) -> &Endpoints {
         &self.leader_endpoints
     }

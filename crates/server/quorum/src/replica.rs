@@ -11,7 +11,7 @@ use types::{NodeId, Uuid};
 pub struct ReplicaKey {
     /// The node.
     pub id: NodeId,
-    /// The directory that holds the replica's log, where it is known.
+    /// The directory that holds the replica's log, if known.
     pub directory_id: Option<Uuid>,
 }
 
@@ -21,17 +21,17 @@ impl ReplicaKey {
         ReplicaKey { id, directory_id: if directory_id.is_zero() { None } else { Some(directory_id) } }
     }
 
-    /// A key of kraft.version 0.
+    /// Creates a key without a directory id, as used with kraft.version 0.
     pub fn without_directory(id: NodeId) -> ReplicaKey {
         ReplicaKey { id, directory_id: None }
     }
 
-    /// The directory id as messages carry it: zero where none is known.
+    /// The directory id in its wire form: zero if it is unknown.
     pub fn directory_or_zero(&self) -> Uuid {
         self.directory_id.unwrap_or(Uuid::ZERO)
     }
 
-    /// Does this key, taken from a voter set or a vote, match `replica`?
+    /// Returns true if this key, taken from a voter set or a vote, matches `replica`.
     pub fn matches(&self, replica: &ReplicaKey) -> bool {
         self.id == replica.id && (self.directory_id.is_none() || self.directory_id == replica.directory_id)
     }
@@ -59,13 +59,13 @@ mod tests {
     #[test]
     fn key_without_directory_matches_any_directory_of_the_node() {
         let disk = |byte| Uuid::from_random([byte; 16]);
-        let wide = ReplicaKey::without_directory(1);
-        let narrow = ReplicaKey::new(1, disk(7));
-        assert!(wide.matches(&narrow));
-        assert!(narrow.matches(&narrow));
-        assert!(!narrow.matches(&wide));
-        assert!(!narrow.matches(&ReplicaKey::new(1, disk(8))));
-        assert!(!wide.matches(&ReplicaKey::new(2, disk(7))));
+        let wildcard = ReplicaKey::without_directory(1);
+        let exact = ReplicaKey::new(1, disk(7));
+        assert!(wildcard.matches(&exact));
+        assert!(exact.matches(&exact));
+        assert!(!exact.matches(&wildcard));
+        assert!(!exact.matches(&ReplicaKey::new(1, disk(8))));
+        assert!(!wildcard.matches(&ReplicaKey::new(2, disk(7))));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! What the header of a snapshot must contain: the epoch, kraft.version and voters as of its last record.
+//! The values for a snapshot's header: the epoch, kraft.version and voters as of its last record.
 
 use types::Offset;
 

@@ -18,13 +18,13 @@ pub const MAX_QUORUM_STATE_BYTES: usize = 64 * 1024;
 /// The content of the file.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct QuorumState {
-    /// The epoch the replica is in; 0 before the first election.
+    /// The replica's current epoch; 0 before the first election.
     pub epoch: LeaderEpoch,
-    /// The leader of that epoch, where it is known.
+    /// The leader of that epoch, if known.
     pub leader_id: Option<NodeId>,
     /// The candidate that the replica voted for in that epoch.
     pub voted: Option<ReplicaKey>,
-    /// How the file is written: 0 (kraft.version 0) or 1.
+    /// The file format version: 0 (kraft.version 0) or 1.
     pub data_version: i16,
     /// The voters. Informational, and written only with `data_version` 0.
     pub voters: Vec<NodeId>,
@@ -36,7 +36,7 @@ pub enum InvalidQuorumState {
     /// Not JSON, or not an object.
     #[error("not a JSON object: {0}")]
     NotAnObject(String),
-    /// A field is missing or of the wrong kind.
+    /// A field is missing or has the wrong type.
     #[error("field '{0}' is missing or invalid")]
     Field(&'static str),
     /// An unsupported `data_version`.
@@ -69,7 +69,7 @@ impl QuorumState {
         }
     }
 
-    /// Reads the file's content.
+    /// Parses the file's content.
     pub fn parse(text: &str) -> Result<QuorumState, InvalidQuorumState> {
         if text.len() > MAX_QUORUM_STATE_BYTES {
             return Err(InvalidQuorumState::TooLong(text.len()));
@@ -116,15 +116,15 @@ fn directory(fields: &Map<String, Value>) -> Result<Uuid, InvalidQuorumState> {
 }
 
 fn voters(fields: &Map<String, Value>) -> Result<Vec<NodeId>, InvalidQuorumState> {
-    let wrong = InvalidQuorumState::Field("currentVoters");
+    let invalid = InvalidQuorumState::Field("currentVoters");
     let list = match fields.get("currentVoters") {
         None | Some(Value::Null) => return Ok(Vec::new()),
         Some(Value::Array(list)) if list.len() <= MAX_VOTERS => list,
-        Some(_) => return Err(wrong),
+        Some(_) => return Err(invalid),
     };
     let ids = list.iter().map(|voter| {
         let id = voter.get("voterId").and_then(Value::as_i64);
-        id.and_then(|id| i32::try_from(id).ok()).ok_or_else(|| wrong.clone())
+        id.and_then(|id| i32::try_from(id).ok()).ok_or_else(|| invalid.clone())
     });
     ids.collect()
 }
@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn invalid_content_is_rejected() {
-        for wrong in [
+        for invalid in [
             "",
             "[]",
             "{}",
@@ -171,7 +171,7 @@ mod tests {
             "{\"leaderId\":-1,\"leaderEpoch\":-2,\"votedId\":-1,\"data_version\":0}",
             "{\"leaderId\":-1,\"leaderEpoch\":99999999999,\"votedId\":-1,\"data_version\":0}",
         ] {
-            assert!(QuorumState::parse(wrong).is_err(), "{wrong}");
+            assert!(QuorumState::parse(invalid).is_err(), "{invalid}");
         }
         assert!(QuorumState::parse(&" ".repeat(MAX_QUORUM_STATE_BYTES + 1)).is_err());
     }

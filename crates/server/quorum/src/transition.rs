@@ -110,7 +110,7 @@ impl Quorum {
         self.lead_if_elected(now, out);
     }
 
-    /// A candidate with the votes of a majority leads.
+    /// Becomes the leader if this candidate has won the election.
     pub(crate) fn lead_if_elected(&mut self, now: Now, out: &mut Vec<Output>) {
         let Role::Candidate(candidate) = &self.role else { return };
         if !candidate.votes.is_won() || self.installing.is_some() || self.abstention().is_some() {

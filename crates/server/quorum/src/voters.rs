@@ -11,7 +11,7 @@ use wire::voters_record;
 use crate::endpoints::{Destination, Endpoint, Endpoints, parse_host_port};
 use crate::replica::ReplicaKey;
 
-/// The most voters a set may have; a record or a setting that names more is rejected.
+/// The maximum size of a voter set. A record or setting with more voters is rejected.
 pub const MAX_VOTERS: usize = 1_000;
 
 /// An inclusive range of feature levels.
@@ -27,7 +27,7 @@ impl VersionRange {
     /// The kraft.version levels that Vltava supports.
     pub const SUPPORTED: VersionRange = VersionRange { min: 0, max: 1 };
 
-    /// Is the level in the range?
+    /// Returns true if the range contains `level`.
     pub fn contains(&self, level: i16) -> bool {
         (self.min..=self.max).contains(&level)
     }
@@ -45,7 +45,7 @@ pub struct Voter {
     pub key: ReplicaKey,
     /// The voter's endpoints.
     pub endpoints: Endpoints,
-    /// Which levels of kraft.version it supports.
+    /// The kraft.version levels that the voter supports.
     pub kraft_version: VersionRange,
 }
 
@@ -89,15 +89,15 @@ impl VoterSet {
         Ok(VoterSet(set))
     }
 
-    /// Reads `controller.quorum.voters`: `id@host:port` separated by commas. The addresses belong to `listener`, the
-    /// first of `controller.listener.names`. The empty text is the empty set.
+    /// Parses `controller.quorum.voters`: `id@host:port` separated by commas. The addresses belong to `listener`, the
+    /// first of `controller.listener.names`. An empty string gives an empty set.
     pub fn parse(text: &str, listener: &str) -> Result<VoterSet, InvalidVoters> {
         let entries = text.split(',').map(str::trim).filter(|entry| !entry.is_empty());
         let voters = entries.map(|entry| {
-            let wrong = || InvalidVoters::Entry(entry.to_owned());
-            let (id, address) = entry.split_once('@').ok_or_else(wrong)?;
-            let id: NodeId = id.trim().parse().map_err(|_| wrong())?;
-            let (host, port) = parse_host_port(address).ok_or_else(wrong)?;
+            let invalid = || InvalidVoters::Entry(entry.to_owned());
+            let (id, address) = entry.split_once('@').ok_or_else(invalid)?;
+            let id: NodeId = id.trim().parse().map_err(|_| invalid())?;
+            let (host, port) = parse_host_port(address).ok_or_else(invalid)?;
             Ok(Voter {
                 key: ReplicaKey::without_directory(id),
                 endpoints: Endpoints::single(listener, host, port),
@@ -107,7 +107,7 @@ impl VoterSet {
         VoterSet::new(voters.collect::<Result<Vec<_>, InvalidVoters>>()?)
     }
 
-    /// The set that a record of the log holds.
+    /// Converts a Voters record to a set.
     pub fn from_record(record: &wire::VotersRecord) -> Result<VoterSet, InvalidVoters> {
         VoterSet::new(record.voters.iter().map(|voter| Voter {
             key: ReplicaKey::new(voter.voter_id, voter.voter_directory_id),
@@ -146,7 +146,7 @@ impl VoterSet {
         wire::VotersRecord { version: 0, voters: voters.collect(), ..Default::default() }
     }
 
-    /// How many voters there are.
+    /// The number of voters.
     pub fn len(&self) -> usize {
         self.0.len()
     }
@@ -171,12 +171,12 @@ impl VoterSet {
         self.0.get(&id)
     }
 
-    /// Is the replica a voter: same node, and same directory where the set knows one?
+    /// Returns true if the replica is a voter. The node id must match, and so must the directory id if the set has one.
     pub fn contains(&self, replica: &ReplicaKey) -> bool {
         self.get(replica.id).is_some_and(|voter| voter.key.matches(replica))
     }
 
-    /// Is the replica the only voter?
+    /// Returns true if the replica is the only voter.
     pub fn is_only(&self, replica: &ReplicaKey) -> bool {
         self.len() == 1 && self.contains(replica)
     }
@@ -202,7 +202,7 @@ impl VoterSet {
     }
 
     /// Returns the set with `replica` removed; `None` if no voter has exactly this key, or if it is the last voter.
-    pub fn without(&self, replica: &ReplicaKey) -> Option<VoterSet> {
+    pub fn with_removed(&self, replica: &ReplicaKey) -> Option<VoterSet> {
         if self.len() <= 1 || self.get(replica.id)?.key != *replica {
             return None;
         }
@@ -216,7 +216,7 @@ impl VoterSet {
         if self.contains(&voter.key) { self.replaced(voter) } else { None }
     }
 
-    /// The set with the voter of the same node id replaced, whatever its directory was.
+    /// Returns the set with the entry for `voter`'s node id replaced, regardless of its directory id.
     pub fn replaced(&self, voter: Voter) -> Option<VoterSet> {
         let mut set = self.clone();
         let entry = set.0.get_mut(&voter.key.id)?;
@@ -224,17 +224,17 @@ impl VoterSet {
         Some(set)
     }
 
-    /// Does the set have different listeners or versions for `voter`?
+    /// Returns true if the set has different listeners or versions for `voter`.
     pub fn needs_update(&self, voter: &Voter) -> bool {
         self.get(voter.key.id).is_some_and(|known| known.key.matches(&voter.key) && known != voter)
     }
 
-    /// Does every voter support this level of kraft.version?
+    /// Returns true if every voter supports this level of kraft.version.
     pub fn supports(&self, kraft_version: i16) -> bool {
         self.iter().all(|voter| voter.kraft_version.contains(kraft_version))
     }
 
-    /// Does every majority of this set intersect every majority of the other? True if they differ by at most one voter.
+    /// Returns true if the two sets differ by at most one voter, so that their majorities intersect.
     pub fn overlaps(&self, other: &VoterSet) -> bool {
         let missing = |from: &VoterSet, of: &VoterSet| {
             of.iter().filter(|voter| from.get(voter.key.id).is_none_or(|known| known.key != voter.key)).count()
@@ -243,7 +243,7 @@ impl VoterSet {
     }
 }
 
-/// Reads `controller.quorum.bootstrap.servers`: `host:port` separated by commas; ids count from −2 downward.
+/// Parses `controller.quorum.bootstrap.servers`: `host:port` separated by commas; ids count from −2 downward.
 pub fn parse_bootstrap_servers(text: &str) -> Result<Vec<Destination>, InvalidVoters> {
     let entries: Vec<&str> = text.split(',').map(str::trim).filter(|entry| !entry.is_empty()).collect();
     if entries.len() > MAX_VOTERS {
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn setting_is_read() {
+    fn setting_is_parsed() {
         let set = VoterSet::parse("1@a:9093, 2@[::1]:9094", "CONTROLLER").expect("valid");
         assert_eq!(set.ids().collect::<Vec<_>>(), [1, 2]);
         let second = set.destination(2, "CONTROLLER").expect("has the listener");
@@ -280,8 +280,8 @@ mod tests {
 
     #[test]
     fn invalid_setting_is_rejected() {
-        for wrong in ["a:1", "x@a:1", "1@a", "1@a:1,1@b:2", "-1@a:1"] {
-            assert!(VoterSet::parse(wrong, "C").is_err(), "{wrong}");
+        for invalid in ["a:1", "x@a:1", "1@a", "1@a:1,1@b:2", "-1@a:1"] {
+            assert!(VoterSet::parse(invalid, "C").is_err(), "{invalid}");
         }
     }
 
@@ -296,14 +296,14 @@ mod tests {
         let set = VoterSet::new([voter(1, 1), voter(2, 2)]).expect("valid");
         assert!(set.contains(&voter(1, 1).key));
         assert!(!set.contains(&voter(1, 9).key));
-        assert_eq!(set.without(&voter(1, 9).key), None);
+        assert_eq!(set.with_removed(&voter(1, 9).key), None);
         assert!(set.with(voter(1, 9)).is_none(), "one node, one vote");
     }
 
     #[test]
     fn last_voter_cannot_be_removed() {
         let set = VoterSet::new([voter(1, 1)]).expect("valid");
-        assert_eq!(set.without(&voter(1, 1).key), None);
+        assert_eq!(set.with_removed(&voter(1, 1).key), None);
     }
 
     #[test]

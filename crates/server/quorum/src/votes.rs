@@ -13,24 +13,24 @@ pub(crate) struct Votes {
     voters: BTreeMap<NodeId, ReplicaKey>,
     granted: BTreeSet<NodeId>,
     rejected: BTreeSet<NodeId>,
-    /// The number of votes that win the round.
+    /// The number of votes needed to win the round.
     needed: usize,
 }
 
 impl Votes {
-    /// A round in which `local` has voted for itself.
+    /// Starts a round in which `local` has voted for itself.
     pub(crate) fn new(voters: &VoterSet, local: NodeId) -> Votes {
         let voters: BTreeMap<NodeId, ReplicaKey> = voters.iter().map(|voter| (voter.key.id, voter.key)).collect();
         let granted = voters.keys().copied().filter(|&id| id == local).collect();
         Votes { needed: voters.len() / 2 + 1, voters, granted, rejected: BTreeSet::new() }
     }
 
-    /// The same round, in which only the votes of all voters win.
+    /// Requires the votes of all voters to win the round.
     pub(crate) fn unanimous(self) -> Votes {
         Votes { needed: self.voters.len().max(1), ..self }
     }
 
-    /// The same round, which cannot be won.
+    /// Makes the round impossible to win.
     pub(crate) fn unwinnable(self) -> Votes {
         Votes { needed: self.voters.len() + 1, ..self }
     }
@@ -47,23 +47,23 @@ impl Votes {
         }
     }
 
-    /// Has a majority granted?
+    /// Returns true if enough voters have granted their votes.
     pub(crate) fn is_won(&self) -> bool {
         self.granted.len() >= self.needed
     }
 
-    /// Have too many voters rejected for the round to be won?
+    /// Returns true if so many voters have rejected the request that the round cannot be won.
     pub(crate) fn is_lost(&self) -> bool {
         self.voters.len() - self.rejected.len() < self.needed
     }
 
     /// The voters that have not responded yet.
     pub(crate) fn unrecorded(&self) -> Vec<ReplicaKey> {
-        let silent = |id: &NodeId| !self.granted.contains(id) && !self.rejected.contains(id);
-        self.voters.iter().filter(|(id, _)| silent(id)).map(|(_, key)| *key).collect()
+        let is_pending = |id: &NodeId| !self.granted.contains(id) && !self.rejected.contains(id);
+        self.voters.iter().filter(|(id, _)| is_pending(id)).map(|(_, key)| *key).collect()
     }
 
-    /// Voters that granted, in the order of their ids.
+    /// The voters that granted their votes, ordered by id.
     pub(crate) fn granting(&self) -> Vec<NodeId> {
         self.granted.iter().copied().collect()
     }

@@ -21,7 +21,7 @@ fn stored(epoch: i32, leader_id: Option<i32>, voted: Option<i32>) -> Option<Quor
 }
 
 #[test]
-fn sole_voter_leads_at_once_and_waits_for_no_timer() {
+fn sole_voter_becomes_leader_immediately_and_has_no_timer() {
     let mut script = Script::fresh(&[1]);
     assert_eq!(
         script.lines(),
@@ -33,7 +33,7 @@ fn sole_voter_leads_at_once_and_waits_for_no_timer() {
             "leader of e1 is 1",
         ]
     );
-    assert_eq!(script.quorum.deadline(), None, "an idle sole voter sleeps");
+    assert_eq!(script.quorum.deadline(), None, "an idle sole voter has no timer");
     assert_eq!(script.synced(1), ["commit 1"]);
 }
 
@@ -71,7 +71,7 @@ fn restarted_candidate_that_is_the_sole_voter_leads_its_epoch() {
 }
 
 #[test]
-fn majority_of_pre_votes_then_of_votes_makes_a_leader() {
+fn voter_becomes_leader_after_winning_the_pre_vote_and_the_vote() {
     let mut script = Script::fresh(&[1, 2, 3]);
     script.lines();
     assert_eq!(script.next_timer(), ["send pre-vote e0 to 2", "send pre-vote e0 to 3"]);
@@ -109,10 +109,10 @@ fn vote_is_persisted_first_and_granted_once_per_epoch() {
 fn vote_survives_a_restart() {
     let mut script = Script::fresh(&[1, 2, 3]);
     script.vote(2, 5, (0, 0), false);
-    let mut again = Script::start(options(&[1, 2, 3]), script.stored, &RecoveredLog::default());
-    again.lines();
-    assert_eq!(again.vote(3, 5, (4, 9), false)[0], "respond vote rejected (e5 leader -)");
-    assert_eq!(again.vote(2, 5, (0, 0), false)[0], "respond vote granted (e5 leader -)");
+    let mut restarted = Script::start(options(&[1, 2, 3]), script.stored, &RecoveredLog::default());
+    restarted.lines();
+    assert_eq!(restarted.vote(3, 5, (4, 9), false)[0], "respond vote rejected (e5 leader -)");
+    assert_eq!(restarted.vote(2, 5, (0, 0), false)[0], "respond vote granted (e5 leader -)");
 }
 
 #[test]
@@ -261,7 +261,7 @@ fn election_state_older_than_the_log_is_discarded() {
 }
 
 #[test]
-fn leader_without_a_majority_resigns_and_moves_on() {
+fn leader_without_a_majority_resigns_and_enters_the_next_epoch() {
     let mut script = Script::fresh(&[1, 2, 3]);
     script.elect();
     script.fetch(2, 1, 1, 1);
@@ -357,7 +357,7 @@ fn unexpected_response_raises_an_alarm() {
     assert_eq!(script.quorum.role(), RoleName::Prospective);
 }
 
-/// Node 1 has fetched from `leader_id` in epoch 1 and has its next fetch parked there.
+/// Node 1 has fetched from `leader_id` in epoch 1 and its next fetch is parked on that leader.
 fn following(voters: &[i32], leader_id: i32) -> Script {
     let mut script = Script::fresh(voters);
     script.begin(leader_id, 1);
@@ -417,7 +417,7 @@ fn successful_fetch_ends_a_false_suspicion() {
 }
 
 #[test]
-fn voter_that_rejected_the_pre_vote_is_asked_again_during_a_failover() {
+fn rejected_pre_vote_is_retried_during_a_failover() {
     let mut script = following(&[1, 2, 3], 2);
     lose_leader(&mut script, 2);
     assert!(script.respond_to_vote(3, false, hint(1, Some(2))).is_empty());
@@ -427,7 +427,7 @@ fn voter_that_rejected_the_pre_vote_is_asked_again_during_a_failover() {
 }
 
 #[test]
-fn only_the_better_of_two_crossing_pre_votes_leads_to_a_candidacy() {
+fn only_the_better_voter_becomes_a_candidate_after_concurrent_pre_votes() {
     for (other_log, role) in [((0, 0), RoleName::Candidate), ((1, 1), RoleName::Prospective)] {
         let mut script = following(&[1, 2, 3], 2);
         lose_leader(&mut script, 2);
@@ -463,7 +463,7 @@ fn repeated_hints_do_not_extend_the_short_timers() {
 }
 
 #[test]
-fn observer_keeps_looking_while_voters_name_the_lost_leader() {
+fn observer_retries_discovery_while_voters_report_the_lost_leader() {
     let mut script = following(&[2, 3, 4], 2);
     let lines = script.step(Input::LeaderLost { epoch: 1, leader_id: 2 });
     assert_eq!(lines, ["send fetch e1 0/0 to 2", "send fetch e1 0/0 to 3", "send fetch e1 0/0 to 4"]);
@@ -483,7 +483,7 @@ fn observer_keeps_looking_while_voters_name_the_lost_leader() {
 fn snapshot_point_has_the_epoch_and_voters_of_its_last_record() {
     let three = options(&[1, 2, 3]).static_voters;
     let two = options(&[1, 2]).static_voters;
-    let facts = RecoveredLog {
+    let recovered = RecoveredLog {
         start_offset: 5,
         epochs: vec![EpochStart { epoch: 1, start_offset: 5 }, EpochStart { epoch: 3, start_offset: 20 }],
         snapshots: [5, 8].map(|end| SnapshotInfo { id: SnapshotId::new(end, 1), size_bytes: 1 }).to_vec(),
@@ -492,7 +492,7 @@ fn snapshot_point_has_the_epoch_and_voters_of_its_last_record() {
         ..log(30, 1)
     };
 
-    let script = Script::start(options(&[1, 2, 3]), stored(7, None, None), &facts);
+    let script = Script::start(options(&[1, 2, 3]), stored(7, None, None), &recovered);
     let point = |end| script.quorum.snapshot_point(end).map(|it| (it.id, it.kraft_version, it.voters));
     assert_eq!(point(10), Some((SnapshotId::new(10, 1), 0, None)));
     assert_eq!(point(20), Some((SnapshotId::new(20, 1), 1, Some(three.clone()))));
@@ -536,7 +536,7 @@ fn voter_that_lost_its_log_rejects_a_candidate_without_records() {
 }
 
 #[test]
-fn voter_that_lost_its_log_is_no_candidate_until_it_has_all_committed_records() {
+fn voter_that_lost_its_log_is_not_a_candidate_until_it_has_all_committed_records() {
     for (high_watermark, role) in
         [(None, RoleName::Prospective), (Some(10), RoleName::Prospective), (Some(3), RoleName::Candidate)]
     {

@@ -29,7 +29,7 @@ fn formatted(ids: &[NodeId]) -> RecoveredLog {
     RecoveredLog { kraft_versions: vec![(-1, 1)], voters: vec![(-1, voters(ids))], ..RecoveredLog::default() }
 }
 
-/// A sole voter with kraft.version 1 whose epoch is committed; an observer 2 has caught up.
+/// A sole voter with kraft.version 1 that has committed a record of its epoch. Observer 2 has caught up.
 fn leader() -> Script {
     let mut script = Script::start(dynamic_options(), None, &formatted(&[1]));
     script.synced(3);
@@ -71,7 +71,7 @@ fn first_leader_copies_the_bootstrap_voters_into_the_log() {
 }
 
 #[test]
-fn later_leader_leaves_the_voters_as_they_are() {
+fn later_leader_rewrites_the_voters_only_if_its_endpoints_changed() {
     let log = RecoveredLog {
         end_offset: 5,
         synced_end_offset: 5,
@@ -179,7 +179,7 @@ fn removed_voter_does_not_count_towards_the_high_watermark() {
     assert_eq!(script.request(remove(3)), ["append voters 1,2 at 5 e1", "sync 6 e1"]);
     script.synced(6);
     let lines = fetch_from(&mut script, 3, 6);
-    assert_eq!(lines, ["respond fetch nothing hw 5"], "an observer commits nothing");
+    assert_eq!(lines, ["respond fetch nothing hw 5"], "an observer's fetch does not advance the high watermark");
     let lines = fetch_from(&mut script, 2, 6);
     assert_eq!(lines[..2], ["commit 6", "respond remove-voter NONE"]);
 }
@@ -227,7 +227,7 @@ fn removed_leader_resigns_when_the_other_voters_commit_the_removal() {
     assert_eq!(script.request(remove(1)), ["append voters 2,3 at 5 e1", "sync 6 e1"]);
     script.synced(6);
     fetch_from(&mut script, 2, 6);
-    assert_eq!(script.quorum.high_watermark(), Some(5), "2 alone is no majority of 2 and 3");
+    assert_eq!(script.quorum.high_watermark(), Some(5), "voter 2 alone is not a majority of voters 2 and 3");
     let lines = fetch_from(&mut script, 3, 6);
     assert_eq!(lines[..2], ["commit 6", "respond remove-voter NONE"]);
     assert!(lines.contains(&"lost e1".to_owned()), "{lines:?}");
@@ -279,18 +279,18 @@ fn keep_fetching(script: &mut Script, ms: u64) -> Vec<String> {
 }
 
 #[test]
-fn upgrade_needs_all_voters_described() {
+fn upgrade_requires_update_voter_from_all_voters() {
     let mut script = Script::fresh(&[1, 2]);
     script.next_timer();
     script.respond_to_vote(2, true, hint(0, None));
     script.respond_to_vote(2, true, hint(1, None));
-    let begun = BeginQuorumEpochResponse { error: ErrorCode::None, leader: hint(1, Some(1)) };
-    script.respond(2, Ok(Response::BeginQuorumEpoch(begun)));
+    let begin_response = BeginQuorumEpochResponse { error: ErrorCode::None, leader: hint(1, Some(1)) };
+    script.respond(2, Ok(Response::BeginQuorumEpoch(begin_response)));
     script.synced(1);
     script.fetch(2, 1, 1, 1);
     script.lines();
     let upgrade = |validate_only| Input::UpgradeKRaftVersion { ticket: 77, level: 1, validate_only };
-    assert_eq!(script.step(upgrade(false)), ["reject INVALID_UPDATE_VERSION"], "nothing known of voter 2");
+    assert_eq!(script.step(upgrade(false)), ["reject INVALID_UPDATE_VERSION"], "voter 2 has not sent UpdateRaftVoter");
     script.request(update(1, 2, endpoints(2)));
     assert!(script.respond(2, supports(0, 1)).contains(&"respond update-voter NONE (e1 leader 1)".to_owned()));
     assert_eq!(script.step(upgrade(true)), ["respond upgraded"]);
@@ -365,7 +365,7 @@ fn sole_voter_follows_a_voter_that_it_added() {
 }
 
 #[test]
-fn sole_voter_that_lost_the_added_voter_in_a_crash_follows_it_until_it_commits_alone() {
+fn sole_voter_follows_an_added_voter_after_losing_the_voters_record_in_a_crash() {
     let mut before = leader();
     before.request(add(2, true));
     before.respond(2, supports(0, 1));

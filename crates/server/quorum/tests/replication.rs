@@ -21,8 +21,7 @@ fn leader() -> Script {
     script
 }
 
-/// A follower of node 2 in epoch 1 that has fetched `end_offset` records of epoch 1, durable, `committed` of them
-/// committed.
+/// A follower of node 2 in epoch 1 with a durable log that ends at `end_offset`. Its high watermark is `committed`.
 fn follower(end_offset: Offset, committed: Offset) -> Script {
     let mut script = Script::fresh(&[1, 2, 3]);
     script.begin(2, 1);
@@ -47,12 +46,12 @@ fn fetch_acknowledges_and_a_majority_commits() {
     let mut third = fetch(3, 1, 4, 1);
     third.high_watermark = 1;
     let lines = script.request(Request::Fetch(third));
-    assert_eq!(lines, Vec::<String>::new(), "one follower and no durable leader are no majority");
+    assert_eq!(lines, Vec::<String>::new(), "one follower is not a majority before the leader's fsync");
     assert_eq!(script.synced(4), ["commit 4", "respond fetch nothing hw 4"]);
 }
 
 #[test]
-fn older_records_are_not_committed_before_the_epochs_first() {
+fn older_records_are_not_committed_before_the_first_record_of_the_epoch() {
     let log = RecoveredLog {
         end_offset: 10,
         synced_end_offset: 10,
@@ -89,11 +88,11 @@ fn parked_fetch_completes_on_append_or_timeout() {
 fn fetch_with_a_lower_high_watermark_is_not_parked() {
     let mut script = leader();
     script.fetch(2, 1, 1, 1);
-    let mut behind = fetch(3, 1, 1, 1);
-    behind.high_watermark = 0;
-    assert_eq!(script.request(Request::Fetch(behind.clone())), ["respond fetch nothing hw 1"]);
-    behind.high_watermark = Offset::MAX;
-    assert_eq!(script.request(Request::Fetch(behind)), Vec::<String>::new(), "versions before 18 wait");
+    let mut lagging = fetch(3, 1, 1, 1);
+    lagging.high_watermark = 0;
+    assert_eq!(script.request(Request::Fetch(lagging.clone())), ["respond fetch nothing hw 1"]);
+    lagging.high_watermark = Offset::MAX;
+    assert_eq!(script.request(Request::Fetch(lagging)), Vec::<String>::new(), "versions before 18 wait");
 }
 
 #[test]
@@ -124,7 +123,7 @@ fn fetch_with_a_wrong_epoch_or_invalid_fields_is_rejected() {
 }
 
 #[test]
-fn fetch_without_a_replica_does_not_count() {
+fn fetch_without_a_replica_id_does_not_advance_the_high_watermark() {
     let mut script = leader();
     let mut reader = fetch(2, 1, 1, 1);
     reader.replica.id = -1;
@@ -328,9 +327,9 @@ fn rejected_snapshot_is_fetched_again() {
 #[test]
 fn download_is_aborted_on_an_error_a_wrong_position_or_a_new_leader() {
     let mut script = downloading();
-    let gone =
+    let not_found =
         FetchSnapshotResponse { error: ErrorCode::SnapshotNotFound, bytes: SnapshotBytes::Nothing, ..chunk(0, 0, b"") };
-    let lines = script.respond(2, Ok(Response::FetchSnapshot(gone)));
+    let lines = script.respond(2, Ok(Response::FetchSnapshot(not_found)));
     assert_eq!(lines, ["abandon snapshot 100/3", "send fetch e4 0/0 to 2"]);
     let mut script = downloading();
     assert_eq!(script.respond(2, Ok(Response::FetchSnapshot(chunk(1, 5, b"bc"))))[0], "abandon snapshot 100/3");
@@ -380,7 +379,7 @@ fn leader_serves_snapshots_by_position() {
 }
 
 #[test]
-fn downloads_count_for_the_quorum() {
+fn fetch_snapshot_counts_for_check_quorum() {
     let mut script = leader();
     script.step(Input::SnapshotStored(SnapshotInfo { id: SnapshotId::new(1, 1), size_bytes: 10 }));
     for _ in 0..5 {

@@ -51,7 +51,7 @@ fn votes() {
         end_offset: 77,
         pre_vote: true,
     };
-    assert!(pre_vote.to_wire().to_bytes(1).is_err(), "a peer without version 2 knows no pre-vote");
+    assert!(pre_vote.to_wire().to_bytes(1).is_err(), "a pre-vote cannot be encoded before version 2");
 }
 
 #[test]
@@ -229,6 +229,6 @@ fn malformed_messages_fail_with_a_top_level_error() {
     assert_eq!(FetchRequest::from_wire(&unknown, 17), Err(ErrorCode::InvalidRequest));
     assert_eq!(VoteRequest::from_wire(&wire::VoteRequest::default()), Err(ErrorCode::InvalidRequest));
     assert!(VoteResponse::from_wire(&wire::VoteResponse::default()).is_err());
-    let refused = VoteResponse::top_level_error(ErrorCode::InconsistentClusterId);
-    assert_eq!(VoteResponse::from_wire(&round_trip(&refused, 2)), Err(ErrorCode::InconsistentClusterId));
+    let rejected = VoteResponse::top_level_error(ErrorCode::InconsistentClusterId);
+    assert_eq!(VoteResponse::from_wire(&round_trip(&rejected, 2)), Err(ErrorCode::InconsistentClusterId));
 }

@@ -11,7 +11,7 @@ const KRAFT_VERSION: &str = "kraft.version";
 /// The part of the response that the leader uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ApiVersionsResponse {
-    /// The levels of kraft.version the node supports; `None` where it names none.
+    /// The levels of kraft.version the node supports; `None` if the response does not list the feature.
     pub kraft_version: Option<VersionRange>,
 }
 

@@ -42,7 +42,8 @@ pub struct DescribeQuorumResponse {
 }
 
 impl DescribeQuorumResponse {
-    /// Is the request for the metadata partition? Any other request fails with `UNKNOWN_TOPIC_OR_PARTITION`.
+    /// Returns true if the request is for the metadata partition. Any other request fails with
+    /// `UNKNOWN_TOPIC_OR_PARTITION`.
     pub fn is_for_metadata_partition(wire: &wire::DescribeQuorumRequest) -> bool {
         let topic = only(&wire.topics).filter(|topic| is_metadata(&topic.topic_name));
         topic.and_then(|topic| only(&topic.partitions)).is_some_and(|partition| partition.partition_index == 0)

@@ -18,7 +18,7 @@ pub struct EndQuorumEpochRequest {
     pub leader_id: NodeId,
     /// Its epoch.
     pub epoch: LeaderEpoch,
-    /// Voters by descending end of their logs.
+    /// The other voters, by descending log end offset.
     pub preferred_candidates: Vec<ReplicaKey>,
     /// The leader's endpoints; empty in v0.
     pub endpoints: Endpoints,

@@ -21,7 +21,7 @@ pub struct FetchRequest {
     pub cluster_id: Option<Str>,
     /// The fetching replica. A fetch with a negative id is not tracked.
     pub replica: ReplicaKey,
-    /// The epoch the sender is in.
+    /// The sender's current epoch.
     pub epoch: LeaderEpoch,
     /// The end of the sender's log.
     pub fetch_offset: Offset,
@@ -38,7 +38,7 @@ pub struct FetchRequest {
 /// The records of a response.
 #[derive(Clone, Debug, PartialEq)]
 pub enum FetchedRecords {
-    /// None.
+    /// No records.
     Nothing,
     /// The driver reads whole batches from `offset`: about `max_bytes`, and at least one batch.
     ReadFrom {
@@ -60,7 +60,7 @@ pub struct FetchResponse {
     pub leader: LeaderHint,
     /// The leader's high watermark, once its epoch has one.
     pub high_watermark: Option<Offset>,
-    /// Where the leader's log starts.
+    /// The leader's log start offset.
     pub log_start_offset: Offset,
     /// The diverging epoch, if the follower must truncate its log.
     pub diverging: Option<EpochEnd>,
@@ -74,11 +74,11 @@ impl FetchRequest {
     /// Converts from the wire message. Fails with the top-level error for a malformed request.
     pub fn from_wire(wire: &wire::FetchRequest, version: i16) -> Result<FetchRequest, ErrorCode> {
         let by_id = version >= 13;
-        let of_metadata = |topic: &&fetch_request::Topic| {
+        let is_metadata_topic = |topic: &&fetch_request::Topic| {
             if by_id { topic.topic_id == Uuid::METADATA_TOPIC } else { is_metadata(&topic.topic) }
         };
 
-        let topic = only(&wire.topics).filter(of_metadata);
+        let topic = only(&wire.topics).filter(is_metadata_topic);
         let partition = topic.and_then(|topic| only(&topic.partitions)).filter(|partition| partition.partition == 0);
         let partition = partition.ok_or(ErrorCode::InvalidRequest)?;
         let replica_id = if version >= 15 { wire.replica_state.replica_id } else { wire.replica_id };

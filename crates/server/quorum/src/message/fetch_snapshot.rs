@@ -18,7 +18,7 @@ pub struct FetchSnapshotRequest {
     pub cluster_id: Option<Str>,
     /// The fetching replica.
     pub replica: ReplicaKey,
-    /// The epoch the sender is in.
+    /// The sender's current epoch.
     pub epoch: LeaderEpoch,
     /// The snapshot id.
     pub id: SnapshotId,
@@ -31,7 +31,7 @@ pub struct FetchSnapshotRequest {
 /// The bytes of a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SnapshotBytes {
-    /// None.
+    /// No bytes.
     Nothing,
     /// The driver reads the bytes from the response's position.
     Read {

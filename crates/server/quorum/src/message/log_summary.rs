@@ -13,7 +13,7 @@ use types::NodeId;
 use crate::log_view::EpochEnd;
 use crate::voters::MAX_VOTERS;
 
-/// What the sender of a message knows of its own log.
+/// A summary of the sender's metadata log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogSummary {
     pub(crate) node_id: NodeId,
@@ -26,7 +26,7 @@ pub struct LogSummary {
 }
 
 impl LogSummary {
-    /// The value of the field.
+    /// Encodes the summary as the value of the tagged field.
     pub fn encode(&self) -> Bytes {
         let mut bytes = Vec::new();
         bytes.put_i32(self.node_id);
@@ -41,7 +41,7 @@ impl LogSummary {
         bytes.into()
     }
 
-    /// Reads the value of the field. Returns `None` if it is malformed.
+    /// Decodes the value of the tagged field. Returns `None` if it is malformed.
     pub fn decode(field: &Bytes) -> Option<LogSummary> {
         let bytes = &mut &field[..];
         let checksum = |bytes: &mut &[u8]| bytes.try_get_u64().ok().map(|value| (value != 0).then_some(value));

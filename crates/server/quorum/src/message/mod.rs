@@ -126,11 +126,11 @@ pub struct Address {
 /// The leader and epoch that a replica knows. Most responses include them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaderHint {
-    /// The epoch the replica is in.
+    /// The replica's current epoch.
     pub epoch: LeaderEpoch,
-    /// The leader of that epoch. Sent only where the address is known too.
+    /// The leader of that epoch. Sent only if its address is also known.
     pub leader_id: Option<NodeId>,
-    /// Where the leader listens, on the listener the request came through.
+    /// The leader's address on the listener that received the request.
     pub address: Option<Address>,
 }
 
@@ -139,7 +139,7 @@ impl LeaderHint {
         self.leader_id.unwrap_or(NO_NODE)
     }
 
-    /// The endpoint that goes into a response: only together with a leader.
+    /// The leader's id and address for a response, if both are known.
     pub(crate) fn endpoint(&self) -> Option<(NodeId, &Address)> {
         self.leader_id.zip(self.address.as_ref())
     }
@@ -159,7 +159,7 @@ fn leader_address(leader_id: NodeId, endpoints: impl IntoIterator<Item = (NodeId
 /// The error for a malformed response.
 const MALFORMED: ErrorCode = ErrorCode::CorruptMessage;
 
-/// The one element of a list that must have exactly one.
+/// Returns the only element of `list`, or `None` if its length is not 1.
 fn only<T>(list: &[T]) -> Option<&T> {
     match list {
         [one] => Some(one),

@@ -55,13 +55,13 @@ pub struct RemoveVoterResponse {
 pub struct UpdateVoterRequest {
     /// The sender's cluster id. A mismatch fails with `INCONSISTENT_CLUSTER_ID`.
     pub cluster_id: Option<Str>,
-    /// The epoch the sender is in.
+    /// The sender's current epoch.
     pub epoch: LeaderEpoch,
     /// The voter.
     pub voter: ReplicaKey,
     /// The voter's endpoints.
     pub endpoints: Endpoints,
-    /// Which levels of kraft.version it supports.
+    /// The kraft.version levels that the voter supports.
     pub kraft_version: VersionRange,
 }
 

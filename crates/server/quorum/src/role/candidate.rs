@@ -20,7 +20,7 @@ use crate::votes::Votes;
 #[derive(Debug)]
 pub(crate) struct Candidate {
     pub(crate) votes: Votes,
-    /// When it becomes prospective again.
+    /// When the candidate becomes prospective again.
     pub(crate) election_deadline: Duration,
 }
 
@@ -47,10 +47,10 @@ impl Quorum {
         }
 
         // A candidate has no records of its new epoch. A prospective replica may have records of its current one.
-        let epoch_below =
+        let has_invalid_epoch =
             if request.pre_vote { request.last_epoch > request.epoch } else { request.last_epoch >= request.epoch };
         let is_foreign = self.is_from_foreign_quorum(&request.voter, request.epoch);
-        if request.end_offset < 0 || request.last_epoch < 0 || epoch_below || is_foreign {
+        if request.end_offset < 0 || request.last_epoch < 0 || has_invalid_epoch || is_foreign {
             return Err(ErrorCode::InvalidRequest);
         }
 
@@ -103,7 +103,8 @@ impl Quorum {
         }
     }
 
-    /// Is the request addressed to this replica, rather than to an earlier one with the same address or node id?
+    /// Returns true if the request is addressed to this replica, and not to an earlier one with the same address or
+    /// node id.
     pub(crate) fn is_addressed_to_local(&self, voter: &Option<ReplicaKey>) -> bool {
         voter.is_none_or(|voter| voter.matches(&self.options.local))
     }

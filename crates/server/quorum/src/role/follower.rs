@@ -30,13 +30,13 @@ use crate::voters::VoterSet;
 pub(crate) struct Follower {
     /// When the fetch timeout of a voter expires.
     pub(crate) fetch_deadline: Duration,
-    /// When it next checks its own entry in the voter set.
+    /// When the follower next checks its own entry in the voter set.
     pub(crate) update_deadline: Duration,
-    /// Has it ever fetched successfully from this leader? From then on it grants no pre-votes.
+    /// Whether a fetch from this leader has succeeded. If so, the follower grants no pre-votes.
     pub(crate) has_fetched: bool,
-    /// With kraft.version 0: does the leader know this replica's listeners and versions?
+    /// Whether the leader knows this replica's listeners and versions. Used only with kraft.version 0.
     pub(crate) leader_is_updated: bool,
-    /// The snapshot that is being downloaded instead of fetching.
+    /// The snapshot download in progress, if any. The follower does not fetch records during a download.
     pub(crate) download: Option<Download>,
 }
 
@@ -272,8 +272,8 @@ impl Quorum {
     /// Starts to download the snapshot that the leader offers, if it is valid and ahead of the local log.
     fn begin_download(&mut self, id: SnapshotId, out: &mut Vec<Output>) -> bool {
         let committed = self.history.committed.end_offset;
-        let fits = id.end_offset > 0 && id.epoch >= 0 && id.epoch <= self.election.epoch;
-        if !fits || id.end_offset < committed || !self.log.is_behind(id) {
+        let is_valid = id.end_offset > 0 && id.epoch >= 0 && id.epoch <= self.election.epoch;
+        if !is_valid || id.end_offset < committed || !self.log.is_behind(id) {
             out.push(Output::Alarm(Alarm::InvalidSnapshot(id)));
             return false;
         }
@@ -304,12 +304,12 @@ impl Quorum {
         };
 
         let after = download.position.saturating_add(bytes.len() as i64);
-        let fits = response.error.is_none()
+        let is_valid = response.error.is_none()
             && response.id == Some(download.id)
             && response.position == download.position
             && after <= response.size
             && !bytes.is_empty();
-        if !fits {
+        if !is_valid {
             return self.abandon_download(now, from, response.error, out);
         }
 
@@ -390,7 +390,7 @@ impl Quorum {
                 self.reset_fetch_timer(now);
                 self.leader_needs_no_update()
             }
-            // Another change is pending, or the epoch has no committed record yet. Retry in the next period.
+            // Another change is pending, or the epoch has no committed record yet. Retry at the next membership check.
             ErrorCode::RequestTimedOut => true,
             error => self.unexpected(from, error, out),
         }
@@ -403,7 +403,8 @@ impl Quorum {
         true
     }
 
-    /// Handles an AddRaftVoter or RemoveRaftVoter response during auto-join. The next period checks the result.
+    /// Handles an AddRaftVoter or RemoveRaftVoter response during auto-join. The next membership check verifies the
+    /// result.
     pub(crate) fn on_join_response(&self, from: NodeId, error: ErrorCode, out: &mut Vec<Output>) -> bool {
         match error {
             ErrorCode::None | ErrorCode::RequestTimedOut | ErrorCode::DuplicateVoter | ErrorCode::VoterNotFound => true,

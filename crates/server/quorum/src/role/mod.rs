@@ -87,7 +87,7 @@ impl Role {
     /// one.
     ///
     /// A pre-vote is not binding, and any replica without a working leader grants it. A vote is granted once per epoch,
-    /// and never in an epoch whose leader is known.
+    /// and never after the leader of the epoch is known.
     pub(crate) fn grants(&self, election: &Election, candidate: &ReplicaKey, up_to_date: bool, pre_vote: bool) -> bool {
         match self {
             Role::Unattached(_) | Role::Prospective(_) if pre_vote => up_to_date,

@@ -23,7 +23,7 @@ pub(crate) struct Prospective {
     pub(crate) votes: Votes,
     /// When the pre-vote round times out.
     pub(crate) election_deadline: Duration,
-    /// It leaves this round to a better candidate.
+    /// Whether this replica has stopped its round in favour of a better candidate.
     pub(crate) yielded: bool,
 }
 
@@ -43,8 +43,8 @@ impl Quorum {
         }
     }
 
-    /// Two pre-votes crossed during a failover, and both would succeed. To avoid a split vote, this replica stops its
-    /// round if the other has the longer log, or an equal log and the lower id.
+    /// Handles a concurrent pre-vote during a failover, when both rounds could succeed. To avoid a split vote, this
+    /// replica stops its round if the other has the longer log, or an equal log and the lower id.
     pub(crate) fn yield_to_better_candidate(&mut self, now: Now, request: &VoteRequest) {
         let own = (self.log.last_epoch(), self.log.end_offset(), Reverse(self.options.local.id));
         let is_better = (request.last_epoch, request.end_offset, Reverse(request.candidate.id)) > own;
@@ -135,8 +135,8 @@ impl Quorum {
         true
     }
 
-    /// A pre-vote was rejected during a failover. A rejection by the suspected leader shows that the hint was false.
-    /// Any other voter is asked again after the retry backoff.
+    /// Handles a rejected pre-vote during a failover. A rejection by the suspected leader shows that the hint was
+    /// false. For any other voter, the request is retried after the retry backoff.
     fn on_failover_rejection(&mut self, now: Now, from: NodeId, out: &mut Vec<Output>) -> bool {
         let leader_is_alive = self.suspects(from);
         if leader_is_alive {

@@ -21,11 +21,11 @@ use crate::role::Role;
 /// The state of a resigned leader.
 #[derive(Debug)]
 pub(crate) struct Resigned {
-    /// When it moves on to the next epoch.
+    /// When the replica becomes unattached in the next epoch.
     pub(crate) election_deadline: Duration,
     /// The voters that have not acknowledged EndQuorumEpoch.
     pub(crate) unacknowledged: BTreeSet<NodeId>,
-    /// The other voters by descending end of their logs.
+    /// The other voters, by descending log end offset.
     pub(crate) preferred: Vec<ReplicaKey>,
 }
 
@@ -126,7 +126,7 @@ impl Quorum {
     fn succession_wait_ms(&self, leader_id: NodeId, successors: &[ReplicaKey]) -> i64 {
         let rank = match successors.iter().position(|key| key.matches(&self.options.local)) {
             Some(position) => position as i64,
-            None => successors.len() as i64 + self.rank_without(leader_id),
+            None => successors.len() as i64 + self.failover_rank(leader_id),
         };
         rank.saturating_mul(RANK_STEP_MS).min(self.options.election_backoff_max_ms.max(0))
     }

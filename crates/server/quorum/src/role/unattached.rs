@@ -64,8 +64,8 @@ impl Quorum {
         }
     }
 
-    /// Sends each of `servers` that is ready a fetch that is not parked. The first successful response ends the
-    /// failover and with it the wait for the others.
+    /// Sends a fetch with `max_wait_ms` 0 to each server that is ready. The first successful response ends the
+    /// failover, and the other responses are ignored.
     pub(crate) fn probe(&mut self, now: Now, servers: Vec<Destination>, out: &mut Vec<Output>) {
         if self.may_fetch() {
             for server in servers {
@@ -74,7 +74,8 @@ impl Quorum {
         }
     }
 
-    /// The configured servers, else the configured voters, else the voters of the log; never this replica itself.
+    /// Returns the configured bootstrap servers or, if there are none, the static voters and the voters in the log.
+    /// This replica is excluded.
     fn bootstrap_servers(&self) -> Vec<Destination> {
         let own = self.options.endpoints.of(&self.options.listener);
         let is_own = |server: &Destination| {

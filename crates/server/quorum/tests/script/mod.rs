@@ -19,7 +19,7 @@ use types::{ErrorCode, LeaderEpoch, NodeId, Offset, Str, Uuid};
 pub const LISTENER: &str = "CONTROLLER";
 pub const CLUSTER: &str = "cluster";
 
-/// The only directory of a node.
+/// The replica key of a node. Each node has one fixed directory id.
 pub fn key(id: NodeId) -> ReplicaKey {
     ReplicaKey::new(id, Uuid::from_random([id as u8; 16]))
 }
@@ -28,7 +28,7 @@ pub fn endpoints(id: NodeId) -> Endpoints {
     Endpoints::single(LISTENER, "host", 9_000 + id as u16)
 }
 
-/// Node 1 of a cluster with the voters given.
+/// The options of node 1 in a cluster with the given voters.
 pub fn options(voters: &[NodeId]) -> QuorumOptions {
     let setting: Vec<String> = voters.iter().map(|id| format!("{id}@host:{}", 9_000 + id)).collect();
     let mut options = QuorumOptions::new(CLUSTER, key(1), LISTENER, endpoints(1));
@@ -57,7 +57,7 @@ impl Script {
         let mut out = Vec::new();
         let quorum = Quorum::start(options, stored.clone(), log, Now::at_ms(0), &mut out);
         let mut script = Script { quorum, now_ms: 0, stored, last_sent: BTreeMap::new(), ticket: 0, lines: Vec::new() };
-        script.note(out);
+        script.record_outputs(out);
         script
     }
 
@@ -73,7 +73,7 @@ impl Script {
     pub fn step(&mut self, input: Input) -> Vec<String> {
         let mut out = Vec::new();
         self.quorum.step(Now::at_ms(self.now_ms), input, &mut out);
-        self.note(out);
+        self.record_outputs(out);
         self.lines()
     }
 
@@ -145,7 +145,7 @@ impl Script {
         }))
     }
 
-    /// A fetch of another node that knows no high watermark.
+    /// Delivers a fetch from another node that does not know the high watermark yet.
     pub fn fetch(&mut self, from: NodeId, epoch: LeaderEpoch, offset: Offset, last_epoch: LeaderEpoch) -> Vec<String> {
         self.request(Request::Fetch(fetch(from, epoch, offset, last_epoch)))
     }
@@ -159,7 +159,7 @@ impl Script {
         assert!(self.quorum.append_epoch() == Some(epoch + 1));
     }
 
-    fn note(&mut self, out: Vec<Output>) {
+    fn record_outputs(&mut self, out: Vec<Output>) {
         for output in out {
             match &output {
                 Output::Send { correlation, to, .. } => {
@@ -218,7 +218,7 @@ fn offset(offset: Option<Offset>) -> String {
     offset.map_or("-".to_owned(), |offset| offset.to_string())
 }
 
-/// An output as a line.
+/// Formats an output as a transcript line.
 pub fn line(output: &Output) -> String {
     match output {
         Output::Persist(state) => {

@@ -12,11 +12,11 @@ use crate::simulation::disk::{Batch, Disk};
 #[derive(Default)]
 pub struct Checker {
     leaders: BTreeMap<LeaderEpoch, NodeId>,
-    /// Where each leader's epoch begins.
+    /// The start offset of each epoch.
     epoch_starts: BTreeMap<LeaderEpoch, Offset>,
     votes: BTreeMap<(NodeId, LeaderEpoch), NodeId>,
     epochs: BTreeMap<NodeId, LeaderEpoch>,
-    /// Everything ever committed, in order.
+    /// All committed batches, in order.
     committed: Vec<Batch>,
     /// Every batch ever written, by offset and epoch, with the epoch of the previous batch.
     written: BTreeMap<(Offset, LeaderEpoch), (Batch, LeaderEpoch)>,
@@ -24,7 +24,7 @@ pub struct Checker {
     reported: BTreeMap<NodeId, Offset>,
     lost_disks: Vec<NodeId>,
     pub commits: u64,
-    /// A node has or had an unrelated log.
+    /// Set if a node has or had an unrelated log, so that `UnrelatedLog` alarms are expected.
     pub expects_unrelated_logs: bool,
 }
 
@@ -42,7 +42,7 @@ impl Checker {
         self.reported.insert(node, 0);
     }
 
-    /// The node has lost its epoch with its disk.
+    /// Clears the epoch and votes of a node that has lost its disk.
     pub fn lost_disk(&mut self, node: NodeId) {
         self.epochs.remove(&node);
         self.lost_disks.push(node);
@@ -82,8 +82,8 @@ impl Checker {
     pub fn became_leader(&mut self, node: NodeId, epoch: LeaderEpoch, start: Offset, disk: &Disk) {
         let leader = *self.leaders.entry(epoch).or_insert(node);
         assert_eq!(leader, node, "R1 OneLeaderPerEpoch: epoch {epoch}");
-        let again = self.epoch_starts.insert(epoch, start);
-        assert_eq!(again, None, "R1: node {node} leads epoch {epoch} a second time");
+        let previous_start = self.epoch_starts.insert(epoch, start);
+        assert_eq!(previous_start, None, "R1: node {node} leads epoch {epoch} a second time");
         let prefix = disk.log.get(..self.committed.len());
         assert_eq!(prefix, Some(&self.committed[..]), "R5 LeaderCompleteness: node {node} in epoch {epoch}");
     }
@@ -92,14 +92,14 @@ impl Checker {
     pub fn appended(&mut self, node: NodeId, disk: &Disk) {
         let [.., before, batch] = &disk.log[..] else {
             if let [batch] = &disk.log[..] {
-                self.entered(node, batch, -1);
+                self.check_log_matching(node, batch, -1);
             }
             return;
         };
-        self.entered(node, batch, before.epoch);
+        self.check_log_matching(node, batch, before.epoch);
     }
 
-    fn entered(&mut self, node: NodeId, batch: &Batch, epoch_before: LeaderEpoch) {
+    fn check_log_matching(&mut self, node: NodeId, batch: &Batch, epoch_before: LeaderEpoch) {
         let position = (batch.base_offset, batch.epoch);
         let first = self.written.entry(position).or_insert_with(|| (batch.clone(), epoch_before));
         assert_eq!((&first.0, first.1), (batch, epoch_before), "R4 LogMatching: node {node}");
@@ -136,24 +136,24 @@ impl Checker {
 
         assert!(high_watermark <= self.committed_end(), "R7: node {node} is ahead of every leader");
         let first_new = log.partition_point(|batch| batch.end_offset() <= reported);
-        let behind = log.partition_point(|batch| batch.end_offset() <= high_watermark);
-        let same = log.get(first_new..behind) == self.committed.get(first_new..behind);
+        let committed_count = log.partition_point(|batch| batch.end_offset() <= high_watermark);
+        let same = log.get(first_new..committed_count) == self.committed.get(first_new..committed_count);
         assert!(same, "R6 CommittedNeverChanged, R12 ListenerSeesCommittedInOrder: node {node} up to {high_watermark}");
     }
 
     fn check_durable(&self, high_watermark: Offset, log: &[Batch], voters: &VoterSet, disks: &BTreeMap<NodeId, Disk>) {
         let count = log.partition_point(|batch| batch.end_offset() <= high_watermark);
         let last = count.checked_sub(1).and_then(|index| log.get(index));
-        let holds = |id: &NodeId| {
+        let is_durable_on = |id: &NodeId| {
             let disk = &disks[id];
             // By R4, a match of the last batch implies a match of all earlier ones.
             disk.synced_end >= high_watermark && count.checked_sub(1).and_then(|index| disk.log.get(index)) == last
         };
-        let durable = voters.ids().filter(holds).count();
+        let durable = voters.ids().filter(is_durable_on).count();
         assert!(durable > voters.len() / 2, "R7: {high_watermark} is durable at {durable} of {} voters", voters.len());
     }
 
-    /// R9: two sets that follow each other differ by one voter.
+    /// R9: consecutive voter sets differ by at most one voter.
     pub fn voters_changed(&self, before: &VoterSet, after: &VoterSet) {
         assert!(before.overlaps(after), "R9 OneVoterChangeAtATime: {before:?} to {after:?}");
     }
@@ -181,7 +181,7 @@ impl Checker {
             }
             Output::Alarm(Alarm::QuorumLost(_)) => {}
             Output::Alarm(Alarm::UnrelatedLog { .. }) if self.expects_unrelated_logs => {}
-            // The node lost the record of its leadership with its disk.
+            // The node has lost its disk, so it does not know that it was the leader.
             Output::Alarm(Alarm::InconsistentLeader { named, .. })
                 if *named == node && self.lost_disks.contains(&node) => {}
             Output::Alarm(alarm) => panic!("unexpected alarm at node {node}: {alarm}"),

@@ -6,7 +6,7 @@ use quorum::{
 };
 use types::{LeaderEpoch, Offset};
 
-use crate::simulation::chance::Chance;
+use crate::simulation::random::Random;
 
 /// One batch of the log: control records, or the numbers of client records.
 #[derive(Clone, Debug, PartialEq)]
@@ -57,7 +57,7 @@ impl Disk {
     }
 
     /// Simulates a power failure: a random prefix of the unflushed batches survives.
-    pub fn lose_power(&mut self, random: &mut Chance) {
+    pub fn lose_power(&mut self, random: &mut Random) {
         let unsynced = self.log.iter().filter(|batch| batch.end_offset() > self.synced_end).count();
         let lost = random.between(0, unsynced as u64 + 1) as usize;
         self.log.truncate(self.log.len() - lost);
@@ -102,7 +102,7 @@ impl Disk {
         self.log.iter().find(|batch| batch.base_offset == offset).map(|batch| batch.written_at + 1)
     }
 
-    /// A few whole batches from an offset.
+    /// Reads up to `batches` whole batches, starting at `offset`.
     pub fn read(&self, offset: Offset, batches: usize) -> Vec<Batch> {
         self.log.iter().filter(|batch| batch.base_offset >= offset).take(batches).cloned().collect()
     }

@@ -1,5 +1,5 @@
-//! Replaced, restored, wrongly formatted and unwritable disks. The checker's rules apply throughout: above all, every
-//! leader has every committed record.
+//! Replaced, restored, wrongly formatted and unwritable disks. The checker verifies its invariants throughout, in
+//! particular that every leader has all committed records.
 
 use quorum::{Completeness, Input, Quorum, VersionRange, Voter, VoterSet};
 use types::NodeId;
@@ -19,9 +19,9 @@ impl World {
         self.run_until(self.now + ms);
     }
 
-    fn wait_for(&mut self, what: &str, holds: impl Fn(&World) -> bool) {
+    fn wait_for(&mut self, what: &str, condition: impl Fn(&World) -> bool) {
         let end = self.now + 3 * ELECTION_MS;
-        while !holds(self) {
+        while !condition(self) {
             assert!(self.now < end, "R15: timed out waiting until {what}");
             self.run_for(1);
         }
@@ -73,21 +73,21 @@ fn committed_records_survive_random_stops_and_disk_replacements() {
         let all = world.ids();
         world.commit_on(&all);
         for _ in 0..30 {
-            let id = world.chance.pick(&all).expect("a node");
+            let id = world.random.pick(&all).expect("a node");
             let are_all_complete = all.iter().all(|&id| world.is_complete(id));
             if world.quorum(id).is_none() {
                 world.start(id);
             } else {
                 world.stop(&[id]);
-                if are_all_complete && world.chance.happens(50) {
+                if are_all_complete && world.random.chance(50) {
                     world.replace_disk(id, Disk::default());
                 }
-                if world.chance.happens(50) {
+                if world.random.chance(50) {
                     world.start(id);
                 }
             }
-            let longest = if world.chance.happens(50) { 300 } else { 5_000 };
-            let pause = world.chance.between(0, longest);
+            let longest = if world.random.chance(50) { 300 } else { 5_000 };
+            let pause = world.random.between(0, longest);
             world.run_for(pause);
         }
         let stopped: Vec<_> = all.iter().copied().filter(|&id| world.quorum(id).is_none()).collect();
@@ -103,7 +103,7 @@ fn wiped_voter_elects_no_lagging_one_even_if_partly_caught_up_and_restarted() {
         world.commit_on(&[intact, wiped]);
         world.stop(&[wiped]);
         world.replace_disk(wiped, Disk::default());
-        if world.chance.happens(50) && world.leaders() == [intact] {
+        if world.random.chance(50) && world.leaders() == [intact] {
             world.start(wiped);
             world.wait_for("it has fetched once", |world| world.end_offset(wiped) > 0);
         }
@@ -117,9 +117,9 @@ fn wiped_voter_elects_no_lagging_one_even_if_partly_caught_up_and_restarted() {
 }
 
 #[test]
-fn two_wiped_voters_start_no_second_log_while_any_node_with_the_first_runs() {
+fn two_wiped_voters_do_not_start_a_new_log_while_a_running_node_has_the_old_one() {
     for_each_cluster(|world, [intact, one, other]| {
-        let absent = if world.chance.happens(50) { intact } else { BROKER };
+        let absent = if world.random.chance(50) { intact } else { BROKER };
         world.stop(&[one, other, absent]);
         for id in [one, other] {
             world.replace_disk(id, Disk::default());
@@ -132,7 +132,7 @@ fn two_wiped_voters_start_no_second_log_while_any_node_with_the_first_runs() {
 }
 
 #[test]
-fn restored_voter_elects_no_lagging_one_while_a_broker_knows_more() {
+fn restored_voter_does_not_elect_a_lagging_voter_while_a_broker_has_later_records() {
     for_each_cluster(|world, [intact, restored, lagging]| {
         world.stop(&[lagging]);
         world.commit_on(&[intact, restored]);
@@ -156,18 +156,18 @@ fn nodes_keep_their_log_when_a_wiped_or_restored_majority_has_continued_without_
         let all = world.ids();
         world.stop(&all);
         let mut copies = world.disks.clone();
-        let is_wiped = world.chance.happens(30);
+        let is_wiped = world.random.chance(30);
         world.start_all(&all);
         world.commit_on(&all);
         world.stop(&all);
-        // The checker starts again, because it cannot follow two histories.
+        // Reset the checker, because it cannot track two histories.
         world.checker = Default::default();
         world.unrelated.extend(&all);
         for id in [one, other] {
             world.replace_disk(id, copies.remove(&id).filter(|_| !is_wiped).unwrap_or_default());
             world.start(id);
         }
-        for _ in 0..world.chance.between(1, 4) {
+        for _ in 0..world.random.between(1, 4) {
             world.commit_on(&[one, other]);
         }
         let logs = |world: &World| [intact, BROKER].map(|id| world.disks[&id].log.clone());
@@ -180,19 +180,20 @@ fn nodes_keep_their_log_when_a_wiped_or_restored_majority_has_continued_without_
 
 #[test]
 fn no_node_takes_the_log_or_the_epoch_of_a_voter_that_was_formatted_as_standalone() {
-    for_each_cluster(|world, [wrong, one, other]| {
-        let stopped = if world.chance.happens(50) { vec![one, other, BROKER] } else { Vec::new() };
+    for_each_cluster(|world, [standalone, one, other]| {
+        let stopped = if world.random.chance(50) { vec![one, other, BROKER] } else { Vec::new() };
         world.stop(&stopped);
-        world.stop(&[wrong]);
-        let voter = Voter { key: key(wrong), endpoints: endpoints(wrong), kraft_version: VersionRange::SUPPORTED };
-        world.replace_disk(wrong, Disk { bootstrap: VoterSet::new([voter]).ok(), ..Disk::default() });
-        world.unrelated.insert(wrong);
+        world.stop(&[standalone]);
+        let voter =
+            Voter { key: key(standalone), endpoints: endpoints(standalone), kraft_version: VersionRange::SUPPORTED };
+        world.replace_disk(standalone, Disk { bootstrap: VoterSet::new([voter]).ok(), ..Disk::default() });
+        world.unrelated.insert(standalone);
         world.checker.expects_unrelated_logs = true;
         // A sole voter commits its first batch before it accepts connections.
-        world.isolate(wrong);
-        for _ in 0..world.chance.between(1, 40) {
-            world.kill(wrong);
-            world.start(wrong);
+        world.isolate(standalone);
+        for _ in 0..world.random.between(1, 40) {
+            world.kill(standalone);
+            world.start(standalone);
             world.run_for(100);
         }
         world.blocked.clear();

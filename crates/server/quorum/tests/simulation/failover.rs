@@ -1,4 +1,4 @@
-//! How long a failover takes in virtual time, with messages of 1 to 5 ms and fsyncs of up to 15 ms.
+//! Tests of failover duration in virtual time. Messages take 1 to 5 ms, and fsyncs take up to 15 ms.
 
 use quorum::{Input, Quorum, RoleName};
 use types::test_size::seeds;
@@ -34,7 +34,7 @@ fn new_leader(world: &World, old_epoch: LeaderEpoch) -> Option<NodeId> {
     world.leaders().into_iter().find(|&id| world.quorum(id).is_some_and(|quorum| quorum.epoch() > old_epoch))
 }
 
-/// Asserts that a new leader is elected within `limit_ms`, and that the observer follows it within 50 ms more.
+/// Asserts that a new leader is elected within `limit_ms`, and that the observer follows it within another 50 ms.
 fn assert_failover(world: &mut World, old_epoch: LeaderEpoch, limit_ms: u64, seed: u64) {
     let election_ms = time_until(world, |world| new_leader(world, old_epoch).is_some());
     assert!(election_ms <= limit_ms, "the election took {election_ms} ms (seed {seed})");
@@ -116,7 +116,7 @@ fn false_hints_do_not_depose_a_healthy_leader() {
 
 /// R14: the voter cannot reach the leader, but the others can.
 #[test]
-fn voter_that_alone_lost_the_leader_does_not_depose_it() {
+fn single_voter_that_cannot_reach_the_leader_does_not_depose_it() {
     for seed in seeds(0..SEEDS / 3) {
         let (mut world, leader_id, epoch) = running(seed, 3);
         world.stop_clients();
@@ -135,7 +135,7 @@ fn voter_that_alone_lost_the_leader_does_not_depose_it() {
 }
 
 #[test]
-fn replicas_learn_of_a_commit_without_waiting_for_the_fetch_wait() {
+fn commit_reaches_all_replicas_before_the_fetch_max_wait_expires() {
     for (voters, seed) in [3, 5].into_iter().flat_map(|voters| seeds(0..SEEDS / 3).map(move |seed| (voters, seed))) {
         let (mut world, leader, _) = running(seed, voters);
         world.client();

@@ -1,37 +1,38 @@
 //! Seeded cluster simulations in virtual time. They check safety under faults, then liveness without faults.
 
-mod chance;
 mod checker;
 mod disk;
 mod disk_faults;
 mod failover;
 mod nemesis;
+mod random;
 mod world;
 
-use chance::Chance;
 use quorum::{Quorum, RoleName};
+use random::Random;
 use world::{Plan, World};
 
 /// The end of the fault phase, and the time of the last client record in the recovery phase.
 const FAULT_PHASE_MS: u64 = 12_000;
 const LAST_RECORD_MS: u64 = 24_000;
-/// On the slowest network a follower fetches hardly faster than the clients write, and catches up only after that.
+/// On the slowest network a follower fetches barely faster than the clients write, so it catches up only after the last
+/// record.
 const END_MS: u64 = 34_000;
 
 /// Swarm testing: each seed has its own mix of faults, and some have none.
 fn plan(seed: u64, voters: i32, dynamic: bool) -> Plan {
-    let mut chance = Chance::new(seed ^ 0x5eed);
+    let mut random = Random::new(seed ^ 0x5eed);
     Plan {
         voters,
-        others: if dynamic { 2 } else { chance.between(0, 3) as i32 },
+        others: if dynamic { 2 } else { random.between(0, 3) as i32 },
         dynamic,
-        loss_percent: chance.pick(&[0, 0, 2, 10]).unwrap_or(0),
-        repeat_percent: chance.pick(&[0, 0, 5, 20]).unwrap_or(0),
-        delay_ms: chance.pick(&[2, 10, 30, 100]).unwrap_or(2),
-        crashes: chance.happens(75),
-        partitions: chance.happens(75),
-        true_hints: chance.happens(60),
-        false_hints: chance.happens(50),
+        loss_percent: random.pick(&[0, 0, 2, 10]).unwrap_or(0),
+        repeat_percent: random.pick(&[0, 0, 5, 20]).unwrap_or(0),
+        delay_ms: random.pick(&[2, 10, 30, 100]).unwrap_or(2),
+        crashes: random.chance(75),
+        partitions: random.chance(75),
+        true_hints: random.chance(60),
+        false_hints: random.chance(50),
     }
 }
 
@@ -137,7 +138,7 @@ fn partitioned_voter_does_not_depose_the_leader() {
 
 /// Regression test for record loss: a leader crashes before its log is durable and restarts first.
 #[test]
-fn crashed_leader_that_restarts_first_leads_no_old_epoch() {
+fn crashed_leader_that_restarts_first_does_not_lead_an_old_epoch() {
     let mut reelections = 0;
     for seed in types::test_size::seeds(0..20) {
         // The checker asserts at each step that no node leads an epoch twice, and that no commit is lost.

@@ -12,9 +12,9 @@ impl World {
     pub fn client(&mut self) {
         if self.clients {
             let leaders = self.leaders();
-            if let Some(id) = self.chance.pick(&leaders) {
+            if let Some(id) = self.random.pick(&leaders) {
                 let epoch = self.quorum(id).and_then(Quorum::append_epoch).expect("it leads");
-                let count = self.chance.between(1, 4);
+                let count = self.random.between(1, 4);
                 let data: Vec<u64> = (1..=count).map(|number| self.last_number + number).collect();
                 self.last_number += count;
                 let disk = self.disks.get_mut(&id).expect("a disk");
@@ -27,7 +27,7 @@ impl World {
             }
         }
 
-        let pause = self.chance.between(10, 120);
+        let pause = self.random.between(10, 120);
         self.schedule(pause, Event::Client);
     }
 
@@ -39,15 +39,15 @@ impl World {
 
     pub fn nemesis(&mut self) {
         let all: Vec<NodeId> = self.nodes.keys().copied().collect();
-        let victim = self.chance.pick(&all).expect("a node");
-        match self.chance.between(0, 4) {
+        let victim = self.random.pick(&all).expect("a node");
+        match self.random.between(0, 4) {
             0 | 1 if self.plan.crashes => self.crash(victim),
             2 if self.plan.partitions => self.isolate(victim),
             3 if self.plan.partitions => {
                 let blocked = all.iter().flat_map(|from| all.iter().map(move |to| (*from, *to)));
                 let pairs: Vec<(NodeId, NodeId)> = blocked.filter(|(from, to)| from != to).collect();
                 for pair in pairs {
-                    if self.chance.happens(30) {
+                    if self.random.chance(30) {
                         self.blocked.insert(pair);
                     }
                 }
@@ -59,8 +59,8 @@ impl World {
             self.false_hints();
         }
 
-        let heal = self.chance.between(200, 4_000);
-        let next = self.chance.between(200, 1_800);
+        let heal = self.random.between(200, 4_000);
+        let next = self.random.between(200, 1_800);
         if self.plan.partitions {
             self.schedule(heal, Event::Heal);
         }
@@ -69,18 +69,19 @@ impl World {
 
     /// Sends `LeaderLost` to random nodes, even if the leader is healthy. Some hints name an earlier epoch.
     fn false_hints(&mut self) {
-        let percent = self.chance.pick(&[0, 30, 100]).unwrap_or(0);
+        let percent = self.random.pick(&[0, 30, 100]).unwrap_or(0);
         for id in self.ids() {
             let known = self.quorum(id).and_then(|quorum| Some((quorum.epoch(), quorum.leader_id()?)));
-            if let Some((epoch, leader_id)) = known.filter(|_| self.chance.happens(percent)) {
-                let epoch = epoch - i32::from(self.chance.happens(20));
+            if let Some((epoch, leader_id)) = known.filter(|_| self.random.chance(percent)) {
+                let epoch = epoch - i32::from(self.random.chance(20));
                 self.step(id, Input::LeaderLost { epoch, leader_id });
             }
         }
     }
 
-    /// The driver of `node` turns a refused connection into a hint. The machine ignores it unless `peer` is its leader.
-    pub fn refused(&mut self, node: NodeId, peer: NodeId) {
+    /// Reports a refused connection to `node` as `LeaderLost`. The state machine ignores the hint unless `peer` is its
+    /// leader.
+    pub fn on_connection_refused(&mut self, node: NodeId, peer: NodeId) {
         if let Some(epoch) = self.quorum(node).map(Quorum::epoch).filter(|_| self.plan.true_hints) {
             self.step(node, Input::LeaderLost { epoch, leader_id: peer });
         }
@@ -98,15 +99,15 @@ impl World {
     /// Sends a random AddRaftVoter or RemoveRaftVoter request to a leader.
     pub fn administrator(&mut self) {
         let leaders = self.leaders();
-        if let Some(leader) = self.chance.pick(&leaders).filter(|_| self.plan.dynamic) {
+        if let Some(leader) = self.random.pick(&leaders).filter(|_| self.plan.dynamic) {
             let voters: Vec<NodeId> = self.quorum(leader).expect("it leads").voters().ids().collect();
             let outside: Vec<NodeId> = self.nodes.keys().copied().filter(|id| !voters.contains(id)).collect();
-            let request = if self.chance.happens(50) && voters.len() > 2 {
-                self.chance
+            let request = if self.random.chance(50) && voters.len() > 2 {
+                self.random
                     .pick(&voters)
                     .map(|id| Request::RemoveVoter(RemoveVoterRequest { cluster_id: None, voter: key(id) }))
             } else {
-                self.chance.pick(&outside).map(|id| {
+                self.random.pick(&outside).map(|id| {
                     Request::AddVoter(AddVoterRequest {
                         cluster_id: None,
                         voter: key(id),
@@ -121,7 +122,7 @@ impl World {
             }
         }
 
-        let pause = self.chance.between(300, 1_500);
+        let pause = self.random.between(300, 1_500);
         self.schedule(pause, Event::Administrator);
     }
 

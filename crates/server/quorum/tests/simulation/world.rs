@@ -13,9 +13,9 @@ use quorum::{
 };
 use types::{ErrorCode, LeaderEpoch, NodeId, Offset, Str, Uuid};
 
-use crate::simulation::chance::Chance;
 use crate::simulation::checker::Checker;
 use crate::simulation::disk::{Batch, Disk, decode_batches, encode_batches};
+use crate::simulation::random::Random;
 
 const LISTENER: &str = "CONTROLLER";
 const FIRST_PORT: u16 = 9_000;
@@ -37,7 +37,7 @@ pub struct Plan {
     pub partitions: bool,
     /// Drivers report refused connections as `LeaderLost`.
     pub true_hints: bool,
-    /// The nemesis reports healthy leaders and those of earlier epochs as lost.
+    /// The nemesis sends `LeaderLost` for healthy leaders and for earlier epochs.
     pub false_hints: bool,
 }
 
@@ -51,7 +51,7 @@ pub enum Event {
         incarnation: u64,
         correlation: u64,
         to: NodeId,
-        known_as: NodeId,
+        destination_id: NodeId,
         request: Request,
         summary: Option<LogSummary>,
     },
@@ -96,7 +96,7 @@ struct Waiting {
     requester: NodeId,
     incarnation: u64,
     correlation: u64,
-    known_as: NodeId,
+    destination_id: NodeId,
     vote: Option<(LeaderEpoch, NodeId)>,
 }
 
@@ -106,7 +106,7 @@ pub struct World {
     /// A digest of everything that happened.
     pub digest: u64,
     pub plan: Plan,
-    pub chance: Chance,
+    pub random: Random,
     pub nodes: BTreeMap<NodeId, Node>,
     pub disks: BTreeMap<NodeId, Disk>,
     queue: BTreeMap<(u64, u64), Event>,
@@ -116,9 +116,9 @@ pub struct World {
     last_ticket: Ticket,
     pub last_number: u64,
     pub clients: bool,
-    /// Nodes whose process has ended on a host that still runs: they refuse every connection.
+    /// Nodes that were killed. Their hosts are still up, so connections to them are refused.
     killed: BTreeSet<NodeId>,
-    /// Nodes whose log is not the cluster's. The checker ignores what they do.
+    /// Nodes with a log that is unrelated to the cluster's. The checker ignores their outputs.
     pub unrelated: BTreeSet<NodeId>,
 }
 
@@ -136,7 +136,7 @@ impl World {
             now: 0,
             checker: Checker::default(),
             digest: 0xcbf2_9ce4_8422_2325,
-            chance: Chance::new(seed),
+            random: Random::new(seed),
             nodes: BTreeMap::new(),
             disks: BTreeMap::new(),
             queue: BTreeMap::new(),
@@ -190,13 +190,13 @@ impl World {
         self.nodes.insert(id, Node { options, quorum: None, incarnation: 0, timer_at: None });
     }
 
-    /// The node starts from what its disk holds.
+    /// Starts a node from the state on its disk.
     pub fn start(&mut self, id: NodeId) {
         self.killed.remove(&id);
-        let sync_first = self.chance.happens(50);
-        let seed = self.chance.next();
+        let sync_first = self.random.chance(50);
+        let seed = self.random.next();
         let disk = self.disks.get_mut(&id).expect("every node has a disk");
-        let facts = disk.open(sync_first);
+        let recovered = disk.open(sync_first);
         let node = self.nodes.get_mut(&id).expect("a node");
         node.incarnation += 1;
         node.timer_at = None;
@@ -204,7 +204,7 @@ impl World {
         self.checker.started(id);
         let mut out = Vec::new();
         node.quorum =
-            Some(Quorum::start(node.options.clone(), disk.state.clone(), &facts, Now::at_ms(self.now), &mut out));
+            Some(Quorum::start(node.options.clone(), disk.state.clone(), &recovered, Now::at_ms(self.now), &mut out));
         node.quorum.as_mut().expect("it runs").read_checksums(|offset| disk.checksum(offset));
         self.execute(id, None, out);
     }
@@ -215,9 +215,9 @@ impl World {
             return;
         }
         node.timer_at = None;
-        self.disks.get_mut(&id).expect("a disk").lose_power(&mut self.chance);
+        self.disks.get_mut(&id).expect("a disk").lose_power(&mut self.random);
         self.waiting.retain(|_, waiting| waiting.node != id);
-        let downtime = self.chance.between(20, 2_500);
+        let downtime = self.random.between(20, 2_500);
         self.schedule(downtime, Event::Restart(id));
     }
 
@@ -230,7 +230,7 @@ impl World {
             self.respond(id, ticket, Err(ErrorCode::BrokerNotAvailable));
         }
         for node in self.ids() {
-            let delay = self.chance.between(1, self.plan.delay_ms + 1);
+            let delay = self.random.between(1, self.plan.delay_ms + 1);
             self.schedule(delay, Event::Refused { node, peer: id });
         }
     }
@@ -256,8 +256,8 @@ impl World {
     fn handle_event(&mut self, event: Event) {
         match event {
             Event::Timer { node, at } => self.timer(node, at),
-            Event::Request { from, incarnation, correlation, to, known_as, request, summary } => {
-                self.deliver_request(from, incarnation, correlation, to, known_as, request, summary);
+            Event::Request { from, incarnation, correlation, to, destination_id, request, summary } => {
+                self.deliver_request(from, incarnation, correlation, to, destination_id, request, summary);
             }
             Event::Response { to, incarnation, from, sender, correlation, reply, summary } => {
                 let reachable = !self.blocked.contains(&(sender, to));
@@ -279,7 +279,7 @@ impl World {
                     self.start(id);
                 }
             }
-            Event::Refused { node, peer } => self.refused(node, peer),
+            Event::Refused { node, peer } => self.on_connection_refused(node, peer),
             Event::Heal => self.blocked.clear(),
             Event::Client => self.client(),
             Event::Nemesis => self.nemesis(),
@@ -302,14 +302,14 @@ impl World {
         assert!(deadline.is_none_or(|next| next.as_millis() as u64 > self.now), "node {id} would spin");
     }
 
-    /// A request arrives.
+    /// Delivers a request to node `to`.
     pub fn deliver_request(
         &mut self,
         from: NodeId,
         incarnation: u64,
         correlation: u64,
         to: NodeId,
-        known_as: NodeId,
+        destination_id: NodeId,
         request: Request,
         summary: Option<LogSummary>,
     ) {
@@ -317,10 +317,10 @@ impl World {
             return;
         }
 
-        let back = |reply| Event::Response {
+        let response_event = |reply| Event::Response {
             to: from,
             incarnation,
-            from: known_as,
+            from: destination_id,
             sender: to,
             correlation,
             reply,
@@ -329,15 +329,15 @@ impl World {
 
         if self.nodes.get(&to).is_none_or(|node| node.quorum.is_none()) {
             // The connection is refused, or the request is silently dropped.
-            if self.killed.contains(&to) || self.chance.happens(50) {
-                self.schedule(1, back(Err(ErrorCode::BrokerNotAvailable)));
+            if self.killed.contains(&to) || self.random.chance(50) {
+                self.schedule(1, response_event(Err(ErrorCode::BrokerNotAvailable)));
                 self.schedule(1, Event::Refused { node: from, peer: to });
             }
             return;
         }
         if request == Request::ApiVersions {
             let versions = ApiVersionsResponse { kraft_version: Some(VersionRange::SUPPORTED) };
-            self.schedule(1, back(Ok(Response::ApiVersions(versions))));
+            self.schedule(1, response_event(Ok(Response::ApiVersions(versions))));
             return;
         }
 
@@ -348,7 +348,7 @@ impl World {
             _ => None,
         };
 
-        let waiting = Waiting { node: to, requester: from, incarnation, correlation, known_as, vote };
+        let waiting = Waiting { node: to, requester: from, incarnation, correlation, destination_id, vote };
         self.waiting.insert(ticket, waiting);
         self.step_from(to, summary, Input::Request { ticket, listener: Str::from(LISTENER), request });
     }
@@ -381,7 +381,7 @@ impl World {
             if !self.unrelated.contains(&id) {
                 self.checker.output(id, &output);
             }
-            self.note(id, &output);
+            self.update_digest(id, &output);
             self.execute_one(id, voters_before, output);
         }
 
@@ -440,7 +440,7 @@ impl World {
             Output::Sync { end_offset, epoch } => {
                 let truncations = disk.truncations;
                 let incarnation = self.nodes[&id].incarnation;
-                let duration = self.chance.between(0, 15);
+                let duration = self.random.between(0, 15);
                 self.schedule(duration, Event::Synced { node: id, incarnation, truncations, end_offset, epoch });
             }
             Output::Send { correlation, to, request } => {
@@ -452,7 +452,7 @@ impl World {
                     incarnation,
                     correlation,
                     to: receiver,
-                    known_as: to.id,
+                    destination_id: to.id,
                     request: request.clone(),
                     summary: summary.clone(),
                 });
@@ -488,20 +488,20 @@ impl World {
             }
             Response::Fetch(mut fetch) => {
                 if let FetchedRecords::ReadFrom { offset, .. } = fetch.records {
-                    let batches = self.chance.between(1, 5) as usize;
+                    let batches = self.random.between(1, 5) as usize;
                     fetch.records = FetchedRecords::Received(encode_batches(&self.disks[&id].read(offset, batches)));
                 }
                 Response::Fetch(fetch)
             }
             other => other,
         });
-        let Waiting { requester, incarnation, correlation, known_as, .. } = waiting;
+        let Waiting { requester, incarnation, correlation, destination_id, .. } = waiting;
         if requester != ADMINISTRATOR {
             let summary = self.quorum(id).map(Quorum::log_summary);
             self.transmit(|| Event::Response {
                 to: requester,
                 incarnation,
-                from: known_as,
+                from: destination_id,
                 sender: id,
                 correlation,
                 reply: reply.clone(),
@@ -512,10 +512,10 @@ impl World {
 
     /// Sends a message, which the network may drop, delay or duplicate.
     fn transmit(&mut self, message: impl Fn() -> Event) {
-        let copies = if self.chance.happens(self.plan.repeat_percent) { 2 } else { 1 };
+        let copies = if self.random.chance(self.plan.repeat_percent) { 2 } else { 1 };
         for _ in 0..copies {
-            if !self.chance.happens(self.plan.loss_percent) {
-                let delay = self.chance.between(1, self.plan.delay_ms + 1);
+            if !self.random.chance(self.plan.loss_percent) {
+                let delay = self.random.between(1, self.plan.delay_ms + 1);
                 self.schedule(delay, message());
             }
         }
@@ -525,12 +525,12 @@ impl World {
         self.nodes.keys().copied().collect()
     }
 
-    /// The end of a node's log, as its disk has it.
+    /// The log end offset on a node's disk.
     pub fn end_offset(&self, id: NodeId) -> Offset {
         self.disks[&id].end_offset()
     }
 
-    fn note(&mut self, id: NodeId, output: &Output) {
+    fn update_digest(&mut self, id: NodeId, output: &Output) {
         for byte in format!("{} {id} {:?}", self.now, std::mem::discriminant(output)).bytes().chain(digest_of(output)) {
             self.digest = (self.digest ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
         }

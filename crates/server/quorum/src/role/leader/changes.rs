@@ -71,7 +71,7 @@ impl Quorum {
     pub(crate) fn on_add_voter(&mut self, now: Now, ticket: Ticket, request: AddVoterRequest, out: &mut Vec<Output>) {
         self.expire_change(now, out);
         let rejected = |error, message| respond_add(ticket, error, message);
-        let begun = self.check_sender(&request.cluster_id).and_then(|()| {
+        let validated = self.check_sender(&request.cluster_id).and_then(|()| {
             check_voter_key(&request.voter)?;
             let endpoint = request.endpoints.of(&self.options.listener).ok_or(NO_LISTENER)?;
             self.check_change()?;
@@ -80,7 +80,7 @@ impl Quorum {
                 None => Ok(Destination::at(request.voter.id, endpoint)),
             }
         });
-        let to = match begun {
+        let to = match validated {
             Ok(to) => to,
             Err((error, message)) => return out.push(rejected(error, Some(message))),
         };
@@ -109,7 +109,7 @@ impl Quorum {
             return out.push(respond_remove(ticket, error, Some(message)));
         }
 
-        match self.voters_without(now, &request.voter) {
+        match self.voters_after_removal(now, &request.voter) {
             Ok(voters) => {
                 self.begin_change(now, ticket, ChangeKind::Remove);
                 self.write_voters(voters, out);
@@ -121,12 +121,12 @@ impl Quorum {
         }
     }
 
-    /// The voters that remain after a removal. A majority of them must be running: the new set takes effect before it
-    /// is committed, so without one the quorum would lose its leader and could not undo the change.
-    fn voters_without(&self, now: Now, voter: &ReplicaKey) -> Result<VoterSet, (ErrorCode, String)> {
+    /// Returns the voters that remain after a removal. A majority of them must be running: the new set takes effect
+    /// before it is committed, so without one the quorum would lose its leader and could not undo the change.
+    fn voters_after_removal(&self, now: Now, voter: &ReplicaKey) -> Result<VoterSet, (ErrorCode, String)> {
         let voters = self.membership.voters();
         let id = voter.id;
-        let Some(remaining) = voters.without(voter) else {
+        let Some(remaining) = voters.with_removed(voter) else {
             let message = match voters.get(id).map(|it| it.key) {
                 None => format!("node {id} is not a voter; the voters are {:?}", voters.ids().collect::<Vec<_>>()),
                 Some(key) if key != *voter => format!("voter {id} has the directory id {}", key.directory_or_zero()),
@@ -140,14 +140,14 @@ impl Quorum {
         };
         let has_fetched =
             |id: &NodeId| leader.voters.get(id).is_some_and(|it| it.fetched_within(self.options.fetch_timeout_ms, now));
-        let silent: Vec<NodeId> = remaining.ids().filter(|id| *id != leader.local.id && !has_fetched(id)).collect();
-        if silent.len() * 2 < remaining.len() {
+        let inactive: Vec<NodeId> = remaining.ids().filter(|id| *id != leader.local.id && !has_fetched(id)).collect();
+        if inactive.len() * 2 < remaining.len() {
             return Ok(remaining);
         }
 
         let message = format!(
-            "the quorum needs voter {id} for its majority, because the voters {silent:?} do not fetch from the leader; \
-             start or remove those first"
+            "the quorum needs voter {id} for its majority, because the voters {inactive:?} do not fetch from the \
+             leader; start or remove those first"
         );
         Err((ErrorCode::InvalidRequest, message))
     }
@@ -214,7 +214,7 @@ impl Quorum {
         leader.high_watermark.ok_or(EPOCH_NOT_COMMITTED)
     }
 
-    /// Also checks that the voter set is dynamic and that the previous change is committed.
+    /// Runs `check_no_change`, and also checks that the voter set is dynamic and that the previous change is committed.
     fn check_change(&self) -> Result<(), Rejection> {
         let high_watermark = self.check_no_change()?;
         if !self.membership.is_dynamic() {
@@ -293,8 +293,8 @@ impl Quorum {
         range: Option<VersionRange>,
     ) -> Result<VoterSet, Rejection> {
         let Role::Leader(leader) = &self.role else { return Err(EPOCH_NOT_COMMITTED) };
-        let in_use = self.membership.kraft_version();
-        let kraft_version = range.filter(|range| range.contains(in_use)).ok_or(BAD_VERSIONS)?;
+        let current_level = self.membership.kraft_version();
+        let kraft_version = range.filter(|range| range.contains(current_level)).ok_or(BAD_VERSIONS)?;
         let caught_up = leader
             .observers
             .get(&key)
@@ -308,21 +308,21 @@ impl Quorum {
     /// With kraft.version 1, appends the updated voter to the log. With 0, keeps it in memory for the upgrade.
     fn apply_update(&mut self, now: Now, voter: Voter, out: &mut Vec<Output>) {
         let check_quorum_ms = self.options.check_quorum_ms();
-        let in_use = self.membership.kraft_version();
+        let current_level = self.membership.kraft_version();
         let Role::Leader(leader) = &mut self.role else { return };
-        if !voter.kraft_version.contains(in_use) {
+        if !voter.kraft_version.contains(current_level) {
             return self.finish_change(BAD_VERSIONS.0, Some(BAD_VERSIONS.1), out);
         }
 
         let key = voter.key;
-        if in_use == 0 {
-            let Some(described) = &leader.described_voters else {
+        if current_level == 0 {
+            let Some(reported) = &leader.reported_voters else {
                 return self.finish_change(UNCOMMITTED.0, Some(UNCOMMITTED.1), out);
             };
-            let Some(updated) = described.replaced(voter) else {
+            let Some(updated) = reported.replaced(voter) else {
                 return self.finish_change(UNKNOWN.0, Some(UNKNOWN.1), out);
             };
-            leader.described_voters = Some(updated);
+            leader.reported_voters = Some(updated);
             leader.count_for_quorum(&key, now, check_quorum_ms);
             return self.finish_change(ErrorCode::None, None, out);
         }
@@ -422,20 +422,20 @@ impl Quorum {
         }
 
         let Role::Leader(leader) = &mut self.role else { return Err(ErrorCode::NotLeaderOrFollower) };
-        let in_use = self.membership.kraft_version();
-        if level == in_use {
+        let current_level = self.membership.kraft_version();
+        if level == current_level {
             return Ok(Response::KRaftVersionUpgraded);
         }
 
-        let described = leader.described_voters.as_ref().filter(|_| level == 1 && in_use == 0);
-        let ready = described.filter(|voters| {
+        let reported = leader.reported_voters.as_ref().filter(|_| level == 1 && current_level == 0);
+        let ready = reported.filter(|voters| {
             voters.supports(level)
                 && voters.iter().all(|voter| voter.key.directory_id.is_some())
                 && voters.ids().eq(self.membership.voters().ids())
         });
         let Some(voters) = ready.cloned() else { return Err(ErrorCode::InvalidUpdateVersion) };
         if !validate_only {
-            leader.described_voters = None;
+            leader.reported_voters = None;
             self.append_control(vec![ControlRecord::KRaftVersion(level), ControlRecord::Voters(voters)], out);
         }
         Ok(Response::KRaftVersionUpgraded)

@@ -48,9 +48,9 @@ pub(crate) struct Leader {
     begin_deadline: Duration,
     waiting: Vec<WaitingFetch>,
     change: Option<PendingChange>,
-    /// With kraft.version 0: the voters as they described themselves, for the upgrade to 1.
-    described_voters: Option<VoterSet>,
-    /// Resigns at the next opportunity.
+    /// With kraft.version 0: the voter details from UpdateRaftVoter requests, kept for the upgrade to 1.
+    reported_voters: Option<VoterSet>,
+    /// If set, the leader resigns at the next poll.
     pub(crate) resigning: bool,
 }
 
@@ -63,7 +63,7 @@ impl Leader {
         epoch_start_offset: Offset,
     ) -> Leader {
         let voters = membership.voters();
-        let described = if membership.is_dynamic() { None } else { voters.replaced(options.local_voter()) };
+        let reported = if membership.is_dynamic() { None } else { voters.replaced(options.local_voter()) };
         Leader {
             local: options.local,
             epoch,
@@ -77,7 +77,7 @@ impl Leader {
             begin_deadline: now.monotonic,
             waiting: Vec::new(),
             change: None,
-            described_voters: described,
+            reported_voters: reported,
             resigning: false,
         }
     }
@@ -141,7 +141,7 @@ impl Leader {
     }
 
     /// Applies a new voter set: added voters keep their progress, and removed voters become observers.
-    fn adopt(&mut self, voters: &VoterSet) {
+    fn update_voters(&mut self, voters: &VoterSet) {
         let mut before = std::mem::take(&mut self.voters);
         for voter in voters.iter() {
             let id = voter.key.id;
@@ -151,8 +151,8 @@ impl Leader {
             progress.key = voter.key;
             self.voters.insert(id, progress);
         }
-        let gone = before.into_values().filter(|progress| progress.key.id != self.local.id);
-        self.observers.extend(gone.map(|progress| (progress.key, progress)));
+        let removed = before.into_values().filter(|progress| progress.key.id != self.local.id);
+        self.observers.extend(removed.map(|progress| (progress.key, progress)));
         let voters = &self.voters;
         self.fetched.retain(|id| voters.contains_key(id));
     }
@@ -163,9 +163,9 @@ impl Leader {
         if !is_voter && !self.observers.contains_key(replica) && self.observers.len() >= MAX_OBSERVERS {
             self.expire_observers(now);
             if self.observers.len() >= MAX_OBSERVERS {
-                let longest =
-                    self.observers.values().min_by_key(|progress| progress.last_fetch).map(|silent| silent.key);
-                if let Some(key) = longest {
+                let oldest =
+                    self.observers.values().min_by_key(|progress| progress.last_fetch).map(|progress| progress.key);
+                if let Some(key) = oldest {
                     self.observers.remove(&key);
                 }
             }
@@ -209,9 +209,9 @@ impl Quorum {
 
         leader.begin_deadline = now.after_ms(period_ms.max(1));
         let others = leader.voters.values().filter(|progress| progress.key.id != leader.local.id);
-        let silent: Vec<ReplicaKey> =
+        let inactive: Vec<ReplicaKey> =
             others.filter(|progress| !progress.fetched_within(period_ms, now)).map(|progress| progress.key).collect();
-        for voter in silent {
+        for voter in inactive {
             if let Some(to) = self.voter_destination(voter.id) {
                 self.send(now, to, |quorum| quorum.begin_epoch_request(voter), out);
             }
@@ -257,7 +257,7 @@ impl Quorum {
         }
     }
 
-    /// Appends a control batch; voters in it count from now on. Returns the offset of its last record.
+    /// Appends a control batch; a voter set in it takes effect immediately. Returns the offset of its last record.
     pub(crate) fn append_control(&mut self, records: Vec<ControlRecord>, out: &mut Vec<Output>) -> Offset {
         let base_offset = self.log.end_offset();
         let epoch = self.election.epoch;
@@ -272,7 +272,7 @@ impl Quorum {
         if let Role::Leader(leader) = &mut self.role
             && voters_changed
         {
-            leader.adopt(self.membership.voters());
+            leader.update_voters(self.membership.voters());
             self.update_high_watermark(out);
         }
 
@@ -280,7 +280,7 @@ impl Quorum {
         end_offset - 1
     }
 
-    /// The driver appended records of its own.
+    /// Handles `Input::Appended`: the driver has appended data records.
     pub(crate) fn on_appended(&mut self, epoch: LeaderEpoch, end_offset: Offset, out: &mut Vec<Output>) {
         assert!(
             matches!(self.role, Role::Leader(_)) && epoch == self.election.epoch,

@@ -7,7 +7,7 @@ use types::{NO_OFFSET, NO_TIMESTAMP, Offset, TimestampMs};
 
 use crate::replica::ReplicaKey;
 
-/// One replica as the leader sees it.
+/// The leader's view of one replica.
 #[derive(Clone, Debug)]
 pub(crate) struct Progress {
     pub(crate) key: ReplicaKey,
@@ -24,7 +24,7 @@ impl Progress {
         Progress { key, end_offset: None, last_fetch: None, last_caught_up: None, leader_end_at_last_fetch: NO_OFFSET }
     }
 
-    /// The replica fetched from `fetch_offset` while the leader's log ended at `leader_end`.
+    /// Records a fetch from `fetch_offset`. `leader_end` is the leader's current log end offset.
     pub(crate) fn fetched(&mut self, now: Now, fetch_offset: Offset, leader_end: Offset) {
         if fetch_offset >= leader_end {
             self.last_caught_up = Some(now.monotonic);
@@ -37,13 +37,13 @@ impl Progress {
         self.end_offset = Some(fetch_offset);
     }
 
-    /// Did it fetch less than this time ago?
+    /// Returns true if the replica has fetched within the last `ms` milliseconds.
     pub(crate) fn fetched_within(&self, ms: i64, now: Now) -> bool {
         let span = Duration::from_millis(ms.max(0) as u64);
         self.last_fetch.is_some_and(|instant| now.monotonic.saturating_sub(instant) < span)
     }
 
-    /// Has the replica ever caught up with the leader?
+    /// Returns true if the replica has ever caught up with the leader.
     pub(crate) fn was_caught_up(&self) -> bool {
         self.last_caught_up.is_some()
     }
@@ -57,7 +57,8 @@ impl Progress {
     }
 }
 
-/// Clients subtract these times from the leader's own, so they count back from the wall clock as it is now.
+/// Converts a monotonic instant to a timestamp by subtracting its age from the current wall-clock time. Clients compare
+/// the result with the leader's own timestamp, so a clock step must not change the difference.
 fn timestamp(instant: Option<Duration>, now: Now) -> TimestampMs {
     instant.map_or(NO_TIMESTAMP, |it| now.wall_ms.saturating_sub(now.monotonic.saturating_sub(it).as_millis() as i64))
 }
@@ -78,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn step_of_the_wall_clock_does_not_change_the_age_of_a_fetch() {
+    fn wall_clock_step_does_not_change_the_age_of_a_fetch() {
         let mut progress = Progress::new(ReplicaKey::without_directory(1));
         progress.fetched(Now::at_ms(60_000), 20, 20);
         for wall_ms in [10_000, 900_000] {
@@ -88,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn end_goes_back_when_the_replica_lost_data() {
+    fn end_offset_decreases_when_the_replica_lost_data() {
         let mut progress = Progress::new(ReplicaKey::without_directory(1));
         progress.fetched(Now::at_ms(1), 20, 20);
         progress.fetched(Now::at_ms(2), 15, 20);

@@ -1,10 +1,10 @@
 //! The simulation's only source of randomness, so that a seed determines the run.
 
-pub struct Chance(u64);
+pub struct Random(u64);
 
-impl Chance {
-    pub fn new(seed: u64) -> Chance {
-        Chance(seed.wrapping_mul(0x2545_f491_4f6c_dd1d).wrapping_add(1))
+impl Random {
+    pub fn new(seed: u64) -> Random {
+        Random(seed.wrapping_mul(0x2545_f491_4f6c_dd1d).wrapping_add(1))
     }
 
     pub fn next(&mut self) -> u64 {
@@ -21,7 +21,7 @@ impl Chance {
     }
 
     /// Returns true with a probability of `percent` percent.
-    pub fn happens(&mut self, percent: u64) -> bool {
+    pub fn chance(&mut self, percent: u64) -> bool {
         self.next() % 100 < percent
     }
 
