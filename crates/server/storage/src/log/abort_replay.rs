@@ -9,20 +9,20 @@ use super::group::end_marker;
 use crate::error::StorageError;
 use crate::format::txn_index::AbortedTransaction;
 
-/// The transactions at one position of a walk over batches.
+/// The transaction state at one point of a scan over batches.
 #[derive(Debug, Default)]
 pub(crate) struct AbortReplay {
     /// By producer id.
-    producers: BTreeMap<i64, Seen>,
+    producers: BTreeMap<i64, ProducerHistory>,
     /// The first offset of each open transaction, by producer id.
     open: BTreeMap<i64, Offset>,
     /// By the offset of the marker.
     aborts: BTreeMap<Offset, Abort>,
 }
 
-/// What the walk has seen of a producer.
+/// The last marker and the following record that the scan has found for a producer.
 #[derive(Clone, Copy, Debug, Default)]
-struct Seen {
+struct ProducerHistory {
     last_marker: Option<Offset>,
     /// The first record since that marker.
     first_record: Option<Offset>,
@@ -31,7 +31,7 @@ struct Seen {
 #[derive(Debug)]
 struct Abort {
     producer_id: i64,
-    before: Seen,
+    before: ProducerHistory,
     /// `None` if no transaction was open.
     entry: Option<AbortedTransaction>,
 }
@@ -56,7 +56,7 @@ impl AbortReplay {
             return Ok(());
         }
         if let Some((marker, _)) = end_marker(batch.header(), batch.body())? {
-            let seen = Seen { last_marker: Some(offset), first_record: None };
+            let seen = ProducerHistory { last_marker: Some(offset), first_record: None };
             let before = self.producers.insert(producer_id, seen).unwrap_or_default();
             let first_offset = self.open.remove(&producer_id).filter(|first| *first < offset);
             if !marker.committed {
@@ -78,13 +78,13 @@ impl AbortReplay {
         Ok(())
     }
 
-    /// The index of the segment.
+    /// The entries of the segment's transaction index.
     pub(crate) fn entries(&self) -> Vec<AbortedTransaction> {
         self.aborts.values().filter_map(|abort| abort.entry).collect()
     }
 
-    /// Does the index cover each aborted record of the segment, and no other? This also holds after compaction, which
-    /// keeps the first offsets of transactions, and drops an entry before its marker.
+    /// Returns true if the index covers exactly the aborted records of the segment. A valid index does so even after
+    /// compaction, which keeps the first offsets of transactions, and drops an entry before its marker.
     pub(crate) fn allows(&self, index: &[AbortedTransaction]) -> bool {
         let has_marker = |entry: &AbortedTransaction| {
             self.aborts.get(&entry.last_offset).is_some_and(|abort| {
@@ -99,8 +99,8 @@ impl AbortReplay {
             && self.aborts.iter().all(|(marker, abort)| abort.before.first_record.is_none() || is_listed(marker))
     }
 
-    /// Is this the index of a segment that was not compacted? A lower last stable offset only makes a read look
-    /// further.
+    /// Returns true if the index equals the replayed entries, as it must if the segment was not compacted. A lower last
+    /// stable offset is accepted, because it only makes a read search further.
     pub(crate) fn equals(&self, index: &[AbortedTransaction]) -> bool {
         let entries = self.entries();
         let is_equal = |(found, entry): (&AbortedTransaction, &AbortedTransaction)| {

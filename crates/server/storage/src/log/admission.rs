@@ -1,6 +1,6 @@
 //! Decides whether a log accepts a batch from an unknown producer.
 //!
-//! An unknown producer may start with any sequence number. If its first batch is rejected for a temporary shortage, the
+//! An unknown producer may start with any sequence number. If its first batch is rejected with a retriable error, the
 //! log would accept the second, which is already in flight. Every retry of the first would then be out of order.
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,7 +13,7 @@ use super::writer::OpenLog;
 use super::{Log, LogAccounts};
 use crate::error::StorageError;
 
-/// For this long after a rejection, batches may arrive that the producer sent before it received the error.
+/// How long after a rejection the log expects batches that the producer sent before it received the error.
 const IN_FLIGHT_WINDOW: Duration = Duration::from_secs(10);
 /// The maximum number of rejected producers that are tracked by id. Beyond it, every producer counts as rejected.
 const MAX_TRACKED_PRODUCERS: usize = 16;
@@ -42,7 +42,8 @@ struct RejectedBatch {
 }
 
 impl Log {
-    /// Fails for an unknown producer if there is no memory for it, or if this batch could overtake a rejected one.
+    /// Fails for an unknown producer if there is no memory for it, or if this batch could be appended ahead of a
+    /// rejected one.
     pub(super) fn admit_producer(
         &self,
         open: &OpenLog,
@@ -52,7 +53,7 @@ impl Log {
     ) -> Result<(), StorageError> {
         let memory_check = memory.check_producers();
         if memory_check.is_ok() && open.producers.is_full() && !open.producers.knows(producer_id) {
-            memory.note_producer_eviction(self.clock.monotonic());
+            memory.record_producer_eviction(self.clock.monotonic());
         }
 
         let may_overtake = sequence > 0 && self.may_overtake(producer_id, sequence);
@@ -62,7 +63,7 @@ impl Log {
         memory_check.and(Err(StorageError::MayOvertake { producer_id, sequence }))
     }
 
-    /// May an earlier batch of this producer have been rejected just now?
+    /// Returns true if an earlier batch of this producer may have been rejected recently.
     pub fn may_overtake(&self, producer_id: i64, sequence: i32) -> bool {
         if !self.is_before(&self.rejections.until) {
             return false;
@@ -75,19 +76,19 @@ impl Log {
     }
 
     /// Records that this batch failed with this error. Call it before the next batch is appended.
-    pub(super) fn note_failed_batch(&self, batch: &Header, error: &StorageError) {
-        self.note_rejection(batch.producer_id(), batch.base_sequence(), error);
+    pub(super) fn record_failed_batch(&self, batch: &Header, error: &StorageError) {
+        self.record_rejection(batch.producer_id(), batch.base_sequence(), error);
     }
 
-    /// Like `note_failed_batch`, given the producer id and sequence number.
-    pub(super) fn note_rejection(&self, producer_id: i64, sequence: i32, error: &StorageError) {
+    /// Like `record_failed_batch`, given the producer id and sequence number.
+    pub(super) fn record_rejection(&self, producer_id: i64, sequence: i32, error: &StorageError) {
         if error.is_shortage() {
             self.note_rejected_batch(producer_id, sequence);
         }
     }
 
-    /// A batch was rejected with an error that its producer retries. If the log does not know the producer, it rejects
-    /// the later batches until this one arrives again.
+    /// Records that a batch was rejected with a retriable error. If the log does not know the producer, it rejects the
+    /// later batches until this one arrives again.
     pub fn note_rejected_batch(&self, producer_id: i64, sequence: i32) {
         if producer_id < 0 || sequence < 0 {
             return;
@@ -104,7 +105,7 @@ impl Log {
         } else if recent.tracked.len() < MAX_TRACKED_PRODUCERS && recent.untracked_until <= now {
             recent.tracked.push(RejectedBatch { producer_id, sequence, until });
         } else {
-            // While untracked producers exist, this may be one of them, so this batch may not be its earliest.
+            // The producer may be one of the untracked ones, so this may not be its earliest rejected batch.
             recent.untracked_until = until;
         }
     }

@@ -1,5 +1,6 @@
 //! A leader's appends. [`Log::queue`] checks a batch and assigns its offsets, [`Log::write_queued`] writes all queued
-//! batches (`group`), and [`Queued::written`] has the result. Batches that already have offsets take `replicate`.
+//! batches (`group`), and [`Queued::written`] returns the result. `replicate` appends batches that already have
+//! offsets.
 
 use batch::{Header, TimestampType};
 use handover::{Outcome, Ticket};
@@ -9,17 +10,17 @@ use super::writer::OpenLog;
 use super::{Append, AppendInfo, Log, LogOptions, Origin};
 use crate::error::StorageError;
 
-/// A batch that has its offsets and waits for its write.
+/// A batch that has been assigned offsets and is waiting to be written.
 #[derive(Debug)]
 #[must_use]
 pub struct Queued {
     info: AppendInfo,
-    /// `None` for a duplicate of a batch that is written.
+    /// `None` for a duplicate of a batch that is already written.
     ticket: Option<Ticket<StorageError>>,
 }
 
 impl Queued {
-    /// Where the batch is, once [`Log::write_queued`] has returned.
+    /// Returns the result of the append. Call it after [`Log::write_queued`] has returned.
     #[inline]
     pub fn written(self) -> Result<AppendInfo, StorageError> {
         let reason = match self.ticket.as_ref().map(Ticket::outcome) {
@@ -40,21 +41,21 @@ impl Log {
         let opened = self.opened_for(&mut writer, append.origin);
         let queued = opened.and_then(|(open, options)| self.queue_batch(open, append, options));
 
-        // Still under the lock, so that the producer's next batch cannot overtake this one.
+        // Still under the lock, so that the producer's next batch cannot be appended ahead of this one.
         if let Err(error) = &queued {
-            self.note_failed_batch(append.batch.header(), error);
+            self.record_failed_batch(append.batch.header(), error);
         }
         queued
     }
 
-    /// Writes the queued batches. [`Queued::written`] has the results.
+    /// Writes the queued batches. [`Queued::written`] returns the results.
     pub fn write_queued(&self) {
         if let Some((open, options)) = self.lock_writer().opened_with_options() {
             self.write_queue(open, options);
         }
     }
 
-    /// Is the queue empty? Also false if another thread holds the writer's lock.
+    /// Returns true if the queue is empty. Returns false if another thread holds the writer's lock.
     pub fn is_written(&self) -> bool {
         self.writer.try_lock().is_some_and(|mut writer| writer.opened().is_none_or(|open| open.queue.is_empty()))
     }
@@ -68,11 +69,11 @@ impl Log {
     }
 
     /// Appends batches in order, in one write if they fit into one segment. Each has its own result: a rejected batch
-    /// does not keep the others out, and a failed write fails all of its batches.
+    /// does not affect the others, and a failed write fails all of its batches.
     pub fn append_all(&self, appends: &[Append]) -> Vec<Result<AppendInfo, StorageError>> {
         let mut writer = self.lock_writer();
         let reject = |append: &Append, error: StorageError| {
-            self.note_failed_batch(append.batch.header(), &error);
+            self.record_failed_batch(append.batch.header(), &error);
             error
         };
         let (open, options) = match self.opened_and_written(&mut writer) {
@@ -105,7 +106,7 @@ impl Log {
             Some(last) => (last.header.next_offset(), Some(last.header.leader_epoch())),
             None => (self.log_end_offset(), self.latest_epoch()),
         };
-        check_not_deposed(append, latest_epoch)?;
+        check_epoch_not_stale(append, latest_epoch)?;
         let mut header = assign_offsets(append, next_offset)?;
         if self.must_roll(open, options, &header, open.next_position()) {
             header = self.roll_for(open, append, options)?;
@@ -125,7 +126,7 @@ impl Log {
         Ok(queued)
     }
 
-    /// Where the batch already is, if this is an idempotent producer's retry.
+    /// Returns the offsets of the original batch if this is an idempotent producer's retry.
     fn find_duplicate(&self, open: &OpenLog, append: &Append) -> Option<AppendInfo> {
         if append.origin != Origin::Client || !append.batch.header().has_producer_id() {
             return None;
@@ -157,7 +158,7 @@ impl Log {
         Ok(())
     }
 
-    /// Writes the queue and rolls a segment. Returns the header with which the batch starts the new one.
+    /// Writes the queue and rolls a segment. Returns the batch's header with its offsets in the new segment.
     #[cold]
     fn roll_for(&self, open: &mut OpenLog, append: &Append, options: &LogOptions) -> Result<Header, StorageError> {
         self.write_queue(open, options);
@@ -165,7 +166,7 @@ impl Log {
         // A failed write has freed its offsets, and may have left the segment empty.
         let next_offset = self.log_end_offset();
         let header = assign_offsets(append, next_offset)?;
-        if open.active.size > 0 || open.active.is_beyond_reach(&header) {
+        if open.active.size > 0 || open.active.overflows_relative_offset(&header) {
             self.dir.check()?;
             self.roll_at(open, next_offset)?;
         }
@@ -189,7 +190,7 @@ impl Log {
 
 /// The leader may have changed between accepting the batch and taking the writer's lock.
 #[inline]
-fn check_not_deposed(append: &Append, latest: Option<LeaderEpoch>) -> Result<(), StorageError> {
+fn check_epoch_not_stale(append: &Append, latest: Option<LeaderEpoch>) -> Result<(), StorageError> {
     let epoch = append.leader_epoch;
     match latest {
         Some(latest) if epoch < latest && append.origin != Origin::RaftLeader => {

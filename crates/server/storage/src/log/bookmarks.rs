@@ -1,4 +1,4 @@
-//! Tracks the offsets at which readers of old records will continue.
+//! Tracks the next fetch offsets of clients that read old records.
 //!
 //! The broker sends records from the file to the socket without reading them, so only the client notices a wrong CRC.
 //! That client, or its successor, then fetches the same batch again. The broker therefore checks the first batch of
@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use parking_lot::Mutex;
 use types::Offset;
 
-/// With more readers of one log, some batches are checked unnecessarily.
+/// The number of readers tracked per log. With more readers, some batches are checked unnecessarily.
 const MAX_READERS: usize = 64;
 
 /// The reads that no later read has continued yet.

@@ -1,8 +1,8 @@
 //! Checkpoints, which raise the recovery point.
 //!
 //! Recovery starts at the newest producer snapshot at or below the recovery point, and trusts the indexes up to that
-//! snapshot. A *full* checkpoint writes a snapshot and the indexes. A *light* one leaves both behind, so it usually
-//! needs one fsync, and recovery rebuilds them from the batches. Both keep this rule: the indexes are durable up to
+//! snapshot. A *full* checkpoint writes a snapshot and the indexes. A *light* one skips both, so it usually needs one
+//! fsync, and recovery rebuilds them from the batches. Both maintain this invariant: the indexes are durable up to
 //! every snapshot and every segment boundary at or below the recovery point.
 
 use std::sync::atomic::Ordering;
@@ -15,7 +15,7 @@ use crate::error::StorageError;
 use crate::names;
 use crate::segment::Segment;
 
-/// With fewer bytes after the last snapshot, reading them at a recovery costs less than a full checkpoint.
+/// With fewer bytes after the last snapshot, replaying them during recovery costs less than a full checkpoint.
 const MIN_REPLAY_BYTES: u64 = 256 * 1024;
 /// With this many bytes after the last snapshot, a checkpoint is full.
 const MAX_REPLAY_BYTES: u64 = 16 * 1024 * 1024;
@@ -29,7 +29,7 @@ pub struct Checkpoint {
     pub recovery_point: Offset,
     /// Records before this offset are deleted.
     pub log_start: Offset,
-    /// All in-sync replicas have the log up to here.
+    /// All in-sync replicas have the records below this offset.
     pub high_watermark: Offset,
 }
 
@@ -112,7 +112,7 @@ impl Log {
 
         let stray = self.with_writer(|open| {
             if is_valid() {
-                // These two have work only if the log has just rolled or been compacted.
+                // These two calls do I/O only if the log has just rolled or been compacted.
                 self.seal_before(end)?;
                 self.dir.sync_directory()?;
                 self.raise_max_recovery_point(end);
@@ -128,13 +128,13 @@ impl Log {
         })
     }
 
-    /// Rises with each truncation and each move to another log directory.
+    /// A counter that increases with each truncation and each move to another log directory.
     pub fn truncation_count(&self) -> u64 {
         self.truncations.load(Ordering::Acquire)
     }
 
     /// Changes files without the writer's lock, unless the log was truncated or moved since the caller read
-    /// `truncations` under that lock. Neither can start meanwhile.
+    /// `truncations` under that lock. No truncation or move can start while `change` runs.
     pub(super) fn unless_truncated(
         &self,
         truncations: u64,

@@ -37,13 +37,13 @@ fn operations(seed: u64, steps: &[Step]) -> (u64, u64) {
 /// Recovers after a power cut, with further cuts during recovery, and checks the result against the model.
 fn recover(world: &mut World, random: &Random, deep: bool) {
     world.simulated.restore_power();
-    let mut inside = if deep { 3 } else { random.next_u64() % 2 };
-    while inside > 0 {
+    let mut cuts_left = if deep { 3 } else { random.next_u64() % 2 };
+    while cuts_left > 0 {
         world.simulated.fail_after(random.next_u64() % 12, Fault::PowerCut);
         if world.start().is_ok() {
             break;
         }
-        inside -= 1;
+        cuts_left -= 1;
         world.simulated.restore_power();
     }
     world.simulated.clear_faults();
@@ -148,7 +148,7 @@ fn fail_at(seed: u64, steps: &[Step], operation: u64, fault: Fault) {
         break;
     }
     if fault == Fault::Io && world.simulated.faulted() && world.is_running() {
-        assert!(world.has_failed(), "the directory goes on after a failure");
+        assert!(world.has_failed(), "the directory is still online after a failure");
         if world.directory().failure().is_some() {
             assert_no_more_writes(&mut world);
         }
@@ -193,7 +193,7 @@ fn nothing_acknowledged_is_lost_when_any_operation_fails() {
 }
 
 #[test]
-fn log_that_moves_is_whole_wherever_the_power_is_cut() {
+fn moving_log_survives_a_power_cut_at_any_operation() {
     cut_power_everywhere(types::test_size::seeds(300..302).map(|seed| (seed, with_moves(seed, 8))), false);
 }
 
@@ -222,7 +222,7 @@ fn moving_log_loses_nothing_when_any_operation_fails() {
 
 #[test]
 #[ignore = "takes minutes"]
-fn log_that_moves_is_whole_wherever_the_power_is_cut_in_many_scripts() {
+fn moving_log_survives_a_power_cut_at_any_operation_of_many_scripts() {
     cut_power_everywhere((3000..3200).map(|seed| (seed, with_moves(seed, 16))), true);
     fail_everywhere((4000..4200).map(|seed| (seed, with_moves(seed, 16))));
 }

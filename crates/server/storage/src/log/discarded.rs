@@ -1,5 +1,5 @@
-//! Finds the intact batches behind a corrupt one. Above the recovery point, corruption cannot be told from a torn
-//! write, so recovery truncates the log there. Those batches may have been acknowledged, and are copied first.
+//! Finds the intact batches after a corrupt one. Above the recovery point, corruption cannot be distinguished from a
+//! torn write, so recovery truncates the log there. Those batches may have been acknowledged, and are copied first.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::segment::{PartitionDirectory, Segment};
 
 /// A callback that receives a slice of a segment and its first offset.
 type Visit<'v> = &'v mut dyn FnMut(Offset, FileSlice) -> Result<(), StorageError>;
-/// Stores a copy durably.
+/// A callback that stores a copy durably.
 pub(crate) type Keep<'k> = &'k dyn Fn(CopySource<'_>) -> Result<(), StorageError>;
 
 /// Records that are about to be truncated.

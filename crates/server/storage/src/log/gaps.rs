@@ -1,8 +1,8 @@
-//! Where a log may have offsets without a batch. Any other gap is corruption.
+//! Tracks where a log may have gaps, which are offsets without a batch. Any other gap is corruption.
 //!
-//! The limits are the name of an empty file, `vltava-gaps-<known>-<inherited>.deleted`. A name cannot be torn, and
-//! needs no fsync but that of the directory. Apache Kafka and earlier versions do not maintain the limits, and the
-//! suffix makes them remove the file. A log without it may have gaps up to the end that it had when it was loaded.
+//! The limits are stored in the name of an empty file, `vltava-gaps-<known>-<inherited>.deleted`. A name cannot be
+//! torn, and needs only an fsync of the directory. Apache Kafka and earlier versions do not maintain the limits, and
+//! the suffix makes them remove the file. A log without the file may have gaps up to its end offset at load time.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -51,7 +51,7 @@ impl GapLimits {
     }
 }
 
-/// Is this the name of the file with the limits?
+/// Returns true if this is the name of a gap marker file.
 pub(crate) fn is_gap_marker(name: &str) -> bool {
     GapLimits::parse(name).is_some()
 }
@@ -63,7 +63,7 @@ pub(super) struct GapMarker {
     files: Mutex<Option<Vec<String>>>,
     /// -1 until the directory is listed.
     known: AtomicI64,
-    /// The loaded log's end offset until then.
+    /// The log end offset at load time, until the directory is listed.
     inherited: AtomicI64,
     /// The start of an inherited gap that a read has passed, or -1.
     passed: AtomicI64,
@@ -91,7 +91,7 @@ impl GapMarker {
 }
 
 impl Log {
-    /// Where this log may have gaps.
+    /// The offsets below which this log may have gaps.
     pub fn gap_limits(&self) -> Result<GapLimits, StorageError> {
         let mut limits = self.recorded_gap_limits()?;
         if limits.known < limits.inherited && (self.options.load().compact || self.purged_offset()? > 0) {
@@ -100,12 +100,12 @@ impl Log {
         Ok(limits)
     }
 
-    /// Raises the limits durably. It must precede the change that leaves a gap.
+    /// Raises the limits durably. Call it before the change that leaves a gap.
     pub fn allow_gaps(&self, limits: GapLimits) -> Result<(), StorageError> {
         self.with_writer(|_| self.raise_gap_limits(limits))
     }
 
-    /// May the offsets just before this one be absent?
+    /// Returns true if a gap may end at this offset.
     pub(super) fn allows_gap_before(&self, offset: Offset) -> Result<bool, StorageError> {
         Ok(offset <= self.recorded_gap_limits()?.end().max(self.log_start_offset()))
     }

@@ -22,9 +22,9 @@ use crate::producers::{Applied, Undo};
 
 /// A queue of this size is written at once, while the validated bytes are still in the CPU cache.
 const MAX_QUEUED_BYTES: u64 = 128 * 1024;
-/// A queue of this many batches is written at once, because one system call takes no more pieces.
+/// A queue of this many batches is written at once, because one system call accepts no more buffers.
 const MAX_QUEUED_BATCHES: usize = 512;
-/// A write of up to this many batches lists its pieces on the stack.
+/// A write of up to this many batches keeps its list of buffers on the stack.
 const FEW_BATCHES: usize = 8;
 
 /// The batches of the next write to the active segment.
@@ -56,13 +56,13 @@ impl PendingBatch {
 }
 
 impl OpenLog {
-    /// Where the next batch goes in the active segment.
+    /// The position of the next batch in the active segment.
     #[inline]
     pub(super) fn next_position(&self) -> u64 {
         self.queue.batches().last().map_or(self.active.size, PendingBatch::end_position)
     }
 
-    /// Should the queue be written without waiting for more?
+    /// Returns true if the queue should be written without waiting for more batches.
     #[inline]
     pub(super) fn is_queue_full(&self) -> bool {
         self.next_position() - self.active.size >= MAX_QUEUED_BYTES || self.queue.batches().len() >= MAX_QUEUED_BATCHES
@@ -77,7 +77,7 @@ impl OpenLog {
         origin: Origin,
         options: &LogOptions,
     ) -> Result<(), StorageError> {
-        let (applied, undo) = if self.remembers(options, header, origin) {
+        let (applied, undo) = if self.tracks_producer(options, header, origin) {
             let marker = end_marker(header, &body)?;
             let (applied, undo) = self.producers.apply(header, marker, origin)?;
             (applied, Some(undo))
@@ -95,7 +95,7 @@ impl OpenLog {
         Ok(())
     }
 
-    /// Fails the queued batches, and takes them out of the producer state.
+    /// Fails the queued batches, and reverts their changes to the producer state.
     #[cold]
     pub(super) fn reject_queue(&mut self, error: StorageError) {
         for batch in self.queue.fail(error).into_iter().rev() {
@@ -133,7 +133,7 @@ impl Log {
     fn write_and_publish(&self, open: &mut OpenLog, options: &LogOptions) -> Result<(), StorageError> {
         if let Err(error) = self.write_to_segment(open, options) {
             for batch in open.queue.batches() {
-                self.note_failed_batch(&batch.header, &error);
+                self.record_failed_batch(&batch.header, &error);
             }
             open.reject_queue(error.clone());
             return Err(error);
@@ -149,7 +149,8 @@ impl Log {
         result
     }
 
-    /// Counts a write of this length. Its bytes go into the tail cache if it is small and readers follow the log end.
+    /// Counts a write of this length, and returns true if it belongs in the tail cache: it is small, and readers are
+    /// following the log end.
     fn should_cache(&self, length: u64) -> bool {
         // A race with a reader that raises the count costs at most a read of the file.
         let Some(writes_left) = self.writes_to_cache.load(Ordering::Relaxed).checked_sub(1) else { return false };
@@ -179,10 +180,11 @@ impl Log {
             let error = open.active.segment.failed("truncate", error);
             self.dir.health().fail(&error);
         }
-        open.active.preallocation.forget();
+        open.active.preallocation.reset();
         let error = open.active.segment.failed("append to", error);
 
-        // Only an fsync of the segment keeps those bytes from coming back. Its failure takes the directory offline.
+        // Only an fsync of the segment prevents those bytes from reappearing after a crash. If the fsync fails, it
+        // takes the directory offline.
         let _ = self.blocking(|| self.stop_journaling());
         error
     }

@@ -1,8 +1,8 @@
 //! Checks the batch headers of a read before its bytes go to `sendfile`.
 //!
 //! The CRC covers neither the base offset, the length, the leader epoch nor the magic byte, so a client cannot check
-//! them. Each header must continue the one before it, and lead to the one after it. If one does not, a verified read
-//! decides which batches are intact.
+//! them. Each header must be consistent with the previous and the next one. Otherwise a verified read determines which
+//! batches are intact.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -23,7 +23,7 @@ const SMALL_BATCH: usize = 4 * 1024;
 /// The number of small batches that one system call reads.
 const BATCHES_PER_READ: usize = 256;
 const MAX_READ_BYTES: usize = 64 * 1024;
-/// For a span with more batches, a recent check counts, and cold bytes are read in one piece.
+/// A span with more batches than this reuses a recent check, and its uncached bytes are prefetched in one read.
 const FEW_BATCHES: usize = 8;
 /// The limit of a verified read, which copies the batches.
 const MAX_VERIFIED_BYTES: u32 = 1024 * 1024;
@@ -45,13 +45,15 @@ struct EpochCheck {
     expected: Option<LeaderEpoch>,
     /// The offset at which the next epoch starts.
     end: Offset,
-    /// The number of batches in a row with another epoch. A log that was copied into a recreated topic has such runs.
-    others: usize,
+    /// The number of consecutive batches with an unexpected epoch. A log that was copied into a recreated topic has
+    /// such runs.
+    mismatches: usize,
 }
 
 impl EpochCheck {
-    /// Takes the next header, or `None` after the last. Returns true if only the one before it has another epoch.
-    fn follows_misfit(&mut self, log: &Log, header: Option<&Header>) -> Result<bool, StorageError> {
+    /// Takes the next header, or `None` after the last. Returns true if the previous batch has an unexpected epoch and
+    /// its neighbours do not.
+    fn follows_isolated_mismatch(&mut self, log: &Log, header: Option<&Header>) -> Result<bool, StorageError> {
         if let Some(offset) = header.map(Header::last_offset).filter(|offset| *offset >= self.end) {
             let (expected, end) = log.with_epochs(|epochs| (epochs.epoch_of(offset), epochs.next_start(offset)))?;
             self.expected = expected;
@@ -60,16 +62,16 @@ impl EpochCheck {
 
         let epoch = header.map_or(NO_EPOCH, Header::leader_epoch);
         if epoch != NO_EPOCH && self.expected.is_some_and(|expected| expected != epoch) {
-            self.others += 1;
+            self.mismatches += 1;
             return Ok(false);
         }
-        Ok(std::mem::take(&mut self.others) == 1)
+        Ok(std::mem::take(&mut self.mismatches) == 1)
     }
 }
 
 impl Log {
     /// Checks that the span has the log's batches from the start of `offsets` on, and none beyond their end. Returns
-    /// `None` if [`Log::verified_span`] must decide.
+    /// `None` if the check fails, in which case the caller falls back to [`Log::verified_span`].
     pub(super) fn checked_span(
         &self,
         state: &LogState,
@@ -103,18 +105,18 @@ impl Log {
                     self.passes_gap(expected..base)? && (!is_first || state.is_in_order_up_to(span, expected)?)
                 }
             };
-            if !continues || epochs.follows_misfit(self, header.as_ref())? {
+            if !continues || epochs.follows_isolated_mismatch(self, header.as_ref())? {
                 return Ok(None);
             }
             // The header after the span confirms the offsets and the length of its last batch.
             if position >= span_end {
                 // The base offset of the next batch is not confirmed yet, so the next read must not skip to it.
                 let next_offset = if header.is_some() { expected } else { base.min(offsets.end) };
-                let is_sound = position == span_end && expected <= offsets.end;
-                if let Some(version) = version.filter(|_| is_sound) {
+                let is_valid = position == span_end && expected <= offsets.end;
+                if let Some(version) = version.filter(|_| is_valid) {
                     segment.checked.add(version, span.position..span_end);
                 }
-                return Ok(is_sound.then_some(Span { next_offset, ..span }));
+                return Ok(is_valid.then_some(Span { next_offset, ..span }));
             }
             // One flipped bit in the magic byte makes a batch look like a message of format 0.
             let Some(header) = header.filter(|it| !it.is_legacy() && it.next_offset() > expected) else {
@@ -152,7 +154,7 @@ impl Log {
             };
             let records = match read.verified {
                 Verified::Corrupt { reason, .. } => {
-                    // The error names the position itself.
+                    // The error already includes the position.
                     let reason = reason.trim_start_matches(&format!("at byte {}: ", read.position)).to_owned();
                     return Err(read.state.segments[read.index].corrupt(read.position, reason));
                 }
@@ -203,8 +205,8 @@ impl Log {
 }
 
 impl LogState {
-    /// Do the offsets rise from a batch before `from` up to the first batch of the span? The search for `from` passes
-    /// over a batch whose base offset has fallen, and that looks like a gap.
+    /// Returns true if the offsets ascend from a batch before `from` up to the first batch of the span. If corruption
+    /// has lowered a base offset, the search for `from` skips that batch, which then looks like a gap.
     fn is_in_order_up_to(&self, span: Span, from: Offset) -> Result<bool, StorageError> {
         let mut end = 0;
         for index in self.floor(from).unwrap_or(0)..=span.index {
@@ -231,7 +233,7 @@ impl LogState {
 /// Brings a slice into the page cache if its middle is not there. The search has just read both of its ends.
 fn prefetch(slice: FileSlice) {
     if !socket::is_cached(&FileSlice { length: slice.length / 2, ..slice.clone() }) {
-        // The read of the headers reports an error.
+        // Any error is reported when the headers are read.
         let _ = Disk::block_in_place(|| socket::read_ahead(&slice));
     }
 }

@@ -1,4 +1,4 @@
-//! The offsets that a log lacks between its segments, because segment files were removed or shortened.
+//! Finds offsets that are missing between a log's segments because segment files were removed or shortened.
 
 use std::ops::Range;
 
@@ -9,8 +9,8 @@ use crate::error::StorageError;
 use crate::segment::{Headers, Segment, Step};
 
 impl Log {
-    /// The holes in their order. `missing` is the base offset of a segment that is known to lack records; the gap there
-    /// counts even if compaction could explain it. Fails if a segment ends inside a batch.
+    /// Returns the holes in offset order. `missing` is the base offset of a segment that is known to lack records; the
+    /// gap there counts even if compaction could explain it. Fails if a segment ends inside a batch.
     pub fn holes(&self, missing: Offset) -> Result<Vec<Range<Offset>>, StorageError> {
         let explained_end = self.gap_limits()?.known;
         let state = self.state.load();
@@ -26,7 +26,7 @@ impl Log {
         Ok(holes)
     }
 
-    /// Was the file of a closed segment removed while the log was in use?
+    /// Returns true if the file of a closed segment was removed while the log was in use.
     pub fn has_removed_segment(&self) -> bool {
         let state = self.state.load();
         let mut closed = state.segments.windows(2).filter(|pair| pair[1].base_offset > state.log_start);

@@ -91,6 +91,6 @@ fn rebuild(segment: &Segment, options: &LogOptions) -> Result<(), StorageError> 
         index.add(segment.base_offset, position, &header, options.index_interval_bytes);
     }
     segment.replace_index(index)?;
-    // No checkpoint returns to a segment below the recovery point.
+    // No later checkpoint fsyncs a segment below the recovery point.
     segment.sync_index_files()
 }

@@ -1,4 +1,4 @@
-//! A log's side of its directory's journal (`journal`).
+//! Tracks a log's membership in its directory's journal (`journal`).
 //!
 //! A log joins the journal with a direct fsync. From then on, rounds copy what it appends to that segment. Before a
 //! segment changes in any other way, the log fsyncs it, so that the entries are not needed, and durably withdraws them,
@@ -61,7 +61,7 @@ pub(crate) struct Unsynced {
     pub after: BatchEnd,
     pub length: usize,
     pub end_offset: Offset,
-    /// Their last batch.
+    /// The last batch in these bytes.
     end: BatchEnd,
     file: File,
 }
@@ -83,19 +83,20 @@ impl Log {
         self.dir.health()
     }
 
-    /// Is a round faster than a direct fsync even for this log alone? It is if the segment has grown, and the journal
-    /// has not. A busy log has padding, so its segment does not grow either.
+    /// Returns true if a journal round is faster than a direct fsync, even for this log alone. That is the case when
+    /// appends extend the segment file, because a round does not extend the journal file. A busy log is padded, so its
+    /// appends do not extend the file either.
     pub fn prefers_journal(&self) -> bool {
         !self.is_padded.load(Ordering::Acquire) && matches!(*self.journaled.membership.lock(), Membership::In { .. })
     }
 
-    /// Is it known that a round would leave this log out, because it has rolled or has much new data?
+    /// Returns true if a round is certain to skip this log, because the log has rolled or has too much new data.
     pub fn bypasses_journal(&self) -> bool {
         let Membership::In { durable, .. } = *self.journaled.membership.lock() else { return false };
         journaled_length(durable.location, self.state.peek(|state| state.end.location)).is_none()
     }
 
-    /// What a round of this directory must copy; `None` if the log needs an fsync of its own.
+    /// Returns the bytes that a round of this directory must copy, or `None` if the log needs an fsync of its own.
     pub(crate) fn unsynced_part(&self, directory: &Arc<Health>) -> Option<Unsynced> {
         let mut membership = self.journaled.membership.lock();
         let Membership::In { token, durable } = *membership else {
@@ -123,7 +124,7 @@ impl Log {
         SegmentName { partition: self.partition().clone(), topic_id: self.topic_id, base_offset }
     }
 
-    /// The part is in the journal and fsynced. Returns false if the log has left the journal meanwhile.
+    /// Records that these bytes are fsynced in the journal. Returns false if the log has left the journal meanwhile.
     pub(crate) fn note_journaled(&self, part: &Unsynced) -> bool {
         match &mut *self.journaled.membership.lock() {
             Membership::In { token, durable } if *token == part.token => {
@@ -146,7 +147,7 @@ impl Log {
 
     /// Records that the segments of this state are fsynced. The caller holds `sync_lock`, and fsyncs the directory
     /// next.
-    pub(super) fn note_flushed(&self, state: &LogState) -> Result<(), StorageError> {
+    pub(super) fn record_flushed(&self, state: &LogState) -> Result<(), StorageError> {
         let mut membership = self.journaled.membership.lock();
         match (&mut *membership, state.last_batch()) {
             (Membership::Out, _) => return Ok(()),
@@ -190,7 +191,8 @@ impl Log {
         self.journaled.has_joined.load(Ordering::Acquire)
     }
 
-    /// Precedes a change of the segments before this offset. The caller holds the writer's lock.
+    /// Withdraws the log's journal entries. Call it before changing any segment below this offset. The caller holds the
+    /// writer's lock.
     pub(super) fn leave_journal(&self, offset: Offset) -> Result<(), StorageError> {
         let _sync_guard = self.sync_lock.lock();
         self.leave_journal_locked(offset)
@@ -256,13 +258,13 @@ impl Log {
         self.dir.sync_directory()
     }
 
-    /// The log is about to continue in a complete copy that has no marker.
-    pub(super) fn forget_journal(&self) {
+    /// Resets the membership before the log switches to a complete copy, which has no marker.
+    pub(super) fn reset_journal_membership(&self) {
         *self.journaled.membership.lock() = Membership::Out;
     }
 }
 
-/// A round and a direct fsync can end in either order.
+/// Moves the durable position forward only, because a round and a direct fsync can finish in either order.
 fn advance(durable: &mut BatchEnd, end: BatchEnd) {
     debug_assert_eq!(durable.location.segment, end.location.segment, "a token stands for one segment");
     if end.location.position > durable.location.position {

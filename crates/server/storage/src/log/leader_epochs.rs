@@ -1,4 +1,4 @@
-//! The leader epochs of a log, and when their file is read and written.
+//! Loads, queries and writes a log's leader epochs (`leader-epoch-checkpoint`).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -138,7 +138,7 @@ impl Log {
 
     /// Writes `leader-epoch-checkpoint` if it is out of date. With `durably`, also ensures that it is fsynced.
     pub(super) fn write_epochs(&self, durably: bool) -> Result<(), StorageError> {
-        // This keeps out changes, but not readers: a fetch needs the epochs on a worker, and must not wait for this
+        // This lock blocks writers, but not readers: a fetch needs the epochs on a worker, and must not wait for this
         // fsync.
         let slot = self.epochs.upgradable_read();
         let EpochsOnDemand::Loaded { epochs, changed, unsynced } = &*slot else { return Ok(()) };

@@ -15,15 +15,15 @@ use crate::error::StorageError;
 use crate::options::LogOptions;
 use crate::producers::Producers;
 
-/// About the memory of one open segment.
+/// The approximate memory usage of one open segment.
 const SEGMENT_BYTES: usize = 512;
 
 /// The limits of [`LogAccounts`].
 #[derive(Clone, Copy, Debug)]
 pub struct LogLimits {
-    /// For producer state. The topics share it.
+    /// The limit for producer state, shared by all topics.
     pub producer_bytes: usize,
-    /// For the in-memory indexes and the enlarged tail caches together.
+    /// The limit for the in-memory indexes and the enlarged tail caches together.
     pub index_bytes: usize,
     /// A log may enlarge its tail cache while the indexes and tail caches together stay within this many bytes.
     pub tail_bytes: usize,
@@ -100,7 +100,7 @@ impl LogAccounts {
         self.node.segments.used() / SEGMENT_BYTES
     }
 
-    /// Is the segment limit reached, so that small segments do not roll?
+    /// Returns true if the segment limit is reached, in which case small segments do not roll.
     pub fn has_too_many_segments(&self) -> bool {
         self.node.segments.is_full()
     }
@@ -120,9 +120,10 @@ impl LogAccounts {
         self.node.producers.is_ample()
     }
 
-    /// Are the topics that are not close to their own limits together short of memory for producer state?
+    /// Returns true if memory for producer state is low overall, because of topics that are each well below their own
+    /// limit.
     pub fn is_short_of_producer_memory(&self) -> bool {
-        self.node.producers.is_short_for_all()
+        self.node.producers.is_low_overall()
     }
 
     /// The topics with too many producer ids at this time of the monotonic clock, sorted by name.
@@ -130,8 +131,8 @@ impl LogAccounts {
         self.node.producers.flooded_topics(now)
     }
 
-    pub(super) fn note_producer_eviction(&self, now: Duration) {
-        self.node.producers.note_eviction(&self.topic, now);
+    pub(super) fn record_producer_eviction(&self, now: Duration) {
+        self.node.producers.record_eviction(&self.topic, now);
     }
 
     fn is_full(&self) -> bool {
@@ -173,7 +174,7 @@ pub(super) struct TailLease {
     _charge: Charge,
 }
 
-/// What one log has charged to the accounts.
+/// The memory that one log has charged to the accounts.
 #[derive(Debug)]
 pub(crate) struct Counted {
     accounts: LogAccounts,
@@ -224,10 +225,11 @@ impl Drop for Counted {
 }
 
 impl OpenLog {
-    /// Does this batch's producer go into the producer state? A marker cannot be rejected. If memory is full, a marker
-    /// of an unknown producer creates no entry, provided that transaction verification is on: the coordinator then
-    /// rejects any late batch of that producer. A follower tracks every marker, because the leader may have done so.
-    pub(super) fn remembers(&self, options: &LogOptions, batch: &Header, origin: Origin) -> bool {
+    /// Returns true if this batch's producer is added to the producer state. A marker cannot be rejected. If memory is
+    /// full, a marker of an unknown producer creates no entry, provided that transaction verification is on: the
+    /// coordinator then rejects any late batch of that producer. A follower tracks every marker, because the leader may
+    /// have done so.
+    pub(super) fn tracks_producer(&self, options: &LogOptions, batch: &Header, origin: Origin) -> bool {
         let is_dispensable = batch.is_control()
             && origin != Origin::Replication
             && options.transaction_verification

@@ -105,7 +105,7 @@ use tail::Tail;
 use writer::Writer;
 
 /// The catalog of remote segments. No free-space threshold rejects its records, because a segment can leave the disk
-/// only after they have recorded its upload.
+/// only after the catalog has recorded its upload.
 pub const CATALOG_TOPIC: &str = "__remote_log_metadata";
 
 /// Where a batch comes from, which decides what is checked.
@@ -143,14 +143,14 @@ pub struct Append {
     pub batch: ValidatedBatch,
     /// The epoch of this leader.
     pub leader_epoch: LeaderEpoch,
-    /// Where it comes from.
+    /// The origin of the batch.
     pub origin: Origin,
     /// The verification guard, for the first batch of a transaction.
     pub guard: Option<VerificationGuard>,
 }
 
 impl Append {
-    /// A batch of a producer.
+    /// A batch from a producer.
     pub fn from_client(batch: ValidatedBatch, leader_epoch: LeaderEpoch) -> Append {
         Append { batch, leader_epoch, origin: Origin::Client, guard: None }
     }
@@ -194,7 +194,7 @@ pub struct Log {
     latest_epoch: AtomicI64,
     /// The number of producers in the producer state, as of the last write.
     producer_count: AtomicUsize,
-    /// The end offset that `vltava-run` has for this log.
+    /// The end offset that `vltava-run` records for this log.
     recorded_end: AtomicI64,
     /// The address of the segment list that `vltava-run` was last written from. Every change of the segments replaces
     /// the list.
@@ -342,12 +342,12 @@ impl Log {
         self.dir.path()
     }
 
-    /// Is it in the log directory with this health?
+    /// Returns true if the log is in the log directory that `health` belongs to.
     pub(crate) fn is_in(&self, health: &Arc<Health>) -> bool {
         self.dir.is_in(health)
     }
 
-    /// Was it deleted?
+    /// Returns true if the log was deleted.
     pub(crate) fn is_deleted(&self) -> bool {
         self.dir.is_deleted()
     }
@@ -356,12 +356,13 @@ impl Log {
     #[inline]
     fn check_space_for(&self, origin: Origin) -> Result<(), StorageError> {
         match origin.rejected_at() {
-            Some(room) if *self.dir.partition.topic != *CATALOG_TOPIC => self.dir.check_space(room),
+            Some(level) if *self.dir.partition.topic != *CATALOG_TOPIC => self.dir.check_space(level),
             _ => self.dir.check(),
         }
     }
 
-    /// Is the monotonic clock before `until`, in nanoseconds? If `until` was never set, the clock is not read.
+    /// Returns true if the monotonic clock is before `until`, in nanoseconds. If `until` was never set, the clock is
+    /// not read.
     #[inline]
     fn is_before(&self, until: &AtomicU64) -> bool {
         let until = until.load(Ordering::Relaxed);
@@ -463,7 +464,7 @@ impl Log {
         self.with_writer(|open| Ok(open.producers.active()))
     }
 
-    /// Does the producer have an open transaction with this epoch in this log?
+    /// Returns true if the producer has an open transaction with this epoch in this log.
     pub fn has_open_transaction(&self, producer_id: i64, epoch: i16) -> Result<bool, StorageError> {
         if self.segment_count() == 0 {
             return Ok(false);
@@ -483,7 +484,7 @@ impl Log {
         let now = self.monotonic_ms();
         // The queue need not be written: its batches are already in the producer state.
         let mut writer = self.lock_writer();
-        let on_error = |error: &StorageError| self.note_rejection(producer_id, sequence, error);
+        let on_error = |error: &StorageError| self.record_rejection(producer_id, sequence, error);
         let open = self.opened_with_queue(&mut writer).inspect_err(on_error)?;
         self.admit_producer(open, &self.options.load().memory, producer_id, sequence).inspect_err(on_error)?;
         let guard = open.producers.begin_verification(producer_id, epoch, sequence, supports_epoch_bump, now);
@@ -491,7 +492,7 @@ impl Log {
         Ok(guard)
     }
 
-    /// The clock for a producer's idle time. With the wall clock, a step would expire producers that still retry.
+    /// The clock for a producer's idle time. A jump of the wall clock would expire producers that are still retrying.
     fn monotonic_ms(&self) -> i64 {
         self.clock.monotonic().as_millis() as i64
     }

@@ -50,7 +50,7 @@ enum Step {
     Sync,
     Checkpoint,
     ReleaseFiles,
-    /// To another directory and back.
+    /// Moves the log to another directory and back.
     Move,
     Restart,
     RestartAfterKafka,
@@ -113,10 +113,10 @@ impl Pair {
     fn append(&mut self, batch: ValidatedBatch, times: Vec<i64>, transaction: Option<i64>) {
         let info = self.fixture.log().append(Append::from_client(batch.clone(), self.model.epoch)).unwrap();
         assert_eq!((info.base_offset, info.duplicate), (self.model.end, false));
-        self.placed(&batch, times, transaction, None);
+        self.add_to_model(&batch, times, transaction, None);
     }
 
-    fn placed(
+    fn add_to_model(
         &mut self,
         batch: &ValidatedBatch,
         times: Vec<i64>,
@@ -147,7 +147,7 @@ impl Pair {
                 let results = self.fixture.log().append_all(&appends);
                 for ((batch, result), count) in batches.iter().zip(results).zip(counts) {
                     assert_eq!(result.unwrap().base_offset, self.model.end);
-                    self.placed(batch, vec![300; *count], None, None);
+                    self.add_to_model(batch, vec![300; *count], None, None);
                 }
             }
             Step::Idempotent { producer, count } => {
@@ -181,7 +181,7 @@ impl Pair {
         let origin = Origin::Coordinator { transaction_version: 1 };
         let append = Append { batch: batch.clone(), leader_epoch: self.model.epoch, origin, guard: None };
         assert_eq!(self.fixture.log().append(append).unwrap().base_offset, self.model.end);
-        self.placed(&batch, vec![2000], None, Some((producer, committed)));
+        self.add_to_model(&batch, vec![2000], None, Some((producer, committed)));
     }
 
     fn step_without_append(&mut self, step: &Step) {
@@ -256,7 +256,7 @@ impl Pair {
                 self.model.durable = high;
             }
             Step::Crash { cut, zeros } => self.crash(*cut, *zeros),
-            _ => unreachable!("appends are elsewhere"),
+            _ => unreachable!("`step` handles appends"),
         }
     }
 
@@ -300,7 +300,7 @@ impl Pair {
                 }
             });
             let kept = self.fixture.disk.read(&self.fixture.path(&name)).unwrap();
-            self.forget(base, &kept);
+            self.drop_lost_batches(base, &kept);
         }
         let failed = self.fixture.crash();
         assert!(failed.is_empty(), "{failed:?}");
@@ -320,8 +320,8 @@ impl Pair {
         }
     }
 
-    /// Drops the batches of the active segment that are not whole in these bytes.
-    fn forget(&mut self, base: Offset, kept: &[u8]) {
+    /// Drops the batches of the active segment that are not complete in `kept`.
+    fn drop_lost_batches(&mut self, base: Offset, kept: &[u8]) {
         let mut position = 0;
         let first = self.model.batches.iter().position(|batch| batch.view().base_offset() >= base);
         let Some(first) = first else {
@@ -382,10 +382,11 @@ impl Pair {
         let open = reachable.filter(|transaction| transaction.2.is_none()).map(|transaction| transaction.1).min();
         let stable = log.last_stable_offset();
         assert!(stable <= model.high_watermark && open.is_none_or(|open| stable <= open), "{stable} {open:?}");
-        let decided = |&(_, first, end): &Transaction| {
+        let is_undecided = |&(_, first, end): &Transaction| {
             first >= model.log_start && end.is_none_or(|(marker, _)| marker >= model.high_watermark)
         };
-        if transactions.iter().all(|transaction| transaction.1 >= model.log_start) && !transactions.iter().any(decided)
+        if transactions.iter().all(|transaction| transaction.1 >= model.log_start)
+            && !transactions.iter().any(is_undecided)
         {
             assert_eq!(stable, model.high_watermark);
         }

@@ -52,12 +52,12 @@ pub(crate) struct Preallocation {
 }
 
 impl Preallocation {
-    fn count_write(&mut self, now: Duration, busy_from: u32) {
+    fn count_write(&mut self, now: Duration, busy_threshold: u32) {
         if self.writes == 0 {
             self.since = now;
         }
         self.writes += 1;
-        if self.writes >= busy_from {
+        if self.writes >= busy_threshold {
             self.is_busy = !self.is_quiet(now);
             self.writes = 0;
         }
@@ -68,7 +68,7 @@ impl Preallocation {
     }
 
     /// Resets the state after the file was truncated to its last batch.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn reset(&mut self) {
         *self = Preallocation::default();
     }
 }
@@ -176,7 +176,7 @@ impl Active {
         if self.size >= MIN_PREALLOCATION_POSITION || self.preallocation.padded > self.size {
             self.file.set_len(self.size).map_err(|error| self.segment.failed("truncate", error))?;
         }
-        self.preallocation.forget();
+        self.preallocation.reset();
         Ok(())
     }
 }

@@ -1,7 +1,7 @@
-//! Puts records that were only in the object store back on the disk.
+//! Restores records from the object store to the local disk.
 //!
-//! The new segments are written as `.tmp` files, which the next start removes. They then take the steps of a
-//! compaction together (`.cleaned`, `.swap`, their names), so after a crash the log has all of them or none.
+//! The new segments are written as `.tmp` files, which the next start removes. They are then renamed together, as in
+//! compaction (`.cleaned`, `.swap`, final name), so after a crash the log has all of them or none.
 
 use std::sync::Arc;
 
@@ -27,12 +27,12 @@ pub struct Prefix {
     started: Vec<Offset>,
     open: Option<CleanedSegment>,
     finished: Vec<FinishedSegment>,
-    /// The producer snapshot at its start.
+    /// The producer snapshot at the start of the prefix.
     producers: Option<Vec<u8>>,
 }
 
 impl Prefix {
-    /// The offset up to which it must reach.
+    /// The offset at which the prefix must end.
     pub fn end(&self) -> Offset {
         self.end
     }
@@ -49,13 +49,13 @@ impl Prefix {
         Ok(())
     }
 
-    /// Adds whole batches to it.
+    /// Adds whole batches to the current segment.
     pub fn write(&mut self, batches: &[u8]) -> Result<(), StorageError> {
         let Some(open) = &mut self.open else { return Ok(()) };
         Batches::stored(batches).try_for_each(|batch| open.add(batch?.bytes(), IO_BYTES))
     }
 
-    /// Ends it with the aborted transactions whose markers it has, and fsyncs it.
+    /// Finishes and fsyncs the current segment. `aborted` lists the transactions with an abort marker in that segment.
     pub fn end_segment(&mut self, aborted: AbortedList) -> Result<(), StorageError> {
         let finished = self.open.take().map(|open| open.finish(aborted.entries)).transpose()?;
         self.finished.extend(finished);
@@ -90,7 +90,7 @@ impl Drop for Prefix {
 }
 
 impl Log {
-    /// Starts segments that end at the first local one.
+    /// Starts a prefix that ends at the first local segment.
     pub fn begin_prefix(&self) -> Prefix {
         Prefix {
             dir: self.dir.clone(),
@@ -104,7 +104,8 @@ impl Log {
         }
     }
 
-    /// Returns false, and changes nothing, if the log is busy or has changed. `before` runs while no compaction can.
+    /// Inserts the prefix before the first segment. Returns false, and changes nothing, if the log is busy or has
+    /// changed. `before` runs while compaction is locked out.
     pub fn prepend(
         &self,
         prefix: Prefix,
@@ -132,7 +133,7 @@ impl Log {
                 open.producers.snapshots.insert(first);
             }
             self.leave_journal(prefix.end)?;
-            // Only the next start can finish or undo a part of the steps.
+            // After a partial rename, only the next startup can complete or undo it.
             prefix.rename_all().inspect_err(|error| self.dir.health().fail(error))?;
             let segment = |it: &FinishedSegment| Arc::new(Segment::new(self.dir.clone(), it.base_offset, it.size));
             let added: Vec<_> = prefix.finished.iter().map(segment).collect();
@@ -140,7 +141,7 @@ impl Log {
             self.dir.announce_first_segment(first);
             self.record_segments();
             self.count_memory(open);
-            // The scan stores a checksum that is missing.
+            // The background scan writes a missing checksum.
             added.iter().try_for_each(|it| it.record_aborted_checksum().or_else(|_| self.dir.check()))?;
             Ok(true)
         })

@@ -35,7 +35,7 @@ pub enum ProducerPressure {
 pub struct FloodedTopic {
     /// Its name.
     pub name: String,
-    /// It rejects new producers. Otherwise a partition evicts idle ones at `vltava.max.producers.per.partition`.
+    /// The topic rejects new producers. Otherwise a partition evicts idle ones at `vltava.max.producers.per.partition`.
     pub is_rejecting: bool,
 }
 
@@ -58,7 +58,7 @@ pub(super) struct ProducerMemory {
     bytes: Charge,
     /// The part of `bytes` that was within the topics' limits.
     charged: AtomicUsize,
-    /// The latest of the topics' times.
+    /// The maximum of the topics' `evicting_until`.
     evicting_until: AtomicU64,
     /// The lock also serializes changes of the counts. Those are rare, because tables grow by doubling.
     topics: Mutex<HashMap<String, Weak<TopicAccount>>>,
@@ -115,7 +115,7 @@ impl ProducerMemory {
         }
     }
 
-    /// One log of this topic now takes `after` bytes instead of `before`.
+    /// Records that one log of this topic now uses `after` bytes instead of `before`.
     pub(super) fn resize(&self, topic: &TopicAccount, before: usize, after: usize) {
         let _serialized = self.topics.lock();
         let bytes = topic.bytes.load(Relaxed) - before + after;
@@ -127,7 +127,7 @@ impl ProducerMemory {
         self.charged.store(self.charged.load(Relaxed) - was_charged + charged, Relaxed);
     }
 
-    pub(super) fn note_eviction(&self, topic: &TopicAccount, now: Duration) {
+    pub(super) fn record_eviction(&self, topic: &TopicAccount, now: Duration) {
         let until = (now + EVICTION_REPORT_PERIOD).as_secs();
         topic.evicting_until.store(until, Relaxed);
         self.evicting_until.store(until, Relaxed);
@@ -138,8 +138,9 @@ impl ProducerMemory {
         self.bytes() < self.limit / 2
     }
 
-    /// Do the topics with normal pressure together use three quarters of what the others leave?
-    pub(super) fn is_short_for_all(&self) -> bool {
+    /// Returns true if the topics with normal pressure together use over three quarters of the memory that the other
+    /// topics leave.
+    pub(super) fn is_low_overall(&self) -> bool {
         let accounts = self.accounts().into_iter().filter(|it| self.pressure(it) == ProducerPressure::Normal);
         let bytes: usize = accounts.map(|it| it.bytes.load(Relaxed)).sum();
         bytes / 3 > self.limit.saturating_sub(self.charged.load(Relaxed))
@@ -193,13 +194,13 @@ mod tests {
         memory.resize(&quiet, 0, 4_000);
         assert_eq!(memory.pressure(&quiet), ProducerPressure::Normal);
         assert_eq!(flooded(&memory, 0), ["first", "second"]);
-        assert!(!memory.is_short_for_all());
+        assert!(!memory.is_low_overall());
         memory.resize(&first, 60_000, 0);
         assert_eq!((flooded(&memory, 0).len(), memory.bytes()), (0, 24_000));
     }
 
     #[test]
-    fn state_that_was_replicated_or_loaded_beyond_the_limit_takes_nothing_from_other_topics() {
+    fn replicated_or_loaded_excess_does_not_lower_the_limits_of_other_topics() {
         let memory = ProducerMemory::new(Account::new(LIMIT));
         let [first, second, quiet] = ["first", "second", "quiet"].map(|name| memory.account(name));
         memory.resize(&first, 0, 2 * LIMIT);
@@ -208,18 +209,18 @@ mod tests {
     }
 
     #[test]
-    fn many_small_topics_together_make_memory_short() {
+    fn many_small_topics_together_cause_low_memory() {
         let memory = ProducerMemory::new(Account::new(LIMIT));
         let topics: Vec<_> = (0..70).map(|number| memory.account(&number.to_string())).collect();
         topics.iter().for_each(|topic| memory.resize(topic, 0, 1_000));
-        assert!(memory.is_short_for_all() && flooded(&memory, 0).is_empty());
+        assert!(memory.is_low_overall() && flooded(&memory, 0).is_empty());
     }
 
     #[test]
     fn eviction_is_reported_for_a_while_and_deleted_topics_are_dropped() {
         let memory = ProducerMemory::new(Account::new(LIMIT));
         let topic = memory.account("t");
-        memory.note_eviction(&topic, Duration::ZERO);
+        memory.record_eviction(&topic, Duration::ZERO);
         (0..1_000).for_each(|number| drop(memory.account(&number.to_string())));
         assert_eq!([flooded(&memory, 299), flooded(&memory, 300)], [vec!["t"], vec![]]);
         assert!(memory.topics.lock().len() < 10);

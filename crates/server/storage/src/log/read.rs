@@ -41,8 +41,8 @@ pub struct ReadResult {
     pub slice: Option<FileSlice>,
     /// The offset after the last batch of the slice, or the requested offset if there is no slice.
     pub next_offset: Offset,
-    /// For [`Isolation::LastStable`]: producer and first offset of the aborted transactions that the slice may hold
-    /// records of, by first offset.
+    /// For [`Isolation::LastStable`]: the producer id and first offset of each aborted transaction that may have
+    /// records in the slice, sorted by first offset.
     pub aborted: Vec<(i64, Offset)>,
     /// As of this read.
     pub log_start_offset: Offset,
@@ -86,14 +86,14 @@ impl Found {
         let mut fitting = None;
         let mut headers = Headers::new(segment.file()?, from, self.end);
         while let Step::Batch(position, header) = headers.next().map_err(|error| segment.failed("read", error))? {
-            let behind = (position + header.size() as u64, header.next_offset());
-            if behind.0 > last_position {
+            let batch_end = (position + header.size() as u64, header.next_offset());
+            if batch_end.0 > last_position {
                 // The start of this batch is the end of the result, even if the index led straight to it. But the
                 // header of a compressed message of format 0 or 1 lacks its first offset.
                 let before = fitting.or((!header.is_legacy()).then_some((position, header.base_offset())));
-                return Ok(if position == self.start { min_one_batch.then_some(behind) } else { before });
+                return Ok(if position == self.start { min_one_batch.then_some(batch_end) } else { before });
             }
-            fitting = Some(behind);
+            fitting = Some(batch_end);
         }
         Ok(fitting)
     }
@@ -134,8 +134,8 @@ impl Log {
         self.read_slice(from, max_bytes, min_one_batch, isolation, Some(buffer))
     }
 
-    /// Like [`Log::read`], but the batch headers are not checked. The result is only good for its size, which a delayed
-    /// fetch needs after every append.
+    /// Like [`Log::read`], but the batch headers are not checked. Only the size of the result may be used, which a
+    /// delayed fetch needs after every append.
     pub fn measure(
         &self,
         from: Offset,
@@ -264,14 +264,14 @@ impl Log {
         buffer: Option<&mut ReadBuffer>,
     ) -> ControlFlow<Option<FileSlice>, Box<LogState>> {
         if from >= limit.offset {
-            self.note_tail_reader();
+            self.record_tail_read();
             return ControlFlow::Break(None);
         }
 
         let Some(position) = state.tail.position_of(from) else {
             return ControlFlow::Continue(Box::new(state.without_tail()));
         };
-        self.note_tail_reader();
+        self.record_tail_read();
         let slice = state.active().zip(limit.location).and_then(|(active, end)| {
             let length = u32::try_from(end.position.checked_sub(position)?).ok()?;
             if end.segment != active.base_offset || length == 0 || length > max_bytes {
@@ -279,7 +279,7 @@ impl Log {
             }
             let file = active.file_if_ready((isolation == Isolation::LastStable).then_some(from))?;
             let cached = state.tail.find(position, end.position);
-            // The search checks bytes of the file for corruption. Replication of new records goes without that: they
+            // The search checks bytes of the file for corruption. Replication of new records skips that check: they
             // were just written, and the follower checks them.
             let is_new = from >= state.high_watermark.offset && from >= self.recovery_point();
             if cached.is_none() && !is_new {
@@ -296,7 +296,7 @@ impl Log {
         }
     }
 
-    fn note_tail_reader(&self) {
+    fn record_tail_read(&self) {
         if self.writes_to_cache.load(Ordering::Relaxed) <= CACHED_WRITES / 2 {
             self.writes_to_cache.store(CACHED_WRITES, Ordering::Relaxed);
         }
@@ -304,7 +304,8 @@ impl Log {
 }
 
 impl LogState {
-    /// The batches from this offset on that fit. The span is empty if the first one does not.
+    /// Finds the batches from this offset on that fit in `max_bytes`. The span is empty if the first batch is too
+    /// large.
     fn search(
         &self,
         from: Offset,

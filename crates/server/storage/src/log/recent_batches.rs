@@ -17,7 +17,7 @@ const MIN_BATCHES: usize = 60;
 /// The byte ranges to search, one after the other. Larger batches need a larger range.
 const LOOK_BACK_BYTES: [u64; 3] = [1 << 20, 8 << 20, 64 << 20];
 
-/// Adds their recent batches from the log to producers that were loaded from a snapshot.
+/// Restores the recent batches of producers that were loaded from a snapshot, by reading the log.
 pub(super) fn restore_recent_batches(state: &LogState, producers: &mut Producers) -> Result<(), StorageError> {
     for bytes in LOOK_BACK_BYTES {
         if look_back(state, producers, bytes)? {

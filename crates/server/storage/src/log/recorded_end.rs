@@ -1,6 +1,6 @@
-//! A log's line in `vltava-run`. It lists the segments and points into the last one that has records, so a start
-//! notices if a segment or the whole partition was removed. This costs two small writes for each segment.
-//! The log's next fsync includes them.
+//! A log's line in `vltava-run`. It lists the segments and points into the last one that has records, so startup
+//! detects if a segment or the whole partition was removed. This costs two small writes for each segment. The log's
+//! next fsync includes them.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::Ordering;
@@ -38,11 +38,11 @@ impl Log {
         }
     }
 
-    /// Lists the segments again after some were removed or replaced, which withdraws the list. Until then, a start
-    /// cannot notice that a compacted log has lost a segment. The caller holds the writer's lock.
+    /// Records the segment list again after a removal or replacement has invalidated it. Until then, startup cannot
+    /// detect that a compacted log has lost a segment. The caller holds the writer's lock.
     pub(super) fn record_segments(&self) {
         if *self.partition().topic != *CLUSTER_METADATA {
-            // After two changes, the list can have the address of the recorded one.
+            // After two changes, the allocator may have reused the address of the recorded list.
             self.recorded_segments.store(0, Ordering::Relaxed);
             self.record_end();
         }

@@ -60,7 +60,7 @@ pub(crate) struct Hints {
     pub closed_end: Offset,
     /// The machine has not restarted since the log was last recovered, so only its last write can be incomplete.
     pub is_same_boot: bool,
-    /// The files were copied without a clean shutdown, so each may be from another moment.
+    /// The files were copied without a clean shutdown, so they may have been read at different times.
     pub is_copy: bool,
     /// Records before this offset are deleted.
     pub log_start: Offset,
@@ -201,7 +201,8 @@ struct Recovery<'a> {
     hints: Hints,
     /// `None` if the log does not record its gaps.
     gap_limits: Option<GapLimits>,
-    /// The recovery point in the checkpoint file. Above the one in `hints` if the last segment was replaced.
+    /// The recovery point in the checkpoint file. It is higher than the one in `hints` if the last segment was
+    /// replaced.
     synced: Offset,
     epochs: Epochs,
     /// The epochs in `leader-epoch-checkpoint`, or `None` if it cannot be read.
@@ -246,7 +247,8 @@ impl Recovery<'_> {
             }
         }
         self.end = end;
-        // A clean stop flushes the whole log, so another end can come from a corrupt base offset.
+        // A clean stop flushes the whole log, so an end offset other than the recovery point may mean a corrupt base
+        // offset.
         Ok(self.gap_limits.is_none() || end == self.hints.recovery_point)
     }
 
@@ -259,7 +261,7 @@ impl Recovery<'_> {
         }
 
         // Segments are deleted only below the high watermark, so nothing before the first one is ever truncated. Its
-        // snapshot is therefore valid, even if retention has overtaken the recovery point.
+        // snapshot is therefore valid, even if retention has deleted segments beyond the recovery point.
         let mut at_most = self.hints.recovery_point.max(first_offset);
         loop {
             let snapshot = newest_snapshot(self.dir, &mut self.snapshots, first_offset, at_most, limit)?;
@@ -293,11 +295,11 @@ impl Recovery<'_> {
             if index > first && segment.base_offset < self.end {
                 // A truncation did not reach the disk, but the appends after it did.
                 let reason = format!("the segment starts before offset {}, where the previous segment ends", self.end);
-                return self.cut(index - 1, self.segments[index - 1].size(), reason).map(|()| snapshots);
+                return self.truncate(index - 1, self.segments[index - 1].size(), reason).map(|()| snapshots);
             }
-            if index > first && self.has_lost_before(&segment) {
+            if index > first && self.has_lost_records_before(&segment) {
                 let reason = format!("the records from offset {} to the next segment are missing", self.end);
-                return self.cut(index - 1, self.segments[index - 1].size(), reason).map(|()| snapshots);
+                return self.truncate(index - 1, self.segments[index - 1].size(), reason).map(|()| snapshots);
             }
             if index > first {
                 snapshots.push((segment.base_offset, producers.to_snapshot()));
@@ -307,19 +309,20 @@ impl Recovery<'_> {
                 self.write_snapshots(std::mem::take(&mut snapshots), producers)?;
             }
             if let Some(reason) = end.broken {
-                return self.cut(index, end.position, reason).map(|()| snapshots);
+                return self.truncate(index, end.position, reason).map(|()| snapshots);
             }
         }
         Ok(snapshots)
     }
 
-    /// Did a power failure lose the end of the previous segment, but keep this one? The metadata log has no other gaps.
-    fn has_lost_before(&self, segment: &Segment) -> bool {
+    /// Returns true if a power failure lost the end of the previous segment but kept this one. The metadata log has no
+    /// other gaps.
+    fn has_lost_records_before(&self, segment: &Segment) -> bool {
         // In a copy, the marker can be older than a compaction.
         let is_marked = self.unsynced_markers.contains(&segment.base_offset) && !self.hints.is_copy;
-        let is_whole = is_marked || *self.dir.partition.topic == *CLUSTER_METADATA;
-        // A gap below the log start offset is no loss.
-        is_whole && segment.base_offset > self.end.max(self.hints.log_start)
+        let must_be_contiguous = is_marked || *self.dir.partition.topic == *CLUSTER_METADATA;
+        // A gap below the log start offset does not lose any records.
+        must_be_contiguous && segment.base_offset > self.end.max(self.hints.log_start)
     }
 
     fn write_snapshots(&mut self, snapshots: Snapshots, producers: &mut Producers) -> Result<(), StorageError> {
@@ -347,7 +350,7 @@ impl Recovery<'_> {
             let batch = match batches.next().map_err(|error| segment.failed("read", error))? {
                 Step::Batch(_, batch) => batch,
                 Step::End => break None,
-                Step::Broken(..) if self.cut_padding(segment, position, expected)? => break None,
+                Step::Broken(..) if self.truncate_padding(segment, position, expected)? => break None,
                 Step::Broken(..) if self.restore_framing(segment, position, expected)? => {
                     batches = WholeBatches::new(segment.file()?, position, size);
                     continue;
@@ -366,7 +369,7 @@ impl Recovery<'_> {
                     break Some(reason);
                 }
             }
-            // Epochs fall in a partition that was copied into a recreated topic, and Kafka keeps such batches.
+            // Epochs can decrease in a partition that was copied into a recreated topic, and Kafka keeps such batches.
             let min_epoch = if *self.dir.partition.topic == *CLUSTER_METADATA { epoch } else { LeaderEpoch::MIN };
             if let Err(reason) = check(&batch, segment.base_offset, expected, min_epoch) {
                 if !batch.crc_is_valid() && self.restore_framing(segment, position, expected)? {
@@ -380,8 +383,8 @@ impl Recovery<'_> {
             expected = batch.next_offset();
             epoch = batch.leader_epoch();
             // Epochs below the log start offset are dropped, and must not displace later entries.
-            let counts = batch.last_offset() >= self.hints.log_start;
-            if counts
+            let is_retained = batch.last_offset() >= self.hints.log_start;
+            if is_retained
                 && self.epochs.epoch_of(batch.base_offset().max(self.hints.log_start)) != Some(epoch)
                 && !self.has_corrupt_epoch(location, &header)?
             {
@@ -410,7 +413,7 @@ impl Recovery<'_> {
     }
 
     /// Truncates the log here if only padding follows, as in a busy log after a kill. Returns true if it did.
-    fn cut_padding(&self, segment: &Arc<Segment>, position: u64, offset: Offset) -> Result<bool, StorageError> {
+    fn truncate_padding(&self, segment: &Arc<Segment>, position: u64, offset: Offset) -> Result<bool, StorageError> {
         let is_last = self.segments.last().is_some_and(|last| Arc::ptr_eq(last, segment));
         let file = segment.file()?;
         let is_padding = is_last
@@ -429,7 +432,7 @@ impl Recovery<'_> {
     }
 
     /// Truncates the log at this position of this segment. Fails if that would remove fsynced or complete data.
-    fn cut(&mut self, index: usize, position: u64, reason: String) -> Result<(), StorageError> {
+    fn truncate(&mut self, index: usize, position: u64, reason: String) -> Result<(), StorageError> {
         let segment = self.segments[index].clone();
         // Records below the log start offset are deleted, so corruption there is harmless.
         let is_below = |point: Offset| self.end < point && self.hints.log_start < point;
@@ -443,7 +446,8 @@ impl Recovery<'_> {
             self.dir.health().run.note_corrupt_batch(&self.dir.partition, self.end.max(self.hints.log_start));
         }
         if was_complete || is_corrupt {
-            // The recovery point will be raised. The next start must not skip this segment by a later snapshot.
+            // The recovery point will be raised. The next start must not begin at a later snapshot and skip this
+            // segment.
             let scanned_from = segment.base_offset.max(self.hints.recovery_point);
             for &offset in self.snapshots.iter().filter(|&&offset| offset > scanned_from) {
                 self.dir.remove(&names::file_name(offset, names::SNAPSHOT))?;
@@ -462,7 +466,7 @@ impl Recovery<'_> {
         tracing::warn!(%partition, segment = segment.base_offset, position, reason, log_end = self.end, "truncating an incomplete or corrupt batch at the end of the log");
         if *partition.topic != *CLUSTER_METADATA {
             self.dir.health().run.note_torn_log();
-            // Also if the segment merely ends early: the next one may have been removed.
+            // Do this even if the segment only ends early: the next one may have been removed.
             self.keep_intact_batches(index, position)?;
         }
 
@@ -614,7 +618,7 @@ fn check(batch: &BatchView<'_>, base_offset: Offset, expected: Offset, epoch: Le
         return Err(format!("offset {} is too far from the segment's base offset", batch.last_offset()));
     }
 
-    // Record formats 0 and 1 have no epoch, and neither have the batches that compaction makes of them.
+    // Record formats 0 and 1 have no epoch, and neither do the batches that compaction converts them to.
     if batch.leader_epoch() < epoch && batch.leader_epoch() != NO_EPOCH {
         return Err(format!("leader epoch {} comes after {epoch}", batch.leader_epoch()));
     }

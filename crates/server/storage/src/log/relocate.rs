@@ -79,7 +79,7 @@ pub struct Move<'m> {
     pub progress: &'m MoveProgress,
     /// Called with the size of each copied chunk, except in the final round. It may block to throttle the move, and
     /// returns whether to continue.
-    pub pace: &'m dyn Fn(u64) -> Pace,
+    pub throttle: &'m dyn Fn(u64) -> Pace,
     /// Called when the log is in its new directory, before any append there.
     pub on_moved: &'m dyn Fn(),
     /// Bytes that are copied at once.
@@ -90,8 +90,8 @@ pub struct Move<'m> {
 
 impl<'m> Move<'m> {
     /// Uses the default of 1 MiB for both the chunks and the final round.
-    pub fn new(progress: &'m MoveProgress, pace: &'m dyn Fn(u64) -> Pace, on_moved: &'m dyn Fn()) -> Move<'m> {
-        Move { progress, pace, on_moved, chunk_bytes: 1 << 20, final_round_bytes: 1 << 20 }
+    pub fn new(progress: &'m MoveProgress, throttle: &'m dyn Fn(u64) -> Pace, on_moved: &'m dyn Fn()) -> Move<'m> {
+        Move { progress, throttle, on_moved, chunk_bytes: 1 << 20, final_round_bytes: 1 << 20 }
     }
 }
 
@@ -105,29 +105,29 @@ pub(crate) struct Relocation<'m> {
 }
 
 /// Why a copy ends early.
-enum Halt {
+enum EarlyExit {
     /// The log was truncated, so the copy must start again.
-    Again,
-    Paced(Pace),
+    Restart,
+    Interrupted(Pace),
     Failed(StorageError),
 }
 
-impl From<StorageError> for Halt {
-    fn from(error: StorageError) -> Halt {
-        Halt::Failed(error)
+impl From<StorageError> for EarlyExit {
+    fn from(error: StorageError) -> EarlyExit {
+        EarlyExit::Failed(error)
     }
 }
 
 impl Log {
-    /// Moves the log, and returns the pending removal of its old directory. The inner `Err` means that `pace` ended the
-    /// move. After an error, the log is unchanged in its old directory.
+    /// Moves the log, and returns the pending removal of its old directory. The inner `Err` means that `throttle` ended
+    /// the move. After an error, the log is unchanged in its old directory.
     pub(crate) fn relocate(&self, relocation: &Relocation<'_>) -> Result<Result<Option<Removal>, Pace>, StorageError> {
         match self.relocate_exclusively(relocation) {
             Ok(removal) => Ok(Ok(removal)),
-            Err(Halt::Paced(Pace::Stop)) => Ok(Err(Pace::Stop)),
-            Err(Halt::Paced(pace)) => remove(relocation.future).map(|()| Err(pace)),
-            Err(Halt::Again) => unreachable!("relocate_exclusively retries after a truncation"),
-            Err(Halt::Failed(error)) => {
+            Err(EarlyExit::Interrupted(Pace::Stop)) => Ok(Err(Pace::Stop)),
+            Err(EarlyExit::Interrupted(control)) => remove(relocation.future).map(|()| Err(control)),
+            Err(EarlyExit::Restart) => unreachable!("relocate_exclusively retries after a truncation"),
+            Err(EarlyExit::Failed(error)) => {
                 // If this fails, the next startup removes the copy.
                 let _ = relocation.future.check().and_then(|()| remove(relocation.future));
                 Err(error)
@@ -135,12 +135,12 @@ impl Log {
         }
     }
 
-    fn relocate_exclusively(&self, relocation: &Relocation<'_>) -> Result<Option<Removal>, Halt> {
+    fn relocate_exclusively(&self, relocation: &Relocation<'_>) -> Result<Option<Removal>, EarlyExit> {
         // Compaction replaces segments, and must not create its files while the directory changes.
         let _maintenance_guard = loop {
             match self.maintenance.try_lock_for(CANCEL_CHECK_INTERVAL) {
                 Some(guard) => break guard,
-                None => pace(relocation, 0)?,
+                None => throttle(relocation, 0)?,
             }
         };
 
@@ -149,7 +149,7 @@ impl Log {
             relocation.how.progress.begin();
             let truncations = self.truncations.load(Ordering::Acquire);
             match (Copy { log: self, relocation, truncations, copied: BTreeMap::new() }).run() {
-                Err(Halt::Again) => {
+                Err(EarlyExit::Restart) => {
                     tracing::info!(partition = %self.dir.partition, "the log was truncated during its move; copying it again")
                 }
                 ended => return ended,
@@ -167,7 +167,7 @@ impl Log {
         } else {
             relocation.future.set_future_name(&name);
         }
-        self.forget_journal();
+        self.reset_journal_membership();
         let former = self.dir.switch_to(relocation.future);
         self.state.load().segments.iter().for_each(|segment| segment.forget_files());
         let end = self.log_end_offset();
@@ -211,10 +211,10 @@ fn remove(dir: &PartitionDirectory) -> Result<(), StorageError> {
     }
 }
 
-fn pace(relocation: &Relocation<'_>, bytes: u64) -> Result<(), Halt> {
-    match (relocation.how.pace)(bytes) {
+fn throttle(relocation: &Relocation<'_>, bytes: u64) -> Result<(), EarlyExit> {
+    match (relocation.how.throttle)(bytes) {
         Pace::Continue => Ok(()),
-        ends => Err(Halt::Paced(ends)),
+        control => Err(EarlyExit::Interrupted(control)),
     }
 }
 
@@ -237,7 +237,7 @@ struct Copy<'m> {
 }
 
 impl Copy<'_> {
-    fn run(mut self) -> Result<Option<Removal>, Halt> {
+    fn run(mut self) -> Result<Option<Removal>, EarlyExit> {
         let future = self.relocation.future;
         if self.log.segment_count() > 0 {
             future.create()?;
@@ -245,8 +245,8 @@ impl Copy<'_> {
 
         loop {
             let state = self.load_state()?;
-            let left = self.left(&state);
-            if left <= self.relocation.how.final_round_bytes {
+            let remaining = self.remaining_bytes(&state);
+            if remaining <= self.relocation.how.final_round_bytes {
                 break;
             }
             self.round(&state, false)?;
@@ -270,13 +270,13 @@ impl Copy<'_> {
 
     /// Completes the copy under the writer's lock, to the state of a clean shutdown. Writes nothing to the source,
     /// whose disk may be full.
-    fn finish(&mut self, open: &mut OpenLog) -> Result<Option<Removal>, Halt> {
+    fn finish(&mut self, open: &mut OpenLog) -> Result<Option<Removal>, EarlyExit> {
         let log = self.log;
         let future = self.relocation.future;
         // Wait for a running fsync, and block new ones.
         let _sync_guard = log.sync_lock.lock();
         if self.was_truncated() {
-            return Err(Halt::Again);
+            return Err(EarlyExit::Restart);
         }
         future.create()?;
         open.active.index_largest_timestamp();
@@ -298,12 +298,12 @@ impl Copy<'_> {
         Ok(log.finish_move(self.relocation, true)?)
     }
 
-    fn deleted(&self) -> Halt {
+    fn deleted(&self) -> EarlyExit {
         StorageError::Deleted { partition: self.log.dir.partition.to_string() }.into()
     }
 
     /// Loads the log's state under the writer's lock, so that no roll is in progress.
-    fn load_state(&mut self) -> Result<Arc<LogState>, Halt> {
+    fn load_state(&mut self) -> Result<Arc<LogState>, EarlyExit> {
         let writer = self.log.writer.lock();
         if writer.is_deleted() {
             return Err(self.deleted());
@@ -312,23 +312,23 @@ impl Copy<'_> {
         let state = self.log.state.load();
         drop(writer);
         if self.was_truncated() {
-            return Err(Halt::Again);
+            return Err(EarlyExit::Restart);
         }
         self.drop_deleted(&state)?;
         Ok(state)
     }
 
     /// The number of bytes that remain to be copied.
-    fn left(&self, state: &LogState) -> u64 {
-        let of = |index: usize| {
-            let has = self.copied.get(&state.segments[index].base_offset).map_or(0, |copied| copied.bytes);
-            state.size_of(index).saturating_sub(has)
+    fn remaining_bytes(&self, state: &LogState) -> u64 {
+        let remaining = |index: usize| {
+            let copied_bytes = self.copied.get(&state.segments[index].base_offset).map_or(0, |copied| copied.bytes);
+            state.size_of(index).saturating_sub(copied_bytes)
         };
-        (0..state.segments.len()).map(of).sum()
+        (0..state.segments.len()).map(remaining).sum()
     }
 
-    /// Removes the segments from the copy that retention has deleted meanwhile.
-    fn drop_deleted(&mut self, state: &LogState) -> Result<(), Halt> {
+    /// Removes the copies of segments that retention has deleted meanwhile.
+    fn drop_deleted(&mut self, state: &LogState) -> Result<(), EarlyExit> {
         let is_in_log = |copied: &Copied| state.segments.iter().any(|segment| Arc::ptr_eq(segment, &copied.segment));
         let gone: Vec<Offset> =
             self.copied.iter().filter(|(_, it)| !is_in_log(it)).map(|(&offset, _)| offset).collect();
@@ -341,8 +341,9 @@ impl Copy<'_> {
         Ok(())
     }
 
-    /// Copies the bytes that the copy lacks. The last round runs under the writer's lock and does not call `pace`.
-    fn round(&mut self, state: &LogState, last: bool) -> Result<(), Halt> {
+    /// Copies the bytes that are not copied yet. The last round runs under the writer's lock and does not call
+    /// `throttle`.
+    fn round(&mut self, state: &LogState, last: bool) -> Result<(), EarlyExit> {
         for (index, segment) in state.segments.iter().enumerate() {
             let grows = !last && index + 1 == state.segments.len();
             let (bytes, complete) =
@@ -354,7 +355,7 @@ impl Copy<'_> {
             match self.copy(segment, bytes, size, !grows, last) {
                 Ok(()) => {}
                 // Retention has deleted the segment. The next round's state will not list it.
-                Err(Halt::Failed(StorageError::Deleted { .. })) if !last && !self.log.dir.is_deleted() => continue,
+                Err(EarlyExit::Failed(StorageError::Deleted { .. })) if !last && !self.log.dir.is_deleted() => continue,
                 Err(halt) => return Err(halt),
             }
             let copied = Copied { segment: segment.clone(), bytes: size, complete: !grows };
@@ -365,7 +366,7 @@ impl Copy<'_> {
         Ok(())
     }
 
-    fn copy(&self, segment: &Segment, from: u64, to: u64, closed: bool, last: bool) -> Result<(), Halt> {
+    fn copy(&self, segment: &Segment, from: u64, to: u64, closed: bool, last: bool) -> Result<(), EarlyExit> {
         let future = self.relocation.future;
         let name = segment.name(names::LOG);
         let source = segment.file()?;
@@ -381,7 +382,7 @@ impl Copy<'_> {
             position += chunk as u64;
             self.relocation.how.progress.bytes.fetch_add(chunk as u64, Ordering::Relaxed);
             if !last {
-                pace(self.relocation, chunk as u64)?;
+                throttle(self.relocation, chunk as u64)?;
             }
         }
         target.sync_data().map_err(|error| future.failed("sync", &future.file(&name), error))?;
@@ -395,11 +396,13 @@ impl Copy<'_> {
         Ok(())
     }
 
-    fn read(&self, segment: &Segment, source: &File, buffer: &mut [u8], position: u64) -> Result<(), Halt> {
+    fn read(&self, segment: &Segment, source: &File, buffer: &mut [u8], position: u64) -> Result<(), EarlyExit> {
         match source.read_exact_at(buffer, position) {
             Ok(()) => Ok(()),
             // The log was truncated meanwhile.
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof && self.was_truncated() => Err(Halt::Again),
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof && self.was_truncated() => {
+                Err(EarlyExit::Restart)
+            }
             Err(error) => Err(segment.failed("read", error).into()),
         }
     }

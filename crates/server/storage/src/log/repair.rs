@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use batch::{BatchView, Batches, HEADER_LENGTH, LOG_OVERHEAD};
 use types::{Offset, canary};
 
-use super::verify::{Gaps, MAGIC_AT, Verified, has_other_epoch};
+use super::verify::{Gaps, MAGIC_AT, Verified, has_unexpected_epoch};
 use super::{Log, Removal};
 use crate::error::StorageError;
 use crate::segment::{CleanedSegment, Segment};
@@ -23,10 +23,11 @@ const IO_BYTES: usize = 1024 * 1024;
 pub type Patches = BTreeMap<Offset, Vec<u8>>;
 
 impl Log {
-    /// Are these intact batches of this log's history? Equal offsets and leader epochs mean equal records.
+    /// Returns true if these batches are intact and match this log's epoch history. Equal offsets and leader epochs
+    /// mean equal records.
     pub fn is_own_history(&self, records: &[u8]) -> Result<bool, StorageError> {
         self.with_epochs(|epochs| {
-            let is_own = |batch: BatchView<'_>| batch.crc_is_valid() && !has_other_epoch(epochs, &batch);
+            let is_own = |batch: BatchView<'_>| batch.crc_is_valid() && !has_unexpected_epoch(epochs, &batch);
             Batches::stored(records).all(|batch| batch.is_ok_and(is_own))
         })
     }
@@ -105,7 +106,7 @@ impl Log {
                 if batch.base_offset() < end || batch.next_offset() > next_offset {
                     return reject("the batches of the other replicas overlap the intact ones");
                 }
-                // The transaction index is kept, and may not know batches that the segment did not have.
+                // The transaction index is kept, and may not cover batches that the old segment lacked.
                 may_resize &= batch.base_offset() <= end.max(log_start) && !(is_patch && batch.is_transactional());
                 end = batch.next_offset();
                 output.add(batch.bytes(), IO_BYTES)?;

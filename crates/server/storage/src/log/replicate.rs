@@ -23,7 +23,7 @@ struct CheckedBatches<'r> {
 impl Log {
     /// Appends what a follower fetched. It ignores an incomplete batch at the end, and everything from the first batch
     /// with an epoch above `leader_epoch`, which belongs to a leader that this follower does not know yet. Returns
-    /// `None` if nothing was appended. The caller vouches for any gaps, and the log records them.
+    /// `None` if nothing was appended. The caller guarantees that any gaps are legitimate, and the log records them.
     pub fn append_as_follower(
         &self,
         records: &Bytes,
@@ -132,7 +132,7 @@ impl<'r> CheckedBatches<'r> {
         Batches::stored(self.records).take(self.count).map_while(Result::ok)
     }
 
-    /// The limits that a log with this end needs before it takes the batches; `None` if there is no gap.
+    /// The gap limits needed to append the batches at `log_end`, or `None` if there is no gap.
     #[cold]
     fn limits_for_gaps(
         &self,
@@ -144,7 +144,7 @@ impl<'r> CheckedBatches<'r> {
             let header = batch.header();
             let base_offset = header.base_offset();
 
-            // A compressed message of format 0 or 1 names only its last offset.
+            // A compressed message of format 0 or 1 stores only its last offset.
             if base_offset > log_end && !header.is_legacy() {
                 let needed = explain(log_end..base_offset).filter(|limits| base_offset <= limits.end());
                 let needed = needed.ok_or_else(|| unexpected_offset(header, log_end))?;

@@ -18,7 +18,7 @@ use crate::names;
 use crate::options::LogOptions;
 use crate::segment::{Health, Segment};
 
-/// Renamed files that wait for their removal. If this is dropped, the next startup removes them.
+/// Renamed files that are pending removal. If this value is dropped, the next startup removes them.
 #[derive(Debug)]
 #[must_use]
 pub struct Removal {
@@ -26,7 +26,7 @@ pub struct Removal {
     health: Arc<Health>,
     paths: Vec<PathBuf>,
     delay: Duration,
-    /// For a deleted log that has used the journal: how often the journal had been drained at the deletion.
+    /// For a deleted log that has used the journal: the journal's drain count at the time of the deletion.
     journal_drains: Option<u64>,
 }
 
@@ -44,8 +44,8 @@ impl Removal {
     /// Removes the files.
     pub fn run(self) -> Result<(), StorageError> {
         self.health.check()?;
-        // Remove the log's records from the journal too. Until then, its renamed directory shows a replay that it was
-        // deleted.
+        // Remove the log's records from the journal too. Until then, journal replay recognizes the deleted log by its
+        // renamed directory.
         if let Some(drains) = self.journal_drains {
             self.health.journal.drain_after(&self.health, drains)?;
         }
@@ -180,12 +180,12 @@ impl Log {
         })
     }
 
-    /// Takes the log out of use, and keeps its directory under another name. Returns the new path.
+    /// Takes the log offline, and keeps its directory under another name. Returns the new path.
     pub fn set_aside(&self) -> Result<PathBuf, StorageError> {
         let mut writer = self.writer.lock();
         if writer.delete() {
             self.dir.health().remove_log();
-            // A start replays the journal only into partitions that are in use.
+            // Startup replays the journal only into partitions that are in use.
             self.stop_journaling()?;
             self.withdraw_if_possible(&self.dir.health());
         }
@@ -258,7 +258,7 @@ fn deletable(
     Ok(keep_from)
 }
 
-/// A segment whose files were removed has no age, so it expires with the next one that has records.
+/// If a segment's files were removed, its age is unknown, so it expires with the next segment that has records.
 fn has_expired(state: &LogState, index: usize, options: &LogOptions, now: TimestampMs) -> Result<bool, StorageError> {
     let candidates = (index..state.segments.len()).filter(|it| *it == index || state.size_of(*it) > 0);
     let mut results = candidates.map(|it| is_too_old(&state.segments[it], state.size_of(it), options, now));

@@ -1,4 +1,4 @@
-//! When the active segment is full, and how the log rolls a new one.
+//! Decides when the active segment is full, and rolls a new one.
 
 use std::sync::atomic::Ordering;
 
@@ -14,7 +14,7 @@ use crate::names;
 /// While the broker has too many segments, none rolls below this size, regardless of the topic's configuration. The
 /// disk then limits their number.
 const MIN_BYTES_WITH_MANY_SEGMENTS: u64 = 512 * 1024 * 1024;
-/// A log with fewer segments is not the cause of that, and rolls as usual.
+/// A log with fewer segments than this rolls as usual, even while the broker has too many segments.
 const FEW_SEGMENTS: usize = 4;
 
 impl Log {
@@ -28,10 +28,10 @@ impl Log {
         })
     }
 
-    /// Must the log roll before this batch, which would otherwise go to this position?
+    /// Returns true if the log must roll instead of writing this batch at `position`.
     #[inline]
     pub(super) fn must_roll(&self, open: &OpenLog, options: &LogOptions, batch: &Header, position: u64) -> bool {
-        if open.active.is_beyond_reach(batch) {
+        if open.active.overflows_relative_offset(batch) {
             return true;
         }
         if position == 0 || !self.is_full_or_old(&open.active, options, batch, position) {
@@ -105,14 +105,14 @@ impl Log {
 
         self.count_memory(open);
         old.close_index()?;
-        self.spare_descriptor()?;
+        self.free_descriptor()?;
         tracing::debug!(partition = %self.dir.partition, base_offset, "rolled a new segment");
         Ok(())
     }
 
-    /// If file descriptors are short, closes the file of the second last closed segment. A producer can roll segments
-    /// faster than anything else closes them. If that segment is large, the kernel has written it back by now.
-    fn spare_descriptor(&self) -> Result<(), StorageError> {
+    /// If few file descriptors are left, closes the file of the second-to-last closed segment. A producer can roll
+    /// segments faster than anything else closes them. If that segment is large, the kernel has written it back by now.
+    fn free_descriptor(&self) -> Result<(), StorageError> {
         let state = self.state.load();
         let [.., earlier, last] = closed(&state) else { return Ok(()) };
         if self.dir.disk.descriptors() < Descriptors::Half {

@@ -11,9 +11,9 @@ use super::Log;
 use super::writer::Writer;
 use crate::segment::Delay;
 
-/// A write or a wait for a lock is long from this duration on.
+/// The duration from which a write or a lock wait counts as long.
 const LONG_WAIT: Duration = Duration::from_millis(1);
-/// A write also gets this time for each byte, which is 250 MB/s.
+/// The additional time allowed per byte written, which corresponds to 250 MB/s.
 const NANOS_PER_BYTE: u64 = 4;
 
 /// The start of a write.
@@ -25,13 +25,13 @@ pub(super) struct WriteStart {
 }
 
 impl Log {
-    /// Is the next write likely to block? Then it does not belong on a thread that other tasks wait for.
+    /// Returns true if the next write is likely to block, and so should not run on a thread shared with other tasks.
     #[inline]
     pub fn is_slow(&self) -> bool {
         self.is_blocked.load(Ordering::Relaxed) || self.dir.with_health(|health| health.slowness.is_slow(&self.clock))
     }
 
-    /// Precedes a write. [`Log::end_write`] follows on the same thread.
+    /// Starts timing a write. Call [`Log::end_write`] on the same thread afterwards.
     #[inline]
     pub(super) fn begin_write(&self) -> WriteStart {
         let time = self.clock.monotonic();
@@ -40,22 +40,22 @@ impl Log {
         WriteStart { time, is_watched, sleeps }
     }
 
-    /// Reports a write to its directory if it took long.
+    /// Reports a slow write to the log directory.
     #[inline]
     pub(super) fn end_write(&self, start: &WriteStart, bytes: u64) {
         let now = self.clock.monotonic();
-        let took = now.saturating_sub(start.time);
-        if took < LONG_WAIT + Duration::from_nanos(bytes * NANOS_PER_BYTE) {
+        let elapsed = now.saturating_sub(start.time);
+        if elapsed < LONG_WAIT + Duration::from_nanos(bytes * NANOS_PER_BYTE) {
             return;
         }
 
         let delay = match start.sleeps {
             _ if !start.is_watched => Delay::Unknown,
             Some(before) if self.dir.disk.thread_sleeps() == Some(before) => Delay::Preempted,
-            // Also where the system does not count sleeps.
+            // This includes systems that do not count sleeps.
             _ => Delay::Slept,
         };
-        self.dir.with_health(|health| health.slowness.note_long_write(now, took, delay));
+        self.dir.with_health(|health| health.slowness.note_long_write(now, elapsed, delay));
     }
 
     /// Runs work that waits for the disk or for a lock. The log counts as slow meanwhile, for threads that would wait
@@ -67,8 +67,8 @@ impl Log {
         result
     }
 
-    /// Takes a lock whose holder may be waiting for this log's disk. A worker hands off its other tasks before it
-    /// waits: at once if the log is slow, and otherwise after a millisecond.
+    /// Takes a lock that another thread may hold while it waits for this log's disk. A worker hands off its other tasks
+    /// before it waits: at once if the log is slow, and otherwise after a millisecond.
     #[inline]
     pub fn lock_cooperatively<'m, T>(&self, mutex: &'m Mutex<T>) -> MutexGuard<'m, T> {
         mutex.try_lock().unwrap_or_else(|| self.wait_for_lock(mutex))

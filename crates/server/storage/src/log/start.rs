@@ -1,4 +1,4 @@
-//! Why a log starts where it does.
+//! Tracks why the log start offset has advanced.
 //!
 //! Retention, DeleteRecords and a lost file all raise the log start offset. Replicas must distinguish them: a deletion
 //! must reach every replica, and a loss must reach none.
@@ -36,7 +36,7 @@ impl Log {
         deletion.filter(|it| it.offset <= self.log_start_offset())
     }
 
-    /// Remembers a deletion that the log start has reached. Returns whether it is new.
+    /// Records a deletion that the log start has reached. Returns whether it is new.
     pub fn note_deletion(&self, deletion: Deletion) -> bool {
         let log_start = self.log_start_offset();
         let mut known = self.start.deletion.lock();
@@ -57,7 +57,7 @@ impl Log {
         self.start.follows_leader.load(Ordering::Relaxed)
     }
 
-    /// Could retention delete every record before this offset, if a segment ended there?
+    /// Returns true if retention could delete every record before this offset, assuming that a segment ended there.
     pub fn has_expired_before(&self, offset: Offset, now_ms: TimestampMs) -> Result<bool, StorageError> {
         let state = self.state.load();
         let options = self.options.load_full();

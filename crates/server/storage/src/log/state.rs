@@ -10,7 +10,7 @@ use super::tail::Tail;
 use crate::format::journal::BatchId;
 use crate::segment::Segment;
 
-/// The state that readers get now.
+/// The current state, as published to readers.
 #[derive(Debug)]
 pub(crate) struct Published(handover::Published<(LogState, Transactions)>);
 
@@ -20,7 +20,7 @@ impl Published {
         Published(handover::Published::new((state, transactions), offsets))
     }
 
-    /// The offsets, each of which can be read without the lock.
+    /// Gives lock-free access to each offset.
     #[inline]
     pub(super) fn offsets(&self) -> &handover::Published<(LogState, Transactions)> {
         &self.0
@@ -35,10 +35,10 @@ impl Published {
         self.0.read(|(_, transactions)| transactions.first_open())
     }
 
-    /// Reads the state under its lock. `look` must not wait.
+    /// Reads the state under its lock. `read` must not block.
     #[inline]
-    pub(crate) fn peek<T>(&self, look: impl FnOnce(&LogState) -> T) -> T {
-        self.0.read(|(state, _)| look(state))
+    pub(crate) fn peek<T>(&self, read: impl FnOnce(&LogState) -> T) -> T {
+        self.0.read(|(state, _)| read(state))
     }
 
     /// Changes the state, and derives the last stable offset. This asserts the order of the offsets.
@@ -91,7 +91,7 @@ pub(crate) struct LogState {
     pub high_watermark: Mark,
     pub last_stable: Mark,
     pub tail: Tail,
-    /// The batch that this process has appended last. It may have been truncated since.
+    /// The last batch that this process appended. It may have been truncated since.
     pub last_append: Option<BatchEnd>,
 }
 
@@ -116,7 +116,7 @@ impl LogState {
         self.segments.partition_point(|segment| segment.base_offset <= offset).checked_sub(1)
     }
 
-    /// The batch with which the active segment ends, if this process has appended it.
+    /// The last batch of the active segment, if this process has appended it.
     pub(crate) fn last_batch(&self) -> Option<BatchEnd> {
         self.last_append.filter(|last| Some(last.location) == self.end.location)
     }
@@ -150,7 +150,7 @@ impl LogState {
 pub(crate) struct Transactions {
     /// Neither committed nor aborted.
     open: BTreeMap<Offset, Option<FilePosition>>,
-    /// Ended by a marker (at the offset) that is not yet below the high watermark.
+    /// Ended by a marker that is not yet below the high watermark. The value starts with the marker's offset.
     ended: BTreeMap<Offset, (Offset, Option<FilePosition>)>,
 }
 

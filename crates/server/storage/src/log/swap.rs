@@ -42,7 +42,7 @@ fn remove_leftovers(dir: &PartitionDirectory, entries: &[Entry]) -> Result<bool,
     Ok(has_changed)
 }
 
-/// Removes the segments whose offsets the `.swap` segments cover, and then renames the `.swap` files.
+/// Removes the segments that the `.swap` segments replace, and then renames the `.swap` files.
 fn complete_swaps(dir: &PartitionDirectory, entries: &[Entry]) -> Result<bool, StorageError> {
     let swaps: Vec<&Entry> = entries.iter().filter(|entry| entry.name.ends_with(names::SWAP)).collect();
     if swaps.is_empty() {
@@ -58,7 +58,7 @@ fn complete_swaps(dir: &PartitionDirectory, entries: &[Entry]) -> Result<bool, S
         }
     }
     if let Some((low, high)) = covered {
-        let mut behind: Option<Offset> = None;
+        let mut next_segment: Option<Offset> = None;
         for entry in entries.iter().filter(|entry| !entry.name.ends_with(names::SWAP)) {
             let Some((offset, kind)) = names::parse_file_name(&entry.name) else { continue };
             // The segment before the first replaced one is unchanged, so the marker at that boundary stays.
@@ -66,10 +66,10 @@ fn complete_swaps(dir: &PartitionDirectory, entries: &[Entry]) -> Result<bool, S
             if (low..high).contains(&offset) && !stays {
                 dir.remove(&entry.name)?;
             } else if offset >= high && kind == names::LOG {
-                behind = Some(behind.map_or(offset, |nearest| nearest.min(offset)));
+                next_segment = Some(next_segment.map_or(offset, |nearest| nearest.min(offset)));
             }
         }
-        behind.map_or(Ok(()), |offset| unsynced_markers::remove_marker_file(dir, offset))?;
+        next_segment.map_or(Ok(()), |offset| unsynced_markers::remove_marker_file(dir, offset))?;
     }
 
     // Rename the `.log` files first. While one is still `.swap`, renamed indexes would count as those of the old

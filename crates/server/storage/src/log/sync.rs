@@ -72,7 +72,7 @@ impl Log {
         }
 
         self.remove_unsynced_markers_if_possible(state.end.offset)?;
-        self.note_flushed(state)?;
+        self.record_flushed(state)?;
         self.dir.sync_directory()
     }
 
@@ -93,7 +93,7 @@ impl Log {
         }
     }
 
-    /// Does `flush.messages` or `flush.ms` require an fsync?
+    /// Returns true if `flush.messages` or `flush.ms` requires an fsync.
     #[inline]
     pub fn needs_sync(&self, now_ms: TimestampMs) -> bool {
         if !self.has_flush_rule.load(Ordering::Acquire) {
@@ -113,7 +113,7 @@ impl Log {
         self.max_recovery_point.fetch_max(recovery_point, Ordering::AcqRel);
     }
 
-    /// Can the directory's checkpoint file hold a higher recovery point than the current one?
+    /// Returns true if the directory's checkpoint file may have a higher recovery point than the current one.
     pub(crate) fn has_lowered_recovery_point(&self) -> bool {
         self.max_recovery_point.load(Ordering::Acquire) > self.recovery_point()
     }

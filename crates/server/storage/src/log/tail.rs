@@ -14,15 +14,15 @@ use super::read_buffer::ReadBuffer;
 
 /// Larger writes and reads use the file alone: `sendfile` costs less than their copies.
 pub(super) const MAX_CACHED_WRITE: u64 = 16 * 1024;
-/// Every log may cache this many bytes. The budget of a partition includes them.
-const FREE_BYTES: usize = 4 * 1024;
+/// Every log may cache this many bytes. They are part of the memory budget of each partition.
+const BASE_BYTES: usize = 4 * 1024;
 /// The limit of a log that has a [`TailLease`].
 pub(super) const LEASED_BYTES: usize = 32 * 1024;
-/// The number of writes that are always remembered.
+/// The number of writes that are always tracked.
 const MIN_WRITES: usize = 8;
-/// The limit on remembered writes while the high watermark lags.
+/// The maximum number of tracked writes while the high watermark lags.
 const MAX_WRITES: usize = 64;
-/// Writes below the high watermark that stay for consumers.
+/// The number of writes below the high watermark that are kept for consumers.
 const COMMITTED_WRITES: usize = 4;
 
 /// A write, which starts where the one before it ends.
@@ -87,7 +87,7 @@ impl Tail {
             self.lease = None;
             return true;
         }
-        if wanted > FREE_BYTES && self.lease.is_none() {
+        if wanted > BASE_BYTES && self.lease.is_none() {
             self.lease = memory.lease_tail();
         }
 
@@ -112,15 +112,15 @@ impl Tail {
     }
 
     fn limit(&self) -> usize {
-        if self.lease.is_some() { LEASED_BYTES } else { FREE_BYTES }
+        if self.lease.is_some() { LEASED_BYTES } else { BASE_BYTES }
     }
 
-    /// The position of an offset at which a remembered write ended.
+    /// The position of an offset at which a tracked write ended.
     pub(super) fn position_of(&self, offset: Offset) -> Option<u64> {
         self.writes.iter().rfind(|it| it.end_offset == offset).map(|it| it.end_position)
     }
 
-    /// Where the ring buffer has the bytes between two positions, if they are whole writes and all cached.
+    /// The range of the ring buffer with the bytes between two file positions, if they are whole writes and all cached.
     pub(super) fn find(&self, start: u64, end: u64) -> Option<Range<usize>> {
         let length = Some(end - start).filter(|&length| length <= MAX_CACHED_WRITE)? as usize;
         let ring_index = |position| {
@@ -132,7 +132,7 @@ impl Tail {
         (range.len() == length).then_some(range)
     }
 
-    /// Copies a range that [`Tail::find`] has returned, if the buffer has room for it.
+    /// Copies a range that [`Tail::find`] has returned, if it fits within the buffer's limit.
     pub(super) fn copy(&self, range: Range<usize>, buffer: &mut ReadBuffer) -> Option<Bytes> {
         let (older, newer) = self.ring.as_slices();
         let wrap = older.len();

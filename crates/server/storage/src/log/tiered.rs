@@ -29,7 +29,7 @@ const MAX_DELETED_AT_ONCE: usize = 4;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Tiering {
-    /// It has none.
+    /// The log has no remote segments.
     #[default]
     Off,
     /// Closed segments are copied, and only then deleted.
@@ -41,11 +41,11 @@ pub enum Tiering {
 /// What a replica needs to start at an offset without the records before it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StartState {
-    /// The offset.
+    /// The offset at which the replica starts.
     pub offset: Offset,
-    /// The content of `leader-epoch-checkpoint` up to there.
+    /// The content of `leader-epoch-checkpoint` up to that offset.
     pub epochs: Vec<u8>,
-    /// The content of a producer snapshot there.
+    /// The content of a producer snapshot at that offset.
     pub producers: Vec<u8>,
 }
 
@@ -71,7 +71,7 @@ pub struct LocalSegment {
     pub newest_ms: TimestampMs,
     /// When its file was last written.
     pub modified_ms: Option<TimestampMs>,
-    /// Appends go to it.
+    /// True for the active segment.
     pub is_active: bool,
 }
 
@@ -86,13 +86,13 @@ impl LogState {
 }
 
 impl Log {
-    /// Can the log start before its first segment?
+    /// Returns true if tiering is on, so that the log may start before its first local segment.
     #[inline]
     pub fn is_tiered(&self) -> bool {
         self.tiering.load(Ordering::Acquire) != Tiering::Off as u8
     }
 
-    /// Do `retention.ms` and `retention.bytes` apply to the local segments?
+    /// Returns true if `retention.ms` and `retention.bytes` apply to the local segments.
     pub(super) fn expires_locally(&self, state: &LogState) -> bool {
         let is_read_only = self.tiering.load(Ordering::Acquire) == Tiering::ReadOnly as u8;
         !self.is_tiered() || is_read_only && state.log_start == state.local_start()
@@ -108,7 +108,7 @@ impl Log {
             let start = self.local_start_offset();
             self.publish(|state, _| state.log_start = start);
             if matches!(*self.epochs.read(), super::EpochsOnDemand::Loaded { .. }) {
-                // Loaded epochs cannot fail.
+                // This cannot fail, because the epochs are already loaded.
                 let _ = self.change_epochs(|epochs| ((), epochs.truncate_start(start)));
             }
             self.tiering.store(tiering as u8, Ordering::Release);
@@ -136,13 +136,13 @@ impl Log {
         }))
     }
 
-    /// The bytes of the segments from the one that holds this offset.
+    /// The total size of the segment that contains this offset and all later segments.
     pub fn size_from(&self, offset: Offset) -> u64 {
         self.state
             .peek(|state| (state.floor(offset).unwrap_or(0)..state.segments.len()).map(|it| state.size_of(it)).sum())
     }
 
-    /// The number and the bytes of the closed ones among them.
+    /// The number and total size of the closed segments, starting with the one that contains this offset.
     pub fn closed_from(&self, offset: Offset) -> (u64, u64) {
         self.state.peek(|state| {
             let closed = super::writer::closed(state).iter().skip(state.floor(offset).unwrap_or(0));
@@ -160,17 +160,17 @@ impl Log {
         if self.is_tiered() { self.tiered_end.load(Ordering::Acquire) } else { Offset::MAX }
     }
 
-    /// Are some of the records only in the object store?
+    /// Returns true if some records are only in the object store.
     pub fn has_remote_only_records(&self) -> bool {
         self.is_tiered() && self.state.peek(|state| state.log_start < state.local_start())
     }
 
-    /// Is a compaction or a move between log directories running?
+    /// Returns true if a compaction or a move between log directories is running.
     pub fn is_in_maintenance(&self) -> bool {
         self.maintenance.is_locked()
     }
 
-    /// Adds the aborted transactions whose markers have these offsets, until the list is complete.
+    /// Adds the aborted transactions that have a marker in this offset range, until the list is complete.
     pub fn collect_aborted(&self, markers: Range<Offset>, list: &mut AbortedList) -> Result<(), StorageError> {
         let state = self.state.load();
         let first = state.floor(markers.start).ok_or_else(|| state.out_of_range(markers.start))?;
@@ -231,7 +231,7 @@ impl Log {
             self.dir.announce_first_segment(offset);
             self.dir.write(&name, &start.producers, true)?;
             self.dir.write(names::EPOCHS, &epochs.encode(), true)?;
-            // Nothing is published before the last step that a full disk can fail.
+            // Nothing is published before the last step that can fail on a full disk.
             let segment = crate::segment::Segment::create(self.dir.clone(), offset)?;
             self.change_epochs(|own| (*own = epochs, true))?;
             self.publish(|state, transactions| {
@@ -250,8 +250,9 @@ impl Log {
         })
     }
 
-    /// Deletes the first few of the closed segments that end by this offset, and keeps the log start. The caller has
-    /// checked that the object store has them, when [`Log::truncation_count`] had this value.
+    /// Deletes the first few of the closed segments that end at or before this offset, without changing the log start
+    /// offset. `truncations` is the value of [`Log::truncation_count`] when the caller checked that the object store
+    /// has these segments.
     pub fn delete_local_before(&self, offset: Offset, truncations: u64) -> Result<Option<Removal>, StorageError> {
         // A segment that a power failure brings back must be complete.
         self.sync_up_to(offset)?;

@@ -120,8 +120,8 @@ fn newest_in_segment(
     Ok(newest)
 }
 
-/// The first record from this position on with at least `timestamp`. Only batches whose maximum timestamp satisfies
-/// `fits` are read.
+/// The first record from this position on with at least `timestamp`. A batch is read only if its maximum timestamp
+/// satisfies `fits`.
 fn first_record(
     log: &Log,
     state: &LogState,

@@ -17,8 +17,8 @@ use crate::names;
 use crate::producers::Producers;
 use crate::segment::{Headers, Segment, Step};
 
-/// The offset after the last batch before this position. Compaction may have left a gap after that batch, so the next
-/// batch does not give it.
+/// The offset after the last batch before this position. Compaction may have left a gap after that batch, so this can
+/// differ from the next batch's base offset.
 fn end_before(segment: &Segment, position: u64) -> Result<Offset, StorageError> {
     let Some(last) = position.checked_sub(1) else { return Ok(segment.base_offset) };
     let mut headers = Headers::new(segment.file()?, segment.indexed_position(last)?, position);
@@ -34,8 +34,8 @@ fn end_before(segment: &Segment, position: u64) -> Result<Offset, StorageError> 
 pub struct Truncated {
     /// The new log end offset. It is below the requested offset if that was inside a batch or in a gap.
     pub log_end: Offset,
-    /// Were any records dropped? If so, call [`crate::LogDirectory::lower_recovery_points`] before the next append,
-    /// because recovery never truncates below the checkpointed recovery point.
+    /// True if any records were dropped. In that case, call [`crate::LogDirectory::lower_recovery_points`] before the
+    /// next append, because recovery never truncates below the checkpointed recovery point.
     pub changed: bool,
 }
 
@@ -68,7 +68,7 @@ impl Log {
                 self.begin_at(open, offset)?;
                 return Ok(Truncated { log_end: offset, changed: true });
             }
-            let log_end = self.cut(open, offset)?;
+            let log_end = self.truncate_segments(open, offset)?;
             Ok(Truncated { log_end, changed: true })
         })
     }
@@ -113,7 +113,7 @@ impl Log {
         result
     }
 
-    fn cut(&self, open: &mut OpenLog, offset: Offset) -> Result<Offset, StorageError> {
+    fn truncate_segments(&self, open: &mut OpenLog, offset: Offset) -> Result<Offset, StorageError> {
         let state = self.state.load();
         let Some(index) = state.floor(offset) else { return Ok(state.end.offset) };
         let segment = state.segments[index].clone();
@@ -122,7 +122,7 @@ impl Log {
         let log_end = end_before(&segment, position)?;
         let sync_guard = self.sync_lock.lock();
         self.leave_journal_locked(Offset::MAX)?;
-        self.lower(log_end);
+        self.lower_durable_offsets(log_end);
         // Publish first, then remove the files, newest first, so that an interruption leaves a valid log.
         self.publish(|state, _| {
             state.segments = state.segments[..=index].to_vec().into();
@@ -145,11 +145,11 @@ impl Log {
             self.dir.sync_directory()?;
         }
         segment.truncate(log_end, position)?;
-        // Otherwise a power loss could bring truncated batches back behind new ones, and recovery would keep them.
+        // Otherwise a power loss could bring truncated batches back after new ones, and recovery would keep them.
         segment.sync()?;
         self.change_epochs(|epochs| ((), epochs.truncate_end(log_end)))?;
-        // The epochs' file is written later. If it were written now, a power failure could restore records below the
-        // old recovery point whose epochs the file lacks.
+        // `leader-epoch-checkpoint` is written later. If it were written now, a power failure could restore records
+        // below the old recovery point, and the file would lack their epochs.
         self.rebuild_producers(open, log_end)?;
         let file = segment.file()?;
         open.active.first_timestamp = if index + 1 == state.segments.len() && position > 0 {
@@ -157,13 +157,13 @@ impl Log {
         } else {
             super::writer::first_timestamp(&segment, &file, position)?
         };
-        open.active.cut(segment, file, position, self.clock.now_ms());
+        open.active.reset_after_truncation(segment, file, position, self.clock.now_ms());
         Ok(log_end)
     }
 
     /// Lowers the durable offsets to below the new log end. The truncation itself is not durable yet, so the next fsync
     /// must not be skipped.
-    fn lower(&self, log_end: Offset) {
+    fn lower_durable_offsets(&self, log_end: Offset) {
         self.truncations.fetch_add(1, Ordering::AcqRel);
         self.synced.fetch_min(log_end - 1, Ordering::AcqRel);
         self.journaled.end.fetch_min(log_end - 1, Ordering::AcqRel);
@@ -187,12 +187,12 @@ impl Log {
         Ok(())
     }
 
-    /// Leaves a log without segments at this offset.
+    /// Removes all segments, and leaves an empty log at this offset.
     pub(super) fn remove_all(&self, open: &mut OpenLog, offset: Offset) -> Result<(), StorageError> {
         let state = self.state.load();
         let sync_guard = self.sync_lock.lock();
         self.leave_journal_locked(Offset::MAX)?;
-        self.lower(offset);
+        self.lower_durable_offsets(offset);
         self.publish(|state, transactions| {
             state.segments = Arc::new([]);
             state.log_start = offset;

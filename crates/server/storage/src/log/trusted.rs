@@ -32,12 +32,12 @@ pub(super) struct Files {
 }
 
 impl Files {
-    /// Do the files have exactly these entries? If so, they need no write.
+    /// Returns true if the files have exactly these entries, and so need no write.
     pub(super) fn equal(&self, index: &MemoryIndex, aborted: &[AbortedTransaction]) -> bool {
         self.offsets == index.offsets && self.times == index.times && *self.aborted == *aborted
     }
 
-    /// Do the files lack only the last index entries? If so, appending those is enough.
+    /// Returns true if the files lack only the last index entries, so that appending them is enough.
     pub(super) fn are_prefix_of(&self, index: &MemoryIndex, aborted: &[AbortedTransaction]) -> bool {
         index.offsets.starts_with(&self.offsets) && index.times.starts_with(&self.times) && *self.aborted == *aborted
     }
@@ -55,7 +55,8 @@ pub(super) fn trusted_part(segment: &Segment, from: Offset) -> Result<Trusted, S
     let mut headers = Headers::new(segment.file()?, trusted.start, segment.size());
     let mut next = || headers.next().map_err(|error| segment.failed("read", error));
     let leads_to_a_batch = match next()? {
-        // The scan has no batch before this one with which to compare its base offset, and judges the next one by it.
+        // Check the base offset here. The scan has no earlier batch to compare it with, and uses it to validate the
+        // next batch.
         Step::Batch(_, header) if (segment.base_offset..=from).contains(&header.base_offset()) => {
             match trusted.start_offset.map(|indexed| (header.last_offset() - segment.base_offset).cmp(&indexed)) {
                 None | Some(Ordering::Equal) => true,

@@ -35,7 +35,7 @@ pub(super) fn repair_txn_indexes(
         let mut replay = replay_before(dir, &segments[..=index])?;
         let next = segments.get(index + 1).map_or(Offset::MAX, |next| next.base_offset);
         let (end, broken) = walk(&mut replay, segment, segment.size(), next)?;
-        // Recovery deals with what lies above the recovery point.
+        // The recovery scan handles corruption above the recovery point.
         if let Some(error) = broken.filter(|_| end < synced) {
             return Err(error);
         }
@@ -57,7 +57,7 @@ impl Log {
     /// The caller holds the maintenance lock.
     pub(super) fn restore_txn_index(&self, offset: Offset) -> Result<bool, StorageError> {
         let (state, truncations) = {
-            // A truncation counts itself and publishes the shorter log under this lock.
+            // A truncation increments `truncations` and publishes the shorter log under this lock.
             let _sync_guard = self.sync_lock.lock();
             (self.state.load(), self.truncations.load(Ordering::Acquire))
         };
@@ -131,7 +131,7 @@ fn replay_before(dir: &PartitionDirectory, segments: &[Arc<Segment>]) -> Result<
 }
 
 /// Applies the batches in the first `size` bytes, which end at or before `limit`. Returns the offset after the last
-/// intact one, and what is wrong behind it.
+/// intact one, and the error for any corruption after it.
 fn walk(
     replay: &mut AbortReplay,
     segment: &Segment,

@@ -1,5 +1,5 @@
-//! Finds the first record that a consumer at some offset has yet to process, for the lag of groups. It reads only batch
-//! headers, so its cost does not depend on the size or the compression of the batches.
+//! Finds the first record that a consumer at some offset has yet to process, to compute consumer group lag. It reads
+//! only batch headers, so its cost does not depend on the size or the compression of the batches.
 
 use types::{Offset, TimestampMs};
 
@@ -36,7 +36,7 @@ impl Log {
                     Step::End => break,
                     Step::Broken(position, reason) => return Err(segment.corrupt(position, reason)),
                 };
-                // The formats 0 and 1 have no transactions, and their headers may lack the first offset.
+                // Record formats 0 and 1 have no transactions, and their headers may lack the first offset.
                 if header.is_legacy() {
                     return Ok((offset, Some(header.max_timestamp())));
                 }

@@ -1,4 +1,4 @@
-//! Markers for segment boundaries whose preceding records are not fsynced yet.
+//! Marker files for segments that were created before all earlier records were fsynced.
 //!
 //! A power failure may lose the end of an unsynced segment but keep the next segment. Recovery must remove everything
 //! after such a gap. Otherwise a producer that retries its unacknowledged batches would get an out-of-order error, or

@@ -26,9 +26,9 @@ pub(super) const MAGIC_AT: usize = 16;
 /// How a read treats offsets without a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Gaps {
-    /// They are missing records, unless the log has recorded that it may have gaps there.
+    /// A gap counts as lost records, unless it is within the log's gap limits.
     Allowed,
-    /// They are missing records.
+    /// Every gap counts as lost records.
     Rejected,
 }
 
@@ -44,7 +44,7 @@ pub enum Verified {
     },
     /// This replica cannot supply the records from the requested offset up to `next_offset`.
     Corrupt {
-        /// What is wrong.
+        /// A description of the corruption.
         reason: String,
         /// Where the next read starts.
         next_offset: Offset,
@@ -60,7 +60,7 @@ pub struct Checked {
     pub next_offset: Offset,
     /// The size of the intact batches.
     pub bytes: usize,
-    /// One of them is a control batch.
+    /// At least one intact batch is a control batch.
     pub has_markers: bool,
 }
 
@@ -72,7 +72,7 @@ pub(super) struct Located<T = Verified> {
     pub(super) index: usize,
     /// The position of the first batch, or of the corruption.
     pub(super) position: u64,
-    /// The position after them.
+    /// The position after the batches or the corruption.
     pub(super) end_position: u64,
 }
 
@@ -91,7 +91,7 @@ impl Log {
         })
     }
 
-    /// The offset after the closed segments at the start of the log whose files were removed, if there are any.
+    /// If the files of the log's first closed segments were removed, returns the offset after those segments.
     pub fn missing_start_end(&self) -> Option<Offset> {
         let state = self.state.load();
         let is_missing = |pair: &&[Arc<Segment>]| matches!(pair[0].file(), Err(StorageError::Corrupt { .. }));
@@ -175,7 +175,7 @@ impl Log {
             position: 0,
             start: 0,
             end: segment.base_offset,
-            follows_other_epoch: false,
+            follows_unexpected_epoch: false,
         };
         walk.seek(segment, offset)?;
         let verified = walk.read(offset..until, max_bytes, records).unwrap_or_else(|error| Checked {
@@ -193,7 +193,7 @@ impl Log {
 }
 
 /// Returns true if the batch's leader epoch differs from the log's epoch for its offsets.
-pub(super) fn has_other_epoch(epochs: &Epochs, batch: &Header) -> bool {
+pub(super) fn has_unexpected_epoch(epochs: &Epochs, batch: &Header) -> bool {
     let epoch = batch.leader_epoch();
     epoch != NO_EPOCH && epochs.epoch_of(batch.last_offset()).is_some_and(|expected| expected != epoch)
 }
@@ -219,7 +219,7 @@ struct Walk<'a> {
     start: u64,
     /// The offset after the last intact batch.
     end: Offset,
-    follows_other_epoch: bool,
+    follows_unexpected_epoch: bool,
 }
 
 impl Walk<'_> {
@@ -242,7 +242,7 @@ impl Walk<'_> {
     fn pass(&mut self, header: &Header) {
         self.position += header.size() as u64;
         self.end = header.next_offset();
-        self.follows_other_epoch = has_other_epoch(&self.epochs, header);
+        self.follows_unexpected_epoch = has_unexpected_epoch(&self.epochs, header);
     }
 
     fn read(
@@ -263,14 +263,14 @@ impl Walk<'_> {
                 break;
             }
             let base = header.map_or(self.limit, |header| header.base_offset());
-            // A compressed message of format 0 or 1 names only its last offset.
+            // A compressed message of format 0 or 1 stores only its last offset.
             let is_gap = base > self.gaps_end && !header.is_some_and(|header| header.is_legacy());
             let is_truncated = header.is_none() && (self.end..self.limit).contains(&self.last_indexed);
             if base > offset && (fault.is_some() || is_gap || is_truncated) {
                 if offset > range.start {
                     break;
                 }
-                // Inside a segment, it is the base offset of the batch after the gap that is wrong.
+                // Inside a segment, a gap means that the next batch has a wrong base offset.
                 let end = header.filter(|_| fault.is_none()).map_or(base, |header| header.next_offset());
                 let reason = fault.unwrap_or_else(|| {
                     let remedy =
@@ -366,11 +366,11 @@ impl Walk<'_> {
             return Ok(Some(format!("base offset {} does not fit the next batch", header.base_offset())));
         }
 
-        // A log that was copied into a recreated topic has whole runs of batches with other epochs.
-        let is_corrupt = has_other_epoch(&self.epochs, header)
-            && !self.follows_other_epoch
-            && !next.is_some_and(|next| has_other_epoch(&self.epochs, &next))
-            && !self.neighbours_in_other_segments(batch_end).any(|it| has_other_epoch(&self.epochs, &it));
+        // A log that was copied into a recreated topic has whole runs of batches with unexpected epochs.
+        let is_corrupt = has_unexpected_epoch(&self.epochs, header)
+            && !self.follows_unexpected_epoch
+            && !next.is_some_and(|next| has_unexpected_epoch(&self.epochs, &next))
+            && !self.neighbours_in_other_segments(batch_end).any(|it| has_unexpected_epoch(&self.epochs, &it));
         Ok(is_corrupt.then(|| format!("leader epoch {} differs from leader-epoch-checkpoint", header.leader_epoch())))
     }
 

@@ -29,8 +29,8 @@ pub(crate) struct Writer {
     deleted: bool,
 }
 
-/// What an idle log keeps while its files are closed. On disk alone, its producer state would neither count against
-/// the memory limit nor expire.
+/// What an idle log keeps while its files are closed. If its producer state were only on disk, it would neither count
+/// against the memory limit nor expire.
 #[derive(Debug)]
 pub(crate) struct IdleState {
     pub producers: Producers,
@@ -41,7 +41,7 @@ pub(crate) struct IdleState {
 #[derive(Debug)]
 pub(crate) struct OpenLog {
     pub active: Active,
-    /// It includes the queued batches.
+    /// The producer state, including the queued batches.
     pub producers: Producers,
     pub(super) queue: WriteQueue,
     pub counted: Option<Counted>,
@@ -186,7 +186,7 @@ impl Log {
         Ok(())
     }
 
-    /// Fails if file descriptors are this short. The metadata log may take the last ones.
+    /// Fails if the free file descriptors have dropped to this level. The metadata log may use the last ones.
     pub(super) fn check_descriptors(&self, rejected_at: Descriptors) -> Result<(), StorageError> {
         if &*self.dir.partition.topic == CLUSTER_METADATA { Ok(()) } else { self.dir.check_descriptors(rejected_at) }
     }
@@ -292,14 +292,20 @@ impl Active {
         self.index_entries = None;
     }
 
-    /// The log was truncated to this size of this segment, which also freed its preallocated blocks.
-    pub(super) fn cut(&mut self, segment: Arc<Segment>, file: File, size: u64, created_ms: TimestampMs) {
+    /// Makes `segment` the active segment after it was truncated to `size`, which also freed its preallocated blocks.
+    pub(super) fn reset_after_truncation(
+        &mut self,
+        segment: Arc<Segment>,
+        file: File,
+        size: u64,
+        created_ms: TimestampMs,
+    ) {
         *self = Active::new(segment, file, size, created_ms, self.first_timestamp);
     }
 
-    /// Are this batch's offsets too far from the base offset for the segment's indexes?
+    /// Returns true if this batch's offsets are too far from the base offset for the segment's indexes.
     #[inline]
-    pub(super) fn is_beyond_reach(&self, batch: &batch::Header) -> bool {
+    pub(super) fn overflows_relative_offset(&self, batch: &batch::Header) -> bool {
         batch.last_offset() - self.segment.base_offset > i64::from(i32::MAX)
     }
 }

@@ -19,9 +19,9 @@ use crate::names;
 use crate::producers::Producers;
 use crate::segment::{CleanedSegment, Segment, Step, WholeBatches};
 
-/// A run leaves half of the free space to other writers, up to this limit. It therefore lacks space only on a disk that
-/// already has a low-space warning.
-const MAX_SPARED_BYTES: u64 = 1 << 30;
+/// A run leaves half of the free space to other writers, up to this limit. It therefore runs out of space only on a
+/// disk that already has a low-space warning.
+const MAX_RESERVED_BYTES: u64 = 1 << 30;
 
 /// The resource limits of a compaction run.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -62,7 +62,7 @@ pub struct Cleaned {
     pub end: Offset,
     /// The statistics of the run.
     pub stats: CleanStats,
-    /// Expired tombstones or markers stayed because another replica may lack them.
+    /// Expired tombstones or markers were retained because another replica may lack them.
     pub awaits_replicas: bool,
     /// A segment was skipped, because its copy does not fit on the disk.
     pub lacks_space: bool,
@@ -72,7 +72,7 @@ pub struct Cleaned {
 #[derive(PartialEq, Eq)]
 enum Group {
     Clean,
-    /// Its copy does not fit on the disk, so it stays as it is.
+    /// Its copy does not fit on the disk, so the group is left unchanged.
     TooLarge,
 }
 
@@ -83,58 +83,58 @@ struct Copied {
 }
 
 /// Why a run ends early.
-enum Halt {
+enum EarlyExit {
     Interrupted,
     Failed(StorageError),
 }
 
-impl From<StorageError> for Halt {
-    fn from(error: StorageError) -> Halt {
-        Halt::Failed(error)
+impl From<StorageError> for EarlyExit {
+    fn from(error: StorageError) -> EarlyExit {
+        EarlyExit::Failed(error)
     }
 }
 
-impl From<BatchError> for Halt {
-    fn from(error: BatchError) -> Halt {
-        Halt::Failed(error.into())
+impl From<BatchError> for EarlyExit {
+    fn from(error: BatchError) -> EarlyExit {
+        EarlyExit::Failed(error.into())
     }
 }
 
 impl Log {
-    /// Compacts the log, blocking on disk I/O. Calls `pace` regularly with the number of bytes read or written. `pace`
-    /// may block, and if it returns false, the run ends with `None`; completed replacements remain. An error also
-    /// leaves the log's content intact. Returns `None` immediately if the log is moving to another directory.
+    /// Compacts the log, blocking on disk I/O. Calls `throttle` regularly with the number of bytes read or written.
+    /// `throttle` may block, and if it returns false, the run ends with `None`; completed replacements remain. An error
+    /// also leaves the log's content intact. Returns `None` immediately if the log is moving to another directory.
     /// `replaced` receives the files of each group as soon as it is replaced, to remove them once no reader uses them.
     pub fn clean(
         &self,
         cleanable: &Cleanable,
         options: &CleanerOptions,
         now_ms: TimestampMs,
-        pace: &dyn Fn(u64) -> bool,
+        throttle: &dyn Fn(u64) -> bool,
         replaced: &dyn Fn(Removal),
     ) -> Result<Option<Cleaned>, StorageError> {
-        self.clean_replica(cleanable, None, options, now_ms, pace, replaced)
+        self.clean_replica(cleanable, None, options, now_ms, throttle, replaced)
     }
 
-    /// Like [`Log::clean`]. If there are other replicas, all of them have the log up to `replicated`, and later
-    /// tombstones and transaction markers stay.
+    /// Like [`Log::clean`]. `replicated` is the offset up to which all other replicas have the log, if there are any.
+    /// Tombstones and transaction markers from that offset on are retained.
     pub fn clean_replica(
         &self,
         cleanable: &Cleanable,
         replicated: Option<Offset>,
         options: &CleanerOptions,
         now_ms: TimestampMs,
-        pace: &dyn Fn(u64) -> bool,
+        throttle: &dyn Fn(u64) -> bool,
         replaced: &dyn Fn(Removal),
     ) -> Result<Option<Cleaned>, StorageError> {
         let is_allowed = || cleanable.first_uncleanable <= self.cleanable_end();
         let Some(_maintenance_guard) = self.maintenance.try_lock().filter(|_| is_allowed()) else { return Ok(None) };
-        match (Run { log: self, cleanable, options, now_ms, pace, replaced, stats: CleanStats::default() })
+        match (Run { log: self, cleanable, options, now_ms, throttle, replaced, stats: CleanStats::default() })
             .execute(replicated)
         {
             Ok(cleaned) => Ok(Some(cleaned)),
-            Err(Halt::Interrupted) => Ok(None),
-            Err(Halt::Failed(error)) => Err(error),
+            Err(EarlyExit::Interrupted) => Ok(None),
+            Err(EarlyExit::Failed(error)) => Err(error),
         }
     }
 }
@@ -144,13 +144,13 @@ struct Run<'a> {
     cleanable: &'a Cleanable,
     options: &'a CleanerOptions,
     now_ms: TimestampMs,
-    pace: &'a dyn Fn(u64) -> bool,
+    throttle: &'a dyn Fn(u64) -> bool,
     replaced: &'a dyn Fn(Removal),
     stats: CleanStats,
 }
 
 impl Run<'_> {
-    fn execute(mut self, replicated: Option<Offset>) -> Result<Cleaned, Halt> {
+    fn execute(mut self, replicated: Option<Offset>) -> Result<Cleaned, EarlyExit> {
         let state = self.log.state.load();
         // Without its index entry, an aborted record would permanently replace the committed records of its key.
         for segment in state.segments.iter() {
@@ -172,8 +172,8 @@ impl Run<'_> {
             first_uncleanable: self.cleanable.first_uncleanable,
             now_ms: self.now_ms,
             delete_retention_ms: self.log.options.load().delete_retention_ms,
-            // A fetched tombstone can already have a delete horizon. It must not go in the same run as its value, which a
-            // replica that is added during the run could still fetch.
+            // A fetched tombstone can already have a delete horizon. It must not be removed in the same run as its
+            // value, which a replica that is added during the run could still fetch.
             keeps_from: match self.log.has_remote_only_records() {
                 // The values that the tombstones delete may be in the object store.
                 true => 0,
@@ -187,11 +187,12 @@ impl Run<'_> {
         let mut clean_end = end.max(self.cleanable.first_dirty);
         for group in self.groups(&state, end)? {
             if self.clean_group(&group, &rules, &mut transactions)? == Group::TooLarge {
-                // The later groups can still free space. This one keeps old values, so their tombstones must stay too,
-                // and the next run must read the same keys again.
+                // The later groups can still free space. This one keeps old values, so their tombstones must be
+                // retained too, and the next run must read the same keys again.
                 rules.keeps_from = 0;
                 rules.has_skipped = true;
-                // The cleaner's checkpoint will not show a truncation which records have replaced older ones.
+                // The cleaner's checkpoint does not advance, so a later truncation cannot use it to find the records
+                // that have superseded older ones. Record that range in the gap limits instead.
                 self.log.allow_gaps(GapLimits { known: end, inherited: 0 })?;
                 clean_end = self.cleanable.first_dirty;
             }
@@ -204,15 +205,15 @@ impl Run<'_> {
     fn space_for_copy(&self) -> u64 {
         let dir = &self.log.dir;
         let Ok(space) = dir.disk.free_space(&dir.path()) else { return u64::MAX };
-        space.available - (space.available / 2).min(MAX_SPARED_BYTES)
+        space.available - (space.available / 2).min(MAX_RESERVED_BYTES)
     }
 
-    /// The offsets that the batches of a segment can have. Retention or a truncation may have removed it.
-    fn offsets_of(&self, segment: &Segment) -> Result<Range<Offset>, Halt> {
+    /// The offset range of a segment. Interrupts the run if retention or a truncation has removed the segment.
+    fn offsets_of(&self, segment: &Segment) -> Result<Range<Offset>, EarlyExit> {
         self.log
             .segment_range(segment.base_offset)
             .filter(|it| it.start == segment.base_offset)
-            .ok_or(Halt::Interrupted)
+            .ok_or(EarlyExit::Interrupted)
     }
 
     /// Fails if offsets are missing before `batch`, or at the segment's end if it is `None`. After the run, such a loss
@@ -223,7 +224,7 @@ impl Run<'_> {
         position: u64,
         expected: Offset,
         batch: Option<&BatchView<'_>>,
-    ) -> Result<(), Halt> {
+    ) -> Result<(), EarlyExit> {
         let found = match batch {
             Some(batch) if batch.is_legacy() => return Ok(()),
             Some(batch) => batch.base_offset(),
@@ -235,12 +236,12 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn pace(&self, bytes: u64) -> Result<(), Halt> {
-        if (self.pace)(bytes) { Ok(()) } else { Err(Halt::Interrupted) }
+    fn throttle(&self, bytes: u64) -> Result<(), EarlyExit> {
+        if (self.throttle)(bytes) { Ok(()) } else { Err(EarlyExit::Interrupted) }
     }
 
     /// Maps each key in the dirty range to its last offset, until the map is full.
-    fn fill_map(&mut self, state: &LogState) -> Result<OffsetMap, Halt> {
+    fn fill_map(&mut self, state: &LogState) -> Result<OffsetMap, EarlyExit> {
         let start = self.cleanable.first_dirty;
         let end = self.cleanable.first_uncleanable;
         let CleanerOptions { dedupe_bytes, load_factor, .. } = *self.options;
@@ -269,10 +270,10 @@ impl Run<'_> {
         start: Offset,
         map: &mut OffsetMap,
         transactions: &mut SeenTransactions,
-    ) -> Result<bool, Halt> {
+    ) -> Result<bool, EarlyExit> {
         let from = if start > segment.base_offset { segment.position_before(start)? } else { 0 };
         let mut batches = WholeBatches::new(segment.file()?, from, segment.size()).reading(self.options.io_bytes);
-        let mut paced = from;
+        let mut reported = from;
         let mut offsets = self.offsets_of(segment)?;
         let mut scratch = Scratch::default();
         loop {
@@ -283,9 +284,9 @@ impl Run<'_> {
                         self.check_gap(segment, position, offsets.start, Some(&batch))?;
                     }
                     check(segment, position, &batch, &mut offsets)?;
-                    if position - paced >= self.options.io_bytes as u64 {
-                        self.pace(position - paced)?;
-                        paced = position;
+                    if position - reported >= self.options.io_bytes as u64 {
+                        self.throttle(position - reported)?;
+                        reported = position;
                     }
                     batch
                 }
@@ -297,7 +298,7 @@ impl Run<'_> {
                 return Ok(false);
             }
         }
-        self.pace(segment.size() - paced)?;
+        self.throttle(segment.size() - reported)?;
         Ok(true)
     }
 
@@ -335,18 +336,18 @@ impl Run<'_> {
         group: &[Arc<Segment>],
         rules: &Rules<'_>,
         transactions: &mut SeenTransactions,
-    ) -> Result<Group, Halt> {
+    ) -> Result<Group, EarlyExit> {
         let snapshot = self.log.dir.read_if_exists(&group[0].name(names::SNAPSHOT))?;
         if let Some(Ok(producers)) = snapshot.map(|it| Producers::from_snapshot(&it, group[0].base_offset, usize::MAX))
         {
-            transactions.meet_snapshot(&producers);
+            transactions.observe_snapshot(&producers);
         }
         let interval = self.log.options.load().index_interval_bytes;
         let mut output = CleanedSegment::create(&self.log.dir, group[0].base_offset, interval)?;
         let purged_before = rules.purged.get();
         let copied = self.copy_group(group, rules, transactions, &mut output);
         let copied = copied.and_then(|copy| Ok((copy, self.offsets_of(&group[group.len() - 1])?.end)));
-        let aborted = transactions.take_left();
+        let aborted = transactions.take_retained();
         let (Copied { changed, is_complete }, end) = match copied {
             Ok(copied) => copied,
             Err(halt) => {
@@ -374,7 +375,7 @@ impl Run<'_> {
                 return Err(error.into());
             }
         };
-        (self.replaced)(self.log.replace(group, finished)?.ok_or(Halt::Interrupted)?);
+        (self.replaced)(self.log.replace(group, finished)?.ok_or(EarlyExit::Interrupted)?);
         Ok(Group::Clean)
     }
 
@@ -385,14 +386,14 @@ impl Run<'_> {
         rules: &Rules<'_>,
         transactions: &mut SeenTransactions,
         output: &mut CleanedSegment,
-    ) -> Result<Copied, Halt> {
+    ) -> Result<Copied, EarlyExit> {
         let space = self.space_for_copy();
         let mut changed = false;
         let mut is_complete = true;
         let mut scratch = Scratch::default();
         for segment in group {
             let mut batches = WholeBatches::new(segment.file()?, 0, segment.size()).reading(self.options.io_bytes);
-            let mut paced = 0;
+            let mut reported = 0;
             let mut offsets = self.offsets_of(segment)?;
             loop {
                 let (position, batch) = match batches.next().map_err(|error| segment.failed("read", error))? {
@@ -426,16 +427,16 @@ impl Run<'_> {
                     output.add(kept, self.options.io_bytes)?;
                 }
                 let done = position + batch.size() as u64;
-                if done - paced >= self.options.io_bytes as u64 {
-                    self.pace(done - paced)?;
-                    paced = done;
+                if done - reported >= self.options.io_bytes as u64 {
+                    self.throttle(done - reported)?;
+                    reported = done;
                 }
             }
             self.check_gap(segment, segment.size(), offsets.start, None)?;
-            self.pace(segment.size() - paced)?;
+            self.throttle(segment.size() - reported)?;
         }
         self.stats.bytes_written += output.size();
-        self.pace(output.size())?;
+        self.throttle(output.size())?;
         Ok(Copied { changed, is_complete })
     }
 }
@@ -448,7 +449,7 @@ pub(super) fn map_keys(
     transactions: &mut SeenTransactions,
     scratch: &mut Scratch,
 ) -> Result<bool, StorageError> {
-    if transactions.meet(&batch)? || batch.is_control() || batch.last_offset() < start {
+    if transactions.observe(&batch)? || batch.is_control() || batch.last_offset() < start {
         map.covers(if batch.last_offset() >= start { batch.last_offset() } else { -1 });
         return Ok(true);
     }
@@ -486,7 +487,8 @@ fn check(
     batch.check_crc().map_err(|error| segment.corrupt(position, error.to_string()))
 }
 
-/// Compaction examines a message of format 0 or 1 as a batch of format 2, and writes it as one if it changes it.
+/// Converts a message of format 0 or 1 to a format 2 batch. Compaction filters the converted batch, and writes it only
+/// if filtering changes it.
 pub(super) fn upgrade(batch: &BatchView<'_>) -> Result<Option<Bytes>, BatchError> {
     batch.upgraded(DecompressionLimit::for_stored(batch.size()))
 }

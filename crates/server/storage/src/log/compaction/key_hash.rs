@@ -23,7 +23,7 @@ impl KeyHash {
 mod tests {
     use super::*;
 
-    /// The first vectors that the authors publish for 128 bits: key 00..0f, message 00, 01, 02…
+    /// The first of the published 128-bit test vectors: key 00..0f, message 00, 01, 02…
     #[test]
     fn hash_matches_published_test_vectors() {
         let mut secret = [0; 16];

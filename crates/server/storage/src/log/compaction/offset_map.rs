@@ -10,10 +10,10 @@ use types::Offset;
 use super::key_hash::KeyHash;
 use super::superseded::Superseded;
 
-/// [`Superseded`] may use 1/`SUPERSEDED_PART` of the memory, which is six offsets per entry.
-const SUPERSEDED_PART: usize = 32;
+/// [`Superseded`] may use 1/`SUPERSEDED_DIVISOR` of the memory, which is six offsets per entry.
+const SUPERSEDED_DIVISOR: usize = 32;
 /// The minimum initial number of slots, if the memory limit allows it.
-const FIRST_SLOTS: usize = 64;
+const MIN_INITIAL_SLOTS: usize = 64;
 /// Bytes of an entry: the key's hash and the offset.
 pub(super) const ENTRY_BYTES: usize = 24;
 
@@ -45,12 +45,12 @@ impl OffsetMap {
     /// Creates a map with as many slots as fit in `bytes`, but no more than the dirty range needs. It accepts keys up
     /// to the load factor.
     pub(super) fn new(secret: [u8; 16], bytes: usize, load_factor: f64, dirty: Range<Offset>) -> OffsetMap {
-        let superseded = Superseded::new(&dirty, bytes / SUPERSEDED_PART);
+        let superseded = Superseded::new(&dirty, bytes / SUPERSEDED_DIVISOR);
         let load_factor = load_factor.clamp(0.01, 0.99);
         let wanted = ((dirty.end - dirty.start) as f64 / load_factor) as usize + 2;
         let slots = ((bytes - superseded.bytes()) / ENTRY_BYTES).min(wanted).max(2);
         let max_count = ((slots as f64 * load_factor) as usize).clamp(1, slots - 1);
-        let halvings = (slots / FIRST_SLOTS).checked_ilog2().unwrap_or(0);
+        let halvings = (slots / MIN_INITIAL_SLOTS).checked_ilog2().unwrap_or(0);
         let mut entries = Vec::with_capacity(slots);
         entries.resize(slots >> halvings, [0; 3]);
         OffsetMap { hash: KeyHash::new(secret), entries, slots, halvings, superseded, count: 0, max_count, latest: -1 }
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn table_is_a_map_until_it_is_full() {
+    fn table_matches_a_hash_map_until_it_is_full() {
         let mut map = OffsetMap::new([1; 16], 1000 * ENTRY_BYTES + 2048 / 8, 0.9, 0..2048);
         let mut expected = HashMap::new();
         for offset in 0..2000i64 {
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn small_logs_take_small_tables() {
+    fn small_logs_use_small_tables() {
         let map = OffsetMap::new([1; 16], 1 << 30, 0.9, 0..10);
         assert!(map.entries.len() < 20);
         let mut tiny = OffsetMap::new([1; 16], 0, 0.9, 0..10);

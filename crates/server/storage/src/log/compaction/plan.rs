@@ -1,4 +1,4 @@
-//! How dirty a log is, and which part of it may be cleaned now.
+//! Computes a log's dirty ratio and its cleanable range.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,7 +15,7 @@ use crate::segment::Segment;
 /// The cleanable range of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cleanable {
-    /// Below this offset the log was cleaned before.
+    /// The log has already been cleaned below this offset.
     pub first_dirty: Offset,
     /// The segment boundary at which a run ends.
     pub first_uncleanable: Offset,
@@ -64,8 +64,8 @@ impl Log {
         let first_dirty = known.unwrap_or(start);
         let dirty = dirty_segments(&state, first_dirty);
         let mut limit = state.last_stable.offset.min(active.base_offset).min(cleanable_end);
-        if let Some(young) = first_young(dirty, &options, now_ms)? {
-            limit = limit.min(young);
+        if let Some(too_recent) = first_within_min_lag(dirty, &options, now_ms)? {
+            limit = limit.min(too_recent);
         }
         let limit = limit.max(first_dirty);
         // A run ends where a segment begins.
@@ -94,7 +94,7 @@ fn dirty_segments(state: &LogState, first_dirty: Offset) -> &[Arc<Segment>] {
 }
 
 /// The base offset of the first segment with a record younger than `min.compaction.lag.ms`.
-fn first_young(
+fn first_within_min_lag(
     dirty: &[Arc<Segment>],
     options: &LogOptions,
     now_ms: TimestampMs,

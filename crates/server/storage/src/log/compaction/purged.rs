@@ -1,8 +1,8 @@
 //! `vltava-purged-offset`: the offset below which compaction has removed tombstones or transaction markers.
 //!
-//! A follower whose log ends below its leader's purged offset may have a value whose tombstone it can no longer fetch.
-//! The file has one line with the offset and a leader epoch. In a copied log, the offset up to which its sources were
-//! compacted follows. Apache Kafka ignores the file.
+//! A follower whose log ends below its leader's purged offset may keep a deleted value, because it can no longer fetch
+//! the tombstone. The file has one line with the offset and a leader epoch. A copied log adds a third field: the offset
+//! up to which its sources were compacted. Apache Kafka ignores the file.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -18,7 +18,7 @@ use crate::names;
 pub struct Purged {
     /// The log has every tombstone and marker from this offset on.
     pub offset: Offset,
-    /// The leader epoch in which this replica started an empty log and took over the leader's offset, or -1.
+    /// The leader epoch in which this replica started an empty log and adopted the leader's purged offset, or -1.
     pub copied_in: LeaderEpoch,
     /// No copied value has a tombstone below this offset, so the copy can continue from any log that is purged up to here.
     pub cleaned: Offset,
@@ -71,7 +71,7 @@ impl Log {
         }
     }
 
-    /// No value in this log has a later record of its key below this offset.
+    /// The end of the compacted range: no record below this offset supersedes a value that is still in the log.
     pub fn cleaned_end(&self) -> Offset {
         self.purged.cleaned_end.load(Ordering::Relaxed)
     }

@@ -47,7 +47,8 @@ impl Log {
             finished.remove(&self.dir)?;
             return Err(error);
         }
-        // `vltava-run` gets the new length. If a power failure brought the shorter file back, it would look truncated.
+        // `vltava-run` will record the new length. If a power failure restored the shorter file, it would look
+        // truncated.
         if finished.size > old[0].size() {
             self.dir.sync_directory()?;
         }
@@ -71,10 +72,10 @@ impl Log {
             clear_positions(state, old);
         });
         self.record_segments();
-        // The segment is in place, and the scan stores a checksum that is missing.
+        // A failure here is tolerable: the segment is in place, and the background scan writes a missing checksum.
         segment.record_aborted_checksum().or_else(|_| self.dir.check())?;
         drop(writer);
-        // An idle log has no further fsync that would include the line.
+        // Fsync the log's line in `vltava-run` now, because an idle log may not be fsynced again.
         self.dir.health().run.sync();
         let delay = self.options.load().file_delete_delay_ms;
         Ok(Some(Removal::new(self.dir.disk.clone(), self.dir.health(), paths, delay)))

@@ -10,7 +10,7 @@ use super::transactions::SeenTransactions;
 use crate::error::StorageError;
 use crate::producers::LastRecords;
 
-/// The inputs of that decision.
+/// The inputs that determine which records are retained.
 pub(super) struct Rules<'a> {
     pub map: &'a OffsetMap,
     pub producers: &'a LastRecords,
@@ -19,7 +19,7 @@ pub(super) struct Rules<'a> {
     pub now_ms: TimestampMs,
     /// `delete.retention.ms`: how long tombstones and markers are retained after they become removable.
     pub delete_retention_ms: i64,
-    /// Tombstones and markers from this offset on stay even after that time.
+    /// Tombstones and markers from this offset on are retained even after `delete.retention.ms`.
     pub keeps_from: Offset,
     /// An earlier segment still has its old values, so later tombstones must not get a delete horizon yet.
     pub has_skipped: bool,
@@ -60,7 +60,7 @@ impl Rules<'_> {
         scratch: &mut Scratch,
     ) -> Result<Kept, StorageError> {
         scratch.output.clear();
-        let discardable = transactions.meet(batch)?;
+        let discardable = transactions.observe(batch)?;
         let horizon = batch.delete_horizon_ms();
         // A marker whose records are all removed is retained until its delete horizon, like a tombstone.
         let drops_all = match batch.is_control() {
@@ -76,7 +76,7 @@ impl Rules<'_> {
         let superseded = self.map.superseded();
         if batch.is_control() {
             retained.filter(batch, records, |_| true)?;
-        } else if superseded.knows(batch.base_offset()) && superseded.knows(batch.last_offset()) {
+        } else if superseded.covers(batch.base_offset()) && superseded.covers(batch.last_offset()) {
             retained.filter(batch, records, |record| {
                 self.keeps(record, record.key.is_some() && !superseded.contains(record.offset), horizon)
             })?;

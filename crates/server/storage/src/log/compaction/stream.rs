@@ -1,5 +1,5 @@
-//! Compaction of batches that the caller reads and writes, such as those of remote segments. The offset map and the
-//! rules are those of a local run.
+//! Compaction of batches that the caller reads and writes, such as those of remote segments. It uses the same offset
+//! map and rules as local compaction.
 
 use std::ops::Range;
 
@@ -15,7 +15,8 @@ use crate::error::StorageError;
 use crate::producers::LastRecords;
 use crate::remote_index::AbortedList;
 
-/// One run. It first takes the dirty batches for its offset map, and then filters all batches from the log start on.
+/// One compaction run. It first builds its offset map from the dirty batches, and then filters all batches from the log
+/// start on.
 pub struct StreamCleaner {
     map: OffsetMap,
     dirty: Range<Offset>,
@@ -35,14 +36,14 @@ impl CleanerPosition {
     /// The transaction index of the batches that were kept since the last call.
     pub fn take_aborted(&mut self) -> AbortedList {
         let mut list = AbortedList::default();
-        list.entries = self.0.take_left();
+        list.entries = self.0.take_retained();
         list
     }
 }
 
 impl Log {
     /// Starts a run. `aborted` covers the log from its start to the end of the dirty offsets. Tombstones and markers
-    /// stay from `keeps_from` on.
+    /// from `keeps_from` on are retained.
     pub fn stream_cleaner(
         &self,
         dirty: Range<Offset>,
@@ -66,7 +67,8 @@ impl Log {
 }
 
 impl StreamCleaner {
-    /// Takes the next dirty batches, which the caller has checked. Returns false once the map is full.
+    /// Adds the next dirty batches to the offset map. The caller must have validated them. Returns false once the map
+    /// is full.
     pub fn map(&mut self, batches: &[u8]) -> Result<bool, StorageError> {
         let mut scratch = Scratch::default();
         for batch in Batches::stored(batches) {

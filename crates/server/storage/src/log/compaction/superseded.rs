@@ -35,7 +35,7 @@ impl Superseded {
     }
 
     /// Returns true if the bitmap covers this offset.
-    pub(super) fn knows(&self, offset: Offset) -> bool {
+    pub(super) fn covers(&self, offset: Offset) -> bool {
         self.locate(offset).is_some()
     }
 
@@ -49,10 +49,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn offsets_beyond_its_memory_are_not_known() {
+    fn offsets_beyond_the_memory_limit_are_not_covered() {
         let mut superseded = Superseded::new(&(100..1_000), 16);
         [99, 100, 164, 227, 228].into_iter().for_each(|offset| superseded.insert(offset));
         assert!((0..1_000).filter(|&offset| superseded.contains(offset)).eq([100, 164, 227]));
-        assert!((0..1_000).filter(|&offset| superseded.knows(offset)).eq(100..228));
+        assert!((0..1_000).filter(|&offset| superseded.covers(offset)).eq(100..228));
     }
 }

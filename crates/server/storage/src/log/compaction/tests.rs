@@ -1,5 +1,5 @@
-//! Compaction against a model: a consumer that reads from the log start gets the same values, and retained records keep
-//! their offsets.
+//! Tests compaction against a model: a consumer that reads from the log start gets the same values, and retained
+//! records keep their offsets.
 
 mod failures;
 mod lookups;
@@ -59,13 +59,13 @@ fn end_transaction(fixture: &LogFixture, producer: i64, committed: bool) {
 fn clean(fixture: &LogFixture, cleaned_to: Option<Offset>, now_ms: i64, options: &CleanerOptions) -> Option<Cleaned> {
     fixture.log().advance_high_watermark(i64::MAX);
     let cleanable = fixture.log().cleanable(cleaned_to, now_ms).unwrap()?;
-    let cleaned = fixture.log().clean(&cleanable, options, now_ms, &|_| true, &gone).unwrap()?;
+    let cleaned = fixture.log().clean(&cleanable, options, now_ms, &|_| true, &remove_now).unwrap()?;
     assert!(cleaned.end <= cleanable.first_uncleanable.max(cleanable.first_dirty));
     Some(cleaned)
 }
 
 /// Removes replaced files immediately, because these tests have no concurrent readers.
-fn gone(removal: Removal) {
+fn remove_now(removal: Removal) {
     removal.run().unwrap();
 }
 
@@ -139,7 +139,7 @@ fn last_record_of_each_key_keeps_its_offset() {
     let cleaned = clean(&fixture, None, 0, &OPTIONS).unwrap();
     assert!(fixture.log().size() < size && cleaned.stats.records_written < cleaned.stats.records_read);
     assert_eq!(values(&fixture), before);
-    assert_eq!(batches(&fixture).last(), Some(&tail), "the active segment is as it was");
+    assert_eq!(batches(&fixture).last(), Some(&tail), "the active segment is unchanged");
     assert_eq!(fixture.log().log_end_offset(), 60);
     let log = fixture.log().state.load();
     let again = clean(&fixture, Some(cleaned.end), 0, &OPTIONS).unwrap();
@@ -239,11 +239,11 @@ fn full_offset_map_needs_several_runs() {
         assert!(runs < 20);
     }
     assert!(runs > 3, "{runs}");
-    assert!(batches(&fixture).len() <= 100 + 30, "what is dirty is in the active segment");
+    assert!(batches(&fixture).len() <= 100 + 30, "only the active segment is dirty");
 }
 
 #[test]
-fn interrupted_run_leaves_the_log_as_it_was() {
+fn interrupted_run_leaves_the_log_unchanged() {
     let fixture = LogFixture::new(options());
     for round in 0..30 {
         append(&fixture, trusted(keyed(&[(round % 3, Some(100)), (round, Some(200))], Codec::None)));
@@ -253,11 +253,11 @@ fn interrupted_run_leaves_the_log_as_it_was() {
     let names = fixture.names();
     let cleanable = fixture.log().cleanable(None, 0).unwrap().unwrap();
     let left = Cell::new(3000i64);
-    let pace = |bytes: u64| {
+    let throttle = |bytes: u64| {
         left.set(left.get() - bytes as i64);
         left.get() > 0
     };
-    assert!(fixture.log().clean(&cleanable, &OPTIONS, 0, &pace, &gone).unwrap().is_none());
+    assert!(fixture.log().clean(&cleanable, &OPTIONS, 0, &throttle, &remove_now).unwrap().is_none());
     assert_eq!(batches(&fixture), before);
     assert_eq!(fixture.names(), names);
 }
@@ -272,13 +272,13 @@ fn truncation_aborts_a_run() {
     let cleanable = fixture.log().cleanable(None, 0).unwrap().unwrap();
     let log = fixture.log.clone().unwrap();
     let done = Cell::new(false);
-    let pace = |_| {
+    let throttle = |_| {
         if !done.replace(true) {
             log.truncate_to(4).unwrap();
         }
         true
     };
-    let cleaned = fixture.log().clean(&cleanable, &OPTIONS, 0, &pace, &gone).unwrap();
+    let cleaned = fixture.log().clean(&cleanable, &OPTIONS, 0, &throttle, &remove_now).unwrap();
     assert!(cleaned.is_none());
     assert_eq!((fixture.log().log_end_offset(), batches(&fixture).len()), (4, 2));
 }
@@ -314,7 +314,7 @@ fn lag_and_dirty_ratio_decide_when_to_clean() {
     assert_eq!((at(1400).first_uncleanable, at(1400).dirty_bytes, at(1400).overdue_ms), (0, 0, 0));
     let due = at(2000);
     assert!(due.first_uncleanable > 0 && due.dirty_ratio() == 1.0 && due.is_due(0.9) && !due.is_due(1.0));
-    assert!(at(12_000).overdue_ms > 0 && at(12_000).is_due(1.0), "a record has waited for too long");
+    assert!(at(12_000).overdue_ms > 0 && at(12_000).is_due(1.0), "a record exceeds the maximum compaction lag");
     let cleaned = fixture.log().cleanable(Some(due.first_uncleanable), 2000).unwrap().unwrap();
     assert_eq!((cleaned.dirty_bytes, cleaned.dirty_ratio()), (0, 0.0));
     let wrong = fixture.log().cleanable(Some(1000), 2000).unwrap().unwrap();
@@ -339,7 +339,7 @@ fn small_segments_are_merged_up_to_the_segment_size() {
 }
 
 #[test]
-fn log_that_is_compacted_and_deleted_keeps_the_last_values_until_they_are_too_old() {
+fn compact_and_delete_policy_keeps_the_last_values_until_they_expire() {
     let fixture = LogFixture::new(LogOptions { delete: true, retention_ms: 10_000, ..options() });
     let put = |key: u8, bytes: usize, timestamp: i64| {
         let mut builder = BatchBuilder::new(0);
@@ -359,7 +359,7 @@ fn log_that_is_compacted_and_deleted_keeps_the_last_values_until_they_are_too_ol
 #[test]
 fn empty_segment_does_not_block_retention() {
     let fixture = LogFixture::new(LogOptions { delete: true, retention_ms: 10_000, ..options() });
-    // Two records fill a segment, and each makes the one before it superfluous.
+    // Two records fill a segment, and each supersedes the one before it.
     (0..6).for_each(|_| append(&fixture, trusted(keyed(&[(1, Some(900))], Codec::None))));
     clean(&fixture, None, 0, &OPTIONS).unwrap();
     let sizes: Vec<u64> = fixture.log().state.load().segments.iter().map(|segment| segment.size()).collect();
@@ -380,7 +380,7 @@ fn nothing_above_the_last_stable_offset_is_cleaned() {
 }
 
 /// The producer state, without the coordinator epoch, which is lost with the marker.
-fn known(fixture: &LogFixture) -> Vec<(i64, i16, i32, Option<Offset>)> {
+fn producer_state(fixture: &LogFixture) -> Vec<(i64, i16, i32, Option<Offset>)> {
     let active = fixture.log().active_producers().unwrap();
     active.iter().map(|it| (it.producer_id, it.epoch, it.last_sequence, it.transaction_start)).collect()
 }
@@ -442,7 +442,8 @@ proptest! {
                     now += later_ms;
                     fixture.log().advance_high_watermark(i64::MAX);
                     let producers = fixture.log().active_producers().unwrap();
-                    let (before, tail_from) = (values(&fixture), fixture.log().state.load().active().map_or(0, |it| it.base_offset));
+                    let before = values(&fixture);
+                    let tail_from = fixture.log().state.load().active().map_or(0, |it| it.base_offset);
                     let tail = |fixture: &LogFixture| -> Vec<Bytes> {
                         let above = |bytes: &Bytes| batch::BatchView::parse(bytes).unwrap().base_offset() >= tail_from;
                         batches(fixture).into_iter().filter(above).collect()
@@ -459,12 +460,12 @@ proptest! {
                 }
                 Step::Crash => {
                     let before = values(&fixture);
-                    let producers = known(&fixture);
+                    let producers = producer_state(&fixture);
                     prop_assert!(fixture.crash().is_empty());
                     if fixture.log.is_none() { return Ok(()); }
                     fixture.log().advance_high_watermark(i64::MAX);
                     prop_assert_eq!(values(&fixture), before);
-                    prop_assert_eq!(known(&fixture), producers);
+                    prop_assert_eq!(producer_state(&fixture), producers);
                 }
                 Step::Restart => fixture.restart(),
             }

@@ -14,39 +14,39 @@ use crate::producers::Producers;
 #[derive(Clone, Debug, Default)]
 pub(super) struct SeenTransactions {
     /// Aborted transactions that the scan has not reached, sorted by first offset.
-    ahead: VecDeque<AbortedTransaction>,
+    upcoming: VecDeque<AbortedTransaction>,
     /// Ongoing aborted transactions by producer id. The flag is true once one of their batches was seen.
     aborted: HashMap<i64, (AbortedTransaction, bool)>,
     /// Producers with a batch in an ongoing transaction that is not aborted.
     committed: HashSet<i64>,
     /// Aborted transactions that still have batches. They form the new transaction index.
-    left: Vec<AbortedTransaction>,
+    retained: Vec<AbortedTransaction>,
     /// Producers whose next marker must be retained.
-    held: HashSet<i64>,
+    pinned: HashSet<i64>,
 }
 
 impl SeenTransactions {
     /// Starts a scan over a range with these aborted transactions.
     pub(super) fn new(mut aborted: Vec<AbortedTransaction>) -> SeenTransactions {
         aborted.shared_sort_by_key(|transaction| transaction.first_offset);
-        SeenTransactions { ahead: aborted.into(), ..SeenTransactions::default() }
+        SeenTransactions { upcoming: aborted.into(), ..SeenTransactions::default() }
     }
 
     /// Handles a retained producer snapshot. Recovery from it needs the markers of its open transactions.
-    pub(super) fn meet_snapshot(&mut self, producers: &Producers) {
-        self.held.extend(producers.open_transactions().map(|(_, id)| id));
+    pub(super) fn observe_snapshot(&mut self, producers: &Producers) {
+        self.pinned.extend(producers.open_transactions().map(|(_, id)| id));
     }
 
     /// Handles the next batch. Returns true if the transaction state allows removing the whole batch.
-    pub(super) fn meet(&mut self, batch: &BatchView<'_>) -> Result<bool, StorageError> {
+    pub(super) fn observe(&mut self, batch: &BatchView<'_>) -> Result<bool, StorageError> {
         self.begin_up_to(batch);
         // A transaction that a `GapFiller` aborts may have no marker.
         if self.aborted.get(&batch.producer_id()).is_some_and(|it| it.0.last_offset < batch.base_offset()) {
             self.aborted.remove(&batch.producer_id());
         }
         if batch.is_control() {
-            let is_held = self.held.remove(&batch.producer_id()) || crate::producers::is_reset(batch.header());
-            return Ok(self.meet_control(batch)? && !is_held);
+            let is_pinned = self.pinned.remove(&batch.producer_id()) || crate::producers::is_reset(batch.header());
+            return Ok(self.observe_control(batch)? && !is_pinned);
         }
         if !batch.is_transactional() {
             return Ok(false);
@@ -59,7 +59,7 @@ impl SeenTransactions {
         Ok(false)
     }
 
-    fn meet_control(&mut self, batch: &BatchView<'_>) -> Result<bool, StorageError> {
+    fn observe_control(&mut self, batch: &BatchView<'_>) -> Result<bool, StorageError> {
         // An earlier run emptied this batch.
         if batch.count() == 0 {
             return Ok(true);
@@ -68,7 +68,7 @@ impl SeenTransactions {
         Ok(match control_record_type(record.key)? {
             Some(ControlRecordType::Abort) => match self.aborted.remove(&batch.producer_id()) {
                 Some((transaction, true)) => {
-                    self.left.push(transaction);
+                    self.retained.push(transaction);
                     false
                 }
                 _ => true,
@@ -79,7 +79,7 @@ impl SeenTransactions {
     }
 
     fn begin_up_to(&mut self, batch: &BatchView<'_>) {
-        while let Some(transaction) = self.ahead.pop_front_if(|next| next.first_offset <= batch.last_offset()) {
+        while let Some(transaction) = self.upcoming.pop_front_if(|next| next.first_offset <= batch.last_offset()) {
             let begun = self.aborted.entry(transaction.producer_id).or_insert((transaction, false));
             if begun.0.last_offset < batch.base_offset().max(transaction.first_offset + 1) {
                 *begun = (transaction, false);
@@ -88,7 +88,7 @@ impl SeenTransactions {
     }
 
     /// Takes the aborted transactions that ended since the last call and still have batches.
-    pub(super) fn take_left(&mut self) -> Vec<AbortedTransaction> {
-        std::mem::take(&mut self.left)
+    pub(super) fn take_retained(&mut self) -> Vec<AbortedTransaction> {
+        std::mem::take(&mut self.retained)
     }
 }

@@ -27,24 +27,24 @@ pub(super) struct Model {
     /// Records before this offset survive any crash.
     pub durable: Offset,
     /// The durable lower bound of the log start offset.
-    pub least_start: Offset,
+    pub min_start: Offset,
     /// The highest log start offset that was requested.
-    pub most_start: Offset,
+    pub max_start: Offset,
     /// The lowest offset of a truncation that no sync has covered yet.
     pub cut: Option<Offset>,
     pub epoch: i32,
-    /// The indexes in `batches` of those that were deleted before they were fsynced.
-    pub unsure: Range<usize>,
+    /// The range of `batches` that was deleted before it was fsynced.
+    pub deleted_unsynced: Range<usize>,
 }
 
 impl fmt::Debug for Model {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Model { end, durable, least_start, most_start, cut, epoch, .. } = self;
+        let Model { end, durable, min_start, max_start, cut, epoch, .. } = self;
         let batches = summarize(&self.batches);
         let ghosts = summarize(&self.ghosts);
         write!(
             formatter,
-            "{batches:?} ghosts {ghosts:?} end {end} durable {durable} start {least_start} to {most_start} cut {cut:?} epoch {epoch}"
+            "{batches:?} ghosts {ghosts:?} end {end} durable {durable} start {min_start} to {max_start} cut {cut:?} epoch {epoch}"
         )
     }
 }
@@ -55,7 +55,7 @@ pub(super) fn summarize(batches: &[Bytes]) -> Vec<(Offset, Offset, i32)> {
 }
 
 impl Model {
-    /// The batch is about to be written.
+    /// Records that a batch is about to be written.
     pub(super) fn attempt(&mut self, batch: &Bytes) {
         self.ghosts.push(batch.clone());
     }
@@ -77,14 +77,14 @@ impl Model {
         }
     }
 
-    /// A truncation to this offset is about to happen.
+    /// Records that a truncation to this offset is about to start.
     pub(super) fn lower(&mut self, offset: Offset) {
         self.durable = self.durable.min(offset);
-        self.least_start = self.least_start.min(offset);
+        self.min_start = self.min_start.min(offset);
         self.cut = Some(self.cut.map_or(offset, |cut| cut.min(offset)));
     }
 
-    /// A truncation has returned.
+    /// Records a completed truncation.
     pub(super) fn truncated(&mut self, end: Offset) {
         let keep = self.batches.partition_point(|batch| view(batch).last_offset() < end);
         self.ghosts.extend(self.batches.drain(keep..));
@@ -97,7 +97,7 @@ impl Model {
         self.ghosts.append(&mut self.batches);
         self.end = offset;
         self.durable = 0;
-        self.most_start = self.most_start.max(offset);
+        self.max_start = self.max_start.max(offset);
     }
 
     /// The expected producers, aborted transactions and first open transaction.
@@ -119,8 +119,8 @@ impl Model {
 
     /// The producer's next sequence number.
     pub(super) fn sequence(&self, producer: i64) -> i32 {
-        let of = |batch: &&Bytes| view(batch).producer_id() == producer && !view(batch).is_control();
-        self.batches.iter().rev().find(of).map_or(0, |batch| view(batch).last_sequence() + 1)
+        let is_from_producer = |batch: &&Bytes| view(batch).producer_id() == producer && !view(batch).is_control();
+        self.batches.iter().rev().find(is_from_producer).map_or(0, |batch| view(batch).last_sequence() + 1)
     }
 }
 

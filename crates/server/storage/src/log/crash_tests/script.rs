@@ -23,7 +23,7 @@ pub(super) enum Step {
         committed: bool,
     },
     Sync,
-    /// A round of the journal, and a direct fsync if that leaves the log out.
+    /// Runs a journal round, followed by a direct fsync if the round skips the log.
     Journal {
         runs_flush: bool,
     },
@@ -38,7 +38,7 @@ pub(super) enum Step {
         bytes: i64,
         committed: u8,
     },
-    /// Keeps a part of the log, in 256ths; a new leader follows.
+    /// Truncates the log to a fraction of its length, in 256ths, and starts a new leader epoch.
     Truncate(u8),
     TruncateFully {
         ahead: i64,

@@ -28,11 +28,11 @@ pub(super) struct World {
     clock: Clock,
     options: Arc<LogOptions>,
     directories: Vec<Arc<LogDirectory>>,
-    /// The index of the directory that holds the log.
+    /// The index of the directory that contains the log.
     at: usize,
     log: Option<Arc<Log>>,
     pub model: Model,
-    /// Counts the topics of this name.
+    /// The number of times that the topic has been created.
     topics: u8,
 }
 
@@ -107,12 +107,12 @@ impl World {
         self.log.as_ref().unwrap()
     }
 
-    /// The directory in which the log is.
+    /// The directory that contains the log.
     pub(super) fn directory(&self) -> &LogDirectory {
         &self.directories[self.at]
     }
 
-    /// False after a start that failed.
+    /// Returns false after a failed startup.
     pub(super) fn is_running(&self) -> bool {
         !self.directories.is_empty()
     }
@@ -131,15 +131,18 @@ impl World {
         for root in ROOTS {
             let directory = LogDirectory::open(&self.disk, Path::new(root), CLUSTER, 1, self.clock.clone())?;
             let found = directory.load(&|_| options.clone(), 1)?;
-            assert!(directory.corrupt_journals().is_empty(), "a torn journal is taken for a corrupt one");
+            assert!(directory.corrupt_journals().is_empty(), "a torn journal was reported as corrupt");
             let is_unplaced = |stray: &crate::Stray| stray.truncation == Some(crate::Truncation::Unplaced);
-            assert!(!directory.strays().is_ok_and(|it| it.iter().any(is_unplaced)), "an entry has no place");
+            assert!(
+                !directory.strays().is_ok_and(|it| it.iter().any(is_unplaced)),
+                "a journal entry matches no segment"
+            );
             if let Some(failed) = found.failed.first() {
                 // Only a disk failure can cause this, because a power cut never corrupts durable records.
-                assert!(directory.failure().is_some(), "the log is out of use: {}", failed.error);
+                assert!(directory.failure().is_some(), "the log is offline: {}", failed.error);
                 return Err(startup_error(&failed.error));
             }
-            // A few rounds fill a file.
+            // Small enough that a few rounds fill a journal file.
             directory.enable_journal(4096);
             loaded.push((Arc::new(directory), found));
         }
@@ -160,7 +163,7 @@ impl World {
         self.log = match found {
             Some(log) if log.topic_id() == id => Some(log),
             Some(log) => {
-                assert!(log.topic_id().is_zero(), "a deleted log is back");
+                assert!(log.topic_id().is_zero(), "a deleted log has reappeared");
                 Some(log)
             }
             None => None,
@@ -181,7 +184,7 @@ impl World {
         let steps = RefCell::new(steps.into_iter());
         let world = RefCell::new(&mut *self);
         let failed = Cell::new(None);
-        let pace = |_| {
+        let throttle = |_| {
             let step = steps.borrow_mut().next();
             let mut world = world.borrow_mut();
             let done = step.map_or(Ok(()), |step| match world.step(step) {
@@ -199,7 +202,7 @@ impl World {
         };
         let on_moved = || world.borrow_mut().at = target;
         let progress = MoveProgress::default();
-        let how = Move { chunk_bytes: 400, final_round_bytes: 200, ..Move::new(&progress, &pace, &on_moved) };
+        let how = Move { chunk_bytes: 400, final_round_bytes: 200, ..Move::new(&progress, &throttle, &on_moved) };
         let moved = directories[target].take_over(&log, &directories[from], how);
         if let Some(error) = failed.take() {
             return Err(error);
@@ -215,11 +218,11 @@ impl World {
                 let _ = removal.map(crate::Removal::run);
                 Ok(())
             }
-            Err(pace) => panic!("unexpected {pace:?}"),
+            Err(control) => panic!("unexpected {control:?}"),
         }
     }
 
-    fn placed(&self, batch: &ValidatedBatch, offset: Offset) -> Bytes {
+    fn stored_bytes(&self, batch: &ValidatedBatch, offset: Offset) -> Bytes {
         let mut bytes = batch.to_bytes().to_vec();
         batch::set_base_offset(&mut bytes, offset);
         batch::set_leader_epoch(&mut bytes, self.model.epoch);
@@ -228,12 +231,12 @@ impl World {
 
     fn append(&mut self, batches: &[ValidatedBatch], origin: Origin) -> Result<(), StorageError> {
         let mut end = self.model.end;
-        let mut placed = Vec::new();
+        let mut attempted = Vec::new();
         for batch in batches {
-            placed.push(self.placed(batch, end));
+            attempted.push(self.stored_bytes(batch, end));
             end += i64::from(batch.header().count());
         }
-        placed.iter().for_each(|batch| self.model.attempt(batch));
+        attempted.iter().for_each(|batch| self.model.attempt(batch));
         let log = self.log().clone();
         let queued: Vec<_> = batches
             .iter()
@@ -247,7 +250,7 @@ impl World {
             match queued.and_then(super::super::Queued::written) {
                 Ok(info) => {
                     assert_eq!((info.base_offset, info.duplicate), (self.model.end, false));
-                    self.model.appended(self.placed(batch, info.base_offset));
+                    self.model.appended(self.stored_bytes(batch, info.base_offset));
                 }
                 Err(error) => failure = Err(error),
             }
@@ -319,7 +322,7 @@ impl World {
         match step {
             Step::DeleteRecords(of) => {
                 log.advance_high_watermark(end);
-                self.model.most_start = self.model.most_start.max(part(of));
+                self.model.max_start = self.model.max_start.max(part(of));
                 log.delete_records_before(part(of))?;
                 self.directory().write_log_starts(&[log])?;
                 self.starts_are_durable();
@@ -327,7 +330,7 @@ impl World {
             Step::Retain { bytes, committed } => {
                 log.advance_high_watermark(part(committed));
                 let committed = log.high_watermark();
-                self.model.most_start = self.model.most_start.max(committed);
+                self.model.max_start = self.model.max_start.max(committed);
                 log.update_options(Arc::new(LogOptions { retention_bytes: bytes, ..LogOptions::clone(&self.options) }));
                 let retained = log.retain(0);
                 log.update_options(self.options.clone());
@@ -340,8 +343,14 @@ impl World {
             }
             Step::Truncate(of) => {
                 // Truncation removes whole batches.
-                let holds = |batch: &Bytes| (view(batch).base_offset()..view(batch).next_offset()).contains(&part(of));
-                let first = self.model.batches.iter().find(|batch| holds(batch)).map(|batch| view(batch).base_offset());
+                let contains_offset =
+                    |batch: &Bytes| (view(batch).base_offset()..view(batch).next_offset()).contains(&part(of));
+                let first = self
+                    .model
+                    .batches
+                    .iter()
+                    .find(|batch| contains_offset(batch))
+                    .map(|batch| view(batch).base_offset());
                 self.model.lower(first.unwrap_or(part(of)));
                 let truncated = log.truncate_to(part(of));
                 // A truncation follows a leader change, which increases the epoch.
@@ -355,7 +364,7 @@ impl World {
             }
             Step::TruncateFully { ahead } => {
                 self.model.lower(0);
-                self.model.most_start = end + ahead;
+                self.model.max_start = end + ahead;
                 self.model.epoch += 1;
                 log.truncate_fully_and_start_at(end + ahead)?;
                 self.model.restarted(end + ahead);
@@ -379,7 +388,7 @@ impl World {
                 let epoch = self.model.epoch;
                 self.model.lower(0);
                 self.model.durable = 0;
-                self.model.least_start = 0;
+                self.model.min_start = 0;
                 if let Some(removal) = log.delete()? {
                     let _ = removal.run();
                 }
@@ -395,11 +404,11 @@ impl World {
     }
 
     fn checkpoint_starts(&mut self) {
-        self.model.most_start = self.model.most_start.max(self.log().log_start_offset());
+        self.model.max_start = self.model.max_start.max(self.log().log_start_offset());
     }
 
     fn starts_are_durable(&mut self) {
-        self.model.least_start = self.log().log_start_offset();
+        self.model.min_start = self.log().log_start_offset();
     }
 
     pub(super) fn found(&self) -> Found {
@@ -426,14 +435,14 @@ impl World {
         }
     }
 
-    /// Checks the recovered state against the model, and updates the model to it.
+    /// Checks the recovered state against the model, and then updates the model to match.
     pub(super) fn adopt(&mut self, found: &Found) {
         let state = self.log().state.load();
         let segments: Vec<_> = state.segments.iter().map(|segment| segment.base_offset).collect();
         let model = &mut self.model;
         let Found { start, end, batches, .. } = found;
         assert!(
-            (model.least_start..=model.most_start.max(model.least_start)).contains(start),
+            (model.min_start..=model.max_start.max(model.min_start)).contains(start),
             "log start {start}: {model:?}"
         );
         assert!(*end >= model.durable, "the log ends at {end}, {} was durable", model.durable);
@@ -472,14 +481,14 @@ impl World {
             model.batches = std::mem::take(&mut model.former);
         }
         model.batches.retain(|batch| view(batch).last_offset() < first);
-        model.unsure =
+        model.deleted_unsynced =
             model.batches.partition_point(|batch| view(batch).last_offset() < model.durable)..model.batches.len();
         model.batches.extend(batches.iter().cloned());
         // Everything that recovery found is on disk.
         model.end = *end;
         model.durable = *end;
-        model.least_start = *start;
-        model.most_start = model.most_start.max(*start);
+        model.min_start = *start;
+        model.max_start = model.max_start.max(*start);
         model.epoch += 1;
     }
 
@@ -487,7 +496,7 @@ impl World {
     pub(super) fn check_derived(&mut self, found: &Found) {
         // The producer state of batches that were deleted before an fsync may be lost.
         while self.model.producers().0 != found.producers
-            && let Some(last) = self.model.unsure.next_back()
+            && let Some(last) = self.model.deleted_unsynced.next_back()
         {
             self.model.batches.remove(last);
         }

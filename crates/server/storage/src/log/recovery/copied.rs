@@ -23,8 +23,9 @@ pub(super) fn has_added_segment(dir: &Arc<PartitionDirectory>, files: &[Entry], 
     !closed.is_empty() && find_segments(dir, files).0.iter().any(is_added)
 }
 
-/// Leaves closed segments that end with a whole batch and do not overlap. Returns the offsets that are missing between
-/// them. `closed` has the segments of the last clean shutdown, if there was one; they win over the others.
+/// Truncates or removes closed segments until each ends with a whole batch and none overlap. Returns the offsets that
+/// are missing between them. `closed` has the segments of the last clean shutdown, if there was one; they take
+/// precedence over the others.
 pub(super) fn join_segments(
     dir: &Arc<PartitionDirectory>,
     files: &[Entry],
@@ -37,11 +38,12 @@ pub(super) fn join_segments(
     // A log without limits may have gaps anywhere.
     let gaps_end = GapLimits::in_files(files).map_or(Offset::MAX, GapLimits::end);
     let was_closed = |segment: &Segment| closed.binary_search_by_key(&segment.base_offset, |it| it.0).is_ok();
-    // The base offset of the last segment whose overlap was checked, and the result.
+    // The most recent overlap check: the segment's base offset and the result.
     let mut checked: Option<(Offset, Overlap)> = None;
     let mut index = 0;
     while let [segment, next, ..] = &segments[index..] {
-        // The indexes of a leftover segment can be from another moment than its batches, and no scan rebuilds them.
+        // The indexes of a leftover segment may have been copied at a different time from its batches, and no scan
+        // rebuilds them.
         if !closed.is_empty() && closed.binary_search_by_key(&segment.base_offset, |it| it.0).is_err() {
             dir.remove(&segment.name(names::OFFSET_INDEX))?;
             dir.remove(&segment.name(names::TIME_INDEX))?;
@@ -103,7 +105,7 @@ pub(super) fn join_segments(
     Ok(holes)
 }
 
-/// The position and the offset after the segment's whole batches that end by this offset.
+/// The position and the offset after the segment's whole batches that end at or before this offset.
 fn whole_batches(segment: &Segment, limit: Offset) -> Result<(u64, Offset), StorageError> {
     let mut headers = Headers::new(segment.file()?, 0, segment.size());
     let mut end = (0, segment.base_offset);

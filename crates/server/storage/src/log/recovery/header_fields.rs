@@ -24,7 +24,7 @@ impl Recovery<'_> {
         expected: Offset,
     ) -> Result<Option<String>, StorageError> {
         let base = header.base_offset();
-        // A compressed message of format 0 or 1 names only its last offset.
+        // A compressed message of format 0 or 1 stores only its last offset.
         if base <= expected || header.is_legacy() {
             return Ok(None);
         }
@@ -35,7 +35,8 @@ impl Recovery<'_> {
     }
 
     /// Corrects one flipped bit in the base offset of a batch with a valid CRC, and returns true if it did. Where a log
-    /// has no gaps, the batches on both sides give the value. Truncating instead could lose acknowledged records.
+    /// has no gaps, the neighbouring batches determine the correct value. Truncating instead could lose acknowledged
+    /// records.
     pub(super) fn restore_base_offset(
         &self,
         (segment, position): (&Segment, u64),
@@ -77,7 +78,7 @@ impl Recovery<'_> {
         })
     }
 
-    /// The next segment, if this batch is the last of its own.
+    /// The next segment, if this batch is the last in `segment`.
     fn segment_after(&self, segment: &Segment, position: u64, header: &Header) -> Option<&Segment> {
         let next = self.segments.iter().find(|it| it.base_offset > segment.base_offset)?;
         (position + header.size() as u64 >= segment.size()).then_some(next)

@@ -10,10 +10,10 @@ use crate::error::StorageError;
 use crate::log::discarded::{CopySource, Keep, intact_batches};
 use crate::segment::{PartitionDirectory, Segment, Step, WholeBatches};
 
-/// Compaction often leaves a gap that a lower bit of the base offset would explain too.
+/// A flip of a lower bit in the base offset is indistinguishable from the small gaps that compaction often leaves.
 const FIRST_HIGH_BIT: u32 = 10;
 
-/// Why a segment has offsets of the next one.
+/// The reason why a segment overlaps the next one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Overlap {
     /// Compaction has merged them.
@@ -55,7 +55,7 @@ pub(super) fn check_overlap(segment: &Segment, later: &[Arc<Segment>]) -> Result
         }
     }
 
-    // Would the batch fit between its neighbours without this bit of its base offset?
+    // Tests whether clearing this bit of the base offset makes the batch fit between its neighbours.
     let is_flipped = |bit: u32| {
         let value: Offset = offsets.start & (1_i64 << bit);
         let start = offsets.start - value;

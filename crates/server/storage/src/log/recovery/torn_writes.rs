@@ -76,14 +76,14 @@ impl Recovery<'_> {
         let first_intact = intact_batches(self.dir, segment, position)?.map(|(offsets, _)| offsets.start);
         let Some(header) = header else { return Ok(first_intact.is_some()) };
         let end = position + header.size() as u64;
-        let is_cut_short = end > segment.size() || {
-            // Most batches end in one zero.
+        let is_incomplete = end > segment.size() || {
+            // Most batches end in a single zero byte.
             let tail = read(segment, end - 2, 2)?;
             tail == [0, 0] || tail.last() == Some(&0) && (end - 1).is_multiple_of(SECTOR)
         };
         // The records of an incomplete batch can contain batches themselves, so the offset must fit.
         let follows = |offset: Offset| offset == header.base_offset() || offset == header.next_offset();
-        Ok(!is_cut_short || first_intact.is_some_and(follows))
+        Ok(!is_incomplete || first_intact.is_some_and(follows))
     }
 }
 

@@ -27,7 +27,7 @@ fn power_cut_at_any_operation_of_a_run_loses_nothing() {
         for cut in 0.. {
             let (simulated, mut fixture) = on_simulated_disk(seed);
             let before = values(&fixture);
-            let producers = known(&fixture);
+            let producers = producer_state(&fixture);
             let end = fixture.log().log_end_offset();
             let cleanable = fixture.log().cleanable(None, 0).unwrap().unwrap();
             simulated.fail_after(cut, Fault::PowerCut);
@@ -52,18 +52,18 @@ fn power_cut_at_any_operation_of_a_run_loses_nothing() {
             assert!(!fixture.names().iter().any(|name| name.ends_with(".cleaned") || name.ends_with(".swap")));
             assert_eq!(values(&fixture), before, "seed {seed}, cut {cut}");
             assert_eq!(
-                (known(&fixture), fixture.log().log_end_offset()),
+                (producer_state(&fixture), fixture.log().log_end_offset()),
                 (producers.clone(), end),
                 "seed {seed}, cut {cut}"
             );
             clean(&fixture, None, 0, &OPTIONS).unwrap();
-            assert_eq!((values(&fixture), known(&fixture)), (before, producers), "seed {seed}, cut {cut}");
+            assert_eq!((values(&fixture), producer_state(&fixture)), (before, producers), "seed {seed}, cut {cut}");
         }
     }
     assert!(cuts > 100, "{cuts}");
 }
 
-/// `vltava-run` has the length of the merged segment, which exceeds that of the first one that it replaces.
+/// `vltava-run` records the length of the merged segment, which is longer than the first segment it replaces.
 #[test]
 fn power_cut_after_a_merge_leaves_no_segment_missing() {
     for seed in 0..30 {
@@ -110,7 +110,7 @@ fn full_disk_at_any_operation_only_aborts_the_run() {
         let before = values(&fixture);
         let cleanable = fixture.log().cleanable(None, 0).unwrap().unwrap();
         simulated.fail_after(operation, Fault::Full);
-        let cleaned = fixture.log().clean(&cleanable, &OPTIONS, 0, &|_| true, &gone);
+        let cleaned = fixture.log().clean(&cleanable, &OPTIONS, 0, &|_| true, &remove_now);
         if !simulated.faulted() && simulated.operations() < operation {
             break;
         }
@@ -136,7 +136,7 @@ fn full_disk_at_any_operation_only_aborts_the_run() {
 }
 
 #[test]
-fn segment_whose_copy_does_not_fit_is_skipped_until_space_is_free() {
+fn segment_is_skipped_until_its_copy_fits_on_the_disk() {
     let simulated = SimulatedDisk::new(1);
     let fixture =
         LogFixture::on(simulated.disk(), LogOptions { segment_bytes: 100_000, delete_retention_ms: 0, ..options() });
@@ -168,7 +168,8 @@ fn segment_whose_copy_does_not_fit_is_skipped_until_space_is_free() {
     assert_eq!(fixture.log().purged_offset().unwrap(), 0, "the tombstone outlives its value");
 }
 
-/// The log is unflushed when the run begins. Older records must not be removed for records that a power cut can lose.
+/// The log is unflushed when the run begins. A record must not be removed while a power cut can still lose its
+/// successor.
 #[test]
 fn power_cut_during_a_run_loses_only_the_unflushed_tail() {
     let written: Vec<(u8, usize)> = (0..24).map(|round| (round % 5, 300 + usize::from(round))).collect();

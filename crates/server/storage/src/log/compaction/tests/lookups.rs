@@ -1,4 +1,4 @@
-//! Lookups by time against a model: they see exactly the records that deletion and compaction have left.
+//! Tests timestamp lookups against a model: they find exactly the records that remain after deletion and compaction.
 
 use super::*;
 
