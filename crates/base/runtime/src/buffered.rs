@@ -1,6 +1,7 @@
 //! Buffered reads for a socket under TLS. rustls reads 4 to 18 KiB at a time, which would be one system call each.
 //!
-//! A stream holds a buffer only while it has unread bytes. Empty buffers go back to the thread.
+//! A stream holds a buffer only while it has unread bytes. An empty buffer is returned to a thread-local slot for
+//! reuse.
 
 use std::cell::Cell;
 use std::io::{self, IoSlice};
@@ -37,7 +38,7 @@ impl<S> BufferedReads<S> {
         self.is_enabled = true;
     }
 
-    /// The size of the buffer that it holds. Zero if there are no unread bytes.
+    /// The capacity of the stream's buffer. Zero if there are no unread bytes.
     pub fn memory(&self) -> usize {
         self.buffer.capacity()
     }

@@ -37,8 +37,9 @@ impl Clock {
     pub fn now_ms(&self) -> i64 {
         match &self.0 {
             Kind::System { .. } => {
-                let machine = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
-                machine.saturating_add(skew::now_ms())
+                let system_ms =
+                    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
+                system_ms.saturating_add(skew::now_ms())
             }
             Kind::Manual(time) => time.wall_ms.load(Ordering::SeqCst),
         }
@@ -57,8 +58,8 @@ impl Clock {
         if let Kind::Manual(time) = &self.0 {
             let before = time.monotonic_ns.fetch_add(by.as_nanos() as u64, Ordering::SeqCst);
             // Fractions of a millisecond accumulate across calls.
-            let passed_ms = (before + by.as_nanos() as u64) / 1_000_000 - before / 1_000_000;
-            time.wall_ms.fetch_add(passed_ms as i64, Ordering::SeqCst);
+            let elapsed_ms = (before + by.as_nanos() as u64) / 1_000_000 - before / 1_000_000;
+            time.wall_ms.fetch_add(elapsed_ms as i64, Ordering::SeqCst);
         }
     }
 
@@ -77,12 +78,12 @@ mod tests {
     #[test]
     fn manual_clock_changes_only_when_advanced_or_set() {
         let clock = Clock::manual(1_000);
-        let same = clock.clone();
+        let clone = clock.clone();
         clock.advance(Duration::from_millis(5));
-        assert_eq!((same.now_ms(), same.monotonic()), (1_005, Duration::from_millis(5)));
+        assert_eq!((clone.now_ms(), clone.monotonic()), (1_005, Duration::from_millis(5)));
         (0..4).for_each(|_| clock.advance(Duration::from_micros(300)));
-        assert_eq!((same.now_ms(), same.monotonic()), (1_006, Duration::from_micros(6_200)));
+        assert_eq!((clone.now_ms(), clone.monotonic()), (1_006, Duration::from_micros(6_200)));
         clock.set(50);
-        assert_eq!((same.now_ms(), same.monotonic()), (50, Duration::from_micros(6_200)));
+        assert_eq!((clone.now_ms(), clone.monotonic()), (50, Duration::from_micros(6_200)));
     }
 }

@@ -1,7 +1,8 @@
 //! `Descriptors`: how close this process is to its open file limit.
 //!
-//! A log directory goes offline when one of its files cannot be opened. Descriptors that clients can make a node hold
-//! are therefore capped below the limit, the least important first. The last 1/16 is reserved for short-lived files.
+//! A log directory goes offline when one of its files cannot be opened. Descriptors that are opened on behalf of
+//! clients are therefore capped below the limit, and less important uses have lower caps. The last 1/16 is reserved for
+//! short-lived files.
 //!
 //! No counter is needed: the kernel assigns the lowest free descriptor, so all numbers below a new one are in use.
 

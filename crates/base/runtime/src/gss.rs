@@ -1,8 +1,8 @@
 //! Kerberos through the GSS-API (RFC 2744) of the system's MIT library.
 //!
-//! The library is loaded at the first use, so a build needs no headers, and a process without Kerberos does not need the
-//! library. Only [`Context::wrap`], [`Context::unwrap`] and dropping a context do no I/O. All other calls may block on
-//! files, DNS or the KDC.
+//! The library is loaded at the first use, so a build needs no headers, and a process without Kerberos does not need
+//! the library. Only [`Context::wrap`], [`Context::unwrap`] and dropping a context do no I/O. All other calls may block
+//! on files, DNS or the KDC.
 #![allow(unsafe_code, reason = "calls into a C library")]
 
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
@@ -28,7 +28,7 @@ const STATUS_OF_GSS: c_int = 1;
 const STATUS_OF_MECHANISM: c_int = 2;
 /// Mutual authentication, sequence numbers and integrity, as RFC 4752 requires. Credentials are never delegated.
 const FLAGS: u32 = 2 | 8 | 32;
-/// The library's number for the error code 0 of RFC 4120.
+/// The library's status code for RFC 4120 error code 0.
 const ERROR_BASE: i32 = -1_765_328_384;
 /// KRB_AP_ERR_TKT_EXPIRED
 const TICKET_EXPIRED: u8 = 32;
@@ -113,7 +113,7 @@ functions! {
     krb5_kt_default_name(Handle, *mut c_char, c_int) -> i32;
 }
 
-/// A failed call. The text never has a key or a ticket.
+/// A failed call. The text never contains a key or a ticket.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct GssError {
@@ -139,7 +139,7 @@ fn library() -> Result<&'static Library, GssError> {
     if let Some(library) = LOADED.get() {
         return Ok(library);
     }
-    // A failure is not remembered, so a running node finds a library that is installed later.
+    // A failure is not cached, so a running node finds a library that is installed later.
     let library = open(LIBRARY)?;
     Ok(LOADED.get_or_init(|| library))
 }
@@ -178,7 +178,7 @@ impl Oid {
 }
 
 impl Buffer {
-    /// An input. The library does not write to it.
+    /// Wraps input bytes. The library does not write to them.
     fn of(bytes: &[u8]) -> Buffer {
         Buffer { length: bytes.len(), value: bytes.as_ptr().cast_mut().cast() }
     }
@@ -201,7 +201,7 @@ impl Library {
         }
     }
 
-    /// The same for a call that must end with the `expected` status.
+    /// Like `output`, but fails unless the call returns the `expected` status.
     fn expect(&self, expected: u32, call: impl FnOnce(&mut u32, &mut Buffer) -> u32) -> Result<Vec<u8>, GssError> {
         let (major, minor, bytes) = self.output(call);
         if major == expected {
@@ -252,7 +252,7 @@ pub fn default_realm() -> Result<Option<String>, GssError> {
     })
 }
 
-/// The realm that `[domain_realm]` of krb5.conf gives a host.
+/// The realm of a host, according to `[domain_realm]` in krb5.conf.
 pub fn realm_of_host(host: &str) -> Result<Option<String>, GssError> {
     let library = library()?;
     let host = c_string(host)?;
@@ -298,16 +298,16 @@ pub fn host_of_address(address: IpAddr) -> Option<String> {
 /// The name of a client or a service.
 pub struct Name(&'static Library, Handle);
 
-// SAFETY: the library's handles belong to no thread.
+// SAFETY: the library's handles are not tied to a thread.
 unsafe impl Send for Name {}
 
 impl Name {
-    /// `primary/instance@REALM`, as it is.
+    /// A principal of the form `primary/instance@REALM`, used verbatim.
     pub fn principal(name: &str) -> Result<Name, GssError> {
         Name::import(name, PRINCIPAL_NAME)
     }
 
-    /// A service on a host. The library may canonicalize the host with DNS, as krb5.conf says.
+    /// A service on a host. The library may canonicalize the host with DNS, depending on krb5.conf.
     pub fn service(service: &str, host: &str) -> Result<Name, GssError> {
         Name::import(&format!("{service}@{host}"), HOST_BASED_SERVICE)
     }
@@ -334,24 +334,26 @@ impl Drop for Name {
 /// Keys or tickets of one principal.
 pub struct Credential(&'static Library, Handle);
 
-// SAFETY: the library's handles belong to no thread.
+// SAFETY: the library's handles are not tied to a thread.
 unsafe impl Send for Credential {}
 // SAFETY: the library locks a credential while it uses it.
 unsafe impl Sync for Credential {}
 
 impl Credential {
-    /// For a service. The keytab must have a key of the principal, and is read again for each ticket.
+    /// Acquires the credential of a service. The keytab must contain a key for the principal, and is read again for
+    /// each ticket.
     pub fn to_accept(principal: &Name, keytab: &str) -> Result<Credential, GssError> {
         Credential::acquire(Some(principal), USAGE_ACCEPT, &[(c"keytab", Some(keytab))])
     }
 
-    /// For all services in a keytab. The library then tries every key, whatever version a ticket names.
-    /// [`Context::is_for`] checks which service's key matched.
+    /// Acquires a credential for all services in a keytab. The library then tries every key, regardless of the ticket's
+    /// key version. [`Context::is_for`] checks which service's key matched.
     pub fn to_accept_any(keytab: &str) -> Result<Credential, GssError> {
         Credential::acquire(None, USAGE_ACCEPT, &[(c"keytab", Some(keytab))])
     }
 
-    /// For a client. With a keytab, the library fills the cache, and renews it after half of a ticket's lifetime.
+    /// Acquires the credential of a client. With a keytab, the library fills the cache, and renews it after half of a
+    /// ticket's lifetime.
     pub fn to_initiate(
         principal: Option<&Name>,
         keytab: Option<&str>,
@@ -362,21 +364,31 @@ impl Credential {
 
     fn acquire(name: Option<&Name>, usage: c_int, store: &[(&CStr, Option<&str>)]) -> Result<Credential, GssError> {
         let library = library()?;
-        let given = store.iter().filter_map(|(key, value)| Some(c_string((*value)?).map(|value| (*key, value))));
-        let given = given.collect::<Result<Vec<_>, _>>()?;
+        let settings = store.iter().filter_map(|(key, value)| Some(c_string((*value)?).map(|value| (*key, value))));
+        let settings = settings.collect::<Result<Vec<_>, _>>()?;
         let entries: Vec<_> =
-            given.iter().map(|(key, value)| StoreEntry { key: key.as_ptr(), value: value.as_ptr() }).collect();
+            settings.iter().map(|(key, value)| StoreEntry { key: key.as_ptr(), value: value.as_ptr() }).collect();
         let store = Store { count: entries.len() as u32, elements: entries.as_ptr() };
         let store = if entries.is_empty() { null() } else { &raw const store };
         // Only Kerberos: the library would also accept SPNEGO and the mechanisms of its plug-ins.
         let kerberos = Oid::of(KERBEROS);
-        let only = OidSet { count: 1, elements: &kerberos };
+        let mechanisms = OidSet { count: 1, elements: &kerberos };
         let name = name.map_or(null_mut(), |name| name.1);
         let mut credential = Credential(library, null_mut());
         let handle = &mut credential.1;
         // SAFETY: all pointers are valid during the call, and the optional outputs are NULL.
         library.expect(COMPLETE, |minor, _| unsafe {
-            (library.gss_acquire_cred_from)(minor, name, u32::MAX, &only, usage, store, handle, null_mut(), null_mut())
+            (library.gss_acquire_cred_from)(
+                minor,
+                name,
+                u32::MAX,
+                &mechanisms,
+                usage,
+                store,
+                handle,
+                null_mut(),
+                null_mut(),
+            )
         })?;
         Ok(credential)
     }
@@ -392,7 +404,7 @@ impl Drop for Credential {
 /// The security context of one authentication.
 pub struct Context(&'static Library, Handle);
 
-// SAFETY: the library's handles belong to no thread, and each use takes `&mut self`.
+// SAFETY: the library's handles are not tied to a thread, and each use takes `&mut self`.
 unsafe impl Send for Context {}
 
 /// A ticket that the service has verified.
@@ -401,7 +413,8 @@ pub struct Accepted {
     pub context: Context,
     /// The client's principal, in which a backslash escapes special characters.
     pub principal: Vec<u8>,
-    /// The service's proof. Empty unless the client has requested mutual authentication.
+    /// The token that authenticates the service to the client. Empty unless the client has requested mutual
+    /// authentication.
     pub response: Vec<u8>,
 }
 
@@ -503,7 +516,7 @@ impl Context {
         })
     }
 
-    /// Verifies a token of the peer, and returns its message.
+    /// Verifies a token from the peer, and returns its message.
     pub fn unwrap(&mut self, token: &[u8]) -> Result<Vec<u8>, GssError> {
         // Some versions of the library decrypt in place.
         let mut token = token.to_vec();

@@ -14,7 +14,7 @@ use std::marker::PhantomData;
 thread_local! {
     /// Bytes that this thread has allocated.
     static ALLOCATED: Cell<usize> = const { Cell::new(0) };
-    /// Bytes that it has freed.
+    /// Bytes that this thread has freed.
     static FREED: Cell<usize> = const { Cell::new(0) };
     /// The value of `ALLOCATED` when this thread last checked the resident size.
     static LAST_CHECKED: Cell<usize> = const { Cell::new(0) };
@@ -28,17 +28,18 @@ pub type Allocator = Metered<Mimalloc>;
 #[cfg(feature = "allocator")]
 pub const ALLOCATOR: Allocator = Metered(Mimalloc);
 
-/// mimalloc, through its faster entry point where a layout needs no special alignment.
+/// The mimalloc allocator. A layout that needs no special alignment uses the faster `mi_malloc` entry point.
 #[cfg(feature = "allocator")]
 #[derive(Debug)]
 pub struct Mimalloc;
 
-// SAFETY: every block of mimalloc is aligned to a word, and is freed and resized alike whichever call returned it.
+// SAFETY: every block of mimalloc is aligned to a word, and is freed and resized in the same way regardless of the call
+// that allocated it.
 #[cfg(feature = "allocator")]
 unsafe impl GlobalAlloc for Mimalloc {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the caller's promises are those that mimalloc needs.
+        // SAFETY: mimalloc has the same safety requirements as this method.
         unsafe {
             if layout.align() <= size_of::<usize>() {
                 libmimalloc_sys::mi_malloc(layout.size()).cast()
@@ -73,13 +74,14 @@ pub struct Metered<A>(pub A);
 
 #[inline]
 fn count(allocated: usize, freed: usize) {
-    // This code is compiled in the crate that names the allocator. At a low level, `LocalKey::set` is not inlined there.
+    // This code is compiled in the crate that declares the allocator. At a low optimization level, `LocalKey::set` is
+    // not inlined there.
     ALLOCATED.with(|bytes| bytes.set(bytes.get().wrapping_add(allocated)));
     FREED.with(|bytes| bytes.set(bytes.get().wrapping_add(freed)));
 }
 
 #[inline]
-fn held() -> usize {
+fn net_bytes() -> usize {
     ALLOCATED.get().wrapping_sub(FREED.get())
 }
 
@@ -88,7 +90,7 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for Metered<A> {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size(), 0);
-        // SAFETY: the caller's promises are those that the inner allocator needs.
+        // SAFETY: the inner allocator has the same safety requirements as this method.
         unsafe { self.0.alloc(layout) }
     }
 
@@ -126,13 +128,13 @@ impl Meter {
     /// Starts measuring at 0.
     #[inline]
     pub fn start() -> Meter {
-        Meter { baseline: held(), _not_send: PhantomData }
+        Meter { baseline: net_bytes(), _not_send: PhantomData }
     }
 
     /// The bytes allocated since the start, minus the bytes freed.
     #[inline]
     pub fn net_allocated(&self) -> isize {
-        held().wrapping_sub(self.baseline).cast_signed()
+        net_bytes().wrapping_sub(self.baseline).cast_signed()
     }
 }
 
@@ -142,8 +144,8 @@ pub fn has_allocated(bytes: usize) -> bool {
     ALLOCATED.get().wrapping_sub(LAST_CHECKED.get()) >= bytes
 }
 
-/// If the process has more than this many resident bytes, returns freed memory to the operating system at once, until a
-/// later call finds fewer.
+/// If the resident size exceeds `resident_bytes`, makes the allocator return freed memory to the operating system
+/// immediately. This lasts until a later call finds the resident size within the limit.
 ///
 /// The allocator normally keeps freed memory for a second, to reuse it. Under heavy load, that can double the resident
 /// size.
@@ -154,7 +156,7 @@ pub fn purge_above(resident_bytes: usize) {
     LAST_CHECKED.set(ALLOCATED.get());
 }
 
-/// `mi_option_purge_delay`, for which the bindings have no name: for how many milliseconds free memory is kept.
+/// `mi_option_purge_delay`, which the bindings do not export: how long free memory is kept, in milliseconds.
 #[cfg(feature = "allocator")]
 const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
 
@@ -193,7 +195,7 @@ mod tests {
     #[test]
     #[cfg(feature = "allocator")]
     fn purge_delay_is_restored_to_one_second() {
-        // SAFETY: it only reads.
+        // SAFETY: the call only reads an option.
         let delay = || unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY) };
         set_immediate_purge(true);
         assert_eq!(delay(), 0);

@@ -27,7 +27,7 @@ pub fn machine_memory_bytes() -> Option<u64> {
 fn memory_limit_from(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let memory = read(Path::new("/proc/meminfo"))?;
     let kibibytes = memory.lines().find_map(|line| line.strip_prefix("MemTotal:")?.trim().strip_suffix(" kB"))?;
-    let mut least = kibibytes.parse::<u64>().ok()? * 1024;
+    let mut lowest = kibibytes.parse::<u64>().ok()? * 1024;
     for line in read(Path::new("/proc/self/cgroup")).unwrap_or_default().lines() {
         let (root, names, group): (_, &[&str], _) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
             // Above `memory.high` the kernel throttles the process.
@@ -38,9 +38,9 @@ fn memory_limit_from(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
         // The limits of all ancestor cgroups apply too. A container may see its own cgroup as the root.
         let groups = Path::new(group.trim_start_matches('/')).ancestors().map(|it| Path::new(root).join(it));
         let files = groups.flat_map(|group| names.iter().map(move |name| group.join(name)));
-        least = files.filter_map(|file| read(&file)?.trim().parse().ok()).fold(least, u64::min);
+        lowest = files.filter_map(|file| read(&file)?.trim().parse().ok()).fold(lowest, u64::min);
     }
-    Some(least)
+    Some(lowest)
 }
 
 /// The resource usage of this process. A field is `None` if the system does not report it.
@@ -90,10 +90,10 @@ fn cpu_time() -> Option<Duration> {
 }
 
 fn open_files() -> Option<u64> {
-    const FOLDER: &str = "/proc/self/fd";
+    const DIRECTORY: &str = "/proc/self/fd";
     // Since Linux 6.2, the directory's size is the number of descriptors. Older kernels report 0.
-    match std::fs::metadata(FOLDER).ok()?.len() {
-        0 => Some(std::fs::read_dir(FOLDER).ok()?.count() as u64),
+    match std::fs::metadata(DIRECTORY).ok()?.len() {
+        0 => Some(std::fs::read_dir(DIRECTORY).ok()?.count() as u64),
         count => Some(count),
     }
 }
@@ -104,7 +104,8 @@ pub fn open_file_limit() -> u64 {
     lower_limit(soft, kernel_file_limit()).unwrap_or(u64::MAX)
 }
 
-/// Raises the soft limit of open files to the hard one: a broker with many partitions needs it, and shells set it low.
+/// Raises the soft open file limit to the hard limit, and returns the resulting limit. Shells set it too low for a
+/// broker with many partitions.
 pub fn raise_open_file_limit() -> u64 {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let now = getrlimit(Resource::Nofile);
@@ -131,13 +132,13 @@ fn kernel_file_limit() -> Option<u64> {
     Some(*LIMIT.get_or_init(|| crate::macos::max_files_per_process().unwrap_or(FALLBACK)))
 }
 
-/// Linux accepts no hard limit above its own.
+/// Always `None`, because Linux does not accept a hard limit above the kernel's limit.
 #[cfg(not(target_os = "macos"))]
 fn kernel_file_limit() -> Option<u64> {
     None
 }
 
-/// The machine's name, where it has one.
+/// The host name, or `None` if it is empty.
 pub fn host_name() -> Option<String> {
     let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     (!name.is_empty()).then_some(name)
@@ -174,9 +175,9 @@ mod tests {
         assert!(raise_open_file_limit() > 0);
         if cfg!(any(target_os = "linux", target_os = "macos")) {
             assert!(machine_memory_bytes().is_some() && crate::Disk::os().boot_id().is_some());
-            assert!(resident_bytes().expect("/proc is there") > 0);
+            assert!(resident_bytes().expect("the system reports it") > 0);
             let usage = Usage::now();
-            assert!(usage.open_files.expect("/proc is there") > 2 && usage.cpu_time.is_some(), "{usage:?}");
+            assert!(usage.open_files.expect("the system reports it") > 2 && usage.cpu_time.is_some(), "{usage:?}");
         }
     }
 }

@@ -1,6 +1,7 @@
-//! A socket that another thread can shut down while its owner is blocked, as on a disk that hangs.
+//! A socket that another thread can shut down while its owner is blocked, for example on a hung disk.
 //!
-//! A duplicate of the descriptor would do the same, but would halve the connections that the open file limit allows.
+//! Duplicating the descriptor would also work, but would halve the number of connections that the open file limit
+//! allows.
 
 use std::io::{self, IoSlice};
 use std::ops::Deref;
@@ -13,20 +14,20 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// A connection whose [`Interrupter`] can end it.
+/// A connection that another thread can shut down through an [`Interrupter`].
 #[derive(Debug)]
 pub struct Interruptible {
-    /// Never moved out or lent mutably, so it is open until this is dropped.
+    /// The stream is never moved out or exposed mutably, so it stays open until the wrapper is dropped.
     stream: TcpStream,
     interrupter: Interrupter,
 }
 
-/// Shuts one connection down. The default belongs to none.
+/// Shuts one connection down. The default value has no connection, and does nothing.
 #[derive(Clone, Debug, Default)]
 pub struct Interrupter(Arc<Mutex<Option<RawFd>>>);
 
 impl Interruptible {
-    /// Takes over a connection.
+    /// Wraps a connection.
     pub fn new(stream: TcpStream) -> Interruptible {
         let interrupter = Interrupter(Arc::new(Mutex::new(Some(stream.as_raw_fd()))));
         Interruptible { stream, interrupter }
@@ -39,14 +40,14 @@ impl Interruptible {
 }
 
 impl Interrupter {
-    /// Calls `shutdown(2)` for both directions, so the peer reads the end. Does nothing if the connection is closed.
+    /// Calls `shutdown(2)` for both directions, so the peer reads EOF. Does nothing if the connection is closed.
     #[allow(unsafe_code, reason = "the descriptor belongs to another thread")]
     pub fn shut_down(&self) {
         let descriptor = self.0.lock();
         if let Some(raw) = *descriptor {
-            // SAFETY: the owner removes the number under this lock before it closes the descriptor.
+            // SAFETY: the owner clears the stored descriptor under this lock before it closes the descriptor.
             let socket = unsafe { BorrowedFd::borrow_raw(raw) };
-            // It fails if the peer has reset the connection, which ends it too.
+            // The call fails if the peer has reset the connection, which is then already closed.
             let _ = socket2::SockRef::from(&socket).shutdown(std::net::Shutdown::Both);
         }
     }

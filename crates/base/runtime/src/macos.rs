@@ -1,4 +1,4 @@
-//! Facts that Linux has in `/proc`, from macOS's `sysctl` and `libproc`.
+//! System information on macOS, from `sysctl` and `libproc`. Linux provides the equivalent in `/proc`.
 #![allow(unsafe_code, reason = "neither the standard library nor rustix has these calls")]
 
 use std::ffi::CStr;
@@ -14,12 +14,12 @@ fn sysctl<'b>(name: &CStr, buffer: &'b mut [u8]) -> Option<&'b [u8]> {
     buffer.get(..length).filter(|_| result == 0)
 }
 
-/// The machine's memory.
+/// The physical memory in bytes.
 pub(crate) fn memory_bytes() -> Option<u64> {
     Some(u64::from_ne_bytes(sysctl(c"hw.memsize", &mut [0; 8])?.try_into().ok()?))
 }
 
-/// The kernel's limit on the open files of one process. It applies whatever the resource limit is.
+/// The kernel's limit on the open files of one process. It applies regardless of the resource limit.
 pub(crate) fn max_files_per_process() -> Option<u64> {
     let limit = i32::from_ne_bytes(sysctl(c"kern.maxfilesperproc", &mut [0; 4])?.try_into().ok()?);
     u64::try_from(limit).ok()

@@ -13,16 +13,16 @@ const MAX_SHARDS: usize = 256;
 /// The number of live threads on each shard.
 static THREADS: Mutex<[u32; MAX_SHARDS]> = Mutex::new([0; MAX_SHARDS]);
 
-struct Lease(usize);
+struct ShardGuard(usize);
 
-impl Drop for Lease {
+impl Drop for ShardGuard {
     fn drop(&mut self) {
         THREADS.lock()[self.0] -= 1;
     }
 }
 
 thread_local! {
-    static LEASE: Lease = Lease(take_least_used(&mut THREADS.lock()[..shard_count()]));
+    static SHARD: ShardGuard = ShardGuard(take_least_used(&mut THREADS.lock()[..shard_count()]));
 }
 
 fn take_least_used(threads: &mut [u32]) -> usize {
@@ -42,7 +42,7 @@ pub fn shard_count() -> usize {
 /// The shard of the calling thread, below [`shard_count`].
 #[inline]
 pub fn current_shard() -> usize {
-    LEASE.try_with(|lease| lease.0).unwrap_or(0)
+    SHARD.try_with(|guard| guard.0).unwrap_or(0)
 }
 
 /// CPUs fetch cache lines in pairs.

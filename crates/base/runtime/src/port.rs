@@ -15,12 +15,12 @@ use crate::socket::listen;
 pub struct Port {
     first: TcpListener,
     other: Option<TcpListener>,
-    /// The host was `0.0.0.0`, which is also what the port reports.
+    /// The configured host is `0.0.0.0`, so [`Port::address`] reports that address too.
     is_ipv4_wildcard: bool,
 }
 
 impl Port {
-    /// The host for all IPv4 addresses and no others. `0.0.0.0` accepts both families, as in Java.
+    /// The host value that binds all IPv4 addresses but no IPv6 address. `0.0.0.0` accepts both families, as in Java.
     pub const IPV4_ONLY: &str = "::ffff:0.0.0.0";
 
     /// Binds a port. `host` is an IP address, a host name, or empty for all interfaces. Port 0 selects a free port.
@@ -36,7 +36,7 @@ impl Port {
                 found
             }
         };
-        let first = listen_at_first(&addresses, backlog)?;
+        let first = listen_on_first_available(&addresses, backlog)?;
         let other = match host.eq_ignore_ascii_case("localhost") {
             true => listen_on_ipv6_loopback(first.local_addr()?, port == 0, backlog)?,
             false => None,
@@ -67,7 +67,7 @@ impl Port {
 
 /// Binds the first address that is available on this machine. An address in use is an error, and is not skipped: the
 /// other process would receive some of the clients.
-fn listen_at_first(addresses: &[SocketAddr], backlog: u32) -> io::Result<TcpListener> {
+fn listen_on_first_available(addresses: &[SocketAddr], backlog: u32) -> io::Result<TcpListener> {
     let mut result = Err(io::Error::new(ErrorKind::NotFound, "the host name does not resolve"));
     for address in addresses {
         result = listen(*address, backlog);
@@ -97,7 +97,7 @@ mod tests {
 
     const BACKLOG: u32 = 16;
 
-    /// Does this machine have ::1?
+    /// Returns true if this machine has the address ::1.
     fn has_ipv6() -> bool {
         std::net::TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok()
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Bytes from the operating system's generator, fit for secrets and ids.
+/// Bytes from the operating system's generator, suitable for secrets and ids.
 pub fn random_bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0u8; N];
     // This fails only on a system without a generator, where no secure fallback exists.
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_repeats() {
+    fn same_seed_gives_the_same_sequence() {
         let (one, two) = (Random::seeded(7), Random::seeded(7));
         assert_eq!(one.next_16(), two.next_16());
         assert_ne!(one.next_u64(), one.next_u64());

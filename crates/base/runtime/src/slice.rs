@@ -19,9 +19,9 @@ pub struct FileSlice {
     pub bytes: Option<Bytes>,
 }
 
-/// The offset of a part in its buffer. Large buffers are page-aligned, and TLS copies the part into another one after a
-/// five-byte header. AMD's Zen 3 is twenty times slower when a copy's target is a few bytes further into its page than
-/// its source.
+/// The offset at which [`FileSlice::read_part`] places the data in its buffer. Large buffers are page-aligned, and TLS
+/// copies the data into another buffer after a five-byte header. AMD's Zen 3 is twenty times slower when a copy's
+/// target is a few bytes further into its page than its source.
 const HALF_A_PAGE: usize = 2048;
 
 impl FileSlice {
@@ -53,19 +53,20 @@ impl FileSlice {
         match read(&mut buffer) {
             Ok(read) => Ok((read == buffer.len()).then(|| buffer.into())),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
-            // Old kernels, sandboxes and some file systems reject the call, each with another error. A real I/O error
-            // occurs again in the plain read.
+            // Old kernels, sandboxes and some file systems reject the call, each with a different error. A real I/O
+            // error occurs again in the plain read.
             Err(_) => self.read().map(Some),
         }
     }
 
-    /// Copies `length` bytes from `done` on into memory, or up to the slice's end.
-    pub fn read_part(&self, done: u32, length: u32) -> io::Result<Bytes> {
-        let length = length.min(self.length.saturating_sub(done));
+    /// Reads up to `length` bytes into memory, starting `offset` bytes into the slice.
+    pub fn read_part(&self, offset: u32, length: u32) -> io::Result<Bytes> {
+        let length = length.min(self.length.saturating_sub(offset));
         if let Some(bytes) = &self.bytes {
-            return Ok(bytes.slice(done as usize..(done + length) as usize));
+            return Ok(bytes.slice(offset as usize..(offset + length) as usize));
         }
-        let (position, end) = (self.position + u64::from(done), HALF_A_PAGE + length as usize);
+        let position = self.position + u64::from(offset);
+        let end = HALF_A_PAGE + length as usize;
         let mut buffer = Vec::with_capacity(end);
         buffer.resize(HALF_A_PAGE, 0);
         #[cfg(target_os = "linux")]

@@ -15,7 +15,7 @@ pub fn listen(address: SocketAddr, backlog: u32) -> io::Result<TcpListener> {
     // A restarted server must not wait for the previous process's connections to leave TIME_WAIT.
     socket.set_reuse_address(true)?;
     if address.is_ipv6() {
-        // The wildcard address must accept IPv4 too, whatever `net.ipv6.bindv6only` says.
+        // The wildcard address must accept IPv4 too, regardless of `net.ipv6.bindv6only`.
         socket.set_only_v6(false)?;
     }
     socket.set_nonblocking(true)?;
@@ -38,12 +38,13 @@ pub fn prepare(stream: &TcpStream, send_buffer: Option<usize>, receive_buffer: O
     Ok(())
 }
 
-/// Makes a connection fail when the peer's kernel has acknowledged nothing for `limit`, also while it is idle. A slow
-/// response or transfer is not affected. It does nothing outside Linux.
+/// Makes a connection fail when the peer's kernel has acknowledged nothing for `limit`, even while the connection is
+/// idle. A slow response or transfer is not affected. It does nothing outside Linux.
 pub fn fail_when_half_open(stream: &TcpStream, limit: Duration) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     {
-        let (socket, second) = (socket2::SockRef::from(stream), Duration::from_secs(1));
+        let socket = socket2::SockRef::from(stream);
+        let second = Duration::from_secs(1);
         socket.set_tcp_keepalive(
             &socket2::TcpKeepalive::new().with_time((limit / 2).max(second)).with_interval(second),
         )?;
@@ -59,8 +60,8 @@ pub fn unacknowledged_bytes(stream: &std::net::TcpStream) -> Option<usize> {
     queued_bytes(stream, false)
 }
 
-/// Whether the peer's kernel may have all written bytes, and only delays its acknowledgement. It does that for at most
-/// two segments (RFC 5681 §4.2).
+/// Returns true if the peer's kernel may have received all written bytes and is only delaying its ACK. A delayed ACK
+/// covers at most two segments (RFC 5681 §4.2).
 pub fn may_await_delayed_ack(stream: &std::net::TcpStream) -> bool {
     let segment_bytes = socket2::SockRef::from(stream).tcp_mss().unwrap_or(0) as usize;
     queued_bytes(stream, true) == Some(0) && unacknowledged_bytes(stream).is_some_and(|it| it <= 2 * segment_bytes)
@@ -101,8 +102,8 @@ pub fn read_ahead(slice: &FileSlice) -> io::Result<()> {
     let end = slice.position + u64::from(slice.length);
     let mut position = slice.position;
     while position < end {
-        let want = scratch.len().min((end - position) as usize);
-        let read = slice.file.read_at(&mut scratch[..want], position)?;
+        let length = scratch.len().min((end - position) as usize);
+        let read = slice.file.read_at(&mut scratch[..length], position)?;
         if read == 0 {
             break;
         }
@@ -111,7 +112,7 @@ pub fn read_ahead(slice: &FileSlice) -> io::Result<()> {
     Ok(())
 }
 
-/// While a socket is corked, it sends only full packets (`TCP_CORK`). This replaces `MSG_MORE` for `sendfile`, which has no
+/// Sets `TCP_CORK`. A corked socket sends only full packets. This replaces `MSG_MORE` for `sendfile`, which has no
 /// such flag. It does nothing outside Linux.
 pub fn set_cork(stream: &TcpStream, is_corked: bool) -> io::Result<()> {
     #[cfg(target_os = "linux")]
@@ -131,7 +132,8 @@ pub fn try_send_more(stream: &TcpStream, pieces: &[io::IoSlice<'_>]) -> io::Resu
     sent
 }
 
-/// Sends as much of the slice, from `done` on, as the socket takes now. `WouldBlock` when it takes nothing.
+/// Sends the slice from byte `done` without blocking, and returns the number of bytes sent. Fails with `WouldBlock` if
+/// the socket is full.
 pub fn try_send_slice(stream: &TcpStream, slice: &FileSlice, done: u32) -> io::Result<usize> {
     let position = slice.position + u64::from(done);
     let count = (slice.length - done) as usize;

@@ -1,8 +1,8 @@
-//! Threads with names.
+//! Named threads, and thread priority.
 
 use std::io;
 
-/// Starts a thread that is called `name` in `top` and in stack traces.
+/// Starts a thread that appears as `name` in `top` and in stack traces.
 pub fn spawn_thread<F>(name: &str, work: F) -> io::Result<std::thread::JoinHandle<()>>
 where
     F: FnOnce() + Send + 'static,
@@ -11,9 +11,9 @@ where
 }
 
 /// Gives the calling thread the lowest CPU priority (nice 19) for the rest of its life. Threads that it starts inherit
-/// that. It does nothing outside Linux, where the priority belongs to the whole process.
+/// the priority. Does nothing on systems other than Linux, because their priority applies to the whole process.
 pub fn lower_thread_priority() -> io::Result<()> {
-    crate::disk::note_low_priority();
+    crate::disk::mark_low_priority();
     if cfg!(target_os = "linux") {
         rustix::process::setpriority_process(None, 19)?;
     }

@@ -1,11 +1,11 @@
 //! `ExactTimer`: a sleep that wakes its thread once.
 //!
-//! tokio's timer wheel wakes the thread first at the start of the 64 ms in which a timer expires, and then again at its
-//! end. For a loop that does little else, that is half of its wake-ups. On Linux this timer is a `timerfd` instead.
+//! tokio's timer wheel wakes the thread twice: at the start of the 64 ms slot that contains the deadline, and at the
+//! deadline. For a loop that does little else, that doubles the wake-ups. On Linux this timer is a `timerfd` instead.
 
 use std::time::Duration;
 
-/// A timer for a loop that sleeps again and again. It holds a file descriptor from its first sleep on.
+/// A timer for a loop that sleeps repeatedly. It opens a file descriptor at its first sleep, and keeps it.
 #[derive(Debug, Default)]
 pub struct ExactTimer {
     #[cfg(target_os = "linux")]
@@ -13,18 +13,18 @@ pub struct ExactTimer {
 }
 
 impl ExactTimer {
-    /// Returns after this time. All calls must come from one runtime.
+    /// Sleeps for `duration`. All calls must come from one runtime.
     pub async fn sleep(&mut self, duration: Duration) {
         #[cfg(target_os = "linux")]
-        if self.sleep_on_file(duration).await.is_ok() {
+        if self.sleep_on_timerfd(duration).await.is_ok() {
             return;
         }
-        // No descriptor may be left, or a sandbox may forbid the call.
+        // Fall back to tokio's timer if the process is out of descriptors, or a sandbox forbids the call.
         tokio::time::sleep(duration).await;
     }
 
     #[cfg(target_os = "linux")]
-    async fn sleep_on_file(&mut self, duration: Duration) -> std::io::Result<()> {
+    async fn sleep_on_timerfd(&mut self, duration: Duration) -> std::io::Result<()> {
         use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
         use tokio::io::Interest;
         use tokio::io::unix::AsyncFd;
@@ -66,10 +66,10 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn sleeps_end_without_tokios_wheel_and_a_cancelled_one_does_not_end_the_next() {
+    async fn timerfd_sleep_ends_and_a_cancelled_sleep_does_not_end_the_next() {
         let mut timer = ExactTimer::default();
-        timer.sleep_on_file(Duration::ZERO).await.unwrap();
-        timer.sleep_on_file(Duration::from_millis(1)).await.unwrap();
+        timer.sleep_on_timerfd(Duration::ZERO).await.unwrap();
+        timer.sleep_on_timerfd(Duration::from_millis(1)).await.unwrap();
 
         // One poll starts this sleep, which then expires after it was dropped.
         let _ = pin!(timer.sleep(Duration::from_millis(1))).poll(&mut Context::from_waker(Waker::noop()));

@@ -10,7 +10,7 @@ pub(crate) enum End {
     #[error("closed by the peer")]
     Peer,
     #[error("the peer disconnected in the middle of a request")]
-    Torn,
+    Truncated,
     #[error("idle for too long")]
     Idle,
     #[error("an incomplete request held memory that other connections need")]

@@ -1,4 +1,4 @@
-//! Listeners, connections, frames in, segments out.
+//! The network layer: accepts connections, reads request frames, and sends responses.
 //!
 //! ```text
 //!  accept ──▶ connection task ──▶ frames ──▶ Service::call (first polled in the order of arrival)
@@ -6,8 +6,8 @@
 //!                  └── writev / sendfile ◀── responses, in the order of their requests
 //! ```
 //!
-//! One task serves one connection, reading and writing. Its requests run concurrently, and only their responses
-//! keep the order. Nothing here knows what a request means: a frame is a length and that many bytes.
+//! One task serves one connection, reading and writing. Its requests run concurrently, and the responses are sent in
+//! request order. This crate does not parse requests: a frame is a length prefix followed by that many bytes.
 
 mod connection;
 mod end;
@@ -18,8 +18,8 @@ mod outbox;
 mod pipeline;
 mod read_ahead;
 mod service;
+mod time_slice;
 mod transport;
-mod turn;
 mod unsent;
 mod wake_chain;
 mod wake_filter;

@@ -20,7 +20,7 @@ use tracing::{debug, info, warn};
 
 use crate::connection::{Bounds, Connection};
 use crate::end::End;
-use crate::open_connections::{OpenConnections, Registration, Shortage};
+use crate::open_connections::{EvictionCause, OpenConnections, Registration};
 use crate::transport::{IDLE_BYTES, TLS_BUFFER_BYTES, Transport};
 use crate::{AcceptDecision, ConnectionInfo, Service};
 
@@ -30,12 +30,12 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 static NEXT_ID: AtomicU64 = AtomicU64::new(1);
 
 /// Rate limits for the log lines that unauthenticated clients can trigger.
-static TOO_MANY: RateLimitedLog = RateLimitedLog::new();
-static NOT_ACCEPTED: RateLimitedLog = RateLimitedLog::new();
-static NO_FRAME: RateLimitedLog = RateLimitedLog::new();
-static NO_HANDSHAKE: RateLimitedLog = RateLimitedLog::new();
-static CLOSED: RateLimitedLog = RateLimitedLog::new();
-static EVICTED: RateLimitedLog = RateLimitedLog::new();
+static TOO_MANY_LOG: RateLimitedLog = RateLimitedLog::new();
+static ACCEPT_ERROR_LOG: RateLimitedLog = RateLimitedLog::new();
+static INVALID_FRAME_LOG: RateLimitedLog = RateLimitedLog::new();
+static HANDSHAKE_ERROR_LOG: RateLimitedLog = RateLimitedLog::new();
+static CLOSED_LOG: RateLimitedLog = RateLimitedLog::new();
+static EVICTED_LOG: RateLimitedLog = RateLimitedLog::new();
 
 /// The limits for unauthenticated connections.
 #[derive(Clone, Debug)]
@@ -44,7 +44,7 @@ pub struct UnauthenticatedLimits {
     pub frame_bytes: usize,
     /// A connection is closed if it has not authenticated within this time, which includes the TLS handshake.
     pub timeout: Duration,
-    /// Memory for their requests, shared by all listeners of the node.
+    /// Memory for unauthenticated requests, shared by all listeners of the node.
     pub budget: Account,
 }
 
@@ -63,9 +63,9 @@ pub struct Limits {
     pub idle: Option<Duration>,
     /// The length of the accept queue.
     pub backlog: u32,
-    /// Send buffer of a socket; `None`: the system's.
+    /// The socket's send buffer size. `None` keeps the system default.
     pub send_buffer: Option<usize>,
-    /// Receive buffer of a socket; `None`: the system's.
+    /// The socket's receive buffer size. `None` keeps the system default.
     pub receive_buffer: Option<usize>,
     /// Memory for received requests, shared by all listeners of the node.
     pub budget: Account,
@@ -114,7 +114,7 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Opens the port. An empty host means every address of the machine; port 0 any free port.
+    /// Opens the port. An empty host means every address of the machine, and port 0 selects a free port.
     pub async fn open(name: &str, host: &str, port: u16, limits: Limits) -> Result<Listener, ListenerError> {
         let failed = |source| ListenerError { name: name.to_owned(), address: format!("{host}:{port}"), source };
         let opened = Port::open(host, port, limits.backlog).await.map_err(failed)?;
@@ -137,7 +137,8 @@ impl Listener {
         &self.name
     }
 
-    /// Accepts connections until `stops.stop`. They then finish their requests in flight, until `stops.abort`.
+    /// Accepts connections until `stops.stop`. Open connections then finish their requests in flight, until
+    /// `stops.abort`.
     pub async fn serve<S: Service>(self, service: Arc<S>, stops: Stops, tasks: TaskTracker) {
         loop {
             let accepted = tokio::select! {
@@ -148,7 +149,7 @@ impl Listener {
             match accepted {
                 Ok((stream, peer)) => self.admit(stream, peer, &service, &stops, &tasks).await,
                 Err(error) => {
-                    self.not_accepted(&error);
+                    self.log_accept_error(&error);
                     tokio::time::sleep(ACCEPT_BACKOFF).await;
                 }
             }
@@ -166,31 +167,31 @@ impl Listener {
         if !has_descriptor_for(&stream, &self.limits.connections, service.is_protected(&self.name)) {
             self.limits.connections.free_connection_slots();
             self.limits.connections.rejections().note(&limits::DESCRIPTORS);
-            return TOO_MANY.log(since_start(), |left_out| {
+            return TOO_MANY_LOG.log(since_start(), |left_out| {
                 let limit = runtime::open_file_limit();
                 warn!(listener = %self.name, %peer, left_out, limit, "too many connections for the open file limit: raise it (ulimit -n)");
             });
         }
 
-        let (slot, pause) = match service.accept(&self.name, peer.ip()) {
-            AcceptDecision::Accept(slot, pause) => (slot, pause),
-            AcceptDecision::Throttle(slot, after) => {
+        let (slot, throttle_time) = match service.accept(&self.name, peer.ip()) {
+            AcceptDecision::Accept(slot, throttle_time) => (slot, throttle_time),
+            AcceptDecision::Throttle(slot, throttle_time) => {
                 debug!(listener = %self.name, %peer, "the connection creation rate of this address exceeds its quota");
                 let stop = stops.stop.clone();
                 tasks.spawn(async move {
-                    let _held = (stream, slot);
-                    sleep_unless_stopped(after, &stop).await;
+                    let _kept_open = (stream, slot);
+                    sleep_unless_stopped(throttle_time, &stop).await;
                 });
                 return;
             }
             AcceptDecision::NodeFull => {
                 self.limits.connections.free_connection_slots();
-                return self.too_many(peer, "of the node");
+                return self.log_too_many(peer, "of the node");
             }
-            AcceptDecision::Reject(of) => return self.too_many(peer, of),
+            AcceptDecision::Reject(scope) => return self.log_too_many(peer, scope),
         };
-        if !pause.is_zero() {
-            sleep_unless_stopped(pause, &stops.stop).await;
+        if !throttle_time.is_zero() {
+            sleep_unless_stopped(throttle_time, &stops.stop).await;
         }
 
         let prepared = socket::prepare(&stream, self.limits.send_buffer, self.limits.receive_buffer);
@@ -199,7 +200,7 @@ impl Listener {
         };
         let (stream, target) = match assign_runtime(stream) {
             Ok(assigned) => assigned,
-            Err(error) => return self.not_accepted(&error),
+            Err(error) => return self.log_accept_error(&error),
         };
 
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
@@ -215,37 +216,39 @@ impl Listener {
 
         let connection = async move {
             let accepted = Instant::now();
-            let end = match encrypted(stream, tls, limits.unauthenticated.timeout, &stops).await {
-                Ok(encrypted) => {
+            let end = match establish_transport(stream, tls, limits.unauthenticated.timeout, &stops).await {
+                Ok(established) => {
                     // The handshake counts towards the authentication timeout.
                     limits.unauthenticated.timeout = limits.unauthenticated.timeout.saturating_sub(accepted.elapsed());
-                    serve(encrypted, info, limits, service.clone(), stops, &registration).await
+                    serve(established, info, limits, service.clone(), stops, &registration).await
                 }
                 Err(end) => end,
             };
 
             let end = match registration.eviction_cause() {
-                Some(Shortage::Memory) => End::Evicted,
-                Some(Shortage::Slots) => End::Displaced,
+                Some(EvictionCause::Memory) => End::Evicted,
+                Some(EvictionCause::Slots) => End::Displaced,
                 None => end,
             };
-            note_limit(&end, &registration, &*service);
+            record_rejection(&end, &registration, &*service);
             drop(registration);
             drop(slot);
-            report(id, peer, end);
+            log_close(id, peer, end);
         };
         tasks.spawn_on(connection, &target);
     }
 
-    fn not_accepted(&self, error: &io::Error) {
-        NOT_ACCEPTED.log(since_start(), |left_out| {
+    fn log_accept_error(&self, error: &io::Error) {
+        ACCEPT_ERROR_LOG.log(since_start(), |left_out| {
             warn!(listener = %self.name, %error, left_out, "cannot accept a connection");
         });
     }
 
-    fn too_many(&self, peer: SocketAddr, of: &str) {
-        TOO_MANY
-            .log(since_start(), |left_out| warn!(listener = %self.name, %peer, left_out, "too many connections {of}"));
+    fn log_too_many(&self, peer: SocketAddr, scope: &str) {
+        TOO_MANY_LOG.log(
+            since_start(),
+            |left_out| warn!(listener = %self.name, %peer, left_out, "too many connections {scope}"),
+        );
     }
 }
 
@@ -260,24 +263,24 @@ fn assign_runtime(stream: TcpStream) -> io::Result<(TcpStream, Handle)> {
     Ok((stream, target))
 }
 
-/// Sleeps for `pause`, or until the node stops.
-async fn sleep_unless_stopped(pause: Duration, stop: &CancellationToken) {
+/// Sleeps for `duration`, or until the node stops.
+async fn sleep_unless_stopped(duration: Duration, stop: &CancellationToken) {
     tokio::select! {
         () = stop.cancelled() => {}
-        () = tokio::time::sleep(pause) => {}
+        () = tokio::time::sleep(duration) => {}
     }
 }
 
 /// The connection's transport, and the client's certificate.
-type Encrypted = (Transport, Option<Bytes>);
+type Established = (Transport, Option<Bytes>);
 
 /// Performs the TLS handshake, if the listener uses TLS.
-async fn encrypted(
+async fn establish_transport(
     stream: Interruptible,
     tls: Option<Arc<tls::rustls::ServerConfig>>,
     timeout: Duration,
     stops: &Stops,
-) -> Result<Encrypted, End> {
+) -> Result<Established, End> {
     let Some(config) = tls else { return Ok((Transport::Plain(stream), None)) };
     let handshake = tokio::time::timeout(timeout, TlsAcceptor::from(config).accept(BufferedReads::new(stream)));
     let done = tokio::select! {
@@ -292,14 +295,14 @@ async fn encrypted(
         Ok(Ok(mut stream)) => {
             stream.get_mut().0.enable();
             let chain = stream.get_ref().1.peer_certificates();
-            let certificate = chain.and_then(|chain| chain.first()).map(|own| Bytes::copy_from_slice(own));
+            let certificate = chain.and_then(|chain| chain.first()).map(|leaf| Bytes::copy_from_slice(leaf));
             Ok((Transport::encrypted(stream), certificate))
         }
     }
 }
 
 async fn serve<S: Service>(
-    (stream, certificate): Encrypted,
+    (stream, certificate): Established,
     info: ConnectionInfo,
     limits: Limits,
     service: Arc<S>,
@@ -319,8 +322,8 @@ async fn serve<S: Service>(
     Connection::new(service, session, stream, bounds, registration).serve(stops.stop, stops.abort).await
 }
 
-/// Notes the limit that has ended a connection, if one has.
-fn note_limit(end: &End, registration: &Registration, service: &impl Service) {
+/// Records a rejection if the connection was closed because of a limit.
+fn record_rejection(end: &End, registration: &Registration, service: &impl Service) {
     let rejections = registration.rejections();
     match end {
         End::Stalled if registration.is_authenticated() => rejections.note(&limits::REQUEST_MEMORY),
@@ -328,7 +331,7 @@ fn note_limit(end: &End, registration: &Registration, service: &impl Service) {
         End::UnreadResponses => rejections.note(&limits::RESPONSE_MEMORY),
         End::Frame(error) => match error.request_size(|key| service.is_api_key(key)) {
             Some(size) if registration.is_authenticated() => rejections.note_for(&limits::REQUEST_SIZE, "", size),
-            // An unauthenticated client must not choose the value in the remedy.
+            // Omit the size: an unauthenticated client must not control the value that the remedy suggests.
             Some(_) => rejections.note(&limits::LOGIN_SIZE),
             None => {}
         },
@@ -336,22 +339,22 @@ fn note_limit(end: &End, registration: &Registration, service: &impl Service) {
     }
 }
 
-fn report(id: u64, peer: SocketAddr, end: End) {
+fn log_close(id: u64, peer: SocketAddr, end: End) {
     match end {
-        End::Frame(error) => NO_FRAME.log(since_start(), |left_out| {
+        End::Frame(error) => INVALID_FRAME_LOG.log(since_start(), |left_out| {
             info!(id, %peer, %error, left_out, "closed a connection that does not use the Kafka protocol, or whose request exceeds socket.request.max.bytes");
         }),
-        End::Handshake(error) => NO_HANDSHAKE.log(since_start(), |left_out| {
+        End::Handshake(error) => HANDSHAKE_ERROR_LOG.log(since_start(), |left_out| {
             let tls_error = error.get_ref().and_then(|inner| inner.downcast_ref::<tls::rustls::Error>());
             let error = tls_error.map_or_else(|| error.to_string(), tls::reason);
             info!(id, %peer, %error, left_out, "failed TLS handshake");
         }),
-        End::Evicted => EVICTED.log(since_start(), |left_out| {
+        End::Evicted => EVICTED_LOG.log(since_start(), |left_out| {
             warn!(id, %peer, reason = %End::Evicted, left_out, "closed a connection");
         }),
         // `End::Rejected` is not among these, because the service has already logged its cause.
-        End::Torn | End::Stalled | End::UnreadResponses | End::Displaced | End::AuthenticationTimeout => {
-            CLOSED.log(since_start(), |left_out| {
+        End::Truncated | End::Stalled | End::UnreadResponses | End::Displaced | End::AuthenticationTimeout => {
+            CLOSED_LOG.log(since_start(), |left_out| {
                 info!(id, %peer, reason = %end, left_out, "closed a connection");
             });
         }

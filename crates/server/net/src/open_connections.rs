@@ -2,14 +2,14 @@
 //!
 //! The accounts for requests and responses make connections wait before they allocate. They cannot predict the size of
 //! a decoded request or of its response, so each connection also charges its actual memory to their parent account.
-//! Above its limit, the largest connections are closed, and no request starts until they are gone. The limit is
+//! Above its limit, the largest connections are closed, and no request starts until they have closed. The limit is
 //! therefore exceeded by at most one unit of work per thread.
 //!
 //! Unauthenticated connections are evicted first while they hold more than a quarter of the limit, so they cannot
 //! displace an authenticated client. They cannot lock one out either: at the node's connection limit, the oldest
 //! unauthenticated connections from the addresses that have the most are closed.
 //!
-//! Connections from other nodes of the cluster stay as long as together they hold at most a quarter.
+//! Connections from other nodes of the cluster are not evicted while they hold at most a quarter of the limit in total.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -49,14 +49,14 @@ struct Entry {
     memory: Charge,
     is_authenticated: AtomicBool,
     is_peer: AtomicBool,
-    eviction_cause: OnceLock<Shortage>,
+    eviction_cause: OnceLock<EvictionCause>,
     abort: CancellationToken,
     socket: Interrupter,
 }
 
-/// The resource whose shortage caused an eviction.
+/// The exhausted resource that caused an eviction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Shortage {
+pub(crate) enum EvictionCause {
     Memory,
     Slots,
 }
@@ -66,7 +66,7 @@ pub(crate) enum Shortage {
 pub(crate) struct Registration {
     all: OpenConnections,
     id: u64,
-    own: Arc<Entry>,
+    entry: Arc<Entry>,
 }
 
 impl OpenConnections {
@@ -88,12 +88,12 @@ impl OpenConnections {
         self.0.evicting.load(Ordering::Relaxed) > 0 && self.0.account.is_over_limit()
     }
 
-    /// How many connections were closed for their memory.
+    /// How many connections were evicted to free memory.
     pub fn evictions(&self) -> u64 {
         self.0.evictions.load(Ordering::Relaxed)
     }
 
-    /// The connections that the listeners have closed at a limit.
+    /// The connections that the listeners have closed because of a limit.
     pub fn rejections(&self) -> &Rejections {
         &self.0.rejections
     }
@@ -133,7 +133,7 @@ impl OpenConnections {
         abort: CancellationToken,
         socket: Interrupter,
     ) -> Registration {
-        let own = Arc::new(Entry {
+        let entry = Arc::new(Entry {
             from,
             memory: self.0.account.charge(0),
             is_authenticated: AtomicBool::new(false),
@@ -144,12 +144,13 @@ impl OpenConnections {
         });
 
         self.0.unauthenticated.fetch_add(1, Ordering::SeqCst);
-        self.0.entries.lock().insert(id, own.clone());
-        Registration { all: self.clone(), id, own }
+        self.0.entries.lock().insert(id, entry.clone());
+        Registration { all: self.clone(), id, entry }
     }
 
-    /// If the limit is exceeded, evicts connections until 1/8 of it is free, because each round scans all connections.
-    /// Only one round runs at a time: the last evicted connection to close checks the limit again.
+    /// If the limit is exceeded, evicts connections until 1/8 of it is free. The margin keeps rounds rare, because each
+    /// one scans all connections. Only one round runs at a time: the last evicted connection to close checks the limit
+    /// again.
     fn enforce_limit(&self) {
         let is_due = || self.0.account.is_over_limit() && self.0.evicting.load(Ordering::SeqCst) == 0;
         if !is_due() {
@@ -171,7 +172,7 @@ impl OpenConnections {
         for entry in chosen.iter().filter_map(|id| entries.remove(id)) {
             self.0.evictions.fetch_add(1, Ordering::Relaxed);
             self.0.rejections.note(&limits::CONNECTION_MEMORY);
-            self.evict(&entry, Shortage::Memory);
+            self.evict(&entry, EvictionCause::Memory);
         }
     }
 
@@ -185,23 +186,23 @@ impl OpenConnections {
             return;
         }
 
-        let unknown = entries.iter().filter(|(_, entry)| !entry.is_authenticated.load(Ordering::Relaxed));
-        let mut unauthenticated: Vec<(u64, IpAddr)> = unknown.map(|(&id, entry)| (id, entry.from)).collect();
+        let candidates = entries.iter().filter(|(_, entry)| !entry.is_authenticated.load(Ordering::Relaxed));
+        let mut unauthenticated: Vec<(u64, IpAddr)> = candidates.map(|(&id, entry)| (id, entry.from)).collect();
         let mut per_address: HashMap<IpAddr, usize> = HashMap::new();
         unauthenticated.iter().for_each(|(_, from)| *per_address.entry(*from).or_default() += 1);
-        // Sort by address first: during a flood, a distant client becomes the oldest before it can finish
+        // Sort by address first: during a flood, a high-latency client becomes the oldest before it can finish
         // authenticating.
         unauthenticated.sort_by_cached_key(|(id, from)| (Reverse(per_address[from]), *id));
 
         for entry in unauthenticated[..unauthenticated.len() / 4].iter().filter_map(|(id, _)| entries.remove(id)) {
-            self.evict(&entry, Shortage::Slots);
+            self.evict(&entry, EvictionCause::Slots);
         }
     }
 
     /// The caller has removed the connection from `entries`, and still holds that lock.
-    fn evict(&self, entry: &Entry, shortage: Shortage) {
+    fn evict(&self, entry: &Entry, cause: EvictionCause) {
         self.0.evicting.fetch_add(1, Ordering::SeqCst);
-        entry.eviction_cause.get_or_init(|| shortage);
+        entry.eviction_cause.get_or_init(|| cause);
         entry.abort.cancel();
     }
 }
@@ -220,15 +221,15 @@ fn choose_evictions(mut all: Vec<Candidate>, limit: usize) -> Vec<u64> {
     // authenticate.
     all.sort_unstable_by_key(|it| Reverse((it.bytes, if it.is_authenticated { it.id } else { !it.id })));
 
-    let mut held: usize = all.iter().map(|it| it.bytes).sum();
+    let mut total_bytes: usize = all.iter().map(|it| it.bytes).sum();
     let mut unauthenticated_bytes: usize = all.iter().filter(|it| !it.is_authenticated).map(|it| it.bytes).sum();
     let target = limit - limit / 8;
     let mut evicting = Vec::new();
 
     all.retain(|it| {
-        let should_evict = !it.is_authenticated && held > target && unauthenticated_bytes > limit / 4;
+        let should_evict = !it.is_authenticated && total_bytes > target && unauthenticated_bytes > limit / 4;
         if should_evict {
-            held -= it.bytes;
+            total_bytes -= it.bytes;
             unauthenticated_bytes -= it.bytes;
             evicting.push(it.id);
         }
@@ -239,7 +240,7 @@ fn choose_evictions(mut all: Vec<Candidate>, limit: usize) -> Vec<u64> {
     let target = if evicting.is_empty() { target } else { limit };
     let mut peer_bytes: usize = all.iter().filter(|it| it.is_peer).map(|it| it.bytes).sum();
     for it in all {
-        if held <= target {
+        if total_bytes <= target {
             break;
         }
         if it.is_peer {
@@ -248,7 +249,7 @@ fn choose_evictions(mut all: Vec<Candidate>, limit: usize) -> Vec<u64> {
             }
             peer_bytes -= it.bytes;
         }
-        held -= it.bytes;
+        total_bytes -= it.bytes;
         evicting.push(it.id);
     }
     evicting
@@ -257,43 +258,43 @@ fn choose_evictions(mut all: Vec<Candidate>, limit: usize) -> Vec<u64> {
 impl Registration {
     /// Reports the connection's current memory in bytes.
     pub(crate) fn set_memory(&self, bytes: usize) {
-        let counted = self.own.memory.bytes();
+        let counted = self.entry.memory.bytes();
         if bytes <= counted && counted - bytes < 2 * STEP {
             return;
         }
 
-        self.own.memory.set(bytes.next_multiple_of(STEP));
+        self.entry.memory.set(bytes.next_multiple_of(STEP));
         self.all.enforce_limit();
     }
 
     /// Marks the connection as authenticated.
     pub(crate) fn admit(&self) {
-        if !self.own.is_authenticated.swap(true, Ordering::Relaxed) {
+        if !self.entry.is_authenticated.swap(true, Ordering::Relaxed) {
             self.all.0.unauthenticated.fetch_sub(1, Ordering::SeqCst);
         }
     }
 
     /// Whether the client has authenticated, or does not have to.
     pub(crate) fn is_authenticated(&self) -> bool {
-        self.own.is_authenticated.load(Ordering::Relaxed)
+        self.entry.is_authenticated.load(Ordering::Relaxed)
     }
 
-    /// As [`OpenConnections::rejections`].
+    /// See [`OpenConnections::rejections`].
     pub(crate) fn rejections(&self) -> &Rejections {
         self.all.rejections()
     }
 
-    /// The connection comes from another node of the cluster.
+    /// Marks the connection as coming from another node of the cluster.
     pub(crate) fn mark_as_peer(&self) {
-        self.own.is_peer.store(true, Ordering::Relaxed);
+        self.entry.is_peer.store(true, Ordering::Relaxed);
     }
 
     /// Why the connection was evicted, if it was.
-    pub(crate) fn eviction_cause(&self) -> Option<Shortage> {
-        self.own.eviction_cause.get().copied()
+    pub(crate) fn eviction_cause(&self) -> Option<EvictionCause> {
+        self.entry.eviction_cause.get().copied()
     }
 
-    /// As [`OpenConnections::is_evicting`].
+    /// See [`OpenConnections::is_evicting`].
     pub(crate) fn is_evicting(&self) -> bool {
         self.all.is_evicting()
     }
@@ -304,9 +305,9 @@ impl Drop for Registration {
         let shared = &self.all.0;
         shared
             .unauthenticated
-            .fetch_sub(usize::from(!self.own.is_authenticated.load(Ordering::Relaxed)), Ordering::SeqCst);
+            .fetch_sub(usize::from(!self.entry.is_authenticated.load(Ordering::Relaxed)), Ordering::SeqCst);
         let mut entries = shared.entries.lock();
-        self.own.memory.set(0);
+        self.entry.memory.set(0);
         if entries.remove(&self.id).is_none() {
             shared.evicting.fetch_sub(1, Ordering::SeqCst);
         }
@@ -321,7 +322,7 @@ mod tests {
 
     impl Registration {
         fn is_evicted(&self) -> bool {
-            self.eviction_cause() == Some(Shortage::Memory)
+            self.eviction_cause() == Some(EvictionCause::Memory)
         }
     }
 
@@ -354,7 +355,7 @@ mod tests {
         let (heavy, light) = (entry(&all, 1, 60, true), entry(&all, 2, 20, true));
         assert!(!light.is_evicting());
         light.set_memory(21 * STEP);
-        assert!(heavy.is_evicted() && heavy.own.abort.is_cancelled() && !light.is_evicted() && light.is_evicting());
+        assert!(heavy.is_evicted() && heavy.entry.abort.is_cancelled() && !light.is_evicted() && light.is_evicting());
         drop(heavy);
         assert!(!light.is_evicting());
         drop(light);
@@ -374,12 +375,12 @@ mod tests {
             let local = runtime::Interruptible::new(local);
             (remote, all.register(id, address.ip(), CancellationToken::new(), local.interrupter()), local)
         };
-        // The next connection reuses a descriptor of this one, whose registration is still there.
+        // The next connection reuses this connection's descriptor while this one is still registered.
         let (_remote, _closed, local) = connect(0).await;
         let (mut client, _blocked, _open) = connect(1).await;
         drop(local);
-        let (mut peer, of_peer, mut to_peer) = connect(2).await;
-        of_peer.mark_as_peer();
+        let (mut peer, peer_registration, mut to_peer) = connect(2).await;
+        peer_registration.mark_as_peer();
 
         all.close_clients();
         assert_eq!(client.read(&mut [0]).await.unwrap(), 0);
@@ -417,7 +418,7 @@ mod tests {
         let mut connections: Vec<_> = (0..200).map(|id| entry(&all, id, 1, id >= 8)).collect();
         let evicting = |connections: &[Registration]| -> Vec<u64> {
             all.free_connection_slots();
-            connections.iter().filter(|it| it.eviction_cause() == Some(Shortage::Slots)).map(|it| it.id).collect()
+            connections.iter().filter(|it| it.eviction_cause() == Some(EvictionCause::Slots)).map(|it| it.id).collect()
         };
         assert!(evicting(&connections).is_empty());
         connections.push(all.register(200, [10, 0, 0, 2].into(), CancellationToken::new(), Interrupter::default()));
@@ -437,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn peer_outlasts_smaller_clients_only_within_the_quarter_of_peers() {
+    fn peer_is_protected_only_while_peers_hold_at_most_a_quarter_of_the_limit() {
         for (steps, is_evicted) in [(20, false), (21, true)] {
             let all = OpenConnections::new(Account::new(80 * STEP));
             let peer = entry(&all, 0, steps, true);

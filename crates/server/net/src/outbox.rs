@@ -1,7 +1,8 @@
 //! `Outbox`: the response segments that wait to be sent on a connection.
 //!
-//! Bytes and small file slices are gathered into one vectored write. Large slices leave by `sendfile`, or with TLS in
-//! parts. File data passes through a buffer of the thread, and what the socket does not take is read again later.
+//! Bytes and small file slices are gathered into one vectored write. Large slices are sent with `sendfile`, or in
+//! chunks with TLS. Copied file data passes through a thread-local buffer, and any bytes that the socket does not
+//! accept are read again later.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -15,19 +16,19 @@ use crate::Segment;
 use crate::read_ahead::{Load, ReadAhead, load};
 use crate::transport::{Transport, poll_write_with};
 
-/// Pieces in one vectored write (`IOV_MAX`).
+/// The maximum number of pieces in one vectored write (`IOV_MAX`).
 const MAX_PIECES: usize = 1024;
 /// An empty outbox keeps capacity for this many segments.
 const KEPT_SEGMENTS: usize = 16;
-/// Bytes of a file sent per system call: other connections get their turn in between.
+/// The maximum number of file bytes per system call, so that other connections can run between the calls.
 const MAX_SLICE: u32 = 4 * 1024 * 1024;
 /// Bytes that are encrypted at once: four TLS records, which with their headers and tags still fit the 64 KiB that the
-/// kernel sends as one piece.
+/// kernel sends as one unit.
 const MAX_TLS_WRITE: usize = 63 * 1024;
-/// A slice up to this size is copied in plaintext too. That takes one system call, and `sendfile` takes three with the
-/// cache check and the header.
+/// A slice up to this size is copied even on a plaintext connection. That takes one system call, and `sendfile` takes
+/// three with the cache check and the header.
 const MAX_COPIED_SLICE: u32 = 32 * 1024;
-/// File data in one write.
+/// The size of the buffer for the file data of one write.
 const SCRATCH_BYTES: usize = 256 * 1024;
 /// File data starts in the middle of a page. rustls copies it to five bytes past a page boundary, and AMD's Zen 3 is
 /// twenty times slower when a copy's target is a few bytes further into its page than its source.
@@ -47,8 +48,8 @@ pub(crate) struct Outbox {
     slices: usize,
     cursor: Cursor,
     /// Loads the slice at the front on a thread that may wait for the disk.
-    warming: Option<Load>,
-    /// Only during [`Outbox::poll_send`].
+    pending_load: Option<Load>,
+    /// Whether `TCP_CORK` is set. It is true only during [`Outbox::poll_send`].
     is_corked: bool,
 }
 
@@ -56,19 +57,19 @@ pub(crate) struct Outbox {
 #[derive(Default)]
 struct Cursor {
     /// The position of the next byte to send.
-    taken: u64,
+    total_sent: u64,
     /// Bytes of the front segment that are sent.
     sent: usize,
     /// The end of the last slice that is known to be in the page cache.
-    warm_end: u64,
+    cached_end: u64,
     /// The end of the last slice that the read-ahead has seen.
-    followed_end: u64,
+    read_ahead_end: u64,
     read_ahead: ReadAhead,
 }
 
 /// What follows the gathered pieces.
 enum Next<'s> {
-    /// Nothing, or more than one write holds.
+    /// Nothing, or segments that do not fit into this write.
     Other,
     /// A cached slice for `sendfile`.
     Sendfile(&'s FileSlice),
@@ -77,7 +78,7 @@ enum Next<'s> {
 }
 
 impl Cursor {
-    /// The pieces of the next write.
+    /// Collects the pieces of the next write.
     fn gather<'s>(
         &mut self,
         segments: &'s VecDeque<Segment>,
@@ -86,7 +87,7 @@ impl Cursor {
     ) -> io::Result<(Vec<IoSlice<'s>>, Next<'s>)> {
         let mut pieces = Vec::with_capacity(segments.len().min(MAX_PIECES));
         let mut skip = self.sent;
-        let mut end = self.taken;
+        let mut end = self.total_sent;
         let mut capacity = if is_tls { MAX_TLS_WRITE } else { MAX_SLICE as usize };
 
         for segment in segments.iter().take(MAX_PIECES) {
@@ -97,26 +98,27 @@ impl Cursor {
             let piece: &[u8] = match segment {
                 Segment::Bytes(bytes) | Segment::File(FileSlice { bytes: Some(bytes), .. }) => &bytes[skip..][..length],
                 Segment::File(slice) => {
-                    if self.followed_end < end {
-                        self.followed_end = end;
-                        self.read_ahead.follow(slice);
+                    if self.read_ahead_end < end {
+                        self.read_ahead_end = end;
+                        self.read_ahead.prefetch_after(slice);
                     }
 
-                    let is_warm = self.warm_end == end;
+                    let is_cached = self.cached_end == end;
                     if !is_tls && slice.length > MAX_COPIED_SLICE {
-                        if !is_warm && !socket::is_cached(slice) {
+                        if !is_cached && !socket::is_cached(slice) {
                             return Ok((pieces, Next::Cold(slice)));
                         }
-                        self.warm_end = end;
+                        self.cached_end = end;
                         return Ok((pieces, Next::Sendfile(slice)));
                     }
 
                     let Some(part) = scratch.split_off_mut(..length) else { break };
                     let position = slice.position + skip as u64;
-                    if is_warm {
+                    if is_cached {
                         slice.file.read_exact_at(part, position)?;
                     } else if !slice.file.read_exact_if_cached_at(part, position).unwrap_or(false) {
-                        // An error occurs again once the earlier responses are sent and the slice is loaded.
+                        // A read error is ignored here. It recurs when the slice is loaded, after the earlier responses
+                        // are sent.
                         return Ok((pieces, Next::Cold(slice)));
                     }
                     part
@@ -156,16 +158,16 @@ impl Outbox {
         self.memory + self.segments.len() * size_of::<Segment>()
     }
 
-    /// The bytes that the socket has taken since the connection began.
+    /// The bytes that the socket has accepted since the connection was opened.
     pub(crate) fn total_sent(&self) -> u64 {
-        self.cursor.taken
+        self.cursor.total_sent
     }
 
-    /// Sends until everything is out (`Ready(Ok(()))`) or the socket takes no more (`Pending`).
+    /// Sends until the outbox is empty (`Ready(Ok(()))`) or the socket is full (`Pending`).
     pub(crate) fn poll_send(&mut self, stream: &mut Transport, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let sent = self.poll_send_segments(stream, context);
 
-        // Also before a wait, or the kernel would hold the last bytes back for 200 ms.
+        // Uncork even before waiting. Otherwise the kernel would delay the last bytes by 200 ms.
         if std::mem::take(&mut self.is_corked)
             && let Some(plain) = stream.plain()
         {
@@ -176,11 +178,11 @@ impl Outbox {
 
     fn poll_send_segments(&mut self, stream: &mut Transport, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while let Some(front) = self.segments.front() {
-            if let Some(warming) = &mut self.warming {
-                let done = ready!(Pin::new(warming).poll(context));
-                self.warming = None;
+            if let Some(pending_load) = &mut self.pending_load {
+                let done = ready!(Pin::new(pending_load).poll(context));
+                self.pending_load = None;
                 done.unwrap_or_else(|_| Err(io::Error::other("the read-ahead was cancelled")))?;
-                self.cursor.warm_end = self.cursor.taken + (front.length() - self.cursor.sent) as u64;
+                self.cursor.cached_end = self.cursor.total_sent + (front.length() - self.cursor.sent) as u64;
             }
 
             let written = ready!(match front {
@@ -193,7 +195,7 @@ impl Outbox {
                     self.poll_write(stream, &mut scratch[SCRATCH_START..], context)
                 }),
             })?;
-            if written == 0 && self.warming.is_none() {
+            if written == 0 && self.pending_load.is_none() {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
             self.advance(written);
@@ -215,11 +217,12 @@ impl Outbox {
 
         match (next, stream.plain()) {
             (Next::Cold(slice), _) if pieces.is_empty() => {
-                self.warming = Some(load(slice.clone()));
+                self.pending_load = Some(load(slice.clone()));
                 Poll::Ready(Ok(0))
             }
             (Next::Sendfile(slice), Some(plain)) if pieces.is_empty() => {
-                // A response continues after its records. In a packet of its own, that end would wake the client again.
+                // A response continues after its records. In a separate packet, those trailing bytes would wake the
+                // client a second time.
                 if !self.is_corked && self.segments.len() > 1 {
                     self.is_corked = socket::set_cork(plain, true).is_ok();
                 }
@@ -238,7 +241,7 @@ impl Outbox {
     fn advance(&mut self, written: usize) {
         debug_assert!(written <= self.bytes, "the socket takes only what is queued");
         self.bytes -= written;
-        self.cursor.taken += written as u64;
+        self.cursor.total_sent += written as u64;
         self.cursor.sent += written;
 
         while let Some(segment) = self.segments.pop_front_if(|front| front.length() <= self.cursor.sent) {

@@ -1,6 +1,6 @@
 //! `Pipeline`: the requests in flight on a connection, in the order of their arrival.
 //!
-//! They run concurrently and complete in any order. A response leaves for the outbox only after all earlier ones.
+//! They run concurrently and complete in any order. A response moves to the outbox only after all earlier ones.
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
@@ -20,7 +20,7 @@ pub(crate) struct Pipeline {
 struct InFlight {
     api_key: i16,
     state: State,
-    /// What it has allocated. Of the requests that start together, the last one is charged for all.
+    /// The bytes that the request has allocated. If several requests start together, the last is charged for all.
     memory: usize,
 }
 
@@ -62,7 +62,7 @@ impl Pipeline {
         self.completed.bytes
     }
 
-    /// How many of those bytes are in memory, and not in files.
+    /// The part of [`Pipeline::completed_bytes`] that is in memory rather than in files.
     #[inline]
     pub(crate) fn completed_memory(&self) -> usize {
         if self.completed.bytes == 0 {
@@ -71,12 +71,12 @@ impl Pipeline {
         self.requests.iter().filter_map(InFlight::response).map(Answer::in_memory).sum()
     }
 
-    /// Does a throttled response wait for earlier ones?
+    /// Returns true if a throttled response is waiting for earlier responses.
     pub(crate) fn has_throttled_response(&self) -> bool {
         self.completed.throttled > 0
     }
 
-    /// The memory that the requests were charged with.
+    /// The total memory charged to the requests.
     pub(crate) fn request_memory(&self) -> usize {
         self.request_memory
     }
@@ -91,7 +91,7 @@ impl Pipeline {
         self.requests.push_back(InFlight { api_key, state: State::Completed(response), memory: 0 });
     }
 
-    /// Charges the requests from index `first_new` on with memory, until the last of them leaves the pipeline.
+    /// Charges `memory` to the requests starting at index `first_new`, until the last of them leaves the pipeline.
     #[inline]
     pub(crate) fn charge(&mut self, first_new: usize, memory: usize) {
         if self.requests.len() > first_new
@@ -102,7 +102,8 @@ impl Pipeline {
         }
     }
 
-    /// Polls the running requests. One that keeps running is charged with what it has allocated or freed.
+    /// Polls the running requests. If a request is still running afterwards, its charge is adjusted by the poll's net
+    /// allocation.
     pub(crate) fn poll(&mut self, context: &mut Context<'_>) {
         for request in &mut self.requests {
             let meter = Meter::start();
@@ -116,7 +117,7 @@ impl Pipeline {
         }
     }
 
-    /// Polls the requests from index `first_new` on. The caller charges them together.
+    /// Polls the requests starting at index `first_new`. The caller charges them together.
     pub(crate) fn poll_new(&mut self, first_new: usize, context: &mut Context<'_>) {
         for request in self.requests.iter_mut().skip(first_new) {
             request.poll(&mut self.completed, context);
@@ -173,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn throttled_response_counts_until_it_leaves_behind_the_earlier_one() {
+    fn throttled_response_is_counted_until_it_is_popped_in_order() {
         let mut pipeline = Pipeline::default();
         pipeline.push_running(1, Box::pin(ready(response(b"first"))));
         pipeline.push_completed(2, Answer::Throttle(Box::new(response(b"second")), Duration::from_secs(1)));

@@ -11,19 +11,20 @@ use runtime::{FileSlice, socket};
 use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Four fetches of the usual size.
+/// The size of a window: four fetches of the usual size.
 const WINDOW: u32 = 4 * 1024 * 1024;
 /// The maximum number of windows that are prefetched at once for one connection.
 const MAX_WINDOWS: usize = 2;
 
-/// The loads that run at once, each on a thread. Further ones wait, so many consumers do not mean many threads.
+/// The maximum number of concurrent loads, each on its own thread. Further loads wait, which bounds the number of
+/// threads regardless of the number of consumers.
 const MAX_LOADS: usize = 16;
-/// After this time a load no longer counts, so that a disk that hangs does not stop the reads of the others.
+/// After this time a load releases its permit, so that a hung disk does not block the reads from other disks.
 const SLOW_LOAD: Duration = Duration::from_secs(1);
 
 static LOADS: Semaphore = Semaphore::const_new(MAX_LOADS);
 
-/// A slice on its way into the page cache. Dropping it cancels a load that has not begun.
+/// A task that loads a slice into the page cache. Dropping it cancels a load that has not begun.
 pub(crate) type Load = AbortOnDropHandle<io::Result<()>>;
 
 /// Reads a slice into the page cache, on a thread that may wait for the disk.
@@ -48,11 +49,11 @@ pub(crate) struct ReadAhead(Vec<Load>);
 
 impl ReadAhead {
     /// Called before a slice is sent. Prefetches the next window if the slice enters a new one.
-    pub(crate) fn follow(&mut self, slice: &FileSlice) {
+    pub(crate) fn prefetch_after(&mut self, slice: &FileSlice) {
         let Some(position) = next_window(slice.position, slice.length) else { return };
         let window = FileSlice { file: slice.file.clone(), position, length: WINDOW, bytes: None };
         self.0.retain(|reading| !reading.is_finished());
-        // Slices that a client waits for go first.
+        // Prefetch only if a permit is free, because slices that a client is waiting for have priority.
         if self.0.len() < MAX_WINDOWS && LOADS.available_permits() > 0 && !socket::is_cached(&window) {
             // Errors are ignored here. They occur again, and are reported, when a client fetches these bytes.
             self.0.push(load(window));

@@ -1,4 +1,4 @@
-//! `Service`: what a connection needs from the broker behind it. `Answer`: the result of a request.
+//! `Service`: the interface through which a connection calls the broker. `Answer`: the result of a request.
 
 use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
@@ -43,7 +43,7 @@ impl Segment {
         }
     }
 
-    /// How much memory it takes: a slice of a file takes none.
+    /// The bytes of the segment that are in memory. 0 for a file slice.
     pub(crate) fn in_memory(&self) -> usize {
         match self {
             Segment::Bytes(bytes) => bytes.len(),
@@ -64,9 +64,9 @@ pub enum Answer {
     Last(Segments),
     /// The request has no response, as with `acks=0`.
     Nothing,
-    /// The connection is closed when the earlier responses are sent.
+    /// Close the connection after the earlier responses are sent.
     Close,
-    /// This result, and then no request starts for the throttle time.
+    /// Apply the inner result, and then start no request for the throttle time.
     Throttle(Box<Answer>, Duration),
 }
 
@@ -84,7 +84,7 @@ impl Answer {
         self.segments().iter().map(Segment::length).sum()
     }
 
-    /// How many of them are in memory.
+    /// The bytes of the response that are in memory.
     pub(crate) fn in_memory(&self) -> usize {
         self.segments().iter().map(Segment::in_memory).sum()
     }
@@ -93,17 +93,18 @@ impl Answer {
 /// What the listener does with a new connection.
 #[derive(Debug)]
 pub enum AcceptDecision<P> {
-    /// Serves it, with this connection slot. First the listener accepts nothing for the throttle time.
+    /// Serves the connection in this slot, after the listener has stopped accepting for the throttle time.
     Accept(P, Duration),
-    /// Closes it after the throttle time. It holds the slot until then.
+    /// Closes the connection after the throttle time. The slot stays occupied until then.
     Throttle(P, Duration),
-    /// Closes it, because the node is at its limit. Unauthenticated connections are evicted so that a retry succeeds.
+    /// Closes the connection, because the node is at its limit. Unauthenticated connections are evicted so that a retry
+    /// succeeds.
     NodeFull,
-    /// Closes it because of another limit, which the text names.
+    /// Closes the connection because of another limit. The string describes that limit.
     Reject(&'static str),
 }
 
-/// The memory budgets of connections from other nodes of the cluster, which therefore never wait behind clients.
+/// Separate memory budgets for connections from other nodes of the cluster, so that they never wait for clients.
 #[derive(Clone, Debug)]
 pub struct PeerBudgets {
     /// For received requests.
@@ -115,14 +116,14 @@ pub struct PeerBudgets {
 /// A running request.
 pub type Reply = Pin<Box<dyn Future<Output = Answer> + Send>>;
 
-/// The request handler behind the listeners.
+/// The request handler that the listeners call.
 pub trait Service: Send + Sync + 'static {
     /// The state of one connection. It is dropped when the connection ends.
     type Session: Send + Sync + 'static;
     /// A connection slot, held while the connection is open.
     type Slot: Send + 'static;
 
-    /// Decides about a new connection to the listener of this name.
+    /// Decides whether to accept a new connection on the named listener.
     fn accept(&self, listener: &Arc<str>, address: IpAddr) -> AcceptDecision<Self::Slot>;
 
     /// Whether this listener is only for the cluster's nodes. It then has file descriptors that clients cannot take.
@@ -130,13 +131,14 @@ pub trait Service: Send + Sync + 'static {
         false
     }
 
-    /// A connection was accepted.
+    /// Creates the session of an accepted connection.
     fn connected(&self, info: ConnectionInfo) -> Arc<Self::Session>;
 
-    /// Has the client authenticated? Until then, the lower [`crate::UnauthenticatedLimits`] apply.
+    /// Returns true if the client has authenticated. Until then, the lower [`crate::UnauthenticatedLimits`] apply.
     fn is_authenticated(&self, session: &Self::Session) -> bool;
 
-    /// The budgets of this connection if it comes from another node. Checked before each request until it does.
+    /// The budgets of this connection if it comes from another node. Called before each request until it returns
+    /// `Some`.
     fn peer_budgets(&self, _session: &Self::Session) -> Option<&PeerBudgets> {
         None
     }
@@ -154,8 +156,8 @@ pub trait Service: Send + Sync + 'static {
     /// before its first await runs in request order.
     fn call(&self, session: &Arc<Self::Session>, frame: Bytes) -> Reply;
 
-    /// Does a request in flight keep later ones from starting? That may end only in a poll of its reply, because
-    /// nothing else wakes the connection.
+    /// Returns true if a request in flight prevents later requests from starting. The result may change to false only
+    /// while that request's future is polled, because nothing else wakes the connection.
     fn blocks_later_requests(&self, session: &Self::Session) -> bool;
 
     /// An idle timeout for this connection in its present state. It applies if it is shorter than the listener's.
@@ -176,9 +178,11 @@ pub trait Service: Send + Sync + 'static {
     /// Reports how long a response waited because the socket was full.
     fn sent_late(&self, api_key: i16, after: Duration);
 
-    /// The node is shutting down and reads no more. Requests that are parked until the next one arrives can complete.
+    /// Called when the node is shutting down and reads no more requests. Requests that are parked until the next one
+    /// arrives can complete.
     fn stopping(&self, session: &Arc<Self::Session>);
 
-    /// The peer closed or reset the connection. Called at most once, as soon as that is read, even if requests wait.
+    /// Called at most once, as soon as a read shows that the peer has closed or reset the connection. Requests may
+    /// still be in flight.
     fn closed(&self, _session: &Arc<Self::Session>) {}
 }

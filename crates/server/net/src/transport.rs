@@ -18,11 +18,11 @@ const CLOSE_NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The approximate memory of an idle connection: its task, its timer and its session.
 pub(crate) const IDLE_BYTES: usize = 6 * 1024;
-/// What an idle TLS connection takes on top: its keys, and the 4 KiB into which rustls reads.
+/// The additional memory of an idle TLS connection: its keys, and the 4 KiB into which rustls reads.
 const TLS_BYTES: usize = 9 * 1024;
 /// The largest TLS record. rustls buffers one while it arrives, and one that is decrypted and not yet read.
 const TLS_RECORD_BYTES: usize = 18 * 1024;
-/// The further memory for a handshake message, or for records that the socket has not accepted yet.
+/// The additional memory for a handshake message, or for records that the socket has not accepted yet.
 pub(crate) const TLS_BUFFER_BYTES: usize = 64 * 1024;
 
 /// A connection's byte stream.
@@ -35,24 +35,25 @@ pub(crate) enum Transport {
 
 type Tls = TlsStream<BufferedReads<Interruptible>>;
 
-/// What rustls holds beyond [`TLS_BYTES`]. It does not report that, so this follows from the bytes that it has taken.
+/// The memory that rustls holds beyond [`TLS_BYTES`]. rustls does not report it, so it is estimated from the bytes
+/// read.
 pub(crate) struct TlsMemory {
-    /// The client's certificate chain.
+    /// The size of the client's certificate chain.
     certificates: usize,
-    /// The bytes of the last read that returned plaintext, and of the reads since. The buffer for arriving records
-    /// grows with them, and shrinks when the next record begins.
+    /// The bytes of the last read that returned plaintext, and of all later reads. rustls's receive buffer grows with
+    /// these bytes, and shrinks when the next record begins.
     recent: usize,
 }
 
 impl TlsMemory {
-    fn note_read(&mut self, encrypted: usize, decrypted: usize) {
+    fn record_read(&mut self, encrypted: usize, decrypted: usize) {
         let recent = if decrypted > 0 { encrypted.max(decrypted) } else { self.recent.saturating_add(encrypted) };
         self.recent = recent.min(TLS_RECORD_BYTES);
     }
 }
 
 impl Transport {
-    /// A connection after its TLS handshake.
+    /// Wraps a stream that has completed its TLS handshake.
     pub(crate) fn encrypted(stream: Tls) -> Transport {
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let memory = TlsMemory { certificates: chain.iter().map(|it| it.len()).sum(), recent: 0 };
@@ -72,7 +73,7 @@ impl Transport {
         }
     }
 
-    /// Ready when a read may find something.
+    /// Ready when a read may return data.
     pub(crate) fn poll_read_ready(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Transport::Plain(stream) => stream.poll_read_ready(context),
@@ -88,13 +89,13 @@ impl Transport {
             Transport::Tls(stream, memory) => {
                 let before = buffer.len();
                 let read = poll_decrypt(stream, context, buffer);
-                memory.note_read(stream.get_mut().0.take_delivered(), buffer.len() - before);
+                memory.record_read(stream.get_mut().0.take_delivered(), buffer.len() - before);
                 read
             }
         }
     }
 
-    /// Ready when a write will probably take something.
+    /// Ready when a write will probably make progress.
     pub(crate) fn poll_write_ready(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Transport::Plain(stream) => stream.poll_write_ready(context),
@@ -137,7 +138,7 @@ impl Transport {
     }
 }
 
-/// Are there received bytes that the socket's readiness does not show?
+/// Returns true if received bytes are buffered in user space, which the socket's readiness does not reflect.
 fn has_unread(stream: &Tls) -> bool {
     let (socket, session) = stream.get_ref();
     socket.memory() > 0 || !session.wants_read()
@@ -149,7 +150,8 @@ fn poll_decrypt(stream: &mut Tls, context: &mut Context<'_>, buffer: &mut BytesM
     loop {
         return match tokio_util::io::poll_read_buf(Pin::new(&mut *stream), context, buffer) {
             Poll::Ready(Ok(1..)) if buffer.len() < buffer.capacity() && has_unread(stream) => continue,
-            // A TLS error. A closed socket shows again at the next read.
+            // Return a TLS error immediately. Other errors can wait, because the next read detects a closed socket
+            // again.
             Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::InvalidData => Poll::Ready(Err(error)),
             _ if buffer.len() > before => Poll::Ready(Ok(buffer.len() - before)),
             // Many clients close the socket without a close_notify alert. The length prefix shows where a request ends.

@@ -1,6 +1,6 @@
-//! `Unsent`: measures how long responses wait for the socket, for the metric of send time.
+//! `Unsent`: measures how long responses wait for the socket, for the response send time metric.
 //!
-//! Most responses leave at once. The clock is read only when the socket is full.
+//! Most responses are sent immediately. The clock is read only when the socket is full.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -23,12 +23,12 @@ struct Response {
     /// The position of its end among all bytes of the connection.
     end: u64,
     api_key: i16,
-    /// Since when it waits. `None` until the first attempt to send it.
+    /// When the response began to wait. `None` until the first attempt to send it.
     since: Option<Instant>,
 }
 
 impl Unsent {
-    /// Notes a response that was added to the outbox.
+    /// Records a response that was added to the outbox.
     pub(crate) fn push(&mut self, api_key: i16, bytes: usize) {
         self.pushed += bytes as u64;
         if bytes > 0 && self.responses.len() < MAX_TIMED {
@@ -36,14 +36,20 @@ impl Unsent {
         }
     }
 
-    /// The socket has taken all but `left` bytes. Reports the responses that had to wait and are now sent.
-    pub(crate) fn sent(&mut self, left: usize, now: impl FnOnce() -> Instant, mut report: impl FnMut(i16, Duration)) {
-        if left == 0 && self.responses.front().is_none_or(|response| response.since.is_none()) {
+    /// Called after a send that leaves `unsent_bytes` in the outbox. Reports the responses that had to wait and are now
+    /// sent.
+    pub(crate) fn sent(
+        &mut self,
+        unsent_bytes: usize,
+        now: impl FnOnce() -> Instant,
+        mut report: impl FnMut(i16, Duration),
+    ) {
+        if unsent_bytes == 0 && self.responses.front().is_none_or(|response| response.since.is_none()) {
             return self.responses.clear();
         }
 
         let now = now();
-        let total_sent = self.pushed - left as u64;
+        let total_sent = self.pushed - unsent_bytes as u64;
         while let Some(response) = self.responses.pop_front_if(|response| response.end <= total_sent) {
             if let Some(since) = response.since {
                 report(response.api_key, now - since);
@@ -65,9 +71,9 @@ mod tests {
         let begin = Instant::now();
         let mut unsent = Unsent::default();
         let mut seen = Vec::new();
-        let mut sent = |unsent: &mut Unsent, left: usize, at_ms: u64| {
+        let mut sent = |unsent: &mut Unsent, unsent_bytes: usize, at_ms: u64| {
             let now = || begin + Duration::from_millis(at_ms);
-            unsent.sent(left, now, |api_key, waited| seen.push((api_key, waited.as_millis())));
+            unsent.sent(unsent_bytes, now, |api_key, waited| seen.push((api_key, waited.as_millis())));
         };
         unsent.push(1, 10);
         sent(&mut unsent, 0, 0);

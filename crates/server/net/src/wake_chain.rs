@@ -1,13 +1,13 @@
 //! `WakeChain`: the few connections that one request wakes run one after the other on its worker.
 //!
 //! tokio keeps one woken task for the current worker, and wakes another worker for the second. An append wakes two
-//! followers, and its commit the producer and the consumers. Each of them has less work than it costs to wake a thread
-//! whose caches are cold. So only the first goes to tokio, and it wakes the next when it starts to run.
+//! followers, and its commit wakes the producer and the consumers. The work of each costs less than waking a thread
+//! with cold caches. So only the first wake-up goes to tokio, and that connection wakes the next when it runs.
 //!
-//! Wake-ups by sockets, timers and other tasks go straight to tokio, and so do those beyond [`MAX_WAITING`]. A busy node
-//! therefore uses all its workers. A connection that starts a new request or sends a large response first leaves the
-//! rest of its chain to another worker ([`RestOfChain`]). A request that resumes does not: if its write hangs, the next
-//! connection waits with it, and those behind that one continue at their next request or timeout.
+//! Wake-ups by sockets, timers and other tasks go straight to tokio, and so do those beyond [`MAX_WAITING`]. A busy
+//! node therefore uses all its workers. A connection that starts a new request or sends a large response first releases
+//! the rest of its chain to another worker ([`RestOfChain`]). A resumed request does not release the chain: if its
+//! write hangs, the next connection is blocked too, and the later ones continue at their next request or timeout.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -17,7 +17,8 @@ use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tokio::runtime::{Handle, Id};
 
-/// tokio runs three woken tasks in a row before it wakes another worker: the first of a chain, and these.
+/// The maximum number of connections that wait for the first of a chain. tokio runs three woken tasks in a row before
+/// it wakes another worker.
 const MAX_WAITING: usize = 2;
 
 thread_local! {
@@ -26,9 +27,10 @@ thread_local! {
 }
 
 struct CurrentPoll {
-    /// A connection of another runtime needs another thread anyway, so it joins no chain.
+    /// The runtime of the polled connection. A connection on another runtime needs another thread anyway, so it does
+    /// not join the chain.
     runtime: Option<Id>,
-    /// The first connection of the chain that this poll has begun.
+    /// The first connection of the chain that this poll has started.
     first: Option<Arc<Link>>,
 }
 
@@ -48,10 +50,11 @@ type Waiting = SmallVec<[Arc<Link>; MAX_WAITING]>;
 
 enum State {
     Idle,
-    /// It runs next on the worker that has woken it, and then wakes these.
+    /// The connection runs next on the worker that woke it, and then wakes the waiting connections.
     First(Waiting),
     Running,
-    /// It is in one of tokio's queues, will be after its poll, or has ended. That can take long, so it leads no chain.
+    /// The task is in one of tokio's queues, will be queued after its current poll, or has ended. It may not run soon,
+    /// so it cannot be the first of a chain.
     Scheduled,
 }
 
@@ -62,7 +65,7 @@ pub(crate) struct RestOfChain {
 }
 
 impl RestOfChain {
-    /// Lets another worker run them.
+    /// Lets another worker run the waiting connections.
     #[inline]
     pub(crate) fn release(&mut self) {
         if std::mem::take(&mut self.is_waiting) {
@@ -74,7 +77,7 @@ impl RestOfChain {
 }
 
 impl WakeChain {
-    /// For the current task, which has this waker.
+    /// Wraps the waker of the current task.
     pub(crate) fn new(task: Waker) -> WakeChain {
         let runtime = Handle::try_current().ok().map(|handle| handle.id());
         let link = Arc::new(Link { task, runtime, state: Mutex::new(State::Scheduled) });
@@ -85,9 +88,9 @@ impl WakeChain {
     #[inline]
     pub(crate) fn poll<T>(&self, poll: impl FnOnce(&mut Context<'_>, RestOfChain) -> T) -> T {
         POLL.set(Some(CurrentPoll { runtime: self.link.runtime, first: None }));
-        let _end = EndOfPoll(&self.link);
+        let _guard = PollGuard(&self.link);
 
-        // Before the poll, so that `block_in_place` takes the next task along to another thread.
+        // Wake the waiting connections before the poll, so that `block_in_place` moves the next task to another thread.
         let is_waiting = self.link.wake_waiting(State::Running);
         poll(&mut Context::from_waker(&self.waker), RestOfChain { is_waiting })
     }
@@ -99,10 +102,10 @@ impl Drop for WakeChain {
     }
 }
 
-/// Ends a poll, also one that panics.
-struct EndOfPoll<'l>(&'l Link);
+/// Resets the state at the end of a poll, even if the poll panics.
+struct PollGuard<'l>(&'l Link);
 
-impl Drop for EndOfPoll<'_> {
+impl Drop for PollGuard<'_> {
     fn drop(&mut self) {
         POLL.set(None);
 
@@ -125,14 +128,14 @@ impl Link {
         is_waiting
     }
 
-    /// Notes a wake-up. Returns true if another connection will pass it on to tokio.
-    fn note_wake_up(self: &Arc<Link>, poll: Option<&mut CurrentPoll>) -> bool {
+    /// Records a wake-up. Returns true if another connection will forward it to tokio.
+    fn record_wake_up(self: &Arc<Link>, poll: Option<&mut CurrentPoll>) -> bool {
         let first = poll.filter(|poll| poll.runtime == self.runtime).map(|poll| &mut poll.first);
 
         if let Some(Some(first)) = &first {
-            // It stays idle while it waits, so that any other wake-up reaches tokio.
+            // This connection stays idle while it waits, so that any other wake-up reaches tokio.
             let is_idle = matches!(*self.state.lock(), State::Idle);
-            if is_idle && first.adopt(self) {
+            if is_idle && first.try_chain(self) {
                 return true;
             }
         }
@@ -149,8 +152,9 @@ impl Link {
         false
     }
 
-    /// Takes over the wake-up of another connection. Returns false if this one has begun to run, or has enough.
-    fn adopt(&self, other: &Arc<Link>) -> bool {
+    /// Adds `other` to the connections that this one will wake. Returns false if this connection has started to run, or
+    /// its chain is full.
+    fn try_chain(&self, other: &Arc<Link>) -> bool {
         let State::First(waiting) = &mut *self.state.lock() else { return false };
         if waiting.iter().any(|link| Arc::ptr_eq(link, other)) {
             return true;
@@ -170,9 +174,9 @@ impl Wake for Link {
     }
 
     fn wake_by_ref(self: &Arc<Link>) {
-        // A thread that is ending has no variables left.
-        let is_adopted = POLL.try_with(|poll| self.note_wake_up(poll.borrow_mut().as_mut())).unwrap_or(false);
-        if !is_adopted {
+        // Thread-local variables are unavailable while a thread exits.
+        let is_chained = POLL.try_with(|poll| self.record_wake_up(poll.borrow_mut().as_mut())).unwrap_or(false);
+        if !is_chained {
             self.task.wake_by_ref();
         }
     }
@@ -190,7 +194,7 @@ mod tests {
 
     use super::*;
 
-    /// Stands for tokio's task.
+    /// A mock of tokio's task.
     #[derive(Default)]
     struct Scheduled(AtomicBool);
 
@@ -225,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn tokio_gets_one_of_three_connections_at_a_time_and_the_fourth_at_once() {
+    fn three_connections_are_chained_and_the_fourth_is_scheduled_immediately() {
         let [producer, a, b, c, d] = std::array::from_fn(|_| Connection::idle());
         let scheduled = || [&a, &b, &c, &d].map(Connection::is_scheduled);
 
@@ -316,7 +320,7 @@ mod tests {
         runtime.block_on(first).unwrap();
     }
 
-    /// The rule: when no task is scheduled any more, each connection has run since its last wake-up.
+    /// Invariant: when no task is scheduled any more, each connection has run since its last wake-up.
     #[test]
     fn no_wake_up_is_lost_while_connections_wake_each_other_and_close() {
         for seed in 0..300 {

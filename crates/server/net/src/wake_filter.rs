@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Wake, Waker};
 
-/// A future that stays in one task.
+/// Wraps a future that is always polled by the same task.
 pub(crate) struct WakeFilter<'f, F> {
     future: Pin<&'f mut F>,
     relay: Option<Arc<Relay>>,
@@ -29,10 +29,10 @@ impl<'f, F: Future> WakeFilter<'f, F> {
         WakeFilter { future, relay: None }
     }
 
-    /// Has the future completed? Must not be called again once it has.
+    /// Returns true if the future has completed. Must not be called again after it returns true.
     pub(crate) fn is_ready(&mut self, context: &Context<'_>) -> bool {
-        let first = || Arc::new(Relay { is_woken: AtomicBool::new(true), task: context.waker().clone() });
-        let relay = self.relay.get_or_insert_with(first);
+        let new_relay = || Arc::new(Relay { is_woken: AtomicBool::new(true), task: context.waker().clone() });
+        let relay = self.relay.get_or_insert_with(new_relay);
         relay.is_woken.load(Ordering::SeqCst)
             && relay.is_woken.swap(false, Ordering::SeqCst)
             && self.future.as_mut().poll(&mut Context::from_waker(&relay.clone().into())).is_ready()

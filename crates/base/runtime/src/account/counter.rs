@@ -1,7 +1,7 @@
 //! The byte count of one account.
 //!
-//! Released bytes stay with a thread, as credit for its next request, so a steady load writes nothing that threads
-//! share. All credit is collected before a request is rejected or has to wait.
+//! A thread keeps the bytes that it releases as credit for its next request, so a steady load writes no shared state.
+//! All credit is collected before a request is rejected or has to wait.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,15 +16,15 @@ pub(super) struct Counter {
     credits: PerThread<Arc<Credit>>,
 }
 
-/// What all threads share.
+/// The state that all threads share.
 #[derive(Debug, Default)]
 pub(super) struct Shared {
     pub(super) limit: usize,
-    /// The most credit that one thread keeps.
+    /// The maximum credit of one thread.
     max_credit: usize,
-    /// Bytes in use and in credit.
+    /// The bytes in use plus the credit of all threads.
     reserved: AtomicUsize,
-    /// How often `reserved` was written.
+    /// The number of writes to `reserved`.
     pub(super) writes: AtomicUsize,
     /// The number of waiters. It is usually 0, and a release then wakes no task.
     pub(super) waiting: AtomicUsize,
@@ -42,15 +42,15 @@ pub(super) struct Credit {
 /// Applies `change` atomically and returns the previous value, unless `change` returns `None`.
 #[inline]
 fn update(value: &AtomicUsize, change: impl Fn(usize) -> Option<usize>) -> Option<usize> {
-    let mut seen = value.load(Ordering::SeqCst);
-    while let Err(now) = value.compare_exchange_weak(seen, change(seen)?, Ordering::SeqCst, Ordering::SeqCst) {
-        seen = now;
+    let mut current = value.load(Ordering::SeqCst);
+    while let Err(actual) = value.compare_exchange_weak(current, change(current)?, Ordering::SeqCst, Ordering::SeqCst) {
+        current = actual;
     }
-    Some(seen)
+    Some(current)
 }
 
 impl Counter {
-    /// All threads together keep at most `credit` bytes.
+    /// Creates a counter whose threads keep at most `credit` bytes of credit in total.
     pub(super) fn new(limit: usize, credit: usize) -> Counter {
         let shared = Shared { limit, max_credit: credit / shard_count(), ..Shared::default() };
         Counter { shared: Arc::new(shared), credits: PerThread::default() }
@@ -72,8 +72,8 @@ impl Counter {
     /// Adds `bytes` if they fit, or if nothing is in use. Returns the credit to which they must be released.
     pub(super) fn try_add(&self, bytes: usize) -> Option<&Arc<Credit>> {
         let shared = &self.shared;
-        let credit = self.own_credit();
-        // While the account is over its limit, credit from released parts must not be spent.
+        let credit = self.thread_credit();
+        // While the account is over its limit, a thread must not spend its credit.
         let has_credit = shared.reserved.load(Ordering::SeqCst) <= shared.limit && credit.spend(bytes);
 
         if !has_credit && !shared.try_reserve(bytes) {
@@ -87,7 +87,7 @@ impl Counter {
 
     /// Adds `bytes`, even beyond the limit.
     pub(super) fn add(&self, bytes: usize) {
-        if !self.own_credit().spend(bytes) {
+        if !self.thread_credit().spend(bytes) {
             self.shared.writes.fetch_add(1, Ordering::Relaxed);
             self.shared.reserved.fetch_add(bytes, Ordering::SeqCst);
         }
@@ -95,7 +95,7 @@ impl Counter {
 
     /// The credit of the calling thread.
     #[inline]
-    pub(super) fn own_credit(&self) -> &Arc<Credit> {
+    pub(super) fn thread_credit(&self) -> &Arc<Credit> {
         self.credits.get_or(|| Arc::new(Credit { shared: self.shared.clone(), bytes: AtomicUsize::new(0) }))
     }
 
@@ -111,7 +111,8 @@ impl Counter {
 impl Shared {
     fn try_reserve(&self, bytes: usize) -> bool {
         self.writes.fetch_add(1, Ordering::Relaxed);
-        update(&self.reserved, |held| held.checked_add(bytes).filter(|&sum| held == 0 || sum <= self.limit)).is_some()
+        update(&self.reserved, |reserved| reserved.checked_add(bytes).filter(|&sum| reserved == 0 || sum <= self.limit))
+            .is_some()
     }
 
     /// Wakes the first waiter even if `bytes` is 0, because it may find new credit.
@@ -132,7 +133,7 @@ impl Credit {
         update(&self.bytes, |credit| credit.checked_sub(bytes)).is_some()
     }
 
-    /// Keeps as many of these bytes as a thread may, and returns the rest to the shared count.
+    /// Keeps `bytes` as credit up to the per-thread maximum, and returns the rest to the shared count.
     #[inline]
     pub(super) fn release(&self, bytes: usize) {
         let kept = |credit: usize| bytes.min(self.shared.max_credit - credit);

@@ -1,13 +1,13 @@
-//! Memory accounts. An [`Account`] counts bytes against a limit, and its user chooses what happens there:
+//! Memory accounts. An [`Account`] counts bytes against a limit, and its user chooses the policy at the limit:
 //!
 //! - **Wait.** [`Account::acquire`] reserves memory before it is allocated. Waiters are served in FIFO order, so small
 //!   requests cannot starve a large one.
 //! - **Reject.** [`Account::try_acquire`] does the same without waiting, and can fail.
 //! - **Evict.** [`Account::charge`] counts memory whose size is known only afterwards, and always succeeds. The owner
-//!   of that memory frees some when [`Account::is_over_limit`].
+//!   of that memory evicts while [`Account::is_over_limit`] returns true.
 //!
 //! Accounts form a tree, in which a child limits a part of its parent's memory. The parent measures that memory itself,
-//! so nothing is added up, and a request writes no counter but that of its own account.
+//! so a child's usage is not added to it, and a request writes only its own account's counter.
 
 mod counter;
 #[cfg(test)]
@@ -75,25 +75,26 @@ impl Drop for Waiting<'_> {
 impl Account {
     /// Creates an account of `limit` bytes, without a parent.
     pub fn new(limit: usize) -> Account {
-        Account::of(Counter::new(limit, limit / 2), None)
+        Account::from_parts(Counter::new(limit, limit / 2), None)
     }
 
-    /// Creates an account whose use changes rarely and is read often. Each change writes a count that all threads share,
-    /// and each read needs only that count.
+    /// Creates an account for usage that changes rarely and is read often. It has no per-thread credit, so each change
+    /// writes the shared count, and a read loads only that count.
     pub fn read_mostly(limit: usize) -> Account {
-        Account::of(Counter::new(limit, 0), None)
+        Account::from_parts(Counter::new(limit, 0), None)
     }
 
     /// Creates an account in which requests above `above` bytes leave 1/8 of the limit to smaller ones. Large requests
     /// wait for each other in the child account `name`, where they do not block small ones.
     pub fn with_large_queue(limit: usize, above: usize, name: &'static str) -> Account {
         let large = Account::new(limit - limit / 8);
-        let account = Account::of(Counter::new(limit, limit / 2), Some(LargeQueue { above, account: large.clone() }));
+        let account =
+            Account::from_parts(Counter::new(limit, limit / 2), Some(LargeQueue { above, account: large.clone() }));
         account.add(name, large);
         account
     }
 
-    fn of(counter: Counter, large_queue: Option<LargeQueue>) -> Account {
+    fn from_parts(counter: Counter, large_queue: Option<LargeQueue>) -> Account {
         let queue_lock = tokio::sync::Mutex::new(());
         Account(Arc::new(State { counter, queue_lock, large_queue, children: Mutex::default() }))
     }
@@ -103,7 +104,7 @@ impl Account {
         self.add(name, Account::new(limit))
     }
 
-    /// Makes `child` a child of this account, in place of any that has this name. Returns it.
+    /// Adds `child` to this account and returns it. It replaces any existing child with the same name.
     pub fn add(&self, name: &'static str, child: Account) -> Account {
         let mut children = self.0.children.lock();
         children.retain(|(other, _)| *other != name);
@@ -111,7 +112,7 @@ impl Account {
         child
     }
 
-    /// All accounts below this one with their names, each before its own children.
+    /// All descendants of this account with their names, in pre-order.
     pub fn descendants(&self) -> Vec<(&'static str, Account)> {
         let mut all = Vec::new();
         for (name, child) in self.0.children.lock().iter() {
@@ -121,7 +122,7 @@ impl Account {
         all
     }
 
-    /// The bytes that may be in use.
+    /// The limit in bytes.
     #[inline]
     pub fn limit(&self) -> usize {
         self.0.counter.shared.limit
@@ -138,7 +139,7 @@ impl Account {
         self.0.counter.is_above(bytes)
     }
 
-    /// Returns true if no byte is left.
+    /// Returns true if the usage has reached the limit.
     #[inline]
     pub fn is_full(&self) -> bool {
         self.is_above(self.limit().saturating_sub(1))
@@ -157,12 +158,12 @@ impl Account {
             || self.large_queue_for(usize::MAX).is_some_and(Account::has_waiters)
     }
 
-    /// How often a thread's credit did not suffice, so that it wrote the count that all threads share.
+    /// The number of writes to the shared count. A thread writes it only when its own credit is insufficient.
     pub fn shared_writes(&self) -> usize {
         self.0.counter.shared.writes.load(Ordering::Relaxed)
     }
 
-    /// Acquires `bytes`, waiting behind earlier waiters. The caller must not hold a permit of the same account, because
+    /// Acquires `bytes`, waiting in FIFO order. The caller must not hold a permit of the same account, because
     /// that can deadlock the waiters.
     pub async fn acquire(&self, bytes: usize) -> Permit {
         let Some(queue) = self.large_queue_for(bytes) else { return self.wait_for(bytes).await };
@@ -175,13 +176,13 @@ impl Account {
     /// A request larger than the limit is granted when nothing is in use. It could never succeed otherwise, and the
     /// caller's own limit bounds a single request.
     pub fn try_acquire(&self, bytes: usize) -> Option<Permit> {
-        let Some(queue) = self.large_queue_for(bytes) else { return self.take_unless_queued(bytes) };
-        let large = queue.take_unless_queued(bytes)?;
-        Some(self.take_unless_queued(bytes)?.with_large_permit(large))
+        let Some(queue) = self.large_queue_for(bytes) else { return self.try_acquire_if_no_waiters(bytes) };
+        let large = queue.try_acquire_if_no_waiters(bytes)?;
+        Some(self.try_acquire_if_no_waiters(bytes)?.with_large_permit(large))
     }
 
-    /// Shrinks or grows a permit of this account to `bytes`, without waiting. Returns false if it could not grow, and
-    /// leaves it as it was.
+    /// Shrinks or grows a permit of this account to `bytes`, without waiting. If the permit cannot grow, it is left
+    /// unchanged and the result is false.
     pub fn try_resize(&self, permit: &mut Option<Permit>, bytes: usize) -> bool {
         match permit {
             Some(permit) if permit.bytes >= bytes => drop(permit.split(permit.bytes - bytes)),
@@ -209,7 +210,7 @@ impl Account {
         self.0.counter.shared.waiting.load(Ordering::SeqCst) > 0
     }
 
-    fn take_unless_queued(&self, bytes: usize) -> Option<Permit> {
+    fn try_acquire_if_no_waiters(&self, bytes: usize) -> Option<Permit> {
         if self.has_waiters() { None } else { self.take(bytes) }
     }
 
@@ -219,7 +220,7 @@ impl Account {
     }
 
     async fn wait_for(&self, bytes: usize) -> Permit {
-        if let Some(permit) = self.take_unless_queued(bytes) {
+        if let Some(permit) = self.try_acquire_if_no_waiters(bytes) {
             return permit;
         }
 
@@ -279,7 +280,7 @@ impl Charge {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Counts `bytes` instead. Other threads may read the charge, but only one at a time may set it.
+    /// Sets the charge to `bytes`. Other threads may read the charge, but only one at a time may set it.
     #[inline]
     pub fn set(&self, bytes: usize) {
         if bytes != self.bytes() {
@@ -287,7 +288,8 @@ impl Charge {
         }
     }
 
-    /// Uses the calling thread's credit: one thread creates the charges of all connections, and many change them.
+    /// Uses the calling thread's credit: one thread creates the charges of all connections, and many threads change
+    /// them.
     fn change(&self, bytes: usize) {
         let counter = &self.account.0.counter;
         let before = self.bytes();
@@ -295,7 +297,7 @@ impl Charge {
 
         match bytes.checked_sub(before) {
             Some(more) => counter.add(more),
-            None => counter.own_credit().release(before - bytes),
+            None => counter.thread_credit().release(before - bytes),
         }
     }
 }

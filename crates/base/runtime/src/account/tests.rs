@@ -1,4 +1,4 @@
-//! Waiting, rejecting, charging, and the tree.
+//! Tests of memory accounts: waiting, rejection, charges and child accounts.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -13,7 +13,7 @@ fn never_grants_more_than_the_limit() {
     drop(first);
     assert_eq!(account.used(), 40);
     drop(second);
-    assert!(account.try_acquire(1_000).is_some(), "one request beyond the limit passes alone");
+    assert!(account.try_acquire(1_000).is_some(), "an oversized request is granted when nothing is in use");
 }
 
 #[test]
@@ -29,16 +29,16 @@ fn a_steady_load_does_not_write_the_shared_count() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 32)]
 async fn credit_neither_exceeds_the_limit_nor_strands_a_waiter() {
     const LIMIT: usize = 1 << 16;
-    let (account, held) = (Account::new(LIMIT), Arc::new(AtomicUsize::new(0)));
+    let (account, in_use) = (Account::new(LIMIT), Arc::new(AtomicUsize::new(0)));
     let mut tasks = tokio::task::JoinSet::new();
     for seed in 0..32usize {
-        let (account, held) = (account.clone(), held.clone());
+        let (account, in_use) = (account.clone(), in_use.clone());
         tasks.spawn(async move {
             for round in 0..200 {
                 let permit = account.acquire(LIMIT >> ((seed * 7 + round * round) % 17)).await;
-                assert!(held.fetch_add(permit.bytes(), Ordering::SeqCst) + permit.bytes() <= LIMIT);
+                assert!(in_use.fetch_add(permit.bytes(), Ordering::SeqCst) + permit.bytes() <= LIMIT);
                 tokio::task::yield_now().await;
-                held.fetch_sub(permit.bytes(), Ordering::SeqCst);
+                in_use.fetch_sub(permit.bytes(), Ordering::SeqCst);
             }
         });
     }
@@ -49,18 +49,18 @@ async fn credit_neither_exceeds_the_limit_nor_strands_a_waiter() {
 #[tokio::test]
 async fn release_wakes_a_waiter() {
     let account = Account::new(10);
-    let held = account.acquire(10).await;
+    let permit = account.acquire(10).await;
     let waiter = tokio::spawn({
         let account = account.clone();
         async move { account.acquire(5).await.bytes() }
     });
     tokio::task::yield_now().await;
-    drop(held);
+    drop(permit);
     assert_eq!(waiter.await.expect("not cancelled"), 5);
 }
 
 #[tokio::test]
-async fn small_requests_do_not_overtake_a_large_one() {
+async fn small_requests_wait_for_an_earlier_large_one() {
     let account = Account::new(10);
     let (first, second) = (account.acquire(5).await, account.acquire(5).await);
     let wait_for = |bytes| {
@@ -73,7 +73,7 @@ async fn small_requests_do_not_overtake_a_large_one() {
     assert!(account.try_acquire(1).is_none(), "free bytes are reserved for the waiter");
     let small = wait_for(1);
     tokio::task::yield_now().await;
-    assert_eq!(account.used(), 5, "no request overtook the large one");
+    assert_eq!(account.used(), 5, "no request was granted before the large one");
     drop(second);
     let large = large.await.expect("not cancelled");
     assert_eq!((large.bytes(), account.used()), (10, 10));
@@ -92,7 +92,7 @@ async fn waiting_large_requests_do_not_block_small_ones() {
     });
     tokio::task::yield_now().await;
     assert!(account.is_contended());
-    let _small = account.try_acquire(10).expect("it need not wait");
+    let _small = account.try_acquire(10).expect("a small request does not wait");
     drop(first);
     assert_eq!(second.await.expect("not cancelled").bytes(), 60);
 }
@@ -100,11 +100,11 @@ async fn waiting_large_requests_do_not_block_small_ones() {
 #[tokio::test]
 async fn cancelled_waiter_does_not_block_the_next() {
     let account = Account::new(10);
-    let held = account.acquire(5).await;
+    let permit = account.acquire(5).await;
     let timeout = std::time::Duration::from_millis(1);
     assert!(tokio::time::timeout(timeout, account.acquire(10)).await.is_err());
     assert_eq!(account.acquire(5).await.bytes(), 5);
-    drop(held);
+    drop(permit);
 }
 
 #[test]
@@ -135,7 +135,7 @@ async fn charge_exceeds_the_limit_and_its_release_wakes_a_waiter() {
 }
 
 #[test]
-fn used_bytes_equal_all_permits_and_charges_on_any_threads() {
+fn used_bytes_equal_the_sum_of_permits_and_charges_across_threads() {
     const LIMIT: usize = 1 << 20;
     for seed in 0..50 {
         let random = crate::Random::seeded(seed);
@@ -146,8 +146,8 @@ fn used_bytes_equal_all_permits_and_charges_on_any_threads() {
 
         for _ in 0..100 {
             let (index, bytes, is_charge) = (below(4), LIMIT >> below(12) >> 1, below(2) == 0);
-            let held_by_permit = permits[index].as_ref().map_or(0, Permit::bytes);
-            let fits = bytes <= held_by_permit || account.used() + bytes - held_by_permit <= LIMIT;
+            let permit_bytes = permits[index].as_ref().map_or(0, Permit::bytes);
+            let fits = bytes <= permit_bytes || account.used() + bytes - permit_bytes <= LIMIT;
             let mut step = || match is_charge {
                 true => charges[index].set(bytes),
                 false => assert_eq!(account.try_resize(&mut permits[index], bytes), fits, "seed {seed}"),
@@ -158,15 +158,15 @@ fn used_bytes_equal_all_permits_and_charges_on_any_threads() {
                 step();
             }
 
-            let held = charges.iter().map(Charge::bytes).chain(permits.iter().flatten().map(Permit::bytes));
-            let held: usize = held.sum();
-            assert_eq!((account.used(), account.is_over_limit()), (held, held > LIMIT), "seed {seed}");
+            let in_use = charges.iter().map(Charge::bytes).chain(permits.iter().flatten().map(Permit::bytes));
+            let in_use: usize = in_use.sum();
+            assert_eq!((account.used(), account.is_over_limit()), (in_use, in_use > LIMIT), "seed {seed}");
         }
     }
 }
 
 #[test]
-fn tree_lists_each_account_once_behind_its_parent() {
+fn tree_lists_each_account_once_after_its_parent() {
     let node = Account::new(100);
     let connections = node.child("connections", 50);
     connections.add("requests", Account::with_large_queue(16, 2, "large_requests"));

@@ -1,4 +1,4 @@
-//! Counts the system calls in flight below a directory, so that another thread can tell that its disk hangs.
+//! Counts the system calls in flight under a directory, so that another thread can detect a hung disk.
 //!
 //! A call is counted in one of two generations. The observer starts a new generation only when the previous one has
 //! no calls left, so a generation that does not drain holds an old call. A call reads no clock and takes no lock.
@@ -16,42 +16,42 @@ thread_local! {
     static HAS_LOW_PRIORITY: Cell<bool> = const { Cell::new(false) };
 }
 
-/// A thread with the lowest priority can wait seconds for a core, so all its calls count as lengthy.
-pub(crate) fn note_low_priority() {
+/// Marks the calling thread as low priority. It can wait seconds for a core, so all its calls count as lengthy.
+pub(crate) fn mark_low_priority() {
     HAS_LOW_PRIORITY.set(true);
 }
 
-/// How long a call may take on a disk that works.
+/// The kind of a system call, by its expected duration on a healthy disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Call {
     /// A read, a write or an open.
     Brief,
-    /// Its duration has no bound, as for the removal of a large file, which can take seconds of CPU time.
+    /// A call of unbounded duration. For example, removing a large file can take seconds of CPU time.
     Lengthy,
-    /// The fsync of a file. It takes long only while the device works.
+    /// The fsync of a file. On a healthy disk, it is slow only while the device is busy.
     Fsync,
 }
 
 const KINDS: usize = 3;
 
-/// The calls in flight below one directory.
+/// The calls in flight under one directory.
 #[derive(Debug)]
 pub struct Calls {
     root: PathBuf,
     /// The kernel's statistics of the block device.
     statistics: Option<PathBuf>,
-    /// By kind of call.
+    /// The current generation of each kind of call.
     generations: [AtomicUsize; KINDS],
-    /// By kind of call and generation.
+    /// The number of calls in flight, by kind and generation.
     counts: PerThread<[[AtomicUsize; 2]; KINDS]>,
 }
 
-/// What a block device has done since the machine started.
+/// The I/O statistics of a block device since boot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DeviceWork {
     /// The bytes of completed reads and writes.
     pub bytes: u64,
-    /// The time in which it had requests in flight.
+    /// The total time during which the device had requests in flight.
     pub busy: Duration,
 }
 
@@ -68,7 +68,7 @@ impl Calls {
     pub(super) fn new(root: &Path) -> Calls {
         Calls {
             root: root.to_owned(),
-            statistics: statistics_of(root),
+            statistics: statistics_path(root),
             generations: Default::default(),
             counts: PerThread::default(),
         }
@@ -86,7 +86,8 @@ impl Calls {
         InFlight(count)
     }
 
-    /// Is a call in flight that began before the last time that this returned false? Only one thread may call this.
+    /// Returns true if a call is still in flight that began before this method last returned false. Only one thread may
+    /// call this method.
     pub fn has_late(&self, call: Call) -> bool {
         let generation = &self.generations[call as usize];
         let previous = 1 - generation.load(Ordering::Relaxed);
@@ -97,20 +98,21 @@ impl Calls {
         is_late
     }
 
-    /// `None` outside Linux, and for a file system without one block device. It never waits for the disk.
+    /// Reads the device's statistics without waiting for the disk. Returns `None` outside Linux, and for a file system
+    /// that is not backed by a single block device.
     pub fn device_work(&self) -> Option<DeviceWork> {
         parse_statistics(&std::fs::read_to_string(self.statistics.as_ref()?).ok()?)
     }
 }
 
 #[cfg(target_os = "linux")]
-fn statistics_of(root: &Path) -> Option<PathBuf> {
+fn statistics_path(root: &Path) -> Option<PathBuf> {
     let device = rustix::fs::stat(root).ok()?.st_dev;
     Some(format!("/sys/dev/block/{}:{}/stat", rustix::fs::major(device), rustix::fs::minor(device)).into())
 }
 
 #[cfg(not(target_os = "linux"))]
-fn statistics_of(_: &Path) -> Option<PathBuf> {
+fn statistics_path(_: &Path) -> Option<PathBuf> {
     None
 }
 

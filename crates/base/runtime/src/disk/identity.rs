@@ -22,13 +22,13 @@ impl Disk {
                 text.split_whitespace().next().map(str::to_owned)
             }
             Kind::Memory(_) => Some("memory".to_owned()),
-            Kind::Simulated(disk) => Some(disk.starts().to_string()),
+            Kind::Simulated(disk) => Some(disk.boot_count().to_string()),
         }
     }
 
-    /// A number that changes when the file system of this path is mounted again, which drops its unflushed writes. Unlike
-    /// a mount's id, it is the same in each container. `None` for file systems other than ext4, XFS and F2FS on Linux,
-    /// and for macOS's startup disk.
+    /// A number that changes when the path's file system is remounted, which can lose its unflushed writes. Unlike a
+    /// mount id, it is the same in each container. `None` for file systems other than ext4, XFS and F2FS on Linux, and
+    /// for macOS's startup disk.
     pub fn mount_generation(&self, path: &Path) -> Option<u64> {
         if self.is_memory() {
             return None;
@@ -49,7 +49,7 @@ impl Disk {
     }
 
     /// Distinguishes a file from its copies: its creation time, or else its inode number. `chown` and `chmod` do not
-    /// change it. Always 0 for a file on a disk in memory.
+    /// change it. Always 0 for a file on an in-memory disk.
     pub fn file_identity(&self, path: &Path) -> io::Result<u64> {
         if self.is_memory() {
             return if self.exists(path) { Ok(0) } else { Err(io::ErrorKind::NotFound.into()) };
@@ -60,7 +60,7 @@ impl Disk {
     }
 
     /// A file's change time (ctime) in nanoseconds since 1970. Unlike the modification time, a copy cannot preserve it.
-    /// Always 0 on a disk in memory.
+    /// Always 0 on an in-memory disk.
     pub fn changed_ns(&self, path: &Path) -> io::Result<i64> {
         if self.is_memory() {
             return Ok(0);
@@ -71,11 +71,11 @@ impl Disk {
 }
 
 /// macOS does not number its mounts. The startup disk stays mounted until the machine restarts. Any other disk may have
-/// been unplugged since the last process ended, so each process gets a number of its own.
+/// been unplugged since the last process ended, so each process gets its own number.
 fn mount_generation_on_macos(device: u64) -> Option<u64> {
-    static OF_THIS_PROCESS: OnceLock<u64> = OnceLock::new();
+    static PROCESS_GENERATION: OnceLock<u64> = OnceLock::new();
 
     let is_on_device = |path: &&str| std::fs::metadata(path).is_ok_and(|it| it.dev() == device);
     let is_startup_disk = ["/", "/System/Volumes/Data"].iter().any(is_on_device);
-    (!is_startup_disk).then(|| *OF_THIS_PROCESS.get_or_init(|| u64::from_le_bytes(crate::random_bytes())))
+    (!is_startup_disk).then(|| *PROCESS_GENERATION.get_or_init(|| u64::from_le_bytes(crate::random_bytes())))
 }

@@ -9,7 +9,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// Attempts to lock a file that other processes keep deleting.
+/// The maximum number of attempts to lock a file that other processes keep deleting.
 const MAX_ATTEMPTS: usize = 8;
 
 /// Creates and locks the file. Returns `None` if it is locked already, by this process or another.
@@ -20,7 +20,7 @@ pub(super) fn lock(path: &Path) -> io::Result<Option<File>> {
             return Ok(None);
         }
         // Kafka deletes the file when it stops. A lock on a deleted file excludes no other process.
-        if is_named(&file, path)? {
+        if is_at_path(&file, path)? {
             return Ok(Some(file));
         }
     }
@@ -76,10 +76,10 @@ fn lock_open_file_description(file: &File) -> io::Result<()> {
 }
 
 /// Returns true if the path still refers to the open file.
-fn is_named(file: &File, path: &Path) -> io::Result<bool> {
+fn is_at_path(file: &File, path: &Path) -> io::Result<bool> {
     let open = file.metadata()?;
     match std::fs::metadata(path) {
-        Ok(named) => Ok((named.dev(), named.ino()) == (open.dev(), open.ino())),
+        Ok(at_path) => Ok((at_path.dev(), at_path.ino()) == (open.dev(), open.ino())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(error),
     }
@@ -126,10 +126,10 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let path = root.path().join(".lock");
         let file = File::create(&path).unwrap();
-        assert!(is_named(&file, &path).unwrap());
+        assert!(is_at_path(&file, &path).unwrap());
         std::fs::remove_file(&path).unwrap();
-        assert!(!is_named(&file, &path).unwrap());
+        assert!(!is_at_path(&file, &path).unwrap());
         File::create(&path).unwrap();
-        assert!(!is_named(&file, &path).unwrap());
+        assert!(!is_at_path(&file, &path).unwrap());
     }
 }

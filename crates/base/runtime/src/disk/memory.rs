@@ -11,12 +11,12 @@ use super::{Entry, FileStamp, Open};
 
 #[derive(Debug, Default)]
 pub(super) struct MemoryDisk {
-    names: Mutex<Names>,
+    namespace: Mutex<Namespace>,
     locks: Arc<Mutex<BTreeSet<PathBuf>>>,
 }
 
 #[derive(Debug, Default)]
-struct Names {
+struct Namespace {
     files: BTreeMap<PathBuf, Arc<MemoryFile>>,
     directories: BTreeSet<PathBuf>,
     files_created: u64,
@@ -28,120 +28,120 @@ pub(super) struct MemoryFile {
     content: RwLock<Vec<u8>>,
 }
 
-/// A held lock. Dropping it unlocks the path.
+/// The lock on a path. Dropping it unlocks the path.
 #[derive(Debug)]
-pub(super) struct HeldLock {
+pub(super) struct LockGuard {
     path: PathBuf,
     locks: Arc<Mutex<BTreeSet<PathBuf>>>,
 }
 
-impl Drop for HeldLock {
+impl Drop for LockGuard {
     fn drop(&mut self) {
         self.locks.lock().remove(&self.path);
     }
 }
 
-fn missing(path: &Path) -> io::Error {
+fn not_found(path: &Path) -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, format!("{} does not exist", path.display()))
 }
 
 impl MemoryDisk {
-    pub(super) fn open(&self, path: &Path, how: Open) -> io::Result<Arc<MemoryFile>> {
-        let mut names = self.names.lock();
-        match (names.files.get(path), how) {
+    pub(super) fn open(&self, path: &Path, mode: Open) -> io::Result<Arc<MemoryFile>> {
+        let mut namespace = self.namespace.lock();
+        match (namespace.files.get(path), mode) {
             (Some(_), Open::CreateNew) => Err(io::ErrorKind::AlreadyExists.into()),
             (Some(file), _) => Ok(file.clone()),
-            (None, Open::Read | Open::ReadWrite) => Err(missing(path)),
+            (None, Open::Read | Open::ReadWrite) => Err(not_found(path)),
             (None, Open::Create | Open::CreateNew) => {
-                names.require_parent(path)?;
-                Ok(names.create(path, Vec::new()))
+                namespace.require_parent(path)?;
+                Ok(namespace.create(path, Vec::new()))
             }
         }
     }
 
     pub(super) fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        let names = self.names.lock();
-        Ok(names.files.get(path).ok_or_else(|| missing(path))?.content.read().clone())
+        let namespace = self.namespace.lock();
+        Ok(namespace.files.get(path).ok_or_else(|| not_found(path))?.content.read().clone())
     }
 
     pub(super) fn write(&self, path: &Path, content: &[u8]) -> io::Result<()> {
-        let mut names = self.names.lock();
-        names.require_parent(path)?;
-        names.create(path, content.to_vec());
+        let mut namespace = self.namespace.lock();
+        namespace.require_parent(path)?;
+        namespace.create(path, content.to_vec());
         Ok(())
     }
 
     pub(super) fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        let mut names = self.names.lock();
+        let mut namespace = self.namespace.lock();
         for directory in path.ancestors() {
-            names.directories.insert(directory.to_owned());
+            namespace.directories.insert(directory.to_owned());
         }
         Ok(())
     }
 
     pub(super) fn list(&self, path: &Path) -> io::Result<Vec<(Entry, FileStamp)>> {
-        let names = self.names.lock();
-        if !names.directories.contains(path) {
-            return Err(missing(path));
+        let namespace = self.namespace.lock();
+        if !namespace.directories.contains(path) {
+            return Err(not_found(path));
         }
         let entry = |child: &Path, is_dir: bool, length: u64, id: u64| {
             let name = child.file_name().filter(|_| child.parent() == Some(path))?.to_str()?.to_owned();
             Some((Entry { name, is_dir, length }, FileStamp { id, modified_ns: 0 }))
         };
         // Paths are ordered by component, so everything below a directory follows it without a gap.
-        let directories = names.directories.range(path.to_owned()..).take_while(|child| child.starts_with(path));
-        let files = names.files.range(path.to_owned()..).take_while(|(child, _)| child.starts_with(path));
+        let directories = namespace.directories.range(path.to_owned()..).take_while(|child| child.starts_with(path));
+        let files = namespace.files.range(path.to_owned()..).take_while(|(child, _)| child.starts_with(path));
         let directories = directories.filter_map(|child| entry(child, true, 0, 0));
         Ok(directories.chain(files.filter_map(|(child, file)| entry(child, false, file.len(), file.id))).collect())
     }
 
     pub(super) fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let mut names = self.names.lock();
-        if let Some(file) = names.files.remove(from) {
-            names.require_parent(to)?;
-            names.files.insert(to.to_owned(), file);
+        let mut namespace = self.namespace.lock();
+        if let Some(file) = namespace.files.remove(from) {
+            namespace.require_parent(to)?;
+            namespace.files.insert(to.to_owned(), file);
             return Ok(());
         }
-        if !names.directories.contains(from) {
-            return Err(missing(from));
+        if !namespace.directories.contains(from) {
+            return Err(not_found(from));
         }
         let moved = |path: &Path| path.strip_prefix(from).ok().map(|rest| to.join(rest));
-        let names = &mut *names;
-        names.files = std::mem::take(&mut names.files)
+        let namespace = &mut *namespace;
+        namespace.files = std::mem::take(&mut namespace.files)
             .into_iter()
             .map(|(path, file)| (moved(&path).unwrap_or(path), file))
             .collect();
-        names.directories =
-            std::mem::take(&mut names.directories).into_iter().map(|path| moved(&path).unwrap_or(path)).collect();
+        namespace.directories =
+            std::mem::take(&mut namespace.directories).into_iter().map(|path| moved(&path).unwrap_or(path)).collect();
         Ok(())
     }
 
     pub(super) fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.names.lock().files.remove(path).map(|_| ()).ok_or_else(|| missing(path))
+        self.namespace.lock().files.remove(path).map(|_| ()).ok_or_else(|| not_found(path))
     }
 
     pub(super) fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        let mut names = self.names.lock();
-        if !names.directories.contains(path) {
-            return Err(missing(path));
+        let mut namespace = self.namespace.lock();
+        if !namespace.directories.contains(path) {
+            return Err(not_found(path));
         }
-        names.files.retain(|file, _| !file.starts_with(path));
-        names.directories.retain(|directory| !directory.starts_with(path));
+        namespace.files.retain(|file, _| !file.starts_with(path));
+        namespace.directories.retain(|directory| !directory.starts_with(path));
         Ok(())
     }
 
     pub(super) fn exists(&self, path: &Path) -> bool {
-        let names = self.names.lock();
-        names.files.contains_key(path) || names.directories.contains(path)
+        let namespace = self.namespace.lock();
+        namespace.files.contains_key(path) || namespace.directories.contains(path)
     }
 
-    pub(super) fn lock(&self, path: &Path) -> io::Result<Option<HeldLock>> {
-        let free = self.locks.lock().insert(path.to_owned());
-        Ok(free.then(|| HeldLock { path: path.to_owned(), locks: self.locks.clone() }))
+    pub(super) fn lock(&self, path: &Path) -> io::Result<Option<LockGuard>> {
+        let is_acquired = self.locks.lock().insert(path.to_owned());
+        Ok(is_acquired.then(|| LockGuard { path: path.to_owned(), locks: self.locks.clone() }))
     }
 }
 
-impl Names {
+impl Namespace {
     fn create(&mut self, path: &Path, content: Vec<u8>) -> Arc<MemoryFile> {
         self.files_created += 1;
         let file = Arc::new(MemoryFile { id: self.files_created, content: RwLock::new(content) });
@@ -151,7 +151,7 @@ impl Names {
 
     fn require_parent(&self, path: &Path) -> io::Result<()> {
         match path.parent() {
-            Some(parent) if !self.directories.contains(parent) => Err(missing(parent)),
+            Some(parent) if !self.directories.contains(parent) => Err(not_found(parent)),
             _ => Ok(()),
         }
     }

@@ -1,4 +1,4 @@
-//! Files and directories: the operating system's, a disk in memory, or one that simulates power cuts and failures.
+//! Files and directories: the operating system's, an in-memory disk, or one that simulates power cuts and failures.
 
 mod calls;
 mod identity;
@@ -19,7 +19,7 @@ use simulated::SimulatedFile;
 
 use crate::Descriptors;
 
-pub(crate) use calls::note_low_priority;
+pub(crate) use calls::mark_low_priority;
 pub use calls::{Call, Calls, DeviceWork};
 pub use simulated::{Fault, SimulatedDisk};
 
@@ -63,7 +63,7 @@ pub struct Entry {
 pub struct FileStamp {
     /// The inode number.
     pub id: u64,
-    /// The modification time in nanoseconds since 1970. Always 0 on a disk in memory, which has no clock.
+    /// The modification time in nanoseconds since 1970. Always 0 on an in-memory disk, which has no clock.
     pub modified_ns: i64,
 }
 
@@ -84,8 +84,8 @@ pub struct Lock(#[allow(dead_code)] LockKind);
 #[allow(dead_code)]
 enum LockKind {
     Os(std::fs::File),
-    Memory(memory::HeldLock),
-    Simulated(simulated::HeldLock),
+    Memory(memory::LockGuard),
+    Simulated(simulated::LockGuard),
 }
 
 /// An open file, shared by its clones. All reads and writes are positional.
@@ -105,18 +105,19 @@ impl Disk {
         Disk(Kind::Os, None)
     }
 
-    /// A new, empty disk in memory.
+    /// A new, empty in-memory disk.
     pub fn memory() -> Disk {
         Disk(Kind::Memory(Arc::default()), None)
     }
 
-    /// The same files, with the calls below each of these directories counted. A disk in memory counts nothing.
+    /// Returns a handle to the same files that counts the system calls in flight under each of `directories`. An
+    /// in-memory disk counts nothing.
     pub fn watching(&self, directories: &[PathBuf]) -> Disk {
         let watched = || directories.iter().map(|it| Arc::new(Calls::new(it))).collect();
         Disk(self.0.clone(), (!self.is_memory()).then(watched))
     }
 
-    /// The calls of the innermost watched directory that contains this path.
+    /// The call counters of the innermost watched directory that contains this path.
     pub fn calls(&self, path: &Path) -> Option<&Arc<Calls>> {
         let containing = self.1.as_ref()?.iter().filter(|it| path.starts_with(it.root()));
         containing.max_by_key(|it| it.root().as_os_str().len())
@@ -126,32 +127,32 @@ impl Disk {
         self.calls(path).map(|calls| calls.enter(call))
     }
 
-    /// Is this a disk in memory?
+    /// Returns true for an in-memory or simulated disk.
     pub fn is_memory(&self) -> bool {
         !matches!(self.0, Kind::Os)
     }
 
-    /// The process's file descriptor usage. Always `Plenty` for a disk in memory, which uses no descriptors.
+    /// The process's file descriptor usage. Always `Plenty` for an in-memory disk, which uses no descriptors.
     pub fn descriptors(&self) -> Descriptors {
         if self.is_memory() { Descriptors::Plenty } else { Descriptors::now() }
     }
 
     /// Runs work that may wait for a disk. On a worker of a multi-threaded runtime, the worker's other tasks continue
-    /// on another thread. Not for tasks of a `LocalSet`.
+    /// on another thread. It must not be called from a task of a `LocalSet`.
     pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
         let mut work = Some(work);
         let mut result = None;
-        hand_off(&mut || result = work.take().map(|work| work()));
+        block_in_place_dyn(&mut || result = work.take().map(|work| work()));
         result.unwrap_or_else(|| unreachable!("the work runs once"))
     }
 
     /// Opens a file.
-    pub fn open(&self, path: &Path, how: Open) -> io::Result<File> {
+    pub fn open(&self, path: &Path, mode: Open) -> io::Result<File> {
         let _call = self.enter(path, Call::Brief);
         Ok(File(match &self.0 {
-            Kind::Os => FileKind::Os(Arc::new(OsFile::open(path, how, self.calls(path).cloned())?)),
-            Kind::Memory(disk) => FileKind::Memory(disk.open(path, how)?),
-            Kind::Simulated(disk) => FileKind::Simulated(Arc::new(disk.open(path, how)?)),
+            Kind::Os => FileKind::Os(Arc::new(OsFile::open(path, mode, self.calls(path).cloned())?)),
+            Kind::Memory(disk) => FileKind::Memory(disk.open(path, mode)?),
+            Kind::Simulated(disk) => FileKind::Simulated(Arc::new(disk.open(path, mode)?)),
         }))
     }
 
@@ -178,7 +179,7 @@ impl Disk {
         Ok(bytes)
     }
 
-    /// The whole content of a file or a pipe that the user of this process has named. It fails with
+    /// Reads a whole file or pipe whose path the user has specified. Fails with
     /// [`io::ErrorKind::FileTooLarge`] as soon as it has read more than `limit` bytes.
     pub fn read_bounded(&self, path: &Path, limit: usize) -> io::Result<Vec<u8>> {
         let bytes = match &self.0 {
@@ -286,7 +287,7 @@ impl Disk {
         }
     }
 
-    /// Is there a file or directory of this name?
+    /// Returns true if a file or directory exists at `path`.
     pub fn exists(&self, path: &Path) -> bool {
         match &self.0 {
             Kind::Os => path.exists(),
@@ -309,14 +310,14 @@ impl Disk {
     pub fn lock(&self, path: &Path) -> io::Result<Option<Lock>> {
         Ok(match &self.0 {
             Kind::Os => lock::lock(path)?.map(|file| Lock(LockKind::Os(file))),
-            Kind::Memory(disk) => disk.lock(path)?.map(|held| Lock(LockKind::Memory(held))),
-            Kind::Simulated(disk) => disk.lock(path)?.map(|held| Lock(LockKind::Simulated(held))),
+            Kind::Memory(disk) => disk.lock(path)?.map(|guard| Lock(LockKind::Memory(guard))),
+            Kind::Simulated(disk) => disk.lock(path)?.map(|guard| Lock(LockKind::Simulated(guard))),
         })
     }
 }
 
-/// Not generic, so that tokio's part is compiled once.
-fn hand_off(work: &mut dyn FnMut()) {
+/// Calls tokio's `block_in_place`. This function is not generic, so that tokio's code is compiled only once.
+fn block_in_place_dyn(work: &mut dyn FnMut()) {
     match tokio::runtime::Handle::try_current().map(|it| it.runtime_flavor()) {
         Ok(tokio::runtime::RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
         _ => work(),
@@ -342,7 +343,7 @@ impl File {
         }
     }
 
-    /// Like [`File::read_exact_at`], but returns false where it would have to wait for the disk or the file ends.
+    /// Like [`File::read_exact_at`], but returns false if the read would wait for the disk or the file is too short.
     pub fn read_exact_if_cached_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<bool> {
         match self.read_cached_at(buffer, offset) {
             Some(done) => Ok(done == buffer.len()),
@@ -350,7 +351,7 @@ impl File {
         }
     }
 
-    /// Reads as much as the page cache has. `None` if a plain read must be used.
+    /// Reads only the bytes that are in the page cache. `None` if a plain read must be used.
     fn read_cached_at(&self, buffer: &mut [u8], offset: u64) -> Option<usize> {
         match &self.0 {
             FileKind::Os(file) => file.read_cached_at(buffer, offset),
@@ -435,7 +436,7 @@ impl File {
         let _call = self.enter(Call::Lengthy);
         match &self.0 {
             FileKind::Os(file) => file.allocate(length),
-            // A disk in memory is never full.
+            // An in-memory disk is never full.
             FileKind::Memory(_) => Ok(()),
             FileKind::Simulated(file) => file.set_len(length),
         }
@@ -450,7 +451,7 @@ impl File {
         }
     }
 
-    /// The modification time in milliseconds since 1970. `None` for a disk in memory.
+    /// The modification time in milliseconds since 1970. `None` for an in-memory disk.
     pub fn modified_ms(&self) -> io::Result<Option<i64>> {
         match &self.0 {
             FileKind::Os(file) => file.modified_ms().map(Some),
@@ -463,7 +464,7 @@ impl File {
         Ok(self.len()? == 0)
     }
 
-    /// The underlying file. `None` for a disk in memory.
+    /// The underlying file. `None` for an in-memory disk.
     #[cfg(target_os = "linux")]
     pub(crate) fn os_file(&self) -> Option<&std::fs::File> {
         match &self.0 {
@@ -525,14 +526,14 @@ mod tests {
     }
 
     #[test]
-    fn memory_behaves_like_a_disk() {
+    fn memory_disk_meets_the_disk_contract() {
         let disk = Disk::memory();
         disk.create_dir_all(Path::new("/data")).unwrap();
         check_disk_contract(&disk, "/data".into());
     }
 
     #[test]
-    fn simulated_disk_behaves_like_a_disk() {
+    fn simulated_disk_meets_the_disk_contract() {
         let disk = SimulatedDisk::new(1).disk();
         disk.create_dir_all(Path::new("/data")).unwrap();
         check_disk_contract(&disk, "/data".into());
@@ -558,7 +559,7 @@ mod tests {
     }
 
     #[test]
-    fn the_operating_system_behaves_like_a_disk() {
+    fn os_disk_meets_the_disk_contract() {
         let root = tempfile::tempdir().unwrap();
         check_disk_contract(&Disk::os(), root.path().to_owned());
     }

@@ -1,4 +1,4 @@
-//! Files of the operating system.
+//! File operations on the operating system's file system.
 
 use std::fs::{DirEntry, File, Metadata, OpenOptions};
 use std::io::{self, IoSlice, Write};
@@ -13,17 +13,17 @@ use super::{Calls, Entry, FileStamp, Open, Space};
 const MAX_PIECES: usize = 1024;
 /// Pieces up to this total size are copied into one buffer, which is cheaper than the kernel's cost per piece.
 const MAX_GATHERED_BYTES: usize = 2048;
-/// The size of each write that fills a file where `fallocate` does not work.
+/// The size of each write when a file is filled because `fallocate` is not supported.
 const FILL_CHUNK_BYTES: u64 = 1024 * 1024;
 
 #[derive(Debug)]
 pub(super) struct OsFile(File, Option<Arc<Calls>>);
 
 impl OsFile {
-    pub(super) fn open(path: &Path, how: Open, calls: Option<Arc<Calls>>) -> io::Result<OsFile> {
+    pub(super) fn open(path: &Path, mode: Open, calls: Option<Arc<Calls>>) -> io::Result<OsFile> {
         let mut options = OpenOptions::new();
-        options.read(true).write(how != Open::Read);
-        match how {
+        options.read(true).write(mode != Open::Read);
+        match mode {
             Open::Read | Open::ReadWrite => {}
             Open::Create => {
                 options.create(true);
@@ -34,7 +34,8 @@ impl OsFile {
         }
         let file = options.open(path)?;
         // A read after a write would update the access time. That can wait for the file system's journal, even if the
-        // bytes are cached. Only the file's owner may turn it off, so a flag of `open` could fail the call.
+        // bytes are cached. Only the file's owner may set `O_NOATIME`, so passing the flag to `open` could make that
+        // call fail.
         #[cfg(target_os = "linux")]
         let _ = rustix::fs::fcntl_setfl(&file, rustix::fs::OFlags::NOATIME);
         Ok(OsFile(file, calls))
@@ -62,7 +63,7 @@ impl OsFile {
         Ok(filled)
     }
 
-    /// Reads as much as the page cache has. `None` if the system cannot tell.
+    /// Reads only the bytes that are in the page cache. `None` if the system does not support such a read.
     #[cfg(target_os = "linux")]
     pub(super) fn read_cached_at(&self, buffer: &mut [u8], offset: u64) -> Option<usize> {
         let flags = rustix::io::ReadWriteFlags::NOWAIT;
@@ -166,14 +167,14 @@ impl OsFile {
         self.fill(length)
     }
 
-    /// Writes random bytes, which take blocks also on a file system that compresses or deduplicates.
+    /// Writes random bytes, which occupy blocks even on a file system that compresses or deduplicates.
     fn fill(&self, length: u64) -> io::Result<()> {
         let random = crate::Random::seeded(u64::from_le_bytes(crate::random_bytes()));
         let mut position = 0;
         while position < length {
             let count = (length - position).min(FILL_CHUNK_BYTES);
-            let noise: Vec<u8> = (0..count.div_ceil(8)).flat_map(|_| random.next_u64().to_le_bytes()).collect();
-            self.0.write_all_at(&noise[..count as usize], position)?;
+            let chunk: Vec<u8> = (0..count.div_ceil(8)).flat_map(|_| random.next_u64().to_le_bytes()).collect();
+            self.0.write_all_at(&chunk[..count as usize], position)?;
             position += count;
         }
         Ok(())
@@ -210,7 +211,8 @@ pub(super) fn list(path: &Path) -> io::Result<Vec<(Entry, FileStamp)>> {
     Ok(entries)
 }
 
-/// `None` for a directory. Symbolic links are followed, and only they need a lookup of the whole path.
+/// Returns a file's metadata, or `None` for a directory. Follows symbolic links, the only entries that need a lookup of
+/// the whole path.
 fn metadata_of_file(entry: &DirEntry) -> io::Result<Option<Metadata>> {
     let metadata = match entry.file_type()? {
         kind if kind.is_dir() => return Ok(None),
@@ -271,9 +273,9 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn reads_leave_the_access_time_alone() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = OsFile::open(&folder.path().join("a.log"), Open::Create, None).unwrap();
+    fn reads_do_not_update_the_access_time() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = OsFile::open(&directory.path().join("a.log"), Open::Create, None).unwrap();
         file.write_all_at(&[IoSlice::new(b"hello")], 0).unwrap();
         file.0.set_times(std::fs::FileTimes::new().set_accessed(UNIX_EPOCH)).unwrap();
 
@@ -283,8 +285,8 @@ mod tests {
 
     #[test]
     fn a_sparse_file_is_filled_with_blocks_that_all_differ() {
-        let (folder, length) = (tempfile::tempdir().unwrap(), 2 * FILL_CHUNK_BYTES + 3);
-        let path = folder.path().join("reserve");
+        let (directory, length) = (tempfile::tempdir().unwrap(), 2 * FILL_CHUNK_BYTES + 3);
+        let path = directory.path().join("reserve");
         let file = OsFile::open(&path, Open::Create, None).unwrap();
         file.0.set_len(length).unwrap();
         assert!(!file.is_allocated().unwrap());

@@ -3,8 +3,8 @@
 use super::Disk;
 
 impl Disk {
-    /// The calling thread's voluntary context switches, for the price of a system call. `None` outside Linux, and for a
-    /// disk in memory, whose tests must be repeatable.
+    /// The number of voluntary context switches of the calling thread. Costs one system call. `None` outside Linux, and
+    /// for an in-memory disk, because tests must be deterministic.
     pub fn thread_sleeps(&self) -> Option<u64> {
         if self.is_memory() { None } else { voluntary_switches() }
     }
@@ -17,7 +17,7 @@ fn voluntary_switches() -> Option<u64> {
     let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
     // SAFETY: `usage` outlives the call.
     let result = unsafe { libc::getrusage(libc::RUSAGE_THREAD, &raw mut usage) };
-    // A sandbox that does not count reports 0.
+    // A sandbox that does not count context switches reports 0.
     (result == 0 && usage.ru_nvcsw > 0).then_some(usage.ru_nvcsw as u64)
 }
 
@@ -35,7 +35,7 @@ mod tests {
     #[test]
     fn sleeping_raises_the_count() {
         let before = Disk::os().thread_sleeps();
-        // One sleep can be over before its thread has left the CPU.
+        // A single sleep can end before the thread is descheduled.
         (0..10).for_each(|_| std::thread::sleep(Duration::from_millis(1)));
         assert!(Disk::os().thread_sleeps() > before);
         assert_eq!(Disk::memory().thread_sleeps(), None);

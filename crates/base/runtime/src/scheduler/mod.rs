@@ -11,10 +11,10 @@ use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 
 pub use self::runtimes::{Runtimes, all_runtimes, next_runtime, worker_count};
 
-/// Lets another worker run the task that this thread has woken last. Call it before work that may take long.
+/// Lets another worker run the task that this thread woke most recently. Call it before work that may be slow.
 ///
-/// tokio keeps that task for this worker, where no other can steal it, and has no call to give it up. But a newer task
-/// takes its place, and tokio then queues the older one and wakes another worker.
+/// tokio keeps that task in this worker's LIFO slot, where no other worker can steal it, and has no API to empty the
+/// slot. Spawning an empty task replaces it, and tokio then queues the older task and wakes another worker.
 #[cold]
 pub fn share_woken_task() {
     if let Ok(runtime) = Handle::try_current()
@@ -41,7 +41,7 @@ pub fn serving_threads(name: &str, max_workers: usize, poll: Duration) -> io::Re
     }
 }
 
-/// One worker for each core, up to this limit.
+/// One worker for each core, up to `max_workers`.
 fn default_workers(max_workers: usize) -> usize {
     std::thread::available_parallelism().map_or(1, usize::from).min(max_workers.max(1))
 }

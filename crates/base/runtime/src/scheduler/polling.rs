@@ -18,13 +18,13 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::Notify;
 
-/// Shorter than the usual `fetch.max.wait.ms` of consumers.
+/// The period of the timer in [`Polling::tick`]. It is shorter than the usual `fetch.max.wait.ms` of consumers.
 const TICK: Duration = Duration::from_millis(50);
 
 thread_local! {
     /// When this thread last ran out of work.
     static IDLE_SINCE: Cell<Option<Instant>> = const { Cell::new(None) };
-    /// How long it then stayed idle.
+    /// The duration of this thread's last idle period.
     static LAST_WAIT: Cell<Duration> = const { Cell::new(Duration::MAX) };
 }
 
@@ -35,12 +35,17 @@ struct Polling {
     /// A thread has busy-polled since the last tick.
     has_polled: AtomicBool,
     is_ticking: AtomicBool,
-    tick_again: Notify,
+    restart_tick: Notify,
 }
 
 pub(super) fn build(mut builder: Builder, max_poll_time: Duration) -> io::Result<Runtime> {
-    let (epoll, has_polled, is_ticking, tick_again) = Default::default();
-    let polling = Arc::new(Polling { max_poll_time, epoll, has_polled, is_ticking, tick_again });
+    let polling = Arc::new(Polling {
+        max_poll_time,
+        epoll: OnceLock::new(),
+        has_polled: AtomicBool::new(false),
+        is_ticking: AtomicBool::new(false),
+        restart_tick: Notify::new(),
+    });
     let for_workers = polling.clone();
     builder.on_thread_park(move || for_workers.wait());
     builder.on_thread_unpark(|| LAST_WAIT.set(IDLE_SINCE.get().map_or(Duration::MAX, |since| since.elapsed())));
@@ -48,13 +53,13 @@ pub(super) fn build(mut builder: Builder, max_poll_time: Duration) -> io::Result
     // tokio does not expose its epoll descriptor, so compare the process's descriptors before and after the build.
     let before = epolls()?;
     let runtime = builder.build()?;
-    let number = epolls()?.difference(&before).next().copied();
-    let number =
-        number.ok_or_else(|| io::Error::other("cannot find the runtime's epoll descriptor in /proc/self/fd"))?;
+    let raw_fd = epolls()?.difference(&before).next().copied();
+    let raw_fd =
+        raw_fd.ok_or_else(|| io::Error::other("cannot find the runtime's epoll descriptor in /proc/self/fd"))?;
 
-    #[allow(unsafe_code, reason = "a file that is known by its number alone")]
-    // SAFETY: the runtime has opened it, and keeps it open beyond this statement.
-    let epoll = unsafe { BorrowedFd::borrow_raw(number) }.try_clone_to_owned()?;
+    #[allow(unsafe_code, reason = "only the raw descriptor is available")]
+    // SAFETY: the runtime has opened the descriptor, and keeps it open beyond this statement.
+    let epoll = unsafe { BorrowedFd::borrow_raw(raw_fd) }.try_clone_to_owned()?;
     polling.epoll.get_or_init(|| Mutex::new(epoll));
     runtime.spawn(async move { polling.tick().await });
     Ok(runtime)
@@ -73,7 +78,7 @@ impl Polling {
     /// one. For such a timer tokio wakes its epoll, finds no task, and sleeps without calling the park hook again.
     async fn tick(&self) {
         loop {
-            self.tick_again.notified().await;
+            self.restart_tick.notified().await;
             while self.has_polled.swap(false, Ordering::Relaxed) {
                 tokio::time::sleep(TICK).await;
             }
@@ -92,7 +97,7 @@ impl Polling {
 
         self.has_polled.store(true, Ordering::Relaxed);
         if !self.is_ticking.swap(true, Ordering::Relaxed) {
-            return self.tick_again.notify_one();
+            return self.restart_tick.notify_one();
         }
 
         let mut poll_fds = [PollFd::new(&*epoll, PollFlags::IN)];

@@ -1,10 +1,12 @@
 //! `Runtimes`: the worker threads of a node, divided among several tokio runtimes.
 //!
-//! One thread at a time polls a runtime's sockets, and one lock guards its timers. That limits the requests of a
-//! runtime, whatever the number of its workers. So a large node has several, and spreads its connections over them.
-//! The node starts on the first, and a task that is not spread stays on the runtime that spawns it.
+//! One thread at a time polls a runtime's sockets, and one lock guards its timers. This limits a runtime's request
+//! rate, regardless of its number of workers. A large node therefore has several runtimes, and distributes its
+//! connections over them. The node starts on the first runtime, and all other tasks stay on the runtime that spawns
+//! them.
 //!
-//! The functions of this module also work on a runtime that was built elsewhere, which is then the only one.
+//! The functions of this module also work on a runtime that was built elsewhere, and treat it as the node's only
+//! runtime.
 
 use std::io;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -17,11 +19,12 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use super::{default_workers, serving_threads};
 use crate::host::raise_open_file_limit;
 
-/// Workers steal tasks only within their runtime, so a busy or blocked worker needs others beside it.
+/// Workers steal tasks only within their runtime, so a busy or blocked worker needs other workers in the same runtime.
 const MIN_WORKERS: usize = 4;
 /// A runtime holds four file descriptors. Together, the runtimes take at most 1/64 of the open file limit.
 const OPEN_FILES_PER_RUNTIME: u64 = 256;
-/// tokio's default limit. The first runtime has the background work and keeps it, and the others divide it once more.
+/// tokio's default limit on blocking threads. The first runtime runs the background work and keeps the full limit. Each
+/// other runtime gets this limit divided by the number of runtimes.
 const BLOCKING_THREADS: usize = 512;
 const MIN_BLOCKING_THREADS: usize = 64;
 /// 2³² divided by the golden ratio.
@@ -33,8 +36,8 @@ static NODES: Mutex<Vec<Weak<Handles>>> = Mutex::new(Vec::new());
 #[derive(Debug)]
 struct Handles {
     all: Vec<Handle>,
-    /// The number of tasks that have been spread. It wraps around.
-    spread: AtomicU32,
+    /// The number of connections that have been assigned to a runtime. It wraps around.
+    assigned: AtomicU32,
 }
 
 /// Owns the runtimes of a node. Like a single runtime, it must not be dropped in async code.
@@ -49,7 +52,7 @@ pub struct Runtimes {
 impl Runtimes {
     /// Starts the workers that [`serving_threads`] would start, with one runtime for every four of them.
     ///
-    /// Busy polling keeps one runtime, because each runtime would need a core of its own to poll.
+    /// With busy polling there is only one runtime, because each runtime would need its own core to poll.
     pub fn start(name: &str, max_workers: usize, poll: Duration) -> io::Result<Runtimes> {
         let workers = match std::env::var_os("TOKIO_WORKER_THREADS") {
             // With one runtime, tokio reads the variable too, and reports an invalid value.
@@ -63,10 +66,10 @@ impl Runtimes {
             let first = serving_threads(name, max_workers, poll)?;
             return Ok(Runtimes { first, others: Vec::new(), _handles: None });
         }
-        Runtimes::divided(name, workers, count)
+        Runtimes::start_multiple(name, workers, count)
     }
 
-    fn divided(name: &str, workers: usize, count: usize) -> io::Result<Runtimes> {
+    fn start_multiple(name: &str, workers: usize, count: usize) -> io::Result<Runtimes> {
         assert!((2..=workers).contains(&count), "{count} runtimes for {workers} workers");
 
         let build = |index: usize| {
@@ -83,7 +86,7 @@ impl Runtimes {
         let others = (1..count).map(build).collect::<io::Result<Vec<_>>>()?;
 
         let all = std::iter::once(&first).chain(&others).map(|runtime| runtime.handle().clone()).collect();
-        let handles = Arc::new(Handles { all, spread: AtomicU32::new(0) });
+        let handles = Arc::new(Handles { all, assigned: AtomicU32::new(0) });
         let mut nodes = NODES.lock();
         nodes.retain(|node| node.strong_count() > 0);
         nodes.push(Arc::downgrade(&handles));
@@ -99,17 +102,17 @@ impl Runtimes {
     /// Drops the tasks of all runtimes, and waits at most `timeout` in total for their threads.
     pub fn shutdown_timeout(self, timeout: Duration) {
         let deadline = Instant::now() + timeout;
-        // The first is last, because connections depend on its background tasks.
+        // The first runtime stops last, because connections depend on its background tasks.
         for runtime in self.others.into_iter().chain([self.first]) {
             runtime.shutdown_timeout(deadline.saturating_duration_since(Instant::now()));
         }
     }
 }
 
-/// The runtime for a new connection of the caller's node. `None` if the node has only one.
+/// The runtime for a new connection of the caller's node. `None` if the node has only one runtime.
 pub fn next_runtime() -> Option<Handle> {
     let node = current_node()?;
-    let number = node.spread.fetch_add(1, Ordering::Relaxed);
+    let number = node.assigned.fetch_add(1, Ordering::Relaxed);
     Some(node.all[runtime_index(number, node.all.len())].clone())
 }
 
@@ -133,8 +136,8 @@ fn current_node() -> Option<Arc<Handles>> {
 }
 
 fn runtime_count(workers: usize, open_file_limit: u64) -> usize {
-    let affordable = usize::try_from(open_file_limit / OPEN_FILES_PER_RUNTIME).unwrap_or(usize::MAX);
-    (workers / MIN_WORKERS).min(affordable).max(1)
+    let max_by_file_limit = usize::try_from(open_file_limit / OPEN_FILES_PER_RUNTIME).unwrap_or(usize::MAX);
+    (workers / MIN_WORKERS).min(max_by_file_limit).max(1)
 }
 
 /// Fibonacci hashing, which also spreads every second or third connection evenly. Round robin would not: if each client
@@ -153,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn runtimes_follow_the_workers_and_the_open_file_limit() {
+    fn runtime_count_depends_on_workers_and_the_open_file_limit() {
         let counts = [0, 1, 2, 7, 8, 11, 16, 64].map(|workers| runtime_count(workers, u64::MAX));
         assert_eq!(counts, [1, 1, 1, 1, 2, 2, 4, 16]);
         assert_eq!([0, 256, 1024, 4096].map(|limit| runtime_count(64, limit)), [1, 1, 4, 16]);
@@ -173,9 +176,9 @@ mod tests {
     }
 
     #[test]
-    fn every_runtime_gets_tasks_and_knows_the_workers_of_its_node() {
-        let runtimes = Runtimes::divided("test", 7, 3).unwrap();
-        let _other_node = Runtimes::divided("other", 2, 2).unwrap();
+    fn every_runtime_gets_tasks_and_reports_the_worker_count_of_its_node() {
+        let runtimes = Runtimes::start_multiple("test", 7, 3).unwrap();
+        let _other_node = Runtimes::start_multiple("other", 2, 2).unwrap();
 
         let mut used = HashSet::new();
         runtimes.block_on(async {
@@ -196,7 +199,7 @@ mod tests {
 
     #[test]
     fn shutdown_drops_the_tasks_of_every_runtime() {
-        let runtimes = Runtimes::divided("test", 3, 3).unwrap();
+        let runtimes = Runtimes::start_multiple("test", 3, 3).unwrap();
         let mut receivers = Vec::new();
         for runtime in runtimes.block_on(async { all_runtimes() }) {
             let (mut sender, receiver) = oneshot::channel::<()>();

@@ -12,13 +12,15 @@ const REDUCED_OUTBOX_BYTES: usize = 64 * 1024;
 const FREE_RESPONSE_BYTES: usize = 128 * 1024;
 
 impl<S: Service> Connection<'_, S> {
-    /// This is all of the connection's backpressure: while it is false, the socket is not read.
+    /// Returns true if another request may start. This is the connection's only backpressure: while it returns false,
+    /// the socket is not read.
     pub(super) fn can_start_request(&self) -> bool {
         if self.lacks_response_memory || self.service.blocks_later_requests(&self.session) {
             return false;
         }
 
-        // A frame that holds a part of the request budget is read to its end even so, because others need that memory.
+        // Even during throttling, a frame that holds a request permit is read to its end, because other connections
+        // need that memory.
         let is_throttled = self.throttle.is_some() || self.in_flight.has_throttled_response();
         if is_throttled && !self.frames.holds_budget() {
             return false;
@@ -36,8 +38,8 @@ impl<S: Service> Connection<'_, S> {
         self.timeouts.authentication_deadline.is_none()
     }
 
-    /// Switches to the normal limits once the client has authenticated, and to the budgets of peers once it is known
-    /// to be another node. Any request can change that, so this runs before each frame.
+    /// Switches to the normal limits once the client has authenticated, and to the peer budgets once the client is
+    /// known to be another node. Any request can change either condition, so this runs before each frame.
     pub(super) fn update_limits(&mut self) {
         if !self.is_authenticated() {
             if !self.service.is_authenticated(&self.session) {
@@ -59,8 +61,8 @@ impl<S: Service> Connection<'_, S> {
         }
     }
 
-    /// Runs `receive`, and charges the requests that it leaves in flight with what it allocated: the decoded requests,
-    /// and the buffers that they keep alive.
+    /// Runs `receive`, and charges its allocations to the new requests that are still in flight. These are the decoded
+    /// requests, and the buffers that they keep alive.
     pub(super) fn charging_new_requests<T>(&mut self, receive: impl FnOnce(&mut Self) -> T) -> T {
         let meter = Meter::start();
         let buffers_before = self.buffer_memory();
@@ -96,6 +98,6 @@ impl<S: Service> Connection<'_, S> {
     fn release_response_memory(&mut self) {
         self.response_permit = None;
         self.lacks_response_memory = false;
-        self.timeouts.forget_unread_responses();
+        self.timeouts.clear_unread_responses();
     }
 }

@@ -29,8 +29,8 @@ use crate::frames::Frames;
 use crate::open_connections::Registration;
 use crate::outbox::Outbox;
 use crate::pipeline::Pipeline;
+use crate::time_slice::TimeSlice;
 use crate::transport::Transport;
-use crate::turn::Turn;
 use crate::unsent::Unsent;
 use crate::wake_chain::{RestOfChain, WakeChain};
 use crate::wake_filter::WakeFilter;
@@ -64,19 +64,19 @@ pub(crate) struct Connection<'h, S: Service> {
 
     /// This connection's entry in the node's memory accounting.
     registration: &'h Registration,
-    /// Covers as much of the unsent responses as the response account could grant.
+    /// The permit for the unsent responses. It is smaller than they are if the response budget is exhausted.
     response_permit: Option<Permit>,
-    /// They take more than that, so no request starts until they are sent.
+    /// The unsent responses exceed `response_permit`, so no request starts until they are sent.
     lacks_response_memory: bool,
-    /// The next frame waits for memory from the request budget.
+    /// The pending request for the next frame's memory from the request budget.
     memory_request: Option<Pin<Box<dyn Future<Output = Permit> + Send>>>,
-    /// The connection comes from another node, and uses the budgets of peers.
+    /// The connection comes from another node, and uses the peer budgets.
     is_peer: bool,
 
     timeouts: Timeouts,
     /// The client has exceeded a quota. No request starts before this timer expires.
     throttle: Option<Pin<Box<Sleep>>>,
-    /// No more requests are read. The connection ends for this reason when its responses are sent.
+    /// Once set, no more requests are read, and the connection closes with this reason after its responses are sent.
     ending: Option<End>,
 }
 
@@ -147,7 +147,7 @@ impl<'h, S: Service> Connection<'h, S> {
 
         let chain = poll_fn(|context| Poll::Ready(WakeChain::new(context.waker().clone()))).await;
         let end = poll_fn(|_| chain.poll(&mut poll)).await;
-        // No other connection must wait for this one while it closes.
+        // Other connections must not wait for this one while it closes.
         drop(chain);
 
         if !matches!(end, End::Io(_)) {
@@ -161,8 +161,9 @@ impl<'h, S: Service> Connection<'h, S> {
             self.service.closed(&self.session);
         }
 
-        // Every complete frame was started before the end of the stream was read, so what is left is incomplete.
-        if matches!(end, End::Peer) && self.frames.is_partial() { End::Torn } else { end }
+        // Every complete frame was started before the end of the stream was read, so any remaining bytes are an
+        // incomplete frame.
+        if matches!(end, End::Peer) && self.frames.is_partial() { End::Truncated } else { end }
     }
 
     /// Does everything that is possible without waiting. `Ok` means that the task will be woken when there is more to
@@ -172,7 +173,7 @@ impl<'h, S: Service> Connection<'h, S> {
         self.in_flight.poll(context);
         self.poll_throttle(context);
 
-        let mut turn = Turn::default();
+        let mut time_slice = TimeSlice::default();
         loop {
             let sent = self.send_responses(context)?;
             if sent.is_ready()
@@ -182,14 +183,14 @@ impl<'h, S: Service> Connection<'h, S> {
                 return Err(end);
             }
 
-            // A response may just have started a throttle time, whose end must wake this task.
+            // A response may just have started throttling. Poll the timer, so that it wakes this task.
             self.poll_throttle(context);
             self.report_memory();
 
-            if !self.may_receive(&turn, context) {
+            if !self.may_receive(&time_slice, context) {
                 return Ok(());
             }
-            if self.receive_requests(&mut turn, context)?.is_pending() {
+            if self.receive_requests(&mut time_slice, context)?.is_pending() {
                 return Ok(());
             }
         }

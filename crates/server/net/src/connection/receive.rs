@@ -9,15 +9,15 @@ use tokio::time::Instant;
 use super::Connection;
 use crate::Service;
 use crate::end::End;
-use crate::frames::Cut;
-use crate::turn::Turn;
+use crate::frames::NextFrame;
+use crate::time_slice::TimeSlice;
 
 /// When requests that arrived together have allocated this much, their memory is reported before another one starts.
 const MAX_UNREPORTED_BYTES: isize = 1024 * 1024;
 
 impl<S: Service> Connection<'_, S> {
-    /// May the connection read and start more requests now? If not, whatever changes that wakes the task.
-    pub(super) fn may_receive(&mut self, turn: &Turn, context: &mut Context<'_>) -> bool {
+    /// Returns true if the connection may read and start more requests now. Otherwise the task is woken when it may.
+    pub(super) fn may_receive(&mut self, time_slice: &TimeSlice, context: &mut Context<'_>) -> bool {
         if self.ending.is_some() || !self.can_start_request() {
             // This connection could not use the memory now, and would block the connections that are queued behind it.
             self.memory_request = None;
@@ -28,13 +28,17 @@ impl<S: Service> Connection<'_, S> {
             context.waker().wake_by_ref();
             return false;
         }
-        turn.poll_continue(context).is_ready()
+        time_slice.poll_continue(context).is_ready()
     }
 
     /// Reads once, and starts the requests that are complete. `Pending` means that the connection waits for more bytes,
     /// or for the memory of a frame.
-    pub(super) fn receive_requests(&mut self, turn: &mut Turn, context: &mut Context<'_>) -> Result<Poll<()>, End> {
-        let received = self.charging_new_requests(|connection| connection.poll_receive(turn, context));
+    pub(super) fn receive_requests(
+        &mut self,
+        time_slice: &mut TimeSlice,
+        context: &mut Context<'_>,
+    ) -> Result<Poll<()>, End> {
+        let received = self.charging_new_requests(|connection| connection.poll_receive(time_slice, context));
 
         match received {
             Poll::Ready(Ok(())) => Ok(Poll::Ready(())),
@@ -55,7 +59,7 @@ impl<S: Service> Connection<'_, S> {
         }
     }
 
-    fn poll_receive(&mut self, turn: &mut Turn, context: &mut Context<'_>) -> Poll<Result<(), End>> {
+    fn poll_receive(&mut self, time_slice: &mut TimeSlice, context: &mut Context<'_>) -> Poll<Result<(), End>> {
         if let Some(memory_request) = &mut self.memory_request {
             let permit = ready!(memory_request.as_mut().poll(context));
             self.memory_request = None;
@@ -70,14 +74,14 @@ impl<S: Service> Connection<'_, S> {
             return Poll::Ready(Ok(()));
         }
         if self.memory_request.is_some() {
-            // It is new, and the next round polls it.
+            // The memory request was just created, and the next iteration polls it.
             return Poll::Ready(Ok(()));
         }
 
         let bytes = ready!(self.poll_read(context))?;
         let now = Instant::now();
         self.timeouts.last_active = now;
-        turn.note_read(bytes);
+        time_slice.record_read(bytes);
         self.service.received(bytes);
 
         let started = self.start_requests(context)?;
@@ -102,7 +106,7 @@ impl<S: Service> Connection<'_, S> {
         }
     }
 
-    /// Starts the requests whose frames are complete, as far as the limits allow, and returns their number.
+    /// Starts the requests whose frames are complete, within the connection's limits, and returns their number.
     fn start_requests(&mut self, context: &mut Context<'_>) -> Result<usize, End> {
         let first_new = self.in_flight.len();
         let meter = Meter::start();
@@ -111,8 +115,8 @@ impl<S: Service> Connection<'_, S> {
 
         while self.can_start_request() && meter.net_allocated() < MAX_UNREPORTED_BYTES {
             self.update_limits();
-            match self.frames.cut() {
-                Ok(Cut::Frame(frame)) => {
+            match self.frames.next_frame() {
+                Ok(NextFrame::Frame(frame)) => {
                     // The request may block on the disk.
                     self.rest_of_chain.release();
                     started += 1;
@@ -121,12 +125,12 @@ impl<S: Service> Connection<'_, S> {
                         break;
                     }
                 }
-                Ok(Cut::WantsBudget(bytes)) => {
+                Ok(NextFrame::NeedsMemory(bytes)) => {
                     let budget = self.frames.budget().clone();
                     self.memory_request = Some(Box::pin(async move { budget.acquire(bytes).await }));
                     break;
                 }
-                Ok(Cut::Incomplete) => break,
+                Ok(NextFrame::Incomplete) => break,
                 Err(error) => {
                     invalid_frame = Some(error);
                     break;
@@ -135,7 +139,7 @@ impl<S: Service> Connection<'_, S> {
         }
 
         // Produce requests have only queued their batches so far. They are written together, even if an invalid frame
-        // follows, and the second poll finds the results.
+        // follows, and a second poll collects the results.
         if started > 0 {
             self.service.flush_appends(&self.session);
             self.in_flight.poll_new(first_new, context);
@@ -147,7 +151,7 @@ impl<S: Service> Connection<'_, S> {
         }
     }
 
-    /// Runs a request until it first waits. This part of all requests therefore runs in the order of their arrival.
+    /// Runs a request until it first waits. The work before the first wait therefore runs in request order.
     fn start_request(&mut self, frame: Bytes, context: &mut Context<'_>) {
         let api_key = self.service.api_key(&frame);
         let mut reply = self.service.call(&self.session, frame);

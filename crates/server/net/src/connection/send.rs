@@ -14,7 +14,7 @@ use crate::{Answer, Segments, Service};
 const MAX_CHAINED_BYTES: usize = 256 * 1024;
 
 impl<S: Service> Connection<'_, S> {
-    /// Sends the responses that are next in order, as far as the socket takes them. `Ready` means that it took all.
+    /// Sends the responses that are next in order, until the socket is full. `Ready` means that all of them were sent.
     pub(super) fn send_responses(&mut self, context: &mut Context<'_>) -> Result<Poll<()>, End> {
         while let Some((api_key, response)) = self.in_flight.pop_completed() {
             self.queue_response(api_key, response);
@@ -34,13 +34,13 @@ impl<S: Service> Connection<'_, S> {
         let unsent_bytes = self.outbox.bytes();
         if unsent_bytes < queued_bytes {
             self.service.sent(queued_bytes - unsent_bytes);
-            self.note_response_read();
+            self.record_response_read();
         }
         self.unsent.sent(unsent_bytes, Instant::now, |api_key, delay| self.service.sent_late(api_key, delay));
         Ok(sent?)
     }
 
-    /// Moves a response to the outbox. Those of all earlier requests are there already.
+    /// Moves a response to the outbox. The responses to all earlier requests are already queued.
     pub(super) fn queue_response(&mut self, api_key: i16, response: Answer) {
         match response {
             Answer::Send(segments) => self.queue_segments(api_key, segments),
@@ -71,7 +71,7 @@ impl<S: Service> Connection<'_, S> {
         self.ending = Some(End::Rejected);
     }
 
-    /// The response is not delayed, only the next request is (KIP-219).
+    /// Starts throttling, which delays the next request but not the response (KIP-219).
     fn start_throttle(&mut self, throttle_time: Duration) {
         let deadline = Instant::now() + throttle_time;
         if self.throttle.as_ref().is_none_or(|current| current.deadline() < deadline) {
@@ -79,13 +79,13 @@ impl<S: Service> Connection<'_, S> {
         }
     }
 
-    /// Ends a throttle time that has passed.
+    /// Stops throttling if the throttle time has passed.
     pub(super) fn poll_throttle(&mut self, context: &mut Context<'_>) {
         if let Some(throttle) = &mut self.throttle
             && throttle.as_mut().poll(context).is_ready()
         {
             self.throttle = None;
-            // The client could not complete its frame meanwhile.
+            // The client could not complete its frame while it was throttled.
             self.timeouts.restart_frame(Instant::now());
         }
     }

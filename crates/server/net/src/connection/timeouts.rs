@@ -1,7 +1,7 @@
 //! Closes a connection that is idle, does not authenticate, lingers, or stalls while it holds memory that others need.
 //!
-//! One timer serves all of these. Requests only note the time, and the deadlines are worked out when the timer expires,
-//! so a busy connection does not touch the timer.
+//! All these timeouts share one timer. Requests only record the time, and the deadlines are computed when the timer
+//! expires, so a busy connection does not touch the timer.
 
 use std::pin::Pin;
 use std::task::Context;
@@ -13,25 +13,26 @@ use super::Connection;
 use crate::Service;
 use crate::end::End;
 
-/// While others wait for memory, a client has this long to complete a frame, or to read some of its responses.
+/// While other connections wait for memory, a client has this long to complete a frame, or to read some of its
+/// responses.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often a connection is checked that has an incomplete frame or many unread responses, or that lingers.
+/// The check interval while a connection has an incomplete frame, has many unread responses, or lingers.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// A client that has closed its side has this long to read the remaining responses.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Keeps the timer from spinning when the idle timeout has passed, but a request is still in flight.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(10);
-/// For a connection without any deadline.
+/// The check interval for a connection without any deadline.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
-/// The timer, and the times from which the deadlines follow.
+/// The timer, and the timestamps from which the deadlines are computed.
 pub(super) struct Timeouts {
     timer: Pin<Box<Sleep>>,
     /// When the client last sent or read something.
     pub(super) last_active: Instant,
     /// `None` once the client has authenticated, or if it does not have to.
     pub(super) authentication_deadline: Option<Instant>,
-    /// Since when the connection has waited for the rest of a frame.
+    /// When the connection began to wait for the rest of the current frame.
     incomplete_since: Option<Instant>,
     /// While many responses are unsent: the total bytes sent on the connection, and when that total was first seen.
     last_read: Option<(u64, Instant)>,
@@ -55,7 +56,7 @@ impl Timeouts {
             self.incomplete_since = None;
         } else if is_new || self.incomplete_since.is_none() {
             self.incomplete_since = Some(now);
-            self.watch_for_stall(now);
+            self.schedule_stall_check(now);
         }
     }
 
@@ -69,16 +70,16 @@ impl Timeouts {
     /// Starts or continues the timeout of a client that has many responses to read.
     pub(super) fn track_unread_responses(&mut self, total_sent: u64, now: Instant) {
         self.last_read.get_or_insert((total_sent, now));
-        self.note_sent(total_sent, now);
-        self.watch_for_stall(now);
+        self.record_sent(total_sent, now);
+        self.schedule_stall_check(now);
     }
 
-    pub(super) fn forget_unread_responses(&mut self) {
+    pub(super) fn clear_unread_responses(&mut self) {
         self.last_read = None;
     }
 
     /// Any byte that the client has read restarts the timeout of its unread responses.
-    fn note_sent(&mut self, total_sent: u64, now: Instant) {
+    fn record_sent(&mut self, total_sent: u64, now: Instant) {
         if self.last_read.is_some_and(|(before, _)| before != total_sent) {
             self.last_read = Some((total_sent, now));
         }
@@ -88,11 +89,11 @@ impl Timeouts {
         self.last_read.map(|(_, since)| since)
     }
 
-    fn watch_for_stall(&mut self, now: Instant) {
-        self.check_by(now + STALL_CHECK_INTERVAL);
+    fn schedule_stall_check(&mut self, now: Instant) {
+        self.schedule_check_by(now + STALL_CHECK_INTERVAL);
     }
 
-    fn check_by(&mut self, latest: Instant) {
+    fn schedule_check_by(&mut self, latest: Instant) {
         if self.timer.deadline() > latest {
             self.timer.as_mut().reset(latest);
         }
@@ -107,7 +108,7 @@ impl<S: Service> Connection<'_, S> {
             if self.frame_waits_for_broker() {
                 self.timeouts.restart_frame(now);
             }
-            self.timeouts.note_sent(self.outbox.total_sent(), now);
+            self.timeouts.record_sent(self.outbox.total_sent(), now);
             // The client may have authenticated with its last request.
             self.update_limits();
 
@@ -135,21 +136,21 @@ impl<S: Service> Connection<'_, S> {
     }
 
     /// A client that reads a response is not idle. Reading does not extend the linger time.
-    pub(super) fn note_response_read(&mut self) {
+    pub(super) fn record_response_read(&mut self) {
         if self.ending.is_some() {
             return;
         }
 
         let now = Instant::now();
         self.timeouts.last_active = now;
-        // The request may have given the session a shorter idle timeout than the timer is set for.
+        // The request may have given the session an idle timeout that expires before the timer does.
         if let Some(idle_timeout) = self.service.idle_timeout(&self.session) {
-            self.timeouts.check_by(now + idle_timeout);
+            self.timeouts.schedule_check_by(now + idle_timeout);
         }
     }
 
-    /// The time for which the broker does not read is not held against the client. The exception is a client that
-    /// causes this by not reading its responses, while its frame holds memory.
+    /// Returns true if the broker has stopped reading. That time does not count towards the frame's timeout, unless the
+    /// client caused the stop by not reading its responses while its frame holds a permit.
     fn frame_waits_for_broker(&self) -> bool {
         let is_client_at_fault = self.outbox.bytes() > 0 && self.frames.holds_budget();
         self.memory_request.is_some() || (!self.can_start_request() && !is_client_at_fault)
@@ -187,7 +188,7 @@ impl<S: Service> Connection<'_, S> {
         self.timeouts.authentication_deadline.map_or(next, |deadline| next.min(deadline))
     }
 
-    /// The listener's or the session's, whichever is shorter.
+    /// The shorter of the listener's and the session's idle timeouts.
     fn idle_timeout(&self) -> Option<Duration> {
         self.bounds.idle_timeout.into_iter().chain(self.service.idle_timeout(&self.session)).min()
     }
@@ -202,19 +203,19 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn any_read_restarts_the_unread_time() {
+    async fn any_read_restarts_the_timeout_of_unread_responses() {
         let first = Instant::now();
         let later = first + Duration::from_secs(1);
         let mut timeouts = Timeouts::new(first, None, None);
 
-        timeouts.note_sent(7, first);
-        assert_eq!(timeouts.unread_since(), None, "nothing waits");
+        timeouts.record_sent(7, first);
+        assert_eq!(timeouts.unread_since(), None, "no responses are unread");
         timeouts.track_unread_responses(7, first);
-        timeouts.note_sent(7, later);
+        timeouts.record_sent(7, later);
         assert_eq!(timeouts.unread_since(), Some(first));
-        timeouts.note_sent(8, later);
+        timeouts.record_sent(8, later);
         assert_eq!(timeouts.unread_since(), Some(later));
-        timeouts.forget_unread_responses();
+        timeouts.clear_unread_responses();
         assert_eq!(timeouts.unread_since(), None);
     }
 }

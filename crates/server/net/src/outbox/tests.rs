@@ -27,15 +27,16 @@ fn response(disk: &Disk, lengths: &[u32]) -> (Outbox, Vec<u8>) {
     (outbox, expected)
 }
 
-/// Empties the outbox into a socket that takes `most` bytes at a time. Returns the bytes and the number of writes.
-fn drain(mut outbox: Outbox, is_tls: bool, most: usize) -> (Vec<u8>, usize) {
+/// Empties the outbox into a socket that accepts at most `max_write` bytes at a time. Returns the bytes and the number
+/// of writes.
+fn drain(mut outbox: Outbox, is_tls: bool, max_write: usize) -> (Vec<u8>, usize) {
     let (mut sent, mut writes, mut scratch) = (Vec::new(), 0, vec![0; SCRATCH_BYTES]);
     while outbox.bytes() > 0 {
         let (pieces, _) = outbox.cursor.gather(&outbox.segments, is_tls, &mut scratch).unwrap();
         let length = io::Write::write_vectored(&mut sent, &pieces).unwrap();
         assert!(length > 0);
-        sent.truncate(sent.len() - length.saturating_sub(most));
-        outbox.advance(length.min(most));
+        sent.truncate(sent.len() - length.saturating_sub(max_write));
+        outbox.advance(length.min(max_write));
         writes += 1;
     }
     assert_eq!(outbox.memory(), 0);
@@ -76,7 +77,7 @@ async fn partial_writes_keep_every_byte_in_order() {
     }
 }
 
-/// The runtime has one thread, so a read on the worker would never end.
+/// The runtime has one thread, so a blocking read on the worker would deadlock.
 #[tokio::test]
 async fn a_cold_slice_blocks_neither_the_worker_nor_the_bytes_before_it() {
     for length in [100, 100_000] {
@@ -104,7 +105,7 @@ async fn a_truncated_file_ends_the_connection_without_stale_bytes() {
 
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn socket_is_corked_for_a_slice_that_bytes_follow_but_never_while_it_waits() {
+async fn socket_is_corked_for_a_slice_with_trailing_bytes_and_uncorked_before_waiting() {
     let is_corked = |stream: &Transport| socket2::SockRef::from(stream.plain().unwrap()).tcp_cork().unwrap();
     let (mut stream, mut client) = connection().await;
 

@@ -1,6 +1,6 @@
 //! A file's content: the visible bytes, the durable bytes, and the pending changes between them.
 
-use super::chance::{Chance, Loss};
+use super::random::{Loss, SeededRandom};
 
 /// The unit of atomic writes. An interrupted write may persist any subset of its sectors.
 const SECTOR: u64 = 512;
@@ -15,65 +15,65 @@ enum Change {
 #[derive(Debug, Default)]
 pub(super) struct Content {
     /// The bytes that reads return.
-    now: Vec<u8>,
+    visible: Vec<u8>,
     /// The bytes that survive a power loss.
     durable: Vec<u8>,
-    /// The changes that turn `durable` into `now`, in order.
+    /// The changes that turn `durable` into `visible`, in order.
     pending: Vec<Change>,
-    /// Without a write, the file has only zeros.
+    /// False until the first write. Until then, the file contains only zeros.
     is_written: bool,
 }
 
 impl Content {
     pub(super) fn bytes(&self) -> &[u8] {
-        &self.now
+        &self.visible
     }
 
     pub(super) fn write(&mut self, offset: u64, bytes: &[u8]) {
         self.is_written = true;
-        put(&mut self.now, offset, bytes);
+        write_at(&mut self.visible, offset, bytes);
         self.pending.push(Change::Write { offset, bytes: bytes.to_vec() });
     }
 
     pub(super) fn set_len(&mut self, length: u64) {
-        resize(&mut self.now, length as usize);
+        resize(&mut self.visible, length as usize);
         self.pending.push(Change::Length(length));
     }
 
     pub(super) fn sync(&mut self) {
         for change in self.pending.drain(..) {
             match change {
-                Change::Write { offset, bytes } => put(&mut self.durable, offset, &bytes),
+                Change::Write { offset, bytes } => write_at(&mut self.durable, offset, &bytes),
                 Change::Length(length) => resize(&mut self.durable, length as usize),
             }
         }
     }
 
     /// Simulates a failed fsync: some changes become durable, and the others are never retried.
-    pub(super) fn fail_sync(&mut self, chance: &Chance) {
-        self.persist_partially(chance, Loss::draw(chance));
+    pub(super) fn fail_sync(&mut self, random: &SeededRandom) {
+        self.persist_partially(random, Loss::draw(random));
     }
 
     /// Simulates a power loss. Afterwards, reads return only the bytes that survived.
-    pub(super) fn lose_power(&mut self, chance: &Chance, loss: Loss) {
-        let length = self.now.len();
-        self.persist_partially(chance, loss);
+    pub(super) fn lose_power(&mut self, random: &SeededRandom, loss: Loss) {
+        let length = self.visible.len();
+        self.persist_partially(random, loss);
         // The file system may have persisted the new length without the data, which then reads as zeros.
-        if self.durable.len() < length && loss == Loss::Some && chance.one_in(4) {
+        if self.durable.len() < length && loss == Loss::Some && random.one_in(4) {
             resize(&mut self.durable, length);
         }
         if self.is_written {
-            self.now.clone_from(&self.durable);
+            self.visible.clone_from(&self.durable);
         } else {
-            resize(&mut self.now, self.durable.len());
+            resize(&mut self.visible, self.durable.len());
         }
     }
 
     /// Persists a random subset of the pending changes, sector by sector, and discards the rest.
-    fn persist_partially(&mut self, chance: &Chance, loss: Loss) {
+    fn persist_partially(&mut self, random: &SeededRandom, loss: Loss) {
         // Most systems write back in order and stop at some point, but none guarantees that.
         let stop =
-            if loss == Loss::Some && chance.one_in(2) { chance.below(self.pending.len() as u64 + 1) } else { u64::MAX };
+            if loss == Loss::Some && random.one_in(2) { random.below(self.pending.len() as u64 + 1) } else { u64::MAX };
         for (number, change) in self.pending.drain(..).enumerate() {
             if number as u64 > stop {
                 break;
@@ -84,14 +84,14 @@ impl Content {
                     while from < bytes.len() {
                         let at = offset + from as u64;
                         let to = (from + (SECTOR - at % SECTOR) as usize).min(bytes.len());
-                        if loss.keeps(chance) {
-                            put(&mut self.durable, at, &bytes[from..to]);
+                        if loss.keeps(random) {
+                            write_at(&mut self.durable, at, &bytes[from..to]);
                         }
                         from = to;
                     }
                 }
                 Change::Length(length) => {
-                    if loss.keeps(chance) {
+                    if loss.keeps(random) {
                         resize(&mut self.durable, length as usize);
                     }
                 }
@@ -109,8 +109,9 @@ fn resize(content: &mut Vec<u8>, length: usize) {
     }
 }
 
-fn put(content: &mut Vec<u8>, offset: u64, bytes: &[u8]) {
-    let (start, end) = (offset as usize, offset as usize + bytes.len());
+fn write_at(content: &mut Vec<u8>, offset: u64, bytes: &[u8]) {
+    let start = offset as usize;
+    let end = start + bytes.len();
     if content.len() < end {
         content.resize(end, 0);
     }

@@ -3,7 +3,7 @@
 use std::io::{self, IoSlice};
 use std::path::PathBuf;
 
-use super::names::Id;
+use super::tree::Id;
 use super::{Fault, SimulatedDisk, SpaceNeed, State, power_off_error};
 
 /// An open file.
@@ -13,16 +13,16 @@ pub(crate) struct SimulatedFile {
     pub(super) id: Id,
     /// The path that was used to open it.
     pub(super) path: PathBuf,
-    pub(super) start: u64,
+    pub(super) boot: u64,
 }
 
 impl SimulatedFile {
     pub(crate) fn is_cold(&self) -> bool {
-        self.disk.2.is_closed_to(&self.path)
+        self.disk.2.is_closed_for(&self.path)
     }
 
     pub(crate) fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.disk.2.pass(&self.path);
+        self.disk.2.wait_until_open(&self.path);
         self.disk.read_state(|state| {
             let content = state.content(self)?.bytes();
             let rest = usize::try_from(offset).ok().and_then(|offset| content.get(offset..)).unwrap_or_default();
@@ -33,16 +33,16 @@ impl SimulatedFile {
     }
 
     pub(crate) fn write_all_at(&self, pieces: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
-        self.disk.1.pass(&self.path);
+        self.disk.1.wait_until_open(&self.path);
         let mut bytes = Vec::new();
         pieces.iter().for_each(|piece| bytes.extend_from_slice(piece));
         let length = bytes.len();
         let description = || format!("write {} bytes at {offset} of {}", length, self.path.display());
         self.disk.operate(description, SpaceNeed::Needed, |state, fault| {
-            let grows = (offset + length as u64).saturating_sub(state.content(self)?.bytes().len() as u64);
-            let fault = fault.or((grows > state.available()).then_some(Fault::Full));
+            let growth = (offset + length as u64).saturating_sub(state.content(self)?.bytes().len() as u64);
+            let fault = fault.or((growth > state.available()).then_some(Fault::Full));
             if fault.is_some() {
-                let done = state.chance.below(bytes.len() as u64 + 1) as usize;
+                let done = state.random.below(bytes.len() as u64 + 1) as usize;
                 bytes.truncate(done);
             }
             state.content_mut(self)?.write(offset, &bytes);
@@ -75,8 +75,8 @@ impl SimulatedFile {
                     return Ok(());
                 };
                 if fault != Fault::PowerCut {
-                    let State { files, chance, .. } = state;
-                    files.get_mut(&self.id).ok_or_else(power_off_error)?.fail_sync(chance);
+                    let State { files, random, .. } = state;
+                    files.get_mut(&self.id).ok_or_else(power_off_error)?.fail_sync(random);
                 }
                 Err(fault.error())
             },

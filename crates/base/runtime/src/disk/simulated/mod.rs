@@ -10,11 +10,11 @@
 //! Mutating operations are numbered. A test can fail the n-th one, or cut the power before it. The same seed and the
 //! same operations always produce the same bytes.
 
-mod chance;
 mod content;
 mod file;
 mod gate;
-mod names;
+mod random;
+mod tree;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -25,11 +25,11 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::{Disk, Entry, FileStamp, Kind, Open, Space};
-use chance::{Chance, Loss};
 use content::Content;
 pub(super) use file::SimulatedFile;
 use gate::Gate;
-use names::{Id, Names, ROOT};
+use random::{Loss, SeededRandom};
+use tree::{DirectoryTree, Id, ROOT};
 
 /// Linux's EIO: the device failed.
 const EIO: i32 = 5;
@@ -52,13 +52,13 @@ pub enum Fault {
 pub struct SimulatedDisk(Arc<Mutex<State>>, /* writes */ Arc<Gate>, /* reads */ Arc<Gate>);
 
 struct State {
-    chance: Chance,
-    names: Names,
+    random: SeededRandom,
+    tree: DirectoryTree,
     files: BTreeMap<Id, Content>,
     next_id: Id,
-    /// Locked files, with the process that holds each.
+    /// The locked files, each with the value of `boot` at the time of locking.
     locks: BTreeMap<PathBuf, u64>,
-    /// Operations so far.
+    /// The number of mutating operations so far.
     operations: u64,
     faults: BTreeMap<u64, Fault>,
     /// A fault for the next operation whose path contains this string.
@@ -69,7 +69,7 @@ struct State {
     powered: bool,
     faulted: bool,
     /// The number of restarts. File handles from before a restart are invalid.
-    start: u64,
+    boot: u64,
     trace: Vec<String>,
 }
 
@@ -82,12 +82,12 @@ enum SpaceNeed {
     NotNeeded,
 }
 
-/// A held lock.
+/// The lock on a path. Dropping it unlocks the path.
 #[derive(Debug)]
-pub(super) struct HeldLock {
+pub(super) struct LockGuard {
     disk: SimulatedDisk,
     path: PathBuf,
-    start: u64,
+    boot: u64,
 }
 
 impl fmt::Debug for SimulatedDisk {
@@ -96,10 +96,10 @@ impl fmt::Debug for SimulatedDisk {
     }
 }
 
-impl Drop for HeldLock {
+impl Drop for LockGuard {
     fn drop(&mut self) {
         let mut state = self.disk.0.lock();
-        if state.locks.get(&self.path) == Some(&self.start) {
+        if state.locks.get(&self.path) == Some(&self.boot) {
             state.locks.remove(&self.path);
         }
     }
@@ -110,8 +110,8 @@ impl SimulatedDisk {
     pub fn new(seed: u64) -> SimulatedDisk {
         SimulatedDisk(
             Arc::new(Mutex::new(State {
-                chance: Chance::new(seed),
-                names: Names::default(),
+                random: SeededRandom::new(seed),
+                tree: DirectoryTree::default(),
                 files: BTreeMap::new(),
                 next_id: ROOT + 1,
                 locks: BTreeMap::new(),
@@ -122,7 +122,7 @@ impl SimulatedDisk {
                 capacity: DEFAULT_CAPACITY,
                 powered: true,
                 faulted: false,
-                start: 0,
+                boot: 0,
                 trace: Vec::new(),
             })),
             Arc::default(),
@@ -164,9 +164,9 @@ impl SimulatedDisk {
         self.0.lock().full = full;
     }
 
-    /// Blocks writes to open files, and directory fsyncs, whose path contains `part`.
+    /// Blocks file writes and directory fsyncs if the path contains `part`.
     pub fn block_writes_to(&self, part: &str) {
-        self.1.close_to(part);
+        self.1.close_for(part);
     }
 
     /// Unblocks writes.
@@ -176,7 +176,7 @@ impl SimulatedDisk {
 
     /// Blocks reads of open files whose path contains `part`, as if the bytes were not in the page cache.
     pub fn block_reads_of(&self, part: &str) {
-        self.2.close_to(part);
+        self.2.close_for(part);
     }
 
     /// Unblocks reads.
@@ -199,14 +199,14 @@ impl SimulatedDisk {
     pub fn restore_power(&self) {
         let mut state = self.0.lock();
         let state = &mut *state;
-        let loss = Loss::draw(&state.chance);
-        state.names.lose_power(&state.chance, loss);
+        let loss = Loss::draw(&state.random);
+        state.tree.lose_power(&state.random, loss);
         for content in state.files.values_mut() {
-            content.lose_power(&state.chance, loss);
+            content.lose_power(&state.random, loss);
         }
         state.locks.clear();
         state.powered = true;
-        state.start += 1;
+        state.boot += 1;
         state.trace.push(format!("restart {loss:?}"));
     }
 
@@ -280,10 +280,10 @@ impl SimulatedDisk {
         run(&state)
     }
 
-    pub(super) fn open(&self, path: &Path, how: Open) -> io::Result<SimulatedFile> {
-        let found = self.read_state(|state| Ok((state.names.find(path).ok(), state.start)));
-        let (found, start) = found?;
-        let id = match (found, how) {
+    pub(super) fn open(&self, path: &Path, mode: Open) -> io::Result<SimulatedFile> {
+        let found = self.read_state(|state| Ok((state.tree.find(path).ok(), state.boot)));
+        let (found, boot) = found?;
+        let id = match (found, mode) {
             (Some(_), Open::CreateNew) => return Err(io::ErrorKind::AlreadyExists.into()),
             (Some(id), _) => id,
             (None, Open::Read | Open::ReadWrite) => {
@@ -293,20 +293,20 @@ impl SimulatedDisk {
                 || format!("create {}", path.display()),
                 SpaceNeed::Needed,
                 |state| {
-                    let (parent, name) = state.names.parent(path)?;
-                    let id = state.take_id();
-                    state.names.link(parent, name, id);
+                    let (parent, name) = state.tree.parent(path)?;
+                    let id = state.allocate_id();
+                    state.tree.link(parent, name, id);
                     state.files.insert(id, Content::default());
                     Ok(id)
                 },
             )?,
         };
-        Ok(SimulatedFile { disk: self.clone(), id, path: path.to_owned(), start })
+        Ok(SimulatedFile { disk: self.clone(), id, path: path.to_owned(), boot })
     }
 
     pub(super) fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         self.read_state(|state| {
-            let id = state.names.find(path)?;
+            let id = state.tree.find(path)?;
             Ok(state.files.get(&id).ok_or(io::ErrorKind::IsADirectory)?.bytes().to_vec())
         })
     }
@@ -339,9 +339,9 @@ impl SimulatedDisk {
                 || format!("create {}/", path.display()),
                 SpaceNeed::Needed,
                 |state| {
-                    let (parent, name) = state.names.parent(path)?;
-                    let id = state.take_id();
-                    state.names.make_directory(parent, name, id);
+                    let (parent, name) = state.tree.parent(path)?;
+                    let id = state.allocate_id();
+                    state.tree.make_directory(parent, name, id);
                     Ok(())
                 },
             )?;
@@ -351,9 +351,9 @@ impl SimulatedDisk {
 
     pub(super) fn list(&self, path: &Path) -> io::Result<Vec<(Entry, FileStamp)>> {
         self.read_state(|state| {
-            let id = state.names.find(path)?;
+            let id = state.tree.find(path)?;
             Ok(state
-                .names
+                .tree
                 .entries(id)
                 .map(|(name, id)| (state.entry(name, id), FileStamp { id: id as u64, modified_ns: 0 }))
                 .collect())
@@ -365,25 +365,26 @@ impl SimulatedDisk {
             || format!("rename {} {}", from.display(), to.display()),
             SpaceNeed::Needed,
             |state| {
-                state.names.find(from)?;
-                let ((parent, old), (target, new)) = (state.names.parent(from)?, state.names.parent(to)?);
+                state.tree.find(from)?;
+                let (parent, old) = state.tree.parent(from)?;
+                let (target, new) = state.tree.parent(to)?;
                 if parent != target {
                     return Err(io::ErrorKind::CrossesDevices.into());
                 }
-                state.names.rename(parent, old, new);
+                state.tree.rename(parent, old, new);
                 Ok(())
             },
         )
     }
 
     pub(super) fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.read_state(|state| state.names.find(path).map(|_| ()))?;
+        self.read_state(|state| state.tree.find(path).map(|_| ()))?;
         self.operate_atomically(
             || format!("remove {}", path.display()),
             SpaceNeed::NotNeeded,
             |state| {
-                let (parent, name) = state.names.parent(path)?;
-                state.names.unlink(parent, name);
+                let (parent, name) = state.tree.parent(path)?;
+                state.tree.unlink(parent, name);
                 Ok(())
             },
         )
@@ -398,24 +399,24 @@ impl SimulatedDisk {
     }
 
     pub(super) fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.1.pass(path);
+        self.1.wait_until_open(path);
         self.operate_atomically(
             || format!("sync {}/", path.display()),
             SpaceNeed::NotNeeded,
             |state| {
-                let id = state.names.find(path)?;
-                state.names.sync(id);
+                let id = state.tree.find(path)?;
+                state.tree.sync(id);
                 Ok(())
             },
         )
     }
 
-    pub(super) fn starts(&self) -> u64 {
-        self.0.lock().start
+    pub(super) fn boot_count(&self) -> u64 {
+        self.0.lock().boot
     }
 
     pub(super) fn exists(&self, path: &Path) -> bool {
-        self.read_state(|state| state.names.find(path)).is_ok()
+        self.read_state(|state| state.tree.find(path)).is_ok()
     }
 
     pub(super) fn free_space(&self) -> Space {
@@ -423,15 +424,15 @@ impl SimulatedDisk {
         Space { total: state.capacity, available: if state.full { 0 } else { state.available() } }
     }
 
-    pub(super) fn lock(&self, path: &Path) -> io::Result<Option<HeldLock>> {
+    pub(super) fn lock(&self, path: &Path) -> io::Result<Option<LockGuard>> {
         let mut state = self.0.lock();
         state.check_power()?;
-        let start = state.start;
+        let boot = state.boot;
         if state.locks.contains_key(path) {
             return Ok(None);
         }
-        state.locks.insert(path.to_owned(), start);
-        Ok(Some(HeldLock { disk: self.clone(), path: path.to_owned(), start }))
+        state.locks.insert(path.to_owned(), boot);
+        Ok(Some(LockGuard { disk: self.clone(), path: path.to_owned(), boot }))
     }
 }
 
@@ -457,25 +458,25 @@ impl State {
 
     fn available(&self) -> u64 {
         let length = |id: Id| self.files.get(&id).map_or(0, |content| content.bytes().len() as u64);
-        self.capacity.saturating_sub(self.names.named().map(length).sum())
+        self.capacity.saturating_sub(self.tree.linked_ids().map(length).sum())
     }
 
-    fn take_id(&mut self) -> Id {
+    fn allocate_id(&mut self) -> Id {
         self.next_id += 1;
         self.next_id - 1
     }
 
     fn entry(&self, name: &str, id: Id) -> Entry {
         let length = self.files.get(&id).map_or(0, |content| content.bytes().len() as u64);
-        Entry { name: name.to_owned(), is_dir: self.names.is_directory(id), length }
+        Entry { name: name.to_owned(), is_dir: self.tree.is_directory(id), length }
     }
 
     fn content(&self, file: &SimulatedFile) -> io::Result<&Content> {
-        self.files.get(&file.id).filter(|_| file.start == self.start).ok_or_else(power_off_error)
+        self.files.get(&file.id).filter(|_| file.boot == self.boot).ok_or_else(power_off_error)
     }
 
     fn content_mut(&mut self, file: &SimulatedFile) -> io::Result<&mut Content> {
-        let current = file.start == self.start;
+        let current = file.boot == self.boot;
         self.files.get_mut(&file.id).filter(|_| current).ok_or_else(power_off_error)
     }
 }

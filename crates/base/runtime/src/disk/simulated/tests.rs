@@ -56,7 +56,7 @@ fn directory_changes_become_durable_in_order() {
 }
 
 #[test]
-fn failed_sync_does_not_try_again() {
+fn retry_of_a_failed_fsync_does_not_restore_lost_data() {
     let lost = (0..100).filter(|&seed| {
         let simulated = SimulatedDisk::new(seed);
         let disk = simulated.disk();
@@ -123,7 +123,7 @@ fn same_seed_gives_the_same_bytes() {
 }
 
 #[test]
-fn replaced_file_is_the_old_or_the_new_one_wherever_the_power_is_cut() {
+fn durable_replace_is_atomic_at_every_power_cut() {
     let (old, new) = (vec![1; 2000], vec![2; 3000]);
     let mut found = [0; 2];
     for seed in 0..30 {

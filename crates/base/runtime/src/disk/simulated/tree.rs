@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Component, Path};
 
-use super::chance::{Chance, Loss};
+use super::random::{Loss, SeededRandom};
 
 /// Identifies a file or directory, like an inode number.
 pub(super) type Id = usize;
@@ -24,24 +24,24 @@ enum Change {
 
 #[derive(Debug, Default)]
 struct Directory {
-    now: BTreeMap<String, Id>,
+    visible: BTreeMap<String, Id>,
     durable: BTreeMap<String, Id>,
     pending: Vec<Change>,
 }
 
 /// All directories, by their id.
 #[derive(Debug)]
-pub(super) struct Names {
+pub(super) struct DirectoryTree {
     directories: BTreeMap<Id, Directory>,
 }
 
-impl Default for Names {
-    fn default() -> Names {
-        Names { directories: BTreeMap::from([(ROOT, Directory::default())]) }
+impl Default for DirectoryTree {
+    fn default() -> DirectoryTree {
+        DirectoryTree { directories: BTreeMap::from([(ROOT, Directory::default())]) }
     }
 }
 
-fn missing(path: &Path) -> io::Error {
+fn not_found(path: &Path) -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, format!("{} does not exist", path.display()))
 }
 
@@ -52,19 +52,19 @@ fn parts(path: &Path) -> impl Iterator<Item = &str> {
     })
 }
 
-impl Names {
+impl DirectoryTree {
     /// Resolves a path.
     pub(super) fn find(&self, path: &Path) -> io::Result<Id> {
         parts(path)
-            .try_fold(ROOT, |id, name| self.directories.get(&id)?.now.get(name).copied())
-            .ok_or_else(|| missing(path))
+            .try_fold(ROOT, |id, name| self.directories.get(&id)?.visible.get(name).copied())
+            .ok_or_else(|| not_found(path))
     }
 
     pub(super) fn is_directory(&self, id: Id) -> bool {
         self.directories.contains_key(&id)
     }
 
-    /// The directory that holds this path, and the path's last name.
+    /// Returns the parent directory of `path`, and the path's last component.
     pub(super) fn parent<'p>(&self, path: &'p Path) -> io::Result<(Id, &'p str)> {
         let (Some(parent), Some(name)) = (path.parent(), path.file_name().and_then(|name| name.to_str())) else {
             return Err(io::ErrorKind::InvalidInput.into());
@@ -77,13 +77,13 @@ impl Names {
         self.directories
             .get(&id)
             .into_iter()
-            .flat_map(|directory| &directory.now)
+            .flat_map(|directory| &directory.visible)
             .map(|(name, &id)| (name.as_str(), id))
     }
 
-    /// The ids in all directory entries.
-    pub(super) fn named(&self) -> impl Iterator<Item = Id> {
-        self.directories.values().flat_map(|directory| directory.now.values().copied())
+    /// The ids that any directory entry refers to.
+    pub(super) fn linked_ids(&self) -> impl Iterator<Item = Id> {
+        self.directories.values().flat_map(|directory| directory.visible.values().copied())
     }
 
     pub(super) fn make_directory(&mut self, parent: Id, name: &str, id: Id) {
@@ -105,7 +105,7 @@ impl Names {
 
     fn change(&mut self, parent: Id, change: Change) {
         if let Some(directory) = self.directories.get_mut(&parent) {
-            change.apply(&mut directory.now);
+            change.apply(&mut directory.visible);
             directory.pending.push(change);
         }
     }
@@ -119,18 +119,18 @@ impl Names {
     }
 
     /// Simulates a power loss: a prefix of each directory's pending changes survives.
-    pub(super) fn lose_power(&mut self, chance: &Chance, loss: Loss) {
+    pub(super) fn lose_power(&mut self, random: &SeededRandom, loss: Loss) {
         for directory in self.directories.values_mut() {
             let count = directory.pending.len();
             let kept = match loss {
                 Loss::Nothing => count,
                 Loss::Everything => 0,
-                Loss::Some => chance.below(count as u64 + 1) as usize,
+                Loss::Some => random.below(count as u64 + 1) as usize,
             };
             for change in directory.pending.drain(..).take(kept) {
                 change.apply(&mut directory.durable);
             }
-            directory.now.clone_from(&directory.durable);
+            directory.visible.clone_from(&directory.durable);
         }
     }
 }

@@ -3,14 +3,14 @@
 use crate::Random;
 
 #[derive(Debug)]
-pub(super) struct Chance(Random);
+pub(super) struct SeededRandom(Random);
 
-impl Chance {
-    pub(super) fn new(seed: u64) -> Chance {
-        Chance(Random::seeded(seed))
+impl SeededRandom {
+    pub(super) fn new(seed: u64) -> SeededRandom {
+        SeededRandom(Random::seeded(seed))
     }
 
-    /// A number below `limit`, which is not zero.
+    /// Returns a number below `limit`, which must not be zero.
     pub(super) fn below(&self, limit: u64) -> u64 {
         self.0.next_u64() % limit
     }
@@ -32,20 +32,20 @@ pub(super) enum Loss {
 }
 
 impl Loss {
-    pub(super) fn draw(chance: &Chance) -> Loss {
-        match chance.below(4) {
+    pub(super) fn draw(random: &SeededRandom) -> Loss {
+        match random.below(4) {
             0 => Loss::Nothing,
             1 => Loss::Everything,
             _ => Loss::Some,
         }
     }
 
-    /// Does this one change survive?
-    pub(super) fn keeps(self, chance: &Chance) -> bool {
+    /// Decides whether a single change survives.
+    pub(super) fn keeps(self, random: &SeededRandom) -> bool {
         match self {
             Loss::Nothing => true,
             Loss::Everything => false,
-            Loss::Some => chance.one_in(2),
+            Loss::Some => random.one_in(2),
         }
     }
 }
