@@ -100,7 +100,7 @@ impl Epochs {
         Some(self.entries[after.checked_sub(1)?].epoch)
     }
 
-    /// The first start of an epoch after this offset, or `Offset::MAX`.
+    /// The start offset of the first epoch that begins after `offset`, or `Offset::MAX`.
     pub(crate) fn next_start(&self, offset: Offset) -> Offset {
         let after = self.entries.partition_point(|entry| entry.start_offset <= offset);
         self.entries.get(after).map_or(Offset::MAX, |entry| entry.start_offset)
@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn contradicted_entries_are_removed() {
         assert_eq!(epochs(&[(1, 0), (3, 10), (4, 20), (5, 10)]), epochs(&[(1, 0), (5, 10)]));
-        assert_eq!(epochs(&[(1, 0), (3, 10), (2, 10)]), epochs(&[(1, 0), (2, 10)]), "what was appended last counts");
+        assert_eq!(epochs(&[(1, 0), (3, 10), (2, 10)]), epochs(&[(1, 0), (2, 10)]), "the last append wins");
         assert_eq!(epochs(&[(1, 0), (3, 10), (4, 20), (3, 25)]), epochs(&[(1, 0), (3, 10)]));
         assert_eq!(epochs(&[(1, 5), (1, 9)]), epochs(&[(1, 5)]));
     }
@@ -186,7 +186,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn epochs_and_offsets_always_rise(steps in prop::collection::vec((0i32..20, 0i64..100, 0u8..4), 0..40)) {
+        fn epochs_and_offsets_always_increase(steps in prop::collection::vec((0i32..20, 0i64..100, 0u8..4), 0..40)) {
             let mut epochs = Epochs::default();
             for (epoch, offset, action) in steps {
                 match action {

@@ -44,8 +44,8 @@ pub enum StorageError {
     /// The remaining file descriptors are reserved for essential operations.
     #[error("this node is close to its open file limit: raise the limit (ulimit -n)")]
     TooManyFiles,
-    /// The log does not know this producer, and has just rejected a batch that may have been an earlier one of the same
-    /// producer.
+    /// The producer is unknown to the log, which has just rejected a batch that may have been an earlier one from the
+    /// same producer.
     #[error("batch {sequence} of producer {producer_id} must be retried: an earlier batch may just have been rejected")]
     MayOvertake {
         /// The producer.
@@ -233,7 +233,7 @@ pub enum DirectoryError {
     /// Another process holds the directory's lock.
     #[error("log directory {} is in use by another process: stop that process, or use a different directory", .0.display())]
     Locked(PathBuf),
-    /// Never formatted.
+    /// The directory was never formatted.
     #[error(
         "log directory {} has no meta.properties: format it first (`vltava format`), or correct log.dirs. If the disk is \
          not mounted, mount it instead. For a new disk of an existing node, see docs/how-to/replace-a-disk.md",
@@ -252,10 +252,10 @@ pub enum DirectoryError {
         /// In the configuration.
         expected: String,
     },
-    /// Formatted already.
+    /// The directory is already formatted.
     #[error("log directory {} is already formatted: use it as it is, or empty it first", .0.display())]
     AlreadyFormatted(PathBuf),
-    /// Two directories with one id.
+    /// Two directories have the same id.
     #[error("log directories {} and {} have the same directory.id: one is a copy of the other; remove the copy from log.dirs", .0.display(), .1.display())]
     SameId(PathBuf, PathBuf),
     /// A file cannot be parsed.

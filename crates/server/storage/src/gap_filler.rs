@@ -1,4 +1,4 @@
-//! A remote segment without records that stands in for lost ones, so that readers and compaction pass the gap.
+//! A remote segment without records that stands in for lost ones, so that readers and compaction can skip the gap.
 //!
 //! It aborts the transactions whose markers may have been in the gap. Otherwise `read_committed` consumers could get
 //! aborted records. If the gap has no free offset for a marker, the transaction gets only an index entry, ending at the
@@ -24,7 +24,7 @@ use crate::remote_index::{AbortedList, IndexBuilder};
 pub struct GapFiller {
     /// The abort markers.
     pub batches: Vec<u8>,
-    /// In the order of [`IndexBuilder::finish`].
+    /// The index files, in the order of [`IndexBuilder::finish`].
     pub indexes: [Bytes; 5],
     /// The log's leader epochs up to the end of the gap.
     pub history: Vec<(LeaderEpoch, Offset)>,

@@ -7,10 +7,10 @@
 //! meta.properties                     which cluster, node and directory this is
 //! .kafka_cleanshutdown                everything was fsynced when the last process stopped
 //! vltava-boot                         the machine's boot id and the mount when the logs were last recovered
-//! vltava-run                          the running broker process, and how far its logs reach at least
+//! vltava-run                          the running broker process, and a lower bound for each log's end offset
 //! vltava-journal-0, -1                acknowledged batches whose segments may not be fsynced yet
 //! vltava-must-replay-its-journal/     an empty directory that keeps Kafka from starting without the journal
-//! vltava-lost-offsets                 committed records that a start did not find
+//! vltava-lost-offsets                 committed records that were missing at startup
 //! vltava-epoch-checkpoint             per partition: the latest leader epoch below the high watermark
 //! recovery-point-offset-checkpoint    per partition: fsynced up to this offset
 //! replication-offset-checkpoint       per partition: high watermark

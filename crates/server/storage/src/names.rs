@@ -25,7 +25,7 @@ pub(crate) const DELETED_CHECKPOINT: &str = ".checkpoint.deleted";
 
 pub(crate) const EPOCHS: &str = "leader-epoch-checkpoint";
 pub(crate) const PURGED: &str = "vltava-purged-offset";
-/// The start of the name that records where a log may have gaps (`log/gaps.rs`).
+/// The name prefix of the file that records where a log may have gaps (`log/gaps.rs`).
 pub(crate) const GAPS_PREFIX: &str = "vltava-gaps-";
 pub(crate) const PARTITION_METADATA: &str = "partition.metadata";
 
@@ -35,15 +35,16 @@ pub(crate) const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 pub(crate) const MISSING_SEGMENTS: &str = "vltava-missing-segments";
 pub(crate) const REPLACED_LOGS: &str = "vltava-replaced-logs";
 pub(crate) const JOURNALS: [&str; 2] = ["vltava-journal-0", "vltava-journal-1"];
-/// A corrupt journal file after its replay. A later one replaces it.
+/// A corrupt journal file after its replay. A later corrupt file overwrites it.
 pub(crate) const CORRUPT_JOURNALS: [&str; 2] = ["vltava-journal-0.corrupt", "vltava-journal-1.corrupt"];
-/// An empty directory beside the journal's files. Apache Kafka does not start with a directory that is no partition.
+/// An empty directory beside the journal's files. Apache Kafka fails to start if it finds a directory that is not a
+/// partition.
 pub(crate) const JOURNAL_GUARD: &str = "vltava-must-replay-its-journal";
 pub(crate) const LOSSES: &str = "vltava-lost-offsets";
 pub(crate) const COMMITTED_EPOCHS: &str = "vltava-epoch-checkpoint";
 pub(crate) const BOOT: &str = "vltava-boot";
 pub(crate) const RUN: &str = "vltava-run";
-/// `vltava-run` after a failure of the directory. Only its lists of segments count.
+/// `vltava-run` after a failure of the directory. Only its segment lists are used.
 pub(crate) const FAILED_RUN: &str = "vltava-run-failed";
 pub(crate) const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 pub(crate) const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
@@ -58,7 +59,7 @@ const DELETE_SUFFIX: &str = "-delete";
 const FUTURE_SUFFIX: &str = "-future";
 pub(crate) const STRAY_SUFFIX: &str = "-stray";
 /// The longest name that file systems allow.
-const LONGEST_NAME: usize = 255;
+const MAX_NAME_LENGTH: usize = 255;
 
 /// The file of a segment (or a snapshot) with this first offset.
 pub(crate) fn file_name(base_offset: i64, kind: &str) -> String {
@@ -79,7 +80,7 @@ pub(crate) fn parse_file_name(name: &str) -> Option<(i64, &str)> {
 pub(crate) enum DirectoryName {
     /// A partition.
     Partition(TopicPartition),
-    /// A deleted partition that waits for its removal.
+    /// A deleted partition that awaits removal.
     Deleted,
     /// A future replica. The partition is `None` if the name may have been truncated.
     Future(Option<TopicPartition>),
@@ -114,7 +115,7 @@ pub(crate) fn stray_directory(partition: &TopicPartition, id: Uuid) -> String {
 fn directory_with(partition: &TopicPartition, id: Uuid, suffix: &str) -> String {
     let id = id.to_bytes().map(|byte| format!("{byte:02x}")).concat();
     let rest = format!("-{}.{id}{suffix}", partition.partition);
-    let topic = partition.topic.get(..LONGEST_NAME - rest.len()).unwrap_or(&partition.topic);
+    let topic = partition.topic.get(..MAX_NAME_LENGTH - rest.len()).unwrap_or(&partition.topic);
     format!("{topic}{rest}")
 }
 
@@ -128,7 +129,7 @@ pub(crate) fn parse_directory(name: &str) -> DirectoryName {
                 DELETE_SUFFIX => DirectoryName::Deleted,
                 // A name of the maximum length may hold only a prefix of the topic name.
                 FUTURE_SUFFIX => {
-                    DirectoryName::Future(parse_partition(partition).filter(|_| name.len() < LONGEST_NAME))
+                    DirectoryName::Future(parse_partition(partition).filter(|_| name.len() < MAX_NAME_LENGTH))
                 }
                 _ => DirectoryName::Stray,
             };
@@ -160,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn segment_names_are_kafkas() {
+    fn segment_names_match_kafka() {
         assert_eq!(file_name(42, LOG), "00000000000000000042.log");
         assert_eq!(parse_file_name("00000000000000000042.log"), Some((42, "log")));
         assert_eq!(parse_file_name("00000000000000000042.log.deleted"), Some((42, "log.deleted")));

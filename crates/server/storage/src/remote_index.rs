@@ -1,4 +1,4 @@
-//! The indexes of a segment that is not on the disk. They have the formats of the files beside a local segment.
+//! The indexes of a remote segment. They have the same formats as the index files of a local segment.
 
 use std::ops::Range;
 
@@ -62,7 +62,8 @@ impl RemoteIndex {
         if aborted.len() % txn_index::ENTRY_LENGTH != 0 {
             return Err("the transaction index ends inside an entry".to_owned());
         }
-        let (mut offsets, times) = (index::decode::<OffsetEntry>(offsets), index::decode::<TimeEntry>(times));
+        let mut offsets = index::decode::<OffsetEntry>(offsets);
+        let times = index::decode::<TimeEntry>(times);
         offsets.dedup_by(|entry, kept| entry.position - kept.position < INTERVAL);
         offsets.shrink_to_fit();
         let times = times.iter().copied().step_by((times.len() / (offsets.len() + 1)).max(1)).collect();
@@ -80,13 +81,13 @@ impl RemoteIndex {
         self.offsets[..count].last().map_or(0, |entry| entry.position)
     }
 
-    /// An offset before which every record is older than this.
+    /// Returns an offset such that all earlier records are older than `timestamp`.
     pub fn offset_before(&self, timestamp: TimestampMs) -> Offset {
         let count = self.times.partition_point(|entry| entry.timestamp < timestamp);
         self.base_offset.saturating_add(self.times[..count].last().map_or(0, |entry| entry.relative_offset.into()))
     }
 
-    /// Adds the aborted transactions whose markers have these offsets.
+    /// Adds the aborted transactions that end within `markers` to `list`.
     pub fn collect_aborted(&self, markers: Range<Offset>, list: &mut AbortedList) {
         list.extend(&self.aborted, &markers);
     }

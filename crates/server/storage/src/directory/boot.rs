@@ -1,8 +1,9 @@
-//! `vltava-boot`: the page cache in which the logs were last recovered, named by the machine's boot id and the mount of
-//! the file system. While it is the current one, only the last write of a log can be incomplete.
+//! `vltava-boot`: identifies the page cache at the time of the last log recovery, by the machine's boot id and the file
+//! system's mount. As long as both are unchanged, only the last write of a log can be incomplete.
 //!
-//! The file also has the change time and the identity of `meta.properties`, so a start can tell a copy of the directory.
-//! It needs no fsync, and is removed when the directory fails, because a failed fsync can drop written pages.
+//! The file also has the change time and the identity of `meta.properties`, so that startup can detect a copied
+//! directory. It needs no fsync, and is removed when the directory fails, because a failed fsync can drop written
+//! pages.
 //!
 //! ```text
 //! <boot id>[/<mount>] <change time> <identity>
@@ -17,7 +18,8 @@ use super::journal::Segments;
 use crate::names;
 
 impl LogDirectory {
-    /// Lets the next start tell corruption from a torn write. Call it after [`LogDirectory::load`].
+    /// Writes the file, so that the next startup can distinguish corruption from a torn write. Call it after
+    /// [`LogDirectory::load`].
     pub fn record_boot(&self) -> io::Result<()> {
         let Some(line) = self.boot_line().filter(|_| !self.health.run.has_unrecovered_log()) else { return Ok(()) };
         let path = self.path.join(names::BOOT);
@@ -29,7 +31,7 @@ impl LogDirectory {
         Ok(())
     }
 
-    /// What has happened to the segments since the logs were last recovered, if no clean shutdown has followed.
+    /// Returns the state of the segments, assuming that no clean shutdown followed the last recovery.
     pub(super) fn read_boot(&self) -> Segments {
         let path = self.path.join(names::BOOT);
         let Ok(content) = self.disk.read(&path) else { return Segments::Torn };
@@ -43,7 +45,8 @@ impl LogDirectory {
             return Segments::Torn;
         };
 
-        // `chown` also moves the change time, so that alone shows a copy only in the file of an earlier build.
+        // `chown` also updates the change time, so a new change time alone indicates a copy only if the file lacks the
+        // identity.
         let is_unchanged = changed_ns == current_ns;
         let is_copy = !is_unchanged && identity.first().is_none_or(|it| it.parse() != Ok(current_identity));
         if is_copy {
@@ -55,7 +58,7 @@ impl LogDirectory {
         }
     }
 
-    /// A word that stays the same as long as the directory's unflushed writes survive.
+    /// Returns an id that stays the same as long as the directory's unflushed writes survive.
     pub(super) fn cache_id(&self) -> Option<String> {
         let boot_id = self.disk.boot_id()?;
         Some(match self.disk.mount_generation(&self.path) {
@@ -64,7 +67,7 @@ impl LogDirectory {
         })
     }
 
-    /// Also accepts a boot id without a mount.
+    /// Returns true if `id` identifies the current page cache. Also accepts a boot id without a mount.
     pub(super) fn is_current_cache(&self, id: &str) -> bool {
         [self.cache_id(), self.disk.boot_id()].iter().flatten().any(|current| current == id)
     }

@@ -1,8 +1,8 @@
-//! Detects what happened to a partition's files between a clean stop and the next start.
+//! Detects what happened to a partition's files between a clean shutdown and the next startup.
 //!
-//! An operator, a backup tool or Apache Kafka may change a stopped node's directory. The summary of the clean stop is
+//! An operator, a backup tool or Apache Kafka may change a stopped node's directory. The summary written at shutdown is
 //! therefore only a cache. It has a fingerprint of each partition directory: the name, length, inode number and
-//! modification time of every file. The start lists the directory, which opens no file, and uses the summary only if
+//! modification time of every file. Startup lists the directory, which opens no file, and uses the summary only if
 //! the fingerprint is the same.
 
 use std::io;
@@ -29,24 +29,24 @@ impl Listing {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             listed => listed?,
         };
-        let mut described = Vec::new();
+        let mut description = Vec::new();
         let mut segments = Vec::new();
         for (entry, stamp) in entries.iter().filter(|(entry, _)| !entry.is_dir) {
-            described.extend_from_slice(entry.name.as_bytes());
-            // Earlier versions get another fingerprint. They then load the log from its files and remove the marker,
-            // which their appends and compactions would leave outdated.
-            described.push(u8::from(is_gap_marker(&entry.name)));
-            described.extend([entry.length, stamp.id, stamp.modified_ns as u64].map(u64::to_be_bytes).as_flattened());
+            description.extend_from_slice(entry.name.as_bytes());
+            // Earlier versions compute a different fingerprint. They then load the log from its files and remove the
+            // marker, which their appends and compactions would leave outdated.
+            description.push(u8::from(is_gap_marker(&entry.name)));
+            description.extend([entry.length, stamp.id, stamp.modified_ns as u64].map(u64::to_be_bytes).as_flattened());
             if let Some((base_offset, names::LOG)) = names::parse_file_name(&entry.name) {
                 segments.push((base_offset, entry.length));
             }
         }
         segments.sort_unstable();
-        Ok(Listing { fingerprint: crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, &described), segments })
+        Ok(Listing { fingerprint: crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, &description), segments })
     }
 
-    /// Compares the files with the clean stop. The segments are compared separately, because a fingerprint taken at the
-    /// stop does not reveal files that were changed while the node ran.
+    /// Compares the files with their state at the clean shutdown. The segments are compared separately, because a
+    /// fingerprint taken at shutdown does not reveal files that were changed while the node ran.
     pub(super) fn changes_since(&self, closed: &ClosedLog) -> Changes {
         let before = &closed.summary.segments;
         if self.segments.last() != before.last() {
@@ -66,8 +66,8 @@ impl Listing {
         })
     }
 
-    /// Returns true if segments from before the log start are back, and the log start was at a segment boundary. Kafka
-    /// does not checkpoint such a log start, so it serves the restored records.
+    /// Returns true if segments from before the log start offset were restored, and the log start was at a segment
+    /// boundary. Kafka does not checkpoint such a log start, so it serves the restored records.
     pub(super) fn restores_deleted_segments(&self, before: &Summary) -> bool {
         before.segments.first().is_some_and(|&(base_offset, _)| base_offset == before.log_start)
             && self.segments.first().is_some_and(|&(base_offset, _)| base_offset < before.log_start)
@@ -90,8 +90,8 @@ pub(super) fn remove_gap_limits(disk: &Disk, path: &Path) -> io::Result<()> {
     disk.sync_dir(path)
 }
 
-/// Returns true if the log lacks records that it had at the clean stop. Removing the oldest segments does not count:
-/// retention does the same.
+/// Returns true if the log lacks records that it had at the clean shutdown. Removing the oldest segments does not
+/// count: retention does the same.
 pub(super) fn has_lost_records(before: &Summary, now: &Summary) -> bool {
     let length_now = |base_offset: Offset| {
         now.segments.binary_search_by_key(&base_offset, |&(base, _)| base).map_or(0, |index| now.segments[index].1)

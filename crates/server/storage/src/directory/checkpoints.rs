@@ -100,7 +100,8 @@ impl LogDirectory {
         lines.retain(|_, offset| *offset > 0);
         let content = offset_checkpoint::encode(lines.into_iter());
 
-        // Read after the high watermarks and written before them, so that no record below one has a later epoch.
+        // The epochs are read after the high watermarks and written before them, so that no record below a high
+        // watermark has a later epoch than the stored one.
         if name == names::HIGH_WATERMARKS {
             self.write_if_changed(&mut written, names::COMMITTED_EPOCHS, &self.encode_epochs(logs))?;
         }
@@ -122,7 +123,7 @@ impl LogDirectory {
     pub fn forget(&self, partitions: &[TopicPartition]) -> Result<(), StorageError> {
         self.record_removal(partitions);
         self.remove_lines(names::MISSING_SEGMENTS, partitions)?;
-        self.forget_deletions(partitions)?;
+        self.remove_deletions(partitions)?;
         for name in [names::RECOVERY_POINTS, names::LOG_STARTS, names::HIGH_WATERMARKS, names::CLEANED_TO] {
             self.edit(name, |offsets| {
                 let before = offsets.len();
@@ -171,7 +172,7 @@ impl LogDirectory {
         self.edit(names::CLEANED_TO, |offsets| lower(offsets, logs, Log::log_end_offset))?;
         self.edit(names::HIGH_WATERMARKS, |offsets| lower(offsets, logs, Log::log_end_offset))?;
         self.edit(names::LOG_STARTS, |offsets| lower(offsets, logs, Log::log_start_offset))?;
-        // The file has a line for each partition, and a change of leader can truncate thousands of logs.
+        // The file has a line for each partition, and a leader change can truncate thousands of logs.
         if !logs.iter().any(|log| log.has_lowered_recovery_point()) {
             return Ok(());
         }

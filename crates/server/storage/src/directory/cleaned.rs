@@ -1,7 +1,8 @@
 //! `cleaner-offset-checkpoint`: how far each log of a directory is compacted.
 //!
 //! The file has a line for each log and is replaced as a whole. So the offsets are kept in memory, and several
-//! compactions can share one write. The file is never ahead of the memory: after a crash, some work is repeated.
+//! compactions can share one write. The file is never ahead of the in-memory offsets, so a crash only causes some
+//! compaction to be repeated.
 
 use std::collections::BTreeMap;
 
@@ -13,13 +14,13 @@ use crate::format::offset_checkpoint::{self, Offsets};
 use crate::log::Log;
 use crate::names;
 
-/// On average, a compaction whose write can wait costs at most this many lines.
+/// Deferring writes limits the average cost per compaction to this many written lines.
 const LINES_PER_COMPACTION: usize = 32;
 
 #[derive(Debug)]
 pub(super) struct CleanedOffsets {
     offsets: Offsets,
-    /// The number of compactions that the file lacks.
+    /// The number of compactions since the file was last written.
     unwritten: usize,
 }
 
@@ -34,7 +35,7 @@ impl LogDirectory {
         self.with_cleaned(|cleaned| Ok(cleaned.offsets.get(partition).copied()))
     }
 
-    /// Stores durably how far a log is compacted. A log that was moved or deleted meanwhile gets no entry, because a
+    /// Durably stores how far a log is compacted. A log that was moved or deleted meanwhile gets no entry, because a
     /// new log of the same name would inherit it.
     pub fn set_cleaned_to(&self, log: &Log, offset: Offset) -> Result<(), StorageError> {
         self.edit_cleaned(|offsets| self.has(log) && offsets.insert(log.partition().clone(), offset) != Some(offset))
@@ -58,7 +59,7 @@ impl LogDirectory {
         })
     }
 
-    /// Writes the file if it lacks compactions.
+    /// Writes the file if it is out of date.
     pub fn write_cleaned_offsets(&self) -> Result<(), StorageError> {
         if let Some(cleaned) = self.cleaned.lock().as_mut().filter(|it| it.unwritten > 0) {
             self.write_cleaned(&cleaned.offsets)?;
@@ -82,13 +83,13 @@ impl LogDirectory {
 
     fn with_cleaned<T>(
         &self,
-        act: impl FnOnce(&mut CleanedOffsets) -> Result<T, StorageError>,
+        action: impl FnOnce(&mut CleanedOffsets) -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
         match &mut *self.cleaned.lock() {
-            Some(cleaned) => act(cleaned),
-            unread => {
+            Some(cleaned) => action(cleaned),
+            unloaded => {
                 let offsets = self.read_offsets(names::CLEANED_TO)?;
-                act(unread.insert(CleanedOffsets { offsets, unwritten: 0 }))
+                action(unloaded.insert(CleanedOffsets { offsets, unwritten: 0 }))
             }
         }
     }

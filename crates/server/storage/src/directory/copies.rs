@@ -22,28 +22,29 @@ use crate::log::{CopySource, Isolation, Log};
 use crate::names::{self, DirectoryName};
 use crate::segment::{Headers, Step};
 
-/// Bytes that are copied at once.
+/// The size of each read and write while copying.
 const CHUNK: u64 = 1024 * 1024;
 /// The bytes charged to each copy for its directory and its small files.
 const OVERHEAD: u64 = 16 * 1024;
 /// The copies are measured at most this often, because an election can truncate thousands of logs.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The note in a whole log that was set aside because it lacked records.
+/// The note file in a whole log that was renamed to a stray because it lacked records.
 const REPLACED_NOTE: &str = "vltava-replaced";
 
 /// Why truncated records were kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Truncation {
-    /// They were below the replica's high watermark.
+    /// The records were below the replica's high watermark.
     Committed,
-    /// They followed a torn or corrupt batch. Earlier versions also kept the uncommitted end of a log for this reason.
+    /// The records followed a torn or corrupt batch. Earlier versions also kept the uncommitted end of a log for this
+    /// reason.
     Unconfirmed,
     /// The replica discarded its log to fetch it again.
     Refetched,
-    /// They may have been committed without the replica's knowledge, and the leader was elected outside the ISR.
+    /// The records may have been committed without the replica's knowledge, and the leader was elected outside the ISR.
     AfterOutage,
-    /// They were in the journal, and did not continue their segment.
+    /// The records were in the journal, but were not contiguous with their segment.
     Unplaced,
 }
 
@@ -91,7 +92,7 @@ pub(super) struct CopyBudget {
     limit: u64,
     used: u64,
     measure_at: Duration,
-    /// Copies that are known to have a batch that their replica lacks. They are not read again.
+    /// Copies that are known to contain a batch that the replica lacks. They are not read again.
     different: BTreeSet<PathBuf>,
 }
 
@@ -120,12 +121,12 @@ impl LogDirectory {
         Ok(strays.collect())
     }
 
-    /// Rises with each new stray, so that a caller need not list a directory that had none.
+    /// Counts the strays created so far, so that a caller can skip listing a directory that had none.
     pub fn strays_added(&self) -> usize {
         self.health.strays_added.load(Ordering::Acquire)
     }
 
-    /// Copies the batches from this offset on durably, as far as the size limit allows. Returns the copy's directory and
+    /// Durably copies the batches from offset `from` onwards, up to the size limit. Returns the copy's directory and
     /// the number of bytes that did not fit. After an error the log must not be truncated.
     pub fn keep_copy(&self, log: &Log, from: Offset, reason: Truncation) -> Result<(PathBuf, u64), StorageError> {
         let source = CopySource {
@@ -139,8 +140,9 @@ impl LogDirectory {
         self.write_copy(source, reason)
     }
 
-    /// Copies the batches before `end` durably, because the leader has lost them. The log frees as much space right
-    /// afterwards, so only the free disk space limits the copy. Returns the same as [`LogDirectory::keep_copy`].
+    /// Durably copies the batches before `end`, because the leader has lost them. The log frees the same amount of
+    /// space right afterwards, so only the free disk space limits the copy. Returns the same as
+    /// [`LogDirectory::keep_copy`].
     pub fn keep_start(&self, log: &Log, end: Offset) -> Result<(PathBuf, u64), StorageError> {
         let from = log.missing_start_end().unwrap_or(log.local_start_offset());
         let source = CopySource {
@@ -175,7 +177,7 @@ impl LogDirectory {
         Ok(())
     }
 
-    /// Marks a log that was set aside, and that ends at `end`, for removal once its replica has the same batches.
+    /// Marks a stray log that ends at `end` for removal once its replica has the same batches.
     pub fn mark_replaced(&self, stray: &Path, end: Offset) -> Result<(), StorageError> {
         let path = stray.join(REPLACED_NOTE);
         let note = format!("log.end.offset={end}\nomitted.bytes=0\n");
@@ -193,7 +195,7 @@ impl LogDirectory {
             return Ok(false);
         }
 
-        // The operator may be removing the copy, so a failed read is no failure of the directory.
+        // The operator may be removing the copy, so a failed read is not a directory failure.
         let unreadable = |error| StorageError::io("read", &stray.path, error);
         let note = self.disk.read(&stray.path.join(note)).map_err(unreadable)?;
         let note = String::from_utf8_lossy(&note);
@@ -211,14 +213,14 @@ impl LogDirectory {
             }
         }
 
-        // The copy is durable, so what replaces it must be too.
+        // The copy is durable, so the batches in the log must be durable before it is removed.
         log.sync()?;
         self.remove_copy(&stray.path, &stray.partition)?;
         tracing::info!(copy = %stray.path.display(), "removed a copy of batches that the replica has again");
         Ok(true)
     }
 
-    /// Removes a copy in this directory. After a crash it is whole or gone, because a start finishes the removal.
+    /// Removes a copy in this directory. The removal is atomic, because startup completes it after a crash.
     pub fn remove_copy(&self, path: &Path, partition: &TopicPartition) -> Result<(), StorageError> {
         debug_assert_eq!(path.parent(), Some(self.path.as_path()));
         let failed = |error| StorageError::io("remove", path, error);
@@ -260,7 +262,7 @@ impl LogDirectory {
         self.write_copy_within(source, reason, None)
     }
 
-    /// `max_bytes` replaces the size limit of all copies.
+    /// Writes a copy. If `max_bytes` is set, it overrides the directory's size limit for copies.
     fn write_copy_within(
         &self,
         source: CopySource<'_>,
@@ -294,7 +296,7 @@ impl LogDirectory {
         })?;
         budget.used += kept + OVERHEAD;
 
-        // `marks.split` says that only a copy with the file `SavedCopy::SPLIT` starts with a split transaction.
+        // `marks.split` means that only a copy with the file `SavedCopy::SPLIT` starts with a split transaction.
         let note = format!(
             "time.ms={}\ntruncated.to={from}\nlog.end.offset={end}\nhigh.watermark={high_watermark}\n\
              kept.bytes={kept}\nomitted.bytes={omitted}\nmarks.split=true\n",
@@ -324,7 +326,8 @@ impl LogDirectory {
         self.free_space().map_or(u64::MAX, |space| space.available / 2)
     }
 
-    /// Copies the whole batches that fit into `max_bytes`, unless an earlier attempt has. Returns the size of the file.
+    /// Copies the whole batches that fit into `max_bytes`, unless an earlier attempt already did. Returns the size of
+    /// the file.
     fn copy_slice(&self, slice: &FileSlice, max_bytes: u64, path: &Path) -> io::Result<u64> {
         if self.disk.exists(path) {
             return self.disk.open(path, Open::Read)?.len();
@@ -357,7 +360,7 @@ impl LogDirectory {
     }
 }
 
-/// The size of the batches of a slice that start before this offset. Corrupt bytes count as such batches.
+/// Returns the total size of the batches in `slice` that start before `end`. Corrupt bytes are included.
 fn length_before(slice: &FileSlice, end: Offset) -> io::Result<u32> {
     let mut headers = Headers::new(slice.file.clone(), slice.position, slice.position + u64::from(slice.length));
     let mut length = 0;
@@ -382,7 +385,7 @@ fn has_batch(log: &Log, batch: &BatchView<'_>) -> Result<bool, StorageError> {
     let bytes = slice.map(|it| it.read()).transpose().map_err(|error| StorageError::io("read", &log.path(), error))?;
     let found = bytes.as_ref().and_then(|bytes| BatchView::parse_stored(bytes).ok());
 
-    // A missing batch may look like the work of compaction, but a start can have left that gap too.
+    // A missing batch counts as different: the gap may come from compaction, but also from recovery.
     Ok(found.is_some_and(|it| {
         it.base_offset() == batch.base_offset() && it.crc() == batch.crc() && it.body() == batch.body()
     }))

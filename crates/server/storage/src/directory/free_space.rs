@@ -12,8 +12,8 @@ use crate::error::StorageError;
 use crate::names;
 use crate::segment::{Delay, SpaceLevel};
 
-/// A log directory's free-space thresholds and the size of its reserve file, in bytes. They are capped at 10 %, 5 %, 2
-/// % and 1 % of the file system, respectively.
+/// A log directory's free-space thresholds and the size of its reserve file, in bytes. They are capped at 10%, 5%, 2%
+/// and 1% of the file system, respectively.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SpaceThresholds {
     /// Below this, a warning is logged.
@@ -59,7 +59,7 @@ impl LogDirectory {
         self.health.space_level()
     }
 
-    /// Marks the disk as slow after a late I/O call, so that the next writes do not block a worker thread.
+    /// Marks the disk as slow after a slow I/O call, so that the next writes do not block a worker thread.
     pub fn expect_slow_writes(&self) {
         self.health.slowness.note_long_write(self.clock.monotonic(), Duration::MAX, Delay::Slept);
     }
@@ -69,26 +69,27 @@ impl LogDirectory {
         self.health.has_reserve()
     }
 
-    /// Returns and clears the flag that a log here may have padding. If it was set, the caller must call
-    /// [`crate::Log::trim_padding_if_quiet`] on all logs. So an idle node need not visit them.
+    /// Returns and clears the flag that indicates that a log in this directory may have padding. If it was set, the
+    /// caller must call [`crate::Log::trim_padding_if_quiet`] on all logs. The flag saves an idle node from visiting
+    /// every log.
     pub fn take_padding_flag(&self) -> bool {
         self.health.take_padding_flag()
     }
 
     /// Queries the free space and updates the level, which decides whether producers and coordinators may write.
     /// Creates the reserve file if it is missing and there is enough space.
-    pub fn update_space_level(&self, marks: &SpaceThresholds) -> io::Result<SpaceLevel> {
+    pub fn update_space_level(&self, thresholds: &SpaceThresholds) -> io::Result<SpaceLevel> {
         if self.failure().is_some() {
             return Ok(self.space_level());
         }
         let space = self.disk.free_space(&self.path)?;
-        let marks = marks.on_disk_of(space.total);
+        let thresholds = thresholds.on_disk_of(space.total);
 
         // The space that the reserve file will take is not available for logs.
-        let missing = if self.has_reserve() { 0 } else { marks.reserve };
-        let mut level = marks.level(space.available.saturating_sub(missing), self.space_level());
+        let missing = if self.has_reserve() { 0 } else { thresholds.reserve };
+        let mut level = thresholds.level(space.available.saturating_sub(missing), self.space_level());
         // A quota can make the reported free space unusable.
-        if missing > 0 && level < SpaceLevel::Scarce && self.make_reserve(missing).is_err() {
+        if missing > 0 && level < SpaceLevel::Scarce && self.create_reserve(missing).is_err() {
             level = SpaceLevel::Scarce;
         }
 
@@ -99,15 +100,15 @@ impl LogDirectory {
         Ok(level)
     }
 
-    fn make_reserve(&self, bytes: u64) -> Result<(), StorageError> {
+    fn create_reserve(&self, bytes: u64) -> Result<(), StorageError> {
         let path = self.path.join(names::RESERVE);
-        let made = self.disk.open(&path, Open::Create).and_then(|file| file.allocate(bytes));
-        made.map_err(|error| {
+        let created = self.disk.open(&path, Open::Create).and_then(|file| file.allocate(bytes));
+        created.map_err(|error| {
             // Free the space that was partly allocated.
             let _ = self.disk.remove_file(&path);
             self.failed("write", &path, error)
         })?;
-        self.health.hold_reserve(self.disk.clone(), path);
+        self.health.set_reserve(self.disk.clone(), path);
         Ok(())
     }
 
@@ -116,7 +117,7 @@ impl LogDirectory {
         let path = self.path.join(names::RESERVE);
         let is_allocated = || self.disk.open(&path, Open::Read).and_then(|file| file.is_allocated());
         if self.disk.exists(&path) && is_allocated().unwrap_or(false) {
-            self.health.hold_reserve(self.disk.clone(), path);
+            self.health.set_reserve(self.disk.clone(), path);
         }
     }
 

@@ -1,5 +1,5 @@
 //! Journal recovery. Startup replays the journal, keeps a copy of the entries that it cannot apply, and removes the
-//! journal. A corrupt file stays under another name until the operator removes it.
+//! journal. A corrupt file is kept under a different name until the operator removes it.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -27,13 +27,13 @@ const SYNC_THREADS: usize = 8;
 /// The state of the segments at startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Segments {
-    /// A clean shutdown has closed them, so a journal is left over from an earlier copy of the directory.
+    /// A clean shutdown has closed the segments, so a journal is left over from an earlier copy of the directory.
     Closed,
     /// The page cache has survived.
     Cached,
-    /// They may lack whatever was not fsynced.
+    /// The segments may lack any data that was not fsynced.
     Torn,
-    /// They were copied from a node that was not shut down cleanly.
+    /// The segments were copied from a node that was not shut down cleanly.
     Copied,
 }
 
@@ -57,8 +57,8 @@ impl LogDirectory {
         self.health.journal.usage()
     }
 
-    /// Fsyncs the segments if a file of the journal was removed. Call it every second: until then, a power failure would
-    /// lose the records in that file.
+    /// Fsyncs the segments if a journal file was removed. Call it every second: until the removal is detected, a power
+    /// failure would lose the records in that file.
     pub fn check_journal(&self) -> Result<(), StorageError> {
         self.health.journal.check(&self.health)
     }
@@ -79,23 +79,24 @@ impl LogDirectory {
                 replays.insert(target.token, (path, Replay::new(file, target.next_offset)));
             }
 
-            let is_placed = self.replay_files(&files, &mut replays, segments)?;
+            let is_applied = self.replay_files(&files, &mut replays, segments)?;
             self.sync_replayed(&replays)?;
-            if !is_placed || replays.len() < targets.len() {
-                self.keep_unplaced(&mut files, targets, &replays)?;
+            if !is_applied || replays.len() < targets.len() {
+                self.keep_unapplied(&mut files, targets, &replays)?;
             }
         }
 
         for file in &mut files {
-            // A copy is read while frames are written, so it can have holes. Any resulting loss shows as unplaced
-            // entries.
+            // A journal that was copied while frames were being written can have holes. Any resulting loss shows up as
+            // entries that cannot be applied.
             file.has_hole &= matches!(segments, Segments::Cached | Segments::Torn);
         }
         Ok(files)
     }
 
-    /// Removes the replayed files, or sets them aside. `vltava-run` must be durably gone: with it and without a corrupt
-    /// journal, the start after an interrupted one would take the logs for intact.
+    /// Removes the replayed files, or renames them if they are corrupt. The removal of `vltava-run` must already be
+    /// durable: if this startup is interrupted, the next one would otherwise find that file without a corrupt journal,
+    /// and treat the logs as intact.
     pub(super) fn retire_journal(&self, files: &[JournalFile], segments: Segments) -> Result<(), DirectoryError> {
         let guard = self.path.join(names::JOURNAL_GUARD);
         let has_guard = self.disk.exists(&guard);
@@ -104,22 +105,24 @@ impl LogDirectory {
         }
 
         if files.is_empty() && segments == Segments::Torn {
-            let aside = self.path.join(names::CORRUPT_JOURNALS[0]);
+            let corrupt_path = self.path.join(names::CORRUPT_JOURNALS[0]);
             let directory = self.path.display();
             tracing::error!(%directory, "the journal was removed, so the logs may lack acknowledged records");
             self.health.run.note_discarded_batches();
-            self.disk.open(&aside, Open::Create).map_err(|error| DirectoryError::io("create", &aside, error))?;
+            self.disk
+                .open(&corrupt_path, Open::Create)
+                .map_err(|error| DirectoryError::io("create", &corrupt_path, error))?;
         }
         if has_guard {
             self.disk.remove_dir_all(&guard).map_err(|error| DirectoryError::io("remove", &guard, error))?;
         }
 
-        for JournalFile { path, aside, has_hole, has_leftovers, .. } in files {
-            if *has_hole || *has_leftovers {
-                let file = aside.display();
+        for JournalFile { path, corrupt_path, has_hole, has_unapplied_batches, .. } in files {
+            if *has_hole || *has_unapplied_batches {
+                let file = corrupt_path.display();
                 tracing::error!(%file, "the journal is corrupt, so the logs may lack acknowledged records; check the disk");
                 self.health.run.note_discarded_batches();
-                self.disk.rename(path, aside).map_err(|error| DirectoryError::io("rename", path, error))?;
+                self.disk.rename(path, corrupt_path).map_err(|error| DirectoryError::io("rename", path, error))?;
             } else {
                 self.disk.remove_file(path).map_err(|error| DirectoryError::io("remove", path, error))?;
             }
@@ -128,23 +131,23 @@ impl LogDirectory {
         self.disk.sync_dir(&self.path).map_err(|error| DirectoryError::io("sync", &self.path, error))
     }
 
-    /// Returns true if these segments have all their entries now.
+    /// Replays the files. Returns true if the segments in `replays` now contain all their entries.
     fn replay_files(
         &self,
         files: &[JournalFile],
         replays: &mut Replays<'_>,
         segments: Segments,
     ) -> Result<bool, DirectoryError> {
-        let mut is_placed = Vec::new();
+        let mut is_applied = Vec::new();
         for file in files {
-            is_placed.push(self.replay_file(file, replays, segments)?);
+            is_applied.push(self.replay_file(file, replays, segments)?);
         }
 
-        // The files do not say which is older, and the entries of the first may continue those of the second.
-        if let [first @ false, _] = &mut is_placed[..] {
+        // It is unknown which file is older, and the entries of the first may continue those of the second.
+        if let [first @ false, _] = &mut is_applied[..] {
             *first = self.replay_file(&files[0], replays, segments)?;
         }
-        Ok(!is_placed.contains(&false))
+        Ok(!is_applied.contains(&false))
     }
 
     fn replay_file(
@@ -153,15 +156,15 @@ impl LogDirectory {
         replays: &mut Replays<'_>,
         segments: Segments,
     ) -> Result<bool, DirectoryError> {
-        let mut is_placed = true;
+        let mut is_applied = true;
         file.each_entry(&self.disk, |token, entry| {
             if let Some((path, replay)) = replays.get_mut(&token) {
-                is_placed &=
+                is_applied &=
                     self.replay_entry(&entry, replay, segments).map_err(|it| self.replay_failed("write", path, it))?;
             }
             Ok(())
         })?;
-        Ok(is_placed)
+        Ok(is_applied)
     }
 
     /// Returns true if the segment has the entry afterwards.
@@ -176,7 +179,7 @@ impl LogDirectory {
             let write = || replay.file.write_all_at(&[IoSlice::new(entry.bytes)], entry.position);
             self.health.with_reserve_retry(is_full, write)?;
         }
-        replay.note_placed(entry);
+        replay.record_applied(entry);
         Ok(true)
     }
 
@@ -192,21 +195,22 @@ impl LogDirectory {
         synced.into_iter().collect()
     }
 
-    /// Copies the entries that their segments lack, unless retention or compaction explains that.
-    fn keep_unplaced(
+    /// Keeps a copy of the entries that are missing from their segments, unless retention or compaction removed them.
+    fn keep_unapplied(
         &self,
         files: &mut [JournalFile],
         targets: &[Target],
         replays: &Replays<'_>,
     ) -> Result<(), DirectoryError> {
-        let cleaned_to = self.cleaned_to().map_err(|error| self.unwritten(names::CLEANED_TO, &error))?;
-        let log_starts = self.read_offsets(names::LOG_STARTS).map_err(|it| self.unwritten(names::LOG_STARTS, &it))?;
-        let mut unplaced: BTreeMap<u64, (&Target, BTreeMap<Offset, Vec<u8>>)> =
+        let cleaned_to = self.cleaned_to().map_err(|error| self.write_failed(names::CLEANED_TO, &error))?;
+        let log_starts =
+            self.read_offsets(names::LOG_STARTS).map_err(|it| self.write_failed(names::LOG_STARTS, &it))?;
+        let mut unapplied: BTreeMap<u64, (&Target, BTreeMap<Offset, Vec<u8>>)> =
             targets.iter().map(|target| (target.token, (target, BTreeMap::new()))).collect();
         for file in files.iter() {
             file.each_entry(&self.disk, |token, entry| {
-                let Some((target, batches)) = unplaced.get_mut(&token) else { return Ok(()) };
-                // The lines say nothing about the records of an earlier topic, or of a removed directory.
+                let Some((target, batches)) = unapplied.get_mut(&token) else { return Ok(()) };
+                // The checkpoint lines do not apply to the records of an earlier topic, or of a removed directory.
                 let lines = [&cleaned_to, &log_starts].into_iter().filter_map(|it| it.get(&target.name.partition));
                 let kept_from = lines.filter(|_| target.has_log).copied().fold(target.first_offset, Offset::max);
                 let is_obsolete = offsets_of(entry.bytes).is_none_or(|offsets| offsets.end <= kept_from);
@@ -218,12 +222,12 @@ impl LogDirectory {
             })?;
         }
 
-        for (target, batches) in unplaced.into_values().filter(|(_, batches)| !batches.is_empty()) {
+        for (target, batches) in unapplied.into_values().filter(|(_, batches)| !batches.is_empty()) {
             let bytes = batches.into_values().collect::<Vec<_>>().concat();
             let omitted_bytes =
-                self.keep_batches(target, &bytes).map_err(|it| self.unwritten(names::JOURNALS[0], &it))?;
+                self.keep_batches(target, &bytes).map_err(|it| self.write_failed(names::JOURNALS[0], &it))?;
             for file in files.iter_mut().filter(|file| omitted_bytes > 0 && file.has_token(target.token)) {
-                file.has_leftovers = true;
+                file.has_unapplied_batches = true;
             }
         }
         Ok(())
@@ -252,7 +256,8 @@ impl LogDirectory {
         Ok(omitted_bytes)
     }
 
-    /// The page cache may have dropped records now, so the next start must not rely on it.
+    /// Converts an I/O error during replay. The page cache may have dropped records, so the next start must not rely on
+    /// it.
     fn replay_failed(&self, operation: &'static str, segment: &Path, error: io::Error) -> DirectoryError {
         self.health.run.discard();
         DirectoryError::io(operation, segment, error)

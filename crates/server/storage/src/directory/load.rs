@@ -48,20 +48,20 @@ pub struct LoadedLogs {
     pub logs: Vec<Arc<Log>>,
     /// Logs that are corrupt below their recovery point. They must be fetched from another replica.
     pub failed: Vec<FailedLog>,
-    /// Partitions that held records at the last clean stop and whose directory is gone. They are not among `logs`.
+    /// Partitions that held records at the last clean shutdown, but no longer have a directory. They are not in `logs`.
     pub missing: Vec<TopicPartition>,
-    /// Partitions among `logs` that lack records which they held at the last clean stop.
+    /// Partitions among `logs` that lack records which they held at the last clean shutdown.
     pub shortened: Vec<TopicPartition>,
-    /// Epoch of the broker that stopped cleanly. `None` if the last stop was not clean, or if any partition is failed,
-    /// missing or shortened: the broker must then register as unclean, so that the controller does not elect it for
-    /// records that it no longer has.
+    /// The broker epoch at the clean shutdown. `None` if the last shutdown was unclean, or if any partition is failed,
+    /// missing or shortened: the broker must then register as unclean, so that the controller does not elect it leader
+    /// of a partition for which it has lost records.
     pub clean_broker_epoch: Option<i64>,
 }
 
 /// The directory's checkpoint files, as the last process left them.
 struct LastRun {
     /// The epoch in the clean-shutdown marker.
-    mark: Option<i64>,
+    marker_epoch: Option<i64>,
     /// The summary, if Vltava wrote the marker.
     closed: Option<Vec<ClosedLog>>,
     recovery_points: Offsets,
@@ -75,9 +75,9 @@ impl LastRun {
         closed.binary_search_by(|log| log.partition.cmp(partition)).ok().map(|index| &closed[index])
     }
 
-    /// The partitions that are known to have held records at a clean stop.
+    /// The partitions that are known to have held records at a clean shutdown.
     fn with_records(&self) -> Vec<&TopicPartition> {
-        match (&self.closed, self.mark) {
+        match (&self.closed, self.marker_epoch) {
             (Some(closed), _) => {
                 closed.iter().filter(|log| log.summary.log_end > 0).map(|log| &log.partition).collect()
             }
@@ -91,7 +91,7 @@ impl LastRun {
     fn has_lost_records(&self, partition: &TopicPartition, now: &Summary) -> bool {
         match self.closed(partition) {
             Some(closed) => has_lost_records(&closed.summary, now),
-            None => self.mark.is_some() && offset_of(&self.recovery_points, partition) > now.log_end,
+            None => self.marker_epoch.is_some() && offset_of(&self.recovery_points, partition) > now.log_end,
         }
     }
 }
@@ -125,7 +125,7 @@ impl LogDirectory {
     ) -> Result<LoadedLogs, DirectoryError> {
         let mut last = self.last_run()?;
         let mut run = self.read_run();
-        if last.segments == Segments::Cached && run.as_ref().is_some_and(RunFile::names_other_boot) {
+        if last.segments == Segments::Cached && run.as_ref().is_some_and(RunFile::has_other_boot_id) {
             last.segments = Segments::Torn;
         }
         let is_copy = last.segments == Segments::Copied;
@@ -135,7 +135,7 @@ impl LogDirectory {
         }
 
         let journals = self.replay_journal(last.segments)?;
-        let stopped_run = run.take_if(|_| last.mark.is_some_and(|epoch| epoch >= 0));
+        let stopped_run = run.take_if(|_| last.marker_epoch.is_some_and(|epoch| epoch >= 0));
         let partitions = self.partitions()?;
         let closed_end =
             |partition: &TopicPartition| run.as_ref().filter(|_| !is_copy).map_or(0, |run| run.closed_end(partition));
@@ -143,7 +143,7 @@ impl LogDirectory {
             on_threads(threads, &partitions, |partition| self.source_of(partition, &last, closed_end(partition)));
         self.remove_stale_lines(&partitions, &sources, &last)?;
 
-        let failed_run = self.read_failed_run().filter(|_| last.mark.is_none());
+        let failed_run = self.read_failed_run().filter(|_| last.marker_epoch.is_none());
         let listed = run.as_ref().or(failed_run.as_ref());
         let missing = partitions.iter().zip(&sources).filter_map(|(partition, source)| {
             let Source::Files(hints) = source else { return None };
@@ -154,13 +154,15 @@ impl LogDirectory {
             let missing = self
                 .find_missing_segment(partition, &expected, hints.log_start, hints.recovery_point)
                 .or_else(|| self.find_missing_start(partition, listed?.max_first_segment(partition), hints.log_start));
-            // Only the summary has a checksum. A leader with too high a start would make its followers delete records.
+            // Only the summary has a checksum. A leader with a log start offset that is too high would make its
+            // followers delete records.
             let start = last.closed(partition).map(|closed| closed.summary.log_start);
             let missing = missing.or(start.filter(|it| *it < hints.log_start && *partition.topic != *CLUSTER_METADATA));
             Some((partition.clone(), missing?))
         });
         let missing: Offsets = missing.collect();
-        self.add_missing_segments(missing.clone()).map_err(|error| self.unwritten(names::MISSING_SEGMENTS, &error))?;
+        self.add_missing_segments(missing.clone())
+            .map_err(|error| self.write_failed(names::MISSING_SEGMENTS, &error))?;
 
         // Only the marker keeps the next start from replaying a leftover journal.
         let is_closed = last.segments == Segments::Closed;
@@ -171,7 +173,7 @@ impl LogDirectory {
         // From here on, the next start treats the shutdown as unclean.
         self.remove(names::CLEAN_SHUTDOWN)?;
         self.remove(names::LOGS)?;
-        // Recovery removes the signs of a loss, so the file must not outlive an interrupted start.
+        // Recovery removes the evidence of a loss, so these files must not survive an interrupted startup.
         for name in [names::RUN, names::FAILED_RUN].into_iter().filter(|name| self.disk.exists(&self.path.join(name))) {
             self.remove(name)?;
         }
@@ -182,7 +184,7 @@ impl LogDirectory {
 
         let mut high_watermarks = self.offsets(names::HIGH_WATERMARKS)?;
         let mut loaded = self.load_partitions(&partitions, &sources, &last, options, threads);
-        // A restore over the original files leaves no sign that `chown -R` or a slow fsync could not leave too.
+        // A restore over the original files cannot be distinguished from `chown -R` or a slow fsync.
         if !is_closed && !is_copy && loaded.failed.iter().any(|it| matches!(it.error, StorageError::Corrupt { .. })) {
             tracing::warn!(
                 directory = %self.path.display(),
@@ -191,7 +193,7 @@ impl LogDirectory {
             );
         }
 
-        // A later start must not take the corruption for an incomplete end either.
+        // Later startups must not mistake the corruption for a torn write either.
         for FailedLog { partition, error } in &loaded.failed {
             let corrupt_end = self.health.run.take_corrupt_batch(partition).map_or(0, |offset| offset + 1);
             let end = closed_end(partition).max(corrupt_end);
@@ -199,14 +201,14 @@ impl LogDirectory {
                 self.health.run.note_unrecovered_log();
             } else if end > offset_of(&last.recovery_points, partition) {
                 self.edit(names::RECOVERY_POINTS, |offsets| offsets.insert(partition.clone(), end) != Some(end))
-                    .map_err(|error| self.unwritten(names::RECOVERY_POINTS, &error))?;
+                    .map_err(|error| self.write_failed(names::RECOVERY_POINTS, &error))?;
             }
         }
 
-        // Recovery ends a log before a segment that a power failure took, which leaves no hole.
+        // If a power failure lost a segment, recovery truncates the log before it, which leaves no hole.
         for log in loaded.logs.iter().filter(|log| missing.get(log.partition()) >= Some(&log.log_end_offset())) {
             self.accept_missing_segments(log.partition())
-                .map_err(|error| self.unwritten(names::MISSING_SEGMENTS, &error))?;
+                .map_err(|error| self.write_failed(names::MISSING_SEGMENTS, &error))?;
         }
 
         self.add_absent(&mut loaded, &partitions, &last, options);
@@ -215,7 +217,7 @@ impl LogDirectory {
         }
         self.load_deletions(&loaded.logs);
 
-        // A crash can come between the deletion of a log and that of its checkpoint lines.
+        // The process may have crashed after it deleted a log, but before it removed the log's checkpoint lines.
         let epochs = self.committed_epochs();
         let mut recovery_points = last.recovery_points.clone();
         let listed =
@@ -224,12 +226,12 @@ impl LogDirectory {
         for partition in self.deleted_among(absent, &epochs)? {
             high_watermarks.remove(&partition);
             recovery_points.remove(&partition);
-            run.iter_mut().for_each(|run| run.forget(&partition));
+            run.iter_mut().for_each(|run| run.remove_log(&partition));
         }
 
         let is_short = self
             .record_losses(&loaded, &high_watermarks, &last.log_starts, &epochs)
-            .map_err(|error| self.unwritten(names::LOSSES, &error))?;
+            .map_err(|error| self.write_failed(names::LOSSES, &error))?;
         if is_copy {
             self.remove_gap_limits(&partitions)?;
         }
@@ -237,7 +239,7 @@ impl LogDirectory {
 
         let is_complete = loaded.failed.is_empty() && loaded.missing.is_empty() && loaded.shortened.is_empty();
         loaded.clean_broker_epoch =
-            last.mark.filter(|_| is_complete || types::canary::planted("lost-log-counts-as-clean"));
+            last.marker_epoch.filter(|_| is_complete || types::canary::planted("lost-log-counts-as-clean"));
         if let Some(run) = run.filter(|_| is_complete) {
             self.check_run(run, &loaded, &recovery_points, &high_watermarks);
         }
@@ -254,16 +256,16 @@ impl LogDirectory {
     }
 
     fn last_run(&self) -> Result<LastRun, DirectoryError> {
-        let mark = self.read(names::CLEAN_SHUTDOWN)?.and_then(|mark| clean_shutdown::decode(&mark));
-        let closed = match mark {
+        let marker_epoch = self.read(names::CLEAN_SHUTDOWN)?.and_then(|content| clean_shutdown::decode(&content));
+        let closed = match marker_epoch {
             Some(epoch) => self.read(names::LOGS)?.and_then(|content| logs_checkpoint::decode(&content, epoch)),
             None => None,
         };
         let recovery_points = self.offsets(names::RECOVERY_POINTS)?;
         let log_starts = self.offsets(names::LOG_STARTS)?;
         let after_crash = self.read_boot();
-        let segments = if mark.is_some() { Segments::Closed } else { after_crash };
-        Ok(LastRun { mark, closed, recovery_points, log_starts, segments })
+        let segments = if marker_epoch.is_some() { Segments::Closed } else { after_crash };
+        Ok(LastRun { marker_epoch, closed, recovery_points, log_starts, segments })
     }
 
     /// The gap limits of a copy can be older than its segments. Without them, its gaps count as inherited.
@@ -286,12 +288,12 @@ impl LogDirectory {
             log_start: offset_of(&last.log_starts, partition),
             may_be_tiered: self.may_be_tiered.load(Ordering::Relaxed) && *partition.topic != *CLUSTER_METADATA,
             // Kafka's marker covers all logs. Vltava's covers those in the summary.
-            clean: last.mark.is_some() && last.closed.is_none(),
+            clean: last.marker_epoch.is_some() && last.closed.is_none(),
             changes: Changes::None,
         };
 
         let Some(closed) = last.closed(partition) else { return Source::Files(hints) };
-        // Loading the files reports the error.
+        // If the listing fails, loading the files will report the error.
         let Ok(listing) = Listing::of(&self.disk, &self.path.join(names::partition_directory(partition))) else {
             return Source::Files(hints);
         };
@@ -311,8 +313,8 @@ impl LogDirectory {
         if is_current { Source::Summary(&closed.summary) } else { Source::Files(hints) }
     }
 
-    /// Removes checkpoint lines and gap limits that describe files which have been replaced. This precedes the removal
-    /// of the summary, without which a later start could not tell that they are stale.
+    /// Removes checkpoint lines and gap limits that describe files which have been replaced. This must happen before
+    /// the summary is removed, because a later startup needs the summary to detect that they are stale.
     fn remove_stale_lines(
         &self,
         partitions: &[TopicPartition],
@@ -324,7 +326,7 @@ impl LogDirectory {
                 Source::Files(hints) if is_stale(partition, hints) => Some(partition.clone()),
                 _ => None,
             });
-            self.remove_lines(name, &stale.collect::<Vec<_>>()).map_err(|error| self.unwritten(name, &error))
+            self.remove_lines(name, &stale.collect::<Vec<_>>()).map_err(|error| self.write_failed(name, &error))
         };
         for (partition, source) in partitions.iter().zip(sources) {
             if let (Source::Files(hints), Some(closed)) = (source, last.closed(partition))
@@ -403,7 +405,8 @@ impl LogDirectory {
         LoadedLogs { logs, failed, missing: Vec::new(), shortened, clean_broker_epoch: None }
     }
 
-    /// Adds the partitions of the last clean stop that have no directory: those never written, and those missing.
+    /// Adds the partitions that existed at the last clean shutdown but have no directory, because they were never
+    /// written or have gone missing.
     fn add_absent(
         &self,
         loaded: &mut LoadedLogs,
@@ -450,22 +453,24 @@ impl LogDirectory {
         let named = last.recovery_points.keys().chain(last.log_starts.keys()).chain(&loaded.missing);
         let gone: Vec<_> = named.filter(|partition| partitions.binary_search(partition).is_err()).cloned().collect();
         if !gone.is_empty() {
-            self.forget(&gone).map_err(|error| self.unwritten(names::RECOVERY_POINTS, &error))?;
+            self.forget(&gone).map_err(|error| self.write_failed(names::RECOVERY_POINTS, &error))?;
         }
 
         // Nothing may be appended below a recovery point, because the next recovery would not truncate it.
         if loaded.logs.iter().any(|log| offset_of(&last.recovery_points, log.partition()) > log.recovery_point()) {
-            self.write_recovery_points(&loaded.logs).map_err(|error| self.unwritten(names::RECOVERY_POINTS, &error))?;
+            self.write_recovery_points(&loaded.logs)
+                .map_err(|error| self.write_failed(names::RECOVERY_POINTS, &error))?;
         }
 
         // The old high watermark must not cover records that are appended in place of the lost ones.
         if is_short || !loaded.shortened.is_empty() {
-            self.write_high_watermarks(&loaded.logs).map_err(|error| self.unwritten(names::HIGH_WATERMARKS, &error))?;
+            self.write_high_watermarks(&loaded.logs)
+                .map_err(|error| self.write_failed(names::HIGH_WATERMARKS, &error))?;
         }
         Ok(())
     }
 
-    pub(super) fn unwritten(&self, name: &str, error: &StorageError) -> DirectoryError {
+    pub(super) fn write_failed(&self, name: &str, error: &StorageError) -> DirectoryError {
         let kind = if error.is_full() { io::ErrorKind::StorageFull } else { io::ErrorKind::Other };
         DirectoryError::io("write", &self.path.join(name), io::Error::new(kind, error.to_string()))
     }

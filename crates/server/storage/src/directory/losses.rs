@@ -1,8 +1,8 @@
-//! Committed records that a replica lacks at a start, and whether its partition has lost them.
+//! Committed records that a replica lacks at startup, and whether they are also lost for the whole partition.
 //!
 //! A log that ends below its checkpointed high watermark is listed in `vltava-lost-offsets` before that checkpoint is
-//! lowered. Usually the replica fetches the records again. Once it is in the ISR, its leader epochs decide: a record of
-//! a later epoch at one of those offsets has replaced the committed one.
+//! lowered. Usually the replica fetches the records again. Once it is in the ISR, its leader epochs show whether they
+//! are lost: a record of a later epoch at one of those offsets has replaced the committed one.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -21,19 +21,19 @@ use crate::journal::contents::{deleted_logs, was_deleted};
 use crate::log::{Isolation, Log};
 use crate::names;
 
-/// Beyond this many losses of a partition, a new one widens the last.
+/// The maximum number of losses per partition. Further ones are merged into the last.
 const MAX_LOSSES_PER_PARTITION: usize = 16;
 
 impl Loss {
-    /// The first of these offsets that the partition has lost, if any. `log` must be in the ISR of a live leader, and
-    /// `own_epoch` is the leader epoch if it leads.
+    /// Returns the first offset in this range that the partition has lost, if any. `log` must be in the ISR of a live
+    /// leader. `own_epoch` is the leader epoch if this replica is the leader.
     pub fn first_lost(&self, log: &Log, own_epoch: Option<LeaderEpoch>) -> Result<Option<Offset>, StorageError> {
         let first = match self.state {
             LossState::Lost(_) => self.first,
             LossState::Short(last_epoch) => {
-                // The leader's own epoch began after the start, also if the epoch of the records is unknown.
+                // The leader's own epoch began after startup, so it is later even if the records' epoch is unknown.
                 let is_later = |epoch: LeaderEpoch| epoch > last_epoch || Some(epoch) == own_epoch;
-                // Read first: a leader may append meanwhile.
+                // Read the log end first, because a leader may append meanwhile.
                 let log_end = log.log_end_offset();
                 let later = log.epoch_starts()?.into_iter().find(|start| is_later(start.epoch));
                 later.map_or(log_end, |start| start.start_offset.min(log_end)).max(self.first)
@@ -67,7 +67,7 @@ impl LogDirectory {
 
     /// Edits each loss, or removes it if `keep` returns false. The result is durable before other threads see it.
     pub fn review_losses(&self, keep: impl FnMut(&mut Loss) -> bool) -> Result<(), StorageError> {
-        let _guard = self.reviewing.lock();
+        let _guard = self.losses_update.lock();
         let before = self.losses();
         let mut losses = before.clone();
         losses.retain_mut(keep);
@@ -77,12 +77,12 @@ impl LogDirectory {
         Ok(())
     }
 
-    /// Lists the offsets from `first` up to the start of a log whose first segments were removed.
+    /// Records the loss of the offsets from `first` up to the start of a log whose first segments were removed.
     pub fn record_missing_start(&self, log: &Log, first: Offset) -> Result<(), StorageError> {
         self.record_loss(log, first..log.local_start_offset(), LossState::Start)
     }
 
-    /// Lists offsets that are missing between two segments.
+    /// Records the loss of offsets that are missing between two segments.
     pub fn record_hole(&self, log: &Log, offsets: Range<Offset>) -> Result<(), StorageError> {
         self.record_loss(log, offsets, LossState::Hole)
     }
@@ -100,12 +100,12 @@ impl LogDirectory {
             return Ok(());
         }
 
-        let _guard = self.reviewing.lock();
+        let _guard = self.losses_update.lock();
         let mut losses = self.losses();
         let mut known: Vec<_> = losses.iter_mut().filter(|it| it.partition == loss.partition).collect();
         let is_full = known.len() >= MAX_LOSSES_PER_PARTITION;
         match known.pop() {
-            // An interrupted start may have listed it.
+            // An interrupted startup may already have recorded this loss.
             Some(last) if is_full || *last == loss => {
                 last.first = last.first.min(loss.first);
                 last.end = last.end.max(loss.end);
@@ -129,13 +129,14 @@ impl LogDirectory {
         losses::encode_epochs(&logs.iter().filter(is_listed).filter_map(line).collect())
     }
 
-    /// Empty if Apache Kafka or an earlier build has written the high watermarks.
+    /// Reads `vltava-epoch-checkpoint`. The result is empty if Apache Kafka or an earlier build wrote the high
+    /// watermarks.
     pub(super) fn committed_epochs(&self) -> CommittedEpochs {
         let content = self.read_cache(names::COMMITTED_EPOCHS).unwrap_or_default();
         losses::decode_epochs(&content).unwrap_or_default()
     }
 
-    /// Those of the absent partitions that the last process has deleted or moved away.
+    /// Returns the partitions in `absent` that the last process deleted or moved to another directory.
     pub(super) fn deleted_among(
         &self,
         mut absent: BTreeSet<TopicPartition>,
@@ -149,7 +150,7 @@ impl LogDirectory {
         Ok(absent)
     }
 
-    /// Reads the stored losses, and adds those of this start. Returns true if there are new ones.
+    /// Reads the stored losses, and adds those found at this startup. Returns true if there are new ones.
     pub(super) fn record_losses(
         &self,
         loaded: &LoadedLogs,
@@ -173,7 +174,7 @@ impl LogDirectory {
             let end = losses.partition_point(|it| it.partition <= loss.partition);
             let known = &mut losses[start..end];
 
-            // An interrupted start has listed it, and may have lowered the checkpointed epoch since.
+            // An interrupted startup may have recorded this loss, and may have lowered the checkpointed epoch since.
             let is_same = |it: &&mut Loss| it.end == loss.end && discriminant(&it.state) == discriminant(&loss.state);
             if let Some(same) = known.iter_mut().find(is_same) {
                 same.first = same.first.min(loss.first);
@@ -194,7 +195,7 @@ impl LogDirectory {
     fn read_losses(&self) -> Result<Vec<Loss>, StorageError> {
         let path = self.path.join(names::LOSSES);
         match self.disk.read(&path) {
-            // A report must not keep the logs offline.
+            // The file is only informational, so an invalid one must not keep the logs offline.
             Ok(content) => Ok(losses::decode_losses(&content).unwrap_or_else(|reason| {
                 tracing::error!(file = %path.display(), reason, "cannot read the list of lost records");
                 Vec::new()
@@ -204,7 +205,8 @@ impl LogDirectory {
         }
     }
 
-    /// The holes in a copy that compaction does not explain. A log with one is fetched again if it has other replicas.
+    /// Returns the holes in a copied directory that compaction does not explain. A log with a hole is fetched again if
+    /// it has other replicas.
     fn holes(&self, loaded: &LoadedLogs) -> Result<Vec<Loss>, StorageError> {
         let mut holes = self.health.run.take_holes();
         if holes.is_empty() {

@@ -1,4 +1,4 @@
-//! Logs that lost a closed segment while no process ran. Their end offsets do not show the loss, and as leaders they
+//! Logs that lost a closed segment while the node was down. Their end offsets do not show the loss, and as leaders they
 //! would hide records that other replicas have. `vltava-missing-segments` lists them until they are replaced.
 //! `vltava-replaced-logs` then lists them, and corrupt logs, until the new copy is complete.
 
@@ -21,17 +21,17 @@ impl LogDirectory {
         self.read_offsets(names::MISSING_SEGMENTS)
     }
 
-    /// Uses such a log as it is from now on.
+    /// Accepts a log with missing segments, so that it is used as it is.
     pub fn accept_missing_segments(&self, partition: &TopicPartition) -> Result<(), StorageError> {
         self.remove_lines(names::MISSING_SEGMENTS, std::slice::from_ref(partition))
     }
 
-    /// The logs that were set aside and are being fetched again, each with its end offset.
+    /// The logs that were renamed to strays and are being fetched again, each with its end offset.
     pub fn replaced_logs(&self) -> Result<Offsets, StorageError> {
         self.read_offsets(names::REPLACED_LOGS)
     }
 
-    /// Adds a log to that list, or with `None` removes it.
+    /// Adds a log to [`LogDirectory::replaced_logs`], or removes it if `end` is `None`.
     pub fn set_replaced(&self, partition: &TopicPartition, end: Option<Offset>) -> Result<(), StorageError> {
         self.edit(names::REPLACED_LOGS, |ends| match end {
             Some(end) => ends.insert(partition.clone(), end) != Some(end),
@@ -39,7 +39,7 @@ impl LogDirectory {
         })
     }
 
-    /// Keeps the checkpointed offsets of a loaded log that stays out of use.
+    /// Keeps the checkpointed offsets of a loaded log that stays offline.
     pub fn keep_offline(&self, log: &Log) {
         let mut kept = self.kept.lock();
         for (name, offset) in [
@@ -58,12 +58,12 @@ impl LogDirectory {
         }
     }
 
-    /// The topic id in the directory of a log that is out of use; zero if it is unknown.
+    /// The topic id in the directory of an offline log; zero if it is unknown.
     pub fn topic_id_of(&self, partition: &TopicPartition) -> Uuid {
         topic_id_in(&self.disk, &self.path.join(names::partition_directory(partition)))
     }
 
-    /// Deletes a log that is out of use: its directory is renamed at once, and removed later.
+    /// Deletes an offline log: its directory is renamed at once, and removed later.
     pub fn delete_offline(&self, partition: &TopicPartition) -> Result<Removal, StorageError> {
         let path = self.path.join(names::partition_directory(partition));
         let mut paths = Vec::new();
@@ -77,8 +77,9 @@ impl LogDirectory {
         Ok(Removal::new(self.disk.clone(), self.health.clone(), paths, 0))
     }
 
-    /// The first of the `expected` segments that is absent or shorter than expected, although a later one exists.
-    /// A hole below the recovery point comes first, so an offset before the log's start means that it has none.
+    /// Returns the base offset of the first `expected` segment that is absent or too short, although a later one
+    /// exists. A hole below the recovery point takes priority, so a result before the log start means that there is no
+    /// such hole.
     pub(super) fn find_missing_segment(
         &self,
         partition: &TopicPartition,
@@ -118,7 +119,8 @@ impl LogDirectory {
         is_missing.then_some(max_first)
     }
 
-    /// A power failure can undo the last rename of a compaction. Recovery repeats it.
+    /// Returns true if the segment exists as a `.swap` file. A power failure can undo the last rename of a compaction,
+    /// which recovery then repeats.
     fn is_swapped(&self, directory: &Path, base: Offset) -> bool {
         self.disk.exists(&directory.join(format!("{}{}", names::file_name(base, names::LOG), names::SWAP)))
     }

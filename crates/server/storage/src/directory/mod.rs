@@ -71,8 +71,8 @@ pub struct LogDirectory {
     copies: Mutex<copies::CopyBudget>,
     /// The content of `vltava-lost-offsets`.
     losses: Mutex<Vec<Loss>>,
-    /// Held while that file is changed.
-    reviewing: Mutex<()>,
+    /// Held while `vltava-lost-offsets` is updated.
+    losses_update: Mutex<()>,
     /// Truncated logs whose checkpoints are not lowered yet.
     truncated: Mutex<BTreeMap<TopicPartition, Weak<Log>>>,
     /// The file identity of `meta.properties` when it was last read.
@@ -139,7 +139,7 @@ impl LogDirectory {
             futures: Mutex::default(),
             copies: Mutex::default(),
             losses: Mutex::default(),
-            reviewing: Mutex::default(),
+            losses_update: Mutex::default(),
             truncated: Mutex::default(),
             meta_identity: AtomicU64::new(disk.file_identity(&path.join(names::META)).unwrap_or_default()),
             _lock: Some(lock),
@@ -164,7 +164,7 @@ impl LogDirectory {
             futures: Mutex::default(),
             copies: Mutex::default(),
             losses: Mutex::default(),
-            reviewing: Mutex::default(),
+            losses_update: Mutex::default(),
             truncated: Mutex::default(),
             meta_identity: AtomicU64::default(),
             _lock: None,

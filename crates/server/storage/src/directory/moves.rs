@@ -22,7 +22,7 @@ impl LogDirectory {
         &self,
         log: &Log,
         from: &LogDirectory,
-        how: Move<'_>,
+        options: Move<'_>,
     ) -> Result<Result<Option<Removal>, Pace>, StorageError> {
         self.health.check()?;
         from.health.check()?;
@@ -33,7 +33,7 @@ impl LogDirectory {
 
         let name = names::future_directory(log.partition(), Uuid::from_bytes(runtime::random_bytes()));
         self.futures.lock().insert(name.clone());
-        let moved = self.move_via_future_directory(&name, log, from, how);
+        let moved = self.move_via_future_directory(&name, log, from, options);
         self.futures.lock().remove(&name);
 
         // Only one directory has the log. A stale entry in the other affects only a later log of the same name.
@@ -60,7 +60,7 @@ impl LogDirectory {
         name: &str,
         log: &Log,
         from: &LogDirectory,
-        how: Move<'_>,
+        options: Move<'_>,
     ) -> Result<Result<Option<Removal>, Pace>, StorageError> {
         let path = self.path.join(name);
         let future = PartitionDirectory::new(self.disk.clone(), log.partition().clone(), path, self.health.clone());
@@ -68,7 +68,7 @@ impl LogDirectory {
             let cleaned_to = from.cleaned_offset(log.partition())?;
             self.prepare_for(log, cleaned_to)
         };
-        log.relocate(&Relocation { future: &future, how, prepare: &prepare })
+        log.relocate(&Relocation { future: &future, how: options, prepare: &prepare })
     }
 }
 

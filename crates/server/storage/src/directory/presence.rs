@@ -1,7 +1,7 @@
-//! Notices that a log directory has been deleted or replaced under a running node.
+//! Detects that a log directory was deleted or replaced while the node is running.
 //!
-//! Writes and fsyncs of open files succeed after their deletion, and an idle node opens no file. So the node looks for
-//! its `meta.properties`, without which it could not start again.
+//! Writes and fsyncs of open files succeed after their deletion, and an idle node opens no file. So the node checks for
+//! the directory's `meta.properties`, which it needs to restart.
 
 use std::io;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ impl LogDirectory {
         self.failure()
     }
 
-    /// Returns true if names that differ only in case are the same file here, as on a Mac's disk.
+    /// Returns true if names that differ only in case are the same file here, as on macOS.
     pub fn ignores_case(&self) -> bool {
         self.disk.exists(&self.path.join(names::META.to_ascii_uppercase()))
     }
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     /// Applies a change to the directory of a running node, and returns the failure that the node detects.
-    fn found_after(change: impl FnOnce(&Disk, &Path)) -> Option<Arc<str>> {
+    fn failure_after(change: impl FnOnce(&Disk, &Path)) -> Option<Arc<str>> {
         let root = tempfile::tempdir().expect("a directory");
         let disk = Disk::os();
         let path = root.path().join("data");
@@ -69,16 +69,16 @@ mod tests {
 
     #[test]
     fn deleted_emptied_or_replaced_directory_goes_offline() {
-        let deleted = found_after(|disk, path| disk.remove_dir_all(path).unwrap());
+        let deleted = failure_after(|disk, path| disk.remove_dir_all(path).unwrap());
         assert!(deleted.unwrap().contains("has been deleted"));
 
-        let emptied = found_after(|disk, path| {
+        let emptied = failure_after(|disk, path| {
             disk.remove_dir_all(path).unwrap();
             disk.create_dir_all(&path.join("new-0")).unwrap();
         });
         assert!(emptied.unwrap().contains("has been emptied"));
 
-        let replaced = found_after(|disk, path| {
+        let replaced = failure_after(|disk, path| {
             disk.rename(path, &path.with_extension("old")).unwrap();
             LogDirectory::format(disk, path, "c", 1).unwrap();
         });
@@ -86,8 +86,8 @@ mod tests {
     }
 
     #[test]
-    fn rewritten_meta_properties_is_no_loss() {
-        let found = found_after(|disk, path| {
+    fn rewritten_meta_properties_keeps_the_directory_online() {
+        let found = failure_after(|disk, path| {
             let file = path.join(names::META);
             disk.write_durably(&file, &disk.read(&file).unwrap()).unwrap();
         });

@@ -56,7 +56,7 @@ mod tests {
     fn progress_is_reported_once_per_interval() {
         let clock = Clock::manual(0);
         let progress = Progress::new(Path::new("/d"), &clock, 100);
-        assert!((0..50).all(|_| progress.count().is_none()), "it takes no time");
+        assert!((0..50).all(|_| progress.count().is_none()), "no time has passed");
         clock.advance(REPORT_INTERVAL);
         assert_eq!(progress.count(), Some(51));
         assert_eq!(progress.count(), None, "progress was just reported");

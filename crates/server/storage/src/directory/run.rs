@@ -1,8 +1,9 @@
 //! Decides whether the logs survived an unclean shutdown.
 //!
-//! They did if the page cache survived (the boot id and the mount are the same), or if the process fsynced before it acknowledged.
-//! Files can still have been removed, cut or restored from a copy, so each log must also reach its recovery point, its
-//! checkpointed high watermark and its line in `vltava-run`, and its identity file must be the original.
+//! They survived if the page cache did (the boot id and the mount are the same), or if the process fsynced before it
+//! acknowledged. Files may still have been removed, truncated or restored from a copy, so each log must also reach its
+//! recovery point, its checkpointed high watermark and its end offset in `vltava-run`, and its identity file must be
+//! the original.
 
 use std::io;
 use std::sync::Arc;
@@ -21,13 +22,14 @@ use crate::names;
 pub struct Run {
     /// The epoch of its registration.
     pub broker_epoch: i64,
-    /// The logs have all records that it acknowledged. Otherwise they only have those up to their recovery points.
+    /// The logs have all records that the process acknowledged. Otherwise they only have those up to their recovery
+    /// points.
     pub is_intact: bool,
-    /// Every record that it acknowledged was fsynced.
+    /// Every record that the process acknowledged was fsynced.
     pub is_synced: bool,
     /// Fenced brokers, with their epochs, that hold no committed record above this directory's recovery points.
     pub covered: Vec<(NodeId, i64)>,
-    /// The machine has restarted since the logs were last known to be whole. A restored block snapshot looks the same.
+    /// The machine has restarted since the logs were last known to be intact. A restored block snapshot looks the same.
     pub has_rebooted: bool,
 }
 
@@ -53,7 +55,7 @@ pub(super) struct RunFile {
 
 impl RunFile {
     /// Returns true if the file has a boot id other than the current one.
-    pub(super) fn names_other_boot(&self) -> bool {
+    pub(super) fn has_other_boot_id(&self) -> bool {
         self.header.boot_id.is_some() && !self.is_same_boot
     }
 
@@ -62,7 +64,7 @@ impl RunFile {
     }
 
     /// Removes a log that the process deleted without recording the deletion in this file.
-    pub(super) fn forget(&mut self, partition: &TopicPartition) {
+    pub(super) fn remove_log(&mut self, partition: &TopicPartition) {
         self.logs.ends.remove(partition);
     }
 
@@ -72,12 +74,13 @@ impl RunFile {
         segments.and_then(|segments| segments.last()).map_or(0, |last| last.0)
     }
 
-    /// The highest base offset that a log's first segment can have. Unlike the list of segments, it is always on the disk.
+    /// The highest base offset that a log's first segment can have. Unlike the list of segments, this value is always
+    /// durable.
     pub(super) fn max_first_segment(&self, partition: &TopicPartition) -> Offset {
         self.logs.max_first_segments.get(partition).copied().unwrap_or(0)
     }
 
-    /// The segments that a log had, with their lengths. After a restart of the machine, those above the
+    /// The segments that a log had, with their lengths. After a restart of the machine, segments above the
     /// recovery point may be shorter, which recovery handles.
     pub(super) fn segments(&self, partition: &TopicPartition, recovery_point: Offset) -> Vec<(Offset, u64)> {
         let segments = self.logs.segments.get(partition).map_or(&[][..], Vec::as_slice);
@@ -98,7 +101,7 @@ impl LogDirectory {
         self.health.run.needs_rewrite()
     }
 
-    /// Writes `vltava-run`. `logs` lists at least this directory's logs; later ones add themselves.
+    /// Writes `vltava-run`. `logs` lists at least this directory's logs; logs created later append their own lines.
     pub fn record_run(&self, run: &Run, logs: &dyn Fn() -> Vec<Arc<Log>>) -> io::Result<()> {
         self.health.check().map_err(|error| io::Error::other(error.to_string()))?;
         let header = Header {
@@ -126,7 +129,8 @@ impl LogDirectory {
         self.health.run.sync();
     }
 
-    /// A failed write can lose what a power failure would.
+    /// Reads `vltava-run-failed` as if the machine had rebooted, because a failed write can lose as much as a power
+    /// failure.
     pub(super) fn read_failed_run(&self) -> Option<RunFile> {
         self.read_run_from(names::FAILED_RUN).map(|file| RunFile { is_same_boot: false, ..file })
     }
@@ -157,23 +161,23 @@ impl LogDirectory {
 
         let Header { broker_epoch, is_synced, covered, .. } = file.header;
         let short = first_short_log(loaded, committed).or_else(|| first_short_log(loaded, &file.logs.ends));
-        let doubt = match short {
+        let loss_risk = match short {
             Some(partition) => Some(format!("{partition} is shorter than before")),
             None if self.health.run.has_discarded_batches() => Some("a log may be corrupt".to_owned()),
             // A power failure tears unacknowledged writes. A killed process seldom does.
             None if file.is_same_boot => self.health.run.has_torn_log().then(|| "a log ends inside a batch".to_owned()),
             None => (!is_synced).then(|| "the machine has restarted".to_owned()),
         };
-        match &doubt {
+        match &loss_risk {
             Some(reason) => tracing::warn!(%directory, reason, "the logs may lack records that were not flushed"),
             None => tracing::info!(%directory, "the logs are intact after an unclean shutdown"),
         }
 
         let has_rebooted = !file.is_same_boot;
-        self.inherit(Run { broker_epoch, is_intact: doubt.is_none(), is_synced, covered, has_rebooted }, loaded);
+        self.inherit(Run { broker_epoch, is_intact: loss_risk.is_none(), is_synced, covered, has_rebooted }, loaded);
     }
 
-    /// Keeps the brokers that a process had covered when it shut down cleanly.
+    /// Carries over the [`Run::covered`] brokers of a process that shut down cleanly.
     pub(super) fn check_stopped_run(&self, file: RunFile, loaded: &LoadedLogs) {
         if loaded.clean_broker_epoch == Some(file.header.broker_epoch) {
             self.inherit(Run::stopped(file.header.broker_epoch, file.header.covered), loaded);

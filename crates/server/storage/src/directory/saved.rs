@@ -16,7 +16,7 @@ use crate::names::{self, DirectoryName};
 const PROGRESS: &str = "vltava-resent";
 const MAX_PROGRESS_BYTES: usize = 16 * 1024;
 
-/// A copy whose records may be lost.
+/// A copy of records that the cluster may have lost.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct SavedCopy {
@@ -26,11 +26,11 @@ pub struct SavedCopy {
     pub partition: TopicPartition,
     /// The copy was made during startup, or the election is unknown, so the cluster may still have the records.
     pub is_unconfirmed: bool,
-    /// It has the file [`SavedCopy::SPLIT`].
+    /// The copy has the file [`SavedCopy::SPLIT`].
     pub is_split: bool,
     /// The broker's note, as lines `KEY=VALUE`, and `topic.id` if the copy has one.
     pub note: String,
-    /// How far it has been sent to each topic, as lines `TOPIC=OFFSET`.
+    /// How far the copy has been sent to each topic, as lines `TOPIC=OFFSET`.
     pub progress: String,
     segments: Vec<PathBuf>,
     disk: Disk,
@@ -46,15 +46,15 @@ pub struct CopyPosition {
 }
 
 impl SavedCopy {
-    /// An empty file in the copies that a failback has made.
+    /// The name of an empty file that marks a copy made by a failback.
     pub const FAILBACK: &str = "vltava-failback";
-    /// An empty file in a copy that starts with a transaction that a failover has split. The cluster still has the
-    /// copy's other records.
+    /// The name of an empty file that marks a copy that starts with a transaction split by a failover. The cluster
+    /// still has the copy's other records.
     pub const SPLIT: &str = "vltava-split-transaction";
-    /// A read ends with the batch that reaches this size.
+    /// A read stops after the batch that brings it to this size.
     pub const READ_BYTES: usize = 1 << 20;
 
-    /// `None` for another kind of directory, and for a copy of a log that was fetched again.
+    /// Opens a copy. Returns `None` for any other kind of directory, and for a copy of a log that was fetched again.
     pub fn open(disk: &Disk, path: &Path) -> io::Result<Option<SavedCopy>> {
         let files = disk.list(path)?;
         let has = |name: &str| files.iter().any(|it| it.name == name);
@@ -65,7 +65,7 @@ impl SavedCopy {
         let partition =
             partition.ok_or_else(|| io::Error::other("the directory must keep its name, TOPIC-PARTITION.ID-stray"))?;
 
-        // The names are sorted and have one length, so their order is that of the offsets.
+        // The names are sorted and have the same length, so they are in offset order.
         let is_segment = |name: &str| names::parse_file_name(name).is_some_and(|it| it.1 == names::LOG);
         let segments: Vec<PathBuf> =
             files.iter().filter(|it| is_segment(&it.name)).map(|it| path.join(&it.name)).collect();
@@ -91,7 +91,8 @@ impl SavedCopy {
         }))
     }
 
-    /// Returns whole batches, and the position after them. They are empty at the end. The caller checks their CRCs.
+    /// Returns whole batches, and the position after them. The result is empty at the end of the copy. The caller
+    /// checks the CRCs.
     pub fn read(&self, mut from: CopyPosition) -> io::Result<(Bytes, CopyPosition)> {
         let mut batches = Vec::new();
         while let Some(segment) = self.segments.get(from.segment) {
@@ -113,7 +114,7 @@ impl SavedCopy {
         Ok((batches.into(), from))
     }
 
-    /// Stores durably that the records before `next` have been sent to this topic.
+    /// Durably records that the records before `next` have been sent to this topic.
     pub fn mark_sent(&self, topic: &str, next: Offset) -> io::Result<()> {
         types::validate_topic_name(topic).map_err(|error| io::Error::other(error.to_string()))?;
         let prefix = format!("{topic}=");
@@ -128,7 +129,7 @@ impl SavedCopy {
 }
 
 impl LogDirectory {
-    /// Opens a copy in this directory. Any other path gives `None`, so it may come from a client.
+    /// Opens a copy in this directory. Returns `None` for any other path, so `path` may safely come from a client.
     pub fn saved_copy(&self, path: &Path) -> io::Result<Option<SavedCopy>> {
         let name = path.file_name().and_then(|it| it.to_str()).unwrap_or_default();
         if path != self.path.join(name) || names::parse_directory(name) != DirectoryName::Stray {

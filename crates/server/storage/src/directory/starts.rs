@@ -1,4 +1,4 @@
-//! Stores the starts of single logs, and the deletions behind them (`log/start.rs`).
+//! Stores the log start offsets of individual logs, and the deletions that advanced them (`log/start.rs`).
 
 use std::io;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ impl LogDirectory {
         })
     }
 
-    pub(super) fn forget_deletions(&self, partitions: &[TopicPartition]) -> Result<(), StorageError> {
+    pub(super) fn remove_deletions(&self, partitions: &[TopicPartition]) -> Result<(), StorageError> {
         self.edit_deletions(|all| {
             for partition in partitions {
                 all.remove(partition);
@@ -45,7 +45,7 @@ impl LogDirectory {
         })
     }
 
-    /// Without its line, a log that starts later than its leader's is fetched again.
+    /// Loads each log's deletion. A log without one is fetched again if it starts later than the leader's log.
     pub(super) fn load_deletions(&self, logs: &[Arc<Log>]) {
         let all = self.read_deletions().unwrap_or_default();
         for log in logs {

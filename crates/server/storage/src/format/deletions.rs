@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! 1
-//! <topic> <partition> <topic id> <offset> <leader epoch> <CRC-32C of the words before it, in hexadecimal>
+//! <topic> <partition> <topic id> <offset> <leader epoch> <CRC-32C of the preceding fields, in hexadecimal>
 //! ```
 //!
 //! Other replicas delete records based on these lines, so a line with a wrong CRC is skipped.
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_flipped_bit_and_no_cut_changes_a_deletion() {
+    fn bit_flip_or_truncation_never_yields_a_wrong_deletion() {
         let entry = |number, offset| {
             (TopicPartition::new("t", number), (Uuid::from_bytes([7; 16]), Deletion { offset, epoch: 3 }))
         };

@@ -5,9 +5,9 @@
 //! .timeindex  highest timestamp so far: int64 | relative offset of the batch that has it: int32
 //! ```
 
-/// Bytes of an entry of an offset index.
+/// The size of an offset index entry, in bytes.
 pub(crate) const OFFSET_ENTRY_LENGTH: usize = 8;
-/// Bytes of an entry of a time index.
+/// The size of a time index entry, in bytes.
 pub(crate) const TIME_ENTRY_LENGTH: usize = 12;
 
 /// Maps the offset of a batch to its file position.
@@ -30,11 +30,11 @@ pub(crate) struct TimeEntry {
 
 /// An entry of one of the two indexes.
 pub(crate) trait IndexEntry: Copy {
-    /// Bytes of an entry.
+    /// The size of an entry, in bytes.
     const LENGTH: usize;
     /// Appends the entry.
     fn encode(self, output: &mut Vec<u8>);
-    /// The entry in exactly [`IndexEntry::LENGTH`] bytes.
+    /// Decodes an entry from exactly [`IndexEntry::LENGTH`] bytes.
     fn decode(bytes: &[u8]) -> Self;
     /// Returns true if this entry is a valid successor of `before`.
     fn follows(self, before: Self) -> bool;
@@ -81,7 +81,7 @@ fn u32_at(bytes: &[u8], at: usize) -> u32 {
     u32::from_be_bytes(field)
 }
 
-/// The bytes of these entries.
+/// Encodes the entries.
 pub(crate) fn encode<E: IndexEntry>(entries: &[E]) -> Vec<u8> {
     let mut output = Vec::with_capacity(entries.len() * E::LENGTH);
     for entry in entries {
@@ -144,7 +144,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_decode_to_rising_entries(content in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn any_bytes_decode_to_increasing_entries(content in prop::collection::vec(any::<u8>(), 0..200)) {
             let entries = decode::<OffsetEntry>(&content);
             prop_assert!(entries.windows(2).all(|pair| pair[1].follows(pair[0])));
             let entries = decode::<TimeEntry>(&content);

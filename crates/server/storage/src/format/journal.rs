@@ -15,7 +15,7 @@
 //! segment. The marker also makes a build that reads only version 1 open the journal, and reject it.
 //!
 //! A pass fills a file from its start. Its number is random, so the records in an entry cannot imitate a frame. A file
-//! that no log depends on starts with an empty frame of pass 0, which a zeroed sector cannot be mistaken for.
+//! that no log depends on starts with an empty frame of pass 0, which is distinct from a zeroed sector.
 
 use std::io;
 
@@ -47,7 +47,7 @@ const MAX_CANDIDATES: usize = 256;
 const FREE_PASS: u64 = 0;
 const MARKER_PREFIX: &str = "journal-";
 
-/// The marker of a segment whose new batches go to the journal with this token.
+/// Returns the name of the marker file that assigns a journal token to a segment.
 pub(crate) fn marker_name(base_offset: Offset, token: u64) -> String {
     names::file_name(base_offset, &format!("{MARKER_PREFIX}{token:016x}{}", names::DELETED))
 }
@@ -373,7 +373,7 @@ impl Frames {
         Ok(Some(Frame(bytes)))
     }
 
-    /// The next position with such a header, or the end of the file.
+    /// Returns the next position of a header that satisfies `is_wanted`, or the end of the file.
     fn find_header(&self, mut from: u64, is_wanted: impl Fn(Header) -> bool) -> io::Result<u64> {
         let mut window = vec![0; SEARCH_BYTES.min(self.length as usize)];
         while from < self.length {
@@ -439,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn flipped_bit_costs_one_frame_and_shows_as_a_hole() {
+    fn flipped_bit_loses_one_frame_and_shows_as_a_hole() {
         let content = [frame(7, 1, 10), frame(7, 2, 30), frame(7, 3, 10)].concat();
         for bit in 512 * 8..(512 + FRAME_HEADER + ENTRY_HEADER + 30) * 8 {
             let mut flipped = content.clone();
@@ -449,7 +449,7 @@ mod tests {
     }
 
     #[test]
-    fn corrupt_first_sector_costs_one_frame_and_shows_as_a_hole() {
+    fn corrupt_first_sector_loses_one_frame_and_shows_as_a_hole() {
         let content = [frame(7, 1, 10), frame(7, 2, 30), frame(7, 3, 10)].concat();
         for bit in 0..(FRAME_HEADER + ENTRY_HEADER + 10) * 8 {
             let mut flipped = content.clone();
@@ -462,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn freed_file_and_a_torn_first_frame_of_the_next_pass_are_no_hole() {
+    fn freed_file_and_a_torn_first_frame_of_the_next_pass_are_not_holes() {
         let earlier = [frame(6, 1, 600), frame(6, 2, 10), frame(6, 3, 10)].concat();
         for first_sector in [&free_sector()[..], &frame(7, 4, 900)[..512]] {
             assert_eq!(read(&[first_sector, &earlier[512..]].concat()).unwrap(), (vec![], false));

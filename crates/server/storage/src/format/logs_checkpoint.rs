@@ -83,8 +83,8 @@ pub(crate) fn decode(content: &[u8], broker_epoch: i64) -> Option<Vec<ClosedLog>
         return None;
     }
     let logs: Vec<_> = lines.lines().map(decode_line).collect::<Option<_>>()?;
-    let has_its_version = logs.iter().all(|log| log.fingerprint.is_some() == (version == VERSION));
-    (logs.len() == count && has_its_version).then_some(logs)
+    let matches_version = logs.iter().all(|log| log.fingerprint.is_some() == (version == VERSION));
+    (logs.len() == count && matches_version).then_some(logs)
 }
 
 fn decode_line(line: &str) -> Option<ClosedLog> {
@@ -171,7 +171,7 @@ mod tests {
             let mut corrupt = content.clone();
             corrupt[position] ^= 1;
             assert_eq!(decode(&corrupt, 7), None, "byte {position}");
-            assert_eq!(decode(&content[..position], 7), None, "cut at {position}");
+            assert_eq!(decode(&content[..position], 7), None, "truncated at {position}");
         }
     }
 
@@ -184,8 +184,8 @@ mod tests {
             ("negative start", |log| log.log_start = -1),
             ("negative segment", |log| log.segments[0].0 = -1),
             ("segment after the end", |log| log.segments[1].0 = 1001),
-            ("falling segments", |log| log.segments.push((699, 1))),
-            ("segment twice", |log| log.segments.push((700, 1))),
+            ("decreasing base offsets", |log| log.segments.push((699, 1))),
+            ("duplicate segment", |log| log.segments.push((700, 1))),
             ("recovery point after the end", |log| log.recovery_point = 1001),
         ];
         for (name, change) in changes {

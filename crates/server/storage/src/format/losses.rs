@@ -16,7 +16,8 @@ use super::checkpoint_lines;
 
 const VERSION: &str = "0";
 
-/// For each log: its topic id, and an epoch that no record below its checkpointed high watermark exceeds.
+/// For each log: its topic id, and an upper bound for the leader epochs of the records below its checkpointed high
+/// watermark.
 pub(crate) type CommittedEpochs = BTreeMap<TopicPartition, (Uuid, LeaderEpoch)>;
 
 /// Committed records that a replica lacked at startup.
@@ -24,11 +25,11 @@ pub(crate) type CommittedEpochs = BTreeMap<TopicPartition, (Uuid, LeaderEpoch)>;
 pub struct Loss {
     /// The partition.
     pub partition: TopicPartition,
-    /// Zero if it is unknown.
+    /// The topic id, or zero if it is unknown.
     pub topic_id: Uuid,
-    /// The first of their offsets.
+    /// The offset of the first missing record.
     pub first: Offset,
-    /// The offset after the last.
+    /// The offset after the last missing record.
     pub end: Offset,
     /// Whether the partition has lost them too.
     pub state: LossState,
@@ -40,9 +41,10 @@ pub enum LossState {
     /// The log ended before the records, and another replica may have them. The value is their highest possible leader
     /// epoch.
     Short(LeaderEpoch),
-    /// They were missing between two segments of a copy, and another replica may have them.
+    /// The records were missing between two segments of a copy, and another replica may have them.
     Hole,
-    /// They were in the first segments, which were removed. Another replica or the bucket may have some.
+    /// The records were in the first segments, which were removed. Another replica or remote storage may have some of
+    /// them.
     Start,
     /// The partition continues without the records. The value is the time at which the broker detected this.
     Lost(TimestampMs),

@@ -124,7 +124,7 @@ mod tests {
             assert!(decode(&corrupt).is_err(), "byte {position}");
             let (seen, error) = decode_lenient(&corrupt);
             assert!(error.is_some() && (position < 2 || seen.len() == 3), "byte {position}: {seen:?}");
-            assert!(decode(&content[..position]).is_err(), "cut at {position}");
+            assert!(decode(&content[..position]).is_err(), "truncated at {position}");
         }
     }
 

@@ -8,7 +8,7 @@ use types::{NodeId, Uuid};
 pub(crate) struct MetaProperties {
     pub cluster_id: String,
     pub node_id: NodeId,
-    /// Directories that older versions formatted have none.
+    /// `None` if an older version formatted the directory.
     pub directory_id: Option<Uuid>,
 }
 

@@ -9,10 +9,11 @@
 //! <topic> <partition> more=<end offset> <base offset>:<bytes> …
 //! ```
 //!
-//! Lines of the last three kinds are appended. The last one of a partition counts, and 0 means that its log is gone. A line
-//! without offsets precedes the removal of a segment: the end offset stays, and the segments are unknown.
-//! The `first=` line after it has the highest base offset that the first segment can have then.
-//! A `more=` line continues a long list, from a segment that is listed already. Earlier versions skip it.
+//! Lines of the last three kinds are appended. A partition's last line takes precedence, and end offset 0 means that
+//! its log is gone. A line without offsets is written before a segment is removed: it keeps the end offset, and marks
+//! the segments as unknown. The `first=` line that follows gives the highest base offset that the first segment can
+//! have after the removal. A `more=` line continues a long list, from a segment that is already listed. Earlier
+//! versions skip it.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -88,7 +89,7 @@ pub(crate) fn encode_changing_segments(partition: &TopicPartition, max_first_seg
     format!("{topic} {partition}\n{topic} {partition} {FIRST}{max_first_segment}\n")
 }
 
-/// `None` if the header is invalid. Lines that a power failure tore are skipped.
+/// Returns `None` if the header is invalid. Lines torn by a power failure are skipped.
 pub(crate) fn decode(content: &[u8]) -> Option<(Header, Logs)> {
     let text = String::from_utf8_lossy(content);
     let mut lines = text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
@@ -120,7 +121,7 @@ fn apply_line(line: &str, logs: &mut Logs) -> Option<()> {
     if let Some(end) = third.and_then(|word| word.strip_prefix(MORE)) {
         let more: Vec<(Offset, u64)> = words.map(pair).collect::<Option<_>>()?;
         logs.ends.insert(partition.clone(), end.parse().ok()?);
-        // After a torn line, the list stays as it was: incomplete, but true.
+        // After a torn line, the list stays as it was: incomplete, but correct.
         let segments = logs.segments.get_mut(&partition)?;
         let first = more.first()?.0;
         segments.truncate(segments.binary_search_by_key(&first, |it| it.0).ok()?);
@@ -146,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn more_segments_continue_only_a_list_that_has_their_first() {
+    fn more_line_is_applied_only_if_its_first_segment_is_listed() {
         let partition = TopicPartition::new("t", 0);
         let read = |lines: &str| {
             let (_, logs) = decode(format!("1\n1 - false 0\nt 0 9 0:50 5:40\n{lines}").as_bytes()).unwrap();
@@ -160,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_cut_anywhere_keeps_its_complete_lines() {
+    fn truncated_file_keeps_its_complete_lines() {
         let header = Header {
             broker_epoch: 17,
             boot_id: Some("boot".to_owned()),
@@ -179,7 +180,7 @@ mod tests {
             let expected = [None, Some(None), Some(Some(120)), Some(Some(0))][complete];
             let decoded = decode(&content.as_bytes()[..length]);
             assert!(decoded.iter().all(|(found, _)| *found == header));
-            assert_eq!(decoded.map(|(_, logs)| logs.ends.get(&partition).copied()), expected, "cut at {length}");
+            assert_eq!(decoded.map(|(_, logs)| logs.ends.get(&partition).copied()), expected, "truncated at {length}");
         }
     }
 }

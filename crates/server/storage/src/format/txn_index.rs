@@ -1,7 +1,7 @@
 //! Entries of `.txnindex`, 34 bytes each: version 0, producer id, first and last offset of an aborted transaction (the
 //! last is its marker), and the last stable offset after it.
 
-/// Bytes of an entry.
+/// The size of an entry, in bytes.
 pub(crate) const ENTRY_LENGTH: usize = 34;
 const VERSION: i16 = 0;
 
@@ -33,8 +33,8 @@ pub(crate) fn encode(aborted: &[AbortedTransaction]) -> Vec<u8> {
 /// Decodes a segment's transaction index, and fails if an entry is invalid. An incomplete last entry comes from an
 /// interrupted write and is dropped.
 pub(crate) fn decode(content: &[u8], base_offset: i64) -> Result<Vec<AbortedTransaction>, String> {
-    let (entries, broken) = decode_valid_prefix(content, base_offset);
-    broken.map_or(Ok(entries), Err)
+    let (entries, error) = decode_valid_prefix(content, base_offset);
+    error.map_or(Ok(entries), Err)
 }
 
 /// Like [`decode`], for a remote segment. The entries of a `GapFiller` can share their last offset.
@@ -66,9 +66,9 @@ pub(crate) fn decode_valid_prefix(content: &[u8], base_offset: i64) -> (Vec<Abor
             last_offset: field(18),
             last_stable_offset: field(26),
         };
-        let rises = entries.last().is_none_or(|before| entry.last_offset > before.last_offset);
+        let is_increasing = entries.last().is_none_or(|before| entry.last_offset > before.last_offset);
         // A marker follows at least one record, so the zeros that a power failure leaves are not a valid entry.
-        if !rises || entry.last_offset < base_offset || entry.first_offset >= entry.last_offset {
+        if !is_increasing || entry.last_offset < base_offset || entry.first_offset >= entry.last_offset {
             let reason = format!(
                 "the transaction at offsets {} to {} is out of order or out of range",
                 entry.first_offset, entry.last_offset

@@ -15,11 +15,11 @@ use crate::format::padding;
 use crate::names;
 
 /// The smallest entry of any format: offset, length and the smallest message of format 0.
-const SMALLEST: u64 = 12 + 14;
-/// The bytes that are read at once in a search for the next batch.
+const MIN_BATCH_BYTES: u64 = 12 + 14;
+/// The read size when searching for the next batch.
 const SEARCH_WINDOW: usize = 1 << 20;
-/// No broker accepts a batch that is larger.
-const LARGEST: u64 = i32::MAX as u64;
+/// The largest batch that any broker accepts.
+const MAX_BATCH_BYTES: u64 = i32::MAX as u64;
 
 /// An item of a batch file.
 #[derive(Clone, Debug)]
@@ -41,7 +41,7 @@ pub struct BatchFile {
     file: File,
     length: u64,
     position: u64,
-    /// No segment follows it.
+    /// Only the last segment of a log can have padding.
     may_be_padded: bool,
 }
 
@@ -87,15 +87,15 @@ impl BatchFile {
             return Ok(None);
         }
 
-        let damage = |reason: String| Found::Corruption(Corruption { position, reason });
+        let corrupt = |reason: String| Found::Corruption(Corruption { position, reason });
         let size = match head[..read].get(8..12).and_then(|bytes| bytes.first_chunk::<4>()) {
             Some(length) => u64::from(u32::from_be_bytes(*length)) + 12,
             None => {
                 self.position = self.length;
-                return Ok(Some(damage(format!("{left} bytes are left, too few for a batch"))));
+                return Ok(Some(corrupt(format!("{left} bytes are left, too few for a batch"))));
             }
         };
-        if !(SMALLEST..=LARGEST).contains(&size) || size > left {
+        if !(MIN_BATCH_BYTES..=MAX_BATCH_BYTES).contains(&size) || size > left {
             return self.skip_to_next(position, left, size).map(Some);
         }
 
@@ -103,11 +103,11 @@ impl BatchFile {
         let whole = self.read(position, &mut bytes)? == bytes.len();
         self.position = position + size;
         if !whole {
-            return Ok(Some(damage("the file was truncated while it was being read".to_owned())));
+            return Ok(Some(corrupt("the file was truncated while it was being read".to_owned())));
         }
         match BatchView::parse_stored(&bytes) {
             Ok(_) => Ok(Some(Found::Batch { position, bytes: bytes.into() })),
-            Err(error) => Ok(Some(damage(format!("{size} bytes are not a valid batch: {error}")))),
+            Err(error) => Ok(Some(corrupt(format!("{size} bytes are not a valid batch: {error}")))),
         }
     }
 
@@ -135,14 +135,16 @@ impl BatchFile {
         let next = self.find_intact(position + 1)?;
         self.position = next.unwrap_or(self.length);
         let lost = self.position - position;
-        let behind = match next {
+        let continuation = match next {
             Some(next) => format!("the next batch starts {lost} bytes later, at position {next}"),
             None => format!("no batch was found in the remaining {left} bytes"),
         };
         let zeros = self.are_zeros(position, lost)?;
         let reason = match zeros {
-            true => format!("{lost} bytes are zero: blocks that were preallocated or never reached the disk; {behind}"),
-            false => format!("invalid batch size of {size} bytes; {behind}"),
+            true => format!(
+                "{lost} bytes are zero: blocks that were preallocated or never reached the disk; {continuation}"
+            ),
+            false => format!("invalid batch size of {size} bytes; {continuation}"),
         };
         Ok(Found::Corruption(Corruption { position, reason }))
     }
@@ -217,9 +219,9 @@ mod tests {
     fn read_all(content: &[u8]) -> Vec<Found> {
         let disk = Disk::memory();
         let path = Path::new("/t-0/00000000000000000000.log");
-        disk.create_dir_all(Path::new("/t-0")).expect("made");
+        disk.create_dir_all(Path::new("/t-0")).expect("created");
         disk.write_durably(path, content).expect("written");
-        let mut file = BatchFile::open(&disk, path).expect("there");
+        let mut file = BatchFile::open(&disk, path).expect("the file exists");
         let mut all = Vec::new();
         while let Some(found) = file.next_found().expect("readable") {
             all.push(found);
@@ -230,7 +232,7 @@ mod tests {
     fn positions(found: &[Found]) -> Vec<(u64, bool)> {
         let position = |found: &Found| match found {
             Found::Batch { position, bytes } => (*position, BatchView::parse(bytes).expect("a batch").crc_is_valid()),
-            Found::Corruption(damage) => (damage.position, false),
+            Found::Corruption(corruption) => (corruption.position, false),
         };
         found.iter().map(position).collect()
     }
@@ -254,7 +256,9 @@ mod tests {
         let all = read_all(&content);
         let size = first.len() as u64;
         assert_eq!(positions(&all), [(0, true), (size, false), (2 * size, true)]);
-        assert!(matches!(&all[1], Found::Corruption(damage) if damage.reason.contains("the next batch starts")));
+        assert!(
+            matches!(&all[1], Found::Corruption(corruption) if corruption.reason.contains("the next batch starts"))
+        );
     }
 
     #[test]
@@ -263,12 +267,12 @@ mod tests {
         content.extend([0; 300]);
         let all = read_all(&content);
         assert!(
-            matches!(&all[1], Found::Corruption(damage) if damage.reason.contains("300 bytes are zero")),
+            matches!(&all[1], Found::Corruption(corruption) if corruption.reason.contains("300 bytes are zero")),
             "{all:?}"
         );
         content.truncate(batch_at(0).len() + 5);
         assert!(
-            matches!(&read_all(&content)[1], Found::Corruption(damage) if damage.reason.contains("5 bytes are left"))
+            matches!(&read_all(&content)[1], Found::Corruption(corruption) if corruption.reason.contains("5 bytes are left"))
         );
     }
 
@@ -285,8 +289,8 @@ mod tests {
         #[test]
         fn any_bytes_are_read_to_their_end(content in prop::collection::vec(any::<u8>(), 0..400)) {
             for found in read_all(&content) {
-                if let Found::Corruption(damage) = found {
-                    prop_assert!(damage.position < content.len() as u64);
+                if let Found::Corruption(corruption) = found {
+                    prop_assert!(corruption.position < content.len() as u64);
                 }
             }
         }

@@ -19,7 +19,7 @@ pub struct JournalReport {
     pub path: PathBuf,
     /// The number of segments into which the next start would replay it.
     pub segments: usize,
-    /// Its corruption, and the records that only it has.
+    /// The corruption found, including records that are only in the journal.
     pub damages: Vec<Corruption>,
 }
 
@@ -28,7 +28,7 @@ pub struct JournalReport {
 struct Findings {
     hole: Option<u64>,
     segments: BTreeSet<PathBuf>,
-    /// The segments that lack bytes of the journal.
+    /// The segments that lack data that is in the journal.
     incomplete: BTreeSet<PathBuf>,
 }
 
@@ -40,7 +40,7 @@ pub fn relies_on_journal(disk: &Disk, partition: &Path) -> bool {
     has_journal() && disk.list(partition).is_ok_and(|entries| entries.iter().any(is_marker))
 }
 
-/// Checks the journal files of a log directory, and the corrupt ones that a start has kept.
+/// Checks the journal files of a log directory, and the corrupt ones that were kept at startup.
 pub fn verify_journals(disk: &Disk, directory: &Path) -> Vec<JournalReport> {
     let present = |names: [&str; 2]| names.map(|name| directory.join(name)).into_iter().filter(|it| disk.exists(it));
     let mut reports: Vec<_> = present(names::JOURNALS).map(|path| verify(disk, directory, path)).collect();
@@ -59,7 +59,7 @@ pub fn verify_journals(disk: &Disk, directory: &Path) -> Vec<JournalReport> {
 
 fn verify(disk: &Disk, directory: &Path, path: PathBuf) -> JournalReport {
     let mut report = JournalReport { path, segments: 0, damages: Vec::new() };
-    // A running node changes the files during a read, so only what two reads find counts.
+    // A running node changes the files during a read, so report only problems that two reads both find.
     let first = read(disk, directory, &report.path).unwrap_or_default();
     let second = match read(disk, directory, &report.path) {
         Ok(second) => second,
@@ -95,7 +95,7 @@ fn read(disk: &Disk, directory: &Path, path: &Path) -> io::Result<Findings> {
         for (token, entry) in frame.entries() {
             let (journal::Entry::Batches(entry), Some(segment)) = (entry, by_token.get(&token)) else { continue };
             findings.segments.insert(segment.clone());
-            // The check of the segment reports one that cannot be opened.
+            // If the segment cannot be opened, its own verification reports that.
             if disk.open(segment, Open::Read).is_ok_and(|file| !entry.is_in(&file)) {
                 findings.incomplete.insert(segment.clone());
             }

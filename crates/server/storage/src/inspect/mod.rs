@@ -37,9 +37,9 @@ pub struct Corruption {
 pub enum FileKind {
     /// `.log`: a segment's batches.
     Log,
-    /// `.checkpoint`: a snapshot of the metadata, batches as well.
+    /// `.checkpoint`: a snapshot of the metadata, which also consists of batches.
     Checkpoint,
-    /// `.index`: where batches are, by offset.
+    /// `.index`: batch positions by offset.
     OffsetIndex,
     /// `.timeindex`: offsets by time.
     TimeIndex,

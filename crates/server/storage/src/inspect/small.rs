@@ -71,34 +71,34 @@ pub struct ProducerEntry {
 pub fn read_small(disk: &Disk, path: &Path, kind: FileKind) -> io::Result<(SmallFile, Vec<Corruption>)> {
     let content = disk.read(path)?;
     let base = base_offset(path).unwrap_or(0);
-    let whole = |reason: String| vec![Corruption { position: 0, reason }];
+    let file_error = |reason: String| vec![Corruption { position: 0, reason }];
     Ok(match kind {
         FileKind::OffsetIndex => {
-            let (entries, damage) = index::<OffsetEntry>(&content);
+            let (entries, corruption) = index::<OffsetEntry>(&content);
             let entries = entries.into_iter().map(|entry| (base + i64::from(entry.relative_offset), entry.position));
-            (SmallFile::OffsetIndex(entries.collect()), damage)
+            (SmallFile::OffsetIndex(entries.collect()), corruption)
         }
         FileKind::TimeIndex => {
-            let (entries, damage) = index::<TimeEntry>(&content);
+            let (entries, corruption) = index::<TimeEntry>(&content);
             let entries = entries.into_iter().map(|entry| (entry.timestamp, base + i64::from(entry.relative_offset)));
-            (SmallFile::TimeIndex(entries.collect()), damage)
+            (SmallFile::TimeIndex(entries.collect()), corruption)
         }
         FileKind::TxnIndex => match txn_index::decode(&content, base) {
             Ok(entries) => (SmallFile::TxnIndex(entries.into_iter().map(Aborted::from).collect()), Vec::new()),
-            Err(reason) => (SmallFile::TxnIndex(Vec::new()), whole(reason)),
+            Err(reason) => (SmallFile::TxnIndex(Vec::new()), file_error(reason)),
         },
         FileKind::ProducerSnapshot => {
             let (entries, error) = producer_snapshot::decode_lenient(&content);
             let entries = entries.into_iter().map(ProducerEntry::from).collect();
-            (SmallFile::ProducerSnapshot(entries), error.map(whole).unwrap_or_default())
+            (SmallFile::ProducerSnapshot(entries), error.map(file_error).unwrap_or_default())
         }
         FileKind::LeaderEpochs => match epoch_file::decode(&content) {
             Ok(entries) => (SmallFile::LeaderEpochs(entries), Vec::new()),
-            Err(reason) => (SmallFile::LeaderEpochs(Vec::new()), whole(reason)),
+            Err(reason) => (SmallFile::LeaderEpochs(Vec::new()), file_error(reason)),
         },
         FileKind::PartitionMetadata => match partition_metadata::decode(&content) {
             Ok(id) => (SmallFile::PartitionMetadata(id), Vec::new()),
-            Err(reason) => (SmallFile::Text(lines(&content)), whole(reason)),
+            Err(reason) => (SmallFile::Text(lines(&content)), file_error(reason)),
         },
         FileKind::OffsetCheckpoint => match offset_checkpoint::decode(&content) {
             Ok(entries) => {
@@ -107,17 +107,17 @@ pub fn read_small(disk: &Disk, path: &Path, kind: FileKind) -> io::Result<(Small
                 entries.sort();
                 (SmallFile::OffsetCheckpoint(entries), Vec::new())
             }
-            Err(reason) => (SmallFile::OffsetCheckpoint(Vec::new()), whole(reason)),
+            Err(reason) => (SmallFile::OffsetCheckpoint(Vec::new()), file_error(reason)),
         },
         FileKind::MetaProperties | FileKind::Json | FileKind::Log | FileKind::Checkpoint => {
-            let damage = match std::str::from_utf8(&content) {
+            let corruption = match std::str::from_utf8(&content) {
                 Ok(_) => Vec::new(),
                 Err(error) => {
                     let position = error.valid_up_to() as u64;
                     vec![Corruption { position, reason: "the file is not text".to_owned() }]
                 }
             };
-            (SmallFile::Text(lines(&content)), damage)
+            (SmallFile::Text(lines(&content)), corruption)
         }
     })
 }
@@ -130,9 +130,9 @@ fn lines(content: &[u8]) -> Vec<String> {
 /// space, not corruption.
 fn index<E: IndexEntry>(content: &[u8]) -> (Vec<E>, Vec<Corruption>) {
     let mut entries = Vec::new();
-    let mut damage = Vec::new();
+    let mut corruption = Vec::new();
     let mut highest: Option<E> = None;
-    let mut rises = true;
+    let mut is_increasing = true;
     for (number, bytes) in content.chunks(E::LENGTH).enumerate() {
         let start = number * E::LENGTH;
         let position = start as u64;
@@ -140,19 +140,21 @@ fn index<E: IndexEntry>(content: &[u8]) -> (Vec<E>, Vec<Corruption>) {
             break;
         }
         if bytes.len() < E::LENGTH {
-            damage.push(Corruption { position, reason: format!("{} bytes do not form a complete entry", bytes.len()) });
+            corruption
+                .push(Corruption { position, reason: format!("{} bytes do not form a complete entry", bytes.len()) });
             break;
         }
         let entry = E::decode(bytes);
         entries.push(entry);
-        let did_rise = std::mem::replace(&mut rises, highest.is_none_or(|before| entry.follows(before)));
-        if rises {
+        let was_increasing = std::mem::replace(&mut is_increasing, highest.is_none_or(|before| entry.follows(before)));
+        if is_increasing {
             highest = Some(entry);
-        } else if did_rise {
-            damage.push(Corruption { position, reason: "the entry is not greater than the previous entry".to_owned() });
+        } else if was_increasing {
+            corruption
+                .push(Corruption { position, reason: "the entry is not greater than the previous entry".to_owned() });
         }
     }
-    (entries, damage)
+    (entries, corruption)
 }
 
 impl From<AbortedTransaction> for Aborted {
@@ -185,7 +187,7 @@ mod tests {
     fn read(name: &str, content: &[u8]) -> (SmallFile, Vec<Corruption>) {
         let disk = Disk::memory();
         let path = Path::new("/t-0").join(name);
-        disk.create_dir_all(Path::new("/t-0")).expect("made");
+        disk.create_dir_all(Path::new("/t-0")).expect("created");
         disk.write_durably(&path, content).expect("written");
         read_small(&disk, &path, FileKind::of(&path).expect("known")).expect("readable")
     }
@@ -196,10 +198,10 @@ mod tests {
         for (offset, position) in [(5, 100), (9, 200), (7, 300), (8, 400), (12, 500)] {
             OffsetEntry { relative_offset: offset, position }.encode(&mut content);
         }
-        let (file, damage) = read("00000000000000001000.index", &content);
+        let (file, corruption) = read("00000000000000001000.index", &content);
         let entries = vec![(1005, 100), (1009, 200), (1007, 300), (1008, 400), (1012, 500)];
         assert_eq!(file, SmallFile::OffsetIndex(entries));
-        assert_eq!(damage.iter().map(|damage| damage.position).collect::<Vec<_>>(), [16]);
+        assert_eq!(corruption.iter().map(|corruption| corruption.position).collect::<Vec<_>>(), [16]);
         content.truncate(16);
         content.extend([0; 64]);
         assert_eq!(read("00000000000000001000.index", &content).1, [], "preallocated space");
@@ -219,18 +221,18 @@ mod tests {
         };
         let mut content = producer_snapshot::encode(std::iter::once(entry));
         content[2] ^= 1;
-        let (file, damage) = read("00000000000000000007.snapshot", &content);
+        let (file, corruption) = read("00000000000000000007.snapshot", &content);
         assert_eq!(file, SmallFile::ProducerSnapshot(vec![entry.into()]));
-        assert_eq!(damage, [Corruption { position: 0, reason: "CRC mismatch".to_owned() }]);
+        assert_eq!(corruption, [Corruption { position: 0, reason: "CRC mismatch".to_owned() }]);
     }
 
     #[test]
     fn corrupt_snapshot_is_reported() {
-        let (file, damage) = read("00000000000000000007.snapshot", &[0, 1, 2, 3]);
+        let (file, corruption) = read("00000000000000000007.snapshot", &[0, 1, 2, 3]);
         assert_eq!(file, SmallFile::ProducerSnapshot(Vec::new()));
-        assert_eq!(damage.len(), 1);
-        let (_, damage) = read("meta.properties", &[b'a', 0xff]);
-        assert_eq!(damage[0].position, 1);
+        assert_eq!(corruption.len(), 1);
+        let (_, corruption) = read("meta.properties", &[b'a', 0xff]);
+        assert_eq!(corruption[0].position, 1);
     }
 
     proptest! {

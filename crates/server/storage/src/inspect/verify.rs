@@ -46,15 +46,15 @@ pub fn verify_segment(disk: &Disk, log: &Path, mut progress: impl FnMut(u64, u64
         progress(file.position(), length);
         let (position, bytes) = match found {
             Found::Batch { position, bytes } => (position, bytes),
-            Found::Corruption(damage) => {
-                report.damages.push((log.to_owned(), damage));
+            Found::Corruption(corruption) => {
+                report.damages.push((log.to_owned(), corruption));
                 continue;
             }
         };
         let Ok(batch) = BatchView::parse_stored(&bytes) else { continue };
-        let mut wrong = |reason: String| report.damages.push((log.to_owned(), Corruption { position, reason }));
+        let mut report_error = |reason: String| report.damages.push((log.to_owned(), Corruption { position, reason }));
         if let Err(error) = batch.check_crc() {
-            wrong(error.to_string());
+            report_error(error.to_string());
             continue;
         }
 
@@ -63,11 +63,11 @@ pub fn verify_segment(disk: &Disk, log: &Path, mut progress: impl FnMut(u64, u64
         let max_timestamp = batch.max_timestamp();
         let batch = upgraded.as_deref().and_then(|upgraded| BatchView::parse(upgraded).ok()).unwrap_or(batch);
         if batch.base_offset() < next {
-            wrong(format!("offset {} comes after {}", batch.base_offset(), next - 1));
+            report_error(format!("offset {} comes after {}", batch.base_offset(), next - 1));
             continue;
         }
         if let Err(error) = transactions.apply(&batch) {
-            wrong(error.to_string());
+            report_error(error.to_string());
         }
 
         next = batch.next_offset();
@@ -110,14 +110,15 @@ fn verify_index(
     batches: &BTreeMap<i64, IndexedBatch>,
     report: &mut SegmentReport,
 ) -> io::Result<()> {
-    let (content, damages) = read_small(disk, path, kind)?;
+    let (content, corruptions) = read_small(disk, path, kind)?;
     let entries_end = match &content {
         SmallFile::OffsetIndex(entries) => entries.len() * OFFSET_ENTRY_LENGTH,
         SmallFile::TimeIndex(entries) => entries.len() * TIME_ENTRY_LENGTH,
         _ => 0,
     } as u64;
     let mut found: Vec<Corruption> = Vec::new();
-    let mut wrong = |position: usize, reason: String| found.push(Corruption { position: position as u64, reason });
+    let mut report_error =
+        |position: usize, reason: String| found.push(Corruption { position: position as u64, reason });
 
     // An unused index consists of zeros, because Apache Kafka preallocates it.
     let base = base_offset(path).unwrap_or(0);
@@ -129,8 +130,10 @@ fn verify_index(
                 match batches.get(&offset) {
                     _ if is_unused => {}
                     Some(batch) if batch.position == u64::from(position) => {}
-                    Some(batch) => wrong(at, format!("offset {offset} is at {}, not at {position}", batch.position)),
-                    None => wrong(
+                    Some(batch) => {
+                        report_error(at, format!("offset {offset} is at {}, not at {position}", batch.position))
+                    }
+                    None => report_error(
                         at,
                         format!("no batch ends with offset {offset}, which the index maps to position {position}"),
                     ),
@@ -145,12 +148,12 @@ fn verify_index(
                     _ if is_unused => {}
                     Some(batch) if batch.max_timestamp == timestamp => {}
                     Some(batch) => {
-                        wrong(
+                        report_error(
                             at,
                             format!("offset {offset} has the timestamp {}, not {timestamp}", batch.max_timestamp),
                         );
                     }
-                    None => wrong(
+                    None => report_error(
                         at,
                         format!("no batch ends with offset {offset}, which the index maps to timestamp {timestamp}"),
                     ),
@@ -162,16 +165,16 @@ fn verify_index(
 
     // Report an out-of-order entry only if each entry is valid by itself.
     let others: Vec<Corruption> =
-        damages.into_iter().filter(|damage| found.is_empty() || damage.position >= entries_end).collect();
-    report.damages.extend(found.into_iter().chain(others).map(|damage| (path.to_owned(), damage)));
+        corruptions.into_iter().filter(|corruption| found.is_empty() || corruption.position >= entries_end).collect();
+    report.damages.extend(found.into_iter().chain(others).map(|corruption| (path.to_owned(), corruption)));
     Ok(())
 }
 
 /// Returns the offset up to which startup trusts a log: its end after a clean shutdown, otherwise its recovery point.
 /// Beyond that offset, corruption only marks the end of the log.
 pub fn trusted_end(disk: &Disk, log_dir: &Path, partition: &TopicPartition) -> io::Result<Offset> {
-    // Vltava's clean shutdown stores the end as the recovery point, which stays true if the marker is restored from a
-    // backup.
+    // Vltava's clean shutdown stores the end as the recovery point, which remains correct if the marker is restored
+    // from a backup.
     if disk.exists(&log_dir.join(names::CLEAN_SHUTDOWN)) && !disk.exists(&log_dir.join(names::LOGS)) {
         return Ok(Offset::MAX);
     }
@@ -179,8 +182,8 @@ pub fn trusted_end(disk: &Disk, log_dir: &Path, partition: &TopicPartition) -> i
     if !disk.exists(&path) {
         return Ok(0);
     }
-    let wrong = |reason| io::Error::new(io::ErrorKind::InvalidData, format!("{}: {reason}", path.display()));
-    let offsets = offset_checkpoint::decode(&disk.read(&path)?).map_err(wrong)?;
+    let invalid = |reason| io::Error::new(io::ErrorKind::InvalidData, format!("{}: {reason}", path.display()));
+    let offsets = offset_checkpoint::decode(&disk.read(&path)?).map_err(invalid)?;
     Ok(offsets.get(partition).copied().unwrap_or(0))
 }
 
@@ -210,7 +213,7 @@ pub fn first_corruption(
             && let Some(found) = file.next_found()?
         {
             match found {
-                Found::Corruption(damage) if next >= from => return Ok(Some((path, damage))),
+                Found::Corruption(corruption) if next >= from => return Ok(Some((path, corruption))),
                 Found::Corruption(_) => {}
                 Found::Batch { position, bytes } => {
                     let Ok(batch) = BatchView::parse_stored(&bytes) else { continue };
@@ -244,7 +247,7 @@ mod tests {
             content.extend_from_slice(&batch);
         }
         let log = PathBuf::from("/t-0/00000000000000000000.log");
-        disk.create_dir_all(Path::new("/t-0")).expect("made");
+        disk.create_dir_all(Path::new("/t-0")).expect("created");
         disk.write_durably(&log, &content).expect("written");
         (log, size)
     }
@@ -273,11 +276,12 @@ mod tests {
         let (log, size) = segment(&disk);
         let directory = Path::new("/t-0");
         assert_eq!(first_corruption(&disk, directory, 0, Offset::MAX).expect("readable"), None);
-        let mut content = disk.read(&log).expect("there");
+        let mut content = disk.read(&log).expect("the file exists");
         content[size + 40] ^= 1;
         disk.write_replacing(&log, &content).expect("written");
-        let (path, damage) = first_corruption(&disk, directory, 0, Offset::MAX).expect("readable").expect("damaged");
-        assert_eq!((path, damage.position), (log, size as u64));
+        let (path, corruption) =
+            first_corruption(&disk, directory, 0, Offset::MAX).expect("readable").expect("corrupt");
+        assert_eq!((path, corruption.position), (log, size as u64));
         assert_eq!(
             first_corruption(&disk, directory, 2, Offset::MAX).expect("readable"),
             None,
@@ -290,7 +294,7 @@ mod tests {
     fn log_is_trusted_up_to_its_recovery_point() {
         let disk = Disk::memory();
         let (directory, partition) = (Path::new("/data"), TopicPartition::new("t", 0));
-        disk.create_dir_all(directory).expect("made");
+        disk.create_dir_all(directory).expect("created");
         assert_eq!(trusted_end(&disk, directory, &partition).expect("readable"), 0);
         let write = |name: &str, content: &str| {
             disk.write_durably(&directory.join(name), content.as_bytes()).expect("written");
@@ -309,7 +313,7 @@ mod tests {
             builder.append(number, None, Some(b"value"), &[]);
         }
         let log = PathBuf::from("/t-0/00000000000000000000.log");
-        disk.create_dir_all(Path::new("/t-0")).expect("made");
+        disk.create_dir_all(Path::new("/t-0")).expect("created");
         disk.write_durably(&log, &builder.build().expect("a batch")).expect("written");
         for name in ["/t-0/00000000000000000000.index", "/t-0/00000000000000000000.timeindex"] {
             disk.write_durably(Path::new(name), &[0; 240]).expect("written");
@@ -324,7 +328,7 @@ mod tests {
         let (log, size) = segment(&disk);
         index(&disk, &[(1, size as u32 + 1), (7, 2 * size as u32 + 5)]);
         let report = verify_segment(&disk, &log, |_, _| {}).expect("readable");
-        let positions: Vec<u64> = report.damages.iter().map(|(_, damage)| damage.position).collect();
+        let positions: Vec<u64> = report.damages.iter().map(|(_, corruption)| corruption.position).collect();
         assert_eq!(positions, [0, 8]);
     }
 
@@ -334,7 +338,7 @@ mod tests {
         let (log, size) = segment(&disk);
         index(&disk, &[(1, size as u32), (0, 0), (2, 2 * size as u32), (9, 9 * size as u32)]);
         let report = verify_segment(&disk, &log, |_, _| {}).expect("readable");
-        let positions: Vec<u64> = report.damages.iter().map(|(_, damage)| damage.position).collect();
+        let positions: Vec<u64> = report.damages.iter().map(|(_, corruption)| corruption.position).collect();
         assert_eq!(positions, [24], "a batch ends with offset 0, though a broker never indexes it: {report:?}");
         index(&disk, &[(1, size as u32), (0, 0), (2, 2 * size as u32)]);
         let report = verify_segment(&disk, &log, |_, _| {}).expect("readable");
@@ -346,7 +350,7 @@ mod tests {
     fn corrupt_batch_is_reported_and_the_others_are_counted() {
         let disk = Disk::memory();
         let (log, size) = segment(&disk);
-        let mut content = disk.read(&log).expect("there");
+        let mut content = disk.read(&log).expect("the file exists");
         content[size + 40] ^= 1;
         disk.write_replacing(&log, &content).expect("written");
         let report = verify_segment(&disk, &log, |_, _| {}).expect("readable");

@@ -15,18 +15,18 @@ use crate::names::{self, DirectoryName};
 /// One file of a journal.
 pub(crate) struct JournalFile {
     pub path: PathBuf,
-    /// Where it is kept if it is corrupt.
-    pub aside: PathBuf,
+    /// The path to which the file is renamed if it is corrupt.
+    pub corrupt_path: PathBuf,
     /// An invalid frame precedes valid ones.
     pub has_hole: bool,
-    /// It has batches that apply, and that are neither replayed nor kept elsewhere.
-    pub has_leftovers: bool,
-    /// The tokens of its batches, each with whether the file should also name its segment.
+    /// The file has batches to replay that were neither applied nor copied elsewhere.
+    pub has_unapplied_batches: bool,
+    /// The token of each batch entry, mapped to whether the file should also have a segment entry for it.
     tokens: BTreeMap<u64, bool>,
     withdrawn: BTreeSet<u64>,
 }
 
-/// A segment for which the journal has batches that apply.
+/// A segment for which the journal has batches to replay.
 pub(crate) struct Target {
     pub token: u64,
     pub name: SegmentName,
@@ -34,9 +34,9 @@ pub(crate) struct Target {
     pub path: Option<PathBuf>,
     /// The topic's partition has segments in the directory.
     pub has_log: bool,
-    /// The base offset of the partition's first segment; 0 without one.
+    /// The base offset of the partition's first segment; 0 if there is none.
     pub first_offset: Offset,
-    /// The base offset of the next segment; `Offset::MAX` without one.
+    /// The base offset of the next segment; `Offset::MAX` if there is none.
     pub next_offset: Offset,
 }
 
@@ -44,7 +44,7 @@ pub(crate) struct Target {
 pub(crate) struct Contents {
     /// A file that withdraws entries of the other comes last.
     pub files: Vec<JournalFile>,
-    /// In the order of their partitions.
+    /// Sorted by partition.
     pub targets: Vec<Target>,
 }
 
@@ -53,10 +53,10 @@ impl Contents {
         let listing = list(disk, directory)?;
         let mut files = Vec::new();
         let mut segments = BTreeMap::new();
-        for (name, aside) in names::JOURNALS.into_iter().zip(names::CORRUPT_JOURNALS) {
+        for (name, corrupt_path) in names::JOURNALS.into_iter().zip(names::CORRUPT_JOURNALS) {
             if listing.iter().any(|entry| entry.name == name) {
                 let path = directory.join(name);
-                let file = JournalFile::read(disk, &path, directory.join(aside), &mut segments);
+                let file = JournalFile::read(disk, &path, directory.join(corrupt_path), &mut segments);
                 files.push(file.map_err(|error| DirectoryError::io("read", &path, error))?);
             }
         }
@@ -80,7 +80,7 @@ impl Contents {
         for file in &mut files {
             let is_nameless = |token: &u64| tokens.contains(token) && !segments.contains_key(token);
             // In version 1, a log withdrew its entries by removing the marker.
-            file.has_leftovers = file.tokens.iter().any(|(token, is_named)| *is_named && is_nameless(token));
+            file.has_unapplied_batches = file.tokens.iter().any(|(token, is_named)| *is_named && is_nameless(token));
         }
 
         let deleted = deleted_logs(disk, directory, &listing);
@@ -100,7 +100,7 @@ impl JournalFile {
     fn read(
         disk: &Disk,
         path: &Path,
-        aside: PathBuf,
+        corrupt_path: PathBuf,
         segments: &mut BTreeMap<u64, SegmentName>,
     ) -> io::Result<JournalFile> {
         let mut tokens = BTreeMap::new();
@@ -122,7 +122,14 @@ impl JournalFile {
             }
         }
         let has_hole = frames.hole.is_some();
-        Ok(JournalFile { path: path.to_owned(), aside, has_hole, has_leftovers: false, tokens, withdrawn })
+        Ok(JournalFile {
+            path: path.to_owned(),
+            corrupt_path,
+            has_hole,
+            has_unapplied_batches: false,
+            tokens,
+            withdrawn,
+        })
     }
 
     /// Visits the batches in the order in which they were written, each with its token.
@@ -172,7 +179,7 @@ impl Target {
     }
 }
 
-/// The logs of a directory that were deleted or moved away, and whose files wait for their removal.
+/// Returns the logs that were deleted or moved to another directory, but still have files that await removal.
 pub(crate) fn deleted_logs(disk: &Disk, directory: &Path, listing: &[runtime::Entry]) -> BTreeSet<(i32, Uuid, String)> {
     let deleted = listing.iter().filter(|it| it.is_dir && names::parse_directory(&it.name) == DirectoryName::Deleted);
     let identify = |entry: &runtime::Entry| {
@@ -182,7 +189,8 @@ pub(crate) fn deleted_logs(disk: &Disk, directory: &Path, listing: &[runtime::En
     deleted.filter_map(identify).collect()
 }
 
-/// Returns true if this log is among the [`deleted_logs`]. Their names may be shortened, so a known topic id decides.
+/// Returns true if this log is among the [`deleted_logs`]. Their directory names may be shortened, so the topic id is
+/// compared if it is known.
 pub(crate) fn was_deleted(
     deleted: &BTreeSet<(i32, Uuid, String)>,
     partition: &TopicPartition,
@@ -196,7 +204,7 @@ pub(crate) fn was_deleted(
     }
 }
 
-/// Zero if the partition's directory has no valid id.
+/// Reads the topic id. Returns zero if the partition's directory has no valid id.
 pub(crate) fn topic_id_in(disk: &Disk, partition_path: &Path) -> Uuid {
     let content = disk.read(&partition_path.join(names::PARTITION_METADATA)).unwrap_or_default();
     partition_metadata::decode(&content).unwrap_or(Uuid::ZERO)

@@ -1,13 +1,13 @@
 //! The journal of a log directory: one fsync makes the small batches of many logs durable.
 //!
 //! A *round* copies the bytes that each log has appended since it was last durable into one frame, and fsyncs that.
-//! Readers never use the journal. After a power failure, the start writes the entries back into the segments before it
+//! Readers never use the journal. After a power failure, startup writes the entries back into the segments before it
 //! recovers the logs (`directory/journal.rs`).
 //!
-//! An entry names its segment by a token, and the batch that it continues. A replay writes it only behind that batch,
-//! and never over another one (`replay`). Before a truncation, a compaction or a move changes a segment, the log fsyncs
-//! the segment and *withdraws* its tokens with a frame of their own. So the journal alone says which entries apply, and
-//! no other file that an operator may remove does.
+//! An entry names its segment by a token, and the batch that it continues. A replay writes it only after that batch,
+//! and never over a different one (`replay`). Before a truncation, a compaction or a move changes a segment, the log
+//! fsyncs the segment and *withdraws* its tokens in a separate frame. So the journal alone determines which entries to
+//! replay, without depending on other files that an operator might remove.
 //!
 //! The journal has two files. Rounds fill one, while the logs that depend on the other are fsynced, which frees it.
 //! If both are full, the logs are fsynced directly. The older file is always freed or removed first, so a withdrawal
@@ -37,16 +37,17 @@ use crate::segment::{Health, SpaceLevel};
 use crate::threads::on_threads;
 use pass::Pass;
 
-/// Checkpoints change files this often. By then they have fsynced the logs, so freeing a file costs nothing, and
-/// deleted records do not stay in the journal.
+/// The interval at which checkpoints switch between the two files. By then they have fsynced the logs, so freeing a
+/// file costs nothing, and deleted records do not stay in the journal.
 const MAX_PASS_AGE: Duration = Duration::from_secs(60);
 /// A flush starts one thread per this many logs. The file system merges concurrent fsyncs.
 const LOGS_PER_THREAD: usize = 16;
 const MAX_FLUSH_THREADS: usize = 8;
-/// A round that has filled one frame leaves out logs with this many new bytes. One thread copies all bytes of a round,
-/// while direct fsyncs copy nothing and run in parallel.
+/// A round that has filled one frame skips logs with at least this many new bytes. One thread copies all bytes of a
+/// round, while direct fsyncs copy nothing and run in parallel.
 const LARGE_PART_BYTES: usize = 32 * 1024;
-/// A check of the files waits this long for a round, so that a hung disk does not delay the other directories' checks.
+/// How long a check of the files waits for a round to finish. The wait is limited so that a hung disk does not delay
+/// the other directories' checks.
 const CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The journal of one log directory. It is disabled until [`Journal::enable`].
@@ -80,7 +81,7 @@ struct Files {
     /// No round runs while the journal is drained, or while the directory is closed.
     is_draining: bool,
     is_stopped: bool,
-    /// When `current` was started, on the monotonic scale.
+    /// When `current` was started, on the monotonic clock.
     started: Duration,
 }
 
@@ -89,7 +90,7 @@ struct Files {
 pub struct JournalRound {
     /// For each log, whether it is durable up to the end that it had at the call. The others need [`Log::sync`].
     pub is_durable: Vec<bool>,
-    /// Work for another thread, without which the journal fills up.
+    /// A flush that the caller must run on another thread. Otherwise the journal fills up.
     pub flush: Option<JournalFlush>,
 }
 
@@ -112,15 +113,15 @@ impl Drop for JournalFlush {
     }
 }
 
-/// Makes these logs of one directory durable with one fsync for each 8 MiB. It leaves out a log with much new data or
-/// a new segment, and all logs if the journal is full, disabled or has failed. After 8 MiB it takes only logs with
-/// little new data.
+/// Makes these logs of one directory durable with one fsync for each 8 MiB. It skips logs that have a lot of new data
+/// or a new segment, and all logs if the journal is full, disabled or has failed. After the first 8 MiB it includes
+/// only logs with little new data.
 pub fn sync_through_journal(logs: &[Arc<Log>]) -> JournalRound {
     let mut round = JournalRound { is_durable: vec![false; logs.len()], flush: None };
     let Some(health) = logs.first().map(|log| log.health()) else { return round };
     let mut files = health.journal.files.lock();
     let Some(files) = files.as_mut().filter(|it| !it.is_draining && !it.is_stopped) else { return round };
-    // When disk space is low, leave it to the logs.
+    // When disk space is low, keep the remaining space for the logs.
     if health.space_level() < SpaceLevel::Scarce {
         // `Log::sync` reports a failure, and needs no disk space.
         let _ = files.write_round(&health, logs, &mut round.is_durable);
@@ -140,7 +141,8 @@ impl Journal {
     pub(crate) fn enable(&self, disk: &Disk, directory: &Path, clock: &Clock, max_bytes: u64) {
         // Tokens must differ between directories and between processes. A simulation needs them to be repeatable.
         let mut hasher = DefaultHasher::new();
-        // They are secret, because a replay searches a corrupt file for frames, which records could imitate.
+        // Tokens must also be unpredictable, because a replay searches a corrupt file for frames, which records could
+        // imitate.
         let secret = (!disk.is_memory()).then(|| u64::from_be_bytes(runtime::random_bytes()));
         (directory, clock.now_ms(), secret).hash(&mut hasher);
         self.next_token.store(hasher.finish(), Ordering::Relaxed);
@@ -160,14 +162,14 @@ impl Journal {
         });
     }
 
-    /// Waits for the current round, and allows no more.
+    /// Waits for the current round, and prevents further rounds.
     pub(crate) fn stop(&self) {
         if let Some(files) = self.files.lock().as_mut() {
             files.is_stopped = true;
         }
     }
 
-    /// Removes the files. Follows [`Journal::stop`] and an fsync of all logs.
+    /// Removes the files. Call it after [`Journal::stop`] and an fsync of all logs.
     pub(crate) fn close(&self, health: &Health) -> Result<(), StorageError> {
         let _freeing = self.freeing.lock();
         self.files.lock().take().map_or(Ok(()), |mut files| files.remove(health))
@@ -178,8 +180,8 @@ impl Journal {
         (self.bytes.load(Ordering::Relaxed), self.fsyncs.load(Ordering::Relaxed))
     }
 
-    /// Durably ends the entries of a partition's segments that start before this offset. Those segments must be fsynced,
-    /// and the log must have left the journal.
+    /// Durably withdraws the entries of a partition's segments that start before this offset. Those segments must be
+    /// fsynced, and the log must have left the journal.
     pub(crate) fn withdraw(
         &self,
         health: &Health,
@@ -204,7 +206,8 @@ impl Journal {
         self.drain_after(health, self.drains())
     }
 
-    /// One sweep removes the markers of all logs, so only the first is logged.
+    /// Logs a removed marker. Only the first is logged, because a cleanup command removes the markers of all logs at
+    /// once.
     pub(crate) fn report_removed_marker(&self, marker: &Path) {
         if !self.has_reported_marker.swap(true, Ordering::Relaxed) {
             tracing::warn!(
@@ -228,7 +231,7 @@ impl Journal {
         files.is_draining = true;
         let logs = [files.spare.dependents(), files.current.dependents()].concat();
         let disk = files.disk.clone();
-        // A log can wait for this lock while it holds the one that its fsync needs.
+        // Avoid a deadlock: a log can wait for this lock while it holds the lock that its fsync needs.
         drop(guard);
 
         sync_dependents(&disk, health, logs)?;
@@ -243,7 +246,7 @@ impl Journal {
         self.next_token.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Changes files once the current one is old. A journal without rounds shrinks, and is then removed.
+    /// Switches files once the current one is old. A journal without rounds shrinks, and is then removed.
     pub(crate) fn checkpoint(&self, health: &Arc<Health>) -> Result<(), StorageError> {
         let _freeing = self.freeing.lock();
         if !self.files.lock().as_ref().is_some_and(Files::is_old) {
@@ -274,7 +277,7 @@ impl Journal {
     }
 }
 
-/// What a round copies, each with the index of its log.
+/// Returns the unsynced parts that a round copies, each with the index of its log.
 fn parts_of_round(health: &Arc<Health>, logs: &[Arc<Log>]) -> Vec<(usize, Unsynced)> {
     let mut parts = Vec::with_capacity(logs.len());
     let mut bytes = 0;
@@ -316,7 +319,7 @@ impl Files {
         [&self.current, &self.spare].into_iter().find(|it| it.is_lost(&self.disk)).map(|it| it.path().to_owned())
     }
 
-    /// No log depends on the files any more.
+    /// Removes the files. No log may depend on them any more.
     fn remove(&mut self, health: &Health) -> Result<(), StorageError> {
         let paths = [self.directory.join(names::JOURNAL_GUARD), self.spare.path().into(), self.current.path().into()];
         if paths.iter().any(|path| self.disk.exists(path)) {
@@ -390,14 +393,14 @@ impl Files {
             }
 
             for (index, part) in &included {
-                if !self.current.names_segment(part.token) {
+                if !self.current.has_segment_entry(part.token) {
                     self.current.add_segment(logs[*index].partition(), part);
                 }
             }
-            let began = self.clock.monotonic();
+            let start = self.clock.monotonic();
             self.current.write(&self.disk, health, frame, self.max_length)?;
             debug_assert!(self.current.position() <= self.max_length, "a round exceeds the journal's limit");
-            health.synced_within(self.clock.monotonic().saturating_sub(began));
+            health.synced_within(self.clock.monotonic().saturating_sub(start));
             health.journal.fsyncs.fetch_add(1, Ordering::Relaxed);
 
             for (index, part) in included {
@@ -417,7 +420,7 @@ impl Files {
         let mut frame = Frame::with_capacity(parts.len(), parts.iter().map(|(_, part)| part.length).sum());
         let mut included = Vec::with_capacity(parts.len());
         while let Some((next @ (index, part), rest)) = parts.split_first() {
-            let name = (!self.current.names_segment(part.token)).then(|| logs[*index].segment_name(part));
+            let name = (!self.current.has_segment_entry(part.token)).then(|| logs[*index].segment_name(part));
             let length = part.length + name.as_ref().map_or(0, SegmentName::entry_size);
             let fits = frame.fits(length, self.max_length as usize);
             if !fits && !included.is_empty() {
@@ -440,7 +443,7 @@ impl Files {
     }
 }
 
-/// Removes the guard and then the files, in their order.
+/// Removes the guard and then the files, in the given order.
 fn remove_durably(disk: &Disk, directory: &Path, [guard, files @ ..]: &[PathBuf; 3]) -> io::Result<()> {
     if disk.exists(guard) {
         disk.remove_dir_all(guard)?;

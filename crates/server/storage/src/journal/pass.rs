@@ -30,7 +30,7 @@ pub(super) struct Pass {
     file: Option<File>,
     /// [`Disk::file_identity`] of `file`.
     identity: u64,
-    /// Random and never 0.
+    /// The pass number, which is random and never 0.
     number: u64,
     /// Where the next frame goes.
     position: u64,
@@ -85,11 +85,11 @@ impl Pass {
     }
 
     /// Returns true if the file maps this token to its segment.
-    pub(super) fn names_segment(&self, token: u64) -> bool {
+    pub(super) fn has_segment_entry(&self, token: u64) -> bool {
         self.dependents.contains_key(&token)
     }
 
-    /// Precedes the write, because a frame can be valid although its write has failed.
+    /// Registers a segment. Call it before the write, because a frame can be valid although its write has failed.
     pub(super) fn add_segment(&mut self, partition: &TopicPartition, part: &Unsynced) {
         self.segments.insert((partition.clone(), part.token), part.after.location.segment);
     }
@@ -172,8 +172,8 @@ impl Pass {
         self.identity = disk.file_identity(&self.path).unwrap_or_default();
         // The guard is created second and removed first, so a guard without a journal shows that the journal was
         // removed.
-        let guarded = disk.create_dir_all(&self.path.with_file_name(names::JOURNAL_GUARD));
-        guarded.map_err(|error| self.failed(health, "create", error))?;
+        let created = disk.create_dir_all(&self.path.with_file_name(names::JOURNAL_GUARD));
+        created.map_err(|error| self.failed(health, "create", error))?;
         self.sync(health, self.path.parent().map_or(Ok(()), |directory| disk.sync_dir(directory)))?;
         Ok(self.file.insert(file).clone())
     }

@@ -20,19 +20,19 @@ pub(crate) struct Replay {
     /// The base offset of the next segment.
     next_offset: Offset,
     /// The end of the last entry that is in the segment. The next one usually continues it.
-    placed_end: Option<u64>,
+    applied_end: Option<u64>,
     /// For entries of version 1: a position at which a batch ends, and the offset after that batch.
-    walked: (u64, Offset),
+    scanned: (u64, Offset),
 }
 
 impl Replay {
     pub(crate) fn new(file: File, next_offset: Offset) -> Replay {
-        Replay { file, next_offset, placed_end: None, walked: (0, 0) }
+        Replay { file, next_offset, applied_end: None, scanned: (0, 0) }
     }
 
     /// Records that the segment now has this entry.
-    pub(crate) fn note_placed(&mut self, entry: &Appended<'_>) {
-        self.placed_end = Some(entry.position + entry.bytes.len() as u64);
+    pub(crate) fn record_applied(&mut self, entry: &Appended<'_>) {
+        self.applied_end = Some(entry.position + entry.bytes.len() as u64);
     }
 
     /// Returns true if this entry may be written.
@@ -57,7 +57,7 @@ impl Replay {
     }
 
     fn is_continued_by(&mut self, entry: &Appended<'_>, first_offset: Offset) -> io::Result<bool> {
-        if self.placed_end == Some(entry.position) {
+        if self.applied_end == Some(entry.position) {
             return Ok(true);
         }
         let Some(previous) = entry.previous else { return self.has_boundary(entry.position, first_offset) };
@@ -71,14 +71,14 @@ impl Replay {
     /// Returns true if the segment's batches end at this position and precede this offset. Version 1 needs this check,
     /// because it does not name the previous batch.
     fn has_boundary(&mut self, position: u64, offset: Offset) -> io::Result<bool> {
-        if self.walked.0 > position {
-            self.walked = (0, 0);
+        if self.scanned.0 > position {
+            self.scanned = (0, 0);
         }
-        let mut headers = Headers::new(self.file.clone(), self.walked.0, position);
+        let mut headers = Headers::new(self.file.clone(), self.scanned.0, position);
         while let Step::Batch(start, header) = headers.next()? {
-            self.walked = (start + header.size() as u64, header.next_offset());
+            self.scanned = (start + header.size() as u64, header.next_offset());
         }
-        Ok(self.walked.0 == position && self.walked.1 <= offset)
+        Ok(self.scanned.0 == position && self.scanned.1 <= offset)
     }
 
     /// Returns true if the segment has a different intact batch at this position.

@@ -73,7 +73,7 @@ impl ProducerEntry {
             ..ProducerEntry::default()
         };
         if entry.last_offset >= 0 {
-            producer.remember(LastBatch {
+            producer.push_batch(LastBatch {
                 last_sequence: entry.last_sequence,
                 last_offset: entry.last_offset,
                 offset_delta: entry.offset_delta,
@@ -114,7 +114,7 @@ impl ProducerEntry {
         self.transaction_start.is_none() && idle_since <= expired_before
     }
 
-    fn note_use(&mut self, offset: Offset) {
+    fn record_use(&mut self, offset: Offset) {
         self.last_use = offset;
         self.idle_since = None;
     }
@@ -128,7 +128,7 @@ impl ProducerEntry {
         self.batches().iter().find(|known| known.first_sequence() == first && known.last_sequence == last).copied()
     }
 
-    fn remember(&mut self, batch: LastBatch) {
+    fn push_batch(&mut self, batch: LastBatch) {
         let retained = if canary::planted("dedup-window-of-four") { RETAINED_BATCHES - 1 } else { RETAINED_BATCHES };
         if usize::from(self.count) == retained {
             self.batches.rotate_left(1);
@@ -145,10 +145,10 @@ impl ProducerEntry {
         }
     }
 
-    /// Remembers a batch, at the offsets in its header.
+    /// Records a batch for duplicate detection, at the offsets in its header.
     pub(crate) fn note_batch(&mut self, batch: &Header) {
         self.enter_epoch(batch.producer_epoch());
-        self.remember(LastBatch {
+        self.push_batch(LastBatch {
             last_sequence: batch.last_sequence(),
             last_offset: batch.last_offset(),
             offset_delta: batch.last_offset_delta(),
@@ -172,7 +172,7 @@ impl ProducerEntry {
         }
         self.note_batch(batch);
         self.last_timestamp = batch.max_timestamp();
-        self.note_use(batch.last_offset());
+        self.record_use(batch.last_offset());
         if self.transaction_start.is_none() && batch.is_transactional() {
             self.transaction_start = Some(batch.base_offset());
             return Ok(Applied::Started);
@@ -191,7 +191,7 @@ impl ProducerEntry {
         self.enter_epoch(batch.producer_epoch());
         self.coordinator_epoch = marker.coordinator_epoch;
         self.last_timestamp = timestamp;
-        self.note_use(batch.last_offset());
+        self.record_use(batch.last_offset());
         match self.transaction_start.take() {
             None => Applied::Plain,
             Some(first_offset) => Applied::Completed(CompletedTransaction {

@@ -19,8 +19,9 @@ use crate::error::StorageError;
 use crate::format::producer_snapshot::{self, SnapshotEntry};
 use crate::log::Origin;
 
-/// At a transaction marker with this producer id, a log forgets its producers. It follows the records that were mirrored
-/// from another cluster, whose producer ids may be given out again here. To Apache Kafka it is an ordinary abort marker.
+/// A transaction marker with this producer id makes a log clear its producer state. The marker follows records that
+/// were mirrored from another cluster, because this cluster may assign the same producer ids again. To Apache Kafka it
+/// is an ordinary abort marker.
 pub const RESET_PRODUCER_ID: i64 = i64::MAX;
 
 /// Returns true if this is the marker of [`RESET_PRODUCER_ID`].
@@ -28,7 +29,7 @@ pub(crate) fn is_reset(batch: &Header) -> bool {
     batch.producer_id() == RESET_PRODUCER_ID && batch.is_control()
 }
 
-/// Proof that the transaction coordinator was queried whether a producer's transaction includes this partition. It is
+/// Proof that the transaction coordinator was asked whether a producer's transaction includes this partition. It is
 /// valid only for the first batch of that transaction (KIP-890).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VerificationGuard(u64);
@@ -67,9 +68,9 @@ pub(crate) struct CompletedTransaction {
 pub(crate) enum Applied {
     /// The batch neither starts nor ends a transaction.
     Plain,
-    /// It is the first of a transaction.
+    /// The batch starts a transaction.
     Started,
-    /// It ended a transaction.
+    /// The batch ends a transaction.
     Completed(CompletedTransaction),
 }
 
@@ -181,7 +182,7 @@ impl Producers {
         self.end = end;
     }
 
-    /// The batch with the same sequence numbers that is in the log already.
+    /// Returns the batch in the log that has the same sequence numbers, if any.
     pub(crate) fn duplicate(&self, batch: &Header) -> Option<LastBatch> {
         self.entries.get(&batch.producer_id())?.duplicate(batch)
     }
@@ -202,7 +203,7 @@ impl Producers {
         self.open.extend(to.map(|to| (to, producer_id)));
     }
 
-    /// The last stable offset once this transaction has ended, as far as producers are concerned.
+    /// The last stable offset once this transaction has ended, based only on the producer state.
     pub(crate) fn last_stable_after(&self, completed: &CompletedTransaction) -> Offset {
         self.open.first().map_or(completed.last_offset + 1, |(offset, _)| *offset)
     }
@@ -225,7 +226,8 @@ impl Producers {
         if let Some(entry) = self.entries.get(&producer_id)
             && batch.producer_epoch() < entry.epoch
         {
-            let (epoch, current) = (batch.producer_epoch(), entry.epoch);
+            let epoch = batch.producer_epoch();
+            let current = entry.epoch;
             return Err(StorageError::InvalidProducerEpoch { producer_id, epoch, current });
         }
         let expected = self.verifications.get(&producer_id).map(|verification| verification.guard);
@@ -249,7 +251,7 @@ impl Producers {
             return None;
         }
         if self.verifications.len() >= self.limit && !self.verifications.contains_key(&producer_id) {
-            self.forget_unverified();
+            self.evict_oldest_verifications();
         }
 
         let next_guard = &mut self.next_guard;
@@ -310,7 +312,7 @@ impl Producers {
             Some(slot) => Some(std::mem::replace(slot, entry)),
             None => {
                 if self.entries.len() >= self.limit {
-                    self.forget_idle();
+                    self.evict_idle();
                 }
                 self.entries.insert(producer_id, entry)
             }
@@ -356,7 +358,7 @@ impl Producers {
     }
 
     /// Evicts the oldest tenth of the pending verifications. Their guards become invalid, and the producers retry.
-    fn forget_unverified(&mut self) {
+    fn evict_oldest_verifications(&mut self) {
         let mut pending: Vec<(TimestampMs, i64)> = self.verifications.iter().map(|(&id, it)| (it.since, id)).collect();
         let count = (self.limit / 10).clamp(1, pending.len());
         if count < pending.len() {
@@ -368,7 +370,7 @@ impl Producers {
     }
 
     /// Evicts the tenth of the producers that have been idle longest.
-    fn forget_idle(&mut self) {
+    fn evict_idle(&mut self) {
         let mut idle: Vec<(Offset, i64)> = self
             .entries
             .iter()

@@ -29,10 +29,10 @@ pub(super) fn check_batch(
     let sequence = batch.base_sequence();
     let out_of_order = |last_sequence| Err(StorageError::OutOfOrderSequence { producer_id, sequence, last_sequence });
     if let Some(verification) = verification {
-        // The first batch of the transaction is still in flight, and a later one must not overtake it.
+        // The first batch of the transaction is still in flight, and a later one must not be appended before it.
         let unknown = entry.batches().is_empty() && entry.epoch == NO_PRODUCER_EPOCH;
-        let must_begin = verification.supports_epoch_bump && unknown && sequence != 0;
-        if must_begin || (epoch == verification.epoch && sequence > verification.lowest_sequence) {
+        let must_start_at_zero = verification.supports_epoch_bump && unknown && sequence != 0;
+        if must_start_at_zero || (epoch == verification.epoch && sequence > verification.lowest_sequence) {
             return out_of_order(verification.lowest_sequence);
         }
     }

@@ -36,15 +36,15 @@ fn send(producers: &mut Producers, batch: &Header) -> Result<Applied, ErrorCode>
 }
 
 #[test]
-fn sequence_rules_are_kafkas() {
+fn sequence_rules_match_kafka() {
     let mut producers = Producers::new(0, 100);
-    assert!(send(&mut producers, &data(1, 0, 7, 3, 0, false)).is_ok(), "an unknown producer begins anywhere");
+    assert!(send(&mut producers, &data(1, 0, 7, 3, 0, false)).is_ok(), "an unknown producer may start at any sequence");
     assert!(send(&mut producers, &data(1, 0, 10, 2, 3, false)).is_ok());
     assert_eq!(send(&mut producers, &data(1, 0, 13, 1, 5, false)), Err(ErrorCode::OutOfOrderSequenceNumber), "a gap");
     assert_eq!(
         send(&mut producers, &data(1, 0, 11, 1, 5, false)),
         Err(ErrorCode::OutOfOrderSequenceNumber),
-        "a step back"
+        "an earlier sequence"
     );
     assert_eq!(
         send(&mut producers, &data(1, 1, 5, 1, 5, false)),
@@ -57,9 +57,12 @@ fn sequence_rules_are_kafkas() {
         Err(ErrorCode::InvalidProducerEpoch),
         "an older epoch"
     );
-    assert!(producers.apply(&data(1, 0, 12, 1, 6, false), None, Origin::Replication).is_ok(), "its leader had checked");
+    assert!(
+        producers.apply(&data(1, 0, 12, 1, 6, false), None, Origin::Replication).is_ok(),
+        "the leader has already validated it"
+    );
     assert!(send(&mut producers, &data(2, 0, i32::MAX - 1, 2, 7, false)).is_ok());
-    assert!(send(&mut producers, &data(2, 0, 0, 1, 9, false)).is_ok(), "after the highest number comes 0");
+    assert!(send(&mut producers, &data(2, 0, 0, 1, 9, false)).is_ok(), "the sequence wraps around to 0");
 }
 
 #[test]
@@ -68,21 +71,21 @@ fn last_five_batches_are_recognized() {
     for index in 0..6 {
         send(&mut producers, &data(1, 0, index * 2, 2, i64::from(index) * 2, false)).unwrap();
     }
-    assert_eq!(producers.duplicate(&data(1, 0, 0, 2, 50, false)), None, "the sixth last is forgotten");
+    assert_eq!(producers.duplicate(&data(1, 0, 0, 2, 50, false)), None, "only five batches are retained");
     for index in 1..6 {
         let known = producers.duplicate(&data(1, 0, index * 2, 2, 50, false)).unwrap();
         assert_eq!((known.first_offset(), known.last_offset), (i64::from(index) * 2, i64::from(index) * 2 + 1));
     }
-    assert_eq!(producers.duplicate(&data(1, 0, 10, 1, 50, false)), None, "another range is no duplicate");
-    assert_eq!(producers.duplicate(&data(1, 1, 10, 2, 50, false)), None, "another epoch is no duplicate");
+    assert_eq!(producers.duplicate(&data(1, 0, 10, 1, 50, false)), None, "a different range is not a duplicate");
+    assert_eq!(producers.duplicate(&data(1, 1, 10, 2, 50, false)), None, "a different epoch is not a duplicate");
 
     let mut wrapped = Producers::new(0, 100);
     send(&mut wrapped, &data(3, 0, i32::MAX - 1, 4, 0, false)).unwrap();
-    assert!(wrapped.duplicate(&data(3, 0, i32::MAX - 1, 4, 9, false)).is_some(), "across the highest number");
+    assert!(wrapped.duplicate(&data(3, 0, i32::MAX - 1, 4, 9, false)).is_some(), "the sequence wraps inside the batch");
 }
 
 #[test]
-fn open_transactions_follow_batches_markers_undoing_and_snapshots() {
+fn open_transactions_stay_consistent_across_apply_undo_and_snapshots() {
     let random = runtime::Random::seeded(1);
     let mut producers = Producers::new(0, 100);
     for offset in 0..500 {
@@ -104,7 +107,7 @@ fn open_transactions_follow_batches_markers_undoing_and_snapshots() {
 }
 
 #[test]
-fn transaction_lives_from_its_first_batch_to_its_marker() {
+fn transaction_is_open_from_its_first_batch_to_its_marker() {
     let mut producers = Producers::new(0, 100);
     assert_eq!(send(&mut producers, &data(1, 0, 0, 1, 5, true)), Ok(Applied::Started));
     assert_eq!(send(&mut producers, &data(1, 0, 1, 1, 6, true)), Ok(Applied::Plain));
@@ -126,7 +129,7 @@ fn marker_of_an_ended_transaction_cannot_end_the_next_one() {
     let mut producers = Producers::new(0, 100);
     send(&mut producers, &data(1, 0, 0, 1, 0, true)).unwrap();
     producers.apply(&marker(1, 1, 1), end(true, 0), coordinator).unwrap();
-    assert!(producers.apply(&marker(1, 1, 2), end(true, 0), coordinator).is_ok(), "again, with nothing open");
+    assert!(producers.apply(&marker(1, 1, 2), end(true, 0), coordinator).is_ok(), "a retry with no open transaction");
     send(&mut producers, &data(1, 1, 0, 1, 3, true)).unwrap();
     let late = producers.apply(&marker(1, 1, 4), end(true, 0), coordinator).err().unwrap();
     assert_eq!(late.code(), ErrorCode::InvalidProducerEpoch, "the same epoch, with a transaction open");
@@ -145,7 +148,7 @@ fn first_batch_of_a_transaction_needs_its_guard() {
     assert_eq!(
         send(&mut producers, &data(1, 0, 5, 1, 0, true)),
         Err(ErrorCode::OutOfOrderSequenceNumber),
-        "overtaking"
+        "a later batch arrives first"
     );
     send(&mut producers, &batch).unwrap();
     assert!(producers.check_verified(&data(1, 0, 1, 1, 1, true), None).is_ok(), "the transaction is open now");
@@ -178,7 +181,7 @@ fn oldest_verifications_are_evicted_at_the_limit() {
 }
 
 #[test]
-fn idle_producers_are_forgotten_and_open_transactions_are_not() {
+fn idle_producers_are_evicted_unless_they_have_an_open_transaction() {
     let mut producers = Producers::new(0, 4);
     for id in 0..4 {
         send(&mut producers, &data(id, 0, 0, 1, id, id == 0)).unwrap();
@@ -212,7 +215,7 @@ fn idle_time_restarts_after_loading_a_snapshot() {
 
 proptest! {
     #[test]
-    fn snapshot_keeps_what_the_next_batch_is_checked_against(
+    fn snapshot_preserves_the_state_needed_for_validation(
         steps in prop::collection::vec((0i64..4, 0i16..3, 1i32..4, any::<bool>(), any::<bool>()), 0..40)
     ) {
         let mut producers = Producers::new(0, 100);

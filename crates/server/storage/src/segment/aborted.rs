@@ -77,8 +77,8 @@ impl Segment {
         transaction.encode(&mut entry);
         let position = (known * txn_index::ENTRY_LENGTH) as u64;
         // `Create` costs an fsync of the directory.
-        let how = if known == 0 { Open::Create } else { Open::ReadWrite };
-        let written = self.dir.open(&name, how).and_then(|file| {
+        let mode = if known == 0 { Open::Create } else { Open::ReadWrite };
+        let written = self.dir.open(&name, mode).and_then(|file| {
             let write = || file.write_all_at(&[IoSlice::new(&entry)], position);
             self.dir.with_reserve_retry(write).map_err(|error| self.dir.failed("write", &self.dir.file(&name), error))
         });
@@ -88,7 +88,7 @@ impl Segment {
         }
     }
 
-    /// Writes the aborted transactions that a full disk kept out of the file.
+    /// Writes the aborted transactions that could not be appended because the disk was full.
     pub(super) fn write_missing_aborted(&self) -> Result<(), StorageError> {
         // Hold the lock: concurrent additions must not be lost, and a replaced segment's file name now belongs to
         // another segment.

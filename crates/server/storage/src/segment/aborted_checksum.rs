@@ -1,5 +1,5 @@
 //! `<base offset>.txncrc.deleted`: the length and the CRC of the flushed part of a segment's `.txnindex`. That file has
-//! no checksum, and a segment without aborted transactions does not have it, so nothing else shows its loss.
+//! no checksum, and a segment without aborted transactions does not have it, so its loss cannot be detected otherwise.
 //!
 //! The checksum needs no fsync: an unreadable one is ignored, and an outdated one only causes a rebuild. Apache Kafka and
 //! earlier versions do not maintain it, and the suffix makes them remove it.
@@ -26,7 +26,7 @@ impl Segment {
         Ok(content.get(..length).is_some_and(|flushed| line(flushed) == stored))
     }
 
-    /// Fsyncs the aborted transactions, which are known to be right, and stores their checksum.
+    /// Fsyncs the aborted transactions, which are known to be correct, and stores their checksum.
     pub(crate) fn record_aborted_checksum(&self) -> Result<(), StorageError> {
         let aborted = self.aborted()?;
         let name = self.name(names::TXN_CHECKSUM);
@@ -41,13 +41,13 @@ impl Segment {
     }
 
     /// The entries that the next fsync covers. Empty if they were read from a file that may be corrupt, so that the
-    /// checksum keeps showing it.
+    /// stored checksum still reveals the corruption.
     pub(super) fn unsynced_aborted(&self) -> Result<Arc<Vec<AbortedTransaction>>, StorageError> {
-        let (aborted, is_whole) = self.readable_aborted()?;
-        Ok(if is_whole && !aborted.is_empty() && self.aborted_match_checksum()? { aborted } else { Arc::default() })
+        let (aborted, is_valid) = self.readable_aborted()?;
+        Ok(if is_valid && !aborted.is_empty() && self.aborted_match_checksum()? { aborted } else { Arc::default() })
     }
 
-    /// Stores the checksum of these flushed entries, unless the index has changed otherwise than by appends.
+    /// Stores the checksum of these flushed entries, unless the index has been modified other than by appending.
     pub(super) fn write_aborted_checksum(&self, flushed: &[AbortedTransaction]) -> Result<(), StorageError> {
         let is_current = || {
             let parts = self.parts.read();
@@ -63,7 +63,7 @@ impl Segment {
         let name = self.name(names::TXN_CHECKSUM);
         match self.dir.write(&name, line(&txn_index::encode(flushed)).as_bytes(), false) {
             Err(error) if error.is_full() => Ok(()),
-            // Appends are not locked out during the write, and so neither is a truncation.
+            // The write does not block appends or truncations, so the index may have been truncated meanwhile.
             Ok(()) if !is_current() => self.dir.remove(&name),
             written => written,
         }

@@ -1,5 +1,5 @@
-//! The part of a segment whose batch headers a read has just checked. With small batches the check is a large part of a
-//! read's cost, and several consumers often read the same backlog.
+//! Caches the range of a segment in which a read has recently checked the batch headers. With small batches the check
+//! is a large part of a read's cost, and several consumers often read the same backlog.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use runtime::{Clock, File};
 
 /// A check expires, because the page cache can evict the checked bytes and the disk may return different ones.
 const MAX_AGE: Duration = Duration::from_secs(10);
-/// A file's modification time is coarser than the clock, so a newer one may not show the next write.
+/// A file's modification time is coarser than the clock, so a write to a file younger than this may not change it.
 const MIN_FILE_AGE_MS: i64 = 50;
 
 /// The state of a file before a check.
@@ -20,7 +20,7 @@ pub(crate) struct FileVersion {
 }
 
 impl FileVersion {
-    /// `None` if a later write could go unnoticed.
+    /// Returns `None` if a later write could go unnoticed.
     pub(crate) fn of(file: &File, clock: &Clock) -> Option<FileVersion> {
         let modified_ms = file.modified_ms().ok()?.filter(|it| *it < clock.now_ms() - MIN_FILE_AGE_MS)?;
         Some(FileVersion { modified_ms, seen_at: clock.monotonic() })

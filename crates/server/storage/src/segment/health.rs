@@ -54,7 +54,7 @@ pub(crate) struct Health {
     pub(crate) run: RunJournal,
     pub(crate) journal: Journal,
     has_padding: AtomicBool,
-    /// Counts the logs and copies that were set aside.
+    /// The number of stray directories that were created.
     pub(crate) strays_added: AtomicUsize,
     failed: AtomicBool,
     pub(crate) slowness: Slowness,
@@ -151,7 +151,7 @@ impl Health {
     }
 
     /// Registers the reserve file, which can be deleted to free space.
-    pub(crate) fn hold_reserve(&self, disk: Disk, path: PathBuf) {
+    pub(crate) fn set_reserve(&self, disk: Disk, path: PathBuf) {
         *self.reserve.lock() = Some((disk, path));
     }
 

@@ -9,7 +9,7 @@ use crate::error::StorageError;
 use crate::format::index::{self, IndexEntry};
 use crate::names;
 
-/// Written entries that an eviction keeps, for readers near the log end.
+/// The number of written entries that an eviction keeps, for readers near the log end.
 const KEPT_ENTRIES: usize = 16;
 
 impl Segment {
@@ -34,7 +34,7 @@ impl Segment {
         let file = self.dir.open(&name, Open::Create)?;
         let mut has_changed = !bytes.is_empty();
         let written = self.dir.with_reserve_retry(|| {
-            // Only if needed: ext4 flushes a file at once that was truncated to zero.
+            // Truncate only if needed, because ext4 immediately flushes a file that was truncated to zero.
             if file.len()? != position {
                 has_changed = true;
                 file.set_len(position)?;

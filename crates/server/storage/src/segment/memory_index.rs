@@ -14,13 +14,13 @@ pub(crate) struct MemoryIndex {
     pub(crate) largest: Option<TimeEntry>,
     /// Bytes of batches since the last entry.
     pub(crate) unindexed: u64,
-    /// Entries that are in the files already.
+    /// Entries that are already in the files.
     pub(super) offsets_written: usize,
     pub(super) times_written: usize,
     /// Earlier entries that are only in the files.
     pub(super) offsets_evicted: usize,
     pub(super) times_evicted: usize,
-    /// The files hold nothing else.
+    /// The files contained only valid entries when they were loaded.
     pub(crate) intact: bool,
 }
 
@@ -45,7 +45,7 @@ impl MemoryIndex {
         (self.offsets_evicted + self.offsets.len(), self.times_evicted + self.times.len())
     }
 
-    /// The memory that its entries take.
+    /// The memory usage of the entries, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.offsets.capacity() * size_of::<OffsetEntry>() + self.times.capacity() * size_of::<TimeEntry>()
     }

@@ -144,7 +144,7 @@ impl Segment {
             if parts.deleted || self.dir.is_deleted() {
                 return Err(StorageError::Deleted { partition: self.dir.partition.to_string() });
             }
-            // One removed file is no failure of the disk. A node cannot run without its metadata log, however.
+            // A single removed file is not a disk failure. A node cannot run without its metadata log, however.
             if *self.dir.partition.topic != *types::CLUSTER_METADATA && self.dir.disk.exists(&self.dir.path()) {
                 return Err(self.corrupt(0, "the file is missing".to_owned()));
             }
@@ -250,7 +250,7 @@ impl Segment {
         self.extend_index(index)
     }
 
-    /// Appends the new entries of an index that was loaded and has grown since to the files.
+    /// Takes an index that has grown since it was loaded, and appends its new entries to the files.
     pub(crate) fn extend_index(&self, index: MemoryIndex) -> Result<(), StorageError> {
         {
             let mut parts = self.parts.write();
@@ -284,7 +284,7 @@ impl Segment {
         (counts, parts.memory())
     }
 
-    /// The memory that its indexes take, that of aborted transactions included.
+    /// The memory usage of the indexes in bytes, including the transaction index.
     pub(crate) fn index_memory(&self) -> usize {
         self.parts.read().memory()
     }
@@ -316,7 +316,7 @@ impl Segment {
         Ok(entry.map_or(0, |entry| u64::from(entry.position)))
     }
 
-    /// An offset before which every record is older than this.
+    /// Returns an offset such that all earlier records are older than `timestamp`.
     pub(crate) fn offset_before(&self, timestamp: TimestampMs) -> Result<Offset, StorageError> {
         let is_before = |entry: &TimeEntry| entry.timestamp <= timestamp;
         let entry = self.search(names::TIME_INDEX, |index| (&index.times, index.times_evicted), is_before)?;
@@ -347,7 +347,7 @@ impl Segment {
         }
     }
 
-    /// Bytes of the files of both indexes.
+    /// The sizes of the offset index and the time index, in bytes.
     pub(crate) fn index_bytes(&self) -> Result<(u64, u64), StorageError> {
         let parts = self.parts.read();
         if let Some(index) = &parts.index {
@@ -389,7 +389,7 @@ impl Segment {
         }
     }
 
-    /// Truncates the segment at this offset, whose batch starts at this position.
+    /// Truncates the segment at `offset`. `position` is the start of the batch with that offset.
     pub(crate) fn truncate(&self, offset: Offset, position: u64) -> Result<(), StorageError> {
         let file = self.file()?;
         file.set_len(position).map_err(|error| self.failed("truncate", error))?;
@@ -530,7 +530,7 @@ impl Segment {
     /// Fsyncs the `.log` file.
     pub(crate) fn sync(&self) -> Result<(), StorageError> {
         match self.file() {
-            // A removed file has nothing to fsync, and is no failure of the disk. Reads and the scan report it.
+            // A removed file has nothing to fsync, and is not a disk failure. Reads and the scan report it.
             Err(StorageError::Corrupt { .. }) => Ok(()),
             file => file?.sync_data().map_err(|error| self.failed("sync", error)),
         }

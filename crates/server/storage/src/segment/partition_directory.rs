@@ -36,14 +36,14 @@ pub(crate) struct PartitionDirectory {
     directory_sync: Mutex<()>,
     /// Directory entries have changed since the last fsync. Set after the change, so that a concurrent fsync cannot
     /// clear it too early.
-    names_changed: AtomicBool,
+    entries_changed: AtomicBool,
     /// The topic id was written but not fsynced.
     identity_changed: AtomicBool,
     /// The log is deleted.
     deleted: AtomicBool,
 }
 
-/// Where a partition's directory is, and the health of the log directory around it.
+/// Where a partition's directory is, and the health of the log directory that contains it.
 #[derive(Debug)]
 struct Location {
     path: PathBuf,
@@ -63,7 +63,7 @@ impl PartitionDirectory {
             location: RwLock::new(Location { path, health }),
             directory_sync: Mutex::new(()),
             // An earlier process may have crashed before it fsynced its changes.
-            names_changed: AtomicBool::new(true),
+            entries_changed: AtomicBool::new(true),
             identity_changed: AtomicBool::new(true),
             deleted: AtomicBool::new(false),
         }
@@ -77,7 +77,7 @@ impl PartitionDirectory {
         self.location.read().path.join(name)
     }
 
-    /// The health of the log directory in which the log is now.
+    /// The health of the log directory that currently holds the log.
     pub(crate) fn health(&self) -> Arc<Health> {
         self.location.read().health.clone()
     }
@@ -155,17 +155,17 @@ impl PartitionDirectory {
         Ok(entries.into_iter().filter(|entry| !entry.is_dir).collect())
     }
 
-    pub(crate) fn open(&self, name: &str, how: Open) -> Result<File, StorageError> {
-        let file = self.with_file("open", name, |disk, path| disk.open(path, how));
-        if how == Open::Create || how == Open::CreateNew {
-            self.names_changed.store(true, Ordering::Release);
+    pub(crate) fn open(&self, name: &str, mode: Open) -> Result<File, StorageError> {
+        let file = self.with_file("open", name, |disk, path| disk.open(path, mode));
+        if mode == Open::Create || mode == Open::CreateNew {
+            self.entries_changed.store(true, Ordering::Release);
         }
         file
     }
 
     /// Opens a file that need not exist.
-    pub(crate) fn open_if_exists(&self, name: &str, how: Open) -> Result<Option<File>, StorageError> {
-        Disk::block_in_place(|| self.with_file("open", name, |disk, path| if_exists(disk.open(path, how))))
+    pub(crate) fn open_if_exists(&self, name: &str, mode: Open) -> Result<Option<File>, StorageError> {
+        Disk::block_in_place(|| self.with_file("open", name, |disk, path| if_exists(disk.open(path, mode))))
     }
 
     /// Reads a file that need not exist.
@@ -180,7 +180,7 @@ impl PartitionDirectory {
         }
         let written =
             Disk::block_in_place(|| self.with_file("write", name, |disk, path| disk.write_replacing(path, content)));
-        self.names_changed.store(true, Ordering::Release);
+        self.entries_changed.store(true, Ordering::Release);
         written
     }
 
@@ -191,24 +191,25 @@ impl PartitionDirectory {
         Ok(())
     }
 
-    /// Takes the list of segments out of `vltava-run`, so that the next start does not miss this one.
-    fn announce_removal(&self, name: &str) {
+    /// Removes the segment list from `vltava-run` if `name` is a listed segment, so that the next startup does not
+    /// report that segment as missing.
+    fn record_removal(&self, name: &str) {
         if let Some((base_offset, names::LOG)) = names::parse_file_name(name)
             && base_offset >= self.first_recorded.load(Ordering::Relaxed)
         {
-            self.announce_change();
+            self.record_segment_change();
         }
     }
 
-    /// Precedes a change of the first segment, so that the next start does not take it for a loss.
+    /// Call this before the first segment changes, so that the next startup does not mistake the change for a loss.
     pub(crate) fn announce_first_segment(&self, base_offset: i64) {
         let before = self.max_first_segment.swap(base_offset, Ordering::Relaxed);
         if before != base_offset && *self.partition.topic != *types::CLUSTER_METADATA {
-            self.announce_change();
+            self.record_segment_change();
         }
     }
 
-    fn announce_change(&self) {
+    fn record_segment_change(&self) {
         let health = self.health();
         health.run.append(|| {
             self.first_recorded.store(i64::MAX, Ordering::Relaxed);
@@ -219,21 +220,21 @@ impl PartitionDirectory {
 
     /// Removes a file that need not exist.
     pub(crate) fn remove(&self, name: &str) -> Result<(), StorageError> {
-        self.announce_removal(name);
+        self.record_removal(name);
         if self.with_file("remove", name, |disk, path| if_exists(disk.remove_file(path)))?.is_some() {
-            self.names_changed.store(true, Ordering::Release);
+            self.entries_changed.store(true, Ordering::Release);
         }
         Ok(())
     }
 
     /// Renames a file that need not exist. Returns true if it existed.
     pub(crate) fn rename(&self, from: &str, to: &str) -> Result<bool, StorageError> {
-        self.announce_removal(from);
-        self.announce_removal(to);
+        self.record_removal(from);
+        self.record_removal(to);
         let renamed =
             self.with_file("rename", from, |disk, path| if_exists(disk.rename(path, &path.with_file_name(to))))?;
         if renamed.is_some() {
-            self.names_changed.store(true, Ordering::Release);
+            self.entries_changed.store(true, Ordering::Release);
         }
         Ok(renamed.is_some())
     }
@@ -242,8 +243,8 @@ impl PartitionDirectory {
     pub(crate) fn create(&self) -> Result<(), StorageError> {
         let location = self.location.read();
         let Location { path, .. } = &*location;
-        let made = location.health.with_reserve_retry(is_full, || self.disk.create_dir_all(path));
-        made.map_err(|error| self.failed_in(&location, "create", path, error))?;
+        let created = location.health.with_reserve_retry(is_full, || self.disk.create_dir_all(path));
+        created.map_err(|error| self.failed_in(&location, "create", path, error))?;
         self.sync_parent(&location)
     }
 
@@ -267,7 +268,7 @@ impl PartitionDirectory {
         Ok(location.path.clone())
     }
 
-    /// Moves the directory away as a stray.
+    /// Renames the directory to a stray directory.
     pub(crate) fn set_aside(&self) -> Result<PathBuf, StorageError> {
         let id = Uuid::from_bytes(runtime::random_bytes());
         let moved = self.rename_as_deleted(&names::stray_directory(&self.partition, id));
@@ -309,7 +310,7 @@ impl PartitionDirectory {
         self.has_moved.store(true, Ordering::Release);
         let former = std::mem::replace(&mut *location, Location { path, health });
         former.health.remove_log();
-        self.names_changed.store(false, Ordering::Release);
+        self.entries_changed.store(false, Ordering::Release);
         self.identity_changed.store(false, Ordering::Release);
         drop(location);
         PartitionDirectory::new(self.disk.clone(), self.partition.clone(), former.path, former.health)
@@ -325,7 +326,7 @@ impl PartitionDirectory {
     /// Returns true if [`PartitionDirectory::sync_directory`] has nothing to do or to wait for.
     pub(crate) fn is_directory_synced(&self) -> bool {
         let Some(_guard) = self.directory_sync.try_lock() else { return false };
-        let flags = [&self.names_changed, &self.identity_changed, &self.has_unsynced_line];
+        let flags = [&self.entries_changed, &self.identity_changed, &self.has_unsynced_line];
         !flags.iter().any(|flag| flag.load(Ordering::Acquire)) && self.check().is_ok()
     }
 
@@ -339,7 +340,7 @@ impl PartitionDirectory {
                 self.health().fail(error);
             }
         })?;
-        // Without that line, a log that has lost its first segment looks as if retention had deleted it.
+        // Without its line in `vltava-run`, a log that has lost its first segment looks as if retention had deleted it.
         if self.has_unsynced_line.swap(false, Ordering::AcqRel) {
             self.health().run.sync();
         }
@@ -350,7 +351,7 @@ impl PartitionDirectory {
         if self.identity_changed.swap(false, Ordering::AcqRel) {
             self.sync_file(names::PARTITION_METADATA)?;
         }
-        if !self.names_changed.swap(false, Ordering::AcqRel) {
+        if !self.entries_changed.swap(false, Ordering::AcqRel) {
             return Ok(());
         }
         let location = self.location.read();

@@ -73,7 +73,8 @@ impl RunJournal {
         }
     }
 
-    /// Discards the file of a failed directory, but keeps its lists of segments. The failure may be a removed one.
+    /// Discards the file of a failed directory, but keeps its lists of segments. The failure may have been caused by a
+    /// removed segment.
     pub(crate) fn abandon(&self) {
         if let Some(open) = &*self.open.lock() {
             let _ = open.disk.rename(&open.path, &open.path.with_file_name(crate::names::FAILED_RUN));
@@ -95,7 +96,7 @@ impl RunJournal {
         *self.boot_file.lock() = Some((disk.clone(), path));
     }
 
-    /// The recovery of a log has failed, so it may still have the torn writes of a power failure.
+    /// Records that the recovery of a log failed, so the log may still have the torn writes of a power failure.
     pub(crate) fn note_unrecovered_log(&self) {
         self.has_unrecovered_log.store(true, Ordering::Relaxed);
     }
@@ -124,12 +125,12 @@ impl RunJournal {
         self.open.lock().as_ref().is_none_or(|open| open.length > open.max_length)
     }
 
-    /// Recovery has truncated an incomplete batch of a topic's log.
+    /// Records that recovery truncated an incomplete batch of a topic's log.
     pub(crate) fn note_torn_log(&self) {
         self.has_torn_log.store(true, Ordering::Relaxed);
     }
 
-    /// Recovery has discarded intact batches, so the corrupt batch before them may have been complete once.
+    /// Records that recovery discarded intact batches, so the corrupt batch before them may have been complete once.
     pub(crate) fn note_discarded_batches(&self) {
         self.has_discarded_batches.store(true, Ordering::Relaxed);
     }

@@ -9,9 +9,9 @@ use std::io;
 use batch::{BatchView, HEADER_LENGTH, Header};
 use runtime::File;
 
-/// Bytes read at once while only headers matter: a few small batches, or one header of a large one.
+/// The read size for a header scan: a few small batches, or one header of a large one.
 const HEADER_CHUNK: usize = 8 * 1024;
-/// Bytes read at once while whole batches matter.
+/// The read size for a scan of whole batches.
 const BATCH_CHUNK: usize = 1024 * 1024;
 
 /// One step of a scan.
@@ -40,7 +40,7 @@ impl Window {
         Window { file, end, start: 0, bytes: Vec::new(), chunk }
     }
 
-    /// The bytes from `position`, at least `wanted` of them unless the file ends before.
+    /// The bytes from `position`, at least `wanted` of them unless the file ends first.
     pub(crate) fn at(&mut self, position: u64, wanted: usize) -> io::Result<&[u8]> {
         let within = position.checked_sub(self.start).is_some_and(|skip| skip as usize + wanted <= self.bytes.len());
         if !within {
@@ -66,19 +66,19 @@ fn check_header(bytes: &[u8], position: u64, end: u64) -> Result<Header, String>
     Ok(header)
 }
 
-/// Walks from header to header.
+/// Iterates over batch headers.
 pub(crate) struct Headers {
     window: Window,
     position: u64,
 }
 
 impl Headers {
-    /// From the batch at `position`; the valid bytes end at `end`.
+    /// Starts at the batch at `position`; the valid bytes end at `end`.
     pub(crate) fn new(file: File, position: u64, end: u64) -> Headers {
         Headers { window: Window::new(file, end, HEADER_CHUNK), position }
     }
 
-    /// Sets the number of bytes that the next reads take from the file.
+    /// Sets the number of bytes to read from the file at once.
     pub(crate) fn read_at_once(&mut self, bytes: usize) {
         self.window.chunk = bytes;
     }
@@ -104,14 +104,14 @@ impl Headers {
     }
 }
 
-/// Walks from batch to batch, reading all bytes.
+/// Iterates over whole batches.
 pub(crate) struct WholeBatches {
     window: Window,
     position: u64,
 }
 
 impl WholeBatches {
-    /// From the batch at `position`; the valid bytes end at `end`.
+    /// Starts at the batch at `position`; the valid bytes end at `end`.
     pub(crate) fn new(file: File, position: u64, end: u64) -> WholeBatches {
         WholeBatches { window: Window::new(file, end, BATCH_CHUNK), position }
     }

@@ -2,7 +2,7 @@
 //!
 //! When Linux throttles writers, most writes are fast and a few sleep for up to 200 ms, in any log. So fast writes prove
 //! nothing, and the prediction expires with time. A long write proves little either, because its thread may have been
-//! preempted. To tell the two apart costs a system call before the write, so there are three states:
+//! preempted. Distinguishing the two cases costs a system call before the write, so there are three states:
 //!
 //! ```text
 //!  fast ── long writes add up ──▶ watched ── a long write has slept ──▶ slow
@@ -16,17 +16,17 @@ use std::time::Duration;
 
 use runtime::Clock;
 
-/// A long write counts for this multiple of its duration. It takes two such steps to reach the slow state, so writes
-/// that were not predicted take less than 1 % of the time.
-const MEMORY_FACTOR: u32 = 250;
-/// No write counts for longer.
-const MAX_MEMORY: Duration = Duration::from_secs(10);
-/// Long writes start a watch only beyond this much of their memory, which stands for 8 ms of writing.
+/// A long write affects the prediction for this multiple of its duration. Reaching the slow state takes two
+/// transitions, so unpredicted long writes take less than 1% of the time.
+const PENALTY_FACTOR: u32 = 250;
+/// The maximum time for which a write affects the prediction.
+const MAX_PENALTY: Duration = Duration::from_secs(10);
+/// The directory is watched only once the accumulated penalty exceeds this, which corresponds to 8 ms of long writes.
 const TOLERANCE: Duration = Duration::from_secs(2);
 /// A write that takes longer is a stall.
 const STALL: Duration = Duration::from_millis(40);
 
-/// Why a write took long.
+/// Why a write duration long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Delay {
     /// The write was not watched.
@@ -35,7 +35,7 @@ pub(crate) enum Delay {
     Slept,
 }
 
-/// Both times are nanoseconds on the monotonic scale. A lost update only delays a change of state.
+/// Both times are nanoseconds on the monotonic clock. A lost update only delays a change of state.
 #[derive(Debug, Default)]
 pub(crate) struct Slowness {
     watched_until: AtomicU64,
@@ -44,7 +44,7 @@ pub(crate) struct Slowness {
 }
 
 impl Slowness {
-    /// Is the next write likely to sleep? On a fast disk this does not read the clock.
+    /// Returns true if the next write is likely to sleep. On a fast disk this does not read the clock.
     #[inline]
     pub(crate) fn is_slow(&self, clock: &Clock) -> bool {
         let until = self.slow_until.load(Ordering::Relaxed);
@@ -68,18 +68,18 @@ impl Slowness {
 
     /// Counts a long write that ends now.
     #[cold]
-    pub(crate) fn note_long_write(&self, now: Duration, took: Duration, delay: Delay) {
-        let memory = took.saturating_mul(MEMORY_FACTOR);
-        let latest = now + MAX_MEMORY;
+    pub(crate) fn note_long_write(&self, now: Duration, duration: Duration, delay: Delay) {
+        let penalty = duration.saturating_mul(PENALTY_FACTOR);
+        let latest = now + MAX_PENALTY;
         match delay {
-            Delay::Unknown if took <= STALL => {
+            Delay::Unknown if duration <= STALL => {
                 let earlier = Duration::from_nanos(self.watched_until.load(Ordering::Relaxed));
-                let until = earlier.max(now.saturating_sub(TOLERANCE)).saturating_add(memory);
+                let until = earlier.max(now.saturating_sub(TOLERANCE)).saturating_add(penalty);
                 self.watched_until.store(nanos(until.min(latest)), Ordering::Relaxed);
             }
             Delay::Preempted => self.watched_until.store(0, Ordering::Relaxed),
             Delay::Slept | Delay::Unknown => {
-                self.slow_until.fetch_max(nanos(now.saturating_add(memory).min(latest)), Ordering::Relaxed);
+                self.slow_until.fetch_max(nanos(now.saturating_add(penalty).min(latest)), Ordering::Relaxed);
             }
         }
     }
@@ -99,7 +99,7 @@ mod tests {
     const RUN: Duration = Duration::from_secs(600);
 
     /// Makes long writes of up to 40 ms at random intervals, all with this cause. Returns the time of those that were not
-    /// predicted, and whether any was.
+    /// predicted, and whether the directory ever became slow.
     fn run(seed: u64, cause: Delay) -> (Duration, bool) {
         let (random, clock, slowness) = (Random::seeded(seed), Clock::manual(0), Slowness::default());
         let longest_ms = 1 + random.next_u64() % 40;
@@ -108,20 +108,20 @@ mod tests {
         let mut was_slow = false;
 
         while clock.monotonic() < RUN {
-            let took = Duration::from_millis(1 + random.next_u64() % longest_ms);
+            let duration = Duration::from_millis(1 + random.next_u64() % longest_ms);
             if slowness.is_slow(&clock) {
                 was_slow = true;
             } else {
-                unpredicted += took;
+                unpredicted += duration;
             }
 
             let delay = if slowness.is_watched(clock.monotonic()) { cause } else { Delay::Unknown };
-            clock.advance(took);
-            slowness.note_long_write(clock.monotonic(), took, delay);
+            clock.advance(duration);
+            slowness.note_long_write(clock.monotonic(), duration, delay);
             clock.advance(Duration::from_millis(random.next_u64() % max_interval_ms));
         }
 
-        clock.advance(MAX_MEMORY);
+        clock.advance(MAX_PENALTY);
         assert!(!slowness.is_slow(&clock) && !slowness.is_watched(clock.monotonic()), "seed {seed}");
         (unpredicted, was_slow)
     }
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn rare_short_delays_start_no_watch() {
+    fn rare_short_delays_do_not_start_watching() {
         let slowness = Slowness::default();
         for now in (10..100).map(Duration::from_secs) {
             slowness.note_long_write(now, Duration::from_millis(3), Delay::Unknown);
