@@ -78,7 +78,7 @@ impl CoordinatorLink {
 
     /// Makes the next request find the coordinator again.
     pub fn forget(&self) {
-        self.cluster.forget_coordinator(CoordinatorKind::Group, &self.group);
+        self.cluster.invalidate_coordinator(CoordinatorKind::Group, &self.group);
         self.cluster.refresh();
     }
 

@@ -298,7 +298,7 @@ impl Directories {
             names.iter().for_each(|name| spellings.release(name));
         }
         if let Some(directory) = self.all.all().get(index)
-            && let Err(error) = directory.forget(names)
+            && let Err(error) = directory.remove_checkpoints(names)
         {
             tracing::error!(directory = %directory.path().display(), %error, "cannot remove the checkpointed offsets of deleted logs");
         }
@@ -342,7 +342,7 @@ impl Directories {
             tracing::info!(%partition, "removing the remaining files of a deleted topic");
             return self.remove(log);
         }
-        match log.set_aside() {
+        match log.rename_as_stray() {
             Ok(kept) => tracing::warn!(
                 %partition, topic_id = %log.topic_id(), kept = %kept.display(),
                 "set aside a stray log: its topic is not in the cluster metadata"

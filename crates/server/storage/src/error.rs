@@ -47,7 +47,7 @@ pub enum StorageError {
     /// The producer is unknown to the log, which has just rejected a batch that may have been an earlier one from the
     /// same producer.
     #[error("batch {sequence} of producer {producer_id} must be retried: an earlier batch may just have been rejected")]
-    MayOvertake {
+    PossibleReordering {
         /// The producer.
         producer_id: i64,
         /// The sequence number of the batch's first record.
@@ -184,7 +184,7 @@ impl StorageError {
     }
 
     /// Returns true if a resource was exhausted, so that a retry may succeed.
-    pub(crate) fn is_shortage(&self) -> bool {
+    pub(crate) fn is_resource_exhausted(&self) -> bool {
         matches!(
             self,
             StorageError::DiskFull { .. }
@@ -202,7 +202,7 @@ impl StorageError {
             | StorageError::NearlyFull { .. }
             | StorageError::TooManyProducers { .. }
             | StorageError::TooManyFiles
-            | StorageError::MayOvertake { .. }
+            | StorageError::PossibleReordering { .. }
             | StorageError::Offline { .. }
             | StorageError::Occupied { .. } => ErrorCode::KafkaStorageError,
             // The replica was removed after the request had found it. The disk is healthy.

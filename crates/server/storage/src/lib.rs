@@ -69,8 +69,8 @@ pub use gap_filler::GapFiller;
 pub use journal::{JournalFlush, JournalRound, sync_through_journal};
 pub use log::{
     Append, AppendInfo, Checked, Checkpoint, CleanStats, Cleanable, Cleaned, CleanerOptions, GapLimits, Gaps,
-    Isolation, Log, LogAccounts, LogLimits, Move, MoveProgress, OffsetAndTimestamp, Origin, Pace, Patches, Purged,
-    Queued, ReadBuffer, ReadResult, Removal, Truncated, Verified,
+    Isolation, Log, LogAccounts, LogLimits, Move, MoveControl, MoveProgress, OffsetAndTimestamp, Origin, Patches,
+    Purged, Queued, ReadBuffer, ReadResult, Removal, Truncated, Verified,
 };
 pub use log::{CATALOG_TOPIC, CleanerPosition, Deletion, LocalSegment, Prefix, StartState, StreamCleaner, Tiering};
 pub use log::{FloodedTopic, ProducerPressure};

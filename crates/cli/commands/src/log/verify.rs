@@ -48,7 +48,7 @@ impl Verify {
         let files = find(&self.paths)?;
         let mut table = Table::new(&["FILE", "KIND", "BATCHES", "RECORDS", "FIRST", "LAST", "DAMAGES"]);
         let mut rows = Vec::new();
-        let mut damages: Vec<(PathBuf, Corruption)> = Vec::new();
+        let mut corruptions: Vec<(PathBuf, Corruption)> = Vec::new();
         let segments: BTreeSet<&PathBuf> =
             files.iter().filter(|(_, kind)| *kind == FileKind::Log).map(|(path, _)| path).collect();
         for (number, (path, kind)) in files.iter().enumerate() {
@@ -77,19 +77,19 @@ impl Verify {
                 "records": counted.records, "first_offset": counted.offsets.map(|(first, _)| first),
                 "last_offset": counted.offsets.map(|(_, last)| last), "damages": found.len(),
             }));
-            damages.extend(found);
+            corruptions.extend(found);
         }
         let journals = journals(&disk, &files);
         terminal::end_progress();
         let mut report = Report::new();
         report.table(&table, "no segments");
-        damages.extend(report_journals(&mut report, journals));
-        report.line(match damages.len() {
+        corruptions.extend(report_journals(&mut report, journals));
+        report.line(match corruptions.len() {
             0 => format!("{} files, no corruption", files.len()),
             count => format!("{} files, {count} corrupt positions", files.len()),
         });
         report.set("files", Value::Array(rows));
-        for (path, damage) in damages {
+        for (path, damage) in corruptions {
             let place = format!("{} at {}", path.display(), damage.position);
             report.refuse("file", place, damage.reason);
         }
@@ -107,13 +107,13 @@ fn journals(disk: &Disk, files: &[(PathBuf, FileKind)]) -> Vec<JournalReport> {
 fn report_journals(report: &mut Report, journals: Vec<JournalReport>) -> Vec<(PathBuf, Corruption)> {
     let mut rows = Vec::new();
     let mut found = Vec::new();
-    for JournalReport { path, segments, damages, .. } in journals {
+    for JournalReport { path, segments, corruptions, .. } in journals {
         let name = path.display().to_string();
         if segments > 0 {
             report.line(format!("{name} covers {segments} segments; a start replays it, and a clean stop removes it"));
         }
-        rows.push(json!({ "path": name, "segments": segments, "damages": damages.len() }));
-        found.extend(damages.into_iter().map(|damage| (path.clone(), damage)));
+        rows.push(json!({ "path": name, "segments": segments, "damages": corruptions.len() }));
+        found.extend(corruptions.into_iter().map(|damage| (path.clone(), damage)));
     }
     report.set("journals", Value::Array(rows));
     found
@@ -127,16 +127,16 @@ fn check(disk: &Disk, path: &Path, kind: FileKind, of_all: &str) -> (Counted, Ve
     let is_metadata = kind == FileKind::Checkpoint || topic_of(path).as_deref() == Some(CLUSTER_METADATA);
     let checked = match kind {
         FileKind::Log => verify_segment(disk, path, progress).and_then(|report| {
-            let mut damages = report.damages;
+            let mut corruptions = report.corruptions;
             if is_metadata {
-                damages.extend(undecodable(disk, path)?);
+                corruptions.extend(undecodable(disk, path)?);
             }
-            Ok((Counted { batches: report.batches, records: report.records, offsets: report.offsets }, damages))
+            Ok((Counted { batches: report.batches, records: report.records, offsets: report.offsets }, corruptions))
         }),
         FileKind::Checkpoint => snapshot(disk, path),
         // An index whose segment is not among the files, and everything that stands alone.
-        kind => read_small(disk, path, kind).map(|(_, damages)| {
-            (Counted::default(), damages.into_iter().map(|damage| (path.to_owned(), damage)).collect())
+        kind => read_small(disk, path, kind).map(|(_, corruptions)| {
+            (Counted::default(), corruptions.into_iter().map(|damage| (path.to_owned(), damage)).collect())
         }),
     };
     checked.unwrap_or_else(|error| {
@@ -147,16 +147,18 @@ fn check(disk: &Disk, path: &Path, kind: FileKind, of_all: &str) -> (Counted, Ve
 
 /// A snapshot of the metadata: whole batches, records that are known, and the footer.
 fn snapshot(disk: &Disk, path: &Path) -> std::io::Result<(Counted, Vec<(PathBuf, Corruption)>)> {
-    let (mut counted, mut damages) = (Counted::default(), Vec::new());
+    let (mut counted, mut corruptions) = (Counted::default(), Vec::new());
     let mut is_complete = false;
     let mut file = BatchFile::open(disk, path)?;
     while let Some(found) = file.next_found()? {
         match found {
-            Found::Corruption(damage) => damages.push((path.to_owned(), damage)),
+            Found::Corruption(damage) => corruptions.push((path.to_owned(), damage)),
             Found::Batch { position, bytes } => {
                 let Ok(batch) = BatchView::parse(&bytes) else { continue };
                 match batch.check_crc() {
-                    Err(error) => damages.push((path.to_owned(), Corruption { position, reason: error.to_string() })),
+                    Err(error) => {
+                        corruptions.push((path.to_owned(), Corruption { position, reason: error.to_string() }))
+                    }
                     Ok(()) => {
                         let first = counted.offsets.map_or(batch.base_offset(), |(first, _)| first);
                         counted.offsets = Some((first, batch.last_offset()));
@@ -168,12 +170,12 @@ fn snapshot(disk: &Disk, path: &Path) -> std::io::Result<(Counted, Vec<(PathBuf,
             }
         }
     }
-    if !is_complete && damages.is_empty() {
+    if !is_complete && corruptions.is_empty() {
         let reason = "the snapshot has no footer".to_owned();
-        damages.push((path.to_owned(), Corruption { position: file.len(), reason }));
+        corruptions.push((path.to_owned(), Corruption { position: file.len(), reason }));
     }
-    damages.extend(undecodable(disk, path)?);
-    Ok((counted, damages))
+    corruptions.extend(undecodable(disk, path)?);
+    Ok((counted, corruptions))
 }
 
 fn ends_with_footer(control_batch: &Bytes) -> bool {
@@ -183,7 +185,7 @@ fn ends_with_footer(control_batch: &Bytes) -> bool {
 
 /// Records of the metadata that no version of ours knows.
 fn undecodable(disk: &Disk, path: &Path) -> std::io::Result<Vec<(PathBuf, Corruption)>> {
-    let mut damages = Vec::new();
+    let mut corruptions = Vec::new();
     let mut file = BatchFile::open(disk, path)?;
     while let Some(found) = file.next_found()? {
         let Found::Batch { position, bytes } = found else { continue };
@@ -198,8 +200,8 @@ fn undecodable(disk: &Disk, path: &Path) -> std::io::Result<Vec<(PathBuf, Corrup
                     decoded.err().map(|error| format!("the record at offset {} cannot be read: {error}", record.offset))
                 }
             };
-            damages.extend(wrong.map(|reason| (path.to_owned(), Corruption { position, reason })));
+            corruptions.extend(wrong.map(|reason| (path.to_owned(), Corruption { position, reason })));
         }
     }
-    Ok(damages)
+    Ok(corruptions)
 }

@@ -210,7 +210,7 @@ impl Admin {
             }
             for (group, outcome) in &mut described {
                 if let Ok(description) = outcome {
-                    description.coordinator = self.cluster().known_coordinator(CoordinatorKind::Group, group);
+                    description.coordinator = self.cluster().cached_coordinator(CoordinatorKind::Group, group);
                 }
             }
             described

@@ -155,7 +155,7 @@ impl Admin {
     }
 
     /// Creates an admin client that shares the connections of another client.
-    pub(crate) fn over(cluster: Cluster, config: AdminConfig) -> Admin {
+    pub(crate) fn with_cluster(cluster: Cluster, config: AdminConfig) -> Admin {
         let timeout = config.api_timeout;
         Admin { shared: Arc::new(Shared { config, cluster }), timeout }
     }

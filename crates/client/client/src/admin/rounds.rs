@@ -381,7 +381,7 @@ impl Admin {
 
     async fn coordinator(&self, kind: CoordinatorKind, key: &str, rounds: u32, deadline: Instant) -> Destination {
         if rounds > 0 {
-            self.cluster().forget_coordinator(kind, key);
+            self.cluster().invalidate_coordinator(kind, key);
         }
         match self.cluster().coordinator(kind, key, deadline).await {
             Ok(node) => Ok(self.cluster().broker(node, Purpose::Data)?),

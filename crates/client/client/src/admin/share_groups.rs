@@ -52,7 +52,7 @@ impl Admin {
             });
             let mut found = found.await;
             for group in found.values_mut().flatten() {
-                group.coordinator = self.cluster().known_coordinator(CoordinatorKind::Group, &group.group_id);
+                group.coordinator = self.cluster().cached_coordinator(CoordinatorKind::Group, &group.group_id);
             }
             found
         })

@@ -112,7 +112,7 @@ impl Admin {
         let described = self.rounds(call, route, groups, build, |_, it| it.groups.into_iter().map(group).collect());
         let mut described = described.await;
         for description in described.values_mut().flatten() {
-            description.coordinator = self.cluster().known_coordinator(CoordinatorKind::Group, &description.group_id);
+            description.coordinator = self.cluster().cached_coordinator(CoordinatorKind::Group, &description.group_id);
         }
         described
     }

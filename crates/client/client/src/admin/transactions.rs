@@ -235,7 +235,7 @@ impl Admin {
                     let description = TransactionDescription {
                         transactional_id: transactional_id.clone(),
                         state: it.transaction_state.into(),
-                        coordinator: self.cluster().known_coordinator(CoordinatorKind::Transaction, &transactional_id),
+                        coordinator: self.cluster().cached_coordinator(CoordinatorKind::Transaction, &transactional_id),
                         producer_id: it.producer_id,
                         producer_epoch: it.producer_epoch,
                         timeout_ms: it.transaction_timeout_ms,

@@ -57,7 +57,7 @@ impl Cluster {
     pub(crate) async fn prefetch_coordinators(&self, kind: CoordinatorKind, keys: &[String], deadline: Instant) {
         let mut coordinator_keys: Vec<Str> = Vec::new();
         for key in keys {
-            if coordinator_keys.len() < MAX_PREFETCHED && self.known_coordinator(kind, key).is_none() {
+            if coordinator_keys.len() < MAX_PREFETCHED && self.cached_coordinator(kind, key).is_none() {
                 coordinator_keys.push(key.as_str().into());
             }
         }
@@ -92,12 +92,12 @@ impl Cluster {
     }
 
     /// The cached coordinator, if there is one.
-    pub(crate) fn known_coordinator(&self, kind: CoordinatorKind, key: &str) -> Option<NodeId> {
+    pub(crate) fn cached_coordinator(&self, kind: CoordinatorKind, key: &str) -> Option<NodeId> {
         self.shared().coordinators.lock().get(&(kind, key.to_owned())).copied()
     }
 
     /// Removes a coordinator from the cache.
-    pub(crate) fn forget_coordinator(&self, kind: CoordinatorKind, key: &str) {
+    pub(crate) fn invalidate_coordinator(&self, kind: CoordinatorKind, key: &str) {
         self.shared().coordinators.lock().remove(&(kind, key.to_owned()));
     }
 

@@ -142,7 +142,7 @@ impl NodeCheck {
         for (kind, key) in keys {
             let found = timeout_at(deadline, cluster.find_coordinator(kind, &key, deadline)).await;
             if matches!(found, Ok(Ok(node)) if node != self.node) {
-                cluster.forget_coordinator(kind, &key);
+                cluster.invalidate_coordinator(kind, &key);
                 cluster.shared().node_health.lock().lost_role.insert(self.node, Instant::now());
             }
         }

@@ -146,7 +146,7 @@ impl ClassicTask {
                 // The coordinator has moved, is loading or is unreachable. Rediscover it and retry soon.
                 Err(error) => {
                     if matches!(error, MemberError::Rejected(_)) {
-                        self.membership.forget_coordinator();
+                        self.membership.invalidate_coordinator();
                     }
                     next = Instant::now()
                         + self.membership.cluster.retry_backoff(1).min(self.membership.config.heartbeat_interval);

@@ -154,7 +154,7 @@ impl Committer {
         if !error.is_retriable() {
             return AttemptError::Fatal(error.into());
         }
-        self.cluster.forget_coordinator(CoordinatorKind::Group, group);
+        self.cluster.invalidate_coordinator(CoordinatorKind::Group, group);
         AttemptError::Retriable(error.to_string())
     }
 
@@ -206,7 +206,7 @@ impl Committer {
         match code {
             ErrorCode::None => Ok(()),
             NotCoordinator | CoordinatorNotAvailable | RequestTimedOut => {
-                self.cluster.forget_coordinator(CoordinatorKind::Group, group);
+                self.cluster.invalidate_coordinator(CoordinatorKind::Group, group);
                 Err(AttemptError::Retriable(code.to_string()))
             }
             CoordinatorLoadInProgress | UnstableOffsetCommit => Err(AttemptError::Retriable(code.to_string())),

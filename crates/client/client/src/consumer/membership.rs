@@ -139,8 +139,8 @@ impl Membership {
         CoordinatorLink { cluster: self.cluster.clone(), group: self.group.clone() }
     }
 
-    pub(super) fn forget_coordinator(&self) {
-        self.cluster.forget_coordinator(CoordinatorKind::Group, &self.group);
+    pub(super) fn invalidate_coordinator(&self) {
+        self.cluster.invalidate_coordinator(CoordinatorKind::Group, &self.group);
     }
 
     pub(super) fn group_error(&self, code: ErrorCode, message: Option<String>) -> ConsumerError {

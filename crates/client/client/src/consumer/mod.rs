@@ -217,7 +217,7 @@ impl Consumer {
         let servers = &config.client.bootstrap_servers;
         let cluster = Cluster::new(&config.client, servers, ServerKind::Broker, config.allow_auto_create_topics);
         let admin_config = AdminConfig::new(config.client.clone()).api_timeout(config.api_timeout);
-        let admin = Admin::over(cluster.clone(), admin_config);
+        let admin = Admin::with_cluster(cluster.clone(), admin_config);
         let (response_sender, responses) = mpsc::unbounded_channel();
         let (sender, events) = mpsc::unbounded_channel();
         let group = config.group_id.as_ref().map(|id| Group::new(&config, &cluster, id, &sender));

@@ -183,7 +183,7 @@ impl Reconciler {
     /// so this sends ApiVersions.
     fn complete_delayed_heartbeat(&self) {
         let cluster = &self.membership.cluster;
-        let node = cluster.known_coordinator(CoordinatorKind::Group, &self.membership.group);
+        let node = cluster.cached_coordinator(CoordinatorKind::Group, &self.membership.group);
         let broker = node.and_then(|node| cluster.broker(node, Purpose::Coordination).ok());
         let Some(connection) = broker.and_then(|broker| broker.ready()) else { return };
         let Ok(version) = connection.version::<ApiVersionsRequest>(i16::MAX) else { return };
@@ -232,7 +232,7 @@ impl Reconciler {
         self.wait.failed("send heartbeats to the group", &format_args!("{}: {cause}", self.membership.group));
         self.known = None;
         self.failures += 1;
-        self.membership.forget_coordinator();
+        self.membership.invalidate_coordinator();
         Instant::now() + self.membership.cluster.retry_backoff(self.failures)
     }
 

@@ -122,7 +122,7 @@ impl Producer {
     /// An admin client that shares this producer's connections.
     pub fn admin(&self) -> Admin {
         let shared = self.shared();
-        Admin::over(shared.cluster.clone(), AdminConfig::new(shared.config.client.clone()))
+        Admin::with_cluster(shared.cluster.clone(), AdminConfig::new(shared.config.client.clone()))
     }
 
     fn shared(&self) -> &Shared {

@@ -389,7 +389,7 @@ impl Transactions {
                     return Err(self.fail(TransactionError::Fatal { code, message: Some(error.to_string()) }));
                 }
                 Err(Ok(error)) => {
-                    self.cluster.forget_coordinator(kind, key);
+                    self.cluster.invalidate_coordinator(kind, key);
                     error.to_string()
                 }
                 Err(Err((code, message))) if !code.is_retriable() => {
@@ -401,7 +401,7 @@ impl Transactions {
                     ResponseAction::Failed(error) => return Err(self.fail(error)),
                     ResponseAction::Retry { find_coordinator, code } => {
                         if find_coordinator {
-                            self.cluster.forget_coordinator(kind, key);
+                            self.cluster.invalidate_coordinator(kind, key);
                         }
                         code.to_string()
                     }

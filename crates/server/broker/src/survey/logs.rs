@@ -95,7 +95,7 @@ pub(crate) fn strays(node: &Node) -> Option<Vec<Condition>> {
             Some(Truncation::Committed) => &TRUNCATED_COMMITTED,
             Some(Truncation::Unconfirmed) => &TRUNCATED_UNCONFIRMED,
             Some(Truncation::AfterOutage) => &TRUNCATED_AFTER_OUTAGE,
-            Some(Truncation::Unplaced) => &JOURNAL_UNPLACED,
+            Some(Truncation::Unapplied) => &JOURNAL_UNPLACED,
             Some(Truncation::Refetched) | None => &STRAY_LOG,
         };
         let cause = if stray.is_replaced { REPLACED } else { kind.usual_cause };

@@ -17,7 +17,7 @@ pub(super) fn conditions(node: &Node, image: &ClusterImage) -> Vec<Condition> {
     for directory in node.directories.with_metadata() {
         if node.directories.are_claimed()
             && directory.failure().is_none()
-            && let Err(error) = directory.review_losses(|loss| review(node, image, loss))
+            && let Err(error) = directory.update_losses(|loss| review(node, image, loss))
         {
             tracing::debug!(directory = %directory.path().display(), %error, "cannot update vltava-lost-offsets");
         }

@@ -1,7 +1,7 @@
 //! Replicas that move between the log directories of this node (KIP-113).
 //!
 //! ```text
-//!  AlterReplicaLogDirs ─▶ begin ─▶ table ─▶ so many at a time ─▶ LogDirectory::take_over (blocking thread)
+//!  AlterReplicaLogDirs ─▶ begin ─▶ table ─▶ so many at a time ─▶ LogDirectory::move_log (blocking thread)
 //!  a copy was left at the last stop ─┘                                    │ the log is in its new directory
 //!  DescribeLogDirs ◀── under_way                                          └─▶ report: the controller hears of it
 //! ```
@@ -201,7 +201,7 @@ async fn run(
     let (working, moving) = (moves.clone(), partition.clone());
     let done = tokio::task::spawn_blocking(move || {
         let _slot = slot;
-        take_over(&working, &moving, target, &progress, &cancel)
+        move_log(&working, &moving, target, &progress, &cancel)
     });
     match done.await {
         Ok(Ok(())) => moves.logs.partitions.activity().directories.notify_one(),
@@ -215,7 +215,7 @@ async fn run(
     }
 }
 
-fn take_over(
+fn move_log(
     moves: &Moves,
     partition: &Partition,
     target: usize,
@@ -229,21 +229,21 @@ fn take_over(
     let pace = |bytes| {
         let goes_on = moves.pace.take(bytes, bytes_per_second(moves), &moves.logs.clock, cancel);
         if moves.stop.is_cancelled() {
-            storage::Pace::Stop
+            storage::MoveControl::Stop
         } else if !goes_on || moves.logs.partitions.topic_by_id(partition.topic_id()).is_none() {
-            storage::Pace::Cancel
+            storage::MoveControl::Cancel
         } else {
-            storage::Pace::Continue
+            storage::MoveControl::Continue
         }
     };
     let settled = || partition.set_directory(target);
     tracing::info!(%partition, from = %from.path().display(), to = %to.path().display(), "moving a replica to another log directory");
-    match to.take_over(log, from, Move::new(progress, &pace, &settled))? {
+    match to.move_log(log, from, Move::new(progress, &pace, &settled))? {
         Ok(removal) => {
             removal.into_iter().for_each(|removal| moves.logs.directories.later(removal));
             tracing::info!(%partition, to = %to.path().display(), bytes = progress.bytes(), "moved a replica to another log directory");
         }
-        Err(storage::Pace::Stop) => tracing::info!(%partition, "a replica move was interrupted by the shutdown"),
+        Err(storage::MoveControl::Stop) => tracing::info!(%partition, "a replica move was interrupted by the shutdown"),
         Err(_) => tracing::info!(%partition, "a replica move was aborted"),
     }
     Ok(())

@@ -97,7 +97,7 @@ fn committed_records_survive_random_stops_and_disk_replacements() {
 }
 
 #[test]
-fn wiped_voter_elects_no_lagging_one_even_if_partly_caught_up_and_restarted() {
+fn wiped_voter_does_not_elect_a_lagging_voter_even_if_partly_caught_up_and_restarted() {
     for_each_cluster(|world, [intact, wiped, lagging]| {
         world.stop(&[lagging, BROKER]);
         world.commit_on(&[intact, wiped]);
@@ -179,7 +179,7 @@ fn nodes_keep_their_log_when_a_wiped_or_restored_majority_has_continued_without_
 }
 
 #[test]
-fn no_node_takes_the_log_or_the_epoch_of_a_voter_that_was_formatted_as_standalone() {
+fn nodes_ignore_the_log_and_epoch_of_a_voter_formatted_as_standalone() {
     for_each_cluster(|world, [standalone, one, other]| {
         let stopped = if world.random.chance(50) { vec![one, other, BROKER] } else { Vec::new() };
         world.stop(&stopped);

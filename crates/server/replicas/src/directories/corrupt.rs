@@ -40,7 +40,7 @@ impl Directories {
     pub fn set_aside(&self, partition: &Partition) {
         let (name, index) = (partition.log().partition(), partition.directory());
         let listed = self.replaced.add(&self.all.all()[index], name, Some(partition.log_end()));
-        match listed.and_then(|()| partition.log().set_aside()) {
+        match listed.and_then(|()| partition.log().rename_as_stray()) {
             Ok(kept) => {
                 log_replaced(name, &kept);
                 self.forget(index, std::slice::from_ref(name));
@@ -69,7 +69,7 @@ impl Directories {
             tracing::info!(partition = %name, "deleting a corrupt log that was deleted or reassigned");
             directory.delete_offline(name).map(|removal| self.later(removal))
         } else if !has_topic && !self.loaded.lock().contains_key(name) {
-            directory.set_aside(name).map(|kept| {
+            directory.rename_as_stray(name).map(|kept| {
                 tracing::warn!(
                     partition = %name, %topic_id, kept = %kept.display(),
                     "set aside a corrupt log: its topic is not in the cluster metadata"
@@ -99,7 +99,7 @@ impl Directories {
                     self.incomplete_end(&name.topic, name.partition).map(|it| it.offset),
                 )?;
             }
-            let kept = directory.set_aside(name)?;
+            let kept = directory.rename_as_stray(name)?;
             if place.is_new {
                 tracing::warn!(partition = %name, kept = %kept.display(), "set aside a corrupt log of an earlier topic with the same name");
             } else if let Some(end) = self.incomplete_end(&name.topic, name.partition) {

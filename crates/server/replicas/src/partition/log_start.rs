@@ -95,7 +95,7 @@ impl Partition {
             self.followed_start.stored.fetch_min(own, Ordering::Relaxed);
             self.log.advance_log_start(leader.offset.min(self.high_watermark()))?;
         }
-        if leader.deletion.is_some_and(|deletion| self.log.note_deletion(deletion)) {
+        if leader.deletion.is_some_and(|deletion| self.log.record_deletion(deletion)) {
             self.followed_start.stored.fetch_min(own, Ordering::Relaxed);
         }
         Ok(())
@@ -189,7 +189,7 @@ impl Partition {
             && self.epoch_before(deletion.offset)? <= deletion.epoch
         {
             self.log.advance_log_start(deletion.offset)?;
-            self.log.note_deletion(deletion);
+            self.log.record_deletion(deletion);
         }
         if is_ahead(follower.offset) && self.log.has_expired_before(follower.offset, self.context.clock.now_ms())? {
             self.log.advance_log_start(follower.offset)?;

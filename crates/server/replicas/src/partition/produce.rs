@@ -170,7 +170,7 @@ impl Partition {
     /// Keeps the later batches of a new producer from overtaking this rejected one, which the producer will retry.
     #[cold]
     fn note_rejected(&self, header: &Header) {
-        self.log.note_rejected_batch(header.producer_id(), header.base_sequence());
+        self.log.record_rejected_batch(header.producer_id(), header.base_sequence());
     }
 
     /// Queues a batch in the current leader epoch, if this broker leads in the given term, or in any.

@@ -101,7 +101,7 @@ impl Partition {
         let (copy, omitted_bytes) = directory.keep_copy(&self.log, offset.max(self.log_start()), reason)?;
         let what = match reason {
             Truncation::Committed => "truncating committed records that the leader does not have",
-            Truncation::Unconfirmed | Truncation::AfterOutage | Truncation::Unplaced => {
+            Truncation::Unconfirmed | Truncation::AfterOutage | Truncation::Unapplied => {
                 "truncating records that the leader does not have and that may have been committed"
             }
             Truncation::Refetched => {
@@ -125,7 +125,7 @@ impl Partition {
         let Truncations { loaded_end, fetched_end, pending, is_pending } = &self.truncations;
         loaded_end.fetch_min(self.log_end(), Ordering::Relaxed);
         fetched_end.fetch_min(self.log_end(), Ordering::Relaxed);
-        directory.note_truncation(&self.log);
+        directory.record_truncation(&self.log);
         *pending.lock() = Some(directory.clone());
         is_pending.store(true, Ordering::Relaxed);
         self.context.activity.high_watermarks.raise();

@@ -120,7 +120,7 @@ impl LogDirectory {
 
     /// Removes the entries of deleted partitions, so that a new log of the same name does not inherit them. Call it
     /// after [`Log::delete`] and before [`LogDirectory::create_log`].
-    pub fn forget(&self, partitions: &[TopicPartition]) -> Result<(), StorageError> {
+    pub fn remove_checkpoints(&self, partitions: &[TopicPartition]) -> Result<(), StorageError> {
         self.record_removal(partitions);
         self.remove_lines(names::MISSING_SEGMENTS, partitions)?;
         self.remove_deletions(partitions)?;

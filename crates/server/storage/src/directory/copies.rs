@@ -45,7 +45,7 @@ pub enum Truncation {
     /// The records may have been committed without the replica's knowledge, and the leader was elected outside the ISR.
     AfterOutage,
     /// The records were in the journal, but were not contiguous with their segment.
-    Unplaced,
+    Unapplied,
 }
 
 impl Truncation {
@@ -54,7 +54,7 @@ impl Truncation {
         Truncation::Unconfirmed,
         Truncation::Refetched,
         Truncation::AfterOutage,
-        Truncation::Unplaced,
+        Truncation::Unapplied,
     ];
 
     pub(super) fn note(self) -> &'static str {
@@ -63,7 +63,7 @@ impl Truncation {
             Truncation::Unconfirmed => "vltava-truncated-unconfirmed",
             Truncation::Refetched => "vltava-truncated-refetched",
             Truncation::AfterOutage => "vltava-truncated-after-outage",
-            Truncation::Unplaced => "vltava-truncated-unplaced",
+            Truncation::Unapplied => "vltava-truncated-unplaced",
         }
     }
 }
@@ -187,7 +187,7 @@ impl LogDirectory {
     /// Removes a copy made during startup, if the replica has committed the same batches. Returns true if it did.
     pub fn remove_redundant_copy(&self, stray: &Stray, log: &Log) -> Result<bool, StorageError> {
         let note = match stray.truncation {
-            Some(reason @ (Truncation::Unconfirmed | Truncation::Unplaced)) => reason.note(),
+            Some(reason @ (Truncation::Unconfirmed | Truncation::Unapplied)) => reason.note(),
             None if self.disk.exists(&stray.path.join(REPLACED_NOTE)) => REPLACED_NOTE,
             _ => return Ok(false),
         };

@@ -9,7 +9,7 @@ use crate::log::Log;
 
 impl LogDirectory {
     /// Records a truncated log. [`LogDirectory::checkpoint_truncations`] must precede its next append.
-    pub fn note_truncation(&self, log: &Arc<Log>) {
+    pub fn record_truncation(&self, log: &Arc<Log>) {
         self.truncated.lock().insert(log.partition().clone(), Arc::downgrade(log));
     }
 

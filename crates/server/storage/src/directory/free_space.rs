@@ -61,7 +61,7 @@ impl LogDirectory {
 
     /// Marks the disk as slow after a slow I/O call, so that the next writes do not block a worker thread.
     pub fn expect_slow_writes(&self) {
-        self.health.slowness.note_long_write(self.clock.monotonic(), Duration::MAX, Delay::Slept);
+        self.health.slowness.record_long_write(self.clock.monotonic(), Duration::MAX, Delay::Slept);
     }
 
     /// Returns true if the reserve file exists.

@@ -108,7 +108,7 @@ impl LogDirectory {
             let corrupt_path = self.path.join(names::CORRUPT_JOURNALS[0]);
             let directory = self.path.display();
             tracing::error!(%directory, "the journal was removed, so the logs may lack acknowledged records");
-            self.health.run.note_discarded_batches();
+            self.health.run.record_discarded_batches();
             self.disk
                 .open(&corrupt_path, Open::Create)
                 .map_err(|error| DirectoryError::io("create", &corrupt_path, error))?;
@@ -121,7 +121,7 @@ impl LogDirectory {
             if *has_hole || *has_unapplied_batches {
                 let file = corrupt_path.display();
                 tracing::error!(%file, "the journal is corrupt, so the logs may lack acknowledged records; check the disk");
-                self.health.run.note_discarded_batches();
+                self.health.run.record_discarded_batches();
                 self.disk.rename(path, corrupt_path).map_err(|error| DirectoryError::io("rename", path, error))?;
             } else {
                 self.disk.remove_file(path).map_err(|error| DirectoryError::io("remove", path, error))?;
@@ -246,9 +246,9 @@ impl LogDirectory {
             high_watermark: -1,
             each_slice: &|visit| visit(offsets.start, slice.clone()),
         };
-        let (copy, omitted_bytes) = self.write_copy(source, Truncation::Unplaced)?;
+        let (copy, omitted_bytes) = self.write_copy(source, Truncation::Unapplied)?;
 
-        self.health.run.note_discarded_batches();
+        self.health.run.record_discarded_batches();
         tracing::error!(
             %partition, first_offset = offsets.start, last_offset = offsets.end - 1, copy = %copy.display(), omitted_bytes,
             "keeping a copy of journal entries that do not continue their segment"

@@ -198,7 +198,7 @@ impl LogDirectory {
             let corrupt_end = self.health.run.take_corrupt_batch(partition).map_or(0, |offset| offset + 1);
             let end = closed_end(partition).max(corrupt_end);
             if !matches!(error, StorageError::Corrupt { .. }) {
-                self.health.run.note_unrecovered_log();
+                self.health.run.record_unrecovered_log();
             } else if end > offset_of(&last.recovery_points, partition) {
                 self.edit(names::RECOVERY_POINTS, |offsets| offsets.insert(partition.clone(), end) != Some(end))
                     .map_err(|error| self.write_failed(names::RECOVERY_POINTS, &error))?;
@@ -453,7 +453,7 @@ impl LogDirectory {
         let named = last.recovery_points.keys().chain(last.log_starts.keys()).chain(&loaded.missing);
         let gone: Vec<_> = named.filter(|partition| partitions.binary_search(partition).is_err()).cloned().collect();
         if !gone.is_empty() {
-            self.forget(&gone).map_err(|error| self.write_failed(names::RECOVERY_POINTS, &error))?;
+            self.remove_checkpoints(&gone).map_err(|error| self.write_failed(names::RECOVERY_POINTS, &error))?;
         }
 
         // Nothing may be appended below a recovery point, because the next recovery would not truncate it.

@@ -66,7 +66,7 @@ impl LogDirectory {
     }
 
     /// Edits each loss, or removes it if `keep` returns false. The result is durable before other threads see it.
-    pub fn review_losses(&self, keep: impl FnMut(&mut Loss) -> bool) -> Result<(), StorageError> {
+    pub fn update_losses(&self, keep: impl FnMut(&mut Loss) -> bool) -> Result<(), StorageError> {
         let _guard = self.losses_update.lock();
         let before = self.losses();
         let mut losses = before.clone();

@@ -73,7 +73,7 @@ impl LogDirectory {
             let id = Uuid::from_bytes(runtime::random_bytes());
             paths.push(dir.rename_as_deleted(&names::deleted_directory(partition, id))?);
         }
-        self.forget(std::slice::from_ref(partition))?;
+        self.remove_checkpoints(std::slice::from_ref(partition))?;
         Ok(Removal::new(self.disk.clone(), self.health.clone(), paths, 0))
     }
 

@@ -9,7 +9,7 @@ use types::{TopicPartition, Uuid};
 
 use super::{LoadedLogs, LogDirectory};
 use crate::error::StorageError;
-use crate::log::{Log, Move, Pace, Relocation, Removal};
+use crate::log::{Log, Move, MoveControl, Relocation, Removal};
 use crate::names;
 use crate::segment::PartitionDirectory;
 
@@ -18,12 +18,12 @@ impl LogDirectory {
     /// directory's checkpoint files cover the log from the moment it arrives. Returns the files to remove from the
     /// source directory, or the reason why the move stopped. After an error the log is unchanged in the source
     /// directory, and only the directory that failed is offline.
-    pub fn take_over(
+    pub fn move_log(
         &self,
         log: &Log,
         from: &LogDirectory,
         options: Move<'_>,
-    ) -> Result<Result<Option<Removal>, Pace>, StorageError> {
+    ) -> Result<Result<Option<Removal>, MoveControl>, StorageError> {
         self.health.check()?;
         from.health.check()?;
         let target = self.path.join(names::partition_directory(log.partition()));
@@ -39,7 +39,7 @@ impl LogDirectory {
         // Only one directory has the log. A stale entry in the other affects only a later log of the same name.
         let stale = if log.is_in(&self.health) { from } else { self };
         if stale.failure().is_none()
-            && let Err(error) = stale.forget(std::slice::from_ref(log.partition()))
+            && let Err(error) = stale.remove_checkpoints(std::slice::from_ref(log.partition()))
         {
             tracing::warn!(partition = %log.partition(), %error, "cannot remove the checkpointed offsets of a log that is in another directory");
         }
@@ -47,11 +47,11 @@ impl LogDirectory {
     }
 
     /// Renames the directory of an unusable log, so that a new log can take its name. Returns the new path.
-    pub fn set_aside(&self, partition: &TopicPartition) -> Result<PathBuf, StorageError> {
+    pub fn rename_as_stray(&self, partition: &TopicPartition) -> Result<PathBuf, StorageError> {
         let path = self.path.join(names::partition_directory(partition));
         let dir = PartitionDirectory::new(self.disk.clone(), partition.clone(), path, self.health.clone());
-        let kept = dir.set_aside()?;
-        self.forget(std::slice::from_ref(partition))?;
+        let kept = dir.rename_as_stray()?;
+        self.remove_checkpoints(std::slice::from_ref(partition))?;
         Ok(kept)
     }
 
@@ -61,7 +61,7 @@ impl LogDirectory {
         log: &Log,
         from: &LogDirectory,
         options: Move<'_>,
-    ) -> Result<Result<Option<Removal>, Pace>, StorageError> {
+    ) -> Result<Result<Option<Removal>, MoveControl>, StorageError> {
         let path = self.path.join(name);
         let future = PartitionDirectory::new(self.disk.clone(), log.partition().clone(), path, self.health.clone());
         let prepare = || {
@@ -96,8 +96,8 @@ pub fn resolve_duplicates(loaded: &mut [(Arc<LogDirectory>, LoadedLogs)]) -> Res
                 drop(log.delete()?);
                 continue;
             }
-            let kept = log.set_aside()?;
-            directory.forget(std::slice::from_ref(&partition))?;
+            let kept = log.rename_as_stray()?;
+            directory.remove_checkpoints(std::slice::from_ref(&partition))?;
             tracing::warn!(
                 %partition,
                 used = %used.display(),

@@ -82,7 +82,7 @@ impl SavedCopy {
         Ok(Some(SavedCopy {
             path: path.to_owned(),
             partition,
-            is_unconfirmed: matches!(truncation, Truncation::Unconfirmed | Truncation::Unplaced),
+            is_unconfirmed: matches!(truncation, Truncation::Unconfirmed | Truncation::Unapplied),
             is_split: has(SavedCopy::SPLIT),
             note,
             progress: if has(PROGRESS) { text(PROGRESS)? } else { String::new() },

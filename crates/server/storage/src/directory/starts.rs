@@ -50,7 +50,7 @@ impl LogDirectory {
         let all = self.read_deletions().unwrap_or_default();
         for log in logs {
             if let Some((_, deletion)) = all.get(log.partition()).filter(|(id, _)| *id == log.topic_id()) {
-                log.note_deletion(*deletion);
+                log.record_deletion(*deletion);
             }
         }
     }

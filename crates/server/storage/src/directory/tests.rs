@@ -123,7 +123,7 @@ fn concurrent_checkpoint_does_not_pass_offsets_of_a_deleted_log_to_its_successor
     deleted[0].delete_records_before(9).unwrap();
     directory.write_log_starts(&deleted).unwrap();
     deleted[0].delete().unwrap().unwrap().run().unwrap();
-    directory.forget(std::slice::from_ref(&name)).unwrap();
+    directory.remove_checkpoints(std::slice::from_ref(&name)).unwrap();
     directory.checkpoint(&deleted).unwrap();
     append(&directory.create_log(name, Uuid::from_bytes([2; 16]), Arc::default()), 3);
     drop((deleted, directory));
@@ -353,7 +353,7 @@ fn truncation_lowers_the_recovery_point_of_a_log_that_restarted_at_a_higher_offs
 }
 
 #[test]
-fn recovery_keeps_a_copy_of_the_batches_behind_a_corrupt_one() {
+fn recovery_keeps_a_copy_of_the_batches_after_a_corrupt_one() {
     for (corrupt, in_length) in (0..5).flat_map(|batch| [(batch, false), (batch, true)]) {
         let disk = formatted();
         let directory = open(&disk, "c", 1).unwrap();

@@ -20,7 +20,7 @@ pub struct JournalReport {
     /// The number of segments into which the next start would replay it.
     pub segments: usize,
     /// The corruption found, including records that are only in the journal.
-    pub damages: Vec<Corruption>,
+    pub corruptions: Vec<Corruption>,
 }
 
 /// The result of one read of a file.
@@ -51,27 +51,27 @@ pub fn verify_journals(disk: &Disk, directory: &Path) -> Vec<JournalReport> {
         reports.push(JournalReport {
             path,
             segments: 0,
-            damages: vec![Corruption { position, reason: reason.into() }],
+            corruptions: vec![Corruption { position, reason: reason.into() }],
         });
     }
     reports
 }
 
 fn verify(disk: &Disk, directory: &Path, path: PathBuf) -> JournalReport {
-    let mut report = JournalReport { path, segments: 0, damages: Vec::new() };
+    let mut report = JournalReport { path, segments: 0, corruptions: Vec::new() };
     // A running node changes the files during a read, so report only problems that two reads both find.
     let first = read(disk, directory, &report.path).unwrap_or_default();
     let second = match read(disk, directory, &report.path) {
         Ok(second) => second,
         Err(error) => {
-            report.damages.push(Corruption { position: 0, reason: format!("cannot be read: {error}") });
+            report.corruptions.push(Corruption { position: 0, reason: format!("cannot be read: {error}") });
             return report;
         }
     };
     report.segments = second.segments.len();
     if let Some(position) = second.hole.filter(|_| first.hole == second.hole) {
         let reason = "a corrupt frame precedes intact ones, so the logs may lack acknowledged records; check the disk";
-        report.damages.push(Corruption { position, reason: reason.into() });
+        report.corruptions.push(Corruption { position, reason: reason.into() });
     }
     let incomplete: Vec<_> = first.incomplete.intersection(&second.incomplete).collect();
     if let Some(segment) = incomplete.first() {
@@ -80,7 +80,7 @@ fn verify(disk: &Disk, directory: &Path, path: PathBuf) -> JournalReport {
             incomplete.len(),
             segment.display()
         );
-        report.damages.push(Corruption { position: 0, reason });
+        report.corruptions.push(Corruption { position: 0, reason });
     }
     report
 }

@@ -24,7 +24,7 @@ pub struct SegmentReport {
     /// First and last offset of the batches.
     pub offsets: Option<(i64, i64)>,
     /// The corruption found, by file.
-    pub damages: Vec<(PathBuf, Corruption)>,
+    pub corruptions: Vec<(PathBuf, Corruption)>,
 }
 
 /// The properties of a batch that index entries refer to.
@@ -47,12 +47,13 @@ pub fn verify_segment(disk: &Disk, log: &Path, mut progress: impl FnMut(u64, u64
         let (position, bytes) = match found {
             Found::Batch { position, bytes } => (position, bytes),
             Found::Corruption(corruption) => {
-                report.damages.push((log.to_owned(), corruption));
+                report.corruptions.push((log.to_owned(), corruption));
                 continue;
             }
         };
         let Ok(batch) = BatchView::parse_stored(&bytes) else { continue };
-        let mut report_error = |reason: String| report.damages.push((log.to_owned(), Corruption { position, reason }));
+        let mut report_error =
+            |reason: String| report.corruptions.push((log.to_owned(), Corruption { position, reason }));
         if let Err(error) = batch.check_crc() {
             report_error(error.to_string());
             continue;
@@ -95,9 +96,9 @@ pub fn verify_segment(disk: &Disk, log: &Path, mut progress: impl FnMut(u64, u64
     if let Ok(mut entries) = txn_index::decode(&content, base_offset(log).unwrap_or(0)) {
         // A running broker may have appended more.
         entries.retain(|entry| entry.last_offset < next);
-        if report.damages.is_empty() && !transactions.allows(&entries) {
+        if report.corruptions.is_empty() && !transactions.allows(&entries) {
             let reason = "the index does not list the aborted transactions of the segment".to_owned();
-            report.damages.push((path, Corruption { position: 0, reason }));
+            report.corruptions.push((path, Corruption { position: 0, reason }));
         }
     }
     Ok(report)
@@ -166,7 +167,7 @@ fn verify_index(
     // Report an out-of-order entry only if each entry is valid by itself.
     let others: Vec<Corruption> =
         corruptions.into_iter().filter(|corruption| found.is_empty() || corruption.position >= entries_end).collect();
-    report.damages.extend(found.into_iter().chain(others).map(|corruption| (path.to_owned(), corruption)));
+    report.corruptions.extend(found.into_iter().chain(others).map(|corruption| (path.to_owned(), corruption)));
     Ok(())
 }
 
@@ -267,7 +268,7 @@ mod tests {
         index(&disk, &[(1, size as u32), (2, 2 * size as u32)]);
         let report = verify_segment(&disk, &log, |_, _| {}).expect("readable");
         assert_eq!((report.batches, report.records, report.offsets), (3, 3, Some((0, 2))));
-        assert_eq!(report.damages, []);
+        assert_eq!(report.corruptions, []);
     }
 
     #[test]
@@ -319,7 +320,7 @@ mod tests {
             disk.write_durably(Path::new(name), &[0; 240]).expect("written");
         }
         let report = verify_segment(&disk, &log, |_, _| {}).expect("readable");
-        assert_eq!(report.damages, []);
+        assert_eq!(report.corruptions, []);
     }
 
     #[test]
@@ -328,7 +329,7 @@ mod tests {
         let (log, size) = segment(&disk);
         index(&disk, &[(1, size as u32 + 1), (7, 2 * size as u32 + 5)]);
         let report = verify_segment(&disk, &log, |_, _| {}).expect("readable");
-        let positions: Vec<u64> = report.damages.iter().map(|(_, corruption)| corruption.position).collect();
+        let positions: Vec<u64> = report.corruptions.iter().map(|(_, corruption)| corruption.position).collect();
         assert_eq!(positions, [0, 8]);
     }
 
@@ -338,12 +339,12 @@ mod tests {
         let (log, size) = segment(&disk);
         index(&disk, &[(1, size as u32), (0, 0), (2, 2 * size as u32), (9, 9 * size as u32)]);
         let report = verify_segment(&disk, &log, |_, _| {}).expect("readable");
-        let positions: Vec<u64> = report.damages.iter().map(|(_, corruption)| corruption.position).collect();
+        let positions: Vec<u64> = report.corruptions.iter().map(|(_, corruption)| corruption.position).collect();
         assert_eq!(positions, [24], "a batch ends with offset 0, though a broker never indexes it: {report:?}");
         index(&disk, &[(1, size as u32), (0, 0), (2, 2 * size as u32)]);
         let report = verify_segment(&disk, &log, |_, _| {}).expect("readable");
-        assert_eq!(report.damages.len(), 1, "{report:?}");
-        assert_eq!(report.damages[0].1.position, 8);
+        assert_eq!(report.corruptions.len(), 1, "{report:?}");
+        assert_eq!(report.corruptions[0].1.position, 8);
     }
 
     #[test]
@@ -355,6 +356,6 @@ mod tests {
         disk.write_replacing(&log, &content).expect("written");
         let report = verify_segment(&disk, &log, |_, _| {}).expect("readable");
         assert_eq!(report.batches, 2);
-        assert_eq!(report.damages[0].1.position, size as u64);
+        assert_eq!(report.corruptions[0].1.position, size as u64);
     }
 }

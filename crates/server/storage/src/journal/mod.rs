@@ -400,12 +400,12 @@ impl Files {
             let start = self.clock.monotonic();
             self.current.write(&self.disk, health, frame, self.max_length)?;
             debug_assert!(self.current.position() <= self.max_length, "a round exceeds the journal's limit");
-            health.synced_within(self.clock.monotonic().saturating_sub(start));
+            health.record_sync_duration(self.clock.monotonic().saturating_sub(start));
             health.journal.fsyncs.fetch_add(1, Ordering::Relaxed);
 
             for (index, part) in included {
                 self.current.add_dependent(&logs[*index], part);
-                is_durable[*index] = logs[*index].note_journaled(part);
+                is_durable[*index] = logs[*index].record_journaled(part);
             }
         }
         Ok(())

@@ -52,19 +52,19 @@ impl Log {
         sequence: i32,
     ) -> Result<(), StorageError> {
         let memory_check = memory.check_producers();
-        if memory_check.is_ok() && open.producers.is_full() && !open.producers.knows(producer_id) {
+        if memory_check.is_ok() && open.producers.is_full() && !open.producers.contains(producer_id) {
             memory.record_producer_eviction(self.clock.monotonic());
         }
 
-        let may_overtake = sequence > 0 && self.may_overtake(producer_id, sequence);
-        if (memory_check.is_ok() && !may_overtake) || open.producers.knows(producer_id) {
+        let may_follow_rejected_batch = sequence > 0 && self.may_follow_rejected_batch(producer_id, sequence);
+        if (memory_check.is_ok() && !may_follow_rejected_batch) || open.producers.contains(producer_id) {
             return Ok(());
         }
-        memory_check.and(Err(StorageError::MayOvertake { producer_id, sequence }))
+        memory_check.and(Err(StorageError::PossibleReordering { producer_id, sequence }))
     }
 
     /// Returns true if an earlier batch of this producer may have been rejected recently.
-    pub fn may_overtake(&self, producer_id: i64, sequence: i32) -> bool {
+    pub fn may_follow_rejected_batch(&self, producer_id: i64, sequence: i32) -> bool {
         if !self.is_before(&self.rejections.until) {
             return false;
         }
@@ -82,14 +82,14 @@ impl Log {
 
     /// Like `record_failed_batch`, given the producer id and sequence number.
     pub(super) fn record_rejection(&self, producer_id: i64, sequence: i32, error: &StorageError) {
-        if error.is_shortage() {
-            self.note_rejected_batch(producer_id, sequence);
+        if error.is_resource_exhausted() {
+            self.record_rejected_batch(producer_id, sequence);
         }
     }
 
     /// Records that a batch was rejected with a retriable error. If the log does not know the producer, it rejects the
     /// later batches until this one arrives again.
-    pub fn note_rejected_batch(&self, producer_id: i64, sequence: i32) {
+    pub fn record_rejected_batch(&self, producer_id: i64, sequence: i32) {
         if producer_id < 0 || sequence < 0 {
             return;
         }

@@ -125,7 +125,7 @@ impl Log {
     }
 
     /// Records that these bytes are fsynced in the journal. Returns false if the log has left the journal meanwhile.
-    pub(crate) fn note_journaled(&self, part: &Unsynced) -> bool {
+    pub(crate) fn record_journaled(&self, part: &Unsynced) -> bool {
         match &mut *self.journaled.membership.lock() {
             Membership::In { token, durable } if *token == part.token => {
                 debug_assert!(

@@ -234,7 +234,7 @@ impl OpenLog {
             && origin != Origin::Replication
             && options.transaction_verification
             && options.memory.is_full();
-        batch.has_producer_id() && (!is_dispensable || self.producers.knows(batch.producer_id()))
+        batch.has_producer_id() && (!is_dispensable || self.producers.contains(batch.producer_id()))
     }
 }
 

@@ -77,7 +77,7 @@ pub use prefix::Prefix;
 pub use producer_memory::{FloodedTopic, ProducerPressure};
 pub use read::{Isolation, ReadResult};
 pub use read_buffer::ReadBuffer;
-pub use relocate::{Move, MoveProgress, Pace};
+pub use relocate::{Move, MoveControl, MoveProgress};
 pub use repair::Patches;
 pub use retention::Removal;
 pub use start::Deletion;

@@ -87,7 +87,7 @@ impl Log {
         if length > end {
             active.preallocation.padded = length;
             self.is_padded.store(true, Ordering::Release);
-            self.dir.health().note_padding();
+            self.dir.health().set_padding_flag();
         }
         Ok(length - end)
     }
@@ -159,7 +159,7 @@ impl Log {
         self.dir.check()?;
         if let Some(open) = writer.opened() {
             if !open.active.preallocation.is_quiet(self.clock.monotonic()) {
-                self.dir.health().note_padding();
+                self.dir.health().set_padding_flag();
                 return Ok(());
             }
             open.active.release_preallocation()?;

@@ -138,7 +138,7 @@ impl Log {
             let segment = |it: &FinishedSegment| Arc::new(Segment::new(self.dir.clone(), it.base_offset, it.size));
             let added: Vec<_> = prefix.finished.iter().map(segment).collect();
             self.publish(|state, _| state.segments = [&added[..], &state.segments[..]].concat().into());
-            self.dir.announce_first_segment(first);
+            self.dir.record_first_segment(first);
             self.record_segments();
             self.count_memory(open);
             // The background scan writes a missing checksum.

@@ -59,7 +59,7 @@ fn look_back(state: &LogState, producers: &mut Producers, bytes: u64) -> Result<
                 known.clear();
             }
             if header.has_producer_id() && !header.is_control() {
-                known.entry(header.producer_id()).or_default().note_batch(&header);
+                known.entry(header.producer_id()).or_default().record_batch(&header);
             }
         }
     }

@@ -99,7 +99,7 @@ pub(crate) fn load(
         let holes = copied::join_segments(dir, &files, closed, hints.log_start, keep)?;
         // After a clean shutdown, the summary shows which segments are missing.
         for hole in holes.into_iter().filter(|_| hints.is_copy) {
-            dir.health().run.note_hole(&dir.partition, hole);
+            dir.health().run.record_hole(&dir.partition, hole);
         }
         files = dir.list()?;
     }
@@ -443,7 +443,7 @@ impl Recovery<'_> {
         let was_synced = is_below(self.synced) && !(self.hints.is_copy && next_offset.is_none());
         let is_corrupt = !is_below(self.hints.recovery_point) && self.is_corrupt(index, position)?;
         if is_corrupt {
-            self.dir.health().run.note_corrupt_batch(&self.dir.partition, self.end.max(self.hints.log_start));
+            self.dir.health().run.record_corrupt_batch(&self.dir.partition, self.end.max(self.hints.log_start));
         }
         if was_complete || is_corrupt {
             // The recovery point will be raised. The next start must not begin at a later snapshot and skip this
@@ -465,7 +465,7 @@ impl Recovery<'_> {
         let partition = &self.dir.partition;
         tracing::warn!(%partition, segment = segment.base_offset, position, reason, log_end = self.end, "truncating an incomplete or corrupt batch at the end of the log");
         if *partition.topic != *CLUSTER_METADATA {
-            self.dir.health().run.note_torn_log();
+            self.dir.health().run.record_torn_log();
             // Do this even if the segment only ends early: the next one may have been removed.
             self.keep_intact_batches(index, position)?;
         }
@@ -492,7 +492,7 @@ impl Recovery<'_> {
         }
 
         let Some((last, _)) = found.last() else { return Ok(()) };
-        self.dir.health().run.note_discarded_batches();
+        self.dir.health().run.record_discarded_batches();
         (self.keep)(CopySource {
             partition: &self.dir.partition,
             topic_id: read_topic_id(self.dir)?,

@@ -39,7 +39,7 @@ const AUXILIARY_FILES: [&str; 4] = [names::OFFSET_INDEX, names::TIME_INDEX, name
 
 /// Whether a running move continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Pace {
+pub enum MoveControl {
     /// The move continues.
     Continue,
     /// The move is cancelled, and the copy is removed.
@@ -79,7 +79,7 @@ pub struct Move<'m> {
     pub progress: &'m MoveProgress,
     /// Called with the size of each copied chunk, except in the final round. It may block to throttle the move, and
     /// returns whether to continue.
-    pub throttle: &'m dyn Fn(u64) -> Pace,
+    pub throttle: &'m dyn Fn(u64) -> MoveControl,
     /// Called when the log is in its new directory, before any append there.
     pub on_moved: &'m dyn Fn(),
     /// Bytes that are copied at once.
@@ -90,7 +90,11 @@ pub struct Move<'m> {
 
 impl<'m> Move<'m> {
     /// Uses the default of 1 MiB for both the chunks and the final round.
-    pub fn new(progress: &'m MoveProgress, throttle: &'m dyn Fn(u64) -> Pace, on_moved: &'m dyn Fn()) -> Move<'m> {
+    pub fn new(
+        progress: &'m MoveProgress,
+        throttle: &'m dyn Fn(u64) -> MoveControl,
+        on_moved: &'m dyn Fn(),
+    ) -> Move<'m> {
         Move { progress, throttle, on_moved, chunk_bytes: 1 << 20, final_round_bytes: 1 << 20 }
     }
 }
@@ -108,7 +112,7 @@ pub(crate) struct Relocation<'m> {
 enum EarlyExit {
     /// The log was truncated, so the copy must start again.
     Restart,
-    Interrupted(Pace),
+    Interrupted(MoveControl),
     Failed(StorageError),
 }
 
@@ -121,10 +125,13 @@ impl From<StorageError> for EarlyExit {
 impl Log {
     /// Moves the log, and returns the pending removal of its old directory. The inner `Err` means that `throttle` ended
     /// the move. After an error, the log is unchanged in its old directory.
-    pub(crate) fn relocate(&self, relocation: &Relocation<'_>) -> Result<Result<Option<Removal>, Pace>, StorageError> {
+    pub(crate) fn relocate(
+        &self,
+        relocation: &Relocation<'_>,
+    ) -> Result<Result<Option<Removal>, MoveControl>, StorageError> {
         match self.relocate_exclusively(relocation) {
             Ok(removal) => Ok(Ok(removal)),
-            Err(EarlyExit::Interrupted(Pace::Stop)) => Ok(Err(Pace::Stop)),
+            Err(EarlyExit::Interrupted(MoveControl::Stop)) => Ok(Err(MoveControl::Stop)),
             Err(EarlyExit::Interrupted(control)) => remove(relocation.future).map(|()| Err(control)),
             Err(EarlyExit::Restart) => unreachable!("relocate_exclusively retries after a truncation"),
             Err(EarlyExit::Failed(error)) => {
@@ -169,7 +176,7 @@ impl Log {
         }
         self.reset_journal_membership();
         let former = self.dir.switch_to(relocation.future);
-        self.state.load().segments.iter().for_each(|segment| segment.forget_files());
+        self.state.load().segments.iter().for_each(|segment| segment.reset_cached_state());
         let end = self.log_end_offset();
         self.synced.fetch_max(end, Ordering::AcqRel);
         self.raise_max_recovery_point(end);
@@ -213,7 +220,7 @@ fn remove(dir: &PartitionDirectory) -> Result<(), StorageError> {
 
 fn throttle(relocation: &Relocation<'_>, bytes: u64) -> Result<(), EarlyExit> {
     match (relocation.how.throttle)(bytes) {
-        Pace::Continue => Ok(()),
+        MoveControl::Continue => Ok(()),
         control => Err(EarlyExit::Interrupted(control)),
     }
 }

@@ -114,7 +114,7 @@ pub(super) fn apply(
     // Compaction empties a control batch when its whole transaction is gone. The batch stays for its producer epoch, so
     // that older epochs are still fenced.
     if header.is_control() && header.count() == 0 {
-        producers.note_epoch(header);
+        producers.record_epoch(header);
         return Ok(crate::producers::Applied::Plain);
     }
 

@@ -114,7 +114,7 @@ impl Log {
             self.dir.sync_file(&next.name(names::SNAPSHOT))?;
         }
         self.dir.sync_directory()?;
-        self.dir.announce_first_segment(state.segments[count].base_offset);
+        self.dir.record_first_segment(state.segments[count].base_offset);
         self.move_start(open, state.segments[count].base_offset);
         // Rename before updating the list. Otherwise an fsync in between would skip segments that a power failure can
         // bring back, perhaps with an incomplete last batch.
@@ -164,7 +164,7 @@ impl Log {
         if offset > state.log_start {
             let epoch = self.latest_epoch().unwrap_or(NO_EPOCH);
             self.advance_log_start(offset)?;
-            self.note_deletion(Deletion { offset, epoch });
+            self.record_deletion(Deletion { offset, epoch });
         }
         Ok(self.log_start_offset())
     }
@@ -181,7 +181,7 @@ impl Log {
     }
 
     /// Takes the log offline, and keeps its directory under another name. Returns the new path.
-    pub fn set_aside(&self) -> Result<PathBuf, StorageError> {
+    pub fn rename_as_stray(&self) -> Result<PathBuf, StorageError> {
         let mut writer = self.writer.lock();
         if writer.delete() {
             self.dir.health().remove_log();
@@ -189,7 +189,7 @@ impl Log {
             self.stop_journaling()?;
             self.withdraw_if_possible(&self.dir.health());
         }
-        self.dir.set_aside()
+        self.dir.rename_as_stray()
     }
 
     /// Deletes the log: renames its directory at once, and returns the pending removal. Returns `None` if it had no

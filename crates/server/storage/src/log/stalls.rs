@@ -55,7 +55,7 @@ impl Log {
             // This includes systems that do not count sleeps.
             _ => Delay::Slept,
         };
-        self.dir.with_health(|health| health.slowness.note_long_write(now, elapsed, delay));
+        self.dir.with_health(|health| health.slowness.record_long_write(now, elapsed, delay));
     }
 
     /// Runs work that waits for the disk or for a lock. The log counts as slow meanwhile, for threads that would wait

@@ -37,7 +37,7 @@ impl Log {
     }
 
     /// Records a deletion that the log start has reached. Returns whether it is new.
-    pub fn note_deletion(&self, deletion: Deletion) -> bool {
+    pub fn record_deletion(&self, deletion: Deletion) -> bool {
         let log_start = self.log_start_offset();
         let mut known = self.start.deletion.lock();
         let is_known = known.is_some_and(|it| (deletion.offset..=log_start).contains(&it.offset));

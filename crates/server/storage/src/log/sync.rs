@@ -49,7 +49,7 @@ impl Log {
             return Err(error);
         }
         self.last_sync_ms.store(self.clock.now_ms(), Ordering::Release);
-        self.dir.health().synced_within(self.clock.monotonic().saturating_sub(began));
+        self.dir.health().record_sync_duration(self.clock.monotonic().saturating_sub(began));
 
         // A truncation needs `sync_lock`, so the fsynced records are still in the log.
         let end = state.end.offset;

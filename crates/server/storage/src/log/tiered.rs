@@ -228,7 +228,7 @@ impl Log {
             epochs.truncate_end(offset);
             self.remove_all(open, log_start)?;
             self.dir.sync_directory()?;
-            self.dir.announce_first_segment(offset);
+            self.dir.record_first_segment(offset);
             self.dir.write(&name, &start.producers, true)?;
             self.dir.write(names::EPOCHS, &epochs.encode(), true)?;
             // Nothing is published before the last step that can fail on a full disk.
@@ -269,7 +269,7 @@ impl Log {
                 self.dir.sync_file(&pair[1].name(names::SNAPSHOT))?;
                 // One at a time: if only an earlier segment came back, reads would skip the offsets of this one.
                 self.dir.sync_directory()?;
-                self.dir.announce_first_segment(pair[1].base_offset);
+                self.dir.record_first_segment(pair[1].base_offset);
                 open.producers.snapshots.remove(&pair[0].base_offset);
                 let marked = pair[0].mark_deleted(false);
                 self.publish(|state, _| state.segments = state.segments[1..].into());

@@ -218,7 +218,7 @@ impl Log {
 
     fn begin_at(&self, open: &mut OpenLog, offset: Offset) -> Result<(), StorageError> {
         self.remove_all(open, offset)?;
-        self.dir.announce_first_segment(offset);
+        self.dir.record_first_segment(offset);
         open.active = self.begin_segment(offset, |segments, segment| segments.push(segment))?;
         // The removed segments must not reappear once the recovery point is above them.
         self.dir.sync_directory()?;

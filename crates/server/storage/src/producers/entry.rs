@@ -146,7 +146,7 @@ impl ProducerEntry {
     }
 
     /// Records a batch for duplicate detection, at the offsets in its header.
-    pub(crate) fn note_batch(&mut self, batch: &Header) {
+    pub(crate) fn record_batch(&mut self, batch: &Header) {
         self.enter_epoch(batch.producer_epoch());
         self.push_batch(LastBatch {
             last_sequence: batch.last_sequence(),
@@ -170,7 +170,7 @@ impl ProducerEntry {
             let reason = "a batch outside of the producer's open transaction";
             return Err(StorageError::InvalidTxnState { producer_id, reason });
         }
-        self.note_batch(batch);
+        self.record_batch(batch);
         self.last_timestamp = batch.max_timestamp();
         self.record_use(batch.last_offset());
         if self.transaction_start.is_none() && batch.is_transactional() {

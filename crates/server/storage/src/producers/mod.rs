@@ -160,7 +160,7 @@ impl Producers {
     }
 
     /// Returns true if this producer has an entry or a pending verification.
-    pub(crate) fn knows(&self, producer_id: i64) -> bool {
+    pub(crate) fn contains(&self, producer_id: i64) -> bool {
         self.entries.contains_key(&producer_id) || self.verifications.contains_key(&producer_id)
     }
 
@@ -329,7 +329,7 @@ impl Producers {
     }
 
     /// Records only the producer epoch of a batch, when nothing else is known about its transaction.
-    pub(crate) fn note_epoch(&mut self, batch: &Header) {
+    pub(crate) fn record_epoch(&mut self, batch: &Header) {
         let entry = self.entries.entry(batch.producer_id()).or_default();
         if batch.producer_epoch() > entry.epoch {
             entry.enter_epoch(batch.producer_epoch());

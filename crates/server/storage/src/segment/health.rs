@@ -80,11 +80,11 @@ impl fmt::Debug for SyncWatch {
 
 impl Health {
     /// Records that a log of the directory has padding.
-    pub(crate) fn note_padding(&self) {
+    pub(crate) fn set_padding_flag(&self) {
         self.has_padding.store(true, Ordering::Release);
     }
 
-    /// Returns and clears the flag that [`Health::note_padding`] sets.
+    /// Returns and clears the flag that [`Health::set_padding_flag`] sets.
     pub(crate) fn take_padding_flag(&self) -> bool {
         self.has_padding.swap(false, Ordering::AcqRel)
     }
@@ -103,7 +103,7 @@ impl Health {
     }
 
     /// Reports the duration of a log fsync.
-    pub(crate) fn synced_within(&self, time: Duration) {
+    pub(crate) fn record_sync_duration(&self, time: Duration) {
         if let Some(watch) = self.watch.get() {
             (watch.0)(time);
         }

@@ -188,7 +188,7 @@ impl Segment {
     }
 
     /// Drops the open file and the cached state, after the files were moved and fsynced.
-    pub(crate) fn forget_files(&self) {
+    pub(crate) fn reset_cached_state(&self) {
         let mut parts = self.parts.write();
         let largest = parts.index.as_ref().map_or(parts.largest, |index| index.largest);
         let kept = Parts { largest, deleted: parts.deleted, ..Parts::default() };

@@ -202,7 +202,7 @@ impl PartitionDirectory {
     }
 
     /// Call this before the first segment changes, so that the next startup does not mistake the change for a loss.
-    pub(crate) fn announce_first_segment(&self, base_offset: i64) {
+    pub(crate) fn record_first_segment(&self, base_offset: i64) {
         let before = self.max_first_segment.swap(base_offset, Ordering::Relaxed);
         if before != base_offset && *self.partition.topic != *types::CLUSTER_METADATA {
             self.record_segment_change();
@@ -269,7 +269,7 @@ impl PartitionDirectory {
     }
 
     /// Renames the directory to a stray directory.
-    pub(crate) fn set_aside(&self) -> Result<PathBuf, StorageError> {
+    pub(crate) fn rename_as_stray(&self) -> Result<PathBuf, StorageError> {
         let id = Uuid::from_bytes(runtime::random_bytes());
         let moved = self.rename_as_deleted(&names::stray_directory(&self.partition, id));
         self.health().strays_added.fetch_add(1, Ordering::Release);

@@ -97,7 +97,7 @@ impl RunJournal {
     }
 
     /// Records that the recovery of a log failed, so the log may still have the torn writes of a power failure.
-    pub(crate) fn note_unrecovered_log(&self) {
+    pub(crate) fn record_unrecovered_log(&self) {
         self.has_unrecovered_log.store(true, Ordering::Relaxed);
     }
 
@@ -105,7 +105,7 @@ impl RunJournal {
         self.has_unrecovered_log.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn note_corrupt_batch(&self, partition: &TopicPartition, offset: Offset) {
+    pub(crate) fn record_corrupt_batch(&self, partition: &TopicPartition, offset: Offset) {
         self.corrupt_batches.lock().insert(partition.clone(), offset);
     }
 
@@ -113,7 +113,7 @@ impl RunJournal {
         self.corrupt_batches.lock().remove(partition)
     }
 
-    pub(crate) fn note_hole(&self, partition: &TopicPartition, offsets: Range<Offset>) {
+    pub(crate) fn record_hole(&self, partition: &TopicPartition, offsets: Range<Offset>) {
         self.holes.lock().push((partition.clone(), offsets));
     }
 
@@ -126,12 +126,12 @@ impl RunJournal {
     }
 
     /// Records that recovery truncated an incomplete batch of a topic's log.
-    pub(crate) fn note_torn_log(&self) {
+    pub(crate) fn record_torn_log(&self) {
         self.has_torn_log.store(true, Ordering::Relaxed);
     }
 
     /// Records that recovery discarded intact batches, so the corrupt batch before them may have been complete once.
-    pub(crate) fn note_discarded_batches(&self) {
+    pub(crate) fn record_discarded_batches(&self) {
         self.has_discarded_batches.store(true, Ordering::Relaxed);
     }
 

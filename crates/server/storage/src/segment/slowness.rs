@@ -68,7 +68,7 @@ impl Slowness {
 
     /// Counts a long write that ends now.
     #[cold]
-    pub(crate) fn note_long_write(&self, now: Duration, duration: Duration, delay: Delay) {
+    pub(crate) fn record_long_write(&self, now: Duration, duration: Duration, delay: Delay) {
         let penalty = duration.saturating_mul(PENALTY_FACTOR);
         let latest = now + MAX_PENALTY;
         match delay {
@@ -117,7 +117,7 @@ mod tests {
 
             let delay = if slowness.is_watched(clock.monotonic()) { cause } else { Delay::Unknown };
             clock.advance(duration);
-            slowness.note_long_write(clock.monotonic(), duration, delay);
+            slowness.record_long_write(clock.monotonic(), duration, delay);
             clock.advance(Duration::from_millis(random.next_u64() % max_interval_ms));
         }
 
@@ -146,7 +146,7 @@ mod tests {
     fn rare_short_delays_do_not_start_watching() {
         let slowness = Slowness::default();
         for now in (10..100).map(Duration::from_secs) {
-            slowness.note_long_write(now, Duration::from_millis(3), Delay::Unknown);
+            slowness.record_long_write(now, Duration::from_millis(3), Delay::Unknown);
             assert!(!slowness.is_watched(now));
         }
     }

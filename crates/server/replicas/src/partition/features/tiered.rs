@@ -155,7 +155,7 @@ impl<'p> Tiered<'p> {
         let offset = self.0.log_start();
         // The leader of a compacted topic has the only values of many keys there.
         if offset > 0 && !self.0.log.options().compact && self.state().expired_end.load(Ordering::Relaxed) == offset {
-            self.0.log.note_deletion(Deletion { offset, epoch: self.0.log.latest_epoch().unwrap_or(NO_EPOCH) });
+            self.0.log.record_deletion(Deletion { offset, epoch: self.0.log.latest_epoch().unwrap_or(NO_EPOCH) });
         }
     }
 

@@ -27,7 +27,7 @@ fn is_intact_after(change: impl FnOnce(&Disk, &Path)) -> bool {
         }
         if topic == "deleted" {
             drop(log.delete().unwrap());
-            directory.forget(&[log.partition().clone()]).unwrap();
+            directory.remove_checkpoints(&[log.partition().clone()]).unwrap();
         }
     }
     drop(directory);

@@ -12,7 +12,7 @@ use runtime::{Clock, Disk, SimulatedDisk};
 use types::{Offset, Uuid};
 
 use super::super::tests::{CLUSTER, EPOCH, from_producer, plain, trusted};
-use super::super::{Append, Isolation, Log, Move, MoveProgress, Origin, Pace};
+use super::super::{Append, Isolation, Log, Move, MoveControl, MoveProgress, Origin};
 use super::model::{Model, partition, summarize, view};
 use super::script::{Step, script};
 use crate::error::{DirectoryError, StorageError};
@@ -132,7 +132,7 @@ impl World {
             let directory = LogDirectory::open(&self.disk, Path::new(root), CLUSTER, 1, self.clock.clone())?;
             let found = directory.load(&|_| options.clone(), 1)?;
             assert!(directory.corrupt_journals().is_empty(), "a torn journal was reported as corrupt");
-            let is_unplaced = |stray: &crate::Stray| stray.truncation == Some(crate::Truncation::Unplaced);
+            let is_unplaced = |stray: &crate::Stray| stray.truncation == Some(crate::Truncation::Unapplied);
             assert!(
                 !directory.strays().is_ok_and(|it| it.iter().any(is_unplaced)),
                 "a journal entry matches no segment"
@@ -193,17 +193,17 @@ impl World {
                 done => done,
             });
             match done {
-                Ok(()) => Pace::Continue,
+                Ok(()) => MoveControl::Continue,
                 Err(error) => {
                     failed.set(Some(error));
-                    Pace::Stop
+                    MoveControl::Stop
                 }
             }
         };
         let on_moved = || world.borrow_mut().at = target;
         let progress = MoveProgress::default();
         let how = Move { chunk_bytes: 400, final_round_bytes: 200, ..Move::new(&progress, &throttle, &on_moved) };
-        let moved = directories[target].take_over(&log, &directories[from], how);
+        let moved = directories[target].move_log(&log, &directories[from], how);
         if let Some(error) = failed.take() {
             return Err(error);
         }
@@ -392,7 +392,7 @@ impl World {
                 if let Some(removal) = log.delete()? {
                     let _ = removal.run();
                 }
-                self.directory().forget(&[partition()])?;
+                self.directory().remove_checkpoints(&[partition()])?;
                 self.topics += 1;
                 self.model = Model { epoch, ..Model::default() };
                 let id = Uuid::from_bytes([self.topics; 16]);

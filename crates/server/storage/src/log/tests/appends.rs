@@ -449,7 +449,7 @@ fn recent_rejection_still_applies_after_an_idle_log_is_closed() {
     fixture.log().expire_producers_after(0);
     fixture.checkpoint();
     assert!(fixture.log().close_if_idle().unwrap());
-    assert!(matches!(send(2, 1), Err(StorageError::MayOvertake { .. })));
+    assert!(matches!(send(2, 1), Err(StorageError::PossibleReordering { .. })));
     fixture.clock.advance(Duration::from_secs(10));
     assert!(send(2, 1).is_ok(), "no batch is in flight for that long");
 }

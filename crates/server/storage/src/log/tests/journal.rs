@@ -124,7 +124,7 @@ impl Node {
     /// The base offsets of the journaled batches that startup could not replay and saved in stray directories instead.
     fn unreplayed_offsets(&self) -> Vec<Offset> {
         let mut offsets = Vec::new();
-        for stray in self.directory().strays().unwrap().iter().filter(|it| it.truncation == Some(Truncation::Unplaced))
+        for stray in self.directory().strays().unwrap().iter().filter(|it| it.truncation == Some(Truncation::Unapplied))
         {
             for (path, content) in files_below(&self.simulated.disk(), &stray.path) {
                 if path.extension().is_some_and(|it| it == "log") {
@@ -364,7 +364,7 @@ fn entries_are_replayed_across_both_files_in_either_order() {
 }
 
 #[test]
-fn sweep_of_deleted_files_loses_nothing_and_brings_nothing_back() {
+fn removing_deleted_files_loses_no_records_and_restores_no_truncated_ones() {
     for seed in 0..6 {
         let mut node = Node::new(seed, 3, 1 << 20);
         node.commit(700);

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::sync::atomic::AtomicBool;
 
 use super::*;
-use crate::{CleanerOptions, Move, MoveProgress, Pace, resolve_duplicates};
+use crate::{CleanerOptions, Move, MoveControl, MoveProgress, resolve_duplicates};
 
 /// Opens a second log directory on the fixture's disk, and formats it first if necessary.
 fn open_other_directory(fixture: &LogFixture) -> LogDirectory {
@@ -29,12 +29,12 @@ fn run_move(
     log: &Log,
     from: &LogDirectory,
     to: &LogDirectory,
-    before_chunk: impl Fn() -> Pace,
-) -> Result<Result<Option<Removal>, Pace>, StorageError> {
+    before_chunk: impl Fn() -> MoveControl,
+) -> Result<Result<Option<Removal>, MoveControl>, StorageError> {
     let progress = MoveProgress::default();
     let throttle = |_| before_chunk();
     let on_moved = || {};
-    to.take_over(
+    to.move_log(
         log,
         from,
         Move { chunk_bytes: 500, final_round_bytes: 300, ..Move::new(&progress, &throttle, &on_moved) },
@@ -46,7 +46,7 @@ pub(in crate::log) fn move_and_move_back(fixture: &LogFixture) {
     let source = fixture.directory.as_ref().unwrap();
     let target = open_other_directory(fixture);
     for (from, to) in [(source, &target), (&target, source)] {
-        let removal = run_move(fixture.log(), from, to, || Pace::Continue).unwrap().unwrap();
+        let removal = run_move(fixture.log(), from, to, || MoveControl::Continue).unwrap().unwrap();
         removal.map_or(Ok(()), Removal::run).unwrap();
     }
 }
@@ -81,7 +81,7 @@ fn moved_log_is_unchanged_and_accepts_appends() {
     source.set_cleaned_to(fixture.log(), 7).unwrap();
     let before = read_all(fixture.log());
     let reading = fixture.log().read(12, 700, true, Isolation::LogEnd).unwrap();
-    let removal = run_move(fixture.log(), source, &target, || Pace::Continue).unwrap().unwrap().unwrap();
+    let removal = run_move(fixture.log(), source, &target, || MoveControl::Continue).unwrap().unwrap().unwrap();
     assert!(read_all(fixture.log()) == before);
     assert!(!reading.slice.unwrap().read().unwrap().is_empty(), "an in-flight read keeps its files open");
     assert_eq!(
@@ -116,7 +116,8 @@ fn moved_log_is_unchanged_and_accepts_appends() {
 fn moving_a_log_without_files_creates_no_files() {
     let fixture = LogFixture::new(small());
     let target = open_other_directory(&fixture);
-    let moved = run_move(fixture.log(), fixture.directory.as_ref().unwrap(), &target, || Pace::Continue).unwrap();
+    let moved =
+        run_move(fixture.log(), fixture.directory.as_ref().unwrap(), &target, || MoveControl::Continue).unwrap();
     assert!(moved.unwrap().is_none() && names(&fixture, "/others").is_empty());
     fixture.append(1, 10);
     assert_eq!((names(&fixture, "/others"), names(&fixture, "/logs")), (vec!["orders-3".to_owned()], vec![]));
@@ -146,7 +147,7 @@ fn changes_during_a_move_reach_the_copy() {
                 }
                 _ => {}
             }
-            Pace::Continue
+            MoveControl::Continue
         };
         let source = fixture.directory.as_ref().unwrap();
         let target = open_other_directory(&fixture);
@@ -172,13 +173,16 @@ fn cancelled_move_leaves_no_files_and_stopped_move_leaves_a_removable_copy() {
     fill(&fixture, 10);
     let source = fixture.directory.as_ref().unwrap();
     let target = open_other_directory(&fixture);
-    assert_eq!(run_move(fixture.log(), source, &target, || Pace::Cancel).unwrap().unwrap_err(), Pace::Cancel);
+    assert_eq!(
+        run_move(fixture.log(), source, &target, || MoveControl::Cancel).unwrap().unwrap_err(),
+        MoveControl::Cancel
+    );
     assert!(names(&fixture, "/others").is_empty() && fixture.log().path() == Path::new("/logs/orders-3"));
     let check_and_stop = || {
         assert!(target.leftovers().unwrap().removal.is_none(), "a copy in progress is not a leftover");
-        Pace::Stop
+        MoveControl::Stop
     };
-    assert_eq!(run_move(fixture.log(), source, &target, check_and_stop).unwrap().unwrap_err(), Pace::Stop);
+    assert_eq!(run_move(fixture.log(), source, &target, check_and_stop).unwrap().unwrap_err(), MoveControl::Stop);
     let leftovers = target.leftovers().unwrap();
     assert_eq!(leftovers.moving, [partition()]);
     leftovers.removal.unwrap().run().unwrap();
@@ -193,7 +197,7 @@ fn deletion_aborts_a_move() {
     let target = open_other_directory(&fixture);
     let delete = || {
         let _ = fixture.log().delete().unwrap();
-        Pace::Continue
+        MoveControl::Continue
     };
     let error = run_move(fixture.log(), fixture.directory.as_ref().unwrap(), &target, delete).unwrap_err();
     assert!(matches!(error, StorageError::Deleted { .. }), "{error}");
@@ -206,7 +210,8 @@ fn move_fails_if_the_target_directory_exists() {
     fixture.append(1, 10);
     let target = open_other_directory(&fixture);
     fixture.disk.create_dir_all(Path::new("/others/orders-3")).unwrap();
-    let error = run_move(fixture.log(), fixture.directory.as_ref().unwrap(), &target, || Pace::Continue).unwrap_err();
+    let error =
+        run_move(fixture.log(), fixture.directory.as_ref().unwrap(), &target, || MoveControl::Continue).unwrap_err();
     assert!(matches!(error, StorageError::Occupied { .. }) && error.code() == ErrorCode::KafkaStorageError);
     assert!(target.failure().is_none() && fixture.directory.as_ref().unwrap().failure().is_none());
     fixture.append(1, 10);
@@ -222,7 +227,7 @@ fn compaction_waits_while_a_log_moves() {
         let cleanable = fixture.log().cleanable(None, 1 << 40).unwrap().unwrap();
         let options = CleanerOptions { dedupe_bytes: 1 << 16, load_factor: 0.9, io_bytes: 1000, fsyncs_first: true };
         assert!(fixture.log().clean(&cleanable, &options, 0, &|_| true, &drop).unwrap().is_none());
-        Pace::Continue
+        MoveControl::Continue
     };
     run_move(fixture.log(), fixture.directory.as_ref().unwrap(), &open_other_directory(&fixture), clean)
         .unwrap()
@@ -314,7 +319,7 @@ fn moves_are_transparent_to_writers_and_readers() {
         let mut moves = 0;
         while !done.load(Ordering::Acquire) || moves < 4 {
             let (from, to) = if moves % 2 == 0 { (source, &target) } else { (&target, source) };
-            run_move(log, from, to, || Pace::Continue).unwrap().unwrap().unwrap().run().unwrap();
+            run_move(log, from, to, || MoveControl::Continue).unwrap().unwrap().unwrap().run().unwrap();
             moves += 1;
         }
         reader.join().unwrap();

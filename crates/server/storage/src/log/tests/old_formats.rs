@@ -83,7 +83,7 @@ fn old_messages_survive_every_kind_of_start_and_are_served_unchanged() {
         assert_eq!(bytes_from(fixture.log(), 3, u32::MAX), from_wrapper, "{start}");
     }
     let report = verify_segment(&fixture.disk, &fixture.path(FIRST), |_, _| {}).unwrap();
-    assert_eq!((report.records, report.offsets, report.damages), (15, Some((0, 14)), vec![]));
+    assert_eq!((report.records, report.offsets, report.corruptions), (15, Some((0, 14)), vec![]));
 }
 
 #[test]

@@ -44,7 +44,7 @@ fn segment_removed_from_a_running_log_is_reported_as_corrupt_and_the_directory_s
         // After a start, no closed segment is open.
         assert!(fixture.crash().is_empty());
         fixture.log().advance_high_watermark(Offset::MAX);
-        fixture.log().state.load().segments[0].forget_files();
+        fixture.log().state.load().segments[0].reset_cached_state();
         for kind in [names::LOG, names::OFFSET_INDEX, names::TIME_INDEX] {
             _ = fixture.disk.remove_file(&fixture.path(&names::file_name(0, kind)));
         }

@@ -84,7 +84,7 @@ fn offline_verification_reports_a_lost_index() {
     let fixture = with_aborts();
     let corruption_count = || {
         let log = fixture.path(&names::file_name(0, names::LOG));
-        crate::inspect::verify_segment(&fixture.disk, &log, |_, _| {}).unwrap().damages.len()
+        crate::inspect::verify_segment(&fixture.disk, &log, |_, _| {}).unwrap().corruptions.len()
     };
     assert_eq!(corruption_count(), 0);
     corrupt(&fixture, &names::file_name(0, names::TXN_INDEX), 0);

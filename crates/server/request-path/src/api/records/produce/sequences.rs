@@ -27,12 +27,12 @@ pub(super) fn keep_order(context: &Context, results: &Results, slot: Slot, parti
     let log = partition.log();
     let Sequence { producer_id, base, .. } = batch.sequence;
     if let Some(earlier) = rejected.predecessor(batch, context.node.clock.monotonic())
-        && !log.may_overtake(producer_id, base)
+        && !log.may_follow_rejected_batch(producer_id, base)
     {
-        log.note_rejected_batch(producer_id, earlier);
+        log.record_rejected_batch(producer_id, earlier);
     }
     if is_unverified {
-        log.note_rejected_batch(producer_id, base);
+        log.record_rejected_batch(producer_id, base);
     }
 }
 
@@ -49,7 +49,7 @@ pub(super) fn note_accepted(context: &Context, results: &Results, slot: Slot) {
 /// The code for a batch that the partition has rejected. One that must only wait for its predecessor gets the
 /// predecessor's error, because the log's own code would report a disk failure.
 pub(super) fn error_code(context: &Context, results: &Results, slot: Slot, error: &AppendError) -> ErrorCode {
-    let must_wait = matches!(error, AppendError::Storage(StorageError::MayOvertake { .. }));
+    let must_wait = matches!(error, AppendError::Storage(StorageError::PossibleReordering { .. }));
     let batch = results.idempotent_batch(slot).filter(|_| must_wait);
     let rejected = context.session.rejected_batches();
 
@@ -70,7 +70,8 @@ pub(super) fn note_error(
     match ErrorCode::from_code(result.error_code) {
         ErrorCode::OutOfOrderSequenceNumber => {
             let Sequence { producer_id, base, .. } = batch.sequence;
-            let log_has_rejected = partition.is_some_and(|partition| partition.log().may_overtake(producer_id, base));
+            let log_has_rejected =
+                partition.is_some_and(|partition| partition.log().may_follow_rejected_batch(producer_id, base));
             if let Some(code) = rejected.explain(batch, log_has_rejected, now) {
                 result.error_code = code.code();
                 result.error_message = Some("an earlier batch of this producer must be retried first".into());
