@@ -10,11 +10,11 @@ use super::{Cluster, Node};
 use crate::connection::RequestError;
 
 /// The limit on cached coordinators. The cache is cleared when it is full.
-const MAX_REMEMBERED: usize = 10_000;
-/// The most keys in one FindCoordinator request.
+const MAX_CACHED_COORDINATORS: usize = 10_000;
+/// The maximum number of keys in one FindCoordinator request.
 const MAX_PREFETCHED: usize = 1_000;
 /// The first version of FindCoordinator that accepts several keys.
-const MANY_KEYS_SINCE: i16 = 4;
+const FIRST_BATCHED_VERSION: i16 = 4;
 
 /// The key type of FindCoordinator. The discriminants are the protocol's values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,16 +48,16 @@ impl Cluster {
             return Ok(node);
         }
         let node = self.find_coordinator(kind, key, deadline).await?;
-        self.remember_coordinator(kind, key, node);
+        self.cache_coordinator(kind, key, node);
         Ok(node)
     }
 
-    /// Finds the coordinators of several keys with one request, so that [`Cluster::coordinator`] needs none. It skips
-    /// the keys that fail: `coordinator` requests them again and returns their errors.
+    /// Finds the coordinators of several keys with one request, so that [`Cluster::coordinator`] finds them in the
+    /// cache. It skips the keys that fail: `coordinator` requests them again and returns their errors.
     pub(crate) async fn prefetch_coordinators(&self, kind: CoordinatorKind, keys: &[String], deadline: Instant) {
         let mut coordinator_keys: Vec<Str> = Vec::new();
         for key in keys {
-            if coordinator_keys.len() < MAX_PREFETCHED && self.known_coordinator(kind, key).is_none() {
+            if coordinator_keys.len() < MAX_PREFETCHED && self.cached_coordinator(kind, key).is_none() {
                 coordinator_keys.push(key.as_str().into());
             }
         }
@@ -67,7 +67,7 @@ impl Cluster {
         }
         let Ok(connection) = self.connect_any(deadline).await else { return };
         let Ok(version) = connection.version::<FindCoordinatorRequest>(i16::MAX) else { return };
-        if version < MANY_KEYS_SINCE {
+        if version < FIRST_BATCHED_VERSION {
             return;
         }
 
@@ -78,26 +78,26 @@ impl Cluster {
 
         for found in response.coordinators.iter().filter(|found| found.error_code == 0) {
             let host = found.host.as_str().to_owned();
-            self.learn_node(Node { id: found.node_id, host, port: found.port, rack: None });
-            self.remember_coordinator(kind, found.key.as_str(), found.node_id);
+            self.add_node(Node { id: found.node_id, host, port: found.port, rack: None });
+            self.cache_coordinator(kind, found.key.as_str(), found.node_id);
         }
     }
 
-    fn remember_coordinator(&self, kind: CoordinatorKind, key: &str, node: NodeId) {
-        let mut remembered = self.shared().coordinators.lock();
-        if remembered.len() >= MAX_REMEMBERED {
-            remembered.clear();
+    fn cache_coordinator(&self, kind: CoordinatorKind, key: &str, node: NodeId) {
+        let mut cache = self.shared().coordinators.lock();
+        if cache.len() >= MAX_CACHED_COORDINATORS {
+            cache.clear();
         }
-        remembered.insert((kind, key.to_owned()), node);
+        cache.insert((kind, key.to_owned()), node);
     }
 
     /// The cached coordinator, if there is one.
-    pub(crate) fn known_coordinator(&self, kind: CoordinatorKind, key: &str) -> Option<NodeId> {
+    pub(crate) fn cached_coordinator(&self, kind: CoordinatorKind, key: &str) -> Option<NodeId> {
         self.shared().coordinators.lock().get(&(kind, key.to_owned())).copied()
     }
 
     /// Removes a coordinator from the cache.
-    pub(crate) fn forget_coordinator(&self, kind: CoordinatorKind, key: &str) {
+    pub(crate) fn invalidate_coordinator(&self, kind: CoordinatorKind, key: &str) {
         self.shared().coordinators.lock().remove(&(kind, key.to_owned()));
     }
 
@@ -110,12 +110,12 @@ impl Cluster {
         self.known_metadata(deadline).await.map_err(Ok)?;
         let connection = self.connect_any(deadline).await.map_err(Ok)?;
         let version = connection.version::<FindCoordinatorRequest>(i16::MAX).map_err(Ok)?;
-        let many = version >= MANY_KEYS_SINCE;
+        let is_batched = version >= FIRST_BATCHED_VERSION;
 
         let request = FindCoordinatorRequest {
             key_type: kind as i8,
-            key: if many { Default::default() } else { key.into() },
-            coordinator_keys: if many { vec![key.into()] } else { Vec::new() },
+            key: if is_batched { Default::default() } else { key.into() },
+            coordinator_keys: if is_batched { vec![key.into()] } else { Vec::new() },
             ..FindCoordinatorRequest::default()
         };
 
@@ -123,12 +123,12 @@ impl Cluster {
         let response = connection.request_version(version, &request, timeout).await.map_err(Ok)?;
         let node = read(response)?;
         let id = node.id;
-        self.learn_node(node);
+        self.add_node(node);
         Ok(id)
     }
 
     /// Adds a node from a FindCoordinator response. It is kept until the next metadata update.
-    fn learn_node(&self, node: Node) {
+    fn add_node(&self, node: Node) {
         self.shared().metadata.send_if_modified(|metadata| {
             let is_new = metadata.nodes.get(&node.id) != Some(&node) && !metadata.nodes.contains_key(&node.id);
             if is_new {

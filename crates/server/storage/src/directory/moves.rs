@@ -9,7 +9,7 @@ use types::{TopicPartition, Uuid};
 
 use super::{LoadedLogs, LogDirectory};
 use crate::error::StorageError;
-use crate::log::{Log, Move, Pace, Relocation, Removal};
+use crate::log::{Log, Move, MoveControl, Relocation, Removal};
 use crate::names;
 use crate::segment::PartitionDirectory;
 
@@ -18,12 +18,12 @@ impl LogDirectory {
     /// directory's checkpoint files cover the log from the moment it arrives. Returns the files to remove from the
     /// source directory, or the reason why the move stopped. After an error the log is unchanged in the source
     /// directory, and only the directory that failed is offline.
-    pub fn take_over(
+    pub fn move_log(
         &self,
         log: &Log,
         from: &LogDirectory,
-        how: Move<'_>,
-    ) -> Result<Result<Option<Removal>, Pace>, StorageError> {
+        options: Move<'_>,
+    ) -> Result<Result<Option<Removal>, MoveControl>, StorageError> {
         self.health.check()?;
         from.health.check()?;
         let target = self.path.join(names::partition_directory(log.partition()));
@@ -33,13 +33,13 @@ impl LogDirectory {
 
         let name = names::future_directory(log.partition(), Uuid::from_bytes(runtime::random_bytes()));
         self.futures.lock().insert(name.clone());
-        let moved = self.take_over_as(&name, log, from, how);
+        let moved = self.move_via_future_directory(&name, log, from, options);
         self.futures.lock().remove(&name);
 
         // Only one directory has the log. A stale entry in the other affects only a later log of the same name.
-        let without = if log.is_in(&self.health) { from } else { self };
-        if without.failure().is_none()
-            && let Err(error) = without.forget(std::slice::from_ref(log.partition()))
+        let stale = if log.is_in(&self.health) { from } else { self };
+        if stale.failure().is_none()
+            && let Err(error) = stale.remove_checkpoints(std::slice::from_ref(log.partition()))
         {
             tracing::warn!(partition = %log.partition(), %error, "cannot remove the checkpointed offsets of a log that is in another directory");
         }
@@ -47,28 +47,28 @@ impl LogDirectory {
     }
 
     /// Renames the directory of an unusable log, so that a new log can take its name. Returns the new path.
-    pub fn set_aside(&self, partition: &TopicPartition) -> Result<PathBuf, StorageError> {
+    pub fn rename_as_stray(&self, partition: &TopicPartition) -> Result<PathBuf, StorageError> {
         let path = self.path.join(names::partition_directory(partition));
         let dir = PartitionDirectory::new(self.disk.clone(), partition.clone(), path, self.health.clone());
-        let kept = dir.set_aside()?;
-        self.forget(std::slice::from_ref(partition))?;
+        let kept = dir.rename_as_stray()?;
+        self.remove_checkpoints(std::slice::from_ref(partition))?;
         Ok(kept)
     }
 
-    fn take_over_as(
+    fn move_via_future_directory(
         &self,
         name: &str,
         log: &Log,
         from: &LogDirectory,
-        how: Move<'_>,
-    ) -> Result<Result<Option<Removal>, Pace>, StorageError> {
+        options: Move<'_>,
+    ) -> Result<Result<Option<Removal>, MoveControl>, StorageError> {
         let path = self.path.join(name);
         let future = PartitionDirectory::new(self.disk.clone(), log.partition().clone(), path, self.health.clone());
         let prepare = || {
             let cleaned_to = from.cleaned_offset(log.partition())?;
             self.prepare_for(log, cleaned_to)
         };
-        log.relocate(&Relocation { future: &future, how, prepare: &prepare })
+        log.relocate(&Relocation { future: &future, how: options, prepare: &prepare })
     }
 }
 
@@ -96,8 +96,8 @@ pub fn resolve_duplicates(loaded: &mut [(Arc<LogDirectory>, LoadedLogs)]) -> Res
                 drop(log.delete()?);
                 continue;
             }
-            let kept = log.set_aside()?;
-            directory.forget(std::slice::from_ref(&partition))?;
+            let kept = log.rename_as_stray()?;
+            directory.remove_checkpoints(std::slice::from_ref(&partition))?;
             tracing::warn!(
                 %partition,
                 used = %used.display(),

@@ -1,7 +1,7 @@
 //! One file of the journal, and the logs that depend on it.
 //!
-//! An fsync takes half the time if the file has not grown, because it then writes no metadata. So the file grows in steps
-//! of zeros, and later passes overwrite it.
+//! An fsync takes half the time if the file has not grown, because it then writes no metadata. So the file is extended
+//! with zero padding, and later passes overwrite it.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -20,7 +20,7 @@ use crate::segment::Health;
 
 /// The file grows in steps of this size.
 const STEP_BYTES: u64 = 256 * 1024;
-/// A larger frame gets no zeros behind it, because few more frames would fit into them.
+/// A larger frame is not followed by zero padding, because few more frames would fit into it.
 const MAX_PADDED_FRAME: u64 = STEP_BYTES / 4;
 
 #[derive(Clone, Debug)]
@@ -30,7 +30,7 @@ pub(super) struct Pass {
     file: Option<File>,
     /// [`Disk::file_identity`] of `file`.
     identity: u64,
-    /// Random and never 0.
+    /// The pass number, which is random and never 0.
     number: u64,
     /// Where the next frame goes.
     position: u64,
@@ -38,7 +38,7 @@ pub(super) struct Pass {
     length: u64,
     /// By token: the log, and the offset up to which this file has its records.
     dependents: BTreeMap<u64, (Weak<Log>, Offset)>,
-    /// By partition and token: the base offset of each segment of which the file may have entries that apply.
+    /// By partition and token: the base offset of each segment for which the file may have entries to replay.
     segments: BTreeMap<(TopicPartition, u64), Offset>,
 }
 
@@ -85,11 +85,11 @@ impl Pass {
     }
 
     /// Returns true if the file maps this token to its segment.
-    pub(super) fn names_segment(&self, token: u64) -> bool {
+    pub(super) fn has_segment_entry(&self, token: u64) -> bool {
         self.dependents.contains_key(&token)
     }
 
-    /// Precedes the write, because a frame can be valid although its write has failed.
+    /// Registers a segment. Call it before the write, because a frame can be valid although its write has failed.
     pub(super) fn add_segment(&mut self, partition: &TopicPartition, part: &Unsynced) {
         self.segments.insert((partition.clone(), part.token), part.after.location.segment);
     }
@@ -172,8 +172,8 @@ impl Pass {
         self.identity = disk.file_identity(&self.path).unwrap_or_default();
         // The guard is created second and removed first, so a guard without a journal shows that the journal was
         // removed.
-        let guarded = disk.create_dir_all(&self.path.with_file_name(names::JOURNAL_GUARD));
-        guarded.map_err(|error| self.failed(health, "create", error))?;
+        let created = disk.create_dir_all(&self.path.with_file_name(names::JOURNAL_GUARD));
+        created.map_err(|error| self.failed(health, "create", error))?;
         self.sync(health, self.path.parent().map_or(Ok(()), |directory| disk.sync_dir(directory)))?;
         Ok(self.file.insert(file).clone())
     }

@@ -17,7 +17,7 @@ const MIN_BATCHES: usize = 60;
 /// The byte ranges to search, one after the other. Larger batches need a larger range.
 const LOOK_BACK_BYTES: [u64; 3] = [1 << 20, 8 << 20, 64 << 20];
 
-/// Adds their recent batches from the log to producers that were loaded from a snapshot.
+/// Restores the recent batches of producers that were loaded from a snapshot, by reading the log.
 pub(super) fn restore_recent_batches(state: &LogState, producers: &mut Producers) -> Result<(), StorageError> {
     for bytes in LOOK_BACK_BYTES {
         if look_back(state, producers, bytes)? {
@@ -59,7 +59,7 @@ fn look_back(state: &LogState, producers: &mut Producers, bytes: u64) -> Result<
                 known.clear();
             }
             if header.has_producer_id() && !header.is_control() {
-                known.entry(header.producer_id()).or_default().note_batch(&header);
+                known.entry(header.producer_id()).or_default().record_batch(&header);
             }
         }
     }

@@ -18,7 +18,7 @@ use crate::names;
 use crate::options::LogOptions;
 use crate::segment::{Health, Segment};
 
-/// Renamed files that wait for their removal. If this is dropped, the next startup removes them.
+/// Renamed files that are pending removal. If this value is dropped, the next startup removes them.
 #[derive(Debug)]
 #[must_use]
 pub struct Removal {
@@ -26,7 +26,7 @@ pub struct Removal {
     health: Arc<Health>,
     paths: Vec<PathBuf>,
     delay: Duration,
-    /// For a deleted log that has used the journal: how often the journal had been drained at the deletion.
+    /// For a deleted log that has used the journal: the journal's drain count at the time of the deletion.
     journal_drains: Option<u64>,
 }
 
@@ -44,8 +44,8 @@ impl Removal {
     /// Removes the files.
     pub fn run(self) -> Result<(), StorageError> {
         self.health.check()?;
-        // Remove the log's records from the journal too. Until then, its renamed directory shows a replay that it was
-        // deleted.
+        // Remove the log's records from the journal too. Until then, journal replay recognizes the deleted log by its
+        // renamed directory.
         if let Some(drains) = self.journal_drains {
             self.health.journal.drain_after(&self.health, drains)?;
         }
@@ -114,7 +114,7 @@ impl Log {
             self.dir.sync_file(&next.name(names::SNAPSHOT))?;
         }
         self.dir.sync_directory()?;
-        self.dir.announce_first_segment(state.segments[count].base_offset);
+        self.dir.record_first_segment(state.segments[count].base_offset);
         self.move_start(open, state.segments[count].base_offset);
         // Rename before updating the list. Otherwise an fsync in between would skip segments that a power failure can
         // bring back, perhaps with an incomplete last batch.
@@ -164,7 +164,7 @@ impl Log {
         if offset > state.log_start {
             let epoch = self.latest_epoch().unwrap_or(NO_EPOCH);
             self.advance_log_start(offset)?;
-            self.note_deletion(Deletion { offset, epoch });
+            self.record_deletion(Deletion { offset, epoch });
         }
         Ok(self.log_start_offset())
     }
@@ -180,16 +180,16 @@ impl Log {
         })
     }
 
-    /// Takes the log out of use, and keeps its directory under another name. Returns the new path.
-    pub fn set_aside(&self) -> Result<PathBuf, StorageError> {
+    /// Takes the log offline, and keeps its directory under another name. Returns the new path.
+    pub fn rename_as_stray(&self) -> Result<PathBuf, StorageError> {
         let mut writer = self.writer.lock();
         if writer.delete() {
             self.dir.health().remove_log();
-            // A start replays the journal only into partitions that are in use.
+            // Startup replays the journal only into partitions that are in use.
             self.stop_journaling()?;
             self.withdraw_if_possible(&self.dir.health());
         }
-        self.dir.set_aside()
+        self.dir.rename_as_stray()
     }
 
     /// Deletes the log: renames its directory at once, and returns the pending removal. Returns `None` if it had no
@@ -258,7 +258,7 @@ fn deletable(
     Ok(keep_from)
 }
 
-/// A segment whose files were removed has no age, so it expires with the next one that has records.
+/// If a segment's files were removed, its age is unknown, so it expires with the next segment that has records.
 fn has_expired(state: &LogState, index: usize, options: &LogOptions, now: TimestampMs) -> Result<bool, StorageError> {
     let candidates = (index..state.segments.len()).filter(|it| *it == index || state.size_of(*it) > 0);
     let mut results = candidates.map(|it| is_too_old(&state.segments[it], state.size_of(it), options, now));

@@ -26,9 +26,9 @@ pub(super) const MAGIC_AT: usize = 16;
 /// How a read treats offsets without a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Gaps {
-    /// They are missing records, unless the log has recorded that it may have gaps there.
+    /// A gap counts as lost records, unless it is within the log's gap limits.
     Allowed,
-    /// They are missing records.
+    /// Every gap counts as lost records.
     Rejected,
 }
 
@@ -44,7 +44,7 @@ pub enum Verified {
     },
     /// This replica cannot supply the records from the requested offset up to `next_offset`.
     Corrupt {
-        /// What is wrong.
+        /// A description of the corruption.
         reason: String,
         /// Where the next read starts.
         next_offset: Offset,
@@ -60,7 +60,7 @@ pub struct Checked {
     pub next_offset: Offset,
     /// The size of the intact batches.
     pub bytes: usize,
-    /// One of them is a control batch.
+    /// At least one intact batch is a control batch.
     pub has_markers: bool,
 }
 
@@ -72,7 +72,7 @@ pub(super) struct Located<T = Verified> {
     pub(super) index: usize,
     /// The position of the first batch, or of the corruption.
     pub(super) position: u64,
-    /// The position after them.
+    /// The position after the batches or the corruption.
     pub(super) end_position: u64,
 }
 
@@ -91,7 +91,7 @@ impl Log {
         })
     }
 
-    /// The offset after the closed segments at the start of the log whose files were removed, if there are any.
+    /// If the files of the log's first closed segments were removed, returns the offset after those segments.
     pub fn missing_start_end(&self) -> Option<Offset> {
         let state = self.state.load();
         let is_missing = |pair: &&[Arc<Segment>]| matches!(pair[0].file(), Err(StorageError::Corrupt { .. }));
@@ -134,7 +134,7 @@ impl Log {
     ) -> Result<Located<Checked>, StorageError> {
         self.dir.check()?;
         let (state, truncations) = {
-            // A truncation counts itself and publishes the shorter log under this lock.
+            // A truncation increments `truncations` and publishes the shorter log under this lock.
             let _sync_guard = self.sync_lock.lock();
             (self.state.load(), self.truncations.load(Ordering::Acquire))
         };
@@ -175,7 +175,7 @@ impl Log {
             position: 0,
             start: 0,
             end: segment.base_offset,
-            follows_other_epoch: false,
+            follows_unexpected_epoch: false,
         };
         walk.seek(segment, offset)?;
         let verified = walk.read(offset..until, max_bytes, records).unwrap_or_else(|error| Checked {
@@ -192,8 +192,8 @@ impl Log {
     }
 }
 
-/// Does the batch have another leader epoch than the log has for its offsets?
-pub(super) fn has_other_epoch(epochs: &Epochs, batch: &Header) -> bool {
+/// Returns true if the batch's leader epoch differs from the log's epoch for its offsets.
+pub(super) fn has_unexpected_epoch(epochs: &Epochs, batch: &Header) -> bool {
     let epoch = batch.leader_epoch();
     epoch != NO_EPOCH && epochs.epoch_of(batch.last_offset()).is_some_and(|expected| expected != epoch)
 }
@@ -219,7 +219,7 @@ struct Walk<'a> {
     start: u64,
     /// The offset after the last intact batch.
     end: Offset,
-    follows_other_epoch: bool,
+    follows_unexpected_epoch: bool,
 }
 
 impl Walk<'_> {
@@ -242,7 +242,7 @@ impl Walk<'_> {
     fn pass(&mut self, header: &Header) {
         self.position += header.size() as u64;
         self.end = header.next_offset();
-        self.follows_other_epoch = has_other_epoch(&self.epochs, header);
+        self.follows_unexpected_epoch = has_unexpected_epoch(&self.epochs, header);
     }
 
     fn read(
@@ -263,14 +263,14 @@ impl Walk<'_> {
                 break;
             }
             let base = header.map_or(self.limit, |header| header.base_offset());
-            // A compressed message of format 0 or 1 names only its last offset.
+            // A compressed message of format 0 or 1 stores only its last offset.
             let is_gap = base > self.gaps_end && !header.is_some_and(|header| header.is_legacy());
-            let is_cut_off = header.is_none() && (self.end..self.limit).contains(&self.last_indexed);
-            if base > offset && (fault.is_some() || is_gap || is_cut_off) {
+            let is_truncated = header.is_none() && (self.end..self.limit).contains(&self.last_indexed);
+            if base > offset && (fault.is_some() || is_gap || is_truncated) {
                 if offset > range.start {
                     break;
                 }
-                // Inside a segment, it is the base offset of the batch after the gap that is wrong.
+                // Inside a segment, a gap means that the next batch has a wrong base offset.
                 let end = header.filter(|_| fault.is_none()).map_or(base, |header| header.next_offset());
                 let reason = fault.unwrap_or_else(|| {
                     let remedy =
@@ -308,8 +308,10 @@ impl Walk<'_> {
             let (reason, skipped) = match self.batch_at(self.position)? {
                 Err(reason) => (reason, 1),
                 Ok(header) => {
-                    let must_adjoin = has_overlap || (fault.is_some() && self.end >= self.compacted_end);
-                    let Some(reason) = self.misfit(&header, must_adjoin)? else { return Ok((Some(header), fault)) };
+                    let must_be_contiguous = has_overlap || (fault.is_some() && self.end >= self.compacted_end);
+                    let Some(reason) = self.neighbour_mismatch(&header, must_be_contiguous)? else {
+                        return Ok((Some(header), fault));
+                    };
                     has_overlap = true;
                     (reason, header.size() as u64)
                 }
@@ -329,13 +331,14 @@ impl Walk<'_> {
         };
 
         let base = header.base_offset();
-        let behind = position + header.size() as u64;
+        let batch_end = position + header.size() as u64;
         if !(self.end..self.limit).contains(&base) || !(base..self.limit).contains(&header.last_offset()) {
             return Ok(Err(format!("the offsets from {base} are not between {} and {}", self.end, self.limit)));
         }
 
         // A corrupt length must not cause a large allocation.
-        if behind > self.size || (header.size() > 16 * CHUNK && behind < self.size && self.header_at(behind)?.is_none())
+        if batch_end > self.size
+            || (header.size() > 16 * CHUNK && batch_end < self.size && self.header_at(batch_end)?.is_none())
         {
             return Ok(Err(format!("invalid batch size of {} bytes", header.size())));
         }
@@ -350,29 +353,29 @@ impl Walk<'_> {
     }
 
     /// Checks the base offset and the epoch of the current batch against its neighbours.
-    fn misfit(&mut self, header: &Header, must_adjoin: bool) -> io::Result<Option<String>> {
-        let behind = self.position + header.size() as u64;
-        let next = if behind < self.size { self.header_at(behind)? } else { None };
+    fn neighbour_mismatch(&mut self, header: &Header, must_be_contiguous: bool) -> io::Result<Option<String>> {
+        let batch_end = self.position + header.size() as u64;
+        let next = if batch_end < self.size { self.header_at(batch_end)? } else { None };
         let next = next.filter(|next| (self.end..self.limit).contains(&next.base_offset()));
-        let fits = match next.map(|next| next.base_offset()).or((behind == self.size).then_some(self.limit)) {
-            Some(next_base) if must_adjoin => next_base == header.next_offset(),
+        let fits = match next.map(|next| next.base_offset()).or((batch_end == self.size).then_some(self.limit)) {
+            Some(next_base) if must_be_contiguous => next_base == header.next_offset(),
             Some(next_base) => next_base >= header.next_offset() || header.base_offset() == self.end,
-            None => !must_adjoin,
+            None => !must_be_contiguous,
         };
         if !fits {
             return Ok(Some(format!("base offset {} does not fit the next batch", header.base_offset())));
         }
 
-        // A log that was copied into a recreated topic has whole runs of batches with other epochs.
-        let is_corrupt = has_other_epoch(&self.epochs, header)
-            && !self.follows_other_epoch
-            && !next.is_some_and(|next| has_other_epoch(&self.epochs, &next))
-            && !self.neighbours_in_other_segments(behind).any(|it| has_other_epoch(&self.epochs, &it));
+        // A log that was copied into a recreated topic has whole runs of batches with unexpected epochs.
+        let is_corrupt = has_unexpected_epoch(&self.epochs, header)
+            && !self.follows_unexpected_epoch
+            && !next.is_some_and(|next| has_unexpected_epoch(&self.epochs, &next))
+            && !self.neighbours_in_other_segments(batch_end).any(|it| has_unexpected_epoch(&self.epochs, &it));
         Ok(is_corrupt.then(|| format!("leader epoch {} differs from leader-epoch-checkpoint", header.leader_epoch())))
     }
 
-    /// The batches next to the current one, which ends at `behind`, that lie in other segments and can be read.
-    fn neighbours_in_other_segments(&self, behind: u64) -> impl Iterator<Item = Header> {
+    /// The batches next to the current one, which ends at `batch_end`, that lie in other segments and can be read.
+    fn neighbours_in_other_segments(&self, batch_end: u64) -> impl Iterator<Item = Header> {
         let headers = |index: usize, near: u64| {
             let segment = self.state.segments.get(index)?;
             let start = segment.indexed_position(near).ok()?;
@@ -384,7 +387,7 @@ impl Walk<'_> {
         };
 
         let previous = self.index.checked_sub(1).filter(|_| self.position == 0);
-        let next = (behind == self.size).then_some(self.index + 1);
+        let next = (batch_end == self.size).then_some(self.index + 1);
         let before = previous.and_then(|index| headers(index, u64::MAX)?.last());
         before.into_iter().chain(next.and_then(|index| headers(index, 0)?.next()))
     }

@@ -54,7 +54,7 @@ pub(crate) struct Health {
     pub(crate) run: RunJournal,
     pub(crate) journal: Journal,
     has_padding: AtomicBool,
-    /// Counts the logs and copies that were set aside.
+    /// The number of stray directories that were created.
     pub(crate) strays_added: AtomicUsize,
     failed: AtomicBool,
     pub(crate) slowness: Slowness,
@@ -80,11 +80,11 @@ impl fmt::Debug for SyncWatch {
 
 impl Health {
     /// Records that a log of the directory has padding.
-    pub(crate) fn note_padding(&self) {
+    pub(crate) fn set_padding_flag(&self) {
         self.has_padding.store(true, Ordering::Release);
     }
 
-    /// Returns and clears the flag that [`Health::note_padding`] sets.
+    /// Returns and clears the flag that [`Health::set_padding_flag`] sets.
     pub(crate) fn take_padding_flag(&self) -> bool {
         self.has_padding.swap(false, Ordering::AcqRel)
     }
@@ -103,7 +103,7 @@ impl Health {
     }
 
     /// Reports the duration of a log fsync.
-    pub(crate) fn synced_within(&self, time: Duration) {
+    pub(crate) fn record_sync_duration(&self, time: Duration) {
         if let Some(watch) = self.watch.get() {
             (watch.0)(time);
         }
@@ -151,7 +151,7 @@ impl Health {
     }
 
     /// Registers the reserve file, which can be deleted to free space.
-    pub(crate) fn hold_reserve(&self, disk: Disk, path: PathBuf) {
+    pub(crate) fn set_reserve(&self, disk: Disk, path: PathBuf) {
         *self.reserve.lock() = Some((disk, path));
     }
 

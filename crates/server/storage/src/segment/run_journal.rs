@@ -73,7 +73,8 @@ impl RunJournal {
         }
     }
 
-    /// Discards the file of a failed directory, but keeps its lists of segments. The failure may be a removed one.
+    /// Discards the file of a failed directory, but keeps its lists of segments. The failure may have been caused by a
+    /// removed segment.
     pub(crate) fn abandon(&self) {
         if let Some(open) = &*self.open.lock() {
             let _ = open.disk.rename(&open.path, &open.path.with_file_name(crate::names::FAILED_RUN));
@@ -95,8 +96,8 @@ impl RunJournal {
         *self.boot_file.lock() = Some((disk.clone(), path));
     }
 
-    /// The recovery of a log has failed, so it may still have the torn writes of a power failure.
-    pub(crate) fn note_unrecovered_log(&self) {
+    /// Records that the recovery of a log failed, so the log may still have the torn writes of a power failure.
+    pub(crate) fn record_unrecovered_log(&self) {
         self.has_unrecovered_log.store(true, Ordering::Relaxed);
     }
 
@@ -104,7 +105,7 @@ impl RunJournal {
         self.has_unrecovered_log.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn note_corrupt_batch(&self, partition: &TopicPartition, offset: Offset) {
+    pub(crate) fn record_corrupt_batch(&self, partition: &TopicPartition, offset: Offset) {
         self.corrupt_batches.lock().insert(partition.clone(), offset);
     }
 
@@ -112,7 +113,7 @@ impl RunJournal {
         self.corrupt_batches.lock().remove(partition)
     }
 
-    pub(crate) fn note_hole(&self, partition: &TopicPartition, offsets: Range<Offset>) {
+    pub(crate) fn record_hole(&self, partition: &TopicPartition, offsets: Range<Offset>) {
         self.holes.lock().push((partition.clone(), offsets));
     }
 
@@ -124,13 +125,13 @@ impl RunJournal {
         self.open.lock().as_ref().is_none_or(|open| open.length > open.max_length)
     }
 
-    /// Recovery has truncated an incomplete batch of a topic's log.
-    pub(crate) fn note_torn_log(&self) {
+    /// Records that recovery truncated an incomplete batch of a topic's log.
+    pub(crate) fn record_torn_log(&self) {
         self.has_torn_log.store(true, Ordering::Relaxed);
     }
 
-    /// Recovery has discarded intact batches, so the corrupt batch before them may have been complete once.
-    pub(crate) fn note_discarded_batches(&self) {
+    /// Records that recovery discarded intact batches, so the corrupt batch before them may have been complete once.
+    pub(crate) fn record_discarded_batches(&self) {
         self.has_discarded_batches.store(true, Ordering::Relaxed);
     }
 

@@ -39,7 +39,7 @@ impl Node {
         node
     }
 
-    /// A node that was stopped cleanly with this many records.
+    /// A node that was stopped cleanly with `count` records.
     fn stopped_with(count: usize) -> Node {
         let mut node = Node::new("t");
         node.append(count);
@@ -47,7 +47,7 @@ impl Node {
         node
     }
 
-    /// Starts the node. If it is running, that is a crash.
+    /// Starts the node. If the node is already running, this simulates a crash and a restart.
     fn start(&mut self) -> LoadedLogs {
         self.running = None;
         let directory = LogDirectory::open(&self.disk, &self.root, "c", 1, Clock::manual(NOW)).unwrap();
@@ -131,13 +131,13 @@ impl Node {
         self.backup().into_iter().filter_map(segment).collect()
     }
 
-    /// Removes the gap markers, as Kafka does when it opens the log, or an operator who accepts the gaps.
+    /// Removes the gap markers, as Kafka does when it opens the log and as an operator does to accept the gaps.
     fn accept_gaps(&self) {
         self.remove(crate::log::is_gap_marker);
     }
 
-    /// Makes the directory look as if Kafka had stopped in it.
-    fn forget_summary(&self) {
+    /// Makes the directory look as if Kafka had used it last.
+    fn remove_logs_checkpoint(&self) {
         self.disk.remove_file(&self.root.join(names::LOGS)).unwrap();
     }
 }
@@ -159,12 +159,12 @@ fn batches(offsets: std::ops::Range<Offset>) -> Vec<u8> {
 }
 
 #[test]
-fn missing_partition_is_reported_and_makes_the_stop_unclean() {
-    for is_kafkas in [false, true] {
+fn missing_partition_is_reported_and_makes_the_shutdown_unclean() {
+    for written_by_kafka in [false, true] {
         let mut node = Node::stopped_with(3);
         node.disk.remove_dir_all(&node.partition_path()).unwrap();
-        if is_kafkas {
-            node.forget_summary();
+        if written_by_kafka {
+            node.remove_logs_checkpoint();
         }
         let loaded = node.start();
         assert_eq!((loaded.missing, loaded.clean_broker_epoch), (vec![node.partition.clone()], None));
@@ -190,12 +190,12 @@ fn partition_that_was_never_written_or_was_deleted_is_not_missing() {
 }
 
 #[test]
-fn shortened_partition_makes_the_stop_unclean() {
-    for (segment, is_kafkas, end) in [(10, false, 10), (10, true, 10), (5, false, 13)] {
+fn shortened_partition_makes_the_shutdown_unclean() {
+    for (segment, written_by_kafka, end) in [(10, false, 10), (10, true, 10), (5, false, 13)] {
         let mut node = Node::stopped_with(13);
         node.remove_segment(segment);
-        if is_kafkas {
-            node.forget_summary();
+        if written_by_kafka {
+            node.remove_logs_checkpoint();
         }
         let loaded = node.start();
         assert_eq!((loaded.shortened, loaded.clean_broker_epoch), (vec![node.partition.clone()], None));
@@ -208,7 +208,7 @@ fn shortened_partition_makes_the_stop_unclean() {
 }
 
 #[test]
-fn corrupt_partition_makes_the_stop_unclean_and_is_not_truncated() {
+fn corrupt_partition_makes_the_shutdown_unclean_and_is_not_truncated() {
     for appended in [Vec::new(), batches(13..14)] {
         let mut node = Node::stopped_with(13);
         node.edit(&node.file(10, names::LOG), |content| {
@@ -225,13 +225,13 @@ fn corrupt_partition_makes_the_stop_unclean_and_is_not_truncated() {
     }
 }
 
-/// A broker that stops before it has registered closes its logs with the epoch that it found.
+/// A broker that stops before it has registered closes its logs with the broker epoch that it loaded at startup.
 #[test]
 fn clean_epoch_survives_a_start_that_writes_only_to_the_metadata_log() {
-    for is_kafkas in [false, true] {
+    for written_by_kafka in [false, true] {
         let mut node = Node::stopped_with(13);
-        if is_kafkas {
-            node.forget_summary();
+        if written_by_kafka {
+            node.remove_logs_checkpoint();
         }
         for round in 0..3 {
             let loaded = node.start();
@@ -267,7 +267,7 @@ fn log_ends_where_a_restored_copy_ends() {
 }
 
 #[test]
-fn copy_of_the_same_size_is_detected() {
+fn replaced_segment_of_the_same_size_is_detected() {
     let mut node = Node::stopped_with(3);
     node.edit(&node.file(0, names::LOG), |content| *content = [batches(0..2), batches(8..9)].concat());
     assert_eq!(node.start().failed.len(), 1, "the log has recorded no gap");
@@ -285,7 +285,7 @@ fn file_modified_in_place_is_detected_on_a_real_disk() {
     let stamps = || node.disk.list_with_stamps(&node.partition_path()).unwrap();
     let before = stamps();
     let file = node.disk.open(&node.file(0, names::LOG), Open::ReadWrite).unwrap();
-    // Modification times advance in ticks.
+    // Modification times have the resolution of a kernel tick, so write until the time changes.
     while stamps() == before {
         file.write_all_at(&[IoSlice::new(&batch_at(8))], batches(0..2).len() as u64).unwrap();
     }
@@ -293,7 +293,7 @@ fn file_modified_in_place_is_detected_on_a_real_disk() {
 }
 
 #[test]
-fn log_starts_at_the_first_segment_that_was_left() {
+fn log_starts_at_the_first_remaining_segment() {
     let mut node = Node::stopped_with(20);
     node.remove_segment(0);
     node.remove_segment(5);
@@ -319,14 +319,14 @@ fn restored_segments_are_served_although_retention_had_deleted_them() {
 }
 
 #[test]
-fn edited_log_start_checkpoint_counts() {
+fn edited_log_start_checkpoint_takes_effect() {
     let mut node = Node::stopped_with(7);
     node.edit(&node.root.join(names::LOG_STARTS), |content| *content = b"0\n1\nt 0 4\n".to_vec());
     node.start();
     assert_eq!(node.range(), (4, 7));
 }
 
-/// Kafka's quorum leaves the clean-shutdown marker in place.
+/// Kafka's KRaft controller leaves the clean-shutdown marker in place.
 #[test]
 fn records_that_kafka_appended_to_the_metadata_log_are_kept() {
     let mut node = Node::new(CLUSTER_METADATA);
@@ -342,7 +342,7 @@ fn records_that_kafka_appended_to_the_metadata_log_are_kept() {
 #[test]
 fn kafkas_empty_checkpoint_files_have_no_entries() {
     let mut node = Node::stopped_with(7);
-    node.forget_summary();
+    node.remove_logs_checkpoint();
     for name in [names::RECOVERY_POINTS, names::LOG_STARTS, names::HIGH_WATERMARKS, names::CLEANED_TO] {
         node.disk.write_replacing(&node.root.join(name), b"").unwrap();
     }
@@ -352,7 +352,7 @@ fn kafkas_empty_checkpoint_files_have_no_entries() {
 }
 
 #[test]
-fn invalid_time_index_is_rebuilt_and_retention_keeps_young_records() {
+fn invalid_time_index_is_rebuilt_and_retention_keeps_recent_records() {
     type Change = fn(&mut Vec<u8>);
     let changes: [Change; 5] = [
         |content| content.extend([0; 1200]),
@@ -362,12 +362,12 @@ fn invalid_time_index_is_rebuilt_and_retention_keeps_young_records() {
         Vec::clear,
     ];
     for (number, change) in changes.into_iter().enumerate() {
-        for is_kafkas in [false, true] {
+        for written_by_kafka in [false, true] {
             let mut node = Node::stopped_with(13);
             let before = node.backup();
             [0, 5, 10].iter().for_each(|&segment| node.edit(&node.file(segment, names::TIME_INDEX), change));
-            if is_kafkas {
-                node.forget_summary();
+            if written_by_kafka {
+                node.remove_logs_checkpoint();
             }
             node.start();
             assert!(node.log().retain(NOW + 1000).unwrap().is_none(), "change {number}");
@@ -404,7 +404,7 @@ fn change() -> impl Strategy<Value = Change> {
 }
 
 /// The intact batches of the segment files, read without the code under test.
-fn in_files(node: &Node) -> Vec<(Offset, Vec<u8>)> {
+fn batches_on_disk(node: &Node) -> Vec<(Offset, Vec<u8>)> {
     let mut found = Vec::new();
     for (_, content) in node.segments() {
         let intact = Batches::new(&content).map_while(Result::ok).take_while(BatchView::crc_is_valid);
@@ -413,9 +413,9 @@ fn in_files(node: &Node) -> Vec<(Offset, Vec<u8>)> {
     found
 }
 
-fn end_of_files(node: &Node) -> Offset {
+fn end_offset_on_disk(node: &Node) -> Offset {
     let last_segment = node.segments().last().map_or(0, |(base_offset, _)| *base_offset);
-    in_files(node).last().map_or(0, |(offset, _)| offset + 1).max(last_segment)
+    batches_on_disk(node).last().map_or(0, |(offset, _)| offset + 1).max(last_segment)
 }
 
 fn apply(node: &Node, change: &Change, backups: &[Backup]) {
@@ -437,7 +437,7 @@ fn apply(node: &Node, change: &Change, backups: &[Backup]) {
         Change::Shorten(bytes) => node.edit(&last, |content| content.truncate(content.len().saturating_sub(bytes))),
         Change::PadLastSegment(bytes) => node.edit(&last, |content| content.extend(vec![0; bytes])),
         Change::Append(count, rolls) => {
-            let end = end_of_files(node);
+            let end = end_offset_on_disk(node);
             let size = batch_at(0).len();
             let keep_intact = |content: &mut Vec<u8>| {
                 let intact = Batches::new(content).map_while(Result::ok).take_while(BatchView::crc_is_valid).count();
@@ -457,18 +457,19 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn log_is_what_its_files_contain(runs in prop::collection::vec((1..9usize, prop::collection::vec(change(), 0..3)), 1..6)) {
-        let (mut node, mut backups) = (Node::new("t"), Vec::new());
+    fn loaded_log_matches_its_files(runs in prop::collection::vec((1..9usize, prop::collection::vec(change(), 0..3)), 1..6)) {
+        let mut node = Node::new("t");
+        let mut backups = Vec::new();
         for (count, changes) in runs {
             node.append(count);
             backups.push(node.backup());
             node.stop();
             backups.push(node.backup());
-            let before = in_files(&node);
-            let end_before = end_of_files(&node);
+            let before = batches_on_disk(&node);
+            let end_before = end_offset_on_disk(&node);
             changes.iter().for_each(|change| apply(&node, change, &backups));
-            let expected = in_files(&node);
-            let range = (node.segments()[0].0, end_of_files(&node));
+            let expected = batches_on_disk(&node);
+            let range = (node.segments()[0].0, end_offset_on_disk(&node));
 
             let loaded = node.start();
             prop_assert!(loaded.failed.is_empty(), "{:?}", loaded.failed);

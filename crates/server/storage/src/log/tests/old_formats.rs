@@ -39,7 +39,7 @@ fn old_messages() -> Vec<Vec<u8>> {
     vec![record(0, 0, 0), record(0, 1, 1), wrapper(0, 2..5), record(1, 5, 5), wrapper(1, 6..9), record(1, 9, 9)]
 }
 
-/// A log whose first segment was written by an old Kafka.
+/// A log whose first segment was written by an old version of Kafka.
 fn with_old_segment(options: LogOptions) -> LogFixture {
     let mut fixture = LogFixture::new(options);
     fixture.disk.create_dir_all(&fixture.path("")).unwrap();
@@ -83,7 +83,7 @@ fn old_messages_survive_every_kind_of_start_and_are_served_unchanged() {
         assert_eq!(bytes_from(fixture.log(), 3, u32::MAX), from_wrapper, "{start}");
     }
     let report = verify_segment(&fixture.disk, &fixture.path(FIRST), |_, _| {}).unwrap();
-    assert_eq!((report.records, report.offsets, report.damages), (15, Some((0, 14)), vec![]));
+    assert_eq!((report.records, report.offsets, report.corruptions), (15, Some((0, 14)), vec![]));
 }
 
 #[test]
