@@ -136,7 +136,7 @@ impl Sender {
     }
 
     /// Fails a batch that is not in a window, and also fails its transaction.
-    fn abandon(&self, window_id: usize, serial: u64, reason: &str) {
+    pub(super) fn abandon(&self, window_id: usize, serial: u64, reason: &str) {
         let failed =
             SendError::Batch { partition: self.windows[window_id].queue.partition.clone(), reason: reason.to_owned() };
         if let Some(transactions) = &self.shared.transactions {

@@ -205,3 +205,27 @@ async fn abort_fails_a_record_that_the_sender_has_not_processed() {
         tokio::time::timeout(Duration::from_secs(20), aborted).await.expect("the abort does not wait for the record");
     assert_eq!(outcome.expect("no panic"), Err(SendError::Aborted));
 }
+
+#[tokio::test(start_paused = true)]
+async fn batch_that_cannot_be_encoded_prevents_the_commit() {
+    let fixture = Fixture::start().await;
+    if !fixture.has_transactions().await {
+        return;
+    }
+    let topic = fixture.topic(1).await;
+    let largest = i32::MAX as usize;
+    let config = ProducerConfig::new(fixture.servers.as_str()).transactional_id(unique("id"));
+    let producer = Producer::new(config.max_request_size(largest).buffer_memory(largest)).expect("valid");
+    producer.init_transactions().await.expect("the transactional id is unused");
+    producer.begin_transaction().expect("ready");
+    producer.send(ProducerRecord::to(&topic).value("x")).await.expect("accepted").await.expect("written");
+
+    // This record is within the producer's limits, and too large for a batch. Its pages are never touched.
+    let value = vec![0u8; largest - 85];
+    let record = ProducerRecord::to(&topic).value(&value);
+    let delivery = producer.send(record).await.expect("accepted");
+    assert!(matches!(delivery.await, Err(SendError::Batch { .. })));
+
+    assert!(producer.commit_transaction().await.is_err(), "the transaction lacks a record");
+    producer.abort_transaction().await.expect("aborted");
+}

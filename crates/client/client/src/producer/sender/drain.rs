@@ -7,8 +7,6 @@ use types::NodeId;
 
 use super::{Due, Sender};
 use crate::producer::accumulator::{OpenBatch, Readiness};
-use crate::producer::delivery::BatchOutcome;
-use crate::producer::error::SendError;
 use crate::producer::identity::Identity;
 use crate::producer::window::{BatchState, Next, SentBatch};
 
@@ -78,13 +76,11 @@ impl Sender {
         let bytes = match built {
             Ok(bytes) => bytes,
             Err(error) => {
-                let partition = window.queue.partition.clone();
                 if identity != Identity::NONE {
                     // The sequence number was not used, so the next batch gets it.
                     window.next_sequence = base_sequence;
                 }
-                let failed = SendError::Batch { partition, reason: error.to_string() };
-                self.shared.accumulator.complete(serial, BatchOutcome::Failed(failed));
+                self.abandon(window_id, serial, &error.to_string());
                 return None;
             }
         };
