@@ -86,3 +86,16 @@ async fn condition_of_a_connector_needs_describe_on_that_connector() {
     let listed = list(&mut alice, &Subject::default()).await.conditions;
     assert_eq!(Vec::from_iter(listed.iter().map(|it| it.subject.connector.as_deref())), [Some("b")]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn one_request_gets_both_fitness_and_client_metrics() {
+    testkit::simulate();
+    let broker = TestBroker::secured_with(&[]).await;
+    let mut admin = Client::login(broker.sasl_address(), "admin").await;
+    let mut request = DescribeActivityRequest::default();
+    request.set_wants_fitness(true);
+    request.set_wants_client_metrics(true);
+
+    let response = admin.ask(0, &request).await;
+    assert!(response.fitness().is_some() && response.client_metrics().is_some());
+}

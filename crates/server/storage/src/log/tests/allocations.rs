@@ -61,7 +61,7 @@ fn produce(log: &Log, append: &Append) {
 
 /// A log whose next writes go into the tail cache.
 fn log_with_tail_reader(tail_limit: usize) -> LogFixture {
-    let fixture = LogFixture::new(super::tail::with_tail_limit(tail_limit));
+    let fixture = LogFixture::new(tail::with_tail_limit(tail_limit));
     fixture.log().read(0, u32::MAX, true, Isolation::LogEnd).unwrap();
     fixture
 }
