@@ -33,7 +33,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn waits_overlap_and_outcomes_keep_their_order() {
-        let begun = Instant::now();
+        let start = Instant::now();
         let after = |seconds| -> Boxed<'_, u64> {
             Box::pin(async move {
                 sleep(Duration::from_secs(seconds)).await;
@@ -41,6 +41,6 @@ mod tests {
             })
         };
         assert_eq!(join_all(vec![after(3), after(1), after(2)]).await, [3, 1, 2]);
-        assert_eq!(begun.elapsed().as_secs(), 3);
+        assert_eq!(start.elapsed().as_secs(), 3);
     }
 }

@@ -407,7 +407,7 @@ mod tests {
         for id in 1..200 {
             unauthenticated.push(entry(&all, id, 1, false));
             assert!(!client.is_evicted() && !unauthenticated[unauthenticated.len() - 1].is_evicted());
-            unauthenticated.retain(|newcomer| !newcomer.is_evicted());
+            unauthenticated.retain(|it| !it.is_evicted());
             assert!(all.0.account.used() <= 80 * STEP);
         }
     }
@@ -433,8 +433,8 @@ mod tests {
     #[test]
     fn large_client_does_not_prevent_authentication() {
         let all = OpenConnections::new(Account::new(80 * STEP));
-        let (newcomer, client) = (entry(&all, 1, 2, false), entry(&all, 2, 79, true));
-        assert!(client.is_evicted() && !newcomer.is_evicted());
+        let (unauthenticated, client) = (entry(&all, 1, 2, false), entry(&all, 2, 79, true));
+        assert!(client.is_evicted() && !unauthenticated.is_evicted());
     }
 
     #[test]

@@ -39,7 +39,7 @@ pub enum Input {
         correlation: u64,
         /// The response or its top-level error: `BROKER_NOT_AVAILABLE` if the peer is unreachable,
         /// `UNSUPPORTED_VERSION` if it does not support the request.
-        reply: Result<Response, ErrorCode>,
+        result: Result<Response, ErrorCode>,
     },
     /// The driver appended records in the epoch that `append_epoch()` returned.
     Appended {

@@ -122,7 +122,7 @@ impl Quorum {
         let is_this_cluster =
             !matches!(&input, Input::Request { request, .. } if !self.is_this_cluster(request.cluster_id()));
         let Some(sender) = sender.filter(|_| is_this_cluster) else { return self.step(now, input, out) };
-        if self.is_unrelated(sender) || matches!(input, Input::Response { reply: Err(UNRELATED), .. }) {
+        if self.is_unrelated(sender) || matches!(input, Input::Response { result: Err(UNRELATED), .. }) {
             let input = self.reject(sender, input, out);
             return self.step(now, input, out);
         }
@@ -130,7 +130,7 @@ impl Quorum {
         // An empty replica adopts the sender's origin with its epoch, so that it never spreads the epoch without the
         // origin.
         let is_first_contact = self.log.end_offset() == 0 && sender.voters.contains(&sender.node_id);
-        let continues_log = matches!(&input, Input::Response { reply: Ok(Response::Fetch(fetch)), .. }
+        let continues_log = matches!(&input, Input::Response { result: Ok(Response::Fetch(fetch)), .. }
             if fetch.error.is_none() && fetch.diverging.is_none());
         if is_first_contact || continues_log {
             self.history.origin = self.history.origin.or(sender.origin);
@@ -174,7 +174,7 @@ impl Quorum {
                 if self.election.leader_id == Some(from) {
                     self.history.rejected_epoch = Some(self.election.epoch);
                 }
-                Input::Response { from, correlation, reply: Err(ErrorCode::BrokerNotAvailable) }
+                Input::Response { from, correlation, result: Err(ErrorCode::BrokerNotAvailable) }
             }
             other => other,
         }

@@ -197,15 +197,15 @@ impl Quorum {
         now: Now,
         from: NodeId,
         correlation: u64,
-        reply: Result<Response, ErrorCode>,
+        result: Result<Response, ErrorCode>,
         out: &mut Vec<Output>,
     ) {
         let Some(kind) = self.connections.complete(from, correlation) else { return };
-        if reply.is_err() {
+        if result.is_err() {
             self.confirm_leader_loss(now, from);
         }
 
-        let progress = match (kind, reply) {
+        let progress = match (kind, result) {
             (RequestKind::PreVote | RequestKind::Vote, Ok(Response::Vote(response))) => {
                 self.on_vote_response(now, from, &response, out)
             }
@@ -394,7 +394,7 @@ impl Machine for Quorum {
         match input {
             Input::Tick => {}
             Input::Request { ticket, listener, request } => self.handle_request(now, ticket, listener, request, out),
-            Input::Response { from, correlation, reply } => self.handle_response(now, from, correlation, reply, out),
+            Input::Response { from, correlation, result } => self.handle_response(now, from, correlation, result, out),
             Input::Appended { epoch, end_offset } => self.on_appended(epoch, end_offset, out),
             Input::LogSynced { end_offset, epoch } => self.on_log_synced(end_offset, epoch, out),
             Input::SnapshotStored(snapshot) => self.log.snapshot_stored(snapshot),

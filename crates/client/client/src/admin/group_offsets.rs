@@ -16,7 +16,7 @@ use crate::group::{CommittedOffset, commit_parts};
 use crate::join_all::Boxed;
 
 /// The last versions of OffsetCommit and OffsetFetch that identify topics by name; later ones use topic ids.
-const NAMES_UNTIL: i16 = 9;
+const LAST_VERSION_WITH_TOPIC_NAMES: i16 = 9;
 /// The first version of OffsetFetch that supports several groups.
 const GROUPS_SINCE: i16 = 8;
 /// The first version of OffsetFetch with `require_stable`.
@@ -52,7 +52,9 @@ impl Admin {
         is_stable: bool,
     ) -> Boxed<'a, Result<Each<TopicPartition, Option<CommittedOffset>>, AdminError>> {
         Box::pin(async move {
-            let call = Call::new("list_group_offsets", is_coordinator_change).at_most(NAMES_UNTIL).keys_per_request(1);
+            let call = Call::new("list_group_offsets", is_coordinator_change)
+                .at_most(LAST_VERSION_WITH_TOPIC_NAMES)
+                .keys_per_request(1);
             let build = |groups: &[String], version| {
                 let topics = partitions.map(by_topic);
                 let group_id: Str = groups.first().map(Into::into).unwrap_or_default();
@@ -134,7 +136,8 @@ impl Admin {
         groups: &'a [String],
     ) -> Boxed<'a, Each<String, BTreeMap<TopicPartition, Offset>>> {
         Box::pin(async move {
-            let call = Call::new("list_offsets_of_groups", is_coordinator_change).at_most(NAMES_UNTIL);
+            let call =
+                Call::new("list_offsets_of_groups", is_coordinator_change).at_most(LAST_VERSION_WITH_TOPIC_NAMES);
             let build = |groups: &[String], version: i16| {
                 if version < GROUPS_SINCE {
                     return Err(AdminError::refused(ErrorCode::UnsupportedVersion));
@@ -198,7 +201,9 @@ impl Admin {
         group: &str,
         offsets: BTreeMap<TopicPartition, CommittedOffset>,
     ) -> Result<Each<TopicPartition, ()>, AdminError> {
-        let call = Call::new("alter_group_offsets", is_coordinator_change).at_most(NAMES_UNTIL).keys_per_request(1);
+        let call = Call::new("alter_group_offsets", is_coordinator_change)
+            .at_most(LAST_VERSION_WITH_TOPIC_NAMES)
+            .keys_per_request(1);
         let build = |groups: &[String], _| {
             let topics = by_topic(offsets.keys()).into_iter().map(|(name, partitions)| {
                 let partitions = partitions.into_iter().map(|partition_index| {

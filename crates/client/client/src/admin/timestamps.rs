@@ -19,7 +19,7 @@ const MAX_DECOMPRESSED_BYTES: u64 = 8 << 20;
 const MAX_HEADERS: i32 = 10_000;
 
 /// The last version of Fetch that identifies topics by name.
-const NAMES_UNTIL: i16 = 12;
+const LAST_VERSION_WITH_TOPIC_NAMES: i16 = 12;
 /// The bytes fetched for each partition. A partition whose batch does not fit is fetched again with the next size.
 const PARTITION_BYTES: [i32; 3] = [16 << 10, 128 << 10, 2 << 20];
 /// The maximum size of one response.
@@ -112,7 +112,7 @@ impl Admin {
             probes
         };
 
-        let call = Call::new("record_timestamps", is_retriable).at_most(NAMES_UNTIL);
+        let call = Call::new("record_timestamps", is_retriable).at_most(LAST_VERSION_WITH_TOPIC_NAMES);
         let keys: Vec<TopicPartition> = offsets.keys().cloned().collect();
         self.rounds(call, Route::Leader(TopicPartition::clone), keys, build, read).await
     }

@@ -76,8 +76,8 @@ struct MetadataFailure {
 }
 
 impl MetadataFailure {
-    fn rejected_login(&self) -> Option<&RequestError> {
-        (self.is_final && self.error.is_rejected_login()).then_some(&self.error)
+    fn authentication_failure(&self) -> Option<&RequestError> {
+        (self.is_final && self.error.is_authentication_failure()).then_some(&self.error)
     }
 }
 
@@ -278,17 +278,18 @@ impl Cluster {
 
     /// The error of the last metadata request, if authentication has failed at all bootstrap addresses for
     /// `request.timeout.ms`. A shorter failure may be caused by a broker that lacks a new signing key or password.
-    pub(crate) fn rejected_login(&self) -> Option<RequestError> {
-        self.shared().last_failure.borrow().as_ref().filter(|it| it.is_persistent)?.rejected_login().cloned()
+    pub(crate) fn authentication_failure(&self) -> Option<RequestError> {
+        self.shared().last_failure.borrow().as_ref().filter(|it| it.is_persistent)?.authentication_failure().cloned()
     }
 
     /// Calls `notify` whenever authentication has failed at all bootstrap addresses. Only a new metadata request starts
     /// the next attempt, so this function does not wait for the failure to persist.
-    pub(crate) fn on_rejected_login<F: Fn()>(&self, notify: F) -> impl Future<Output = ()> + use<F> {
+    pub(crate) fn on_authentication_failure<F: Fn()>(&self, notify: F) -> impl Future<Output = ()> + use<F> {
         let mut last_failure = self.shared().last_failure.subscribe();
         async move {
             while last_failure.changed().await.is_ok() {
-                if last_failure.borrow_and_update().as_ref().and_then(MetadataFailure::rejected_login).is_some() {
+                if last_failure.borrow_and_update().as_ref().and_then(MetadataFailure::authentication_failure).is_some()
+                {
                     notify();
                 }
             }

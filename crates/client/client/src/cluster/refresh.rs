@@ -74,7 +74,8 @@ pub(super) async fn refresh_loop(shared: Arc<Shared>) {
                     let last = progress.final_failure(&shared).or_else(|| gives_up.then(|| error.clone()));
                     let is_final = last.is_some();
                     if broker.node().is_none() {
-                        rejected_since = error.is_rejected_login().then(|| rejected_since.unwrap_or_else(Instant::now));
+                        rejected_since =
+                            error.is_authentication_failure().then(|| rejected_since.unwrap_or_else(Instant::now));
                     }
                     shared.last_failure.send_replace(Some(MetadataFailure {
                         error: last.unwrap_or(error),

@@ -57,7 +57,7 @@ impl fmt::Debug for Login {
 
 impl Login {
     /// Returns the secret and its generation, if the application renews the secret after it expires.
-    pub(crate) fn awaited_secret(&self) -> Option<(Secret, u64)> {
+    pub(crate) fn renewable_secret(&self) -> Option<(Secret, u64)> {
         let (Credential::Password { password: secret, .. } | Credential::Token(secret)) = &self.credential else {
             return None;
         };

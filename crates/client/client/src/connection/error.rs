@@ -229,7 +229,7 @@ impl RequestError {
         matches!(self, RequestError::Disconnected { reason, .. } if reason.ends_with(super::task::SASL_HINT))
     }
 
-    pub(crate) fn is_rejected_login(&self) -> bool {
+    pub(crate) fn is_authentication_failure(&self) -> bool {
         matches!(self, RequestError::Connect(ConnectError { reason: ConnectFailure::Authentication(_), .. }))
     }
 

@@ -13,9 +13,9 @@ use crate::config::{Credential, Login, Secret};
 impl Login {
     /// A new exchange with the server at `address`. This fetches a token or a ticket if no valid one is cached.
     pub(super) async fn begin(&self, address: &str) -> Result<Exchange, ConnectFailure> {
-        let awaited = self.awaited_secret();
+        let renewable_secret = self.renewable_secret();
         // The same secret would only be rejected again.
-        if let Some(cause) = awaited.as_ref().and_then(|(secret, _)| secret.rejection()) {
+        if let Some(cause) = renewable_secret.as_ref().and_then(|(secret, _)| secret.rejection()) {
             return Err(ConnectFailure::NoToken(cause));
         }
 
@@ -56,7 +56,7 @@ impl Login {
             }
         };
         let msk = if let Credential::Msk(login) = &self.credential { Some(login.clone()) } else { None };
-        Ok(Exchange { mechanism: self.mechanism, first: first.into(), expected, msk, awaited })
+        Ok(Exchange { mechanism: self.mechanism, first: first.into(), expected, msk, renewable_secret })
     }
 }
 
@@ -84,7 +84,8 @@ pub(super) struct Exchange {
     pub(super) first: Bytes,
     expected: Expected,
     msk: Option<Arc<MskLogin>>,
-    awaited: Option<(Secret, u64)>,
+    /// The secret and its generation, if the application renews the secret after it expires.
+    renewable_secret: Option<(Secret, u64)>,
 }
 
 /// What the server's next token must be.
@@ -107,7 +108,7 @@ enum Expected {
 impl Exchange {
     /// Converts the server's error message to a failure. Some MSK authentication errors are retriable.
     pub(super) fn rejected(&self, message: String) -> ConnectFailure {
-        if let Some((secret, generation)) = &self.awaited {
+        if let Some((secret, generation)) = &self.renewable_secret {
             secret.record_rejection(*generation, &message);
             return ConnectFailure::NoToken(message);
         }

@@ -7,12 +7,12 @@ mod authenticate;
 mod dial;
 mod error;
 mod exchange;
+mod failover_watch;
 mod handshake;
 mod inbox;
 mod outbox;
 pub mod raw;
 mod renewal;
-mod silence;
 mod task;
 mod throttle;
 mod traffic;
@@ -31,15 +31,15 @@ use wire::{ApiKey, Message, Request};
 
 pub(crate) use dial::{Dialer, ServerKind};
 pub use error::{ConnectError, ConnectFailure, RequestError};
+pub(crate) use failover_watch::{FailoverCheck, LATE_AFTER};
 pub(crate) use handshake::api_versions_request;
-pub(crate) use silence::{FailoverCheck, LATE_AFTER};
 pub use traffic::{Count, Traffic};
 pub use versions::Features;
 pub(crate) use versions::Versions;
 
 use crate::config::ClientConfig;
+use failover_watch::FailoverWatch;
 use renewal::Renewal;
-use silence::Silence;
 use task::{Command, Limits, Task};
 use throttle::Throttle;
 use traffic::OpenConnection;
@@ -125,7 +125,7 @@ impl Connection {
             idle: config.connections_max_idle,
             renewal,
             has_sasl: config.security_protocol.has_sasl(),
-            silence: failover.map(Silence::new),
+            failover_watch: failover.map(FailoverWatch::new),
         };
 
         let open = OpenConnection::new(traffic);
@@ -211,15 +211,15 @@ impl Connection {
         self.read::<R>(version, frame)
     }
 
-    /// Queues a request. Its response is sent to `reply`. Requests are sent in queue order.
+    /// Queues a request. Its response is sent to `target`. Requests are sent in queue order.
     pub(crate) async fn send<R: Request>(
         &self,
         version: i16,
         request: &R,
         timeout: Duration,
-        reply: ResponseTarget,
+        target: ResponseTarget,
     ) -> Result<(), RequestError> {
-        let command = self.command(version, request, timeout, reply)?;
+        let command = self.command(version, request, timeout, target)?;
         self.0.commands.send(command).await.map_err(|_| self.disconnected(R::API, "it was closed"))
     }
 
@@ -229,9 +229,9 @@ impl Connection {
         version: i16,
         request: &R,
         timeout: Duration,
-        reply: ResponseTarget,
+        target: ResponseTarget,
     ) -> Result<(), RequestError> {
-        let command = self.command(version, request, timeout, reply)?;
+        let command = self.command(version, request, timeout, target)?;
         self.0.commands.try_send(command).map_err(|_| self.disconnected(R::API, "it accepts no more requests"))
     }
 
@@ -240,7 +240,7 @@ impl Connection {
         version: i16,
         request: &R,
         timeout: Duration,
-        reply: ResponseTarget,
+        target: ResponseTarget,
     ) -> Result<Command, RequestError> {
         let shared = &self.0;
         let correlation = shared.next_correlation.fetch_add(1, Ordering::Relaxed) & i32::MAX;
@@ -251,7 +251,7 @@ impl Connection {
             reason: error.to_string(),
         })?;
         let deadline = Instant::now() + timeout;
-        Ok(Command { api: R::API, correlation, frame, timeout, deadline, reply })
+        Ok(Command { api: R::API, correlation, frame, timeout, deadline, target })
     }
 
     /// Decodes a response and records its throttle time.

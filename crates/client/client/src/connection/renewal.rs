@@ -71,7 +71,7 @@ impl Renewal {
         lifetime: Duration,
     ) -> Renewal {
         Renewal {
-            is_lazy: login.awaited_secret().is_some(),
+            is_lazy: login.renewable_secret().is_some(),
             login,
             address: address.to_owned(),
             versions: versions.clone(),
@@ -184,7 +184,7 @@ impl SaslTransport for TaskTransport {
             frame,
             timeout,
             deadline,
-            reply: ResponseTarget::One(sender),
+            target: ResponseTarget::One(sender),
         };
         // An error means that the connection has closed, which the next line reports.
         let _ = self.requests.send(command).await;

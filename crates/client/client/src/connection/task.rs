@@ -1,7 +1,7 @@
 //! The task that owns a connection's socket.
 //!
 //! ```text
-//!  queue ──▶ outbox ──writev──▶ socket ──read──▶ inbox ──▶ in flight (front first) ──▶ reply
+//!  queue ──▶ outbox ──writev──▶ socket ──read──▶ inbox ──▶ in flight (front first) ──▶ caller
 //! ```
 //!
 //! Each poll writes all queued requests together and delivers all complete responses. One timer tracks the earliest
@@ -22,10 +22,10 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, Sleep};
 use wire::{ApiKey, Encoded};
 
+use super::failover_watch::{FailoverWatch, REPLACED};
 use super::inbox::Inbox;
 use super::outbox::Outbox;
 use super::renewal::{Event, Renewal};
-use super::silence::{REPLACED, Silence};
 use super::throttle::Throttle;
 use super::traffic::OpenConnection;
 use super::{Peer, RequestError, ResponseTarget};
@@ -41,7 +41,7 @@ pub(super) struct Command {
     pub(super) frame: Encoded,
     pub(super) timeout: Duration,
     pub(super) deadline: Instant,
-    pub(super) reply: ResponseTarget,
+    pub(super) target: ResponseTarget,
 }
 
 /// A request that was sent.
@@ -50,7 +50,7 @@ struct PendingRequest {
     correlation: i32,
     timeout: Duration,
     deadline: Instant,
-    reply: ResponseTarget,
+    target: ResponseTarget,
 }
 
 /// Why a connection ended.
@@ -87,7 +87,7 @@ pub(super) struct Task<S> {
     /// True until the first response on a connection without SASL. A SASL listener responds to ApiVersions, and closes
     /// the connection on the next request.
     may_need_sasl: bool,
-    silence: Option<Silence>,
+    failover_watch: Option<FailoverWatch>,
     open: OpenConnection,
 }
 
@@ -104,7 +104,7 @@ pub(super) struct Limits {
     /// Whether the connection uses SASL.
     pub(super) has_sasl: bool,
     /// Closes the connection early after a failover.
-    pub(super) silence: Option<Silence>,
+    pub(super) failover_watch: Option<FailoverWatch>,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
@@ -133,7 +133,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
             deferred: None,
             last_use: Instant::now(),
             may_need_sasl: !limits.has_sasl,
-            silence: limits.silence,
+            failover_watch: limits.failover_watch,
             open,
         }
     }
@@ -181,7 +181,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
 
             progress |= self.renew(context);
             match self.outbox.poll_flush(&mut self.stream, context) {
-                Poll::Ready(Ok(())) => self.unsent.drain(..).for_each(|sent| sent.reply.send(Ok(Bytes::new()))),
+                Poll::Ready(Ok(())) => self.unsent.drain(..).for_each(|sent| sent.target.send(Ok(Bytes::new()))),
                 Poll::Ready(Err(error)) => return Poll::Ready(CloseReason::Broken(error.to_string())),
                 Poll::Pending => {}
             }
@@ -208,12 +208,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
     }
 
     fn poll_silence(&mut self, context: &mut Context<'_>) -> Poll<CloseReason> {
-        let Some(silence) = &mut self.silence else { return Poll::Pending };
+        let Some(failover_watch) = &mut self.failover_watch else { return Poll::Pending };
         if self.waiting.is_empty() && self.unsent.is_empty() {
-            silence.end();
+            failover_watch.end();
             return Poll::Pending;
         }
-        silence.poll_replaced(context, &self.throttle).map(|()| CloseReason::Replaced)
+        failover_watch.poll_replaced(context, &self.throttle).map(|()| CloseReason::Replaced)
     }
 
     fn is_renewing(&self) -> bool {
@@ -238,7 +238,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
     }
 
     fn begin(&mut self, command: Command) {
-        let Command { api, correlation, frame, timeout, deadline, reply } = command;
+        let Command { api, correlation, frame, timeout, deadline, target } = command;
         self.open.0.requests.add(1);
         self.open.0.sent_bytes.add(frame.length());
         self.outbox.push(frame);
@@ -246,8 +246,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
         if deadline < self.timer.deadline() {
             self.timer.as_mut().reset(deadline);
         }
-        let request = PendingRequest { api, correlation, timeout, deadline, reply };
-        match request.reply {
+        let request = PendingRequest { api, correlation, timeout, deadline, target };
+        match request.target {
             ResponseTarget::NoResponse(..) => self.unsent.push(request),
             ResponseTarget::One(_) | ResponseTarget::Tagged(..) => self.waiting.push_back(request),
         }
@@ -261,8 +261,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
             if read.map_err(|error: io::Error| error.to_string())? == 0 {
                 return Err("the server closed it".to_owned());
             }
-            if let Some(silence) = &mut self.silence {
-                silence.end();
+            if let Some(failover_watch) = &mut self.failover_watch {
+                failover_watch.end();
             }
             while let Some(frame) = self.inbox.next_frame().map_err(|error| error.0)? {
                 self.deliver_response(frame)?;
@@ -285,7 +285,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
             self.waiting.push_front(front);
             return Err("the server sent a response out of order".to_owned());
         }
-        front.reply.send(Ok(frame));
+        front.target.send(Ok(frame));
         Ok(())
     }
 
@@ -322,9 +322,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
         for waiting in std::mem::take(&mut self.waiting).into_iter().chain(std::mem::take(&mut self.unsent)) {
             let is_timed_out =
                 matches!(close_reason, CloseReason::TimedOut) && self.effective_deadline(&waiting) <= now;
-            let PendingRequest { api, timeout, reply, .. } = waiting;
+            let PendingRequest { api, timeout, target, .. } = waiting;
             let timed_out = RequestError::TimedOut { api, peer: peer.clone(), after: timeout };
-            reply.send(Err(if is_timed_out { timed_out } else { disconnected(api) }));
+            target.send(Err(if is_timed_out { timed_out } else { disconnected(api) }));
         }
 
         self.in_flight.store(0, Ordering::Relaxed);
@@ -332,7 +332,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
         // Another thread may have reserved a slot in the closed queue. `recv` waits for its request; `try_recv` would
         // not.
         while let Some(command) = self.commands.recv().await {
-            command.reply.send(Err(disconnected(command.api)));
+            command.target.send(Err(disconnected(command.api)));
         }
     }
 }

@@ -19,7 +19,7 @@ use crate::connection::{Connection, RequestError};
 use crate::group::{CommittedOffset, ConsumerGroupMetadata, commit_parts};
 
 /// The last versions of both requests that identify topics by name; later ones use topic ids.
-const NAMES_UNTIL: i16 = 9;
+const LAST_VERSION_WITH_TOPIC_NAMES: i16 = 9;
 /// The first OffsetFetch versions with `require_stable` and with several groups.
 const STABLE_SINCE: i16 = 7;
 const GROUPS_SINCE: i16 = 8;
@@ -175,7 +175,11 @@ impl Committer {
         topics: Vec<CommitTopic>,
     ) -> Result<(), AttemptError> {
         // A commit by name would also apply to a topic that has been recreated since the records were read.
-        let max_version = if topics.iter().any(|it| it.topic_id.is_zero()) { NAMES_UNTIL } else { NAMES_UNTIL + 1 };
+        let max_version = if topics.iter().any(|it| it.topic_id.is_zero()) {
+            LAST_VERSION_WITH_TOPIC_NAMES
+        } else {
+            LAST_VERSION_WITH_TOPIC_NAMES + 1
+        };
         let request = OffsetCommitRequest {
             group_id: (&member.group_id).into(),
             generation_id_or_member_epoch: member.generation_id,
@@ -231,7 +235,7 @@ impl Committer {
         // may still change the offsets.
         let as_member = self.protocol == GroupProtocol::Consumer && member.generation_id >= 0;
         let exchange = async {
-            let version = connection.version::<OffsetFetchRequest>(NAMES_UNTIL)?;
+            let version = connection.version::<OffsetFetchRequest>(LAST_VERSION_WITH_TOPIC_NAMES)?;
             let request = fetch_request(&member, as_member, partitions, version);
             connection.request_version(version, &request, self.cluster.config().request_timeout).await
         };

@@ -26,7 +26,7 @@ use crate::connection::{Connection, Outcome, RequestError, ResponseTarget};
 use crate::long_wait::LongWait;
 
 /// The last Fetch version that identifies topics by name; later ones use topic ids.
-const NAMES_UNTIL: i16 = 12;
+const LAST_VERSION_WITH_TOPIC_NAMES: i16 = 12;
 
 /// The state of each assigned partition.
 pub(super) type PartitionStates = BTreeMap<TopicPartition, PartitionState>;
@@ -228,7 +228,7 @@ impl Fetcher {
         };
 
         let all_have_ids = wanted.values().all(|requested| !requested.topic_id.is_zero());
-        let max_version = if all_have_ids { i16::MAX } else { NAMES_UNTIL };
+        let max_version = if all_have_ids { i16::MAX } else { LAST_VERSION_WITH_TOPIC_NAMES };
         let version = match connection.version::<FetchRequest>(max_version) {
             Ok(version) => version,
             Err(error) => return self.fail(error),
@@ -315,7 +315,7 @@ impl Fetcher {
                 self.cluster.refresh();
                 // Older connections may still work, so other requests may never report an authentication failure.
                 let error = RequestError::from(error);
-                if error.is_rejected_login() {
+                if error.is_authentication_failure() {
                     let now = Instant::now();
                     let auth_failures = broker
                         .auth_failures
@@ -391,7 +391,7 @@ impl Fetcher {
         let mut errors = Vec::new();
         let names = self.brokers.get(&in_flight.node).map(|broker| broker.session.topic_names()).unwrap_or_default();
         for topic in response.responses {
-            let name = if in_flight.version > NAMES_UNTIL {
+            let name = if in_flight.version > LAST_VERSION_WITH_TOPIC_NAMES {
                 names.get(&topic.topic_id).cloned()
             } else {
                 Some(Arc::from(&*topic.topic))
@@ -538,7 +538,7 @@ fn limit(bytes: usize) -> i32 {
 }
 
 fn request(config: &ConsumerConfig, session: SessionRequest, version: i16) -> FetchRequest {
-    let by_id = version > NAMES_UNTIL;
+    let by_id = version > LAST_VERSION_WITH_TOPIC_NAMES;
     let mut topics: Vec<Topic> = Vec::new();
     for (partition, requested) in session.requested {
         let data = Partition {

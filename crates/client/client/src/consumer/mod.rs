@@ -443,7 +443,7 @@ fn watch(cluster: &Cluster, changed: mpsc::Sender<()>) -> impl Future<Output = (
     let mut changes = cluster.metadata_changes();
     let rejected = changed.clone();
     // A full channel already wakes the consumer.
-    let rejections = cluster.on_rejected_login(move || _ = rejected.try_send(()));
+    let rejections = cluster.on_authentication_failure(move || _ = rejected.try_send(()));
     let changes = async move {
         while changes.changed().await.is_ok() && !matches!(changed.try_send(()), Err(TrySendError::Closed(()))) {}
     };

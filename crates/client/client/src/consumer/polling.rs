@@ -171,7 +171,7 @@ impl Consumer {
             self.fetcher.due = true;
         }
         while let Poll::Ready(Some(())) = self.metadata_changed.poll_recv(context) {
-            if let Some(error) = self.cluster.rejected_login() {
+            if let Some(error) = self.cluster.authentication_failure() {
                 self.pending_errors.add(error.into());
             }
             self.fetcher.due = true;

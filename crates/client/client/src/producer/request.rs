@@ -110,7 +110,7 @@ impl Sender {
     ) {
         let tag = self.next_tag;
         self.next_tag += 1;
-        let reply = match self.shared.config.acks {
+        let target = match self.shared.config.acks {
             Acks::None => ResponseTarget::NoResponse(tag, self.response_sender.clone()),
             Acks::Leader | Acks::All => ResponseTarget::Tagged(tag, self.response_sender.clone()),
         };
@@ -119,7 +119,7 @@ impl Sender {
         let picked = connection.version::<ProduceRequest>(at_most);
         let version = picked.as_ref().copied().unwrap_or_default();
         let sent = match picked {
-            Ok(version) => connection.send(version, &request, timeout, reply).await,
+            Ok(version) => connection.send(version, &request, timeout, target).await,
             Err(error) => Err(error),
         };
 

@@ -59,7 +59,7 @@ struct State {
     phase: Phase,
     identity: Identity,
     /// Whether the coordinator may know of the transaction, so that EndTxn is required.
-    begun: bool,
+    is_started: bool,
     /// Counts transactions, so that the sender can detect state left from an earlier one.
     number: u64,
     /// Whether an abort must bump the epoch.
@@ -98,7 +98,7 @@ impl Transactions {
         let state = State {
             phase: Phase::Uninitialized,
             identity: Identity::NONE,
-            begun: false,
+            is_started: false,
             number: 0,
             bump: false,
             implicit: false,
@@ -136,7 +136,7 @@ impl Transactions {
             return Permission::Wait;
         }
         if state.implicit {
-            state.begun = true;
+            state.is_started = true;
         }
         if in_transaction || state.implicit { Permission::Send } else { Permission::AddPartitionFirst }
     }
@@ -209,7 +209,7 @@ impl Transactions {
         match &state.phase {
             Phase::Ready => {
                 state.phase = Phase::Open;
-                state.begun = false;
+                state.is_started = false;
                 Ok(())
             }
             phase => Err(phase.error_for("begin_transaction")),
@@ -232,7 +232,7 @@ impl Transactions {
             state.phase = Phase::Ending;
         } else if state.phase == Phase::Open {
             // Dropping the batches that await a retry leaves a gap in the sequence numbers, which requires a new epoch.
-            state.bump |= state.begun && !state.implicit;
+            state.bump |= state.is_started && !state.implicit;
             state.phase = Phase::Aborting;
         }
         Ok(())
@@ -241,15 +241,15 @@ impl Transactions {
     /// Ends the transaction. Returns the identity and the number of the next one.
     pub(super) async fn end(&self, committed: bool) -> Result<(Identity, u64), TransactionError> {
         let call = if committed { "commit_transaction" } else { "abort_transaction" };
-        let (identity, begun, bump, implicit) = {
+        let (identity, is_started, bump, implicit) = {
             let state = self.state.lock();
-            (state.identity, state.begun, state.bump, state.implicit)
+            (state.identity, state.is_started, state.bump, state.implicit)
         };
 
         let mut next = identity;
         // After a failure, the abort is sent to the coordinator even if no partition is known to have been added
         // (KIP-890).
-        if begun || (implicit && !committed && bump) {
+        if is_started || (implicit && !committed && bump) {
             let request = EndTxnRequest {
                 transactional_id: self.id.clone(),
                 producer_id: identity.id,
@@ -267,14 +267,14 @@ impl Transactions {
 
         if !committed && bump && !implicit {
             // The transaction has ended. A retried abort must not send EndTxn again, because its epoch could be stale.
-            self.state.lock().begun = false;
+            self.state.lock().is_started = false;
             next = self.init_producer_id(call, identity).await?;
         }
 
         let mut state = self.state.lock();
         state.identity = next;
         state.phase = Phase::Ready;
-        state.begun = false;
+        state.is_started = false;
         state.bump = false;
         state.number += 1;
         Ok((next, state.number))
@@ -303,7 +303,7 @@ impl Transactions {
             ..AddPartitionsToTxnRequest::default()
         };
 
-        self.state.lock().begun = true;
+        self.state.lock().is_started = true;
         let first_error = |response: &wire::AddPartitionsToTxnResponse| {
             let results = response.results_by_topic_v3_and_below.iter();
             let mut codes = results.flat_map(|topic| &topic.results_by_partition).map(|it| it.partition_error_code);
@@ -326,7 +326,7 @@ impl Transactions {
                 Phase::Open => {}
                 phase => return Err(phase.error_for(CALL)),
             }
-            state.begun = true;
+            state.is_started = true;
             (state.identity, state.implicit)
         };
 

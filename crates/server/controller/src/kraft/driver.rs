@@ -243,7 +243,7 @@ impl Driver {
             QuorumMessage::Input(input) => (input, None),
         };
         match &input {
-            Input::Response { reply: Ok(Response::Fetch(fetch)), .. } if fetch.error.is_none() => {
+            Input::Response { result: Ok(Response::Fetch(fetch)), .. } if fetch.error.is_none() => {
                 let is_related = !sender.as_ref().is_some_and(|sender| self.machine.is_unrelated(sender));
                 let is_usable = is_related && fetch.diverging.is_none();
                 self.catch_up_to = self.catch_up_to.or(fetch.high_watermark.filter(|_| is_usable));

@@ -78,7 +78,9 @@ impl Network {
             let is_misconfigured = matches!(problem, Some(PeerError::Misconfigured(_)))
                 || matches!(reply, Err(ErrorCode::ClusterAuthorizationFailed));
             let reply = if is_misconfigured { Err(ErrorCode::BrokerNotAvailable) } else { reply };
-            network.kraft.post(QuorumMessage::Response(Input::Response { from: to.id, correlation, reply }, sender));
+            network
+                .kraft
+                .post(QuorumMessage::Response(Input::Response { from: to.id, correlation, result: reply }, sender));
             network.note(Contact { id: to.id, address, problem }, is_misconfigured).await;
         });
     }

@@ -103,9 +103,9 @@ impl Script {
     }
 
     /// Delivers the response to the last request sent to node `from`.
-    pub fn respond(&mut self, from: NodeId, reply: Result<Response, ErrorCode>) -> Vec<String> {
+    pub fn respond(&mut self, from: NodeId, result: Result<Response, ErrorCode>) -> Vec<String> {
         let correlation = *self.last_sent.get(&from).expect("a request was sent to the node");
-        self.step(Input::Response { from, correlation, reply })
+        self.step(Input::Response { from, correlation, result })
     }
 
     pub fn respond_to_vote(&mut self, from: NodeId, granted: bool, leader: LeaderHint) -> Vec<String> {

@@ -61,7 +61,7 @@ pub enum Event {
         from: NodeId,
         sender: NodeId,
         correlation: u64,
-        reply: Result<Response, ErrorCode>,
+        result: Result<Response, ErrorCode>,
         summary: Option<LogSummary>,
     },
     Synced {
@@ -259,10 +259,10 @@ impl World {
             Event::Request { from, incarnation, correlation, to, destination_id, request, summary } => {
                 self.deliver_request(from, incarnation, correlation, to, destination_id, request, summary);
             }
-            Event::Response { to, incarnation, from, sender, correlation, reply, summary } => {
+            Event::Response { to, incarnation, from, sender, correlation, result, summary } => {
                 let reachable = !self.blocked.contains(&(sender, to));
                 if reachable && self.is_up(to, incarnation) {
-                    self.step_from(to, summary, Input::Response { from, correlation, reply });
+                    self.step_from(to, summary, Input::Response { from, correlation, result });
                 }
             }
             Event::Synced { node, incarnation, truncations, end_offset, epoch } => {
@@ -317,13 +317,13 @@ impl World {
             return;
         }
 
-        let response_event = |reply| Event::Response {
+        let response_event = |result| Event::Response {
             to: from,
             incarnation,
             from: destination_id,
             sender: to,
             correlation,
-            reply,
+            result,
             summary: None,
         };
 
@@ -479,7 +479,7 @@ impl World {
 
     fn respond(&mut self, id: NodeId, ticket: Ticket, response: Result<Response, ErrorCode>) {
         let Some(waiting) = self.waiting.remove(&ticket) else { panic!("node {id} responds to {ticket} twice") };
-        let reply = response.map(|response| match response {
+        let result = response.map(|response| match response {
             Response::Vote(vote) => {
                 if let Some((epoch, candidate)) = waiting.vote.filter(|_| vote.granted) {
                     self.checker.granted(id, &self.disks[&id], epoch, candidate);
@@ -504,7 +504,7 @@ impl World {
                 from: destination_id,
                 sender: id,
                 correlation,
-                reply: reply.clone(),
+                result: result.clone(),
                 summary: summary.clone(),
             });
         }

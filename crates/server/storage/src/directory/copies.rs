@@ -1,6 +1,6 @@
 //! Copies of truncated records. Each is a directory `<topic>-<partition>.<id>-stray`, a name that Apache Kafka accepts,
-//! with segment files and a note. The note is written last, and its name gives the reason. A copy made during startup
-//! is removed once the replica has the same batches again.
+//! with segment files and a marker file. The marker is written last, and its name gives the reason. A copy made during
+//! startup is removed once the replica has the same batches again.
 
 use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
@@ -29,16 +29,16 @@ const OVERHEAD: u64 = 16 * 1024;
 /// The copies are measured at most this often, because an election can truncate thousands of logs.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The note file in a whole log that was renamed to a stray because it lacked records.
-const REPLACED_NOTE: &str = "vltava-replaced";
+/// The marker file in a whole log that was renamed to a stray because it lacked records.
+const REPLACED_MARKER: &str = "vltava-replaced";
 
 /// Why truncated records were kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Truncation {
     /// The records were below the replica's high watermark.
     Committed,
-    /// The records followed a torn or corrupt batch. Earlier versions also kept the uncommitted end of a log for this
-    /// reason.
+    /// The records followed an incomplete or corrupt batch. Earlier versions also kept the uncommitted end of a log for
+    /// this reason.
     Unconfirmed,
     /// The replica discarded its log to fetch it again.
     Refetched,
@@ -57,7 +57,7 @@ impl Truncation {
         Truncation::Unapplied,
     ];
 
-    pub(super) fn note(self) -> &'static str {
+    pub(super) fn marker_name(self) -> &'static str {
         match self {
             Truncation::Committed => "vltava-truncated-committed",
             Truncation::Unconfirmed => "vltava-truncated-unconfirmed",
@@ -112,10 +112,11 @@ impl LogDirectory {
             let partition = names::parse_renamed_partition(&entry.name)?;
             // The operator may be removing it.
             let files = self.disk.list(&path).ok().filter(|files| !files.is_empty())?;
-            let truncation = Truncation::ALL.into_iter().find(|it| files.iter().any(|file| file.name == it.note()));
+            let truncation =
+                Truncation::ALL.into_iter().find(|it| files.iter().any(|file| file.name == it.marker_name()));
             let bytes = files.iter().filter(|file| file.name.ends_with(".log")).map(|file| file.length).sum();
             let is_from_failback = files.iter().any(|it| it.name == SavedCopy::FAILBACK || it.name == SavedCopy::SPLIT);
-            let is_replaced = files.iter().any(|it| it.name == REPLACED_NOTE);
+            let is_replaced = files.iter().any(|it| it.name == REPLACED_MARKER);
             Some(Stray { path, partition, truncation, bytes, is_from_failback, is_replaced })
         });
         Ok(strays.collect())
@@ -179,16 +180,16 @@ impl LogDirectory {
 
     /// Marks a stray log that ends at `end` for removal once its replica has the same batches.
     pub fn mark_replaced(&self, stray: &Path, end: Offset) -> Result<(), StorageError> {
-        let path = stray.join(REPLACED_NOTE);
-        let note = format!("log.end.offset={end}\nomitted.bytes=0\n");
-        self.disk.write_durably(&path, note.as_bytes()).map_err(|error| StorageError::io("write", &path, error))
+        let path = stray.join(REPLACED_MARKER);
+        let marker = format!("log.end.offset={end}\nomitted.bytes=0\n");
+        self.disk.write_durably(&path, marker.as_bytes()).map_err(|error| StorageError::io("write", &path, error))
     }
 
     /// Removes a copy made during startup, if the replica has committed the same batches. Returns true if it did.
     pub fn remove_redundant_copy(&self, stray: &Stray, log: &Log) -> Result<bool, StorageError> {
-        let note = match stray.truncation {
-            Some(reason @ (Truncation::Unconfirmed | Truncation::Unapplied)) => reason.note(),
-            None if self.disk.exists(&stray.path.join(REPLACED_NOTE)) => REPLACED_NOTE,
+        let marker = match stray.truncation {
+            Some(reason @ (Truncation::Unconfirmed | Truncation::Unapplied)) => reason.marker_name(),
+            None if self.disk.exists(&stray.path.join(REPLACED_MARKER)) => REPLACED_MARKER,
             _ => return Ok(false),
         };
         if self.copies.lock().different.contains(&stray.path) {
@@ -197,9 +198,9 @@ impl LogDirectory {
 
         // The operator may be removing the copy, so a failed read is not a directory failure.
         let unreadable = |error| StorageError::io("read", &stray.path, error);
-        let note = self.disk.read(&stray.path.join(note)).map_err(unreadable)?;
-        let note = String::from_utf8_lossy(&note);
-        let number = |key: &str| note.lines().find_map(|line| line.strip_prefix(key)?.parse::<i64>().ok());
+        let marker = self.disk.read(&stray.path.join(marker)).map_err(unreadable)?;
+        let marker = String::from_utf8_lossy(&marker);
+        let number = |key: &str| marker.lines().find_map(|line| line.strip_prefix(key)?.parse::<i64>().ok());
         let is_committed = number("log.end.offset=").is_some_and(|end| end <= log.high_watermark());
         let topic_id = topic_id_in(&self.disk, &stray.path);
         if !is_committed || number("omitted.bytes=") != Some(0) || topic_id != log.topic_id() && !topic_id.is_zero() {
@@ -275,7 +276,7 @@ impl LogDirectory {
         let mut budget = self.copies.lock();
         let mut left = max_bytes.map_or_else(|| self.copy_allowance(&mut budget, reason), Ok)?;
 
-        // A retry gets the same name. At the limit, all notes of a partition share one directory.
+        // A retry gets the same name. At the limit, all marker files of a partition share one directory.
         let identity = format!("{topic_id} {from} {epoch}");
         let id = u128::from(crc_fast::crc32_iscsi(identity.as_bytes())) << 96 | (reason as u128) << 64 | end as u128;
         let id = if left == 0 { Uuid::ZERO } else { Uuid::from_bytes(id.to_be_bytes()) };
@@ -297,14 +298,14 @@ impl LogDirectory {
         budget.used += kept + OVERHEAD;
 
         // `marks.split` means that only a copy with the file `SavedCopy::SPLIT` starts with a split transaction.
-        let note = format!(
+        let marker = format!(
             "time.ms={}\ntruncated.to={from}\nlog.end.offset={end}\nhigh.watermark={high_watermark}\n\
              kept.bytes={kept}\nomitted.bytes={omitted}\nmarks.split=true\n",
             self.clock.now_ms()
         );
         let identity = partition_metadata::encode(topic_id);
         self.disk.write_durably(&path.join(names::PARTITION_METADATA), &identity).map_err(failed)?;
-        self.disk.write_durably(&path.join(reason.note()), note.as_bytes()).map_err(failed)?;
+        self.disk.write_durably(&path.join(reason.marker_name()), marker.as_bytes()).map_err(failed)?;
         self.health.strays_added.fetch_add(1, Ordering::Release);
         self.disk.sync_dir(&self.path).map_err(failed)?;
         Ok((path, omitted))

@@ -58,7 +58,7 @@ impl SavedCopy {
     pub fn open(disk: &Disk, path: &Path) -> io::Result<Option<SavedCopy>> {
         let files = disk.list(path)?;
         let has = |name: &str| files.iter().any(|it| it.name == name);
-        let truncation = Truncation::ALL.into_iter().find(|it| *it != Truncation::Refetched && has(it.note()));
+        let truncation = Truncation::ALL.into_iter().find(|it| *it != Truncation::Refetched && has(it.marker_name()));
         let Some(truncation) = truncation else { return Ok(None) };
 
         let partition = path.file_name().and_then(|name| names::parse_renamed_partition(name.to_str()?));
@@ -71,7 +71,7 @@ impl SavedCopy {
             files.iter().filter(|it| is_segment(&it.name)).map(|it| path.join(&it.name)).collect();
 
         let text = |name: &str| disk.read(&path.join(name)).map(|it| String::from_utf8_lossy(&it).into_owned());
-        let mut note = text(truncation.note())?;
+        let mut note = text(truncation.marker_name())?;
         if has(names::PARTITION_METADATA)
             && let Ok(id) = partition_metadata::decode(text(names::PARTITION_METADATA)?.as_bytes())
             && id != Uuid::ZERO

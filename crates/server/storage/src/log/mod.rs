@@ -200,7 +200,7 @@ pub struct Log {
     /// the list.
     recorded_segments: AtomicUsize,
     /// The segments that `vltava-run` lists.
-    listed: Mutex<recorded_end::Listed>,
+    listed: Mutex<recorded_end::SegmentListHash>,
     state: Published,
     rejections: admission::Rejections,
     topic_id: Uuid,

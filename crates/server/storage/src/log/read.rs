@@ -238,7 +238,7 @@ impl Log {
         if from < self.recovery_point() {
             // Check only a cached batch, so as not to wait for the disk. A client that retries has just brought the
             // batch into the page cache.
-            self.bookmarks.note(from, next_offset, || match socket::is_cached(&slice) {
+            self.bookmarks.record(from, next_offset, || match socket::is_cached(&slice) {
                 true => check_first_batch(segment, &slice).map(|()| true),
                 false => Ok(false),
             })?;

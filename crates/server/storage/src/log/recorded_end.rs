@@ -56,7 +56,7 @@ impl Log {
     /// With `may_continue`, a long list that has only grown is not repeated.
     fn line(&self, may_continue: bool) -> String {
         let state = self.state.load();
-        let is_withdrawn = self.dir.first_recorded.load(Ordering::Relaxed) == i64::MAX;
+        let is_invalidated = self.dir.first_recorded.load(Ordering::Relaxed) == i64::MAX;
         self.recorded_end.store(state.end.offset, Ordering::Relaxed);
         self.recorded_segments.store(state.segments.as_ptr().addr(), Ordering::Relaxed);
         self.dir.first_recorded.store(state.segments.first().map_or(i64::MAX, |it| it.base_offset), Ordering::Relaxed);
@@ -64,10 +64,10 @@ impl Log {
         self.dir.max_first_segment.fetch_max(first, Ordering::Relaxed);
 
         let segments = || state.segments.iter().enumerate().map(|(index, it)| (it.base_offset, state.size_of(index)));
-        let listed = Listed::of(segments());
-        let before = std::mem::replace(&mut *self.listed.lock(), listed);
-        let continues = may_continue && !is_withdrawn && before.count > MAX_REPEATED_SEGMENTS;
-        if continues && Listed::of(segments().take(before.count)) == before {
+        let list_hash = SegmentListHash::of(segments());
+        let before = std::mem::replace(&mut *self.listed.lock(), list_hash);
+        let continues = may_continue && !is_invalidated && before.count > MAX_REPEATED_SEGMENTS;
+        if continues && SegmentListHash::of(segments().take(before.count)) == before {
             return run_file::encode_more_segments(
                 self.partition(),
                 state.end.offset,
@@ -78,15 +78,15 @@ impl Log {
     }
 }
 
-/// Identifies a list of segments, without the length of the last one.
+/// The length and hash of a segment list. The hash excludes the size of the last segment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Listed {
+pub(super) struct SegmentListHash {
     count: usize,
     hash: u64,
 }
 
-impl Listed {
-    fn of(segments: impl Iterator<Item = (Offset, u64)>) -> Listed {
+impl SegmentListHash {
+    fn of(segments: impl Iterator<Item = (Offset, u64)>) -> SegmentListHash {
         let mut hasher = DefaultHasher::new();
         let mut count = 0;
         let mut previous_bytes = 0;
@@ -95,6 +95,6 @@ impl Listed {
             previous_bytes = bytes;
             count += 1;
         }
-        Listed { count, hash: hasher.finish() }
+        SegmentListHash { count, hash: hasher.finish() }
     }
 }

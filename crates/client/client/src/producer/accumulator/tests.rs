@@ -32,16 +32,16 @@ fn queue(accumulator: &Accumulator) -> Arc<PartitionQueue> {
 async fn batch_is_ready_when_full_or_after_linger() {
     let accumulator = accumulator(Compression::NONE);
     let queue = queue(&accumulator);
-    let begun = Instant::now();
-    assert_eq!(queue.readiness(begun, LINGER, false), Readiness::Empty);
+    let start = Instant::now();
+    assert_eq!(queue.readiness(start, LINGER, false), Readiness::Empty);
     assert!(append(&accumulator, &queue, 300));
-    assert_eq!(queue.readiness(begun, LINGER, false), Readiness::At(begun + LINGER));
-    assert_eq!(queue.readiness(begun + LINGER, LINGER, false), Readiness::Ready);
-    assert_eq!(queue.readiness(begun, LINGER, true), Readiness::Ready);
+    assert_eq!(queue.readiness(start, LINGER, false), Readiness::At(start + LINGER));
+    assert_eq!(queue.readiness(start + LINGER, LINGER, false), Readiness::Ready);
+    assert_eq!(queue.readiness(start, LINGER, true), Readiness::Ready);
     assert!(append(&accumulator, &queue, 300));
-    assert_eq!(queue.readiness(begun, LINGER, false), Readiness::At(begun + LINGER));
+    assert_eq!(queue.readiness(start, LINGER, false), Readiness::At(start + LINGER));
     assert!(append(&accumulator, &queue, 900));
-    assert_eq!(queue.readiness(begun, LINGER, false), Readiness::Ready);
+    assert_eq!(queue.readiness(start, LINGER, false), Readiness::Ready);
     assert_eq!(queue.take().expect("the full one").builder.count(), 2);
     assert_eq!(queue.take().expect("the open one").builder.count(), 1);
 }

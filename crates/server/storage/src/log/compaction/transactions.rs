@@ -80,9 +80,9 @@ impl SeenTransactions {
 
     fn begin_up_to(&mut self, batch: &BatchView<'_>) {
         while let Some(transaction) = self.upcoming.pop_front_if(|next| next.first_offset <= batch.last_offset()) {
-            let begun = self.aborted.entry(transaction.producer_id).or_insert((transaction, false));
-            if begun.0.last_offset < batch.base_offset().max(transaction.first_offset + 1) {
-                *begun = (transaction, false);
+            let latest = self.aborted.entry(transaction.producer_id).or_insert((transaction, false));
+            if latest.0.last_offset < batch.base_offset().max(transaction.first_offset + 1) {
+                *latest = (transaction, false);
             }
         }
     }

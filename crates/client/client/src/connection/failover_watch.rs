@@ -23,7 +23,7 @@ pub(crate) trait FailoverCheck: Debug + Send + Sync {
 }
 
 /// Tracks how long a connection has waited without receiving any bytes.
-pub(super) struct Silence {
+pub(super) struct FailoverWatch {
     check: Arc<dyn FailoverCheck>,
     since: Option<Instant>,
     /// Reset only when it expires, so that a response costs no timer operation.
@@ -31,9 +31,9 @@ pub(super) struct Silence {
     running: Option<Boxed<'static, ()>>,
 }
 
-impl Silence {
-    pub(super) fn new(check: Arc<dyn FailoverCheck>) -> Silence {
-        Silence { check, since: None, timer: Box::pin(sleep(LATE_AFTER)), running: None }
+impl FailoverWatch {
+    pub(super) fn new(check: Arc<dyn FailoverCheck>) -> FailoverWatch {
+        FailoverWatch { check, since: None, timer: Box::pin(sleep(LATE_AFTER)), running: None }
     }
 
     /// Resets the tracking. Called when bytes arrive or when no request is in flight.
