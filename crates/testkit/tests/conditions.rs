@@ -97,5 +97,5 @@ async fn one_request_gets_both_fitness_and_client_metrics() {
     request.set_wants_client_metrics(true);
 
     let response = admin.ask(0, &request).await;
-    assert!(response.fitness().is_some() && response.client_metrics().is_some());
+    assert!(response.fitness().is_ok() && response.client_metrics().is_some());
 }
