@@ -37,6 +37,8 @@ const TRANSACTION: i8 = 1;
 const REQUEST_MEMORY: u64 = 128 << 20;
 /// The memory that the node may have: twice its budget for requests, and room for itself.
 const MEMORY: u64 = 2 * REQUEST_MEMORY + (256 << 20);
+/// The allocator keeps about this much for each worker thread. [`MEMORY`] includes two.
+const WORKER_MEMORY: u64 = 4 << 20;
 /// Nobody waits longer for an answer, or for the end of a connection.
 pub const PATIENCE: Duration = testkit::DEADLINE;
 
@@ -266,8 +268,12 @@ impl Stage {
     pub async fn is_well(&self) -> Result<(), String> {
         let connected = tokio::time::timeout(PATIENCE, Client::try_connect(self.plain)).await;
         bystander::write(&mut connected.ok().flatten().ok_or("others cannot connect")?).await?;
+
+        let forced_workers = std::env::var("TOKIO_WORKER_THREADS").ok().and_then(|count| count.parse().ok());
+        let workers = forced_workers.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
+        let limit = MEMORY + WORKER_MEMORY * workers.saturating_sub(2) as u64;
         match self.process.as_ref().and_then(BrokerProcess::resident_bytes) {
-            Some(bytes) if bytes > MEMORY => Err(format!("the node has {} MiB of memory", bytes >> 20)),
+            Some(bytes) if bytes > limit => Err(format!("the node has {} MiB of memory", bytes >> 20)),
             _ => Ok(()),
         }
     }

@@ -39,7 +39,9 @@ impl Written {
 fn is_derived(name: &str) -> bool {
     // The node probes its disk after a stall.
     let endings = ["index", ".snapshot", "-checkpoint", "deleted-offsets", ".tmp", "vltava-probe"];
-    endings.iter().any(|ending| name.ends_with(ending))
+    // The journal repeats writes to the logs, when several of them wait for an fsync together.
+    let journal = ["vltava-journal", "vltava-must-replay-its-journal"];
+    endings.iter().any(|ending| name.ends_with(ending)) || journal.contains(&name)
 }
 
 fn topic_of(path: &Path) -> String {
