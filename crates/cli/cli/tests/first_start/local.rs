@@ -1,5 +1,6 @@
 //! `serve --port`, `--temporary` and `--container-host`, and a second node in one folder.
 
+#[cfg(target_os = "linux")]
 use std::io::Read;
 use std::net::{TcpListener, TcpStream};
 
@@ -77,6 +78,7 @@ pub(super) fn rejected(directory: &Path, arguments: &[&str]) -> String {
 }
 
 /// The status line of a browser's request with this `Host`. Only a listener on all interfaces has 127.0.0.2.
+#[cfg(target_os = "linux")]
 fn status(port: u16, host: &str, path: &str) -> String {
     let mut stream = TcpStream::connect(("127.0.0.2", port)).expect("it listens on all interfaces");
     let headers = format!("Host: {host}:{port}\r\nAccept-Language: en\r\nConnection: close");
