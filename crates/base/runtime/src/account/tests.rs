@@ -29,10 +29,12 @@ fn a_steady_load_does_not_write_the_shared_count() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 32)]
 async fn credit_neither_exceeds_the_limit_nor_strands_a_waiter() {
     const LIMIT: usize = 1 << 16;
-    let (account, in_use) = (Account::new(LIMIT), Arc::new(AtomicUsize::new(0)));
+    let account = Account::new(LIMIT);
+    let in_use = Arc::new(AtomicUsize::new(0));
     let mut tasks = tokio::task::JoinSet::new();
     for seed in 0..32usize {
-        let (account, in_use) = (account.clone(), in_use.clone());
+        let account = account.clone();
+        let in_use = in_use.clone();
         tasks.spawn(async move {
             for round in 0..200 {
                 let permit = account.acquire(LIMIT >> ((seed * 7 + round * round) % 17)).await;
@@ -62,7 +64,8 @@ async fn release_wakes_a_waiter() {
 #[tokio::test]
 async fn small_requests_wait_for_an_earlier_large_one() {
     let account = Account::new(10);
-    let (first, second) = (account.acquire(5).await, account.acquire(5).await);
+    let first = account.acquire(5).await;
+    let second = account.acquire(5).await;
     let wait_for = |bytes| {
         let account = account.clone();
         tokio::spawn(async move { account.acquire(bytes).await })
@@ -145,7 +148,10 @@ fn used_bytes_equal_the_sum_of_permits_and_charges_across_threads() {
         let mut permits = [None, None, None, None];
 
         for _ in 0..100 {
-            let (index, bytes, is_charge) = (below(4), LIMIT >> below(12) >> 1, below(2) == 0);
+            let index = below(4);
+            let bytes = LIMIT >> below(12) >> 1;
+            let is_charge = below(2) == 0;
+
             let permit_bytes = permits[index].as_ref().map_or(0, Permit::bytes);
             let fits = bytes <= permit_bytes || account.used() + bytes - permit_bytes <= LIMIT;
             let mut step = || match is_charge {
