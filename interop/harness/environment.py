@@ -15,7 +15,7 @@ class Kind(Enum):
 
 INTEROP = Path(__file__).resolve().parent.parent
 ROOT = INTEROP.parent
-CACHE = INTEROP / ".cache"
+CACHE = Path(os.environ.get("INTEROP_CACHE") or INTEROP / ".cache").resolve()
 # The output of the servers that this process starts.
 LOGS = CACHE / "logs" / os.environ.get("SUITE", "servers")
 VLTAVA = Path(os.environ.get("VLTAVA") or ROOT / "target/release/vltava").resolve()

@@ -55,7 +55,7 @@ def run_job(job: Job, env: Mapping[str, str], is_short: bool = False) -> Result:
     counts = ", ".join(f"{len(result.having(status))} {status.name.lower()}" for status in Status)
     lines = [f"{job.name:18} {counts} in {result.seconds:.0f} s"]
     if result.having(Status.FAILED):
-        lines += [f"  the end of {log.relative_to(ROOT)}:", log_tail(log, 80)]
+        lines += [f"  the end of {os.path.relpath(log, ROOT)}:", log_tail(log, 80)]
     print("\n".join(lines) + "\n", end="", flush=True)
     return result
 

@@ -11,7 +11,7 @@ use runtime::Random;
 use tempfile::TempDir;
 use tokio::net::TcpStream;
 
-use crate::Host;
+use crate::{Host, send_signal};
 
 /// How much of a kept log a failed test prints.
 const PRINTED_LOG_LINES: usize = 50;
@@ -265,8 +265,7 @@ impl BrokerProcess {
     /// Stops the process as an operator does, with SIGTERM, and returns when it has ended well.
     pub fn stop(&mut self) {
         if let Some(mut child) = self.child.take() {
-            let sent = Command::new("kill").args(["-TERM", &child.id().to_string()]).status();
-            assert!(sent.expect("signals can be sent").success());
+            assert!(send_signal("-TERM", child.id()));
             assert!(child.wait().expect("the process ends").success(), "the stop failed");
         }
     }
@@ -291,8 +290,7 @@ impl BrokerProcess {
 
     fn signal(&self, signal: &str) {
         let child = self.child.as_ref().expect("the process runs");
-        let sent = Command::new("kill").args([signal, &child.id().to_string()]).status();
-        assert!(sent.expect("signals can be sent").success());
+        assert!(send_signal(signal, child.id()));
     }
 
     /// Kills the process as `kill -9` does.

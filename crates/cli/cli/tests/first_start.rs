@@ -8,6 +8,7 @@ mod demo;
 mod directories;
 mod fixture;
 mod local;
+mod manifests;
 mod proxy;
 mod registry;
 mod samples;
@@ -89,8 +90,7 @@ impl Node {
 
     /// Ends it by a signal that asks for a clean stop.
     fn stop(mut self, signal: &str) {
-        let sent = Command::new("kill").args([signal, &self.child.id().to_string()]).status();
-        assert!(sent.expect("signals can be sent").success());
+        assert!(testkit::send_signal(signal, self.child.id()));
         assert!(self.child.wait().expect("it ends").success(), "{signal}");
     }
 }

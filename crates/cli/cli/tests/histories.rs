@@ -32,6 +32,13 @@ const PARTITIONS: i32 = 3;
 const PATIENCE: Duration = testkit::DEADLINE;
 
 async fn survive(durability: &str, seed: u64, time: Duration, python: Option<&Path>) {
+    // Only root can mount a file system; others go without this fault.
+    let disk = SmallDisk::mount(64 + 4 * time.as_secs() as u32);
+    survive_on(disk, durability, seed, time, python).await;
+}
+
+/// With a `disk`, the faults include filling it.
+async fn survive_on(disk: Option<SmallDisk>, durability: &str, seed: u64, time: Duration, python: Option<&Path>) {
     let proxy = Proxy::start().await;
     let advertised = format!("PLAINTEXT://{}", proxy.address());
     let set = [
@@ -41,8 +48,6 @@ async fn survive(durability: &str, seed: u64, time: Duration, python: Option<&Pa
         ("group.initial.rebalance.delay.ms", "0"),
     ];
     let program = Path::new(env!("CARGO_BIN_EXE_vltava"));
-    // Only root can mount a file system; others go without this fault.
-    let disk = SmallDisk::mount(64 + 4 * time.as_secs() as u32);
     let mut process = match &disk {
         Some(disk) => BrokerProcess::prepare_at(program, &disk.path().join("data"), &set),
         None => BrokerProcess::prepare(program, &set),
@@ -97,17 +102,27 @@ async fn clients_see_nothing_wrong_under_faults() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn librdkafka_sees_nothing_wrong_under_faults_either() {
-    let Some(python) = librdkafka::python() else {
+    let Some(python) = testkit::librdkafka_python() else {
         testkit::skipped("librdkafka is not installed: run `interop/run --prepare histories`");
         return;
     };
     survive("replicated-or-synced", 1, Duration::from_secs(10), Some(&python)).await;
 }
 
+/// It needs no root, so the short run of `./test` includes it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_clients_see_no_anomaly_under_kills_pauses_and_cut_connections() {
+    let Some(python) = testkit::librdkafka_python() else {
+        testkit::skipped("librdkafka is not installed: run `interop/run --prepare histories`");
+        return;
+    };
+    survive_on(None, "replicated-or-synced", 30, Duration::from_secs(10), Some(&python)).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes half an hour"]
 async fn clients_see_nothing_wrong_under_faults_for_long() {
-    let python = librdkafka::python();
+    let python = testkit::librdkafka_python();
     for seed in 2..12 {
         let durability = if seed % 2 == 0 { "kafka" } else { "replicated-or-synced" };
         survive(durability, seed, Duration::from_secs(170), python.as_deref()).await;
@@ -120,6 +135,6 @@ async fn clients_see_nothing_wrong_under_faults_for_long() {
 #[ignore = "takes five minutes"]
 async fn clients_see_nothing_wrong_while_the_clock_jumps() {
     for seed in 20..23 {
-        survive("replicated-or-synced", seed, Duration::from_secs(90), librdkafka::python().as_deref()).await;
+        survive("replicated-or-synced", seed, Duration::from_secs(90), testkit::librdkafka_python().as_deref()).await;
     }
 }

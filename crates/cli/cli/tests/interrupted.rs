@@ -89,8 +89,7 @@ impl Printing {
     }
 
     fn signal(&self, name: &str) {
-        let sent = Command::new("kill").args([name, &self.child.id().to_string()]).status();
-        assert!(sent.expect("signals can be sent").success());
+        assert!(testkit::send_signal(name, self.child.id()));
     }
 
     /// The exit code, which a program that was ended by a signal has not.

@@ -20,12 +20,11 @@ struct Producers {
 
 impl Producers {
     async fn start(servers: &str) -> Option<Producers> {
-        let python = || Command::new(format!("{INTEROP}/.cache/python/bin/python"));
-        if !python().args(["-c", "import confluent_kafka"]).output().await.is_ok_and(|it| it.status.success()) {
+        let Some(python) = testkit::librdkafka_python() else {
             skipped("confluent-kafka is not installed: run interop/run --prepare");
             return None;
-        }
-        let mut command = python();
+        };
+        let mut command = Command::new(python);
         command.arg(format!("{INTEROP}/histories/transactional_producers.py")).args([servers, "t"]);
         command.env("DEADLINE_SECONDS", testkit::DEADLINE.as_secs().to_string());
         let mut child =

@@ -66,7 +66,7 @@ impl Cluster {
 
     /// Sends a signal and returns true if the exit code is 0.
     fn stop(&mut self, name: &str) -> bool {
-        assert!(signal(name, &self.child.id().to_string()));
+        assert!(testkit::send_signal(name, self.child.id()));
         self.child.wait().expect("it exits").success()
     }
 }
@@ -76,10 +76,6 @@ impl Drop for Cluster {
         // Both fail only if it has exited already.
         let _ = (self.child.kill(), self.child.wait());
     }
-}
-
-fn signal(name: &str, pid: &str) -> bool {
-    Command::new("kill").args([name, pid]).stderr(Stdio::null()).status().expect("kill runs").success()
 }
 
 fn is_listening(port: u16) -> bool {
@@ -174,7 +170,7 @@ async fn a_second_run_reuses_the_data_and_no_node_outlives_the_command() {
     let busy = rejected(directory, &["dev", "cluster", "--dir", "my data", "--port", &other_port.to_string()]);
     assert!(busy.contains("another `vltava dev cluster` uses my data"), "{busy}");
     assert!(cluster.stop("-TERM"), "{}", log_of(directory));
-    assert!(nodes.iter().all(|node| !signal("-0", &node["pid"].to_string())), "a node is still running");
+    assert!(nodes.iter().all(|node| !testkit::send_signal("-0", &node["pid"])), "a node is still running");
     let resized = rejected(directory, &["dev", "cluster", "5", "--dir", "my data"]);
     assert!(resized.contains("holds a cluster of 3 nodes, not 5") && resized.contains("--dir"), "{resized}");
 

@@ -41,7 +41,7 @@ impl Started {
     }
 
     pub(super) fn stop(mut self) {
-        assert!(Command::new("kill").arg(self.child.id().to_string()).status().expect("kill runs").success());
+        assert!(testkit::send_signal("-TERM", self.child.id()));
         assert!(self.child.wait().expect("it ends").success());
     }
 }

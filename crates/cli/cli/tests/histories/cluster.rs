@@ -11,7 +11,6 @@ use vltava_client::ElectionType;
 
 use crate::histories::clients::Clients;
 use crate::histories::disks::DiskFault;
-use crate::histories::librdkafka;
 use crate::histories::load::Load;
 use crate::histories::nodes::{NODES, Nodes, Target};
 
@@ -233,7 +232,7 @@ fn clients_see_no_anomaly_when_disks_and_links_fail() {
 
 #[test]
 fn librdkafka_sees_no_anomaly_on_three_nodes() {
-    let Some(python) = librdkafka::python() else {
+    let Some(python) = testkit::librdkafka_python() else {
         testkit::skipped("librdkafka is not installed: run `interop/run --prepare histories`");
         return;
     };
@@ -248,7 +247,7 @@ fn librdkafka_sees_no_anomaly_on_three_nodes() {
 fn three_nodes_survive_many_faults() {
     on_three_hosts("three_nodes_survive_many_faults", async |network| {
         let first = std::env::var("VLTAVA_SEED").map_or(103, |seed| seed.parse().expect("a number"));
-        let python = librdkafka::python();
+        let python = testkit::librdkafka_python();
         for seed in first..first + 6 {
             let durability = ["kafka", "replicated-or-synced", "synced"][seed as usize % 3];
             survive(network, durability, seed, &[&FAULTS, &DISKS_AND_LINKS, &FAULTS], python.as_deref()).await;

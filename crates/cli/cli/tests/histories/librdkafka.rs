@@ -22,13 +22,6 @@ use crate::histories::{COPY, PARTITIONS, TOPIC};
 const MOST: usize = 200;
 const POLL: f64 = 0.2;
 
-/// The Python that has the client, once `interop/run` has installed it.
-pub fn python() -> Option<PathBuf> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../interop/.cache/python/bin/python");
-    let found = Command::new(&path).args(["-c", "import confluent_kafka"]).stderr(Stdio::null()).status();
-    found.is_ok_and(|status| status.success()).then_some(path)
-}
-
 /// Creates the file to which all clients of a run log. It stays after the test.
 pub fn create_log(seed: u64) -> Arc<File> {
     let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("histories-{seed}-librdkafka.log"));

@@ -10,7 +10,7 @@ use vltava_client::{Admin, GroupProtocol, IsolationLevel, OffsetSpec, TopicParti
 
 use crate::histories::clients::{Clients, everywhere};
 use crate::histories::load::Load;
-use crate::histories::{COPY, PATIENCE, TOPIC, librdkafka, state};
+use crate::histories::{COPY, PATIENCE, TOPIC, state};
 
 const SEED: u64 = 201;
 const PAUSE: Duration = Duration::from_millis(600);
@@ -23,8 +23,8 @@ async fn clients_see_no_anomaly_while_nodes_are_replaced() {
         eprintln!("skipped: `interop/run migration` runs this test");
         return;
     };
-    let python =
-        std::env::var_os("MIGRATION_LIBRDKAFKA").map(|_| librdkafka::python().expect("librdkafka is installed"));
+    let python = std::env::var_os("MIGRATION_LIBRDKAFKA")
+        .map(|_| testkit::librdkafka_python().expect("librdkafka is installed"));
     let mut clients = Clients::new(servers);
     (clients.pause, clients.readers_protocol) = (PAUSE, GroupProtocol::Consumer);
     // A fetch returns at most one segment, so the copiers fall behind if a transaction takes longer than a segment.

@@ -93,7 +93,7 @@ impl Operator {
     async fn interrupt(&self, words: &str) {
         let child = self.spawn(words);
         wait_until("a move has started", async || self.moving().await, |it| *it > 0).await;
-        assert!(Command::new("kill").args(["-INT", &child.id().to_string()]).status().unwrap().success());
+        assert!(testkit::send_signal("-INT", child.id()));
         assert!(finish(child, 130).await.contains("repeat the command to resume"));
     }
 }

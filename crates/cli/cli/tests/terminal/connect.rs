@@ -34,7 +34,7 @@ impl Worker {
     }
 
     fn terminate(mut self) {
-        assert!(Command::new("kill").arg(self.process.id().to_string()).status().expect("kill runs").success());
+        assert!(testkit::send_signal("-TERM", self.process.id()));
         assert!(self.process.wait().expect("it ends").success());
     }
 }
