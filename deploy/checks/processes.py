@@ -58,13 +58,13 @@ class Pods:
         wait_until("all nodes are ready", lambda: has_ended() or all(map(passes, self.nodes)))
         expect(not has_ended(), "a node has ended")
 
-    def roll(self, values: str = "") -> None:
-        """Replaces the nodes as a StatefulSet does."""
+    def roll(self, values: str = "", binary: Path | None = None) -> None:
+        """Replaces the nodes as a StatefulSet does, by default with the current binary."""
         self.stateful_set = of_kind(render(self.work, "--set", values), "StatefulSet")[0]
         for ordinal in sorted(self.nodes, reverse=True):
             self.nodes[ordinal].terminate()
             expect(self.nodes[ordinal].wait(TIMEOUT_SECONDS) == 0, f"node {ordinal} did not stop cleanly")
-            self.start(ordinal, vltava())
+            self.start(ordinal, binary or vltava())
             self.wait()
 
 

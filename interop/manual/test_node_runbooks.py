@@ -119,11 +119,21 @@ def test_upgrade(machines):
     before = running_programs(machines)
     (machines.root(WORKSTATION) / "vltava_0.2.0_amd64.deb").write_text(str(VLTAVA))
 
-    machines.follow("how-to/upgrading.md")
+    machines.follow("how-to/upgrading.md#steps")
+    machines.follow("how-to/upgrading.md#check-the-result")
 
     after = running_programs(machines)
     assert set(after.values()) == {VLTAVA}
     assert after.keys().isdisjoint(before)
+    assert_orders_work(machines, acknowledged)
+
+    acknowledged = read_orders(machines)
+    (machines.root(WORKSTATION) / "earlier.deb").write_text(str(previous))
+    machines.follow("how-to/upgrading.md#go-back")
+
+    returned = running_programs(machines)
+    assert set(returned.values()) == {previous}
+    assert returned.keys().isdisjoint(after)
     assert_orders_work(machines, acknowledged)
 
 
