@@ -1,4 +1,4 @@
-# Runs what `.ci/run` runs anywhere else: all default steps of ./test, where a skipped test is a failure.
+# For each push and pull request. GitHub sets CI=true, so a skipped test is a failure.
 name: test
 on:
   push:
@@ -10,36 +10,20 @@ concurrency:
   group: test-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 jobs:
-  test:
+  # The README's second command, as an ordinary user on Ubuntu.
+  short:
     runs-on: ubuntu-24.04
-    # The tests install Debian's packages as root, mount small disks, and create network namespaces.
-    container:
-      image: rust:bookworm
-      options: --privileged --init --sysctl net.ipv6.conf.all.disable_ipv6=0
-      volumes:
-        - /usr/local/lib/android:/unused/android
-        - /usr/share/dotnet:/unused/dotnet
-    timeout-minutes: 120
+    timeout-minutes: 45
     steps:
-      - name: Free the disk space of the runner's unused SDKs
-        run: find /unused -mindepth 2 -delete && df -h .
       - uses: actions/checkout@v4
-        with:
-          # Some checks build or read earlier commits.
-          fetch-depth: 0
-      - uses: mamba-org/setup-micromamba@v2
-      - name: Install what ./test needs to start
-        run: |
-          apt-get -q update && apt-get -q install -y python3-venv python3-dev
-          rustup component add clippy rustfmt
-          git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: .ci/run
+      - run: rustup toolchain install
+      - run: ./test
       - uses: actions/upload-artifact@v4
         if: failure()
         with:
-          name: logs
+          name: logs-short
           path: |
-            interop/.cache/logs/**/*.log
-            target/nextest/*/junit.xml
+            target/interop/logs/**/*.log
             target/tmp/histories-*
-          include-hidden-files: true
+  test:
+    uses: ./.github/workflows/ci-run.yml
