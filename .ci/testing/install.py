@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import os
+import re
 import shlex
 import shutil
+import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -21,6 +24,9 @@ PROGRAM_FOLDERS = ("usr/lib/chromium", "usr/bin", "usr/sbin", "bin", "sbin")
 # What a program needs to find its files. `{root}` is the unpacked tree.
 ARGUMENTS = {"mariadbd": "--basedir={root}/usr", "mariadb-install-db": "--basedir={root}/usr"}
 
+# The tools that cannot be installed on this distribution, with the packages that it lacks.
+Lacking = dict[Tool, list[str]]
+
 
 def set_up(options: Options, result: Result) -> None:
     terminal = result.terminal
@@ -28,13 +34,11 @@ def set_up(options: Options, result: Result) -> None:
     announce(plan, options, terminal)
     if not shutil.which("cargo"):
         return result.fail("Rust is not installed: see https://rustup.rs")
-    if packages := [name for tool, method in plan.items() if method is Method.APT for name in tool.debian]:
-        # One unreachable source fails the update, but the others may have the packages.
-        terminal.run(["apt-get", "-q", "update"])
-        install = ["apt-get", "-q", "install", "-y", "--no-install-recommends", *packages]
-        terminal.run(install, env={"DEBIAN_FRONTEND": "noninteractive"})
+    lacking: Lacking = {}
+    if system_wide := [tool for tool, method in plan.items() if method is Method.APT]:
+        lacking |= install_system_wide(system_wide, terminal)
     if unpacked := [tool for tool, method in plan.items() if method is Method.UNPACK]:
-        unpack(unpacked, DEBIAN, terminal)
+        lacking |= unpack(unpacked, DEBIAN, terminal)
     for tool, method in plan.items():
         # Two tools may share an environment.
         if method is Method.CONDA and not tool.is_installed():
@@ -43,7 +47,9 @@ def set_up(options: Options, result: Result) -> None:
         # micromamba keeps each package both unpacked and as an archive, and needs only the former.
         terminal.run(["micromamba", "clean", "--quiet", "--tarballs"])
     for tool in missing_tools(options):
-        if plan.get(tool):
+        if tool in lacking:
+            result.skip(f"{tool.name} is not installed, because apt finds no package {' and no '.join(lacking[tool])}")
+        elif plan.get(tool):
             result.fail(f"the installation of {tool.name} failed")
         else:
             result.skip(f"{tool.name} is not installed; {tool.remedy()}")
@@ -75,7 +81,28 @@ def create_environment(tool: Tool, prefix: Path, terminal: Terminal) -> None:
     terminal.run(["micromamba", "create", "-y", "-q", "-p", prefix, *channel, *tool.conda])
 
 
-def unpack(tools: Sequence[Tool], folder: Path, terminal: Terminal) -> None:
+def find_packages(tools: Sequence[Tool], options: Sequence[str | Path] = ()) -> tuple[list[str], Lacking]:
+    """Returns the packages of the tools that apt can install, and the other tools. One unknown package would make
+    apt-get install none."""
+    command = ["apt-cache", *options, "policy", *(name for tool in tools for name in tool.debian)]
+    env = {**os.environ, "LC_ALL": "C"}
+    policy = subprocess.run(command, env=env, stdout=subprocess.PIPE, text=True, check=True).stdout
+    known = re.findall(r"(?m)^(\S+):\n +Installed: .*\n +Candidate: (?!\(none\))", policy)
+    lacking = {tool: names for tool in tools if (names := [name for name in tool.debian if name not in known])}
+    return [name for tool in tools if tool not in lacking for name in tool.debian], lacking
+
+
+def install_system_wide(tools: Sequence[Tool], terminal: Terminal) -> Lacking:
+    # One unreachable source fails the update, but the others may have the packages.
+    terminal.run(["apt-get", "-q", "update"])
+    packages, lacking = find_packages(tools)
+    if packages:
+        install = ["apt-get", "-q", "install", "-y", "--no-install-recommends", *packages]
+        terminal.run(install, env={"DEBIAN_FRONTEND": "noninteractive"})
+    return lacking
+
+
+def unpack(tools: Sequence[Tool], folder: Path, terminal: Terminal) -> Lacking:
     """Unpacks Debian's packages, and the dependencies that the system lacks. It needs no root."""
     lists, archives, root = folder / "apt/lists", folder / "apt/archives", folder / "root"
     for path in (lists / "partial", archives / "partial", root, folder / "bin"):
@@ -87,15 +114,16 @@ def unpack(tools: Sequence[Tool], folder: Path, terminal: Terminal) -> None:
                       "#clear APT::Update;\n#clear DPkg;\n")
     apt: list[str | Path] = ["apt-get", "-qq", "-c", config]
     terminal.run([*apt, "update"])
-    packages = [name for tool in tools for name in tool.debian]
+    packages, lacking = find_packages(tools, ["-c", config])
     if terminal.run([*apt, "install", "-y", "--download-only", "--reinstall", "--no-install-recommends", *packages]):
-        return
+        return lacking
     for archive in sorted(archives.glob("*.deb")):
         if terminal.run(["dpkg-deb", "--extract", archive, root]):
-            return
+            return lacking
     shutil.rmtree(folder / "apt")
     for program in (program for tool in tools for program in tool.programs):
         write_launcher(program, root, folder / "bin" / program)
+    return lacking
 
 
 def write_launcher(program: str, root: Path, launcher: Path) -> None:

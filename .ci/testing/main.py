@@ -1,4 +1,5 @@
-"""Runs the linters and the tests. docs/contributing/testing.md describes the steps, and what they install.
+"""Without arguments, the short run: the broker's tests, and one test of each other product. Each argument selects from
+the whole run, which is --all. docs/contributing/testing.md describes the steps, and what they install.
 
 Later steps still run after a failure. The exit code is 1 if any step failed. With CI=true, a skipped step or suite
 counts as a failure.
@@ -7,6 +8,7 @@ counts as a failure.
 from __future__ import annotations
 
 import argparse
+import itertools
 import os
 import shutil
 import signal
@@ -15,10 +17,13 @@ import tempfile
 import time
 import traceback
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import processes
+import short
 from options import AREAS, ROOT, TARGET, Options
-from processes import Background
+from processes import Background, Terminal
 from results import Result, summarize
 from steps import STEPS, SUITE_PROGRAMS, Run, Step, downloads, linters
 from tools import search_path
@@ -29,8 +34,10 @@ def parse_arguments() -> Options:
     parser = argparse.ArgumentParser(prog="./test", description=__doc__, allow_abbrev=False)
     parser.add_argument("areas", nargs="*", metavar="AREA",
                         help=f"run only the tests, lints and suites of these folders under crates: {', '.join(AREAS)}")
+    parser.add_argument("--all", action="store_true",
+                        help="run the linters and all tests in their short form, and install the programs they need")
     parser.add_argument("--fast", action="store_true",
-                        help="skip third-party clients (interop, cluster) and Apache Kafka (peer)")
+                        help="--all without third-party clients (interop, cluster) and Apache Kafka (peer)")
     parser.add_argument("--long", action="store_true",
                         help="also run all seeds, the ignored tests, two hours of simulation "
                              "(VLTAVA_SIMULATION_MINUTES) and the long steps")
@@ -38,25 +45,26 @@ def parse_arguments() -> Options:
                         help="run one step; may be repeated. The step `kubernetes` runs only with this flag")
     parser.add_argument("--install", action="store_true",
                         help="as root, install missing programs system-wide: with apt-get, and into /opt/vltava-test")
-    parser.add_argument("--list", action="store_true", help="list the steps")
+    parser.add_argument("--list", action="store_true", help="list the steps for --only")
     arguments = parser.parse_intermixed_args()
     if unknown := [area for area in arguments.areas if area not in AREAS]:
         parser.error(f"unknown area {unknown[0]}; choose from {', '.join(AREAS)}")
     if arguments.list:
         print(*names, sep="\n")
         sys.exit(0)
-    return Options(tuple(arguments.areas), tuple(arguments.only), arguments.fast, arguments.long, arguments.install)
+    return Options(tuple(arguments.areas), tuple(arguments.only), arguments.fast, arguments.long, arguments.install,
+                   arguments.all)
 
 
-def run_step(step: Step, run: Run) -> Result:
-    result = Result(step.name)
+def run_step(step: Step, run: Run, prefix: str = "") -> Result:
+    result = Result(step.name, Terminal(prefix))
     if step.is_slow and run.options.fast:
         result.skip(f"--fast; run `./test --only tools --only build --only {step.name}`")
         return result
     if step.needs_build and run.has_failed_build:
         result.skip("the build failed; fix it, then run `./test` again")
         return result
-    print(f"\n==== {step.name}: {step.headline}", flush=True)
+    Terminal().print(f"\n==== {step.name}: {step.headline}")
     started = time.monotonic()
     try:
         step.action(run, result)
@@ -66,8 +74,30 @@ def run_step(step: Step, run: Run) -> Result:
         result.fail("the step checked nothing")
     result.seconds = time.monotonic() - started
     verdict = "FAILED" if result.failures else "passed" if result.passed else "skipped"
-    print(f"==== {step.name}: {verdict} after {result.seconds:.0f} s, {result.terminal.cpu_seconds:.0f} s of CPU")
+    times = f"{result.seconds:.0f} s, {result.terminal.cpu_seconds:.0f} s of CPU"
+    Terminal().print(f"==== {step.name}: {verdict} after {times}")
     return result
+
+
+def stages(steps: Sequence[Step]) -> list[list[Step]]:
+    """Each stage ends before the next starts. It has one step, or all neighbors that have a lane."""
+    return [list(stage) for _, stage in itertools.groupby(steps, lambda step: None if step.lane else step.name)]
+
+
+def run_stage(stage: Sequence[Step], run: Run) -> list[Result]:
+    lanes = dict.fromkeys(step.lane for step in stage)
+    if len(lanes) == 1:
+        return [run_step(step, run) for step in stage]
+
+    def run_lane(lane: str) -> list[Result]:
+        return [run_step(step, run, f"{step.name} | ") for step in stage if step.lane == lane]
+
+    with ThreadPoolExecutor(len(lanes)) as pool:
+        try:
+            return [result for results in pool.map(run_lane, lanes) for result in results]
+        except BaseException:
+            processes.interrupt()
+            raise
 
 
 def needs_cargo(step: Step, run: Run) -> bool:
@@ -78,7 +108,7 @@ def needs_cargo(step: Step, run: Run) -> bool:
 
 
 def run_steps(steps: Sequence[Step], run: Run) -> list[Result]:
-    """Runs the steps in order. Downloads run beside `build` and `unit`, and the linters beside `unit` and the steps
+    """Runs the stages in order. Downloads run beside `build` and `unit`, and the linters beside `unit` and the steps
     that follow it and compile nothing."""
     results: list[Result] = []
     jobs: dict[str, Background] = {}
@@ -89,17 +119,20 @@ def run_steps(steps: Sequence[Step], run: Run) -> list[Result]:
             results[-1].seconds, results[-1].terminal.cpu_seconds = times
 
     try:
-        for step in steps:
+        for stage in stages(steps):
+            step = stage[0]
             if step.name not in ("examples", "unit"):
                 wait_for("downloads")
-            if not step.overlaps_linters or needs_cargo(step, run):
+            if any(not it.overlaps_linters or needs_cargo(it, run) for it in stage):
                 wait_for("linters")
             if step.name in ("build", "unit") and not jobs and shutil.which("cargo"):
                 jobs = {"downloads": Background(lambda: downloads(run)), "linters": Background(lambda: linters(run))}
                 jobs["downloads"].start()
                 run.on_compiled = jobs["linters"].start
-            results.append(run_step(step, run))
+            results += run_stage(stage, run)
             run.has_failed_build |= step.name == "build" and bool(results[-1].failures)
+            if step.ends_run and results[-1].failures:
+                break
     finally:
         for job in jobs.values():
             job.end()
@@ -112,18 +145,21 @@ def main() -> int:
     # An exception ends the running commands on its way out.
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda *_: sys.exit(143))
-    os.environ["PATH"] = search_path(os.environ["PATH"])
+    os.environ.update(short.ENVIRONMENT if options.is_short else {"PATH": search_path(os.environ["PATH"])})
     os.environ["VLTAVA_INSTALL"] = str(options.install).lower()
     # Incremental compilation makes a first build slower, so it stays off unless this tree already uses it.
     if not any(Path(os.environ.get("CARGO_TARGET_DIR", TARGET)).glob("debug/incremental/*")):
         os.environ.setdefault("CARGO_INCREMENTAL", "0")
-    steps = [step for step in STEPS if step.is_selected(options)]
+    steps = short.STEPS if options.is_short else [step for step in STEPS if step.is_selected(options)]
     with tempfile.TemporaryDirectory(prefix="vltava-test-") as scratch:
         results = run_steps(steps, Run(options, Path(scratch), [step.name for step in steps]))
     if any(result.failures for result in results):
         for folder in (ROOT, tempfile.gettempdir()):
             print(f"free space in {folder}: {shutil.disk_usage(folder).free >> 20} MiB")
-    return 0 if summarize(results, time.monotonic() - started) else 1
+    has_passed = summarize(results, time.monotonic() - started)
+    if options.is_short and has_passed:
+        print(f"\n{short.WHAT_ALL_ADDS}")
+    return 0 if has_passed else 1
 
 
 if __name__ == "__main__":

@@ -24,6 +24,12 @@ class Options:
     fast: bool = False
     long: bool = False
     install: bool = False
+    all: bool = False
+
+    @property
+    def is_short(self) -> bool:
+        """Every argument chooses from the steps of --all, so only a run without one is the short run."""
+        return self == Options()
 
     def covers(self, areas: tuple[str, ...]) -> bool:
         """Whether the run includes one of these areas."""

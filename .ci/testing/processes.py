@@ -8,6 +8,7 @@ import shlex
 import signal
 import subprocess
 import sys
+import threading
 import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
@@ -16,40 +17,72 @@ from typing import IO
 
 from options import ROOT
 
-Command = Sequence["str | Path"]
+Command = Sequence[str | Path]
+
+# The commands of all threads. Only the main thread sees a signal, so it must be able to end the others' commands.
+RUNNING: set[subprocess.Popen[bytes]] = set()
+RUNNING_LOCK = threading.Lock()
+INTERRUPTED = threading.Event()
+
+
+def cores() -> int:
+    return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 2
 
 
 def start(command: Command, stdout: IO[bytes] | int, stderr: int, cwd: Path = ROOT,
           env: Mapping[str, str] | None = None) -> subprocess.Popen[bytes]:
-    # Not a new session: Linux may share the CPU among sessions, and `nice` would then have no effect.
-    return subprocess.Popen(command, cwd=cwd, env={**os.environ, **(env or {})}, stdin=subprocess.DEVNULL,
-                            stdout=stdout, stderr=stderr, preexec_fn=os.setpgrp)  # noqa: PLW1509 (no threads)
+    with RUNNING_LOCK:
+        if INTERRUPTED.is_set():
+            raise KeyboardInterrupt
+        # Not a new session: Linux may share the CPU among sessions, and `nice` would then have no effect.
+        process = subprocess.Popen(command, cwd=cwd, env={**os.environ, **(env or {})}, stdin=subprocess.DEVNULL,
+                                   stdout=stdout, stderr=stderr, process_group=0)
+        RUNNING.add(process)
+    return process
 
 
 def wait(process: subprocess.Popen[bytes]) -> float:
     """Returns the CPU seconds of the process and of the children that it waited for."""
     _, status, usage = os.wait4(process.pid, 0)
     process.returncode = os.waitstatus_to_exitcode(status)
+    with RUNNING_LOCK:
+        RUNNING.discard(process)
     return usage.ru_utime + usage.ru_stime
+
+
+def send(process: subprocess.Popen[bytes], number: signal.Signals) -> None:
+    if process.returncode is None:
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(process.pid, number)
 
 
 def end(process: subprocess.Popen[bytes]) -> None:
     if process.returncode is None:
-        with contextlib.suppress(ProcessLookupError):
-            os.killpg(process.pid, signal.SIGTERM)
+        send(process, signal.SIGTERM)
         process.wait()
+
+
+def interrupt() -> None:
+    """Ends the commands of all threads, and lets no further one start."""
+    with RUNNING_LOCK:
+        INTERRUPTED.set()
+        for process in RUNNING:
+            send(process, signal.SIGTERM)
 
 
 class Terminal:
     """Runs the commands of one step and shows their output."""
 
-    def __init__(self) -> None:
+    def __init__(self, prefix: str = "") -> None:
+        # It tells apart the lines of steps that run at the same time.
+        self.prefix = prefix
         self.cpu_seconds = 0.0
         self.last_lines: deque[str] = deque(maxlen=30)
 
     def print(self, text: str) -> None:
         self.last_lines.extend(line for line in text.splitlines() if line.strip())
-        print(text, flush=True)
+        # One write, so that another thread's output cannot split a line.
+        print("".join(f"{self.prefix}{line}\n" for line in text.split("\n")), end="", flush=True)
 
     def run(self, command: Command, *, cwd: Path = ROOT, env: Mapping[str, str] | None = None,
             stdout: Path | None = None, on_line: Callable[[str], None] | None = None) -> int:

@@ -42,6 +42,10 @@ class Result:
         self.failures.append(Failure(self.name, list(self.terminal.last_lines)))
         self.terminal.last_lines.clear()
 
+    def fail_test(self, suite: str, name: str, error: str) -> None:
+        message = " ".join(error.split())
+        self.failures.append(Failure(suite, [f"test {name} ... FAILED", f"    {message[:MAX_ERROR_LENGTH]}"]))
+
     def skip(self, reason: str) -> None:
         self.skips.append(f"{self.name}: {reason}")
 
@@ -91,8 +95,7 @@ class Result:
                 self.terminal.print(f"---- {name} ----\n{details}")
             summary = error.get("message", "")
             # nextest's message is the first line of the details, which names only the thread.
-            message = " ".join((details if details.lstrip().startswith(summary) else f"{summary} {details}").split())
-            self.failures.append(Failure(suite, [f"test {name} ... FAILED", f"    {message[:MAX_ERROR_LENGTH]}"]))
+            self.fail_test(suite, name, details if details.lstrip().startswith(summary) else f"{summary} {details}")
         elif skipped is not None:
             reason = skipped.get("message") or skipped.text or "no reason given"
             self.skips.append(f"{self.name}/{name.removeprefix('interop::')}: {reason}")

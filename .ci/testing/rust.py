@@ -1,7 +1,7 @@
 """Builds the workspace and runs its tests.
 
-Every test build selects the whole workspace. Another selection would turn on other features of the dependencies, and
-compile them again. An area only filters the tests.
+All cargo commands of a run select the same packages. Another selection would turn on other features of the
+dependencies, and compile them again.
 """
 
 from __future__ import annotations
@@ -18,11 +18,20 @@ from pathlib import Path
 from typing import Any
 
 import first_build
-from options import ROOT, Options
+from options import ROOT, SUITE_AREAS, Options
+from processes import cores
 from results import Result
 from tools import with_remedy
 
 WORKSPACE = ["--locked", "--workspace"]
+# What the steps and suites of these areas need beside the area's own packages.
+HELPERS = (
+    (SUITE_AREAS, "--package=vltava"),
+    # Its example `interop` is the suites' Streams application.
+    (("server", "client"), "--package=vltava-streams"),
+    # The tests of tables copy from MySQL.
+    (("services",), "--features=vltava/mysql"),
+)
 # Its tests share their database servers, which nextest would start again for each test.
 SHARED_SERVERS = "connectors"
 # They mostly wait for those servers, so the number does not depend on the cores.
@@ -58,6 +67,15 @@ def selection(options: Options, everything: str) -> list[str]:
     return [word for folder, name in packages().items() if options.includes(folder) for word in ("-p", name)]
 
 
+def compiled(options: Options) -> list[str]:
+    """Cargo's arguments for what the run compiles. The long steps and suites build the workspace by themselves."""
+    if not options.areas or options.long:
+        return WORKSPACE
+    own = [f"--package={name}" for folder, name in packages().items() if options.includes(folder)]
+    helpers = [argument for areas, argument in HELPERS if options.covers(areas)]
+    return ["--locked", *dict.fromkeys([*own, *helpers])]
+
+
 def compile_targets(arguments: Sequence[str], scratch: Path, result: Result,
                     lints: first_build.Lints | None = None) -> list[Artifact] | None:
     """Runs a cargo command that compiles, and with `lints` also lints. Returns None if it fails."""
@@ -80,6 +98,14 @@ def compile_targets(arguments: Sequence[str], scratch: Path, result: Result,
     ]
 
 
+def doc_tests(arguments: Sequence[str], options: Options) -> list[str]:
+    """The command for the doc tests. It selects them by the paths that only their names contain, because `--doc` would
+    also analyze the many crates with `doctest = false`."""
+    folders = [f"crates/{area}/" for area in options.areas] or ["/"]
+    ignored = ["--include-ignored"] if options.long else []
+    return ["cargo", "test", *arguments, "--no-fail-fast", "--quiet", "--", *ignored, *folders]
+
+
 def form(options: Options) -> dict[str, str]:
     """The variables that select the short or the long form of the tests, unless the user has set them."""
     if options.long:
@@ -97,6 +123,8 @@ class Tests:
     """One run of test binaries."""
 
     binaries: Sequence[Artifact]
+    # The arguments with which cargo has compiled them.
+    compiled: Sequence[str]
     env: dict[str, str]
     includes_ignored: bool
     scratch: Path
@@ -118,14 +146,13 @@ class Tests:
 
     def threads(self) -> str:
         """Many tests of the short form wait for timers or servers, so three run on each core."""
-        cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 2
-        return str(cores * (3 if "VLTAVA_SHORT" in self.env else 1))
+        return str(cores() * (3 if "VLTAVA_SHORT" in self.env else 1))
 
     def nextest(self, binaries: Sequence[Artifact], on_compiled: Callable[[], None]) -> None:
         profile = "long" if self.includes_ignored else "default"
         report = ROOT / "target/nextest" / profile / "junit.xml"
         report.unlink(missing_ok=True)
-        command = ["cargo", "nextest", "run", *WORKSPACE, "--color", "never", "--profile", profile]
+        command = ["cargo", "nextest", "run", *self.compiled, "--color", "never", "--profile", profile]
         if self.includes_ignored:
             command += ["--run-ignored", "all"]
         for binary in binaries:

@@ -1,4 +1,4 @@
-"""The steps of ./test: what each one runs, and when it is selected. docs/contributing/testing.md describes them."""
+"""The steps of ./test --all: what each runs, and when it is selected. docs/contributing/testing.md describes them."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from processes import Command
 from results import Result
 from rust import WORKSPACE, Artifact
 
-BINARY = "target/debug/vltava"
+BINARY = Path("target/debug/vltava")
 # The variables that name compiled targets to the interop suites, which would otherwise wait for cargo's lock.
 SUITE_PROGRAMS = {"interop": "STREAMS_PROGRAM", "cli": "HISTORIES_BINARY"}
 # The exit code of a script in deploy/checks that cannot run here. It also prints a line for each check that it skips.
@@ -41,6 +41,8 @@ class Run:
     has_failed_build: bool = False
     # The build has already done the work of the step `lint`, and found nothing.
     is_linted: bool = False
+    binary: Path = BINARY
+    test_binaries: list[Artifact] = field(default_factory=list)
     python_library: Path | None = None
     suite_programs: dict[str, str] = field(default_factory=dict)
     # Lets the linters start, which lock the build directory.
@@ -65,10 +67,16 @@ class Step:
     is_slow: bool = False
     # It compiles nothing, so the linters can keep running at the lowest priority.
     overlaps_linters: bool = False
+    # For steps that leave a core idle. Neighbors with the same lane run in order, and beside the other lanes.
+    lane: str = ""
+    # If it fails, no later step runs.
+    ends_run: bool = False
+    # --only selects it also by the name of this step.
+    part_of: str = ""
 
     def is_selected(self, options: Options) -> bool:
         if options.only:
-            return self.name in options.only
+            return self.name in options.only or (self.part_of in options.only and options.covers(self.areas))
         is_due = self.when is When.DEFAULT or (self.when is When.LONG and options.long)
         return is_due and options.covers(self.areas)
 
@@ -83,42 +91,64 @@ def formatting(run: Run, result: Result) -> None:
 
 def build(run: Run, result: Result) -> None:
     # The tests' binary has all connectors. One command for all tests keeps the cores busy.
-    targets = [] if "unit" in run.selected else ["--test", "cli"]
+    compiled = rust.compiled(run.options)
+    is_for_suites = "unit" not in run.selected and run.options.covers(SUITE_AREAS)
+    targets = ["--test", "cli"] if is_for_suites else []
     is_whole = {"unit", "lint"} <= set(run.selected)
     is_linting = is_whole and first_build.can_lint(Path(rust.metadata()["target_directory"]))
     lints = first_build.Lints() if is_linting else None
-    tests = rust.compile_targets(["test", *WORKSPACE, "--no-run", *targets], run.scratch, result, lints)
+    tests = rust.compile_targets(["test", *compiled, "--no-run", *targets], run.scratch, result, lints)
     if tests is None:
         return
     run.suite_programs = {SUITE_PROGRAMS[it.name]: str(it.file) for it in tests if it.name in SUITE_PROGRAMS}
     if "python" in run.selected or lints:
         # With a test among the targets, cargo selects the same features as above.
         others = ["--lib", "--test", "cli", *(["--bins", "--examples"] if lints else [])]
-        artifacts = rust.compile_targets(["build", *WORKSPACE, *others], run.scratch, result, lints)
+        if lints and run.options.areas:
+            # An area may have no binary and no example, and cargo warns of a flag that selects nothing.
+            others = ["--all-targets"]
+        artifacts = rust.compile_targets(["build", *compiled, *others], run.scratch, result, lints)
         if artifacts is None:
             return
-        run.python_library = next(it.file for it in artifacts if it.name == "vltava_python")
-    run.is_linted = lints is not None and lints.are_clean(rust.metadata()["packages"])
+        run.python_library = next((it.file for it in artifacts if it.name == "vltava_python"), None)
+    packages = [it for it in rust.metadata()["packages"] if run.options.includes(Path(it["manifest_path"]).parent)]
+    run.is_linted = lints is not None and lints.are_clean(packages)
     result.passed += 1
 
 
 def test_binaries(run: Run, result: Result) -> list[Artifact]:
-    artifacts = rust.compile_targets(["test", *WORKSPACE, "--no-run"], run.scratch, result) or []
-    return [it for it in artifacts if it.is_test and run.options.includes(it.package)]
+    """Only the first call runs cargo, whose lock the linters may hold later."""
+    if not run.test_binaries:
+        artifacts = rust.compile_targets(["test", *rust.compiled(run.options), "--no-run"], run.scratch, result) or []
+        run.test_binaries = [it for it in artifacts if it.is_test and run.options.includes(it.package)]
+    return run.test_binaries
+
+
+def rust_tests(binaries: list[Artifact], run: Run, result: Result) -> rust.Tests:
+    options = run.options
+    return rust.Tests(binaries, rust.compiled(options), rust.form(options), options.long, run.scratch, result)
+
+
+def examples(run: Run, result: Result) -> None:
+    result.check([".ci/examples", *rust.compiled(run.options)])
 
 
 def unit(run: Run, result: Result) -> None:
-    if binaries := test_binaries(run, result):
-        # rustdoc writes no JUnit XML, so the doc tests count as one. Their names start with their paths.
-        folders = [f"crates/{area}/" for area in run.options.areas]
-        ignored = ["--include-ignored"] if run.options.long else []
-        result.check(["cargo", "test", *WORKSPACE, "--no-fail-fast", "--doc", "--quiet", "--", *ignored, *folders])
-        rust.Tests(binaries, rust.form(run.options), run.options.long, run.scratch, result).run(run.on_compiled)
+    if binaries := [it for it in test_binaries(run, result) if it.name != rust.SHARED_SERVERS]:
+        # rustdoc writes no JUnit XML, so the doc tests count as one.
+        result.check(rust.doc_tests(rust.compiled(run.options), run.options))
+        rust_tests(binaries, run, result).run(run.on_compiled)
+
+
+def connectors(run: Run, result: Result) -> None:
+    if binaries := [it for it in test_binaries(run, result) if it.name == rust.SHARED_SERVERS]:
+        rust_tests(binaries, run, result).run()
 
 
 def threads(run: Run, result: Result) -> None:
     if binaries := [it for it in test_binaries(run, result) if it.name in ("testkit", "cli")]:
-        rust.Tests(binaries, {"TOKIO_WORKER_THREADS": "32"}, False, run.scratch, result).run()
+        env = {"TOKIO_WORKER_THREADS": "32"}
+        rust.Tests(binaries, rust.compiled(run.options), env, False, run.scratch, result).run()
 
 
 def clippy(options: Options) -> Command:
@@ -185,11 +215,13 @@ def suite_areas(options: Options) -> list[str]:
     return [f"--area={area}" for area in options.areas if area in SUITE_AREAS]
 
 
-def suites(run: Run, result: Result, *arguments: str, binary: str | Path = BINARY) -> None:
+def suites(run: Run, result: Result, *arguments: str, binary: Path | None = None) -> None:
     reports = run.scratch / result.name
     reports.mkdir()
     env = {name: os.environ.get(name, file) for name, file in run.suite_programs.items()}
-    code = result.terminal.run(["interop/run", "--binary", binary, "--junit", reports, *arguments], env=env)
+    env["CARGO_PACKAGES"] = " ".join(it for it in rust.compiled(run.options) if it != "--locked")
+    flags: list[str | Path] = ["--binary", binary or run.binary, "--junit", reports]
+    code = result.terminal.run(["interop/run", *flags, *arguments], env=env)
     result.read_reports(code, sorted(reports.glob("*.xml")), lambda file: f"interop::{file.stem}")
 
 
@@ -253,25 +285,30 @@ STEPS = (
     Step("format", "cargo fmt --check", formatting),
     Step("manual", "the manual's links and site", manual),
     Step("build", "the tests, and the binary for the later steps", build),
-    Step("examples", "released examples compile unchanged", command(".ci/examples"), ("client", "streams")),
+    Step("examples", "released examples compile unchanged", examples, ("client", "streams")),
     Step("unit", "the Rust tests", unit, needs_build=True),
+    Step("connectors", "the Rust tests that share database servers", connectors, ("connect",), needs_build=True,
+         overlaps_linters=True, lane="clients", part_of="unit"),
     Step("python", "the Python wheel in a new virtual environment", python_package, ("streams",), needs_build=True,
-         overlaps_linters=True),
+         overlaps_linters=True, lane="clients"),
+    # These three install Helm into the same folder, so they share a lane.
     Step("chart", "the Helm chart and its node configurations", deployment, ("cli",), needs_build=True,
-         overlaps_linters=True),
+         overlaps_linters=True, lane="deployment"),
     Step("operations", "staged security changes, probes, signals and IPv6", deployment, ("server", "cli"),
-         needs_build=True, overlaps_linters=True),
+         needs_build=True, overlaps_linters=True, lane="deployment"),
     Step("operator", "the operator against a Kubernetes API server", deployment, ("services", "cli"),
-         needs_build=True, overlaps_linters=True),
+         needs_build=True, overlaps_linters=True, lane="deployment"),
     Step("cluster", "third-party clients against three nodes", cluster, SERVER, needs_build=True, is_slow=True,
-         overlaps_linters=True),
-    Step("upgrade", "a rolling upgrade from an earlier commit", deployment, SERVER, When.LONG, needs_build=True),
+         overlaps_linters=True, lane="clients"),
+    Step("upgrade", "rolling upgrades from earlier versions, and back", deployment, SERVER, When.LONG,
+         needs_build=True),
     Step("interop", "third-party clients and servers", interop, SUITE_AREAS, needs_build=True, is_slow=True,
          overlaps_linters=True),
     Step("lint", "cargo clippy, warnings are errors", lint),
     Step("features", "the builds with the default features and with none", features, ("cli",)),
     Step("scripts", "ruff, mypy, shellcheck and the tests of ./test", scripts, SUITE_AREAS),
-    Step("peer", "Vltava's client against Apache Kafka", peer, ("client",), needs_build=True, is_slow=True),
+    Step("peer", "the client's tests again, against Apache Kafka", peer, ("client",), When.LONG, needs_build=True,
+         is_slow=True),
     Step("threads", "the server tests with 32 worker threads", threads, SERVER, When.LONG, needs_build=True),
     Step("quick", "the first command's build: its budget of generated code, and real clients", quick, when=When.LONG),
     Step("release", "cargo build --release", release, ("cli",), When.LONG),

@@ -4,6 +4,7 @@ import contextlib
 import io
 import json
 import os
+import re
 import subprocess
 import tempfile
 import unittest
@@ -12,7 +13,7 @@ from unittest import mock
 
 import rust
 from first_build import OTHER_WRAPPERS, Lints, can_lint
-from options import ROOT
+from options import ROOT, Options
 from results import Result
 
 CLEAN = "pub fn is_blank(text: &str) -> bool { text.is_empty() }\n"
@@ -81,6 +82,13 @@ class FirstBuild(unittest.TestCase):
     def test_target_that_the_build_leaves_out_is_not_linted(self):
         self.write("benches/speed.rs", "")
         self.assertFalse(self.is_clean())
+
+    def test_doc_tests_run_without_the_other_tests(self):
+        self.write("src/lib.rs", f"/// ```\n/// panic!();\n/// ```\n{CLEAN}#[test]\nfn other() {{}}\n")
+        command = rust.doc_tests([self.manifest], Options(all=True))
+        done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+        self.assertNotEqual(done.returncode, 0)
+        self.assertEqual(re.findall(r"(\d) passed; (\d) failed", done.stdout), [("0", "0"), ("0", "0"), ("0", "1")])
 
     def test_wrapper_of_the_user_is_kept(self):
         os.environ["RUSTC_WRAPPER"] = "sccache"

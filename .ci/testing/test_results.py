@@ -3,11 +3,13 @@
 import contextlib
 import io
 import os
+import re
 import tempfile
 import unittest
 from pathlib import Path
 from unittest import mock
 
+import rust
 from main import needs_cargo, run_steps
 from options import AREAS, ROOT, Options
 from results import summarize
@@ -107,6 +109,20 @@ class Selection(unittest.TestCase):
         self.assertEqual(names, ["tools", "format", "manual", "build", "unit", "lint", "dependencies"])
         self.assertTrue(options.includes(ROOT / "crates/protocol/wire"))
         self.assertFalse(options.includes(ROOT / "crates/server/broker"))
+
+    def test_area_compiles_its_packages_and_what_its_suites_run(self):
+        self.assertEqual(rust.compiled(Options(all=True)), ["--locked", "--workspace"])
+        self.assertEqual(sorted(rust.compiled(Options(areas=("data",)))),
+                         ["--locked", "--package=iceberg", "--package=vltava-data", "--package=vltava-formats"])
+        server = rust.compiled(Options(areas=("server",)))
+        self.assertLessEqual({"--package=vltava", "--package=vltava-streams", "--package=storage"}, set(server))
+        self.assertNotIn("--package=vltava-connectors", server)
+
+    def test_weekly_workflow_has_every_long_step(self):
+        matrix = re.findall(r"(?m)^ {10}- ([a-z ]+)$", (ROOT / ".github/workflows/long.yml").read_text())
+        named = Options(only=("tools", *" ".join(matrix).split()), long=True)
+        self.assertEqual([step.name for step in STEPS if step.is_selected(named)],
+                         [step.name for step in STEPS if step.is_selected(Options(long=True))])
 
     def test_interop_runs_beside_the_linters_only_if_it_needs_no_cargo(self):
         step = next(step for step in STEPS if step.name == "interop")

@@ -12,6 +12,8 @@ from harness.environment import CACHE, INTEROP, ROOT, installed, postgres_progra
 
 AREAS = ("server", "client", "connect", "streams", "services", "cli")
 PLACEHOLDERS = {"{root}": str(ROOT), "{cache}": str(CACHE)}
+# Cargo reuses the build of ./test only for the same selection of packages.
+PACKAGES = os.environ.get("CARGO_PACKAGES", "--workspace").split()
 INSTALL = "run `./test --only tools`"
 # Under .ci/delays/run with long delays, a suite takes several times as long.
 DELAYED_LIMIT_FACTOR = 5
@@ -86,7 +88,7 @@ def expand(value: Any) -> Any:
     if isinstance(value, dict):
         return {key: expand(item) for key, item in value.items()}
     if isinstance(value, list):
-        return [expand(item) for item in value]
+        return [it for item in value for it in (PACKAGES if item == "{packages}" else [expand(item)])]
     if isinstance(value, str):
         for placeholder, path in PLACEHOLDERS.items():
             value = value.replace(placeholder, path)

@@ -1,0 +1,51 @@
+"""The tests of the short run. None of them may need root, a namespace, or a program that the README does not name.
+
+It compiles only the packages that are named here, and what they depend on.
+"""
+
+# For each package, the beginnings of its tests' names. Tests start in this order, so the long ones come first.
+RUST = {
+    "vltava": (
+        # Kills of real processes.
+        "histories::all_clients_see_no_anomaly_under_kills",
+        "kill::",
+        "kill_transactions::",
+        "failover::",
+        "restart::",
+        "restore::every_acknowledged_record_survives_the_loss_of_all_disks",
+        "first_start::cluster::the_readme_kills_a_leader_and_reads_everything_back",
+        # One test each for Connect, the registry, the console, the REST proxy, the tables and `vltava apply`.
+        "first_start::samples::single_node_sample_runs_the_pipeline_of_the_readme",
+        "first_start::schemas::records_are_encoded_and_decoded_and_bad_ones_are_reported",
+        "first_start::console::the_start_page_names_a_console_that_reaches_the_node_and_its_registry",
+        "first_start::proxy::proxy_runs_in_a_node_from_a_file_and_from_variables",
+        "remedies::tables::table_of_a_recreated_topic_stops_and_is_resumed_or_rebuilt",
+        "first_start::manifests::apply_creates_a_topic_and_then_finds_it_unchanged",
+        # The command line.
+        "transcripts::",
+    ),
+    "simulation": ("cluster_keeps_its_invariants_under_faults", "clients_see_what_they_were_promised", ""),
+    "testkit": ("",),
+    "storage": ("",),
+    "quorum": ("",),
+    "metadata": ("",),
+    "coordinators": ("",),
+    "groups": ("",),
+    "transactions": ("",),
+    "replication": ("",),
+}
+# Exceptions, in the same form.
+RUST_LEFT_OUT = {
+    # It needs a network namespace.
+    "testkit": ("cluster::listeners::",),
+}
+# The suites of interop/suites.toml that need only Python packages.
+CLIENTS = ("confluent-kafka", "kafka-python", "aiokafka")
+
+
+def position(package: str, test: str) -> tuple[int, int] | None:
+    """When a Rust test starts, or None if the short run leaves it out."""
+    matches = [index for index, prefix in enumerate(RUST.get(package, ())) if test.startswith(prefix)]
+    if not matches or test.startswith(RUST_LEFT_OUT.get(package, ())):
+        return None
+    return list(RUST).index(package), matches[0]
