@@ -21,11 +21,19 @@ use super::{Key, Mirrors, Result};
 
 /// Whether the source has taken over one of the mirror's topics from this cluster, whose id is `cluster_id`.
 pub(super) async fn is_failback(source: &mut Source, view: &View, cluster_id: &Str) -> Result<bool> {
-    let origins = read_origins(source, cluster_id).await?;
-    Ok(origins.iter().any(|it| {
+    Ok(!returning_topics(source, view, cluster_id).await?.is_empty())
+}
+
+/// The mirror's topics that the source has taken over from this cluster, in order.
+pub(super) async fn returning_topics(source: &mut Source, view: &View, cluster_id: &Str) -> Result<Vec<Str>> {
+    let mut origins = read_origins(source, cluster_id).await?;
+    origins.retain(|it| {
         view.image.topic_id(&it.name) == Some(it.source_topic_id)
             && (view.topics.contains_key(&it.name) || source.settings.selects_topic(&it.name))
-    }))
+    });
+    let mut names: Vec<Str> = origins.into_iter().map(|it| it.name).collect();
+    names.sort();
+    Ok(names)
 }
 
 async fn read_origins(source: &mut Source, cluster_id: &Str) -> Result<Vec<Described>> {

@@ -45,7 +45,7 @@ impl Mirrors {
         found: &SourceGroups,
         is_full: bool,
     ) -> Result<Vec<Str>> {
-        let offsets = self.copy_share_offsets(view, CARRY, &found.shares).await;
+        let offsets = self.copy_share_offsets(view, CARRY, &[], &found.shares).await;
         let copied = offsets.iter().flat_map(|it| it.group_ids.iter().cloned()).collect();
         let offsets = offsets.map(|it| it.problems);
         let flags = self.flag_missing_offsets(view, found, &copied).await.map(|()| Vec::new());
@@ -61,12 +61,14 @@ impl Mirrors {
         Ok(problems)
     }
 
-    /// The same for a promotion, which waits for the source's share groups.
+    /// The same for a promotion, which waits for the source's share groups. `returning` are the topics that fail back.
     pub(super) async fn finish_group_state(
         &self,
         source: &mut Source,
         view: &mut View,
         found: &SourceGroups,
+        returning: &[Str],
+        is_dry_run: bool,
         response: &mut wire::MirrorResponse,
     ) -> Result<()> {
         for id in found.shares.iter().filter(|it| it.is_active && !it.commits.is_empty()).map(|it| &it.group_id) {
@@ -75,8 +77,12 @@ impl Mirrors {
         }
         if response.blockers.is_empty() {
             response.blockers.extend(self.copy_group_configs(source, view, found, true).await?);
-            let copied = self.copy_share_offsets(view, CARRY_FINAL, &found.shares).await?;
-            response.notes.extend(copied.notes);
+            let overridden = if is_dry_run { &[] } else { returning };
+            let copied = self.copy_share_offsets(view, CARRY_FINAL, overridden, &found.shares).await?;
+            // The notes of a dry run name offsets as kept that the real failback replaces.
+            if overridden == returning {
+                response.notes.extend(copied.notes);
+            }
             response.blockers.extend(copied.problems);
         }
         Ok(())

@@ -28,7 +28,8 @@ pub(super) const FLUSH: &str = "flush";
 pub(super) const SEAL: &str = "seal";
 /// Commit the source's group offsets.
 pub(super) const COMMIT: &str = "commit";
-/// The same for a promotion, and report the offsets that are not taken.
+/// The same for a promotion, and report the offsets that are not taken. The task's topics are those that fail back, in
+/// order. In them, the source's offsets replace all others.
 pub(super) const COMMIT_FINAL: &str = "commit-final";
 /// List the groups that have offsets in the topics.
 pub(super) const GROUPS: &str = "groups";
@@ -40,8 +41,6 @@ pub(super) const DELETE: &str = "delete";
 pub(super) const CLAMP: &str = "clamp";
 /// The same, and fail if a group can still commit an offset beyond them. The task's topics have lost records.
 pub(super) const REWIND: &str = "rewind";
-/// Move those offsets that are at the start of a range to its end.
-pub(super) const PASS_MARKERS: &str = "pass-markers";
 
 /// The error of a replica that has not completed its part of a failback.
 pub(super) const NOT_REWOUND: &str = "not rewound";
@@ -84,7 +83,7 @@ impl Mirrors {
             GROUPS => report.group_ids = self.groups_with_offsets(&task.topics)?,
             DELETE => report = self.delete_copied(task).await?,
             DISCARD => Box::pin(self.discard_local(task)).await?,
-            CLAMP | REWIND | PASS_MARKERS => self.clamp_local(task).await?,
+            CLAMP | REWIND => self.clamp_local(task).await?,
             _ => return Err(invalid("unknown mirror task: upgrade all nodes to the same Vltava")),
         }
         Ok(report)

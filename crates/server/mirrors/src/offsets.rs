@@ -10,12 +10,12 @@ use groups::{
 use metadata::ClusterImage;
 use replicas::coordinator_key::partition_of;
 use tasks::BoxFuture;
-use types::{CONSUMER_OFFSETS, ErrorCode, LeaderEpoch, NO_EPOCH, NodeId, Str};
+use types::{CONSUMER_OFFSETS, ErrorCode, LeaderEpoch, NO_EPOCH, NodeId, Offset, Str};
 use wire::mirror_task::{Commit, Group, Range};
 use wire::{MirrorReport, MirrorTask, mirror_update};
 
 use super::gather::{Gathered, task};
-use super::local::{COMMIT_FINAL, PASS_MARKERS, REWIND};
+use super::local::{COMMIT_FINAL, REWIND};
 use super::source_groups::commit;
 use super::view::{REWOUND_MS, View, of_topics};
 use super::{Key, Mirrors, Result, unavailable};
@@ -48,6 +48,28 @@ fn is_from_client(own: &OffsetAndMetadata, rewound_ms: i64) -> bool {
         && own.commit_timestamp > rewound_ms
 }
 
+/// Whether the task is the last copy of offsets before the topic fails back. A client in this cluster may then have
+/// committed a position from before the truncation, and nothing tells that commit from progress in the new records.
+pub(super) fn fails_back(task: &MirrorTask, topic: &Str) -> bool {
+    task.topics.binary_search(topic).is_ok()
+}
+
+/// Tells the operator that a failback has replaced an offset that a client had set in this cluster.
+pub(super) fn override_note(kind: &str, id: &str, source: &Commit, before: Offset) -> Str {
+    let Commit { topic, partition, offset, .. } = source;
+    tracing::info!(group = id, %topic, partition, before, offset, "a failback replaces an offset of this cluster");
+    format!(
+        "{kind} {id} had other offsets here, such as {before} in {topic}-{partition}, and now has the source's ({offset})"
+    )
+    .into()
+}
+
+fn open_transaction(id: &str, topic: &str) -> String {
+    format!(
+        "an open transaction has offsets of group {id} in {topic}: stop its producer, and wait for transaction.timeout.ms"
+    )
+}
+
 /// A group at its coordinator in this cluster.
 struct LocalGroup {
     has_members: bool,
@@ -63,10 +85,7 @@ impl LocalGroup {
     fn check_rewindable(&self, id: &str, truncated: &[Str]) -> Result<()> {
         let is_truncated = |key: &&Key| truncated.binary_search(&key.0).is_ok();
         if let Some((topic, _)) = self.pending.iter().find(is_truncated) {
-            return Err(unavailable(format!(
-                "an open transaction has offsets of group {id} in {topic}: stop its producer, and wait for \
-                 transaction.timeout.ms"
-            )));
+            return Err(unavailable(open_transaction(id, topic)));
         }
         // A member's position can be beyond its committed offset.
         if self.has_members && self.offsets.keys().any(|key| is_truncated(&key)) {
@@ -260,9 +279,20 @@ impl Mirrors {
                 pending.push((id.clone(), Err(ErrorCode::CoordinatorLoadInProgress)));
                 continue;
             };
+            let own = |it: &Commit| local.offsets.get(&(it.topic.clone(), it.partition)).map(|own| own.offset);
+            let must_take = |it: &Commit| fails_back(task, &it.topic) && own(it) != Some(it.offset);
             let (taken, left): (Vec<_>, Vec<_>) = commits.iter().cloned().partition(|it| {
-                !local.has_members && local.takes(it, *is_active, refresh_before_ms, self.rewound_ms(&it.topic))
+                let rewound_ms = self.rewound_ms(&it.topic);
+                !local.has_members && (must_take(it) || local.takes(it, *is_active, refresh_before_ms, rewound_ms))
             });
+            let overridden = taken.iter().filter(|it| must_take(it));
+            let mut overridden = overridden.filter_map(|it| Some((it, self.client_offset(&local, it)?.offset)));
+            report.notes.extend(overridden.next().map(|(it, before)| override_note("group", id, it, before)));
+            // Its commit would replace the source's offset after the switch.
+            if let Some((topic, _)) = local.pending.iter().find(|it| fails_back(task, &it.0)) {
+                report.problems.push(open_transaction(id, topic).into());
+            }
+
             let replaced = |it: &Commit| self.client_offset(&local, it).filter(|own| own.offset == it.offset);
             self.begin_commit(id, &taken, replaced, &mut pending);
             let stays_reset = |it: &&Commit| {
@@ -270,9 +300,8 @@ impl Mirrors {
             };
             let reset = left.iter().find(stays_reset).filter(|_| *is_active);
             report.problems.extend(reset.map(|it| super::resets::problem(id, &it.topic)));
-            let own = |it: &Commit| local.offsets.get(&(it.topic.clone(), it.partition)).map(|own| own.offset);
             let left = if task.kind == COMMIT_FINAL { left } else { Vec::new() };
-            let behind = left.iter().find(|it| own(it) < Some(it.offset));
+            let behind = left.iter().find(|it| own(it) < Some(it.offset) || must_take(it));
             if let Some(Commit { topic, .. }) = behind.filter(|_| !local.has_members) {
                 let note =
                     format!("group {id} was reset here, or has read less of {topic} here, and keeps its offsets");
@@ -305,10 +334,7 @@ impl Mirrors {
             let local = self.local_group(&id).ok_or_else(|| unavailable("waiting for the group coordinators"))?;
             let outside = local.offsets.iter().filter(|it| it.1.offset >= 0).filter_map(|(key, own)| {
                 let range = ranges.get(key)?;
-                let offset = match task.kind.as_str() {
-                    PASS_MARKERS => (own.offset == range.start_offset).then_some(range.end_offset)?,
-                    _ => own.offset.max(range.start_offset).min(range.end_offset),
-                };
+                let offset = own.offset.max(range.start_offset).min(range.end_offset);
                 let is_old =
                     !local.has_members && own.leader_epoch == NO_EPOCH && own.commit_timestamp < refresh_before_ms;
                 (offset != own.offset || is_old).then(|| commit(key, offset, &own.metadata))

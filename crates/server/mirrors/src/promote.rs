@@ -265,7 +265,10 @@ impl Mirrors {
             // From the next version on, no older copy of the offsets can overwrite the final one.
             self.update(view, MirrorUpdate::default()).await?;
         }
-        let groups = self.check_groups(source, view, &pending, &ends, response).await?;
+        let found = self.check_groups(source, view, &pending, &ends, response).await?;
+        let mut returning = failback::returning_topics(source, view, &self.parts.cluster_id).await?;
+        returning.retain(|name| topics.contains_key(name));
+        Box::pin(self.finish_group_state(source, view, &found, &returning, request.dry_run, response)).await?;
         let starts = source.offsets_at(&topics, EARLIEST).await;
         for topic in &pending {
             let keeps_more = |key: &&Key| {
@@ -292,12 +295,12 @@ impl Mirrors {
             Box::pin(self.check_leftovers(source, view, &pending, &left, response)).await?;
         }
         if response.blockers.is_empty() && !request.dry_run {
-            let copied = self.copy_offsets(view, COMMIT_FINAL, &[], groups.clone()).await?;
+            let copied = self.copy_offsets(view, COMMIT_FINAL, &returning, found.groups.clone()).await?;
             response.notes.extend(copied.notes);
             response.blockers.extend(copied.problems);
             response.blockers.extend(self.flush(view, &pending, &ends).await);
             // A consumer that assigns its own partitions is no member of its group.
-            if source_groups::read(source, &ends, true).await.groups != groups
+            if source_groups::read(source, &ends, true).await.groups != found.groups
                 || source.end_offsets(&topics).await != ends
             {
                 response
@@ -334,7 +337,7 @@ impl Mirrors {
         topics: &[LocalTopic],
         ends: &BTreeMap<Key, Offset>,
         response: &mut MirrorResponse,
-    ) -> Result<Vec<wire::mirror_task::Group>> {
+    ) -> Result<source_groups::SourceGroups> {
         let found = source_groups::read(source, ends, true).await;
         response.notes.extend(found.notes.iter().cloned());
         response.blockers.extend(found.problems.iter().cloned());
@@ -360,8 +363,7 @@ impl Mirrors {
             response.notes.extend(compared.notes);
             response.blockers.extend(compared.problems);
         }
-        Box::pin(self.finish_group_state(source, view, &found, response)).await?;
-        Ok(found.groups)
+        Ok(found)
     }
 
     /// Makes the copy as durable as acknowledged records, since nothing is fetched again after the switch.

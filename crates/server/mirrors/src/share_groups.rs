@@ -14,6 +14,7 @@ use wire::mirror_task::{Commit, Group};
 use wire::{DescribeShareGroupOffsetsRequest, MirrorReport, MirrorTask, describe_share_group_offsets_request};
 
 use super::gather::Gathered;
+use super::offsets::{fails_back, override_note};
 use super::source::{self, Source};
 use super::source_groups::{GROUP_RIGHT, SourceGroups, commit, find_coordinator};
 use super::view::{REWOUND_MS, View, of_topics};
@@ -38,6 +39,8 @@ struct Outcome {
     kept: Option<(Str, bool)>,
     /// A partition still waits for its first copy.
     is_incomplete: bool,
+    /// Set if a failback has replaced an offset that a client had changed here.
+    note: Option<Str>,
 }
 
 /// The command that must precede an operator's reset of these start offsets, if a topic is mirrored. Only a carried topic
@@ -139,18 +142,19 @@ fn takes(source: Offset, is_active_at_source: bool, own: Option<Offset>, copied:
 }
 
 impl Mirrors {
-    /// Sends the source's start offsets to the groups' coordinators.
+    /// Sends the source's start offsets to the groups' coordinators. `returning` are the topics that fail back.
     pub(super) async fn copy_share_offsets(
         &self,
         view: &mut View,
         kind: &'static str,
+        returning: &[Str],
         shares: &[Group],
     ) -> Result<Gathered> {
         let groups: Vec<Group> = shares.iter().filter(|it| !it.commits.is_empty()).cloned().collect();
         if !groups.is_empty() && view.image.topic(SHARE_GROUP_STATE).is_none() {
             self.update(view, of_topics(vec![super::offsets::internal_topic(&self.parts.share_state_topic)])).await?;
         }
-        self.copy_offsets(view, kind, &[], groups).await
+        self.copy_offsets(view, kind, returning, groups).await
     }
 
     /// Does the task at the coordinator of its groups. The report lists those that are up to date.
@@ -161,6 +165,7 @@ impl Mirrors {
         for (group, result) in task.groups.iter().zip(tasks::join_all(carried).await) {
             let id = &group.group_id;
             report.group_ids.extend(result.as_ref().is_ok_and(|it| !it.is_incomplete).then(|| id.clone()));
+            report.notes.extend(result.as_ref().ok().and_then(|it| it.note.clone()));
             match result.map(|it| it.kept) {
                 Ok(Some((topic, true))) if group.is_active => report.problems.push(super::resets::problem(id, &topic)),
                 Ok(Some((topic, _))) if task.kind == CARRY_FINAL => report.notes.push(
@@ -273,7 +278,12 @@ impl Mirrors {
             let is_due = local.members.is_empty()
                 || (copied.is_none() && own != Some(offset))
                 || (task.kind == CARRY_FINAL && own < Some(offset));
-            if is_due && !was_reset && takes(offset, source.is_active, own, copied) {
+            let is_taken = is_due && !was_reset && takes(offset, source.is_active, own, copied);
+            let is_overridden = !is_taken && fails_back(task, &it.topic) && own != Some(offset);
+            if let Some(before) = own.filter(|_| is_overridden) {
+                outcome.note.get_or_insert_with(|| override_note("share group", id, it, before));
+            }
+            if is_taken || is_overridden {
                 let topic = taken.entry(topic_id).or_default();
                 topic.generation = generation;
                 topic.offsets.insert(it.partition, offset);

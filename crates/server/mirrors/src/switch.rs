@@ -14,7 +14,7 @@ use wire::mirror_update::Topic as TopicUpdate;
 
 use super::discard::REHEARSAL_MS;
 use super::gather::{Gathered, task};
-use super::local::{CLAMP, DELETED, PASS_MARKERS, SEAL, STATUS};
+use super::local::{CLAMP, DELETED, SEAL, STATUS};
 use super::rejoin::REHEARSAL;
 use super::view::{LocalTopic, REWOUND_MS, View, entry, names_of, of_topics, offset_entries};
 use super::{Key, Mirrors, Result, Running};
@@ -80,11 +80,8 @@ async fn advance(mirrors: &Mirrors, name: &str, state: TopicState) -> Result<Vec
     }
     if !updates.is_empty() {
         let count = updates.len();
-        let markers: Vec<Range> = ranges.iter().filter_map(|it| markers_after(it, &reports)).collect();
         if is_stop {
             mirrors.clamp(&view, CLAMP, ranges).await?;
-            // Otherwise a group that has read everything shows a lag. Earlier versions reject the task, which is harmless.
-            let _ = mirrors.clamp(&view, PASS_MARKERS, markers).await;
             for update in &mut updates {
                 if view.topics.get(&update.name).is_some_and(|it| !it.stored.text(REHEARSAL).is_empty()) {
                     update.entries.insert(0, entry(REHEARSAL_MS, mirrors.now_ms()));
@@ -106,13 +103,6 @@ async fn advance(mirrors: &Mirrors, name: &str, state: TopicState) -> Result<Vec
 
 pub(super) fn range((topic, partition): Key, start_offset: Offset, end_offset: Offset) -> Range {
     Range { topic, partition, start_offset, end_offset, ..Range::default() }
-}
-
-/// The offsets of the markers that follow the copied records.
-fn markers_after(copied: &Range, reports: &Gathered) -> Option<Range> {
-    let key = (copied.topic.clone(), copied.partition);
-    let log_end = reports.leaders.get(&key)?.log_end_offset;
-    Some(range(key, copied.end_offset, log_end))
 }
 
 fn sealed(topic: &LocalTopic, reports: &Gathered) -> Step {

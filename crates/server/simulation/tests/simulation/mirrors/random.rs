@@ -82,12 +82,9 @@ fn check(pair: &Pair, topics: &[Topic], is_planned: bool) {
         assert!(pair.target().replicas(&topic.name, number).iter().all(|it| it.producers().is_empty()), "M3: {copy}");
     }
     let end = topics.iter().find(|it| it.name == "orders").unwrap().partitions[0].end_offset;
-    let log_end = pair.target().leader("orders", 0).log_end();
     for group in ["copies-id-0", "copies-id-1"] {
         let original = pair.source().group_offset(group, "orders");
         let copied = pair.target().group_offset(group, "orders");
-        assert!(copied != end || end == log_end, "{group} has not passed the markers");
-        let copied = if copied == log_end { end } else { copied };
         assert!(
             copied <= end && (!is_planned || copied == original.min(end)),
             "M2: {group} is at {copied}, not {original}"

@@ -78,7 +78,7 @@ impl World {
 impl Pair {
     /// The primary accepts records that the standby does not get, and `consume` reads them there. Then the standby
     /// takes over, and gets more records than were lost.
-    fn fail_over<T>(&self, consume: impl FnOnce(&mut World) -> T) -> T {
+    pub(super) fn fail_over<T>(&self, consume: impl FnOnce(&mut World) -> T) -> T {
         self.run("pause");
         self.source().append_each(&["lost 1", "lost 2", "lost 3"]);
         let result = consume(&mut self.source());
@@ -88,7 +88,7 @@ impl Pair {
         result
     }
 
-    fn start_failback(&self) {
+    pub(super) fn start_failback(&self) {
         let request = MirrorRequest { truncate: true, ..self.target().creation(BACK, &[("sync.interval.ms", "500")]) };
         let mut old = self.source();
         // The truncation of committed records is intended here.
@@ -122,6 +122,7 @@ fn fail_back_with_kills(seed: u64) {
     let pair = pair_of(&Shape { seed, ..shape(2) }, &single(), &[]);
     pair.source().commit_exactly_once("job", 1);
     pair.source().commit_offset("idle", 2);
+    pair.source().commit_offset("late", 1);
     let pair = pair.copy(&[]);
     pair.target().run_for(3_000);
 
@@ -137,17 +138,15 @@ fn fail_back_with_kills(seed: u64) {
     kill_some(&mut pair.source(), &random);
     pair.source().until_copied(BACK, end);
     let mut old = pair.source();
+    old.commit_offset("late", LOST_END);
     old.begin(old.mirror_call(&action(BACK, "promote")));
     kill_some(&mut old, &random);
     old.until_done(&action(BACK, "promote"));
     old.settle();
 
-    // The job is one further than at the standby. That offset is the promotion's marker, and no record.
-    let job = old.offset_at_any_broker("job");
-    assert!((end..=end + 1).contains(&job), "M5: seed {seed}: the job is at {job}");
     assert_eq!(old.append(TOPIC, None, "home"), Ok(end + 1));
-    let others = ["idle", "unknown"].map(|group| old.offset_at_any_broker(group));
-    assert_eq!(others, [2, COMMON_END], "M5: seed {seed}");
+    let offsets = ["job", "idle", "unknown", "late"].map(|group| old.offset_at_any_broker(group));
+    assert_eq!(offsets, [end, 2, COMMON_END, 1], "M5: seed {seed}");
 }
 
 #[test]
@@ -193,4 +192,47 @@ fn failback_waits_for_a_member_that_has_not_committed_its_position() {
     pair.source().until_failback_waits_for("group slow may have read truncated records");
     pair.finish_failback();
     assert_eq!(pair.source().offset_at_any_broker("slow"), 1, "M5");
+}
+
+/// A consumer that assigns its own partitions is no member, so the truncation cannot wait for it.
+#[test]
+fn position_from_before_the_outage_that_is_committed_after_the_truncation_skips_nothing() {
+    let pair = pair_of(&single(), &single(), &[]).copy(&[]);
+    let groups = ["with-epoch", "without-epoch"];
+    groups.into_iter().for_each(|group| pair.source().commit_offset(group, 2));
+    pair.source().run_for(3_000);
+    pair.fail_over(|_| ());
+    let end = pair.target().leader(TOPIC, 0).log_end();
+    pair.start_failback();
+
+    let mut old = pair.source();
+    old.until_copied(BACK, end);
+    old.commit_in_epoch("with-epoch", LOST_END, 0);
+    old.commit_in_epoch("without-epoch", LOST_END, -1);
+    old.until_done(&MirrorRequest { dry_run: true, ..action(BACK, "promote") });
+    assert_eq!(groups.map(|group| old.offset_at_any_broker(group)), [LOST_END; 2], "a dry run changes nothing");
+
+    let notes = old.until_done(&action(BACK, "promote")).notes;
+    assert_eq!(groups.map(|group| old.offset_at_any_broker(group)), [2; 2], "M5");
+    assert!(
+        notes.iter().any(|it| it.contains("group with-epoch had other offsets here, such as 6 in t-0")),
+        "{notes:?}"
+    );
+}
+
+#[test]
+fn promotion_waits_for_a_transaction_that_would_replace_the_offsets_of_the_standby() {
+    let pair = pair_of(&single(), &single(), &[]).copy(&[]);
+    pair.fail_over(|_| ());
+    pair.target().commit_offset("job", 4);
+    let end = pair.target().leader(TOPIC, 0).log_end();
+    pair.start_failback();
+
+    let mut old = pair.source();
+    old.until_copied(BACK, end);
+    let commit = old.begin_offset_commit("job", LOST_END);
+    old.until_blocked(&action(BACK, "promote"), "an open transaction has offsets of group job");
+    old.ask_until_ok(3, commit);
+    old.until_done(&action(BACK, "promote"));
+    assert_eq!(old.offset_at_any_broker("job"), 4, "M5");
 }

@@ -196,7 +196,7 @@ fn deletion_of_a_group_follows_the_source_but_that_of_its_topic_does_not() {
     pair.source().stop(1);
     pair.run("failover");
     let offsets = ["deleted", "moved", "kept", "local"].map(|group| pair.target().group_offset(group, TOPIC));
-    assert_eq!(offsets, [-1, 4, 2, 1]);
+    assert_eq!(offsets, [-1, 3, 2, 1]);
 }
 
 #[test]

@@ -238,8 +238,7 @@ fn group_offsets_are_clamped_and_follow_resets_until_the_group_has_moved() {
     pair.source().run_for(3_000);
     assert_eq!(
         ["ahead", "reset", "moved", "private"].map(|group| pair.target().group_offset(group, TOPIC)),
-        // A group at the end continues after the marker of the switch.
-        [4, 0, 2, -1]
+        [3, 0, 2, -1]
     );
 }
 

@@ -77,6 +77,23 @@ fn reset_before_the_first_copy_stays() {
 }
 
 #[test]
+fn failback_ends_with_the_start_offsets_of_the_standby() {
+    let pair = pair_of(&one_node(), &one_node(), &[]).copy(&[]);
+    pair.fail_over(|_| ());
+    pair.target().start_queue_at(4);
+    let end = pair.target().leader(TOPIC, 0).log_end();
+    pair.start_failback();
+
+    let mut old = pair.source();
+    old.until_copied(BACK, end);
+    old.start_queue_at(6);
+    old.until_done(&MirrorRequest { dry_run: true, ..action(BACK, "promote") });
+    assert_eq!(old.queue_start(), 6, "a dry run changes nothing");
+    old.until_done(&action(BACK, "promote"));
+    assert_eq!(old.queue_start(), 4);
+}
+
+#[test]
 fn failover_before_the_first_copy_names_the_group() {
     let pair = pair_of(&one_node(), &one_node(), &[]);
     pair.source().start_queue_at(2);
