@@ -38,6 +38,8 @@ RUST = {
 RUST_LEFT_OUT = {
     # It needs a network namespace.
     "testkit": ("cluster::listeners::",),
+    # They fill simulated disks, which takes a seventh of the simulation's time.
+    "simulation": ("tiered::full_disks::",),
 }
 # The suites of interop/suites.toml that need only Python packages.
 CLIENTS = ("confluent-kafka", "kafka-python", "aiokafka")
