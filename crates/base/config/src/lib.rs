@@ -15,7 +15,7 @@
 //! | which share of the node's memory a limit has | `memory.rs` |
 //! | the object store, and tiered and diskless topics | `store/`, `remote_options.rs` |
 //! | Java's regular expressions and `$1` | `java_pattern.rs` |
-//! | which keys and values are secrets | `secrets.rs` |
+//! | which keys and values are secrets | `secrets/` |
 //! | changes at run time | `dynamic.rs`, and which value wins in `resolve.rs` |
 //! | a topic's or a group's values, typed | `topic_options.rs`, `group_options.rs` |
 

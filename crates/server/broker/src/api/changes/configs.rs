@@ -1,4 +1,5 @@
 //! Changes of configurations. A value is hidden by Kafka's rule: if its key is a password, or unknown.
+//! Other values are shown without the secrets that `config::secrets` finds in them.
 
 use std::collections::BTreeMap;
 
@@ -15,8 +16,11 @@ use super::Administrative;
 pub(super) fn set_config(change: &mut Change, key: &str, before: Option<&str>, after: Option<&str>) {
     if config::is_sensitive(key) {
         change.set_secret(key, before.is_some(), after.is_some());
-    } else {
-        change.set(key, before.map(str::to_owned), after.map(str::to_owned));
+    } else if before != after {
+        // The real values decide, so that a new password in a URL shows as a change.
+        let masked = |value: &str| (key.to_owned(), config::secrets::Masker::default().mask(key, value));
+        change.before.extend(before.map(masked));
+        change.after.extend(after.map(masked));
     }
 }
 

@@ -1,7 +1,10 @@
 //! Which keys and values are secrets: the rule for logs, responses, profiles, Connect and the console.
 //!
 //! A whole value is a secret if its key has the type PASSWORD or a secret's name. Other values can contain secrets: in a
-//! URL, in the options of a JAAS login module, or in a list of HTTP headers. A config provider's placeholder is none.
+//! URL or connection string, in the options of a JAAS login module, or in a list of HTTP headers. A config provider's
+//! placeholder is none.
+
+mod connection;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -50,7 +53,7 @@ impl Masker {
 
     /// The positions of the secrets in a value, in order and without overlap.
     pub fn find(&self, key: &str, value: &str) -> Vec<Range<usize>> {
-        let mut found = url_secrets(value);
+        let mut found = connection::secrets(key, value);
         let starts = [self.is_secret(key).then_some(0), jaas_options(value), secret_header(key, value)];
         found.extend(starts.into_iter().flatten().map(|start| start..value.len()));
         found.retain(|range| !range.is_empty() && !is_placeholder(&value[range.clone()]));
@@ -110,53 +113,6 @@ fn after_secret_name(text: &str, separator: char) -> Option<usize> {
     Some(start + name.len() + 1)
 }
 
-/// The passwords before the hosts of URLs, and the parameters that have a secret's name.
-fn url_secrets(value: &str) -> Vec<Range<usize>> {
-    if !value.contains("://") {
-        return Vec::new();
-    }
-    let mut found = Vec::new();
-    let mut next = 0;
-    while let Some(scheme) = value[next..].find("://") {
-        let start = next + scheme + "://".len();
-        let url = before_query(&value[start..]);
-        if let Some((colon, at)) = url.find(':').zip(url.rfind('@')).filter(|_| !is_host_with_properties(url)) {
-            found.push(start + colon + 1..start + at);
-        }
-        next = start + url.len();
-    }
-    // Only `;` ends a property before the query, and only `&` ends a parameter in it.
-    let query = value.find('?').unwrap_or(value.len());
-    let secret = |start: usize, text: &str| Some(start + after_secret_name(text, '=')?..start + text.len());
-    found.extend(split(value, &[';']).filter_map(|(start, text)| secret(start, text)).filter(|it| it.start <= query));
-    found.extend(split(&value[query..], &['&']).filter_map(|(start, text)| secret(query + start, text)));
-    found
-}
-
-/// Removes the query from a URL without its scheme. A `?` that may be in a password does not start the query.
-fn before_query(url: &str) -> &str {
-    let is_port = |port: &str| port.parse::<u16>().is_ok() || port.ends_with([']', '}']);
-    let is_address = |address: &str| address.rsplit_once(':').is_none_or(|(_, port)| is_port(port));
-    for (start, part) in split(url, &['?']) {
-        let (before, after) = url.split_at(start + part.len());
-        let host = part.rsplit_once('@').map(|(_, host)| host).or((start == 0).then_some(part));
-        let has_path = host.and_then(|host| host.split_once('/')).is_some_and(|(address, _)| is_address(address));
-        if (start == 0 && !part.contains(':')) || (has_path && after.matches(['=', '@']).next() != Some("@")) {
-            return before;
-        }
-    }
-    url
-}
-
-/// Recognizes JDBC's `host:1433;user=a@b`, whose `@` ends no password.
-fn is_host_with_properties(text: &str) -> bool {
-    let Some((address, properties)) = text.split_once(';') else { return false };
-    let is_login = |name: &str| name.to_ascii_lowercase().starts_with("user") || is_secret_name(name);
-    let mut with_at = properties.split(';').filter(|property| property.contains('@'));
-    address.split_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_ok())
-        && with_at.all(|it| it.split_once('=').is_some_and(|(name, _)| is_login(name) && !name.contains('@')))
-}
-
 /// Splits at ASCII separators, and returns each part with its position.
 fn split<'a>(text: &'a str, separators: &[char]) -> impl Iterator<Item = (usize, &'a str)> {
     text.split(separators).scan(0, |next, part| Some((std::mem::replace(next, *next + part.len() + 1), part)))
@@ -196,6 +152,24 @@ mod tests {
             ("url", "http://[::1]/x?mail=a@b"),
             ("url", "http://a/?next=http://me:<p>@b"),
             ("connection", "Name=a;AccountKey=<b==>;Endpoint=https://c"),
+            ("url", "jdbc:oracle:thin:shop/<s3cret>@//db.example:1521/shop"),
+            ("url", "jdbc:oracle:thin:shop/<\"a@b\">@tcps://db:1522/shop"),
+            ("url", "jdbc:oracle:thin:${env:A}/${env:B}@db"),
+            ("url", "jdbc:oracle:thin:@db:1521:shop"),
+            ("source", "jdbc:unknown:<s3cret>@db"),
+            ("url", "jdbc:h2:mem:shop;PASSWORD=<a>;MODE=MySQL"),
+            ("url", "jdbc:sqlite:/home/a@b/shop.db"),
+            ("url", "jdbc:sqlserver://db;password=<{a;b=}};c=d}>;encrypt=true"),
+            ("url", "jdbc:sqlserver://db;password=<a;;b>;encrypt=true;"),
+            ("url", "${file:/a@b:url}"),
+            ("url", "https://<token>@host/x"),
+            ("url", "https://host/x?pretty&sig=<a&b>&sv=2024-01-01"),
+            ("url", "https://host/x?appid=<0123456789abcdef0123>&ca=/tmp/0123456789abcdef0123"),
+            ("dsn", "me:<p@w>@tcp(db:3306)/shop"),
+            ("options", "host=db password=<a dbname=shop>"),
+            ("options", "Data Source=db;User Id=a@b;Pwd=<'a;b=c'>;Pooling=true"),
+            ("query", "select id from shop where token='a'"),
+            ("mail.to", "ops@example.com"),
             ("login", "a.PlainLoginModule required username=<\"a\" password=\"b\";>"),
             ("http.headers", "Accept:text/plain|X-Api-Key:<a|b>"),
             ("http.headers", "${file:/secret:headers}"),
@@ -209,6 +183,32 @@ mod tests {
             assert_eq!(masker.unmask(&mut config, &BTreeMap::new()).is_empty(), masked == marked, "{marked}");
             assert!(masker.unmask(&mut config, &stored).is_empty());
             assert_eq!(config, stored);
+        }
+    }
+
+    /// Each form of connection string, with each password of up to three characters that have a meaning in one.
+    #[test]
+    fn no_part_of_a_password_is_shown() {
+        let forms = [
+            "postgresql://me:PASSWORD@db:5432/shop",
+            "mongodb://me:PASSWORD@a:1,b:2/shop?replicaSet=rs0",
+            "jdbc:oracle:thin:me/PASSWORD@//db:1521/shop",
+            "jdbc:oracle:thin:me/PASSWORD@tcps://db/shop",
+            "jdbc:unknown:me:PASSWORD@db",
+            "me:PASSWORD@tcp(db)/shop",
+            "jdbc:sqlserver://db:1433;password={PASSWORD};encrypt=true",
+            "Server=db;Password='PASSWORD';Pooling=true",
+            "host=db password='PASSWORD' dbname=shop",
+        ];
+        let characters = ["", ":", "/", "@", ";", "?", "&", "=", "#", " ", "}", "'"];
+        let count = characters.len();
+        let masker = Masker::default();
+        for (form, number) in forms.iter().flat_map(|form| (0..count.pow(3)).map(move |number| (form, number))) {
+            let [a, b, c] = [1, count, count * count].map(|place| characters[number / place % count]);
+            let value = form.replace("PASSWORD", &format!("Z{a}Z{b}Z{c}Z"));
+            let masked = masker.mask("connection.url", &value);
+            assert!(!masked.contains('Z'), "{value} is shown as {masked}");
+            assert_eq!(masker.mask("connection.url", &masked), masked, "{value}");
         }
     }
 }

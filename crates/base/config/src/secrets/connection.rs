@@ -1,0 +1,157 @@
+//! The secrets in a URL or a connection string.
+//!
+//! The parts that are understood are shown: the scheme, the user's name, the address, the path, and parameters whose
+//! names and values are not those of secrets. Text that may belong to a password counts as part of it.
+
+use std::ops::Range;
+use std::sync::LazyLock;
+
+use regex::Regex;
+
+use super::{MASK, after_secret_name, is_placeholder, is_secret_name, split};
+
+/// Names that stand for a secret in a URL's query, although they do not as the ending of a key.
+const SECRET_PARAMETERS: [&str; 9] = ["auth", "code", "jwt", "key", "pass", "pw", "sas", "sig", "signature"];
+/// From this length on, a word of letters and digits counts as a token.
+const MIN_TOKEN_LENGTH: usize = 20;
+
+/// The keys whose values are addresses, whatever their form.
+static ADDRESS_KEY: LazyLock<Regex> =
+    LazyLock::new(|| pattern(r"(?i-u)(url|uri|dsn|endpoint|connection|connect(ion)?[._-]?string)s?$"));
+/// `scheme://`, or `jdbc:scheme://`.
+static URL: LazyLock<Regex> = LazyLock::new(|| pattern(r"(?-u)^\s*(jdbc:(\w+:)*)?[\w+.-]+://"));
+/// `name=`, where a name has up to three words, such as `User Id`.
+static PROPERTY: LazyLock<Regex> = LazyLock::new(|| pattern(r"(?-u)^\s*[\w.-]+( \w+){0,2}\s*="));
+/// What stands before the password in an address that is no URL: JDBC's driver, and the user's name.
+static BEFORE_PASSWORD: LazyLock<Regex> =
+    LazyLock::new(|| pattern(r"^(?-u:\s*(jdbc:(oracle:)?\w+:)?)(([0-9A-Za-z_.-]+|\$\{[^}]*\})[/:])?"));
+
+fn pattern(text: &str) -> Regex {
+    Regex::new(text).expect("a constant pattern")
+}
+
+/// The positions of the secrets, which may overlap. There are none in a value of another kind.
+pub(super) fn secrets(key: &str, value: &str) -> Vec<Range<usize>> {
+    let is_address = value.trim_start().starts_with("jdbc:") || ADDRESS_KEY.is_match(key);
+    let is_property_list = PROPERTY.is_match(value);
+    if is_placeholder(value) || !(is_address || is_property_list || value.contains("://")) {
+        return Vec::new();
+    }
+
+    let mut found = url_logins(value);
+    if is_address && !is_property_list {
+        found.extend(other_login(value));
+    }
+    found.extend(parameters(value));
+    // A mask stays a secret, although the text that has shown it to be one is gone.
+    found.extend(value.match_indices(MASK).map(|(start, _)| start..start + MASK.len()));
+    found
+}
+
+/// The passwords and tokens before the hosts of URLs.
+fn url_logins(value: &str) -> Vec<Range<usize>> {
+    let mut found = Vec::new();
+    let mut next = 0;
+    while let Some(scheme) = value[next..].find("://") {
+        let is_http = ["http", "https"].iter().any(|name| value[..next + scheme].ends_with(name));
+        let start = next + scheme + "://".len();
+        let url = before_query(&value[start..]);
+        next = start + url.len();
+
+        let Some(at) = url.rfind('@').filter(|_| !is_host_with_properties(url)) else { continue };
+        let login = &url[..at];
+        match login.find(':') {
+            Some(colon) => found.push(start + colon + 1..start + at),
+            // HTTP has no user without a password, so such a name is a token.
+            None if !login.contains('/') && (is_http || is_token(login)) => found.push(start..start + at),
+            None => {}
+        }
+    }
+    found
+}
+
+/// The login of an address that is no URL, such as Oracle's `user/password@host`. It may reach up to the last `@`.
+fn other_login(value: &str) -> Option<Range<usize>> {
+    if URL.is_match(value) || value.starts_with("jdbc:sqlite:") {
+        return None;
+    }
+    Some(BEFORE_PASSWORD.find(value)?.end()..value.rfind('@')?)
+}
+
+/// The secret values of properties and of a query's parameters.
+fn parameters(value: &str) -> Vec<Range<usize>> {
+    // Only `;` ends a property before the query, and only `&` ends a parameter in it.
+    let query = value.find('?').unwrap_or(value.len());
+    let mut found = Vec::new();
+    for (start, property) in split(value, &[';']) {
+        let secret = after_secret_name(property, '=').map(|offset| start + offset).filter(|secret| *secret <= query);
+        found.extend(secret.map(|secret| secret..end_of_secret(value, secret, ';')));
+    }
+    for (start, parameter) in split(&value[query..], &['&']) {
+        let secret = secret_in_query(parameter).map(|offset| query + start + offset);
+        found.extend(secret.map(|secret| secret..end_of_secret(value, secret, '&')));
+    }
+    found
+}
+
+/// Where the secret starts in one parameter of a query.
+fn secret_in_query(parameter: &str) -> Option<usize> {
+    let named = parameter.trim_start_matches('?');
+    let (name, text) = named.split_once('=').unwrap_or(("", named));
+    let is_secret = SECRET_PARAMETERS.iter().any(|it| it.eq_ignore_ascii_case(name)) || is_token(text);
+    if is_secret { Some(parameter.len() - text.len()) } else { after_secret_name(parameter, '=') }
+}
+
+/// Whether the text looks generated. The name of a file does not.
+fn is_token(text: &str) -> bool {
+    let mut words = text.split(|it: char| !it.is_ascii_alphanumeric() && !"%+-_".contains(it));
+    let is_mixed = |word: &str| word.contains(|it: char| it.is_ascii_digit()) && word.contains(char::is_alphabetic);
+    !text.starts_with(['/', '$']) && words.any(|word| word.len() >= MIN_TOKEN_LENGTH && is_mixed(word))
+}
+
+/// A secret may contain the separator. So it ends only before the next `name=` that is certainly outside its quotes.
+fn end_of_secret(value: &str, start: usize, separator: char) -> usize {
+    let secret = &value[start..];
+    let closing = match secret.trim_start().chars().next() {
+        Some('{') => Some('}'),
+        Some(quote @ ('"' | '\'')) => Some(quote),
+        _ => None,
+    };
+    // Drivers escape a quote in different ways, so only the last one is certain to be outside.
+    let quoted = closing.map_or(0, |closing| secret.rfind(closing).filter(|at| *at > 0).unwrap_or(secret.len()));
+
+    let mut end = quoted;
+    for (offset, part) in split(&secret[quoted..], &[separator]) {
+        if offset > 0 && PROPERTY.is_match(part) {
+            break;
+        }
+        if !part.is_empty() {
+            end = quoted + offset + part.len();
+        }
+    }
+    start + end
+}
+
+/// Removes the query from a URL without its scheme. A `?` that may be in a password does not start the query.
+fn before_query(url: &str) -> &str {
+    let is_port = |port: &str| port.parse::<u16>().is_ok() || port.ends_with([']', '}']);
+    let is_address = |address: &str| address.rsplit_once(':').is_none_or(|(_, port)| is_port(port));
+    for (start, part) in split(url, &['?']) {
+        let (before, after) = url.split_at(start + part.len());
+        let host = part.rsplit_once('@').map(|(_, host)| host).or((start == 0).then_some(part));
+        let has_path = host.and_then(|host| host.split_once('/')).is_some_and(|(address, _)| is_address(address));
+        if (start == 0 && !part.contains(':')) || (has_path && after.matches(['=', '@']).next() != Some("@")) {
+            return before;
+        }
+    }
+    url
+}
+
+/// Recognizes JDBC's `host:1433;user=a@b`, whose `@` ends no password.
+fn is_host_with_properties(text: &str) -> bool {
+    let Some((address, properties)) = text.split_once(';') else { return false };
+    let is_login = |name: &str| name.to_ascii_lowercase().starts_with("user") || is_secret_name(name);
+    let mut with_at = properties.split(';').filter(|property| property.contains('@'));
+    address.split_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_ok())
+        && with_at.all(|it| it.split_once('=').is_some_and(|(name, _)| is_login(name) && !name.contains('@')))
+}
