@@ -1,6 +1,6 @@
 {{- /*
 The definitions of the operator's resources, unless Strimzi or another release has installed them. Deleting one deletes
-all its resources and their Secrets, so Helm and Argo CD are told to keep them. The operator validates `spec`.
+all its resources and their Secrets, so Helm and Argo CD are told to keep them. files/specs.yaml has the schemas.
 */ -}}
 {{- if and (.Values.operator).enabled (ne (toString .Values.operator.installDefinitions) "false") }}
 {{- $columns := dict "KafkaTopic" (dict "Partitions" ".spec.partitions" "Replicas" ".spec.replicas") "KafkaUser" (dict "Authentication" ".spec.authentication.type") "KafkaConnector" (dict "Class" ".spec.class") }}
@@ -25,9 +25,14 @@ metadata:
 spec:
   group: kafka.strimzi.io
   scope: Namespaced
-  names: {kind: {{ $kind }}, plural: {{ lower $kind }}s, shortNames: [{{ $short }}]}
+  names: {kind: {{ $kind }}, plural: {{ lower $kind }}s, shortNames: [{{ $short }}], categories: [strimzi]}
   versions:
     {{- range list "v1" "v1beta2" }}
+    {{- $spec := get ($.Files.Get "files/specs.yaml" | fromYaml) $kind }}
+    {{- if and (eq . "v1beta2") (eq $kind "KafkaUser") }}
+      {{- /* A rule of that version may have `operation` instead. */}}
+      {{- $_ := set $spec.properties.authorization.properties.acls.items "required" (list "resource") }}
+    {{- end }}
     - name: {{ . }}
       served: true
       storage: {{ eq . "v1" }}
@@ -35,8 +40,11 @@ spec:
       schema:
         openAPIV3Schema:
           type: object
+          {{- if eq . "v1" }}
+          required: [spec]
+          {{- end }}
           properties:
-            spec: {type: object, x-kubernetes-preserve-unknown-fields: true}
+            spec: {{ toJson $spec }}
             status: {type: object, x-kubernetes-preserve-unknown-fields: true}
       additionalPrinterColumns:
         - {name: Cluster, type: string, jsonPath: '.metadata.labels.strimzi\.io/cluster'}
