@@ -115,7 +115,7 @@ class ApiServer:
 
     def call(self, method: str, path: str, body: object = None) -> Any:
         """A request for a path such as `secrets/alice`. It costs less than kubectl. A missing object gives None."""
-        groups = {"secrets": "api/v1", "leases": "apis/coordination.k8s.io/v1"}
+        groups = {"secrets": "api/v1", "events": "api/v1", "leases": "apis/coordination.k8s.io/v1"}
         group = groups.get(path.split("/")[0], "apis/kafka.strimzi.io/v1")
         status, text = self.exchange(method, f"/{group}/namespaces/{NAMESPACE}/{path}", body)
         expect(status < 300 or (status == 404 and method in ("GET", "DELETE")), f"{method} {path}: {text!r}")

@@ -12,12 +12,14 @@ import stages
 import workers
 from api_server import NAMESPACE, ApiServer, kubectl
 from harness.expectations import expect
+from harness.ports import reserve_ports
 from harness.waiting import wait_for
 from processes import HOSTS, SHIFT, await_brokers, servers, three_nodes
 from programs import CHART, run, vltava
 from rendering import Manifest, of_kind, password_in, render
 
 VALUES = ["-f", f"{CHART}/ci/strimzi-values.yaml", r"--set=config.log\.retention\.hours=720"]
+OWNER = "operator:shop/shop"
 LEASE = "leases/kafka-vltava-operator"
 CLUSTER_LABEL = "strimzi.io/cluster"
 KINDS = {"kafkatopics": "KafkaTopic", "kafkausers": "KafkaUser", "kafkaconnectors": "KafkaConnector"}
@@ -51,6 +53,10 @@ def acls(principal: str) -> set[str]:
     }
 
 
+def orphans() -> set[str]:
+    return {it["name"] for it in admin("owners", "list", "--orphaned")["objects"]}
+
+
 def user_names() -> set[str]:
     return {it["name"] for it in admin("users", "list")["users"]}
 
@@ -77,6 +83,7 @@ class Installation:
     def __init__(self, stack: ExitStack, work: Path) -> None:
         self.stack, self.work = stack, work
         self.api = ApiServer(stack, work)
+        self.metrics_port = 0
         self.operators: list[subprocess.Popen[bytes]] = []
         run(vltava(), "certs", "dev", *(f"--host={host}" for host in HOSTS))
         make_ca("clients-ca")
@@ -103,6 +110,8 @@ class Installation:
     def start_operator(self, *arguments: str, removal_delay: str = "1s") -> subprocess.Popen[bytes]:
         """It has only the chart's Role, and the ACLs that the chart gives it."""
         flags = [f"--kubernetes-url={self.api.url}", f"--kubernetes-ca-file={self.api.ca_file}"]
+        [self.metrics_port] = reserve_ports(1)
+        flags += [f"--metrics-listener=127.0.0.1:{self.metrics_port}"]
         flags += [f"--kubernetes-token-file={self.work}/token", f"--removal-delay={removal_delay}", *arguments]
         self.operators.append(self.start_pod(self.manifests, "kafka-vltava-operator", *flags))
         # The user `operator` exists now, so later starts can skip the container that creates it.

@@ -16,6 +16,7 @@ from installation import (
     Installation,
     acls,
     admin,
+    orphans,
     overrides,
     replicas,
     topic_names,
@@ -196,6 +197,44 @@ def topic_is_deleted_only_with_its_watched_resource(it: Installation) -> None:
     it.api.call("DELETE", "kafkatopics/marker")
     wait_until("the marker is deleted", lambda: "marker" not in topic_names(), 60)
     expect_equal("the deleted topics", {*names, "without-resource"} - topic_names(), {"deleted"})
+    wait_until("the kept topics are listed", lambda: {"unwatched", "relabelled", "undefined"} <= orphans(), 60)
+
+
+def deletion_survives_a_restart_but_not_a_new_namespace_or_definition(it: Installation) -> None:
+    """Each deletion is recorded, and then the operator is killed. So the next one has only the record."""
+
+    def delete_and_kill(name: str) -> None:
+        operator = it.start_operator("--delete-topics", removal_delay="1h")
+        it.create(f"kafkatopics/{name}", {})
+        it.wait(f"kafkatopics/{name}")
+        it.api.call("DELETE", f"kafkatopics/{name}")
+        wait_until("the deletion is recorded", lambda: name in orphans(), 60)
+        operator.kill()
+        operator.wait()
+        # Saves the wait for its expiry.
+        it.change(LEASE, spec={"holderIdentity": None})
+
+    def restart(outcome: str) -> None:
+        it.start_operator("--delete-topics")
+        wait_until(outcome, lambda: outcome in it.log(), 60)
+        it.stop_operators()
+
+    delete_and_kill("pruned")
+    restart("removed topic pruned")
+
+    delete_and_kill("of-old-namespace")
+    # The Lease is what a new namespace lacks.
+    it.api.call("DELETE", LEASE)
+    restart("topic of-old-namespace is kept")
+
+    delete_and_kill("of-old-definition")
+    definition = kubectl("get", "crd", "kafkatopics.kafka.strimzi.io", "-o", "json")
+    kubectl("delete", "crd", "kafkatopics.kafka.strimzi.io")
+    kubectl("create", "-f", "-", stdin=definition)
+    kubectl("wait", "--for=condition=Established", "crd", "--all")
+    restart("topic of-old-definition is kept")
+    names = {"pruned", "of-old-namespace", "of-old-definition"}
+    expect_equal("the deleted topics", names - topic_names(), {"pruned"})
 
 
 def unmanaged_user_outlives_its_resource(it: Installation) -> None:

@@ -1,6 +1,7 @@
 """What the operator does with topics, users and connectors, and what the chart's job does."""
 
 import json
+import subprocess
 import time
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from installation import (
     Installation,
     acls,
     admin,
+    orphans,
     overrides,
     replicas,
     scram,
@@ -21,7 +23,7 @@ from installation import (
     user_names,
     user_spec,
 )
-from programs import CHART, error_of, run, vltava, wait_until
+from programs import CHART, error_of, http_get, run, vltava, wait_until
 from rendering import of_kind, password_in, render
 
 
@@ -46,6 +48,8 @@ def job_only_adds(it: Installation) -> None:
         },
     }
     Path("job.json").write_text(json.dumps(values))
+    careful = render(it.work, *VALUES, "-f", "job.json", "--set=provision.rejectRisky=true")
+    expect_in("--reject-risky -f", json.dumps(of_kind(careful, "Job")))
     manifests = render(it.work, *VALUES, "-f", "job.json")
     own = [manifest for manifest in manifests if manifest["metadata"]["name"] == "kafka-vltava-provision"]
     kubectl("create", "--dry-run=server", "-f", "-", stdin="\n".join(map(json.dumps, own)))
@@ -83,6 +87,35 @@ def definitions_are_installed_once_and_kept(it: Installation) -> None:
     expect(it.api.call("GET", "kafkatopics") is not None, "the topics are not defined")
 
 
+def definitions_reject_what_strimzis_reject(it: Installation) -> None:
+    def status(kind: str, spec: object, version: str = "v1") -> int:
+        resource = {"apiVersion": f"kafka.strimzi.io/{version}", "kind": f"Kafka{kind}", "metadata": {"name": "a"}}
+        path = f"/apis/kafka.strimzi.io/{version}/namespaces/shop/kafka{kind.lower()}s?dryRun=All"
+        return it.api.exchange("POST", path, resource | {"spec": spec})[0]
+
+    def with_rule(**fields: object) -> object:
+        rule = {"resource": {"type": "topic", "name": "a"}, "operations": ["Read"]} | fields
+        return {"authorization": {"type": "simple", "acls": [rule]}}
+
+    topics: list[object] = [None, {"partitions": 0}, {"partitions": "1"}, {"replicas": 32768}, {"config": []}]
+    authentications: list[object] = [{}, {"type": "TLS"}, {"type": "scram-sha-512", "password": {}}]
+    for kind, validity, renewal in (("tls", 9, None), ("tls", None, 9), ("tls", 9, 9), ("tls-external", 9, 1)):
+        authentications.append({"type": kind, "validityDays": validity, "renewalDays": renewal})
+    users: list[object] = [{"authentication": authentication} for authentication in authentications]
+    users += [{"authorization": {"type": "simple"}}, {"quotas": {"producerByteRate": 1.5}}]
+    users += [with_rule(operations=["read"]), with_rule(type="Deny"), with_rule(resource={"type": "user"})]
+    users += [with_rule(operations=None, operation="Read")]
+    users += [{"template": {"secret": {"metadata": {"labels": {"a": 1}}}}}]
+    connectors = [{"tasksMax": 0}, {"state": "Paused"}, {"autoRestart": {"enabled": "yes"}}, {"listOffsets": {}}]
+    for kind, specs in (("Topic", topics), ("User", users), ("Connector", connectors)):
+        for spec in specs:
+            expect_equal(f"{kind} {spec}", status(kind, spec), 422)
+
+    valid = {"authentication": {"type": "tls", "validityDays": 9, "renewalDays": 8}}
+    older = with_rule(operations=None, operation="Read")
+    expect_equal("valid users", [status("User", valid), status("User", older, "v1beta2")], [201, 201])
+
+
 def topics_follow_their_resources(it: Installation) -> None:
     path = "kafkatopics/orders"
     it.create("kafkatopics/unknown-field", {"partitons": 2})
@@ -109,7 +142,9 @@ def topics_follow_their_resources(it: Installation) -> None:
     expect_equal("the topic", (replicas("Orders_1"), overrides("Orders_1")), ([3] * 3, {"segment.ms": "3600000"}))
     # The other changes are planned after the move, because the resource can change while it runs.
     expect_in("changed topic Orders_1; ~ replicas: 2 -> 3\n", it.log())
-    admin("configs", "alter", "--topic=Orders_1", "--set=segment.ms=7200000")
+    alter = [str(vltava()), "configs", "alter", "--topic=Orders_1", "--set=segment.ms=7200000", *ADMIN]
+    pause = "kubectl annotate -n shop kafkatopic orders strimzi.io/pause-reconciliation=true"
+    expect_in(pause, subprocess.run(alter, capture_output=True, text=True, check=True).stderr)
     wait_until("the drift is corrected", lambda: overrides("Orders_1") == {"segment.ms": "3600000"}, 60)
 
     it.create("kafkatopics/shrinking", {"replicas": 2})
@@ -139,6 +174,13 @@ def topics_follow_their_resources(it: Installation) -> None:
     kubectl("delete", path, "kafkatopics/again")
     wait_until("the deletion is handled", lambda: "topic Orders_1 is kept" in it.log(), 60)
     expect_equal("records", run(vltava(), "consume", "Orders_1", *ADMIN), "first\n")
+    wait_until("the topic is listed as orphaned", lambda: "Orders_1" in orphans(), 60)
+
+    events = {(event["involvedObject"]["name"], event["reason"]) for event in it.api.call("GET", "events")["items"]}
+    expect({("orders", "Applied"), ("unknown-field", "InvalidResource")} <= events, events)
+    expect(http_get("127.0.0.1", it.metrics_port, "/ready"), "the operator is not ready")
+    metrics = http_get("127.0.0.1", it.metrics_port, "/metrics") or ""
+    expect_in('vltava_operator_failed_resources{kind="KafkaTopic"} 4', metrics)
 
 
 def users_authenticate_with_their_secrets(it: Installation) -> None:
@@ -224,6 +266,29 @@ def existing_password_is_never_replaced_by_a_generated_one(it: Installation) -> 
     it.start_operator()
     it.wait(path, "NotReady=True", "--secret-prefix")
     wait_until("it still works", lambda: run(vltava(), "topics", "list", "--json", *it.client_of("kafka-earlier")), 60)
+
+
+def removed_password_never_works_again(it: Installation) -> None:
+    path = "kafkausers/leaked"
+    it.start_operator("--resync-interval=1s")
+    it.create(path, user_spec("scram-sha-512", "a", "Read"))
+    it.wait(path)
+    passwords = [it.secret("leaked")["password"]]
+    it.change(path, spec={"authentication": None})
+    it.wait(path)
+    it.change(path, spec={"authentication": {"type": "scram-sha-512"}})
+    it.wait(path)
+    passwords.append(it.secret("leaked")["password"])
+
+    wait_until("the user exists", lambda: "leaked" in user_names(), 60)
+    admin("users", "delete", "leaked")
+    it.wait(path, "NotReady=True", "deleted by hand")
+    it.api.call("DELETE", "secrets/leaked")
+    it.wait(path)
+    passwords.append(it.secret("leaked")["password"])
+    expect_equal("different passwords", len(set(passwords)), 3)
+    run(vltava(), "topics", "list", *it.client_of("leaked"))
+    expect("set the secrets" not in it.log(), "a resync has set an unchanged password")
 
 
 def connectors_report_their_state_and_restart(it: Installation) -> None:

@@ -1,5 +1,6 @@
 """What the image and the chart must do on a Kubernetes node. The scenarios run in order and build on each other."""
 
+import base64
 import json
 import re
 import shutil
@@ -8,11 +9,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import stages
 from harness.expectations import expect
 from images import IMAGE
 from load import load
 from node import ADDRESS, HOST, ZONE, apply, get, kubectl
-from programs import CHART, error_of, run, vltava, wait_until
+from programs import CHART, error_of, http_get, run, vltava, wait_until
 
 SERVERS = ["--bootstrap-server", "vltava.default.svc.cluster.local:9092"]
 PODS = [f"vltava-broker-{ordinal}" for ordinal in range(3)]
@@ -158,3 +160,33 @@ def renewed_certificate_is_used_without_a_restart() -> None:
         wait_until(f"port {port} presents the new certificate", partial(run, *probe, "-verify_return_error"))
     run(*as_alice("produce", "orders"), stdin="again\n")
     expect(before.items() <= ready_pods().items(), "a pod was replaced")
+
+
+def operator_runs_in_a_pod() -> None:
+    """It needs no other scenario. The operator has the pod's service account, and passes the kubelet's probes."""
+    issue_certificate("operated-vltava")
+    put_secret("operated-admin", password="admin secret")
+    put_secret("operator", password=PASSWORD)
+    values = "tls.enabled=true,tls.secretName=node-certificate,auth.enabled=true,auth.adminSecretName=operated-admin"
+    values += ",operator.enabled=true,operator.passwordSecretName=operator,operator.deleteTopics=true"
+    helm("install", "operated", CHART, "-f", CHART / "ci/single-values.yaml", "--set", values)
+
+    metadata = {"labels": {"strimzi.io/cluster": "operated"}}
+    rule = {"resource": {"type": "topic", "name": "inbox"}, "operations": ["Read", "Write"]}
+    user = {"authentication": {"type": "scram-sha-512"}, "authorization": {"type": "simple", "acls": [rule]}}
+    apply("KafkaTopic", "inbox", "kafka.strimzi.io/v1", metadata=metadata, spec={"partitions": 2})
+    apply("KafkaUser", "ann", "kafka.strimzi.io/v1", metadata=metadata, spec=user)
+    kubectl("wait", "kafkatopic/inbox", "kafkauser/ann", "--for=condition=Ready", "--timeout=5m")
+    password = base64.b64decode(get("secrets/ann")["data"]["password"]).decode()
+    login = stages.login("operated-vltava.default.svc.cluster.local:9092", "SCRAM-SHA-512", "ann", password)
+    wait_until("ann can write", lambda: run(vltava(), "produce", "inbox", *login, stdin="hello\n") is not None)
+    expect("created topic inbox" in kubectl("describe", "kafkatopic", "inbox"), "the topic has no Event")
+
+    [pod] = [it for it in get("pods")["items"] if it["metadata"]["name"].startswith("operated-vltava-operator")]
+    metrics = http_get(pod["status"]["podIP"], 9644, "/metrics") or ""
+    expect("vltava_operator_leader 1" in metrics, metrics)
+    expect(pod["status"]["containerStatuses"][0]["restartCount"] == 0, "the operator was restarted")
+
+    kubectl("delete", "kafkatopic", "inbox")
+    kubectl("rollout", "restart", "deployment/operated-vltava-operator")
+    wait_until("the topic is deleted", lambda: "inbox" not in run(vltava(), "topics", "list", *login))

@@ -8,7 +8,7 @@ import textwrap
 from pathlib import Path
 
 from api_server import kubectl
-from harness.expectations import expect, expect_equal
+from harness.expectations import expect, expect_equal, expect_in
 from harness.ports import reserve_ports
 from installation import ADMIN, CLUSTER_LABEL, Installation, acls, admin, make_ca, overrides, user_spec
 from programs import ROOT, run, vltava, wait_until
@@ -74,6 +74,7 @@ def leave_strimzis_objects(it: Installation) -> None:
             "blockOwnerDeletion": True,
         }
         labels = {CLUSTER_LABEL: "shop", "strimzi.io/kind": "KafkaUser"}
+        labels["app.kubernetes.io/managed-by"] = "strimzi-user-operator"
         it.put_secret(name, credentials(name), labels=labels, ownerReferences=[owner])
 
 
@@ -114,6 +115,8 @@ def applications_keep_their_secrets_in_a_move_from_strimzi(it: Installation) -> 
     run("bash", "-euo", "pipefail", "-c", remove_finalizers)
     script = f'vltava() {{ {vltava()} "$@" {shlex.join(ADMIN)}; }}\n{compare}'
     wait_until("nothing differs", lambda: "no differences" in run("bash", "-eo", "pipefail", "-c", script), 60)
+    it.wait("kafkatopics/archive", "Warning=True", "after the switch it is rejected")
+    expect_in("of which 1 will be rejected", run("bash", "-eo", "pipefail", "-c", script))
     topic_id = it.wait("kafkatopics/ledger")["topicId"]
 
     admin("mirrors", "promote", "old")

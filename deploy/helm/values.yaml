@@ -112,6 +112,10 @@ auth:
 # For example {name: orders, partitions: 6, config: {retention.ms: 86400000}}. replicationFactor is optional.
 topics: []
 
+provision:
+  # Fail the job for `topics` and `auth`, and so the upgrade, if a topic's config would delete records or lower a limit.
+  rejectRisky: false
+
 # A Deployment that reconciles Strimzi's KafkaTopic, KafkaUser and KafkaConnector resources (docs/reference/operator.md).
 operator:
   enabled: false

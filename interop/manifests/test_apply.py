@@ -115,6 +115,8 @@ def test_export_applies_to_its_cluster_and_to_an_empty_one(site, folder, kafka_t
     site.apply(as_stream(resources(state)), "--owner", "exported")
     site.tool("AclCommand", "--add", "--allow-principal", "Group:exported o'brien", "--allow-principal",
               "User:CN=exported,O=b", "--operation", "CreateTokens", "--user-principal", "User:exported")
+    site.run("acls", "add", "--principal=User:CN=exported-0", "--principal=User:exported-0", "--operation=read",
+             "--group=exported")
     site.run("quotas", "alter", "--client-id", "exported", "--set", "producer_byte_rate=1000000")
     await_metadata(site.nodes)
 
@@ -169,6 +171,26 @@ def test_owners_are_kept_apart(site):
     assert site.state().having("shared") == expected
 
 
+def test_owners_are_shown_and_transferred(site):
+    documents = [topic("moved"), topic("moved-orphan"), *users(moved=User(True, reads("moved"), password="secret"))]
+    site.apply(as_stream(documents), "--owner", "leaving")
+    del documents[1]
+    assert "secrets" not in site.apply(as_stream(documents), "--owner", "leaving")
+    assert site.run("owners", "list", "leaving", "--orphaned").stdout.split()[-2:] == ["moved-orphan", "gone"]
+    assert "owner: leaving" in site.run("topics", "describe", "moved").stdout
+    for words in (["configs", "alter", "--topic", "moved", "--set", "retention.ms=-1"],
+                  ["quotas", "alter", "--user", "moved", "--set", "producer_byte_rate=1000000"]):
+        assert "belongs to the owner leaving" in site.run(*words).stderr
+
+    assert "owners transfer --topic=moved --to=new" in site.apply(as_stream(documents), "--owner", "new", code=1)
+    site.run("owners", "transfer", "--from", "leaving", "--to", "new")
+    assert "owns nothing" in site.run("owners", "transfer", "--from", "leaving", "--to", "new", code=1).stderr
+    await_metadata(site.nodes)
+    assert "deletes records" in site.apply(as_stream(documents), "--owner", "new", "--reject-risky", code=1)
+    assert site.topics()["moved"].config == {"retention.ms": "-1"}
+    assert "changed 2" in site.apply(as_stream(documents), "--owner", "new")
+
+
 def test_one_of_several_simultaneous_owners_wins(site, folder):
     processes = []
     for number in range(4):
@@ -192,7 +214,8 @@ def test_missing_input_and_failed_listings_remove_nothing(site, folder):
     (folder / "topics.yaml").write_text(as_stream([topic("kept")]))
     (folder / "users").mkdir()
     assert "users has no YAML" in site.run(*words, folder, "-f", folder / "users", code=1).stderr
-    site.run(*words, folder, "-f", folder / "topics.yaml", "--dry-run", code=3)
+    assert "has no KafkaUser" in site.run(*words, folder, "-f", folder / "topics.yaml", code=1).stderr
+    site.run(*words, folder, "-f", folder / "topics.yaml", "--dry-run", "--allow-empty", code=3)
     assert "cannot list ACLs" in site.run(*words, folder, code=1, login=("limited", "secret")).stderr
     (folder / "users.yaml").symlink_to("missing.yaml")
     assert "users.yaml" in site.run(*words, folder, code=1).stderr
@@ -212,7 +235,7 @@ def test_mistyped_label_removes_nothing(site):
     output = site.apply(as_stream(documents), *flags, code=1)
     assert "skipped user labelled" in output and "correct the label" in output
     assert site.acls()["labelled"] == reads("a")
-    assert "! removes the user" in site.apply(as_stream(documents[:1]), *flags)
+    assert "! removes the user" in site.apply(as_stream(documents[:1]), *flags, "--allow-empty")
 
 
 def test_adoption_removes_acls_only_if_forced(site):
@@ -322,6 +345,7 @@ def test_connector_secrets_stay_out_of_plans_and_exports(site):
     output = site.apply(connector("first-secret"), "--owner", "hidden")
     output += site.apply(connector("second-secret"), "--owner", "hidden") + site.run("export").stdout
     assert "-secret" not in output
+    assert "secrets" not in site.apply(connector("second-secret"), "--owner", "hidden")
     assert "no differences" in site.apply(connector("[hidden]"), "--owner", "hidden")
     stored = site.run("consume", "connect-config").stdout
     assert "second-secret" in stored and "[hidden]" not in stored
@@ -371,6 +395,8 @@ def test_backup_mirror_and_protection_are_respected(site, folder):
         assert target.topics()["protected"].config["diskless.enable"] == "true"
         assert "no differences" in target.apply(as_stream([protected]), "--owner", "a")
         assert "forbids its deletion" in target.apply("", "--owner", "a", "--allow-empty", "--delete-topics", code=1)
+
+        assert "diskless.enable" not in target.run("export").stdout
 
         target.run("mirrors", "create", "old", "--source", "source.properties", "--topics", "mirrored")
         wait_for("the copy", lambda: "mirrored" in target.topics())

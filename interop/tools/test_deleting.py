@@ -230,3 +230,17 @@ def test_the_guide_offboards_a_team_and_protects_a_topic(vltava):
     assert rejected.value.args[0].code() == KafkaError.POLICY_VIOLATION
     vltava.script(re.search("`vltava (.*?)`", vltava.terminal("topics delete orders", "n", 1))[1])
     assert vltava.script("topics delete orders") == "orders: deleted\n"
+
+
+def test_a_terminal_asks_before_apply_executes_a_marked_step(vltava):
+    def apply(retention_ms, reply, code=0, flag=""):
+        document = {"apiVersion": "kafka.strimzi.io/v1", "kind": "KafkaTopic", "metadata": {"name": "applied"},
+                    "spec": {"config": {"retention.ms": retention_ms}}}
+        (vltava.folder / "applied.json").write_text(json.dumps(document))
+        return vltava.terminal(f"apply -f {vltava.folder}/applied.json {flag}", reply, code)
+
+    assert QUESTION not in apply(3 * HOUR_MS, "n")
+    assert "nothing was changed" in apply(2 * HOUR_MS, "n", code=1)
+    assert f"{3 * HOUR_MS} -> {2 * HOUR_MS}" in apply(2 * HOUR_MS, "y")
+    assert QUESTION not in apply(HOUR_MS, "n", flag="--yes")
+    vltava.script("topics delete applied")

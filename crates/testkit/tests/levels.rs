@@ -307,7 +307,7 @@ const TERMINAL: Layers = &[
 
 #[rustfmt::skip]
 const COMMANDS: Layers = &[
-    &["conditions", "csv", "usage"],
+    &["conditions", "csv", "ownership", "usage"],
     &["groups", "quorum", "schemas", "topics"],
     &["acls", "api_versions", "bench", "certs", "cluster", "completion", "configs", "demo", "features", "log",
       "logdirs", "manifests", "mirrors", "partitions", "profile", "quotas", "stdio", "tokens", "transactions", "users"],

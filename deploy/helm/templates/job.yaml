@@ -42,7 +42,8 @@ spec:
                 value=${value%%$'\r\n'*}
                 export "$name=${value%%$'\n'*}"
               done
-              retry client apply --add-only -f /etc/vltava-provision/documents.json
+              # The values come from the cluster's administrator, who may also list a super user.
+              retry client apply --add-only --force-adoption {{ if (.Values.provision).rejectRisky }}--reject-risky {{ end }}-f /etc/vltava-provision/documents.json
           env:
             {{- include "vltava.connection" (list . 9094) | nindent 12 }}
             {{- if .Values.auth.enabled }}

@@ -15,7 +15,7 @@
 {{- end }}
 
 {{- $plurals := list "kafkatopics" "kafkausers" }}
-{{- $arguments := list (print "--namespace=" $namespace) (print "--cluster=" $cluster) (print "--lease=" $name) }}
+{{- $arguments := list (print "--namespace=" $namespace) (print "--cluster=" $cluster) (print "--lease=" $name) "--metrics-listener=:9644" }}
 {{- if $own.deleteTopics }}{{ $arguments = append $arguments "--delete-topics" }}{{ end }}
 {{- with $own.clientsCaSecretName }}{{ $arguments = append $arguments (print "--clients-ca=" .) }}{{ end }}
 {{- with $own.secretPrefix }}{{ $arguments = append $arguments (print "--secret-prefix=" .) }}{{ end }}
@@ -65,6 +65,7 @@ rules:
   - {apiGroups: [kafka.strimzi.io], resources: {{ toJson $plurals }}, verbs: [list, watch]}
   - {apiGroups: [kafka.strimzi.io], resources: [{{ join "/status, " $plurals }}/status], verbs: [patch]}
   - {apiGroups: [""], resources: [secrets], verbs: [get, create, update]}
+  - {apiGroups: [""], resources: [events], verbs: [create]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [{{ $name }}], verbs: [get, create, update]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -117,6 +118,10 @@ spec:
           {{- include "vltava.container" . | nindent 10 }}
           command: [bash, /etc/vltava/operator.sh]
           args: {{ toJson $arguments }}
+          ports:
+            - {name: metrics, containerPort: 9644}
+          livenessProbe: {httpGet: {path: /live, port: metrics}, timeoutSeconds: 10, failureThreshold: 6}
+          readinessProbe: {httpGet: {path: /ready, port: metrics}, periodSeconds: 5, timeoutSeconds: 5}
           env:
             {{- include "vltava.connection" (list . 9092) | nindent 12 }}
             {{- if $hasSasl }}
@@ -139,4 +144,15 @@ spec:
         - name: https
           secret: {secretName: {{ quote . }}, items: [{key: ca.crt, path: ca.crt}]}
         {{- end }}
+{{- if $v.serviceMonitor.enabled }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata: {{ set (deepCopy $metadata) "labels" (merge (deepCopy $metadata.labels) ($v.serviceMonitor.labels | default dict)) | toJson }}
+spec:
+  selector:
+    matchLabels: {{ toJson $selector }}
+  podMetricsEndpoints:
+    - {port: metrics, path: /metrics, interval: {{ $v.serviceMonitor.interval }}}
+{{- end }}
 {{- end }}

@@ -11,7 +11,10 @@ const GROUPS: [(&str, &[&str]); 6] = [
         "Records and applications",
         &["produce", "consume", "topics", "groups", "schemas", "connect", "tables", "transactions"],
     ),
-    ("Operate a cluster", &["cluster", "configs", "partitions", "quorum", "features", "mirrors", "apply", "export"]),
+    (
+        "Operate a cluster",
+        &["cluster", "configs", "partitions", "quorum", "features", "mirrors", "apply", "export", "owners"],
+    ),
     ("Security", &["users", "acls", "quotas", "tokens", "certs"]),
     ("Inspect and measure", &["top", "clients", "logdirs", "log", "api-versions", "bench"]),
     ("This shell", &["profile", "completion"]),
@@ -19,7 +22,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
 
 /// Lets the singular of each noun stand for it, `ls` for `list`, and `rm` for `delete`.
 pub(crate) fn with_aliases(command: Command) -> Command {
-    const SINGULARS: [&str; 15] = [
+    const SINGULARS: [&str; 16] = [
         "acl",
         "cert",
         "config",
@@ -27,6 +30,7 @@ pub(crate) fn with_aliases(command: Command) -> Command {
         "group",
         "logdir",
         "mirror",
+        "owner",
         "partition",
         "quota",
         "schema",

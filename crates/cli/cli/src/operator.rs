@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::Args;
 use commands::manifests::{ConnectFlags, open};
-use operator::{ApiServer, Settings};
+use operator::{ApiServer, Listener, Settings};
 use terminal::connect::{Connect, block_on};
 use terminal::exit::Failure;
 use terminal::stop::Stop;
@@ -65,6 +65,9 @@ pub(crate) struct Operator {
     /// Authenticate to the API server with the token in this file, which is read for each request.
     #[arg(long, value_name = "FILE", requires = "kubernetes_url")]
     kubernetes_token_file: Option<PathBuf>,
+    /// Serve /metrics and the probes /live and /ready on this address, such as :9644, without authentication.
+    #[arg(long, value_name = "HOST:PORT", value_parser = listener, overrides_with = "metrics_listener")]
+    metrics_listener: Option<Listener>,
     /// Log level: error, warn, info, debug, trace, or a filter such as `warn,operator=info`.
     #[arg(long, default_value = "info", value_name = "FILTER")]
     log: String,
@@ -85,6 +88,10 @@ impl Operator {
             let clusters = [cluster()?, cluster()?, cluster()?];
             let settings = self.settings(&server.namespace, clusters[0].connect.is_some());
             let operator = operator::Operator::new(server, settings, clusters).map_err(Failure::new)?;
+            let _server = match &self.metrics_listener {
+                Some(listener) => Some(operator.serve_metrics(listener.clone()).await.map_err(Failure::new)?),
+                None => None,
+            };
             operator.run(pin!(stop.asked())).await;
             Ok(ExitCode::SUCCESS)
         })
@@ -141,6 +148,10 @@ fn prefix(text: &str) -> Result<String, &'static str> {
 fn url(text: &str) -> Result<String, &'static str> {
     let is_http = text.starts_with("https://") || text.starts_with("http://");
     is_http.then(|| text.to_owned()).ok_or("expected a URL that begins with https:// or http://")
+}
+
+fn listener(text: &str) -> Result<Listener, &'static str> {
+    Listener::parse(text).ok().filter(|it| !it.is_https).ok_or("expected HOST:PORT, or :PORT for all interfaces")
 }
 
 fn interval(text: &str) -> Result<Duration, String> {

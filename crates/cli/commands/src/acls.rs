@@ -225,6 +225,7 @@ impl Add {
                 Err(error) => report.fail("entry", words(&acl), &error),
             }
         }
+        warn_of_owners(admin, &added).await;
         tell(&mut report, &added, "nothing was added");
         let mut notes: Vec<String> = added.iter().filter_map(|acl| principal_warning(&acl.principal)).collect();
         notes.sort();
@@ -238,6 +239,11 @@ impl Add {
         }
         Ok(report)
     }
+}
+
+async fn warn_of_owners(admin: &Admin, changed: &[Acl]) {
+    let principals = changed.iter().map(|acl| acl.principal.to_string()).collect();
+    crate::ownership::warn(admin, crate::ownership::USER, principals).await;
 }
 
 /// Why an ACL for this principal will not apply as it appears to. Kafka accepts such ACLs, so they are not rejected.

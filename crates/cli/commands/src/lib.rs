@@ -21,6 +21,7 @@ pub mod log;
 pub mod logdirs;
 pub mod manifests;
 pub mod mirrors;
+mod ownership;
 pub mod partitions;
 pub mod profile;
 pub mod quorum;

@@ -182,6 +182,10 @@ impl Alter {
             match outcome {
                 Ok(()) => {
                     self.changes.set.iter().flat_map(|limit| &limit.doubt).for_each(|doubt| terminal::warn(doubt));
+                    // A document has only the quotas of its user alone.
+                    let user = entity.0.get(&QuotaEntityKind::User).filter(|_| entity.0.len() == 1);
+                    let principals = user.into_iter().flatten().map(|name| format!("User:{name}")).collect();
+                    crate::ownership::warn(admin, crate::ownership::USER, principals).await;
                     report.line(format!("quotas of {entity}: {said}"));
                     altered.push(json!({ "entity": document(&entity), "altered": !self.validate_only }));
                 }

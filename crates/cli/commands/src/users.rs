@@ -128,7 +128,11 @@ impl Set {
             let change = ScramChange::Set { mechanism, password: password.clone(), iterations: self.iterations };
             (self.user.clone(), change)
         });
-        alter(admin, changes.collect(), "credentials set").await
+        let report = alter(admin, changes.collect(), "credentials set").await?;
+        if !report.has_failures() {
+            crate::ownership::warn(admin, crate::ownership::USER, vec![format!("User:{}", self.user)]).await;
+        }
+        Ok(report)
     }
 }
 

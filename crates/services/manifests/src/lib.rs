@@ -13,11 +13,12 @@ mod plan;
 mod problem;
 mod snapshot;
 
+pub use activity::owners::{Claim, OWNERS_TOPIC, Presence};
 pub use cluster::{Cluster, ConnectClient, DEFAULT_THROTTLE, Export, Observer, OnFailure};
 pub use document::{
-    Authentication, AutoRestart, Connector, ConnectorState, Document, Input, Kind, Loaded, Mode, ObjectId, SecretKey,
-    Spec, Topic, User, to_yaml,
+    Authentication, AutoRestart, Connector, ConnectorState, Document, Input, Kind, Loaded, Mode, ObjectId, Password,
+    SecretKey, Spec, Topic, User, to_yaml,
 };
-pub use plan::{Action, Change, Line, Ownership, Plan, Removal, Request, Step, plan};
+pub use plan::{Action, Change, Line, Ownership, Plan, Removal, Request, Step, outlasts_runs, plan};
 pub use problem::{Origin, Problem};
-pub use snapshot::{OWNERS_TOPIC, Snapshot};
+pub use snapshot::Snapshot;

@@ -7,10 +7,7 @@ use security::{Acl, Principal};
 use types::Uuid;
 use vltava_client::{ConfigValueKind, ScramMechanism, Secret};
 
-use crate::{ConnectorState, ObjectId, Problem};
-
-/// The compacted topic that records who owns each object.
-pub const OWNERS_TOPIC: &str = "_vltava_owners";
+use crate::{Claim, ConnectorState, ObjectId, Problem};
 
 pub(crate) const RETENTION_MS: &str = "retention.ms";
 pub(crate) const RETENTION_BYTES: &str = "retention.bytes";
@@ -19,9 +16,13 @@ pub(crate) const MIN_ISR: &str = "min.insync.replicas";
 pub(crate) const TABLE_RETENTION_MS: &str = "vltava.table.retention.ms";
 pub(crate) const TOMBSTONE_RETENTION_MS: &str = "delete.retention.ms";
 pub(crate) const COMPACTION_LAG_MS: &str = "min.compaction.lag.ms";
+pub(crate) const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
+pub(crate) const TIMESTAMP_TYPE: &str = "message.timestamp.type";
+/// A read-only entry that only the copies of mirrors have.
+pub(crate) const FORMER_IDS: &str = "vltava.former.topic.ids";
 pub(crate) const PROTECTION: &str = "vltava.deletion.protection.enable";
 /// The topic keys whose inherited values a plan needs.
-pub(crate) const WATCHED_KEYS: [&str; 7] = [
+pub(crate) const WATCHED_KEYS: [&str; 9] = [
     RETENTION_MS,
     RETENTION_BYTES,
     CLEANUP_POLICY,
@@ -29,6 +30,8 @@ pub(crate) const WATCHED_KEYS: [&str; 7] = [
     TABLE_RETENTION_MS,
     TOMBSTONE_RETENTION_MS,
     COMPACTION_LAG_MS,
+    MAX_MESSAGE_BYTES,
+    TIMESTAMP_TYPE,
 ];
 
 /// What [`Cluster::snapshot`](crate::Cluster::snapshot) has read. An object that is neither in its map nor among the
@@ -45,7 +48,15 @@ pub struct Snapshot {
     /// The brokers' values of the watched keys, if the plan needs them and the caller may read them.
     pub(crate) topic_defaults: BTreeMap<String, String>,
     pub(crate) lacks_authorizer: bool,
+    /// The principals in `super.users`, if the plan needs them and the brokers show them.
+    pub(crate) super_users: Vec<String>,
+    /// Whether the brokers have rules that may map `CN=admin` to `admin`.
+    pub(crate) maps_certificates: bool,
     pub(crate) caller: Option<Caller>,
+    /// Read only for users and connectors.
+    pub(crate) cluster_id: String,
+    /// Random bytes for new fingerprints.
+    pub(crate) salt: [u8; 16],
     pub(crate) connect_url: Option<String>,
     /// Knows the password keys of the connectors' classes.
     pub(crate) masker: Masker,
@@ -88,6 +99,8 @@ pub(crate) struct UserState {
     pub(crate) acls: BTreeSet<Acl>,
     pub(crate) quotas: BTreeMap<String, f64>,
     pub(crate) mechanisms: Vec<ScramMechanism>,
+    /// The iteration count of each credential.
+    pub(crate) iterations: Vec<u32>,
 }
 
 pub(crate) struct ConnectorStatus {
@@ -95,16 +108,6 @@ pub(crate) struct ConnectorStatus {
     /// `None` while it is failed, unassigned or restarting, because Connect does not report the target state.
     pub(crate) state: Option<ConnectorState>,
     pub(crate) has_failed: bool,
-}
-
-/// An owner's record for an object.
-#[derive(Clone)]
-pub(crate) struct Claim {
-    pub(crate) owner: String,
-    /// A topic's id, or the URL of a connector's worker. It is empty for a user, and until a topic is created.
-    pub(crate) identity: String,
-    /// The offset of the owner's first record for the object. Of several claims, the earliest counts.
-    pub(crate) since: i64,
 }
 
 /// Whom the admin client authenticates as.

@@ -3,7 +3,7 @@
 //! ```text
 //! API server ─ list, watch ─▶ Inventory ─ due resources ─▶ Worker ─▶ manifests ─▶ Kafka and Connect
 //!     ▲                                                      │
-//!     └────────────────── Secrets, status ───────────────────┘
+//!     └────────────────── Secrets, status, Events ───────────┘
 //! ```
 //!
 //! Everything runs on one thread, and only while this replica holds the Lease. When it loses the Lease, it drops all work
@@ -13,6 +13,7 @@ mod certificates;
 mod connectors;
 mod inventory;
 mod kubernetes;
+mod metrics;
 mod resource;
 mod secret;
 mod status;
@@ -21,18 +22,21 @@ mod worker;
 
 use std::cell::RefCell;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use manifests::{Cluster, Kind};
 use tokio::sync::Notify;
-use tracing::warn;
+pub use vltava_http::Listener;
+use vltava_http::{BindError, Server};
 
 use crate::inventory::{Inventory, Lane};
 use crate::kubernetes::Api;
 use crate::kubernetes::lease::Lease;
 use crate::kubernetes::watch::Collection;
 pub use crate::kubernetes::{ApiServer, is_object_name};
+use crate::metrics::Metrics;
 use crate::worker::Worker;
 
 /// What the operator watches, and what it may do.
@@ -60,24 +64,21 @@ pub struct Settings {
     pub removal_delay: Duration,
 }
 
-impl Settings {
-    /// TLS users count too, because `ssl.principal.mapping.rules` can map `CN=admin` to `admin`.
-    fn is_reserved(&self, kind: Kind, name: &str) -> bool {
-        kind == Kind::User && self.reserved_users.iter().any(|it| it == name)
-    }
-}
-
 /// An operator that has made no request yet.
 pub struct Operator {
     api: Api,
     settings: Settings,
     clusters: Vec<(Lane, Cluster)>,
+    metrics: Arc<Metrics>,
 }
 
 /// What the watches and the workers share during one term as the Lease's holder.
 struct Term<'a> {
     api: &'a Api,
     settings: &'a Settings,
+    metrics: &'a Metrics,
+    /// The uid of the Lease, which stands for that of the namespace.
+    lease_uid: String,
     collections: Vec<Collection<'a>>,
     inventory: RefCell<Inventory>,
     /// Wakes the workers after a change of the inventory.
@@ -88,13 +89,23 @@ impl Term<'_> {
     fn collection(&self, kind: Kind) -> &Collection<'_> {
         self.collections.iter().find(|it| it.kind == kind).expect("only watched kinds have resources")
     }
+
+    fn update_metrics(&self) {
+        let inventory = self.inventory.borrow();
+        self.collections.iter().for_each(|it| self.metrics.set_counts(it.kind, inventory.counts(it.kind)));
+    }
 }
 
 impl Operator {
     /// `clusters` are three clients of the same cluster, so that neither Connect nor a move of replicas delays the rest.
     pub fn new(server: ApiServer, settings: Settings, clusters: [Cluster; 3]) -> Result<Operator, String> {
         let clusters = [Lane::Kafka, Lane::Moves, Lane::Connect].into_iter().zip(clusters).collect();
-        Ok(Operator { api: Api::new(server)?, settings, clusters })
+        Ok(Operator { api: Api::new(server)?, settings, clusters, metrics: Arc::default() })
+    }
+
+    /// Serves the metrics and the probes until the result is dropped.
+    pub async fn serve_metrics(&self, listener: Listener) -> Result<Server, BindError> {
+        metrics::serve(Arc::clone(&self.metrics), listener).await
     }
 
     /// Competes for the Lease and reconciles, until `stop` completes.
@@ -102,12 +113,15 @@ impl Operator {
         let mut lease = Lease::new(&self.api, &self.settings.lease);
         let terms = async {
             loop {
-                let acquired = lease.acquire().await;
+                self.metrics.set_leader(false);
+                let acquired = lease.acquire(&self.metrics).await;
+                self.metrics.set_leader(true);
+                let work = reconcile(&self.api, &self.settings, &self.metrics, lease.uid.clone(), &mut self.clusters);
                 tokio::select! {
                     // After a pause of the process, the Lease is checked before any work continues.
                     biased;
-                    () = lease.hold(acquired) => warn!("lost the Lease {}; reconciliation has stopped", self.settings.lease),
-                    () = reconcile(&self.api, &self.settings, &mut self.clusters) => {}
+                    () = lease.hold(acquired) => {}
+                    () = work => {}
                 }
             }
         };
@@ -121,15 +135,22 @@ impl Operator {
 }
 
 /// Runs the watches and the workers. It never returns.
-async fn reconcile(api: &Api, settings: &Settings, clusters: &mut [(Lane, Cluster)]) {
+async fn reconcile(
+    api: &Api,
+    settings: &Settings,
+    metrics: &Metrics,
+    lease_uid: String,
+    clusters: &mut [(Lane, Cluster)],
+) {
     let mut collections =
         Vec::from([Kind::Topic, Kind::User].map(|kind| Collection::new(api, kind, &settings.cluster)));
     collections.extend(settings.connect_cluster.iter().map(|label| Collection::new(api, Kind::Connector, label)));
     let inventory = RefCell::new(Inventory::new(settings.resync_interval, settings.removal_delay));
-    let term = Term { api, settings, collections, inventory, changed: Notify::new() };
+    let term = Term { api, settings, metrics, lease_uid, collections, inventory, changed: Notify::new() };
 
     let report = |kind, event| {
         term.inventory.borrow_mut().apply(kind, event, tokio::time::Instant::now());
+        metrics.set_ready(term.collections.iter().all(|it| term.inventory.borrow().is_listed(it.kind)));
         term.changed.notify_waiters();
     };
     let mut tasks: Vec<Pin<Box<dyn Future<Output = ()>>>> = Vec::new();

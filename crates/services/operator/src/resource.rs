@@ -41,6 +41,8 @@ pub(crate) struct Resource {
     pub(crate) is_managed: bool,
     /// Of several resources for one topic, the one with the lowest rank manages it.
     pub(crate) rank: (bool, bool, i64),
+    /// Its resource version. In the event of a deletion, that of the deletion.
+    pub(crate) version: Option<u64>,
     /// A hash of everything but the status.
     pub(crate) inputs: u64,
     /// JSON text takes a tenth of the memory of a parsed value.
@@ -81,6 +83,7 @@ impl Resource {
             state,
             is_managed: mode == Some(Mode::Managed) && !is_with_strimzi,
             rank: (is_unmanaged, bound.is_none(), created),
+            version: version_of(resource),
             inputs: hasher.finish(),
             json: kept.to_string().into(),
         }
@@ -89,6 +92,11 @@ impl Resource {
     pub(crate) fn json(&self) -> Value {
         serde_json::from_str(&self.json).unwrap_or_default()
     }
+}
+
+/// The versions of one kind's resources grow with each change.
+pub(crate) fn version_of(resource: &Value) -> Option<u64> {
+    text(&resource["metadata"]["resourceVersion"]).parse().ok()
 }
 
 /// The mode by the rule of `manifests`, even if the rest of the resource is invalid. `None` if an annotation is invalid.

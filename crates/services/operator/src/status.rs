@@ -20,7 +20,7 @@ impl Failure {
     }
 
     pub(crate) fn of_cluster(problem: &Problem) -> Failure {
-        Failure::new("KafkaError", &problem.message)
+        Failure::new(problem.reason.unwrap_or("KafkaError"), &problem.message)
     }
 }
 
@@ -45,6 +45,10 @@ pub(crate) enum Verdict {
 pub(crate) struct Outcome {
     pub(crate) verdict: Verdict,
     pub(crate) warnings: Vec<String>,
+    /// Why the object is left alone. The status shows it, but it needs no attention.
+    pub(crate) left_alone: Option<String>,
+    /// What has changed in the cluster, for an Event.
+    pub(crate) changes: Vec<String>,
     /// The kind's own fields, such as `topicId`. A null removes a field.
     pub(crate) fields: Map<String, Value>,
 }
@@ -88,8 +92,9 @@ impl Outcome {
         if kind != Kind::Topic {
             conditions.reverse();
         }
-        if !self.warnings.is_empty() {
-            conditions.push(explained("Warning", "True", &Failure::new("Notice", self.warnings.join("; "))));
+        let notices: Vec<&str> = self.left_alone.iter().chain(&self.warnings).map(String::as_str).collect();
+        if !notices.is_empty() {
+            conditions.push(explained("Warning", "True", &Failure::new("Notice", notices.join("; "))));
         }
         conditions
     }

@@ -1,10 +1,12 @@
 //! Reads and writes the Secrets of a batch of users.
+//!
+//! A Secret is read before the plan, which needs the password. It is written only when the plan has accepted the
+//! resource, and before Kafka changes, so that no password is set that nobody knows.
 
-use manifests::{Authentication, Cluster, Kind, ObjectId, User};
+use manifests::{Authentication, Password, User};
 use reqwest::Method;
 use serde_json::Value;
 use tracing::info;
-use types::ErrorCode;
 
 use crate::Settings;
 use crate::certificates::ClientsCa;
@@ -15,57 +17,82 @@ use crate::status::{Failure, Outcome};
 pub(crate) struct Secrets<'a> {
     api: &'a Api,
     settings: &'a Settings,
-    cluster: &'a mut Cluster,
     /// Read for the first TLS user of the batch.
     ca: Option<Result<ClientsCa, String>>,
 }
 
+/// A user's Secret between reading and writing it.
+pub(crate) struct Draft {
+    name: String,
+    existing: Option<Value>,
+    /// Only for SCRAM.
+    password: Option<String>,
+}
+
 impl<'a> Secrets<'a> {
-    pub(crate) fn new(api: &'a Api, settings: &'a Settings, cluster: &'a mut Cluster) -> Secrets<'a> {
-        Secrets { api, settings, cluster, ca: None }
+    pub(crate) fn new(api: &'a Api, settings: &'a Settings) -> Secrets<'a> {
+        Secrets { api, settings, ca: None }
     }
 
-    /// Brings a user's Secret up to date, and gives `user` its password. The Secret is written before Kafka, so that no
-    /// password is set that nobody knows.
-    pub(crate) async fn ensure(
+    /// Reads a user's Secret, and gives `user` its password. It changes nothing.
+    pub(crate) async fn read(&self, user: &mut User, resource: &Value) -> Result<Draft, Failure> {
+        let username = text(&resource["metadata"]["name"]);
+        let name = format!("{}{username}", self.settings.secret_prefix);
+        let has_secret = matches!(user.authentication, Some(Authentication::Scram | Authentication::Tls));
+        let existing = if has_secret || is_object_name(&name) { self.find(&name).await? } else { None };
+        if has_secret && existing.is_none() {
+            self.check_no_former_secret(resource, &name).await?;
+        }
+        if user.authentication != Some(Authentication::Scram) {
+            return Ok(Draft { name, existing, password: None });
+        }
+
+        let requested = self.requested_password(user).await?;
+        let mut secret = UserSecret::new(username, &name, existing.clone());
+        let is_generated = requested.is_none() && value_of(&secret.secret, "password").is_none();
+        let password = secret.ensure_password(requested)?;
+        user.password = Some(match is_generated {
+            true => Password::generated(password.clone(), &name),
+            false => password.as_str().into(),
+        });
+        Ok(Draft { name, existing, password: Some(password) })
+    }
+
+    /// Brings the Secret of an accepted user up to date.
+    pub(crate) async fn write(
         &mut self,
-        user: &mut User,
+        draft: Draft,
+        user: &User,
         resource: &Value,
         outcome: &mut Outcome,
     ) -> Result<(), Failure> {
-        if !matches!(user.authentication, Some(Authentication::Scram | Authentication::Tls)) {
-            outcome.set("secret", Value::Null);
-            return Ok(());
-        }
-
-        let username = text(&resource["metadata"]["name"]);
-        let name = &format!("{}{username}", self.settings.secret_prefix);
-        let existing = self.find(name).await?;
-        if existing.is_none() {
-            self.check_no_former_secret(resource, name).await?;
-        }
-
-        let mut secret = UserSecret::new(username, name, existing.clone());
-        if matches!(user.authentication, Some(Authentication::Scram)) {
-            let requested = self.requested_password(user).await?;
-            if requested.is_none() && value_of(&secret.secret, "password").is_none() {
-                self.check_may_generate_password(username, name).await?;
+        let Draft { name, existing, password } = draft;
+        let mut secret = UserSecret::new(text(&resource["metadata"]["name"]), &name, existing.clone());
+        match user.authentication {
+            Some(Authentication::Scram) => _ = secret.ensure_password(password)?,
+            Some(Authentication::Tls) => {
+                let ca = self.clients_ca().await?;
+                outcome.warnings.extend(secret.ensure_certificate(user, ca.as_ref(), crate::now().as_second())?);
             }
-            user.password = Some(secret.ensure_password(requested)?.into());
-        } else {
-            let ca = self.clients_ca().await?;
-            outcome.warnings.extend(secret.ensure_certificate(user, ca.as_ref(), crate::now().as_second())?);
+            Some(Authentication::TlsExternal) | None => {
+                if let Some(existing) = &existing {
+                    secret.remove_credentials(resource);
+                    self.update(&name, existing, secret.secret).await?;
+                }
+                outcome.set("secret", Value::Null);
+                return Ok(());
+            }
         }
         secret.ensure_metadata(user, resource);
 
         // Both requests fail if the Secret has changed since it was read.
         if let Some(existing) = &existing {
-            self.update(name, existing, secret.secret).await?;
+            self.update(&name, existing, secret.secret).await?;
         } else {
             self.api.write(Method::POST, &self.api.url("api/v1", "secrets"), &secret.secret).await?;
             info!("created the Secret {name}");
         }
-        outcome.set("secret", name.as_str());
+        outcome.set("secret", name);
         Ok(())
     }
 
@@ -97,29 +124,6 @@ impl<'a> Secrets<'a> {
         let message = format!(
             "the user's Secret is {former}, but the operator expects {name}; set --secret-prefix (the chart's \
              operator.secretPrefix) to match, or copy the Secret to {name}"
-        );
-        Err(Failure::new("InvalidSecret", message))
-    }
-
-    /// A new password would lock out the applications of a user that existed before its resource.
-    async fn check_may_generate_password(&mut self, username: &str, secret: &str) -> Result<(), Failure> {
-        let described = self.cluster.admin().describe_scram_credentials([username]).await;
-        let credentials = described.and_then(|each| each.into_values().next().transpose());
-        match credentials {
-            Ok(Some(mechanisms)) if !mechanisms.is_empty() => {}
-            Err(error) if error.code() != Some(ErrorCode::ResourceNotFound) => {
-                return Err(Failure::new("KafkaError", (self.cluster.explain)(&error)));
-            }
-            _ => return Ok(()),
-        }
-
-        let owned = self.cluster.owned_by(&self.settings.owner).await.map_err(|it| Failure::of_cluster(&it))?;
-        if owned.contains(&ObjectId { kind: Kind::User, name: format!("User:{username}") }) {
-            return Ok(());
-        }
-        let message = format!(
-            "the user already has a password, which is in no Secret {secret}; put it there under the key `password`, \
-             or refer to it with password.valueFrom, or run `vltava users delete {username}` to get a new one"
         );
         Err(Failure::new("InvalidSecret", message))
     }

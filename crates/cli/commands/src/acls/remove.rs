@@ -66,6 +66,7 @@ impl Remove {
         }
         removed.sort();
         removed.dedup();
+        super::warn_of_owners(admin, &removed).await;
         tell(&mut report, &removed, "no matching ACLs");
 
         if !has_resources {

@@ -10,6 +10,7 @@ use terminal::parse;
 use vltava_client::{Admin, ConfigChange, ConfigResource, ConfigResourceKind, Execution};
 
 use super::{Owner, kind_name, title};
+use crate::ownership;
 use crate::topics::question;
 
 /// Alter the configuration. Other keys keep their values.
@@ -80,11 +81,13 @@ impl Alter {
         let execution = if self.validate_only { Execution::ValidateOnly } else { Execution::Apply };
         let all = resources.into_iter().map(|resource| (resource, changes.clone()));
         let (mut report, mut altered) = (Report::new(), Vec::new());
+        let mut topics = Vec::new();
         for (resource, outcome) in admin.alter_configs(all, execution).await {
             match outcome {
                 Ok(()) => {
                     let said = if self.validate_only { "would be changed" } else { "changed" };
                     report.line(format!("{}: {said}", title(&resource)));
+                    topics.extend((resource.kind == ConfigResourceKind::Topic).then(|| resource.name.clone()));
                     let altered_now = !self.validate_only;
                     altered.push(json!({
                         "kind": kind_name(resource.kind), "name": resource.name, "altered": altered_now,
@@ -101,6 +104,9 @@ impl Alter {
             let doubts = self.changes.set.iter().filter_map(|(key, typed)| health::doubts::setting(key, typed));
             doubts.for_each(|doubt| terminal::warn(&doubt));
             crate::topics::table_service::warn_if_missing(admin, &self.changes.set).await;
+        }
+        if !names.iter().all(|key| manifests::outlasts_runs(key)) {
+            ownership::warn(admin, ownership::TOPIC, topics).await;
         }
         report.set("resources", Value::Array(altered));
         Ok(report)

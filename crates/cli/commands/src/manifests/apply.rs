@@ -5,19 +5,19 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use manifests::{Cluster, Document, Observer, OnFailure, Plan, Removal, Request, plan};
+use manifests::{Cluster, Document, Input, Observer, OnFailure, Plan, Removal, Request, plan};
 use terminal::connect::{Connect, block_on};
 use terminal::exit::Failure;
-use terminal::output::size;
+use terminal::output::{counted, size};
 use terminal::visible;
 
 use super::show::{self, Outcome};
-use super::{ConnectFlags, Labels, files};
+use super::{ConnectFlags, Labels, files, owner};
+use crate::topics::question;
 
 /// The exit code of a dry run that has found differences.
 const DIFFERS: u8 = 3;
 const MIN_RATE: u64 = 1024;
-const MAX_OWNER_BYTES: usize = 249;
 /// How often a run plans, if a killed run's last requests or a lagging broker make a plan outdated.
 const MAX_ATTEMPTS: u32 = 5;
 const RETRY_DELAY: Duration = Duration::from_millis(400);
@@ -28,17 +28,19 @@ const CHECK_BACKOFF: types::Backoff = types::Backoff::new(Duration::from_millis(
 /// Make topics, users and connectors equal to files.
 #[derive(Debug, Args)]
 #[command(after_help = "The files have Strimzi's resources KafkaTopic, KafkaUser and KafkaConnector. Nothing changes \
-unless all of them are valid. Repeat the command to finish an interrupted run.
+unless all of them are valid. Repeat the command to finish an interrupted run. \
+The plan marks with ! what deletes records, moves keys, lowers a limit or revokes a user. On a terminal, the run then \
+asks first.
 
 Examples:
-  vltava apply -f kafka/ --owner shop --dry-run      prints the plan; exit code 3 if anything differs
-  vltava apply -f kafka/ --owner shop
+  vltava apply -f kafka/ --owner shop --dry-run        prints the plan; exit code 3 if anything differs
+  vltava apply -f kafka/ --owner shop --reject-risky   for CI: fails if a step is marked with !
   helm template ./chart | vltava apply -f - --owner shop --connect-url http://localhost:8083")]
 pub struct Apply {
     /// A YAML or JSON file, a directory with such files, or - for standard input; may be repeated.
     #[arg(short, long, value_name = "PATH", required = true)]
     file: Vec<PathBuf>,
-    /// Validate and print the plan, and change nothing.
+    /// Validate and print the plan, and change nothing. It needs no user's password.
     #[arg(long)]
     dry_run: bool,
     /// Record this name as the objects' owner, and remove its users and connectors that have no document any more.
@@ -47,12 +49,21 @@ pub struct Apply {
     /// Also delete the owner's topics that have no document any more.
     #[arg(long, requires = "owner")]
     delete_topics: bool,
-    /// Accept empty files and directories, and input without documents, which removes all that the owner has.
+    /// Accept empty files and directories, and input without users or documents, which removes all of the owner's.
     #[arg(long, requires = "owner")]
     allow_empty: bool,
-    /// Adopt a user that has no owner even if that removes some of its ACLs, its quotas or its password.
-    #[arg(long, requires = "owner")]
+    /// Adopt an object even if it loses records, a limit, ACLs or its password, or is a super user.
+    #[arg(long)]
     force_adoption: bool,
+    /// Change nothing, and exit with 1, if any step is marked with !.
+    #[arg(long)]
+    reject_risky: bool,
+    /// Do not ask on a terminal, even if a step is marked with !.
+    #[arg(short, long)]
+    yes: bool,
+    /// Reject a KafkaUser with this name. Apache Kafka does not report its super users. May be repeated.
+    #[arg(long, value_name = "NAME")]
+    reserved_user: Vec<String>,
     /// Only create objects, set keys and add ACLs. Existing topics keep their partitions and replicas.
     #[arg(long, conflicts_with = "owner")]
     add_only: bool,
@@ -78,14 +89,6 @@ fn rate(text: &str) -> Result<Rate, String> {
     }
 }
 
-fn owner(text: &str) -> Result<String, String> {
-    let is_valid = text.chars().all(|it| it.is_ascii_alphanumeric() || "._-/:".contains(it));
-    match is_valid && (1..=MAX_OWNER_BYTES).contains(&text.len()) {
-        true => Ok(text.to_owned()),
-        false => Err(format!("expected 1 to {MAX_OWNER_BYTES} letters, digits or the characters . _ - / :")),
-    }
-}
-
 impl Apply {
     /// Runs the command.
     pub fn run(mut self) -> Result<ExitCode, Failure> {
@@ -99,7 +102,8 @@ impl Apply {
     }
 
     fn request(&self) -> Result<Request, Failure> {
-        let loaded = files::load(&self.file, &self.labels, self.owner.is_some(), self.allow_empty)?;
+        let input = Input::new(self.dry_run);
+        let loaded = files::load(input, &self.file, &self.labels, self.owner.is_some(), self.allow_empty)?;
         for (origin, resource) in &loaded.skipped {
             terminal::note(&visible(&format!("{origin}: skipped {resource}")));
         }
@@ -123,6 +127,9 @@ impl Apply {
             delete_topics: self.delete_topics,
             add_only: self.add_only,
             force_adoption: self.force_adoption,
+            allow_empty: self.allow_empty,
+            reject_risky: self.reject_risky,
+            reserved_users: self.reserved_user.clone(),
             deselected: loaded.deselected.into_iter().map(|it| (it.id, it.origin)).collect(),
         })
     }
@@ -130,6 +137,7 @@ impl Apply {
     async fn apply(&self, cluster: &mut Cluster, request: Request) -> Result<ExitCode, Failure> {
         let mut attempt = 0;
         let mut has_started = false;
+        let mut confirmed = Vec::new();
         loop {
             attempt += 1;
             let may_retry = attempt < MAX_ATTEMPTS;
@@ -148,6 +156,7 @@ impl Apply {
                 return Ok(if plan.steps.values().any(|it| it.differs()) { ExitCode::from(DIFFERS) } else { code });
             }
 
+            self.confirm(&plan, &mut confirmed, has_started)?;
             has_started = true;
             cluster.execute(&mut plan, OnFailure::Stop, &Screen).await;
             terminal::end_progress();
@@ -161,6 +170,30 @@ impl Apply {
             await_visible(cluster, request, &plan).await;
             return show::end(report, &plan, Outcome::Applied, self.connect.json);
         }
+    }
+
+    /// Asks a person about the marked differences. A later plan of the run asks only if it has further ones.
+    fn confirm(&self, plan: &Plan, confirmed: &mut Vec<String>, has_started: bool) -> Result<(), Failure> {
+        let mut marked = Vec::new();
+        for (id, step) in &plan.steps {
+            marked.extend(step.lines().iter().filter(|it| it.risk.is_some()).map(|line| format!("{id}: {line}")));
+        }
+        marked.retain(|line| !confirmed.contains(line));
+        if marked.is_empty() || self.yes || !question::can_ask() {
+            return Ok(());
+        }
+
+        // JSON is printed only at the end.
+        if self.connect.json {
+            question::show(&marked);
+        }
+        let outcome = if has_started { "the run has stopped" } else { "nothing was changed" };
+        question::confirm(
+            &format!("Apply the plan, with {} marked with !?", counted(marked.len(), "change")),
+            outcome,
+        )?;
+        confirmed.append(&mut marked);
+        Ok(())
     }
 
     async fn validated_plan(&self, cluster: &mut Cluster, request: &Request) -> Result<Plan, Failure> {

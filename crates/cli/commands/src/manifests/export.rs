@@ -14,6 +14,7 @@ use super::{ConnectFlags, Labels};
 /// Print the topics, users and connectors as files for `vltava apply`.
 #[derive(Debug, Args)]
 #[command(after_help = "The output has Strimzi's resources, without passwords. Connectors need --connect-url.
+The operator ignores a resource without the label that --cluster adds.
 
 Examples:
   vltava export > cluster.yaml

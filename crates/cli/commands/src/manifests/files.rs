@@ -18,7 +18,13 @@ const MAX_PROBLEMS: usize = 50;
 
 /// Reads the documents that the labels select. Unless `allows_empty`, a path without a file is an error, and so is an
 /// owner's file without any text.
-pub(super) fn load(paths: &[PathBuf], labels: &Labels, has_owner: bool, allows_empty: bool) -> Result<Loaded, Failure> {
+pub(super) fn load(
+    mut input: Input,
+    paths: &[PathBuf],
+    labels: &Labels,
+    has_owner: bool,
+    allows_empty: bool,
+) -> Result<Loaded, Failure> {
     let mut files = Vec::new();
     let mut seen = BTreeMap::new();
     for path in paths {
@@ -29,7 +35,6 @@ pub(super) fn load(paths: &[PathBuf], labels: &Labels, has_owner: bool, allows_e
         }
     }
 
-    let mut input = Input::default();
     for (index, file) in files.iter().enumerate() {
         let (name, bytes) = read(file)?;
         // A failed `helm template > FILE` leaves an empty file.

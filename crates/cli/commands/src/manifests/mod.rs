@@ -1,23 +1,33 @@
-//! `vltava apply` and `vltava export`: topics, users and connectors as Strimzi's resources. The crate `manifests` does
-//! the work.
+//! `vltava apply`, `vltava export` and `vltava owners`: topics, users and connectors as Strimzi's resources. The crate
+//! `manifests` does the work.
 
 mod apply;
 mod export;
 mod files;
+mod owners;
 mod show;
 mod worker;
 
 pub use apply::Apply;
 pub use export::Export;
 use manifests::{Cluster, Document, Kind};
+pub use owners::Owners;
 use terminal::connect::Connect;
 use terminal::exit::Failure;
 use terminal::output::explain;
 use vltava_client::AdminConfig;
 pub use worker::ConnectFlags;
 
+const MAX_OWNER_BYTES: usize = 249;
+
 /// The cluster and the Connect worker that the flags name. Must be called within a runtime.
 pub fn open(connect: &Connect, worker: &ConnectFlags) -> Result<Cluster, Failure> {
+    let mut cluster = open_cluster(connect)?;
+    cluster.connect = worker.client()?;
+    Ok(cluster)
+}
+
+fn open_cluster(connect: &Connect) -> Result<Cluster, Failure> {
     let settings = connect.settings(&[])?;
     let (config, warnings) =
         AdminConfig::from_properties(settings.pairs.clone()).map_err(|error| connect.explain(&error))?;
@@ -27,10 +37,17 @@ pub fn open(connect: &Connect, worker: &ConnectFlags) -> Result<Cluster, Failure
     }
 
     let mut cluster = Cluster::new(settings.admin(config.client.clone())?, config.client);
-    cluster.connect = worker.client()?;
     cluster.explain = explain;
     cluster.client_settings = settings.pairs;
     Ok(cluster)
+}
+
+fn owner(text: &str) -> Result<String, String> {
+    let is_valid = text.chars().all(|it| it.is_ascii_alphanumeric() || "._-/:".contains(it));
+    match is_valid && (1..=MAX_OWNER_BYTES).contains(&text.len()) {
+        true => Ok(text.to_owned()),
+        false => Err(format!("expected 1 to {MAX_OWNER_BYTES} letters, digits or the characters . _ - / :")),
+    }
 }
 
 /// The values of the label `strimzi.io/cluster`.

@@ -30,7 +30,8 @@ pub(super) async fn plan(admin: &Admin, plan: &Plan, as_json: bool) -> Result<Re
     let usage = usage(admin, plan).await;
     let mut text = Report::new();
     let mut objects = Vec::new();
-    for (id, step) in plan.steps.iter().filter(|(_, it)| it.problem.is_none() && (it.differs() || !it.notes.is_empty()))
+    for (id, step) in
+        plan.steps.iter().filter(|(_, it)| it.problem.is_none() && (it.differs() || !it.remarks().is_empty()))
     {
         let used = usage.topics.get(&id.name).filter(|_| is_risky(id, step)).map(|it| it.summary(usage.now_ms));
         match as_json {
@@ -51,7 +52,7 @@ pub(super) async fn plan(admin: &Admin, plan: &Plan, as_json: bool) -> Result<Re
 }
 
 fn is_risky(id: &ObjectId, step: &Step) -> bool {
-    id.kind == Kind::Topic && step.lines().iter().any(|line| line.risk.is_some())
+    id.kind == Kind::Topic && step.is_risky()
 }
 
 /// Who uses the topics that lose records or whose keys move.
@@ -82,7 +83,7 @@ fn add_step(text: &mut Report, id: &ObjectId, step: &Step, used: Option<String>)
     for line in step.lines() {
         text.line(format!("    {line}"));
     }
-    for remark in used.iter().chain(&step.notes) {
+    for remark in used.as_deref().into_iter().chain(step.remarks()) {
         text.line(format!("    # {remark}"));
     }
 }
@@ -91,7 +92,7 @@ fn object(id: &ObjectId, step: &Step, used: Option<String>) -> Value {
     let lines = step.lines().iter().map(|it| json!({ "sign": it.sign.to_string(), "text": it.text, "risk": it.risk }));
     json!({
         "kind": id.kind.name(), "name": id.name, "action": sign_and_verb(step.action).1,
-        "changes": Value::Array(lines.collect()), "usage": used, "notes": step.notes,
+        "changes": Value::Array(lines.collect()), "usage": used, "notes": step.remarks(),
     })
 }
 
@@ -136,16 +137,27 @@ fn errors(plan: &Plan) -> Vec<String> {
 fn summary(plan: &Plan, is_applied: bool) -> String {
     let count = |action| plan.steps.values().filter(|step| step.action == action).count();
     let [created, changed, removed, kept] = [Action::Create, Action::Change, Action::Remove, Action::Keep].map(count);
-    let mut text = match (kept == plan.steps.len(), is_applied) {
+    let is_equal = kept == plan.steps.len();
+    let left_alone =
+        plan.steps.values().filter(|step| step.action == Action::Keep && step.left_alone.is_some()).count();
+    let kept = kept - left_alone;
+    let mut text = match (is_equal, is_applied) {
         (true, _) => format!("no differences in {}", counted(kept, "object")),
         (false, true) => format!("created {created}, changed {changed}, removed {removed}; {kept} unchanged"),
         (false, false) => format!("would create {created}, change {changed}, remove {removed}; {kept} unchanged"),
     };
 
+    if left_alone > 0 {
+        text += &format!("; {left_alone} left alone");
+    }
+    let later = plan.steps.values().filter(|step| step.is_rejected_later).count();
+    if later > 0 {
+        text += &format!(", of which {later} will be rejected after the mirror's switch");
+    }
     let secrets = plan.steps.values().filter(|step| step.action == Action::Keep && step.sets_secrets()).count();
     if secrets > 0 {
         let verb = if is_applied { "set" } else { "would set" };
-        text += &format!("; {verb} the secrets of {secrets} again, because they cannot be compared");
+        text += &format!("; {verb} the secrets of {secrets}, which are new or cannot be compared");
     }
     text
 }

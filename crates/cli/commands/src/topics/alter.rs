@@ -42,6 +42,7 @@ impl Alter {
             match outcome {
                 Ok(()) => {
                     health::doubts::partitions(self.partitions).iter().for_each(|doubt| terminal::warn(doubt));
+                    crate::ownership::warn(admin, crate::ownership::TOPIC, vec![name.clone()]).await;
                     let said = if self.validate_only { "would have" } else { "has" };
                     report.line(format!("{name}: {said} {}", terminal::output::counted(self.partitions, "partition")));
                     let altered = !self.validate_only;

@@ -51,11 +51,13 @@ impl Delete {
             confirm(admin, &names).await?;
         }
 
+        let mut deleted = Vec::new();
         for (name, outcome) in admin.delete_topics(names).await {
             match outcome {
                 Ok(()) => {
                     report.line(format!("{name}: deleted"));
                     topics.push(json!({ "name": name, "deleted": true }));
+                    deleted.push(name);
                 }
                 Err(error) if self.if_exists && error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
                     report.line(format!("{name}: does not exist"));
@@ -64,6 +66,7 @@ impl Delete {
                 Err(error) => report.fail("topic", name, &error),
             }
         }
+        crate::ownership::warn(admin, crate::ownership::TOPIC, deleted).await;
         report.set("topics", Value::Array(topics));
         Ok(report)
     }

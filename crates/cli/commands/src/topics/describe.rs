@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use activity::owners::{self, Claim, Owners};
 use clap::Args;
 use conditions::Subject;
 use health::tiers::{self, Tiers};
@@ -184,6 +185,8 @@ impl Describe {
             }
             None => (None, None),
         };
+        // The filters are for an incident, in which the owners' log may be unavailable too.
+        let owners = if unwell.asked() || found.is_empty() { Owners::default() } else { Owners::visible(admin).await };
         for (name, outcome) in gathered {
             match outcome {
                 Ok(described) => {
@@ -196,8 +199,13 @@ impl Describe {
                         report.line("");
                     }
                     let tiers = read_tiers(admin, &described, &chosen).await;
-                    tell(&mut report, &described, &chosen, &tiers, extents.as_ref());
+                    let claim = owners.claim_on(owners::TOPIC, &name);
+                    tell(&mut report, &described, claim, &chosen, &tiers, extents.as_ref());
                     let mut document = document(&described, &chosen, &tiers, extents.as_ref());
+                    if let Some(claim) = claim {
+                        document["owner"] = claim.owner.as_str().into();
+                        document["orphaned"] = claim.is_orphaned().into();
+                    }
                     if let Some(usage) = &usage {
                         crate::usage::tell_users(&mut report, &mut document, usage, &name);
                     }
@@ -233,6 +241,7 @@ async fn read_tiers(admin: &Admin, described: &DescribedTopic, chosen: &[&Partit
 fn tell(
     report: &mut Report,
     described: &DescribedTopic,
+    claim: Option<&Claim>,
     chosen: &[&PartitionDescription],
     tiers: &[Tiers],
     extents: Option<&Extents>,
@@ -245,6 +254,9 @@ fn tell(
         terminal::output::counted(topic.partitions.len(), "partition"),
         described.replication_factor()
     ));
+    if let Some(claim) = claim {
+        report.line(format!("  owner: {}", claim.summary()));
+    }
     for entry in described.overrides() {
         report.line(format!("  {}={}", entry.name, entry.value.as_deref().unwrap_or_default()));
     }

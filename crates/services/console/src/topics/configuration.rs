@@ -2,6 +2,7 @@
 //!
 //! The form has the field `preview`, with which a change that deletes records is shown first. Scripts do not send it.
 
+use activity::owners::{self, Owners};
 use askama::Template;
 use serde::Serialize;
 use types::SharedSort;
@@ -99,7 +100,10 @@ pub(super) async fn submit(context: Context) -> Outcome {
     let changes = [(ConfigResource::topic(name), vec![change])];
     let Err(error) = only(context.admin().alter_configs(changes, Execution::Apply).await) else {
         let doubt = health::doubts::setting(&key, form.get("value")).filter(|_| !form.is_checked("reset"));
-        return context.redirect_with(format!("{}/config", link(name)), &done, doubt.as_slice());
+        let owners = Owners::visible(&context.admin()).await;
+        let undoing = owners.claim_on(owners::TOPIC, name).and_then(|claim| claim.warning(owners::TOPIC, name));
+        let warnings: Vec<String> = doubt.into_iter().chain(undoing).collect();
+        return context.redirect_with(format!("{}/config", link(name)), &done, &warnings);
     };
     reject(&mut form, "value", error)?;
     let page = load(&context, &key, form).await?;

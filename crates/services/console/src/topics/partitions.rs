@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use activity::owners::{self, Claim, Owners};
 use askama::Template;
 use serde::Serialize;
 use types::{NodeId, SharedSort};
@@ -23,6 +24,8 @@ const TIERS_TIMEOUT: Duration = Duration::from_secs(1);
 struct Page {
     name: String,
     id: String,
+    /// Whose files or resources it comes from.
+    owner: Option<String>,
     /// `tiered` or `diskless`.
     storage: Option<&'static str>,
     usage: Option<Usage>,
@@ -82,13 +85,14 @@ pub(super) async fn show(context: Context) -> Outcome {
     let selection = DescribeActivityRequest { names, include_replicas: true, ..DescribeActivityRequest::default() };
     let name = context.name("topic");
     let admin = context.admin().within(TIERS_TIMEOUT);
-    let (topic, usage, config, findings, graphs, uses) = tokio::join!(
+    let (topic, usage, config, findings, graphs, uses, owners) = tokio::join!(
         super::describe(&context),
         usage::gather(&context, selection),
         admin.describe_configs([ConfigResource::topic(name)], DescribeConfigs::default()),
         Findings::of(&context, conditions::Subject { topic: Some(name.to_owned()), ..Default::default() }),
         history::graphs(&context, traffic::Subject::Topic(name.to_owned())),
         Uses::with_clients(&context, vec![name.to_owned()]),
+        Owners::visible(&admin),
     );
     let (topic, config) = (topic?, super::only(config).unwrap_or_default());
     let usage = context.partial("Sizes and rates", usage).and_then(|(mut topics, _)| topics.pop());
@@ -112,6 +116,7 @@ pub(super) async fn show(context: Context) -> Outcome {
     let page = Page {
         name: topic.name,
         id: topic.id.to_string(),
+        owner: owners.claim_on(owners::TOPIC, name).map(Claim::summary),
         storage,
         usage,
         last_use: summary(&uses, name),

@@ -126,3 +126,19 @@ async fn pages_show_what_is_known_while_a_broker_is_down() {
     )
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_owner_is_shown_and_a_change_by_hand_names_it() {
+    let (broker, browser) = open().await;
+    let admin = admin(&broker);
+    create_topic(&admin, "orders", 1).await;
+    create_topic(&admin, "_vltava_owners", 1).await;
+    assert!(!browser.html("/topics/orders").await.contains("Owner:"));
+
+    let producer = Producer::new(ProducerConfig::new(broker.address().to_string())).expect("valid settings");
+    let claim = ProducerRecord::to("_vltava_owners").key(r#"["topic","orders","shop"]"#).value("{}");
+    producer.send(claim).await.expect("sent").await.expect("stored");
+    wait_until("the owner", async || browser.html("/topics/orders").await, |it| it.contains("Owner: shop")).await;
+    let saved = browser.submit("/topics/orders/config", &[("key", "retention.ms"), ("value", "-1")]).await;
+    assert!(saved.contains("belongs to the owner shop"), "{saved}");
+}

@@ -146,8 +146,9 @@ impl ConnectClient {
         Ok(selected.filter_map(|key| key["name"].as_str()).map(str::to_owned).collect())
     }
 
+    /// Validates only a visible change, so that a connector can be stopped while its database is down.
     pub(super) async fn validate(&self, plan: &mut Plan) {
-        for step in plan.steps.values_mut().filter(|step| step.problem.is_none() && step.differs()) {
+        for step in plan.steps.values_mut().filter(|step| step.problem.is_none() && step.change.connector.differs) {
             let Some(config) = &step.change.connector.config else { continue };
             if let Err(problem) = self.validate_config(config).await {
                 step.fail(problem);

@@ -3,7 +3,7 @@
 use vltava_client::Execution;
 
 use super::{Boxed, Cluster, Observer};
-use crate::Plan;
+use crate::{Kind, Plan};
 
 /// What happens after a step has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +28,7 @@ enum Phase {
     RemoveDenials,
     Quotas,
     SetPasswords,
+    RecordFingerprints(Kind),
     AddReplicas,
     Configs,
     RemoveReplicas,
@@ -37,7 +38,9 @@ enum Phase {
     Release,
 }
 
-const PHASES: [Phase; 19] = [
+/// The first phases, after which the objects belong to the owner.
+const CLAIMING_PHASES: usize = 2;
+const PHASES: [Phase; 21] = [
     Phase::CheckPermission,
     // An object has its owner's record for as long as it may exist.
     Phase::Claim,
@@ -52,6 +55,7 @@ const PHASES: [Phase; 19] = [
     Phase::Quotas,
     // A replaced password may have leaked, so it ends before its user gains anything.
     Phase::SetPasswords,
+    Phase::RecordFingerprints(Kind::User),
     Phase::AddAllowances,
     Phase::RemoveAllowances,
     Phase::RemoveDenials,
@@ -61,6 +65,7 @@ const PHASES: [Phase; 19] = [
     Phase::RemoveReplicas,
     Phase::Partitions,
     Phase::PutConnectors,
+    Phase::RecordFingerprints(Kind::Connector),
     // What cannot be undone comes last.
     Phase::DeleteTopics,
     Phase::Release,
@@ -74,8 +79,29 @@ impl Cluster {
         on_failure: OnFailure,
         observer: &'a dyn Observer,
     ) -> Boxed<'a, ()> {
+        self.run_all(&PHASES, plan, on_failure, observer)
+    }
+
+    /// The first part of [`Cluster::execute`]. A step that has no problem afterwards is accepted: no other owner has
+    /// its object, and the caller may change it. Nothing but the owners has changed.
+    pub fn accept<'a>(&'a mut self, plan: &'a mut Plan, observer: &'a dyn Observer) -> Boxed<'a, ()> {
+        self.run_all(&PHASES[..CLAIMING_PHASES], plan, OnFailure::Continue, observer)
+    }
+
+    /// The rest of [`Cluster::execute`].
+    pub fn execute_accepted<'a>(&'a mut self, plan: &'a mut Plan, observer: &'a dyn Observer) -> Boxed<'a, ()> {
+        self.run_all(&PHASES[CLAIMING_PHASES..], plan, OnFailure::Continue, observer)
+    }
+
+    fn run_all<'a>(
+        &'a mut self,
+        phases: &'a [Phase],
+        plan: &'a mut Plan,
+        on_failure: OnFailure,
+        observer: &'a dyn Observer,
+    ) -> Boxed<'a, ()> {
         Box::pin(async move {
-            for phase in PHASES {
+            for &phase in phases {
                 if on_failure == OnFailure::Stop && plan.has_problems() {
                     return;
                 }
@@ -97,6 +123,7 @@ impl Cluster {
             Phase::RemoveDenials => Box::pin(self.remove_acls(plan, Deny, observer)),
             Phase::Quotas => Box::pin(self.alter_quotas(plan, Execution::Apply)),
             Phase::SetPasswords => Box::pin(self.alter_passwords(plan, true, observer)),
+            Phase::RecordFingerprints(kind) => Box::pin(self.record_fingerprints(plan, kind)),
             Phase::AddReplicas => Box::pin(self.change_replicas(plan, false, observer)),
             Phase::Configs => Box::pin(self.alter_configs(plan, Execution::Apply)),
             Phase::RemoveReplicas => Box::pin(self.change_replicas(plan, true, observer)),

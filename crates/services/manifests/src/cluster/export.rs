@@ -1,9 +1,12 @@
 //! The cluster's topics, users and connectors as documents, without their secrets.
 
+use std::collections::BTreeSet;
+
 use health::snapshot::THROTTLE_LISTS;
 use vltava_client::ScramMechanism;
 
 use super::{Boxed, Cluster};
+use crate::plan::is_set_by_backup;
 use crate::snapshot::{TopicState, UserState};
 use crate::{
     Authentication, Connector, ConnectorState, Document, Kind, OWNERS_TOPIC, ObjectId, Problem, Snapshot, Spec, Topic,
@@ -46,8 +49,10 @@ impl Cluster {
                 return Err(problem.during(&id.to_string()));
             }
 
-            snapshot.topics.iter().for_each(|(name, state)| export.add_topic(name, state));
+            let has_backup = self.backs_up_all_topics().await;
+            snapshot.topics.iter().for_each(|(name, state)| export.add_topic(name, state, has_backup));
             snapshot.users.iter().for_each(|(principal, state)| export.add_user(principal, state));
+            export.separate_user_names();
             for (name, status) in &snapshot.connectors {
                 let config = snapshot.masker.mask_all(&status.config);
                 let state = status.state.unwrap_or(ConnectorState::Running);
@@ -56,6 +61,12 @@ impl Cluster {
             export.omitted.extend(other_quotas.iter().map(|entity| format!("the quotas of {entity}")));
             Ok(export)
         })
+    }
+
+    /// False for a caller that may not read the brokers' configuration.
+    async fn backs_up_all_topics(&self) -> bool {
+        let entries = self.broker_config().await.unwrap_or_default();
+        entries.iter().any(|it| it.name == "vltava.backup.all.topics" && it.value.as_deref() == Some("true"))
     }
 
     async fn read_all_topics(&self, snapshot: &mut Snapshot, denied: &mut Vec<String>) -> Result<(), Problem> {
@@ -88,7 +99,7 @@ impl Export {
         self.documents.push(Document::of(ObjectId::new(kind, name), spec));
     }
 
-    fn add_topic(&mut self, name: &str, state: &TopicState) {
+    fn add_topic(&mut self, name: &str, state: &TopicState, has_backup: bool) {
         let (lowest, highest) = state.replicas;
         if lowest != highest {
             self.omitted.push(format!("the replicas of topic {name}, whose partitions have {lowest} to {highest}"));
@@ -96,11 +107,29 @@ impl Export {
 
         let replicas = (lowest == highest).then_some(lowest);
         let mut topic = Topic { partitions: Some(state.partitions), replicas, ..Topic::default() };
-        // A throttle names the brokers of this cluster.
-        for setting in state.settings.iter().filter(|it| it.is_override && !THROTTLE_LISTS.contains(&it.key.as_str())) {
-            topic.config.insert(setting.key.clone(), setting.value.clone());
+        let is_backed_up = has_backup && state.value("vltava.diskless.direct") == Some("always");
+        for setting in state.settings.iter().filter(|it| it.is_override) {
+            // A throttle names the brokers of this cluster, and the backup needs its object store.
+            let is_of_backup = is_backed_up && is_set_by_backup(setting, state);
+            if !is_of_backup && !THROTTLE_LISTS.contains(&setting.key.as_str()) {
+                topic.config.insert(setting.key.clone(), setting.value.clone());
+            }
         }
         self.add(Kind::Topic, name, Spec::Topic(topic));
+    }
+
+    /// The documents of `User:a` and `User:CN=a` would both have the name `a`.
+    fn separate_user_names(&mut self) {
+        let plain = self.documents.iter().filter_map(|it| it.id.user_name());
+        let plain: BTreeSet<String> = plain.map(str::to_owned).collect();
+        for document in self.documents.iter_mut().filter(|it| plain.contains(&it.name)) {
+            if document.id.user_name().is_some_and(|name| name != document.name) {
+                let name = &document.name;
+                self.omitted
+                    .push(format!("both {name} and CN={name} for Kubernetes; only `vltava apply` reads the second"));
+                document.name_in_full();
+            }
+        }
     }
 
     fn add_user(&mut self, principal: &str, state: &UserState) {

@@ -9,14 +9,15 @@ mod read_topics;
 mod read_users;
 mod replicas;
 mod topics;
+mod transfer;
 mod users;
 
 use std::pin::Pin;
 
+use activity::owners::Owners;
 pub use connect::ConnectClient;
 pub use execute::OnFailure;
 pub use export::Export;
-use owners::Owners;
 use types::ErrorCode;
 use vltava_client::{Admin, AdminError, ClientConfig};
 
@@ -72,35 +73,27 @@ impl Cluster {
         &self.admin
     }
 
-    /// All objects of an owner.
-    pub fn owned_by<'a>(&'a mut self, owner: &'a str) -> Boxed<'a, Result<Vec<ObjectId>, Problem>> {
-        Box::pin(async move {
-            self.refresh_owners().await?;
-            Ok(self
-                .owners
-                .claims(None)
-                .into_iter()
-                .filter(|(_, claim)| claim.owner == owner)
-                .map(|(id, _)| id)
-                .collect())
-        })
-    }
-
-    /// Reads the owners, and the objects that the request names or removes. It fails only if the owners cannot be read.
-    /// Any other failure becomes a problem of the objects that it affects.
+    /// Reads the owners, and the objects that the request names or removes. It fails only if the owners or the
+    /// cluster's id cannot be read. Any other failure becomes a problem of the objects that it affects.
     pub fn snapshot<'a>(&'a mut self, request: &'a Request) -> Boxed<'a, Result<Snapshot, Problem>> {
         Box::pin(async move {
             self.refresh_owners().await?;
-            let mut snapshot = Snapshot { claims: self.owners.claims(request.scope()), ..Snapshot::default() };
+            let mut snapshot = Snapshot { claims: self.known_claims(request.scope()), ..Snapshot::default() };
 
             let mut ids = request.removed(&snapshot.claims);
             let managed = || request.documents.iter().filter(|it| it.mode == Mode::Managed);
             ids.extend(managed().map(|it| it.id.clone()));
             let names = |kind| ids.iter().filter(|id| id.kind == kind).map(|id| id.name.clone()).collect::<Vec<_>>();
 
+            if managed().any(|it| it.id.kind != Kind::Topic) {
+                let described = self.admin.describe_cluster(false).await;
+                snapshot.cluster_id = described.map_err(|error| self.problem(&error))?.cluster_id;
+                snapshot.salt = runtime::random_bytes();
+            }
             self.read_topics(&names(Kind::Topic), &mut snapshot).await;
             self.read_topic_details(request, &mut snapshot).await;
             self.read_named_users(&names(Kind::User), &mut snapshot).await;
+            self.read_super_users(&names(Kind::User), &mut snapshot).await;
             if let Some(connect) = &self.connect {
                 let classes = managed().filter_map(|document| match &document.spec {
                     Spec::Connector(connector) => {

@@ -1,159 +1,70 @@
-//! The ownership records in partition 0 of the compacted topic `_vltava_owners`.
-//!
-//! | Key | Value | Meaning |
-//! |---|---|---|
-//! | `["topic", NAME, OWNER]` | `{"id": TOPIC_ID, "since": OFFSET}` | a claim; the id is empty until the topic exists |
-//! | `["user", PRINCIPAL, OWNER]` | `{"id": "", "since": OFFSET}` | a claim |
-//! | `["connector", NAME, OWNER]` | `{"id": WORKER_URL, "since": OFFSET}` | a claim |
-//! | `["replicas", TOPIC, ""]` | `{}` | a change of the replication factor is unfinished |
-//!
-//! Two owners may claim an object at the same time. The owner is a part of the key, so compaction keeps both claims,
-//! and the earlier one counts. Each writer reads the log up to its own claim before it changes the object. In a first
-//! claim `since` is null, and it counts from its own offset. Other keys are ignored.
+//! Writes the ownership records. `activity::owners` has their format, and reads them.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeMap;
 
-use health::snapshot::is_deleted;
-use serde_json::{Value, json};
-use tokio::time::Instant;
-use types::{ErrorCode, TopicPartition, Uuid};
-use vltava_client::{
-    AdminError, ConfigResource, Execution, IsolationLevel, NewTopic, OffsetSpec, Producer, ProducerConfig,
-    ProducerRecord,
-};
+use activity::owners::Record;
+use types::{ErrorCode, Uuid};
+use vltava_client::{AdminError, ConfigResource, Execution, NewTopic, Producer, ProducerConfig, ProducerRecord};
 
-use super::Cluster;
+use super::{Boxed, Cluster};
 use crate::plan::owned_by;
-use crate::snapshot::{CLEANUP_POLICY, Claim, PROTECTION};
-use crate::{Kind, OWNERS_TOPIC, ObjectId, Ownership, Plan, Problem};
+use crate::snapshot::{CLEANUP_POLICY, PROTECTION};
+use crate::{Claim, Kind, OWNERS_TOPIC, ObjectId, Ownership, Plan, Presence, Problem};
 
-const MOVING: &str = "replicas";
 const MAX_REPLICAS: usize = 3;
-const FETCH_BYTES: usize = 1024 * 1024;
-/// After this time without a read, the log is read from its start, because compaction may have removed tombstones.
-const MAX_IDLE: Duration = Duration::from_hours(1);
 
-/// A key and its value, or a tombstone.
-pub(super) type Record = (String, Option<String>);
+impl Cluster {
+    /// The claim that counts on each object.
+    pub fn claims(&mut self) -> Boxed<'_, Result<BTreeMap<ObjectId, Claim>, Problem>> {
+        Box::pin(async move {
+            self.refresh_owners().await?;
+            Ok(self.known_claims(None))
+        })
+    }
 
-/// The content of the log up to `next_offset`.
-#[derive(Default)]
-pub(super) struct Owners {
-    /// `None` while the topic does not exist.
-    topic_id: Option<Uuid>,
-    next_offset: i64,
-    read_at: Option<Instant>,
-    claims: BTreeMap<ObjectId, Vec<Claim>>,
-    moving: BTreeSet<String>,
-}
-
-impl Owners {
-    /// The claim that counts on each of these objects, or on all.
-    pub(super) fn claims(&self, ids: Option<Vec<&ObjectId>>) -> BTreeMap<ObjectId, Claim> {
+    /// The claim that counts on each of these objects, or on all, as of the last read.
+    pub(super) fn known_claims(&self, ids: Option<Vec<&ObjectId>>) -> BTreeMap<ObjectId, Claim> {
         let mut claims = BTreeMap::new();
-        for id in ids.unwrap_or_else(|| self.claims.keys().collect()) {
-            claims.extend(self.claim_on(id).map(|claim| (id.clone(), claim.clone())));
+        if let Some(ids) = ids {
+            claims.extend(ids.into_iter().filter_map(|id| Some((id.clone(), self.claim_on(id)?.clone()))));
+            return claims;
+        }
+        for (kind, name, claim) in self.owners.all() {
+            let kind = Kind::ALL.into_iter().find(|it| it.name() == kind).expect("other kinds are ignored");
+            claims.insert(ObjectId::new(kind, name), claim.clone());
         }
         claims
     }
 
-    fn claim_on(&self, id: &ObjectId) -> Option<&Claim> {
-        self.claims.get(id)?.iter().min_by_key(|claim| claim.since)
+    pub(super) fn claim_on(&self, id: &ObjectId) -> Option<&Claim> {
+        self.owners.claim_on(id.kind.name(), &id.name)
     }
 
-    pub(super) fn is_moving(&self, topic: &str) -> bool {
-        self.moving.contains(topic)
-    }
-
-    fn apply(&mut self, offset: i64, key: &[u8], value: Option<&[u8]>) {
-        let key: Value = serde_json::from_slice(key).unwrap_or_default();
-        let [Some(kind), Some(name), Some(owner)] = [0, 1, 2].map(|index| key[index].as_str()) else { return };
-        if kind == MOVING {
-            _ = if value.is_some() { self.moving.insert(name.to_owned()) } else { self.moving.remove(name) };
-        }
-        let Some(kind) = Kind::ALL.into_iter().find(|it| it.name() == kind) else { return };
-
-        let id = ObjectId::new(kind, name);
-        let mut claims = self.claims.remove(&id).unwrap_or_default();
-        claims.retain(|claim| claim.owner != owner);
-        if let Some(value) = value {
-            let value: Value = serde_json::from_slice(value).unwrap_or_default();
-            let identity = value["id"].as_str().unwrap_or_default().to_owned();
-            claims.push(Claim { owner: owner.to_owned(), identity, since: value["since"].as_i64().unwrap_or(offset) });
-        }
-        if !claims.is_empty() {
-            self.claims.insert(id, claims);
-        }
-    }
-}
-
-fn claim_key(id: &ObjectId, owner: &str) -> String {
-    json!([id.kind.name(), id.name, owner]).to_string()
-}
-
-/// The record that marks a change of a topic's replication factor as unfinished, or removes that mark.
-pub(super) fn moving_record(topic: &str, is_moving: bool) -> Record {
-    (json!([MOVING, topic, ""]).to_string(), is_moving.then(|| "{}".to_owned()))
-}
-
-impl Cluster {
     /// Reads the records that are new since the last call.
     pub(super) async fn refresh_owners(&mut self) -> Result<(), Problem> {
-        let topic_id = match self.admin.describe_topics(vec![OWNERS_TOPIC.to_owned()]).await.into_values().next() {
-            Some(Ok(topic)) => Some(topic.id),
-            Some(Err(error)) if !is_deleted(&error) => return Err(self.unreadable(&error)),
-            _ => None,
-        };
-        if topic_id != self.owners.topic_id || self.owners.read_at.is_none_or(|at| at.elapsed() > MAX_IDLE) {
-            self.owners = Owners { topic_id, ..Owners::default() };
-        }
-        if topic_id.is_some() { self.read_owners().await } else { Ok(()) }
+        self.owners.refresh(&self.admin).await.map_err(|error| self.unreadable(&error))
     }
 
     fn unreadable(&self, error: &AdminError) -> Problem {
         self.problem(error).during(&format!("cannot read the owners in the topic {OWNERS_TOPIC}"))
     }
 
-    async fn read_owners(&mut self) -> Result<(), Problem> {
-        // Unlike Fetch, ListOffsets waits until a new leader knows its high watermark.
-        let end = self.owners_offset(OffsetSpec::Latest).await?;
-        if end < self.owners.next_offset {
-            self.owners = Owners { topic_id: self.owners.topic_id, ..Owners::default() };
-        }
-        if self.owners.next_offset == 0 {
-            self.owners.next_offset = self.owners_offset(OffsetSpec::Earliest).await?;
-        }
-
-        // After a failure, the next refresh reads the log from its start.
-        self.owners.read_at = None;
-        while self.owners.next_offset < end {
-            self.fetch_owners().await.map_err(|error| self.unreadable(&error))?;
-        }
-        self.owners.read_at = Some(Instant::now());
-        Ok(())
-    }
-
-    async fn owners_offset(&self, spec: OffsetSpec) -> Result<i64, Problem> {
-        let specs = vec![(TopicPartition::new(OWNERS_TOPIC, 0), spec)];
-        let listed = self.admin.list_offsets(specs, IsolationLevel::ReadUncommitted).await.into_values().next();
-        let listed = listed.unwrap_or(Err(AdminError::Unanswered("list_offsets")));
-        Ok(listed.map_err(|error| self.unreadable(&error))?.offset.unwrap_or(0))
-    }
-
-    async fn fetch_owners(&mut self) -> Result<(), AdminError> {
-        let from = [(TopicPartition::new(OWNERS_TOPIC, 0), self.owners.next_offset)];
-        let fetched = self.admin.fetch_records(&from, FETCH_BYTES, IsolationLevel::ReadUncommitted).await;
-        let mut records = fetched.into_values().next().unwrap_or(Err(AdminError::Unanswered("fetch")))?;
-        for record in &mut records {
-            let record = record.map_err(|error| AdminError::Invalid(error.to_string()))?;
-            self.owners.apply(record.offset, record.key.as_deref().unwrap_or_default(), record.value.as_deref());
-        }
-        if records.next_offset() <= self.owners.next_offset {
-            return Err(AdminError::Unanswered("fetch"));
-        }
-        self.owners.next_offset = records.next_offset();
-        Ok(())
+    /// Records what an owner has seen of its topics' documents. Other owners' topics are left out.
+    pub fn set_presence<'a>(
+        &'a mut self,
+        owner: &'a str,
+        topics: Vec<(String, Presence)>,
+    ) -> Boxed<'a, Result<(), Problem>> {
+        Box::pin(async move {
+            self.refresh_owners().await?;
+            let mut records = Vec::new();
+            for (name, presence) in topics {
+                let claim = self.claim_on(&ObjectId::new(Kind::Topic, &name));
+                let Some(claim) = claim.filter(|it| it.owner == owner && it.presence != presence) else { continue };
+                records.push(Claim { presence, ..claim.clone() }.record(Kind::Topic.name(), &name, Some(claim.since)));
+            }
+            self.write_owners(&records).await
+        })
     }
 
     /// Appends records, and reads the log up to them.
@@ -167,7 +78,7 @@ impl Cluster {
         }
         self.check_compacted().await?;
         self.produce(records).await.map_err(|problem| problem.during(&operation))?;
-        self.read_owners().await
+        self.owners.read(&self.admin).await.map_err(|error| self.unreadable(&error))
     }
 
     /// Somebody may have created the topic with the defaults. Its records would then expire.
@@ -231,79 +142,57 @@ impl Cluster {
         let mut records = Vec::new();
         let mut claimed = Vec::new();
         for (id, step) in plan.runnable() {
-            let Ownership::Claim(identity) = &step.ownership else { continue };
-            let own = self.owners.claim_on(id).filter(|claim| claim.owner == owner);
-            if own.is_none_or(|claim| claim.identity != *identity) {
-                let value = json!({ "id": identity, "since": own.map(|claim| claim.since) });
-                records.push((claim_key(id, &owner), Some(value.to_string())));
-                claimed.push(id.clone());
+            let Ownership::Claim(claim) = &step.ownership else { continue };
+            let own = self.claim_on(id).filter(|claim| claim.owner == owner);
+            let since = own.map(|claim| claim.since);
+            let record = |claim: &Claim| claim.record(id.kind.name(), &id.name, since);
+            if own.map(record) != Some(record(claim)) {
+                records.push(record(claim));
+                claimed.push((id.clone(), claim.tombstone(id.kind.name(), &id.name)));
             }
         }
         let written = self.write_owners(&records).await;
 
         let mut withdrawn = Vec::new();
-        for id in &claimed {
-            let problem = match (&written, self.owners.claim_on(id)) {
+        for (id, tombstone) in claimed {
+            let problem = match (&written, self.claim_on(&id)) {
                 (Err(problem), _) => problem.clone(),
                 (Ok(()), Some(claim)) if claim.owner == owner => continue,
                 (Ok(()), Some(claim)) => {
-                    withdrawn.push((claim_key(id, &owner), None));
-                    owned_by(&claim.owner)
+                    withdrawn.push(tombstone);
+                    owned_by(&id, &claim.owner, Some(&owner))
                 }
                 (Ok(()), None) => Problem { is_stale: true, ..Problem::new("another run has just released it") },
             };
-            plan.steps.get_mut(id).expect("the id is from the plan").fail(problem);
+            plan.steps.get_mut(&id).expect("the id is from the plan").fail(problem);
         }
         // A later claim has no effect even if it stays, and the release of the object deletes it.
         _ = self.write_owners(&withdrawn).await;
+    }
+
+    /// Adds the fingerprints of the secrets that have been set for the objects of this kind to their claims.
+    pub(super) async fn record_fingerprints(&mut self, plan: &mut Plan, kind: Kind) {
+        for (_, step) in plan.steps.iter_mut().filter(|(id, step)| id.kind == kind && step.problem.is_none()) {
+            if let (Ownership::Claim(claim), Some(fingerprint)) = (&mut step.ownership, &step.change.fingerprint) {
+                claim.secrets = Some(fingerprint.clone());
+            }
+        }
+        self.claim(plan).await;
     }
 
     /// Deletes all claims on the released objects, so that none passes to an owner that has lost a race for it.
     pub(super) async fn release(&mut self, plan: &mut Plan) {
         let mut records = Vec::new();
         for (id, _) in plan.runnable().into_iter().filter(|(_, step)| step.ownership == Ownership::Release) {
-            let claims = self.owners.claims.get(id).map_or(&[][..], Vec::as_slice);
+            let claims = self.owners.claims_on(id.kind.name(), &id.name);
             let (own, others): (Vec<&Claim>, _) = claims.iter().partition(|it| Some(&it.owner) == plan.owner.as_ref());
-            if self.owners.claim_on(id).is_some_and(|claim| Some(&claim.owner) == plan.owner.as_ref()) {
-                records.extend(others.into_iter().chain(own).map(|claim| (claim_key(id, &claim.owner), None)));
+            if self.claim_on(id).is_some_and(|claim| Some(&claim.owner) == plan.owner.as_ref()) {
+                records.extend(others.into_iter().chain(own).map(|claim| claim.tombstone(id.kind.name(), &id.name)));
             }
         }
         if let Err(problem) = self.write_owners(&records).await {
             let released = plan.steps.values_mut().filter(|step| step.ownership == Ownership::Release);
             released.for_each(|step| step.fail(problem.clone()));
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn owner_after(log: &[(i64, &str, Option<&str>)]) -> Option<String> {
-        let id = ObjectId::new(Kind::Topic, "orders");
-        let mut owners = Owners::default();
-        for (offset, owner, value) in log {
-            owners.apply(*offset, claim_key(&id, owner).as_bytes(), value.map(str::as_bytes));
-        }
-        owners.claims(None).remove(&id).map(|claim| claim.owner)
-    }
-
-    #[test]
-    fn earliest_claim_counts_before_and_after_compaction() {
-        let first = Some(r#"{"id":"","since":null}"#);
-        let log = [(0, "shop", first), (1, "billing", first), (2, "shop", Some(r#"{"id":"x","since":0}"#))];
-        assert_eq!(owner_after(&log[..2]).as_deref(), Some("shop"));
-        assert_eq!(owner_after(&log).as_deref(), Some("shop"));
-        assert_eq!(owner_after(&log[1..]).as_deref(), Some("shop"));
-        assert_eq!(owner_after(&[log[0], (3, "shop", None)]), None);
-    }
-
-    #[test]
-    fn unknown_records_are_ignored() {
-        let mut owners = Owners::default();
-        for key in ["", "7", "[]", r#"["schema","a","b"]"#, r#"["topic",1,2]"#, "\u{0}"] {
-            owners.apply(0, key.as_bytes(), Some(b"{}"));
-        }
-        assert!(owners.claims(None).is_empty());
     }
 }

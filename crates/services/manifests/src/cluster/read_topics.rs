@@ -10,15 +10,13 @@ use vltava_client::{
 
 use super::{BATCH, Cluster};
 use crate::snapshot::{
-    CLEANUP_POLICY, COMPACTION_LAG_MS, MIN_ISR, RETENTION_BYTES, RETENTION_MS, Setting, TOMBSTONE_RETENTION_MS,
-    TopicState, WATCHED_KEYS,
+    CLEANUP_POLICY, COMPACTION_LAG_MS, FORMER_IDS, MAX_MESSAGE_BYTES, MIN_ISR, RETENTION_BYTES, RETENTION_MS, Setting,
+    TIMESTAMP_TYPE, TOMBSTONE_RETENTION_MS, TopicState, WATCHED_KEYS,
 };
 use crate::{Kind, ObjectId, Request, Snapshot, Spec};
 
-/// A read-only entry that only the copies of mirrors have.
-const FORMER_IDS: &str = "vltava.former.topic.ids";
 /// Each watched key, a broker key that it inherits from, and the factor between them. The first with a value counts.
-const BROKER_KEYS: [(&str, &str, i64); 8] = [
+const BROKER_KEYS: [(&str, &str, i64); 10] = [
     (RETENTION_MS, "log.retention.ms", 1),
     (RETENTION_MS, "log.retention.minutes", 60_000),
     (RETENTION_MS, "log.retention.hours", 3_600_000),
@@ -27,6 +25,8 @@ const BROKER_KEYS: [(&str, &str, i64); 8] = [
     (MIN_ISR, MIN_ISR, 1),
     (TOMBSTONE_RETENTION_MS, "log.cleaner.delete.retention.ms", 1),
     (COMPACTION_LAG_MS, "log.cleaner.min.compaction.lag.ms", 1),
+    (MAX_MESSAGE_BYTES, "message.max.bytes", 1),
+    (TIMESTAMP_TYPE, "log.message.timestamp.type", 1),
 ];
 
 impl Cluster {
@@ -76,6 +76,13 @@ impl Cluster {
         resources: Vec<ConfigResource>,
     ) -> Each<ConfigResource, Vec<ConfigEntry>> {
         self.admin.describe_configs(resources, DescribeConfigs::default()).await
+    }
+
+    /// The configuration of one broker.
+    pub(super) async fn broker_config(&self) -> Result<Vec<ConfigEntry>, AdminError> {
+        let unanswered = || AdminError::Unanswered("describe_configs");
+        let broker = self.admin.nodes().await?.first().ok_or_else(unanswered)?.id;
+        self.describe_configs(vec![ConfigResource::broker(broker)]).await.into_values().next().ok_or_else(unanswered)?
     }
 
     fn note_failure(&self, name: &str, error: &AdminError, operation: &str, snapshot: &mut Snapshot) {
@@ -145,8 +152,7 @@ impl Cluster {
 
     /// Without them, the plan marks each removal of a watched key.
     async fn read_defaults(&self) -> Option<BTreeMap<String, String>> {
-        let broker = ConfigResource::broker(self.admin.nodes().await.ok()?.first()?.id);
-        let entries = self.describe_configs(vec![broker]).await.into_values().next()?.ok()?;
+        let entries = self.broker_config().await.ok()?;
         let mut defaults = BTreeMap::new();
         for (key, broker_key, factor) in BROKER_KEYS.into_iter().rev() {
             let value = entries.iter().find(|it| it.name == broker_key).and_then(|it| it.value.clone());

@@ -38,6 +38,30 @@ impl Cluster {
         }
     }
 
+    /// Reads the super users if one of these principals has no owner. Apache Kafka hides them.
+    pub(super) async fn read_super_users(&self, principals: &[String], snapshot: &mut Snapshot) {
+        let mut ids: Vec<ObjectId> = principals.iter().map(|it| ObjectId::new(Kind::User, it)).collect();
+        ids.retain(|id| !snapshot.claims.contains_key(id) && !snapshot.failures.contains_key(id));
+        if ids.is_empty() {
+            return;
+        }
+        let entries = match self.broker_config().await {
+            Ok(entries) => entries,
+            Err(error) => {
+                let problem = self.problem(&error).during("cannot read the brokers' super.users");
+                return snapshot.failures.extend(ids.into_iter().map(|id| (id, problem.clone())));
+            }
+        };
+
+        for entry in entries {
+            let Some(value) = entry.value else { continue };
+            if entry.name == "super.users" {
+                snapshot.super_users = value.split(';').map(|it| it.trim().to_owned()).collect();
+            }
+            snapshot.maps_certificates |= entry.name.ends_with("ssl.principal.mapping.rules") && value != "DEFAULT";
+        }
+    }
+
     /// Reads one principal, or all. Returns the entities with quotas that are no single user.
     pub(super) async fn read_users(
         &self,
@@ -73,7 +97,10 @@ impl Cluster {
         for (name, credentials) in self.admin.describe_scram_credentials(names).await? {
             match credentials {
                 Err(error) if error.code() == Some(ErrorCode::ResourceNotFound) => {}
-                credentials => user(snapshot, &name).mechanisms = credentials?.into_keys().collect(),
+                credentials => {
+                    let state = user(snapshot, &name);
+                    (state.mechanisms, state.iterations) = credentials?.into_iter().unzip();
+                }
             }
         }
         Ok(())

@@ -5,6 +5,7 @@
 
 use std::num::NonZeroUsize;
 
+use activity::owners::moving_record;
 use health::Style;
 use health::finding::Finding;
 use health::snapshot::{Parts, Snapshot};
@@ -13,7 +14,6 @@ use planner::plan::{Move, change_factor};
 use planner::run::{self, Progress, Throttle};
 use types::NodeId;
 
-use super::owners::moving_record;
 use super::{Cluster, Observer};
 use crate::{Kind, ObjectId, Plan, Problem};
 

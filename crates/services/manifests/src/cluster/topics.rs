@@ -42,8 +42,8 @@ impl Cluster {
                     Ok(_) if execution == Execution::ValidateOnly => {}
                     Ok(created) => {
                         step.topic_id = Some(created.id);
-                        if let Ownership::Claim(identity) = &mut step.ownership {
-                            *identity = created.id.to_string();
+                        if let Ownership::Claim(claim) = &mut step.ownership {
+                            claim.identity = created.id.to_string();
                         }
                     }
                 }

@@ -102,11 +102,10 @@ impl Cluster {
                 changes.push((name.to_owned(), ScramChange::Delete(*mechanism)));
             }
             let Some((password, mechanisms)) = step.change.user.password.as_ref().filter(|_| sets) else { continue };
+            let text = password.text.as_deref().expect("only a dry run lacks a password");
+            let iterations = step.change.user.iterations;
             for &mechanism in mechanisms {
-                changes.push((
-                    name.to_owned(),
-                    ScramChange::Set { mechanism, password: password.clone(), iterations: None },
-                ));
+                changes.push((name.to_owned(), ScramChange::Set { mechanism, password: text.into(), iterations }));
             }
         }
 

@@ -9,6 +9,7 @@ use security::{Acl, AclHost, CLUSTER_NAME, Granted, Operation, PatternType, Perm
 use serde_json::{Value, json};
 
 use super::fields::Field;
+use super::tree::Node;
 use crate::Problem;
 
 /// In the order of `ResourceType::ALL`.
@@ -45,6 +46,16 @@ pub(super) fn read(
     };
     let (kind, pattern, name) = read_resource(&rule.require("resource")?)?;
     let host = rule.get("host").map_or(Ok("*"), |field| read_host(&field, notes))?;
+    if rule.node.get("host").is_some_and(Node::is_null) {
+        notes.push(format!("the rule for {name} has an empty `host`, so it applies to every host"));
+    }
+    if name.contains('*') && (name != "*" || pattern == PatternType::Prefixed) {
+        let remedy = match name.trim_end_matches('*') {
+            "" => "for all names, remove `patternType`".to_owned(),
+            start => format!("for the names that start with {start}, remove the * and write `patternType: prefix`"),
+        };
+        notes.push(format!("the * in the rule for {name} is no wildcard; {remedy}"));
+    }
 
     let operations = match (rule.get("operations"), rule.get("operation")) {
         (Some(_), Some(_)) => return Err(rule.problem("has both `operations` and `operation`; keep the first")),

@@ -5,11 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use config::{Lookup, text};
-use vltava_client::Secret;
 
 use super::fields::Field;
 use super::tree::{self, Content, Node};
-use super::{Authentication, Document, Kind, Mode, SecretKey, Spec, resource};
+use super::{Authentication, Document, Kind, Mode, Password, SecretKey, Spec, json, resource};
 use crate::{Origin, Problem};
 
 /// Limit on the errors that are collected.
@@ -28,6 +27,8 @@ const OTHER_STRIMZI_KINDS: [&str; 7] = [
 /// Collects files. Errors are collected too, so that one run reports those of all documents.
 #[derive(Default)]
 pub struct Input {
+    /// Whether a password that cannot be read is only noted.
+    is_dry_run: bool,
     loaded: Loaded,
     /// The Secrets of each name, with their files. A Secret is checked only if a user refers to it.
     secrets: BTreeMap<String, Vec<(Node, String)>>,
@@ -47,11 +48,30 @@ pub struct Loaded {
     pub warnings: Vec<Problem>,
 }
 
+/// Why a user has no password.
+enum NoPassword {
+    /// The input is wrong.
+    Invalid(Problem),
+    /// Another job may be able to read it.
+    Unavailable(Problem),
+}
+
+impl From<Problem> for NoPassword {
+    fn from(problem: Problem) -> NoPassword {
+        NoPassword::Invalid(problem)
+    }
+}
+
 impl Input {
+    /// For a dry run, the passwords may be unavailable.
+    pub fn new(is_dry_run: bool) -> Input {
+        Input { is_dry_run, ..Input::default() }
+    }
+
     /// Adds a YAML or JSON file. `file` is its name in messages.
     pub fn add_file(&mut self, file: &str, bytes: &[u8]) {
         assert!(!file.is_empty(), "a file has a name");
-        match decode(bytes).and_then(|text| tree::parse(&text)) {
+        match decode(bytes).and_then(|text| tree::parse(&json::without_surrogates(&text))) {
             Ok(nodes) => nodes.iter().for_each(|node| self.add(file, node)),
             Err(problem) => self.report(in_file(problem, file)),
         }
@@ -79,7 +99,10 @@ impl Input {
             }
             _ => {}
         }
+        // Helm and kubectl accept a repeated key. In a resource that is skipped, only these could hide another one.
+        node.reject_repeated(&|key| matches!(key, "apiVersion" | "kind" | "items"))?;
         if let Some(kind) = resource::kind_of(node) {
+            node.reject_repeated_keys()?;
             self.loaded.documents.push(resource::read(kind, node, file)?);
             return Ok(());
         }
@@ -159,21 +182,35 @@ impl Input {
         });
         let problem = |message| Problem { origin: document.origin.clone(), ..Problem::new(message) };
 
-        let password = match (candidates.next(), candidates.next()) {
-            (Some((secret, file)), None) => secret_value(secret, key, lookup).map_err(|it| in_file(it, file))?,
+        let found = match (candidates.next(), candidates.next()) {
             (Some(_), Some(_)) => return Err(problem(format!("the input has two Secrets named {name}; remove one"))),
-            (None, _) => None,
+            (Some((secret, file)), None) => secret_value(secret, key, lookup).map_err(|it| match it {
+                NoPassword::Invalid(problem) => NoPassword::Invalid(in_file(problem, file)),
+                NoPassword::Unavailable(problem) => NoPassword::Unavailable(in_file(problem, file)),
+            }),
+            (None, _) => Ok(None),
         };
-        if password.is_none() && !is_optional {
-            return Err(problem(format!(
+        let found = match found {
+            Ok(None) if !is_optional => Err(NoPassword::Unavailable(problem(format!(
                 "the input has no Secret {name} with the key `{key}`; add one, in which the value may be ${{env:NAME}}"
-            )));
-        }
+            )))),
+            found => found,
+        };
+
+        let password = match found {
+            Ok(password) => password,
+            Err(NoPassword::Unavailable(problem)) if self.is_dry_run => {
+                document.notes.push(format!("a real run needs its password: {problem}"));
+                user.password = Some(Password::UNKNOWN);
+                return Ok(());
+            }
+            Err(NoPassword::Invalid(problem) | NoPassword::Unavailable(problem)) => return Err(problem),
+        };
         if password.as_ref().is_some_and(|it| it.ends_with(['\n', '\r'])) {
             let remedy = "encode it with `printf %s`, not `echo`, or write `|-` for `|`";
             document.notes.push(format!("its password ends in a line break, which clients must send too; {remedy}"));
         }
-        user.password = password.map(Secret::from);
+        user.password = password.as_deref().map(Password::from);
         Ok(())
     }
 }
@@ -203,10 +240,12 @@ fn is_misspelt(node: &Node, kind: &str) -> bool {
 }
 
 /// The value of a Secret's key. No error shows it.
-fn secret_value(secret: &Node, key: &str, lookup: &Lookup<'_>) -> Result<Option<String>, Problem> {
+fn secret_value(secret: &Node, key: &str, lookup: &Lookup<'_>) -> Result<Option<String>, NoPassword> {
+    secret.reject_repeated_keys()?;
     let root = Field::root(secret);
     if let Some(field) = root.get("sops") {
-        return Err(field.problem("shows that the Secret is encrypted; apply the output of `sops --decrypt`"));
+        let problem = field.problem("shows that the Secret is encrypted; apply the output of `sops --decrypt`");
+        return Err(NoPassword::Unavailable(problem));
     }
     root.allow(&["apiVersion", "kind", "metadata", "type", "immutable", "data", "stringData"])?;
 
@@ -220,20 +259,21 @@ fn secret_value(secret: &Node, key: &str, lookup: &Lookup<'_>) -> Result<Option<
         }
         (None, None) => return Ok(None),
     };
-    if value.is_empty() { Err(field.problem("is empty")) } else { Ok(Some(value)) }
+    // A CI system gives an empty value for a secret that it withholds.
+    if value.is_empty() { Err(NoPassword::Unavailable(field.problem("is empty"))) } else { Ok(Some(value)) }
 }
 
 /// Resolves a value that is one variable. In any other value, `${` is a part of the password.
-fn resolve(field: &Field<'_>, lookup: &Lookup<'_>) -> Result<String, Problem> {
+fn resolve(field: &Field<'_>, lookup: &Lookup<'_>) -> Result<String, NoPassword> {
     let text = field.text()?;
     if !text.starts_with("${") || text.find('}') != Some(text.len() - 1) {
         return Ok(text.to_owned());
     }
-    let value = config::resolve_argument(text, lookup).and_then(|value| match value == text {
-        true => Err("write a variable as ${env:NAME}".to_owned()),
-        false => Ok(value),
-    });
-    let value = value.map_err(|reason| field.problem(&format!("cannot be resolved: {reason}")))?;
+    let unresolved = |reason: &str| field.problem(&format!("cannot be resolved: {reason}"));
+    let value = config::resolve_argument(text, lookup).map_err(|it| NoPassword::Unavailable(unresolved(&it)))?;
+    if value == text {
+        return Err(unresolved("write a variable as ${env:NAME}").into());
+    }
     // A file usually ends with a line break that is no part of the password.
     Ok(value.trim_end_matches(['\n', '\r']).to_owned())
 }

@@ -4,7 +4,9 @@ pub(crate) mod acl;
 mod connector;
 mod fields;
 mod input;
+mod json;
 mod number;
+mod password;
 mod resource;
 #[cfg(test)]
 mod tests;
@@ -17,9 +19,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 pub use input::{Input, Loaded};
+pub use password::Password;
 use security::Acl;
 pub(crate) use user::QUOTAS;
-use vltava_client::Secret;
 pub use write::to_yaml;
 
 use crate::Origin;
@@ -74,7 +76,7 @@ impl ObjectId {
     }
 
     /// The name under which a user has credentials and quotas. Other principals, such as groups, have none.
-    pub(crate) fn user_name(&self) -> Option<&str> {
+    pub fn user_name(&self) -> Option<&str> {
         self.name.strip_prefix("User:").filter(|_| self.kind == Kind::User)
     }
 }
@@ -147,7 +149,7 @@ pub struct User {
     /// `authentication.password.valueFrom.secretKeyRef`.
     pub password_from: Option<SecretKey>,
     /// The SCRAM password. Without it, an existing credential stays.
-    pub password: Option<Secret>,
+    pub password: Option<Password>,
     /// One ACL for each operation of each rule.
     pub acls: BTreeSet<Acl>,
     /// By Kafka's names, such as `producer_byte_rate`.

@@ -68,6 +68,7 @@ fn files_from_editors_and_helm_give_the_same_documents() {
         format!("\u{feff}{}\u{1a}", SAMPLE.replace("---", "\u{feff}---")),
         format!("---\n# Source: chart/templates/off.yaml\n---\n{SAMPLE}---\n...\n"),
         format!("kind: ConfigMap\ndata: !vault x\n---\n{SAMPLE}status: {{topicId: x}}"),
+        format!("kind: ConfigMap\ndata: {{a: 1, a: 2}}\ndata: {{}}\n---\n{SAMPLE}"),
         SAMPLE.replace("604800000", "6.048e+08").replace(": 3", ": 3.0"),
         SAMPLE.replace("604800000", "\"6.048e+08\"").replace(": 3", ": '3'"),
         SAMPLE.replace("604800000", "604_800_000").replace("compact,delete", "[compact, delete]"),
@@ -137,7 +138,7 @@ fn passwords_come_from_secrets() {
         ("stringData: {other: x}", None),
     ] {
         let Spec::User(user) = &read(with(fields).as_bytes()).unwrap()[0].spec else { panic!("a user") };
-        assert_eq!(user.password, expected.map(Secret::from), "{fields}");
+        assert_eq!(user.password, expected.map(Password::from), "{fields}");
     }
     for (fields, expected) in [
         ("data: {password: hunter2!}", "f:8: data.password must be UTF-8 text in Base64"),
@@ -153,6 +154,52 @@ fn passwords_come_from_secrets() {
 
     let reference = "{type: scram-sha-512, password: {valueFrom: {secretKeyRef: {name: b, key: c}}}}";
     assert!(error(&one("KafkaUser", &format!("{{authentication: {reference}}}"))).contains("no Secret b"));
+}
+
+#[test]
+fn dry_run_notes_a_password_that_it_cannot_read() {
+    let reference = "{type: scram-sha-512, password: {valueFrom: {secretKeyRef: {name: a, key: password}}}}";
+    let user = one("KafkaUser", &format!("{{authentication: {reference}}}"));
+    for (fields, is_accepted) in [
+        ("stringData: {password: '${env:UNSET}'}", true),
+        ("stringData: {password: ''}", true),
+        ("stringData: {other: a}", true),
+        ("stringData: {password: ENC}\nsops: {}", true),
+        ("stringData: {password: '${hunter2}'}", false),
+        ("stringData: {password: a, password: b}", false),
+    ] {
+        let text = format!("{user}---\nkind: Secret\nmetadata: {{name: a}}\n{fields}");
+        let mut input = Input::new(true);
+        input.add_file("f", text.as_bytes());
+        let loaded = input.finish(&|_| true, &|_| Err("it is not set".to_owned()));
+        let note = loaded.ok().map(|it| it.documents[0].notes.concat());
+        assert_eq!(note.map(|it| it.starts_with("a real run needs")), is_accepted.then_some(true), "{fields}");
+        assert!(read(text.as_bytes()).is_err(), "{fields}");
+    }
+}
+
+#[test]
+fn surrogate_pairs_are_decoded_only_in_json() {
+    let json = r#"{"apiVersion": "kafka.strimzi.io/v1", "kind": "KafkaConnector", "metadata": {"name": "a"},
+        "spec": {"class": "C", "config": {"a": "\u00e9\ud83d\uDCE6", "b": "\\ud83d\\udce6"}}}"#;
+    let yaml = one("KafkaConnector", r"{class: C, config: {a: é📦, b: '\ud83d\udce6'}}");
+    let found = resources(&format!("---\n# Source: a\n{json}\n---\n{yaml}"));
+    assert_eq!(found[0]["spec"]["config"], json!({ "a": "é📦", "b": r"\ud83d\udce6" }));
+    assert_eq!(found[0], found[1]);
+}
+
+#[test]
+fn rules_that_match_other_requests_than_they_seem_to_get_a_note() {
+    for (rule, expected) in [
+        ("resource: {type: topic, name: 'hr-*'}", Some("start with hr-,")),
+        ("resource: {type: topic, name: '*', patternType: prefix}", Some("remove `patternType`")),
+        ("resource: {type: topic, name: a}, host: ~", Some("every host")),
+        ("resource: {type: topic, name: '*'}, host: '*'", None),
+    ] {
+        let spec = format!("{{authorization: {{type: simple, acls: [{{{rule}, type: deny, operations: [All]}}]}}}}");
+        let notes = read(one("KafkaUser", &spec).as_bytes()).unwrap()[0].notes.concat();
+        assert!(expected.map_or(notes.is_empty(), |it| notes.contains(it)), "{rule}: {notes}");
+    }
 }
 
 #[test]

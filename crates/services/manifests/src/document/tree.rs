@@ -30,6 +30,7 @@ pub(super) enum Content {
     Plain(String),
     Quoted(String),
     List(Vec<Node>),
+    /// It may have a key twice, until [`Node::reject_repeated_keys`] has checked it.
     Map(Vec<(String, Node)>),
     /// A value with a tag that another tool would have resolved, such as `!vault`. The tag may be a password.
     Tagged,
@@ -76,6 +77,26 @@ impl Node {
     /// The scalar at the end of a path of keys.
     pub(super) fn text_at(&self, path: &[&str]) -> Option<&str> {
         path.iter().try_fold(self, |node, key| node.get(key))?.scalar()
+    }
+
+    /// Fails if this mapping has one of these keys twice.
+    pub(super) fn reject_repeated(&self, is_checked: &dyn Fn(&str) -> bool) -> Result<(), Problem> {
+        let mut keys = BTreeSet::new();
+        let Some((key, value)) = self.entries().iter().find(|(key, _)| is_checked(key) && !keys.insert(key)) else {
+            return Ok(());
+        };
+        let is_header = matches!(key.as_str(), "apiVersion" | "kind");
+        let remedy = if is_header { "put `---` between documents" } else { "remove one" };
+        Err(Problem::at_line(value.line, format!("`{key}` appears twice; {remedy}")))
+    }
+
+    /// Fails if any mapping within this value has a key twice.
+    pub(super) fn reject_repeated_keys(&self) -> Result<(), Problem> {
+        self.reject_repeated(&|_| true)?;
+        match &*self.content {
+            Content::List(items) => items.iter().try_for_each(Node::reject_repeated_keys),
+            _ => self.entries().iter().try_for_each(|(_, value)| value.reject_repeated_keys()),
+        }
     }
 }
 
@@ -212,19 +233,17 @@ impl Reader<'_> {
             match (key, &*value.content) {
                 ("<<", Content::Map(_)) => merged.push(value),
                 ("<<", Content::List(maps)) => merged.extend_from_slice(maps),
-                _ if keys.insert(key.to_owned()) => entries.push((key.to_owned(), value)),
-                ("apiVersion" | "kind", _) => {
-                    return Err(Problem::at_line(line, format!("`{key}` appears twice; put `---` between documents")));
+                _ => {
+                    keys.insert(key.to_owned());
+                    entries.push((key.to_owned(), value));
                 }
-                _ => return Err(Problem::at_line(line, format!("`{key}` appears twice; remove one"))),
             }
         }
 
-        // A mapping's own keys take precedence over merged ones.
-        for (key, value) in merged.iter().flat_map(Node::entries) {
-            if keys.insert(key.clone()) {
-                entries.push((key.clone(), value.clone()));
-            }
+        // A mapping's own keys take precedence over merged ones. A key that a merged mapping repeats stays repeated.
+        for map in &merged {
+            entries.extend(map.entries().iter().filter(|(key, _)| !keys.contains(key)).cloned());
+            keys.extend(map.entries().iter().map(|(key, _)| key.clone()));
         }
         Ok(Content::Map(entries))
     }

@@ -33,6 +33,14 @@ impl Document {
         Document { id, name, namespace: None, cluster: None, mode, origin, spec, notes: Vec::new(), lines: Vec::new() }
     }
 
+    /// Names a TLS user's document like its principal, because another user has the shorter name.
+    pub(crate) fn name_in_full(&mut self) {
+        if let (Spec::User(user), Some(name)) = (&mut self.spec, self.id.user_name()) {
+            user.authentication = None;
+            name.clone_into(&mut self.name);
+        }
+    }
+
     /// The resource with the fields that describe the cluster's state. It never has a password.
     pub fn to_json(&self) -> Value {
         let mut metadata = json!({ "name": self.name });

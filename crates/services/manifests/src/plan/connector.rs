@@ -7,16 +7,18 @@ use std::collections::BTreeMap;
 
 use config::secrets::{MASK, Masker};
 
-use super::{Action, Request, Step};
-use crate::snapshot::{Claim, ConnectorStatus};
-use crate::{Connector, ConnectorState, ObjectId, Snapshot};
+use super::{Action, Request, Step, fingerprint};
+use crate::snapshot::ConnectorStatus;
+use crate::{Claim, Connector, ConnectorState, ObjectId, Snapshot};
 
 #[derive(Default)]
 pub(crate) struct ConnectorChange {
     /// The whole new configuration.
     pub(crate) config: Option<BTreeMap<String, String>>,
-    /// The worker hides values that the document has, so they cannot be compared.
+    /// The worker hides values that the document has, and no fingerprint shows that they are the same.
     pub(crate) has_hidden_values: bool,
+    /// Whether the configuration has a visible difference.
+    pub(crate) differs: bool,
     pub(crate) state: Option<ConnectorState>,
     pub(crate) is_new: bool,
     pub(crate) is_deleted: bool,
@@ -45,6 +47,7 @@ pub(super) fn compare(
     let mut new = if request.add_only { old.clone() } else { BTreeMap::new() };
     new.extend(desired.config.clone());
     compare_config(step, old, new, &snapshot.masker);
+    compare_fingerprint(step, id, request, snapshot);
     compare_state(step, desired.state, status);
     snapshot.connect_url.clone()
 }
@@ -70,8 +73,23 @@ fn compare_config(step: &mut Step, old: &BTreeMap<String, String>, mut new: BTre
     for (key, value) in old.iter().filter(|(key, _)| !new.contains_key(*key)) {
         step.add_value(key, Some(&masker.mask(key, value)), None, None);
     }
+    step.change.connector.differs = step.differs();
     if step.differs() || step.change.connector.has_hidden_values {
         step.change.connector.config = Some(new);
+    }
+}
+
+/// Does not resend a configuration that the owner has sent already. The worker would validate it, which fails while
+/// the connector's database is down.
+fn compare_fingerprint(step: &mut Step, id: &ObjectId, request: &Request, snapshot: &Snapshot) {
+    let change = &mut step.change.connector;
+    let Some(config) = &change.config else { return };
+    let text = serde_json::json!([snapshot.connect_url, config]).to_string();
+    if !change.differs && fingerprint::recorded(&text, id, snapshot).is_some() {
+        change.has_hidden_values = false;
+        change.config = None;
+    } else if request.owner.is_some() {
+        step.change.fingerprint = Some(fingerprint::of(&text, id, snapshot));
     }
 }
 

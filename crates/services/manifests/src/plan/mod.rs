@@ -1,6 +1,8 @@
 //! Compares documents with a snapshot. It does no I/O, and the same input always gives the same plan.
 
 mod connector;
+mod fingerprint;
+mod guards;
 mod own_access;
 #[cfg(test)]
 mod tests;
@@ -11,12 +13,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 pub(crate) use connector::ConnectorChange;
-pub(crate) use topic::TopicChange;
+pub use topic::outlasts_runs;
+pub(crate) use topic::{TopicChange, is_set_by_backup};
 use types::{ErrorCode, Uuid};
 pub(crate) use user::UserChange;
 
-use crate::snapshot::Claim;
-use crate::{Document, Kind, Mode, ObjectId, Origin, Problem, Snapshot, Spec};
+use crate::{Claim, Document, Kind, Mode, ObjectId, Origin, Presence, Problem, Snapshot, Spec};
 
 /// What a run is to achieve.
 #[derive(Default)]
@@ -31,8 +33,14 @@ pub struct Request {
     pub delete_topics: bool,
     /// Only create objects, set keys and add ACLs. An existing topic keeps its partitions and replicas.
     pub add_only: bool,
-    /// Whether the owner may adopt a user although that removes ACLs, quotas or a credential.
+    /// Whether an adoption may take something from its object, and a document may take over a super user.
     pub force_adoption: bool,
+    /// Whether input without a user may remove all of the owner's users.
+    pub allow_empty: bool,
+    /// Whether each step that is marked with `!` is rejected.
+    pub reject_risky: bool,
+    /// The names that no user's document may have.
+    pub reserved_users: Vec<String>,
     /// The documents that were skipped because of their labels. Their objects are not removed.
     pub deselected: BTreeMap<ObjectId, Origin>,
 }
@@ -106,9 +114,15 @@ pub struct Step {
     pub problem: Option<Problem>,
     /// What the user should know, besides the differences.
     pub notes: Vec<String>,
+    /// Why the object is not made equal to its document, which is no fault.
+    pub left_alone: Option<String>,
+    /// Whether the step of a mirrored topic would be rejected after the switch. A note says why.
+    pub is_rejected_later: bool,
     /// A topic's id, once it exists.
     pub topic_id: Option<Uuid>,
     diff: Vec<Line>,
+    /// What the step takes from an object that it adopts. Each continues "it would".
+    losses: Vec<String>,
     field_lines: Vec<(String, usize)>,
 }
 
@@ -129,6 +143,8 @@ pub struct Change {
     pub(crate) topic: TopicChange,
     pub(crate) user: UserChange,
     pub(crate) connector: ConnectorChange,
+    /// The fingerprint to record when the secrets are set.
+    pub(crate) fingerprint: Option<String>,
 }
 
 /// What happens to the owner's record of an object.
@@ -137,8 +153,8 @@ pub enum Ownership {
     /// Nothing.
     #[default]
     Keep,
-    /// It is written before the change, with a topic's id or a connector's worker.
-    Claim(String),
+    /// It is written before the change.
+    Claim(Claim),
     /// It is deleted after the change.
     Release,
 }
@@ -150,7 +166,7 @@ pub struct Line {
     pub sign: char,
     /// What is added, removed or changed.
     pub text: String,
-    /// How the change moves keys, deletes records or revokes a user's access.
+    /// How the change moves keys, deletes records, lowers a limit or revokes a user's access.
     pub risk: Option<&'static str>,
 }
 
@@ -172,7 +188,7 @@ impl Step {
         self.change.topic.replicas.is_some()
     }
 
-    /// Whether it sets a password or a connector's secret. These cannot be read back, so every run sets them.
+    /// Whether it sets a password or a connector's secret, which it does unless it has their fingerprint.
     pub fn sets_secrets(&self) -> bool {
         self.change.user.password.is_some() || self.change.connector.has_hidden_values
     }
@@ -185,6 +201,20 @@ impl Step {
     /// The differences.
     pub fn lines(&self) -> &[Line] {
         &self.diff
+    }
+
+    /// Whether a difference is marked with `!`.
+    pub fn is_risky(&self) -> bool {
+        self.diff.iter().any(|line| line.risk.is_some())
+    }
+
+    /// Why the object is left alone, and the notes.
+    pub fn remarks(&self) -> Vec<&str> {
+        self.left_alone.iter().chain(&self.notes).map(String::as_str).collect()
+    }
+
+    fn leave_alone(&mut self, reason: &str) {
+        self.left_alone = Some(format!("left alone {reason}"));
     }
 
     fn add_line(&mut self, sign: char, text: String, risk: Option<&'static str>) {
@@ -222,6 +252,10 @@ impl Step {
     fn reject(&mut self, message: String) {
         self.fail(Problem::new(message));
     }
+
+    fn reject_as(&mut self, reason: &'static str, message: String) {
+        self.fail(Problem { reason: Some(reason), ..Problem::new(message) });
+    }
 }
 
 /// Computes the steps that make the cluster equal to the request. The snapshot must be for the same request.
@@ -242,6 +276,8 @@ pub fn plan(request: &Request, snapshot: &Snapshot) -> Plan {
 
     topic::reject_collisions(&mut plan);
     own_access::protect(&mut plan, snapshot);
+    guards::reject_removal_of_all_users(&mut plan, request);
+    guards::reject_risks(&mut plan, request);
     plan
 }
 
@@ -268,8 +304,15 @@ fn named(documents: &[&Document], request: &Request, snapshot: &Snapshot) -> Ste
         exempt(&mut step, document.mode, own_claim);
         return step;
     }
+    if guards::is_reserved(id, request) {
+        step.reject_as(
+            "ResourceConflict",
+            format!("the user {} is reserved for the cluster's own services; choose another name", document.name),
+        );
+        return step;
+    }
     if let Some(claim) = claim.filter(|_| request.add_only && own_claim.is_none()) {
-        step.notes.push(format!("left alone because it belongs to the owner {}", claim.owner));
+        step.leave_alone(&format!("because it belongs to the owner {}", claim.owner));
         return step;
     }
     if let Some(problem) = snapshot.failures.get(id) {
@@ -285,9 +328,10 @@ fn named(documents: &[&Document], request: &Request, snapshot: &Snapshot) -> Ste
     match claim {
         // A run without an owner may name any object that it does not change, so that an export applies.
         Some(claim) if own_claim.is_none() && (request.owner.is_some() || step.differs() || step.sets_secrets()) => {
-            step.problem = Some(Problem { origin: step.origin.clone(), ..owned_by(&claim.owner) });
+            let problem = owned_by(id, &claim.owner, request.owner.as_deref());
+            step.problem = Some(Problem { origin: step.origin.clone(), ..problem });
         }
-        _ => take_ownership(&mut step, request, own_claim, identity),
+        _ => take_ownership(&mut step, document, request, own_claim, identity),
     }
     step
 }
@@ -300,30 +344,59 @@ fn doubt(key: &str, value: &str) -> Option<String> {
     Some(format!("{finding}; write a plain number, such as {example}"))
 }
 
-pub(crate) fn owned_by(owner: &str) -> Problem {
-    Problem::new(format!(
+/// The problem of an object that `wanted_by` cannot have.
+pub(crate) fn owned_by(id: &ObjectId, owner: &str, wanted_by: Option<&str>) -> Problem {
+    let mut message = format!(
         "it belongs to the owner {owner}; change it in that owner's files, or release it there with the annotation \
          strimzi.io/managed: \"false\""
-    ))
+    );
+    if let Some(new) = wanted_by {
+        message += &format!("; if that owner has given it up, run {}", guards::transfer_command(id, new));
+    }
+    Problem::new(message)
 }
 
 fn exempt(step: &mut Step, mode: Mode, own_claim: Option<&Claim>) {
     let annotation = if mode == Mode::Paused { "pause-reconciliation" } else { "managed" };
-    step.notes.push(format!("left alone because of the annotation strimzi.io/{annotation}"));
-    if let Some(claim) = own_claim.filter(|_| mode == Mode::Unmanaged) {
-        step.ownership = Ownership::Release;
-        step.add_value("owner", Some(&claim.owner), None, None);
+    step.leave_alone(&format!("because of the annotation strimzi.io/{annotation}"));
+    match own_claim {
+        Some(claim) if mode == Mode::Unmanaged => {
+            step.ownership = Ownership::Release;
+            step.add_value("owner", Some(&claim.owner), None, None);
+        }
+        Some(claim) if claim.is_orphaned() => {
+            step.ownership = Ownership::Claim(Claim { presence: Presence::Declared, ..claim.clone() });
+        }
+        _ => {}
     }
 }
 
 /// `identity` is `None` for an object that is left alone.
-fn take_ownership(step: &mut Step, request: &Request, own_claim: Option<&Claim>, identity: Option<String>) {
+fn take_ownership(
+    step: &mut Step,
+    document: &Document,
+    request: &Request,
+    own_claim: Option<&Claim>,
+    identity: Option<String>,
+) {
     let (Some(owner), Some(identity), false) = (&request.owner, identity, request.add_only) else { return };
     if own_claim.is_none() && step.action != Action::Create {
         step.add_value("owner", None, Some(owner), None);
     }
-    if own_claim.is_none_or(|claim| claim.identity != identity) {
-        step.ownership = Ownership::Claim(identity);
+
+    // The old fingerprint goes before the secrets change, so that a killed run leaves none that is wrong.
+    let keeps_secrets = step.change.fingerprint.is_none() && step.change.user.revoked.is_empty();
+    let object = document.id.user_name().unwrap_or(&document.id.name);
+    let claim = Claim {
+        owner: owner.clone(),
+        identity,
+        since: own_claim.map_or(0, |it| it.since),
+        resource: Some(document.name.clone()).filter(|name| name != object),
+        secrets: own_claim.filter(|_| keeps_secrets).and_then(|it| it.secrets.clone()),
+        presence: Presence::Declared,
+    };
+    if own_claim != Some(&claim) || step.change.fingerprint.is_some() {
+        step.ownership = Ownership::Claim(claim);
     }
 }
 
@@ -338,6 +411,7 @@ fn removed(id: &ObjectId, request: &Request, snapshot: &Snapshot) -> Step {
     let claim = &snapshot.claims[id];
     let is_released = match id.kind {
         Kind::Topic => topic::remove(&mut step, id, claim, request, snapshot),
+        Kind::User if guards::is_reserved(id, request) => true,
         Kind::User => user::remove(&mut step, id, snapshot),
         Kind::Connector => connector::remove(&mut step, id, claim, snapshot),
     };

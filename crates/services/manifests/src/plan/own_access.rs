@@ -6,6 +6,7 @@ use std::sync::Arc;
 use security::{
     Acl, AclIndex, Authorizer, CLUSTER_NAME, Operation, Permission, Resource, ResourceType, StandardAuthorizer,
 };
+use vltava_client::Secret;
 
 use super::Plan;
 use crate::snapshot::Caller;
@@ -37,7 +38,8 @@ fn protect_credential(plan: &mut Plan, caller: &Caller) {
     let Some((mechanism, own_password)) = &caller.scram else { return };
     let Some(step) = plan.steps.get_mut(&ObjectId::new(Kind::User, &caller.principal.to_string())) else { return };
     let change = &step.change.user;
-    let is_replaced = change.password.as_ref().is_some_and(|(password, _)| password != own_password);
+    let new = change.password.as_ref().and_then(|(password, _)| password.text.as_deref());
+    let is_replaced = new.is_some_and(|new| Secret::from(new) != *own_password);
     if is_replaced || change.revoked.contains(mechanism) {
         step.reject(format!("the caller's own password would stop working; {REMEDY}"));
     }

@@ -1,4 +1,4 @@
-//! The step for a topic, and which of its changes move keys or delete records.
+//! The step for a topic, and which of its changes move keys, delete records or lower a limit.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +6,12 @@ use health::snapshot::THROTTLE_LISTS;
 use types::Uuid;
 use vltava_client::{ConfigChange, ConfigValueKind, CreatedTopic, NewTopic};
 
-use super::{Action, Plan, Request, Step, doubt};
+use super::{Action, Ownership, Plan, Request, Step, doubt, guards};
 use crate::snapshot::{
-    CLEANUP_POLICY, COMPACTION_LAG_MS, Claim, MIN_ISR, PROTECTION, RETENTION_BYTES, RETENTION_MS, Setting,
-    TABLE_RETENTION_MS, TOMBSTONE_RETENTION_MS, TopicState,
+    CLEANUP_POLICY, COMPACTION_LAG_MS, FORMER_IDS, MAX_MESSAGE_BYTES, MIN_ISR, PROTECTION, RETENTION_BYTES,
+    RETENTION_MS, Setting, TABLE_RETENTION_MS, TIMESTAMP_TYPE, TOMBSTONE_RETENTION_MS, TopicState,
 };
-use crate::{ObjectId, Snapshot, Topic};
+use crate::{Claim, ObjectId, Presence, Snapshot, Topic};
 
 const DISKLESS: &str = "diskless.enable";
 const REMOTE: &str = "remote.storage.enable";
@@ -35,7 +35,7 @@ pub(super) fn compare(
     snapshot: &Snapshot,
 ) -> Option<String> {
     if types::is_internal(&id.name) {
-        step.notes.push("left alone because it is an internal topic".to_owned());
+        step.leave_alone("because it is an internal topic");
         return None;
     }
     let Some(state) = snapshot.topics.get(&id.name) else {
@@ -43,9 +43,17 @@ pub(super) fn compare(
         return Some(String::new());
     };
     if is_mirrored(step, state) {
+        let mut later = Step::default();
+        compare_existing(&mut later, id, desired, request, snapshot);
+        note_later(step, &later);
         return None;
     }
+    compare_existing(step, id, desired, request, snapshot);
+    Some(state.id.to_string())
+}
 
+fn compare_existing(step: &mut Step, id: &ObjectId, desired: &Topic, request: &Request, snapshot: &Snapshot) {
+    let state = &snapshot.topics[&id.name];
     if !request.add_only {
         compare_partitions(step, desired, state);
         compare_replicas(step, desired, state, snapshot);
@@ -57,7 +65,25 @@ pub(super) fn compare(
     if step.differs() {
         doubt_min_isr(step, desired, desired.replicas.filter(|_| !request.add_only).or(Some(state.replicas.0)));
     }
-    Some(state.id.to_string())
+
+    // A claim on a former topic of this name does not count. A mirror's copy has overrides that nobody has written.
+    let is_claimed = snapshot.claims.get(id).is_some_and(|claim| claim.identity == state.id.to_string());
+    let is_adopted = request.owner.is_some() || state.setting(FORMER_IDS).is_some();
+    if is_adopted && !is_claimed && !request.add_only {
+        guards::reject_losses(step, id, request, "put the present value into spec.config");
+    }
+}
+
+/// Says what happens to a mirrored topic after its switch, while there is time to correct its document.
+fn note_later(step: &mut Step, later: &Step) {
+    if let Some(problem) = &later.problem {
+        step.is_rejected_later = true;
+        return step.notes.push(format!("after the switch it is rejected: {}", problem.message));
+    }
+    // Each copy has overrides that repeat the defaults.
+    for line in later.lines().iter().filter(|line| line.sign != '-' || line.risk.is_some()) {
+        step.notes.push(format!("after the switch: {line}"));
+    }
 }
 
 fn doubt_min_isr(step: &mut Step, desired: &Topic, replication_factor: Option<i16>) {
@@ -67,7 +93,9 @@ fn doubt_min_isr(step: &mut Step, desired: &Topic, replication_factor: Option<i1
 }
 
 fn is_mirrored(step: &mut Step, state: &TopicState) -> bool {
-    step.notes.extend(state.mirror.iter().map(|mirror| format!("left alone until the switch of the mirror {mirror}")));
+    if let Some(mirror) = &state.mirror {
+        step.leave_alone(&format!("until the switch of the mirror {mirror}"));
+    }
     state.mirror.is_some()
 }
 
@@ -133,6 +161,10 @@ fn set_keys(step: &mut Step, desired: &Topic, state: &TopicState) {
         // An inherited value is shown only if the change is marked.
         let shown = old.filter(|old| old.is_override || risk.is_some()).map(|old| old.value.as_str());
         step.add_value(key, shown, Some(value), risk);
+        // A topic that a client has created with the defaults loses nothing that somebody has chosen.
+        if let Some((old, risk)) = old.filter(|old| old.is_override).zip(risk) {
+            step.losses.push(format!("change `{key}: {}` to {value}, which {risk}", old.value));
+        }
         step.notes.extend(doubt(key, value));
         step.change.topic.config.push(ConfigChange::set(key.as_str(), value.as_str()));
     }
@@ -140,8 +172,7 @@ fn set_keys(step: &mut Step, desired: &Topic, state: &TopicState) {
 
 fn remove_keys(step: &mut Step, desired: &Topic, state: &TopicState, snapshot: &Snapshot) {
     for old in state.settings.iter().filter(|it| it.is_override && !desired.config.contains_key(&it.key)) {
-        // An administrator may have protected the topic, and a document that does not know of it must not undo that.
-        if old.key == PROTECTION || is_set_by_cluster(old, state) {
+        if outlasts_runs(&old.key) || is_set_by_cluster(old, state) {
             continue;
         }
         let default = snapshot.topic_defaults.get(&old.key).map(String::as_str);
@@ -149,21 +180,39 @@ fn remove_keys(step: &mut Step, desired: &Topic, state: &TopicState, snapshot: &
             Some(default) => format!("{}: {} (the brokers' default is {default})", old.key, old.value),
             None => format!("{}: {}", old.key, old.value),
         };
-        step.add_line('-', text, risk(&old.key, &old.value, default));
+        let risk = risk(&old.key, &old.value, default);
+        step.losses.extend(risk.map(|risk| format!("remove `{text}`, which {risk}")));
+        step.add_line('-', text, risk);
         step.change.topic.config.push(ConfigChange::delete(old.key.as_str()));
     }
 }
 
-/// Whether a reassignment or the backup has set this override. Removing it would end a throttle or the topic's backup.
+/// Whether an override stays if its topic's document lacks it. An administrator may have protected the topic, and a
+/// reassignment may have throttled it.
+pub fn outlasts_runs(key: &str) -> bool {
+    key == PROTECTION || THROTTLE_LISTS.contains(&key)
+}
+
+/// Whether the cluster has set this override. Removing it would end the topic's backup.
 fn is_set_by_cluster(setting: &Setting, state: &TopicState) -> bool {
     let is_diskless = state.value(DISKLESS) == Some("true");
     let only_compacts = state.value(CLEANUP_POLICY).is_some_and(|it| !it.contains("delete"));
     match (setting.key.as_str(), setting.value.as_str()) {
-        (DISKLESS | REMOTE, "true") | ("vltava.diskless.direct", "always") => is_diskless,
-        ("local.retention.ms" | "local.retention.bytes", "-2") => is_diskless,
+        (REMOTE, "true") => is_diskless,
         (RETENTION_MS, "-1") => is_diskless && only_compacts,
-        (key, _) => THROTTLE_LISTS.contains(&key),
+        _ => is_set_by_backup(setting, state),
     }
+}
+
+/// Whether this is one of the overrides that the backup of all topics adds.
+pub(crate) fn is_set_by_backup(setting: &Setting, state: &TopicState) -> bool {
+    let is_added = matches!(
+        (setting.key.as_str(), setting.value.as_str()),
+        (DISKLESS, "true")
+            | ("vltava.diskless.direct", "always")
+            | ("local.retention.ms" | "local.retention.bytes", "-2")
+    );
+    is_added && state.value(DISKLESS) == Some("true")
 }
 
 /// Brokers return a value in its normal form, such as `0.5` for `0.50`.
@@ -215,6 +264,15 @@ fn risk(key: &str, old: &str, new: Option<&str>) -> Option<&'static str> {
             }
         }
         (CLEANUP_POLICY, None) => Some("deletes records if the brokers' default is another policy"),
+        (MAX_MESSAGE_BYTES, Some(new)) => (limit(new) < limit(old)).then_some("rejects larger batches"),
+        (MAX_MESSAGE_BYTES, None) => Some("rejects larger batches if the brokers' default is lower"),
+        (MIN_ISR, Some(new)) => (limit(new) < limit(old)).then_some("acknowledges records with fewer replicas"),
+        (MIN_ISR, None) => {
+            (limit(old) > 1).then_some("acknowledges records with fewer replicas if the brokers' default is lower")
+        }
+        (TIMESTAMP_TYPE, new) if old == "LogAppendTime" && new.map(str::trim) != Some(old) => {
+            Some("lets records expire by the producers' timestamps")
+        }
         (REMOTE, new) if old == "true" && !new.is_some_and(|it| it.trim().eq_ignore_ascii_case("true")) => {
             Some("deletes the records in the object store")
         }
@@ -235,6 +293,9 @@ pub(super) fn remove(step: &mut Step, id: &ObjectId, claim: &Claim, request: &Re
     }
     if !request.delete_topics {
         step.notes.push("it has no document any more and stays; --delete-topics deletes it".to_owned());
+        if claim.presence != Presence::Orphaned {
+            step.ownership = Ownership::Claim(Claim { presence: Presence::Orphaned, ..claim.clone() });
+        }
         return false;
     }
 

@@ -1,12 +1,12 @@
 //! The step for a user: its SCRAM credentials, its ACLs and its quotas.
 
 use security::Acl;
-use vltava_client::{ScramMechanism, Secret};
+use vltava_client::ScramMechanism;
 
-use super::{Action, Request, Step, doubt};
+use super::{Action, Request, Step, doubt, fingerprint, guards};
 use crate::document::{QUOTAS, acl};
 use crate::snapshot::UserState;
-use crate::{Authentication, Document, ObjectId, Snapshot, Spec, User};
+use crate::{Authentication, Document, ObjectId, Password, Problem, Snapshot, Spec, User};
 
 #[derive(Default)]
 pub(crate) struct UserChange {
@@ -14,7 +14,9 @@ pub(crate) struct UserChange {
     pub(crate) added: Vec<Acl>,
     pub(crate) removed: Vec<Acl>,
     pub(crate) quotas: Vec<(String, Option<f64>)>,
-    pub(crate) password: Option<(Secret, Vec<ScramMechanism>)>,
+    pub(crate) password: Option<(Password, Vec<ScramMechanism>)>,
+    /// `None` for the default.
+    pub(crate) iterations: Option<u32>,
     pub(crate) replaces_password: bool,
 }
 
@@ -35,37 +37,42 @@ pub(super) fn compare(
     }
 
     compare_credentials(step, &desired, state, request.add_only);
+    compare_fingerprint(step, id, state, request, snapshot);
     compare_acls(step, &desired, state, request.add_only);
     compare_quotas(step, &desired, state, request.add_only);
     if *state == absent && step.differs() {
         step.action = Action::Create;
     }
-    if request.owner.is_some() && !snapshot.claims.contains_key(id) {
-        guard_adoption(step, state, request);
+    if !snapshot.claims.contains_key(id) {
+        guards::reject_takeover(step, id, state, request, snapshot);
+        if request.owner.is_some() {
+            guard_adoption(step, id, state, request);
+        }
     }
     Some(String::new())
 }
 
-/// The document may have the name of another team's user by accident, such as `connect` or `admin`.
-fn guard_adoption(step: &mut Step, state: &UserState, request: &Request) {
-    let mut removed = Vec::new();
+fn guard_adoption(step: &mut Step, id: &ObjectId, state: &UserState, request: &Request) {
     for line in step.diff.iter_mut().filter(|line| line.sign == '-') {
         line.risk = Some("takes it from a user that had no owner");
-        removed.push(line.text.clone());
+        step.losses.push(format!("remove `{}`", line.text));
     }
-    if let Some(first) = removed.first().filter(|_| !request.force_adoption) {
-        let others = if removed.len() > 1 { format!(" and {} more", removed.len() - 1) } else { String::new() };
-        step.reject(format!(
-            "it exists without an owner, and adopting it would remove `{first}`{others}; choose another name, add \
-             what `vltava export` shows to the document, or run `vltava apply` with --force-adoption"
+    guards::reject_losses(step, id, request, "choose another name, or add what `vltava export` shows to the document");
+
+    let Some((password, _)) = step.change.user.password.as_ref().filter(|_| !state.mechanisms.is_empty()) else {
+        return;
+    };
+    // A generated password would certainly lock out the user's applications.
+    if let Some(secret) = &password.generated_for {
+        let name = id.user_name().unwrap_or_default();
+        return step.reject_as("InvalidSecret", format!(
+            "the user already has a password, which is in no Secret {secret}; put it there under the key `password`, \
+             or refer to it with password.valueFrom, or run `vltava users delete {name}` to get a new one"
         ));
     }
-
     // Passwords cannot be compared, and a move from Strimzi sets the same one. So this needs no flag.
-    if step.change.user.password.is_some() && !state.mechanisms.is_empty() {
-        step.change.user.replaces_password = true;
-        step.add_line('~', "password".to_owned(), Some("replaces the existing password, if that is another one"));
-    }
+    step.change.user.replaces_password = true;
+    step.add_line('~', "password".to_owned(), Some("replaces the existing password, if that is another one"));
 }
 
 fn merged(documents: &[&Document]) -> User {
@@ -103,6 +110,32 @@ fn compare_credentials(step: &mut Step, desired: &User, state: &UserState, add_o
     }
 }
 
+/// Leaves a password alone that the owner has set already, and rejects one that somebody has deleted since.
+fn compare_fingerprint(step: &mut Step, id: &ObjectId, state: &UserState, request: &Request, snapshot: &Snapshot) {
+    let Some(text) = step.change.user.password.as_ref().and_then(|(password, _)| password.text.clone()) else { return };
+    if let Some(recorded) = fingerprint::recorded(&text, id, snapshot) {
+        if !state.mechanisms.contains(&ScramMechanism::Sha512) {
+            let name = id.user_name().unwrap_or_default();
+            let message = format!(
+                "its password was deleted by hand, and may have leaked; give it a new one, for which the operator \
+                 needs only the deletion of the user's Secret, or set the old one again with `vltava users set {name}`"
+            );
+            // A broker may not have the credential yet.
+            return step.fail(Problem { is_stale: true, ..Problem::new(message) });
+        }
+        if state.iterations.iter().all(|it| *it == fingerprint::iterations(recorded)) {
+            step.change.user.password = None;
+            return;
+        }
+    }
+
+    if request.owner.is_some() {
+        let new = fingerprint::of(&text, id, snapshot);
+        step.change.user.iterations = Some(fingerprint::iterations(&new));
+        step.change.fingerprint = Some(new);
+    }
+}
+
 fn revoke(step: &mut Step, mechanism: ScramMechanism) {
     step.add_value("password", Some(mechanism.name()), None, Some("revokes the password"));
     step.change.user.revoked.push(mechanism);
@@ -126,6 +159,9 @@ fn compare_quotas(step: &mut Step, desired: &User, state: &UserState, add_only: 
         if old != new && !(add_only && new.is_none()) {
             let [old_text, new_text] = [old, new].map(|value| value.map(|it| it.to_string()));
             step.add_value(field, old_text.as_deref(), new_text.as_deref(), None);
+            if let Some((old, new)) = old.zip(new).filter(|(old, new)| new < old) {
+                step.losses.push(format!("lower `{field}: {old}` to {new}"));
+            }
             step.notes.extend(new_text.and_then(|text| doubt(key, &text)));
             step.change.user.quotas.push((key.to_owned(), new));
         }

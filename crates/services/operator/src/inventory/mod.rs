@@ -3,11 +3,12 @@
 //! The rules for removals:
 //!
 //! - An object is removed only while the last listing of its kind has succeeded, and no resource names it.
-//! - A topic is deleted only after a watched deletion of its managed resource.
+//! - A topic is deleted only after a watched deletion of its managed resource. The worker records that at once, and a
+//!   later term resumes it.
 //! - A user or a connector is also removed if the resources of its kind lack it, unless there are none at all.
 //! - A user or a connector whose last resource was not managed is released instead, so that no sweep finds it.
 //! - A removal waits until deletions have paused for the delay. The worker then checks that neither the namespace nor
-//!   the definition is being deleted.
+//!   the definition was deleted.
 
 #[cfg(test)]
 mod tests;
@@ -17,10 +18,10 @@ use std::time::Duration;
 
 use manifests::Kind;
 use tokio::time::Instant;
-use tracing::warn;
 use types::Backoff;
 
 use crate::kubernetes::watch::Event;
+use crate::metrics::Counts;
 use crate::resource::Resource;
 
 /// A changed resource waits for at most one batch.
@@ -74,6 +75,10 @@ pub(crate) struct Removal {
     pub(crate) resource: String,
     /// The object stays, and only its ownership ends. That needs no delay.
     pub(crate) is_release: bool,
+    /// The resource version of a watched deletion.
+    pub(crate) version: Option<u64>,
+    /// The watch has ended early since the deletion, as it does when the definition is deleted.
+    pub(crate) is_doubted: bool,
     since: Instant,
 }
 
@@ -83,6 +88,8 @@ struct Entry {
     due: Instant,
     is_changed: bool,
     failures: u32,
+    /// Whether its last task has left it not ready.
+    has_failed: bool,
 }
 
 /// A kind, and the name of a resource or an object.
@@ -97,6 +104,10 @@ pub(crate) struct Inventory {
     /// The kinds whose last listing has succeeded.
     listed: BTreeSet<Kind>,
     removals: BTreeMap<Key, Removal>,
+    /// The topics whose deletions the worker has not recorded yet.
+    unrecorded: BTreeSet<Key>,
+    /// The objects whose removals an early end of the watch has cancelled.
+    doubted: BTreeSet<Key>,
     last_deletion: Option<Instant>,
     /// When to compare the owned objects of a kind with its resources.
     sweeps: BTreeMap<Kind, Instant>,
@@ -111,6 +122,8 @@ impl Inventory {
             claims: BTreeMap::new(),
             listed: BTreeSet::new(),
             removals: BTreeMap::new(),
+            unrecorded: BTreeSet::new(),
+            doubted: BTreeSet::new(),
             last_deletion: None,
             sweeps: BTreeMap::new(),
         }
@@ -121,21 +134,25 @@ impl Inventory {
             Event::Listed(resources) => self.replace(kind, resources, now),
             Event::Changed(resource) => self.insert(resource, true, now),
             Event::Deleted(resource) => self.delete(resource, now),
-            Event::Interrupted if kind == Kind::Topic => self.cancel_removals(kind),
+            Event::Interrupted if kind == Kind::Topic => self.cancel_removals(kind, now),
             Event::Interrupted => {}
             Event::Unavailable => {
                 self.listed.remove(&kind);
             }
             Event::Undefined => {
                 self.listed.remove(&kind);
-                self.cancel_removals(kind);
+                self.cancel_removals(kind, now);
             }
         }
     }
 
-    fn cancel_removals(&mut self, kind: Kind) {
-        for ((_, object), _) in self.removals.extract_if(.., |key, it| key.0 == kind && !it.is_release) {
-            warn!("{} {object} is kept: the watch ended just after its resource was deleted", kind.name());
+    /// The next sweep resumes the recorded deletions of topics, which then need better evidence.
+    fn cancel_removals(&mut self, kind: Kind, now: Instant) {
+        let cancelled = self.removals.extract_if(.., |key, it| key.0 == kind && !it.is_release);
+        let cancelled: Vec<Key> = cancelled.map(|(key, _)| key).collect();
+        if kind == Kind::Topic && !cancelled.is_empty() {
+            self.doubted.extend(cancelled);
+            self.sweeps.insert(kind, now);
         }
     }
 
@@ -156,9 +173,7 @@ impl Inventory {
             self.insert(resource, false, now);
         }
         self.listed.insert(kind);
-        if kind != Kind::Topic {
-            self.sweeps.insert(kind, now);
-        }
+        self.sweeps.insert(kind, now);
     }
 
     fn insert(&mut self, resource: Resource, is_watched: bool, now: Instant) {
@@ -183,10 +198,15 @@ impl Inventory {
         self.forget(&key, now);
         let object = (resource.kind, resource.object.clone());
         self.wake_claimants(&object, now);
-        self.removals.remove(&object);
+        // The sweep takes back the record of the deletion, even if the new resource is paused or invalid.
+        let was_deleted = self.removals.remove(&object).is_some() | self.doubted.remove(&object);
+        if was_deleted && resource.kind == Kind::Topic {
+            self.sweeps.insert(Kind::Topic, now);
+        }
         self.claims.entry(object).or_default().push(key.1.clone());
         let lane = Lane::of(resource.kind);
-        self.entries.insert(key, Entry { resource, lane, due: now, is_changed: is_watched, failures: 0 });
+        let entry = Entry { resource, lane, due: now, is_changed: is_watched, failures: 0, has_failed: false };
+        self.entries.insert(key, entry);
     }
 
     fn delete(&mut self, resource: Resource, now: Instant) {
@@ -202,9 +222,55 @@ impl Inventory {
                 object: resource.object,
                 resource: resource.name,
                 is_release: !resource.is_managed,
+                version: resource.version,
+                is_doubted: false,
                 since: now,
             };
+            self.unrecorded.extend((removal.kind == Kind::Topic).then(|| object.clone()));
             self.removals.insert(object, removal);
+        }
+    }
+
+    /// Takes the watched deletions of topics that are still to be recorded.
+    pub(crate) fn take_deletions(&mut self, lane: Lane) -> Vec<Removal> {
+        let keys = if lane == Lane::of(Kind::Topic) { std::mem::take(&mut self.unrecorded) } else { BTreeSet::new() };
+        keys.iter().filter_map(|key| self.removals.get(key)).cloned().collect()
+    }
+
+    /// Schedules the removal of a topic whose deletion was recorded, unless it is pending.
+    pub(crate) fn resume_deletion(&mut self, object: String, resource: String, version: u64, now: Instant) {
+        let kind = Kind::Topic;
+        let key = (kind, object.clone());
+        let is_doubted = self.doubted.contains(&key);
+        let version = Some(version);
+        let removal = Removal { kind, object, resource, is_release: false, version, is_doubted, since: now };
+        self.removals.entry(key).or_insert(removal);
+    }
+
+    pub(crate) fn has_resource(&self, kind: Kind, object: &str) -> bool {
+        self.claims.contains_key(&(kind, object.to_owned()))
+    }
+
+    pub(crate) fn has_removal(&self, kind: Kind, object: &str) -> bool {
+        self.removals.contains_key(&(kind, object.to_owned()))
+    }
+
+    pub(crate) fn is_listed(&self, kind: Kind) -> bool {
+        self.listed.contains(&kind)
+    }
+
+    pub(crate) fn set_failed(&mut self, resource: &Resource, has_failed: bool) {
+        if let Some(entry) = self.entries.get_mut(&(resource.kind, resource.name.clone())) {
+            entry.has_failed = has_failed;
+        }
+    }
+
+    pub(crate) fn counts(&self, kind: Kind) -> Counts {
+        let entries = || self.entries.values().filter(|entry| entry.resource.kind == kind);
+        Counts {
+            all: entries().count(),
+            failed: entries().filter(|entry| entry.has_failed).count(),
+            removals: self.removals.keys().filter(|key| key.0 == kind).count(),
         }
     }
 
@@ -303,10 +369,17 @@ impl Inventory {
             return owned;
         }
         for name in owned {
-            self.removals.insert(
-                (kind, name.clone()),
-                Removal { kind, object: name.clone(), resource: name, is_release: false, since: now },
-            );
+            let object = name.clone();
+            let removal = Removal {
+                kind,
+                object,
+                resource: name,
+                is_release: false,
+                version: None,
+                is_doubted: false,
+                since: now,
+            };
+            self.removals.insert((kind, removal.object.clone()), removal);
         }
         Vec::new()
     }
@@ -337,14 +410,21 @@ impl Inventory {
         self.listed.contains(&removal.kind) && self.removals.contains_key(&(removal.kind, removal.object.clone()))
     }
 
-    pub(crate) fn end_removal(&mut self, removal: &Removal) {
-        self.removals.remove(&(removal.kind, removal.object.clone()));
+    pub(crate) fn end_removal(&mut self, removal: &Removal, now: Instant) {
+        let key = (removal.kind, removal.object.clone());
+        self.removals.remove(&key);
+        self.doubted.remove(&key);
+        // The sweep counts the topics that stay.
+        if removal.kind == Kind::Topic {
+            self.sweeps.entry(Kind::Topic).and_modify(|due| *due = (*due).min(now + self.removal_delay));
+        }
     }
 
     /// When the lane has work next, if no event arrives.
     pub(crate) fn deadline(&self, lane: Lane) -> Option<Instant> {
         let tasks = self.entries_in(lane).map(|entry| entry.due);
         let removals = self.removals_in(lane).map(|(_, due)| due);
-        tasks.chain(removals).chain(self.sweeps_in(lane).map(|(_, due)| due)).min()
+        let unrecorded = self.last_deletion.filter(|_| lane == Lane::of(Kind::Topic) && !self.unrecorded.is_empty());
+        tasks.chain(removals).chain(unrecorded).chain(self.sweeps_in(lane).map(|(_, due)| due)).min()
     }
 }

@@ -35,6 +35,7 @@ fn changed_resource_goes_before_a_resync_and_a_status_update_causes_no_task() {
     updated["status"]["conditions"] = json!([{ "type": "Ready" }]);
     updated["metadata"]["resourceVersion"] = json!("99");
     inventory.apply(Kind::Topic, Event::Changed(Resource::new(Kind::Topic, &updated)), now);
+    assert_eq!(inventory.take_sweep(Lane::Kafka, now), Some(Kind::Topic));
     assert_eq!(inventory.deadline(Lane::Kafka), Some(now + RESYNC));
 }
 
@@ -70,6 +71,8 @@ enum Step {
         is_undefined: bool,
     },
     List,
+    /// Another replica takes over, and knows only what is recorded.
+    Restart,
     Wait {
         seconds: u64,
     },
@@ -81,6 +84,7 @@ fn step() -> impl Strategy<Value = Step> {
         3 => (0..4_u8).prop_map(|name| Step::Delete { name }),
         1 => any::<bool>().prop_map(|is_undefined| Step::Fail { is_undefined }),
         2 => Just(Step::List),
+        1 => Just(Step::Restart),
         4 => (0..15_u64).prop_map(|seconds| Step::Wait { seconds }),
     ]
 }
@@ -98,6 +102,8 @@ struct World {
     owned: BTreeSet<String>,
     /// When the watch last saw the deletion of a resource of each object.
     watched_deletions: BTreeMap<String, Instant>,
+    /// The topics whose claims record a deletion.
+    recorded: BTreeSet<String>,
 }
 
 impl World {
@@ -124,6 +130,11 @@ impl World {
                 self.is_watching = true;
                 Some(Event::Listed(self.resources.values().cloned().collect()))
             }
+            Step::Restart => {
+                self.is_watching = false;
+                self.inventory = Inventory::new(RESYNC, DELAY);
+                None
+            }
             Step::Wait { seconds } => {
                 self.now += Duration::from_secs(seconds);
                 None
@@ -136,21 +147,32 @@ impl World {
     fn work(&mut self) {
         while self.inventory.deadline(Lane::Kafka).is_some_and(|due| due <= self.now) {
             assert!(self.is_watching, "nothing is due after a failed listing");
+            self.recorded.extend(self.inventory.take_deletions(Lane::Kafka).into_iter().map(|it| it.object));
             for Task { resource, .. } in self.inventory.take_tasks(Lane::Kafka, self.now) {
                 self.inventory.finish(&resource, Next::Resync, self.now);
                 self.reconciled.insert(resource.name, resource.inputs);
                 self.owned.insert(resource.object);
             }
-            if let Some(kind) = self.inventory.take_sweep(Lane::Kafka, self.now) {
-                let spared = self.inventory.sweep(kind, self.owned.iter().cloned().collect(), self.now);
-                assert!(spared.is_empty() || self.resources.is_empty());
+            match self.inventory.take_sweep(Lane::Kafka, self.now) {
+                Some(Kind::Topic) => {
+                    self.recorded.retain(|topic| !self.inventory.has_resource(Kind::Topic, topic));
+                    for topic in &self.recorded {
+                        self.inventory.resume_deletion(topic.clone(), topic.clone(), 1, self.now);
+                    }
+                }
+                Some(kind) => {
+                    let spared = self.inventory.sweep(kind, self.owned.iter().cloned().collect(), self.now);
+                    assert!(spared.is_empty() || self.resources.is_empty());
+                }
+                None => {}
             }
             for removal in self.inventory.take_removals(Lane::Kafka, self.now) {
                 assert!(self.resources.values().all(|it| it.object != removal.object), "{removal:?} has a resource");
                 let is_watched = self.watched_deletions.get(&removal.object).is_some_and(|at| *at + DELAY <= self.now);
                 assert!(is_watched || self.kind != Kind::Topic, "{removal:?} was not watched");
                 self.owned.remove(&removal.object);
-                self.inventory.end_removal(&removal);
+                self.recorded.remove(&removal.object);
+                self.inventory.end_removal(&removal, self.now);
             }
         }
     }
@@ -172,6 +194,7 @@ proptest! {
             reconciled: BTreeMap::new(),
             owned: BTreeSet::new(),
             watched_deletions: BTreeMap::new(),
+            recorded: BTreeSet::new(),
         };
         steps.iter().chain([&Step::List]).for_each(|step| world.take(step));
         for (name, resource) in &world.resources {
@@ -179,6 +202,7 @@ proptest! {
         }
 
         world.take(&Step::Wait { seconds: DELAY.as_secs() });
+        prop_assert!(world.recorded.is_empty(), "{:?} are not deleted", world.recorded);
         if !is_topic && !world.resources.is_empty() {
             prop_assert_eq!(world.owned, world.resources.into_keys().collect::<BTreeSet<_>>());
         }
@@ -199,7 +223,12 @@ fn removal_waits_for_a_pause_in_the_deletions_but_not_for_ever() {
     assert_eq!(removals.iter().map(|it| it.object.as_str()).collect::<Vec<_>>(), ["t0"]);
 
     inventory.apply(Kind::Topic, Event::Interrupted, start);
-    assert!(!inventory.is_pending(&removals[0]) && inventory.deadline(Lane::Kafka).is_none());
+    assert!(!inventory.is_pending(&removals[0]) && inventory.take_deletions(Lane::Kafka).is_empty());
+    let later = start + DELAY * 2 * MAX_DELAYS;
+    assert!(inventory.take_removals(Lane::Kafka, later).is_empty());
+
+    inventory.resume_deletion("t0".to_owned(), "r".to_owned(), 1, start);
+    assert!(inventory.take_removals(Lane::Kafka, later)[0].is_doubted);
 }
 
 #[test]

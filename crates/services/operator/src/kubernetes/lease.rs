@@ -2,6 +2,8 @@
 //!
 //! A replica takes the Lease if it has no holder, or has not changed for [`LEASE_DURATION`]. The holder stops when it has
 //! not renewed for the shorter [`RENEW_DEADLINE`]. Each replica measures with its own clock, so their clocks may differ.
+//!
+//! The Lease is deleted with its namespace. So its uid also identifies the namespace, which the operator may not read.
 
 use std::time::Duration;
 
@@ -11,6 +13,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{info, warn};
 
 use super::{Api, Error, text};
+use crate::metrics::Metrics;
 
 const LEASE_DURATION: Duration = Duration::from_secs(15);
 const RENEW_DEADLINE: Duration = Duration::from_secs(10);
@@ -22,6 +25,8 @@ pub(crate) struct Lease<'a> {
     api: &'a Api,
     name: &'a str,
     identity: String,
+    /// Its uid at the last renewal.
+    pub(crate) uid: String,
     /// The last `spec` that was read, and since when it has been the same.
     observed: (Value, Instant),
     /// The last log line, which is not repeated.
@@ -33,14 +38,17 @@ impl<'a> Lease<'a> {
         // The random part keeps two processes on one host apart.
         let host = runtime::host_name().unwrap_or_default();
         let identity = format!("{host}_{:016x}", runtime::Random::system().next_u64());
-        Lease { api, name, identity, observed: (Value::Null, Instant::now()), reported: String::new() }
+        let observed = (Value::Null, Instant::now());
+        Lease { api, name, identity, uid: String::new(), observed, reported: String::new() }
     }
 
     /// Waits until this replica holds the Lease. Returns the time from which its term counts.
-    pub(crate) async fn acquire(&mut self) -> Instant {
+    pub(crate) async fn acquire(&mut self, metrics: &Metrics) -> Instant {
         loop {
             let started = Instant::now();
-            if self.attempt().await == Some(true) {
+            let is_holder = self.attempt().await;
+            metrics.set_ready(is_holder.is_some());
+            if is_holder == Some(true) {
                 info!("acquired the Lease {} as {}", self.name, self.identity);
                 return started;
             }
@@ -50,6 +58,7 @@ impl<'a> Lease<'a> {
 
     /// Renews the Lease, and returns as soon as this replica must stop its work.
     pub(crate) async fn hold(&mut self, mut renewed: Instant) {
+        let uid = self.uid.clone();
         loop {
             let renewal = async {
                 sleep(RETRY_INTERVAL).await;
@@ -57,14 +66,18 @@ impl<'a> Lease<'a> {
             };
             tokio::select! {
                 biased;
-                () = sleep_until(renewed + RENEW_DEADLINE) => return,
+                () = sleep_until(renewed + RENEW_DEADLINE) => break,
                 (started, is_holder) = renewal => match is_holder {
                     Some(true) => renewed = started,
-                    Some(false) => return,
+                    Some(false) => break,
                     None => {}
                 },
             }
+            if self.uid != uid {
+                return warn!("the Lease {} was deleted, perhaps with its namespace; starting again", self.name);
+            }
         }
+        warn!("lost the Lease {}; reconciliation has stopped", self.name);
     }
 
     /// Lets another replica take over without waiting for the Lease to expire.
@@ -121,12 +134,22 @@ impl<'a> Lease<'a> {
         });
         // The resource version makes this a compare-and-set. PUT also creates a Lease, and unlike POST a Role can
         // limit it to one name.
-        self.api.write(Method::PUT, &self.url(), &lease).await?;
+        let stored = self.api.write(Method::PUT, &self.url(), &lease).await?;
+        text(&stored["metadata"]["uid"]).clone_into(&mut self.uid);
         self.reported.clear();
         Ok(true)
     }
 
     fn url(&self) -> String {
-        self.api.url("apis/coordination.k8s.io/v1", &format!("leases/{}", self.name))
+        url(self.api, self.name)
     }
+}
+
+/// The uid of a Lease, or `None` if it does not exist.
+pub(crate) async fn uid(api: &Api, name: &str) -> Result<Option<String>, Error> {
+    Ok(api.find(&url(api, name)).await?.map(|lease| text(&lease["metadata"]["uid"]).to_owned()))
+}
+
+fn url(api: &Api, name: &str) -> String {
+    api.url("apis/coordination.k8s.io/v1", &format!("leases/{name}"))
 }

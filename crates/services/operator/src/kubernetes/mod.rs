@@ -1,5 +1,6 @@
 //! Requests to the Kubernetes API server, within one namespace.
 
+mod events;
 pub(crate) mod lease;
 pub(crate) mod nesting;
 pub(crate) mod watch;

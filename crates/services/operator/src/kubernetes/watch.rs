@@ -10,7 +10,7 @@ use tracing::{debug, info, warn};
 use types::Backoff;
 
 use super::{Api, Error, MAX_RESPONSE_BYTES, parse, text};
-use crate::resource::{CLUSTER_LABEL, Resource, plural};
+use crate::resource::{CLUSTER_LABEL, Resource, plural, version_of};
 
 /// Current releases of Strimzi serve only the first, and older ones only the second.
 const VERSIONS: [&str; 2] = ["v1", "v1beta2"];
@@ -78,6 +78,22 @@ impl<'a> Collection<'a> {
         Ok(verbs.is_some_and(|verbs| verbs.iter().any(|verb| verb == "create")))
     }
 
+    /// The lowest resource version in the first page of the kind's resources, whatever their labels. Deleting a
+    /// definition deletes all of them, so the present definition is at least as old.
+    pub(crate) async fn oldest_version(&self) -> Result<Option<u64>, Error> {
+        let list = self.api.get(&self.query(&[("limit", PAGE_SIZE)])).await?;
+        Ok(list["items"].as_array().ok_or_else(not_a_list)?.iter().filter_map(version_of).min())
+    }
+
+    /// Whether the API server can still watch from this resource version. Its cache of a definition's resources
+    /// starts with that definition, so it cannot after a new one. Neither can it after its own restart.
+    pub(crate) async fn remembers(&self, version: u64) -> Result<bool, Error> {
+        match self.watch(&mut version.to_string(), 1, &|_, _| {}).await {
+            Err(error) if error.status == Some(410) => Ok(false),
+            result => result.map(|()| true),
+        }
+    }
+
     /// Reports all events. It never returns.
     pub(crate) async fn follow(&self, report: &dyn Fn(Kind, Event)) {
         let plural = plural(self.kind);
@@ -132,7 +148,7 @@ impl<'a> Collection<'a> {
     async fn watch_from(&self, mut version: String, backoff: &mut Backoff, report: &dyn Fn(Kind, Event)) {
         loop {
             let started = Instant::now();
-            let result = self.watch(&mut version, report).await;
+            let result = self.watch(&mut version, WATCH_SECONDS, report).await;
             if started.elapsed().as_secs() + 1 < WATCH_SECONDS {
                 report(self.kind, Event::Interrupted);
             }
@@ -155,15 +171,15 @@ impl<'a> Collection<'a> {
         }
     }
 
-    async fn watch(&self, version: &mut String, report: &dyn Fn(Kind, Event)) -> Result<(), Error> {
+    async fn watch(&self, version: &mut String, seconds: u64, report: &dyn Fn(Kind, Event)) -> Result<(), Error> {
         let url = self.query(&[
             ("labelSelector", &self.selector()),
             ("watch", "true"),
             ("allowWatchBookmarks", "true"),
             ("resourceVersion", version),
-            ("timeoutSeconds", &WATCH_SECONDS.to_string()),
+            ("timeoutSeconds", &seconds.to_string()),
         ]);
-        let request = self.api.client.get(url).timeout(Duration::from_secs(WATCH_SECONDS + 10));
+        let request = self.api.client.get(url).timeout(Duration::from_secs(seconds + 10));
         let mut response = self.api.send(request).await?;
 
         let mut line = Vec::new();

@@ -13,6 +13,8 @@ use crate::kubernetes::text;
 use crate::status::Failure;
 
 const KIND_LABEL: &str = "strimzi.io/kind";
+/// Strimzi's access operator watches only the Secrets with this label and value.
+const MANAGED_BY: (&str, &str) = ("app.kubernetes.io/managed-by", "strimzi-user-operator");
 const FORCE_RENEW: &str = "strimzi.io/force-renew";
 /// Lists the labels and annotations that came from the resource, so that they can be removed with it.
 const COPIED_KEYS: &str = "vltava.io/copied-keys";
@@ -123,6 +125,17 @@ impl<'a> UserSecret<'a> {
         Ok(())
     }
 
+    /// Removes the credentials that were written for a resource which has none now. If its authentication came back,
+    /// the old password would otherwise work again.
+    pub(crate) fn remove_credentials(&mut self, resource: &Value) {
+        let metadata = &self.secret["metadata"];
+        let mut owners = metadata["ownerReferences"].as_array().into_iter().flatten();
+        let is_owned = owners.any(|it| it["uid"] == resource["metadata"]["uid"]);
+        if !self.is_foreign && (is_owned || metadata["name"] == resource["status"]["secret"]) {
+            self.replace_credentials(&[], &[]);
+        }
+    }
+
     fn foreign(&self, wanted: &str) -> Failure {
         invalid(format!(
             "the Secret {} belongs to something else and lacks {wanted}; rename the user, or let the operator write \
@@ -185,6 +198,7 @@ impl<'a> UserSecret<'a> {
 fn labels_of(user: &User, resource: &Value) -> Map<String, Value> {
     let mut labels = resource["metadata"]["labels"].as_object().cloned().unwrap_or_default();
     labels.retain(|key, _| !key.starts_with("app.kubernetes.io/") && !key.starts_with("kustomize.toolkit.fluxcd.io"));
+    labels.insert(MANAGED_BY.0.to_owned(), MANAGED_BY.1.into());
     labels.extend(user.secret_labels.iter().map(|(key, value)| (key.clone(), json!(value))));
     labels
 }

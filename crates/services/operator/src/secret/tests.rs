@@ -58,7 +58,8 @@ fn certificate_is_replaced_exactly_when_it_is_due() {
         stored = Some(secret.secret);
     }
     let labels = &stored.unwrap()["metadata"]["labels"];
-    assert_eq!(*labels, json!({ "team": "a", "strimzi.io/kind": "KafkaUser" }));
+    let managed_by = "app.kubernetes.io/managed-by";
+    assert_eq!(*labels, json!({ "team": "a", "strimzi.io/kind": "KafkaUser", managed_by: "strimzi-user-operator" }));
 }
 
 #[test]
@@ -88,6 +89,7 @@ fn secret_of_something_else_is_used_but_never_written() {
     assert!(secret.ensure_password(Some("other".to_owned())).unwrap_err().message.contains("something else"));
     assert!(secret.ensure_certificate(&user, Ok(&clients_ca(2100)), START).is_err());
     secret.ensure_metadata(&user, &resource);
+    secret.remove_credentials(&json!({ "status": { "secret": "ann" } }));
     assert_eq!(secret.secret, existing);
 }
 

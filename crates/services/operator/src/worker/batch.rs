@@ -1,19 +1,19 @@
-//! Reconciles a batch of resources: documents and Secrets, then one plan, then each resource's status.
+//! Reconciles a batch of resources: documents, one plan, the accepted users' Secrets, the cluster, and each status.
 
 use futures_util::future::join_all;
-use manifests::{Document, Kind, Mode, ObjectId, OnFailure, Ownership, Plan, Problem, Removal, Request, Spec, Step};
+use manifests::{Document, Kind, Mode, ObjectId, Plan, Problem, Removal, Request, Spec};
 use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::{Log, Worker, log_changes};
+use super::{Log, Worker, change_of};
+use crate::connectors;
 use crate::inventory::{Lane, Next, Task};
 use crate::kubernetes::nesting::is_truncated;
 use crate::resource::{STRIMZI_FINALIZER, State, objects_of};
 use crate::status::{Failure, Outcome, Verdict};
-use crate::users::Secrets;
-use crate::{Settings, connectors};
+use crate::users::{Draft, Secrets};
 
 /// Each concurrent status update needs a connection to the API server.
 const CONCURRENT_UPDATES: usize = 8;
@@ -24,6 +24,7 @@ struct Item {
     json: Value,
     /// What goes into the plan.
     document: Option<Document>,
+    secret: Option<Draft>,
     outcome: Outcome,
     next: Next,
 }
@@ -37,18 +38,19 @@ impl Item {
 
 impl Worker<'_> {
     pub(super) async fn reconcile(&mut self, tasks: Vec<Task>) {
-        let mut secrets = Secrets::new(self.term.api, self.term.settings, self.cluster);
+        let mut secrets = Secrets::new(self.term.api, self.term.settings);
         let mut items = Vec::new();
         for task in tasks {
             let json = task.resource.json();
-            let mut item = Item { task, json, document: None, outcome: Outcome::default(), next: Next::Resync };
-            if let Err(failure) = prepare(&mut item, self.term.settings, &mut secrets).await {
+            let outcome = Outcome::default();
+            let mut item = Item { task, json, document: None, secret: None, outcome, next: Next::Resync };
+            if let Err(failure) = prepare(&mut item, &secrets).await {
                 item.fail(failure);
             }
             items.push(item);
         }
 
-        let result = self.execute(&mut items).await;
+        let result = self.execute(&mut items, &mut secrets).await;
         for item in items.iter_mut().filter(|item| !matches!(item.next, Next::Move | Next::Again)) {
             if let Err(failure) = self.conclude(item, &result).await {
                 item.fail(failure);
@@ -59,12 +61,17 @@ impl Worker<'_> {
             join_all(chunk.iter_mut().map(|item| self.write_status(item))).await;
         }
         for item in &items {
-            self.term.inventory.borrow_mut().finish(&item.task.resource, item.next, Instant::now());
+            let resource = &item.task.resource;
+            let has_failed = matches!(item.outcome.verdict, Verdict::Failed(_));
+            self.term.metrics.count_reconciliation(resource.kind, has_failed);
+            let mut inventory = self.term.inventory.borrow_mut();
+            inventory.set_failed(resource, has_failed);
+            inventory.finish(resource, item.next, Instant::now());
         }
         self.term.changed.notify_waiters();
     }
 
-    async fn execute(&mut self, items: &mut [Item]) -> Result<Option<Plan>, Problem> {
+    async fn execute(&mut self, items: &mut [Item], secrets: &mut Secrets<'_>) -> Result<Option<Plan>, Problem> {
         let documents: Vec<Document> = items.iter().filter_map(|item| item.document.clone()).collect();
         if documents.is_empty() {
             return Ok(None);
@@ -73,15 +80,18 @@ impl Worker<'_> {
         let request = Request { documents, removal, ..self.request() };
 
         let mut plan = manifests::plan(&request, &self.cluster.snapshot(&request).await?);
-        plan.steps.values_mut().for_each(reject_adoption_that_deletes);
         self.cluster.validate(&mut plan).await;
         if self.lane == Lane::Moves {
             let [item] = items else { unreachable!("the lane takes one task at a time") };
             return self.move_replicas(item, &plan).await;
         }
         items.iter_mut().for_each(|item| defer_move(item, &mut plan));
-        self.cluster.execute(&mut plan, OnFailure::Continue, &Log).await;
-        log_changes(&plan);
+        self.cluster.accept(&mut plan, &Log).await;
+        for item in items {
+            write_secret(item, &mut plan, secrets).await;
+        }
+        self.cluster.execute_accepted(&mut plan, &Log).await;
+        self.log_changes(&plan);
         Ok(Some(plan))
     }
 
@@ -103,8 +113,9 @@ impl Worker<'_> {
         let Some(document) = &item.document else { return Ok(()) };
         let plan = result.as_ref().map_err(Failure::of_cluster)?;
         let step_of = |id: &ObjectId| plan.as_ref()?.steps.get(id);
-        let mut objects = [document.id.clone()].into_iter().chain(former_principal(item));
-        if let Some(problem) = objects.find_map(|id| step_of(&id)?.problem.as_ref()) {
+        let objects: Vec<ObjectId> = [document.id.clone()].into_iter().chain(former_principal(item)).collect();
+        item.outcome.changes = objects.iter().filter_map(|id| change_of(id, step_of(id)?)).collect();
+        if let Some(problem) = objects.iter().find_map(|id| step_of(id)?.problem.as_ref()) {
             return Err(Failure::of_cluster(problem));
         }
         if item.task.resource.state != State::Managed {
@@ -116,6 +127,7 @@ impl Worker<'_> {
         // A step with changes also has notes on their effects, which the next resync would remove again.
         let notes = step.filter(|it| !it.differs()).map_or(&document.notes, |it| &it.notes);
         outcome.warnings.extend(notes.iter().cloned());
+        outcome.left_alone = step.and_then(|it| it.left_alone.clone());
         match &document.spec {
             Spec::Topic(_) => {
                 outcome.set("topicName", document.id.name.as_str());
@@ -134,6 +146,9 @@ impl Worker<'_> {
 
     async fn write_status(&self, item: &mut Item) {
         let resource = &item.task.resource;
+        for change in &item.outcome.changes {
+            self.term.api.report(&item.json, false, "Applied", change).await;
+        }
         let status = item.outcome.status(resource.kind, &item.json, crate::now());
         // The known status can lack the operator's last update, if that was a moment ago.
         let may_be_stale = item.task.is_changed || self.lane == Lane::Moves;
@@ -145,6 +160,7 @@ impl Worker<'_> {
         let title = format!("{} {}", resource.kind.resource_kind(), resource.name);
         if let Verdict::Failed(failure) = &item.outcome.verdict {
             warn!("{title} is not ready: {}", failure.message);
+            self.term.api.report(&item.json, true, failure.reason, &failure.message).await;
         }
         item.outcome.warnings.iter().for_each(|warning| warn!("{title}: {warning}"));
 
@@ -164,8 +180,8 @@ impl Worker<'_> {
     }
 }
 
-/// Decides whether a resource goes into the plan, and writes a user's Secret.
-async fn prepare(item: &mut Item, settings: &Settings, secrets: &mut Secrets<'_>) -> Result<(), Failure> {
+/// Decides whether a resource goes into the plan, and reads a user's Secret.
+async fn prepare(item: &mut Item, secrets: &Secrets<'_>) -> Result<(), Failure> {
     let Task { resource, rival, .. } = &item.task;
     match resource.state {
         State::Managed => {}
@@ -192,18 +208,30 @@ async fn prepare(item: &mut Item, settings: &Settings, secrets: &mut Secrets<'_>
         }
     }
 
-    if settings.is_reserved(resource.kind, &resource.name) {
-        let message =
-            format!("the user {} is reserved for the cluster's own services; choose another name", resource.name);
-        return Err(Failure::new("ResourceConflict", message));
-    }
     let mut document = read(&item.json)?;
     check_identity(&item.task, &document)?;
     if let Spec::User(user) = &mut document.spec {
-        secrets.ensure(user, &item.json, &mut item.outcome).await?;
+        item.secret = Some(secrets.read(user, &item.json).await?);
     }
     item.document = Some(document);
     Ok(())
+}
+
+/// Writes the Secret of a user that the plan has accepted. Without it, neither of the user's principals changes.
+async fn write_secret(item: &mut Item, plan: &mut Plan, secrets: &mut Secrets<'_>) {
+    let former = former_principal(item);
+    let (Some(draft), Some(Document { id, spec: Spec::User(user), .. })) = (item.secret.take(), &item.document) else {
+        return;
+    };
+    if plan.steps[id].problem.is_none() {
+        let Err(failure) = secrets.write(draft, user, &item.json, &mut item.outcome).await else { return };
+        plan.steps.remove(id);
+        item.document = None;
+        item.fail(failure);
+    }
+    if let Some(former) = former {
+        plan.steps.remove(&former);
+    }
 }
 
 fn read(resource: &Value) -> Result<Document, Failure> {
@@ -239,18 +267,6 @@ fn former_principal(item: &Item) -> Option<ObjectId> {
     let resource = &item.task.resource;
     let document = item.document.as_ref().filter(|_| resource.state == State::Managed)?;
     objects_of(resource.kind, &resource.object).into_iter().find(|id| *id != document.id)
-}
-
-/// An existing topic may have a retention that its resource lacks. A mirror, for example, turns the source's defaults
-/// into overrides. Nobody reads this plan, so removing one must not delete records.
-fn reject_adoption_that_deletes(step: &mut Step) {
-    let is_adopted = matches!(step.ownership, Ownership::Claim(_)) && step.problem.is_none();
-    let mut lines = step.lines().iter();
-    let removed = lines.find_map(|line| Some((&line.text, line.risk.filter(|_| line.sign == '-')?)));
-    if is_adopted && let Some((setting, risk)) = removed {
-        let message = format!("the topic has {setting}, and removing that {risk}; add the key to spec.config");
-        step.problem = Some(Problem { message, ..Problem::default() });
-    }
 }
 
 /// Leaves a change of the replication factor to its own lane.

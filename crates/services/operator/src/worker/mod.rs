@@ -1,12 +1,13 @@
 //! The loop of one lane: it takes due work from the inventory, and sleeps when there is none.
 
 mod batch;
+mod evidence;
 mod moves;
 mod removals;
 
 use std::pin::pin;
 
-use manifests::{Action, Cluster, Observer, Plan, Request};
+use manifests::{Action, Cluster, ObjectId, Observer, Plan, Request, Step};
 use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};
 
@@ -28,6 +29,10 @@ impl<'a> Worker<'a> {
     pub(crate) async fn run(mut self) {
         let inventory = &self.term.inventory;
         loop {
+            let deletions = inventory.borrow_mut().take_deletions(self.lane);
+            if !deletions.is_empty() {
+                self.record_deletions(deletions).await;
+            }
             let tasks = inventory.borrow_mut().take_tasks(self.lane, Instant::now());
             if !tasks.is_empty() {
                 self.reconcile(tasks).await;
@@ -41,6 +46,8 @@ impl<'a> Worker<'a> {
                 self.remove(removals).await;
             }
 
+            self.term.update_metrics();
+
             // A batch may need no I/O, and must still let the Lease be renewed.
             tokio::task::yield_now().await;
             let changed = pin!(self.term.changed.notified());
@@ -53,7 +60,21 @@ impl<'a> Worker<'a> {
     }
 
     fn request(&self) -> Request {
-        Request { owner: Some(self.term.settings.owner.clone()), ..Request::default() }
+        let settings = self.term.settings;
+        Request {
+            owner: Some(settings.owner.clone()),
+            reserved_users: settings.reserved_users.clone(),
+            ..Request::default()
+        }
+    }
+
+    /// Logs and counts what an executed plan has changed.
+    fn log_changes(&self, plan: &Plan) {
+        for (id, step) in &plan.steps {
+            let Some(change) = change_of(id, step) else { continue };
+            info!("{change}");
+            self.term.metrics.count_change(id.kind);
+        }
     }
 }
 
@@ -66,15 +87,16 @@ impl Observer for Log {
     }
 }
 
-/// Logs what an executed plan has changed.
-fn log_changes(plan: &Plan) {
-    for (id, step) in plan.steps.iter().filter(|(_, step)| step.problem.is_none() && step.differs()) {
-        let verb = match step.action {
-            Action::Create => "created",
-            Action::Remove => "removed",
-            Action::Change | Action::Keep => "changed",
-        };
-        let details: String = step.lines().iter().map(|line| format!("; {line}")).collect();
-        info!("{verb} {id}{details}");
-    }
+/// What an executed step has changed, if anything.
+fn change_of(id: &ObjectId, step: &Step) -> Option<String> {
+    let verb = match step.action {
+        _ if step.problem.is_some() => return None,
+        Action::Create => "created",
+        Action::Remove => "removed",
+        Action::Change => "changed",
+        Action::Keep if step.sets_secrets() => "set the secrets of",
+        Action::Keep => return None,
+    };
+    let details: String = step.lines().iter().map(|line| format!("; {line}")).collect();
+    Some(format!("{verb} {id}{details}"))
 }

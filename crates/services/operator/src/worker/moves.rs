@@ -6,7 +6,7 @@
 use manifests::{Document, OnFailure, Plan, Problem, Request, Spec};
 use vltava_client::{ConfigResource, ConfigSource, DescribeConfigs};
 
-use super::{Log, Worker, log_changes};
+use super::{Log, Worker};
 
 const MIN_ISR: &str = "min.insync.replicas";
 
@@ -17,7 +17,7 @@ impl Worker<'_> {
         let request = Request { documents: vec![document], ..self.request() };
         let mut plan = manifests::plan(&request, &self.cluster.snapshot(&request).await?);
         self.cluster.execute(&mut plan, OnFailure::Continue, &Log).await;
-        log_changes(&plan);
+        self.log_changes(&plan);
         Ok(plan)
     }
 

@@ -1,0 +1,178 @@
+//! `vltava owners list|transfer`: whose files or resources each topic, user and connector comes from.
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use manifests::{Cluster, Kind, ObjectId, Problem};
+use serde_json::{Value, json};
+use terminal::connect::{Connect, block_on};
+use terminal::exit::Failure;
+use terminal::output::{Report, Table, counted};
+use terminal::visible;
+
+use super::owner;
+use crate::topics::question;
+
+/// List and transfer the owners that `apply` and the operator record.
+#[derive(Debug, Args)]
+pub struct Owners {
+    #[command(flatten)]
+    connect: Connect,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    List(List),
+    Transfer(Transfer),
+}
+
+/// List the topics, users and connectors that have an owner.
+#[derive(Debug, Args)]
+#[command(after_help = "A topic's document counts as gone from the first run of its owner that lacks it.
+
+Examples:
+  vltava owners list
+  vltava owners list billing --json
+  vltava owners list --orphaned      the topics whose documents or resources are gone")]
+struct List {
+    /// Only the objects of these owners.
+    #[arg(value_name = "OWNER")]
+    owners: Vec<String>,
+    /// Only the topics for which their owner has no document or resource any more.
+    #[arg(long)]
+    orphaned: bool,
+}
+
+/// Give objects to another owner. The objects themselves do not change.
+#[derive(Debug, Args)]
+#[command(after_help = "The new owner then makes each object equal to its document, without the checks of an \
+adoption. It removes a user or connector for which it has no document.
+
+Examples:
+  vltava owners transfer --from operator:old/shop --to operator:new/shop
+  vltava owners transfer --topic orders --user shop --to billing")]
+struct Transfer {
+    #[command(flatten)]
+    objects: Objects,
+    /// The new owner: a name for `apply --owner`, or operator:NAMESPACE/CLUSTER.
+    #[arg(long, value_name = "OWNER", value_parser = owner)]
+    to: String,
+    /// Do not ask on a terminal.
+    #[arg(short, long)]
+    yes: bool,
+}
+
+#[derive(Debug, Args)]
+#[group(required = true, multiple = true)]
+struct Objects {
+    /// All objects of this owner.
+    #[arg(long, value_name = "OWNER", conflicts_with_all = ["topic", "user", "principal", "connector"])]
+    from: Option<String>,
+    /// A topic, which need not have an owner yet. This flag and the following ones may be repeated.
+    #[arg(long, value_name = "NAME")]
+    topic: Vec<String>,
+    /// A user. A TLS user's name is CN=NAME.
+    #[arg(long, value_name = "NAME")]
+    user: Vec<String>,
+    /// A principal that is no user, such as Group:billing.
+    #[arg(long, value_name = "TYPE:NAME")]
+    principal: Vec<String>,
+    /// A connector.
+    #[arg(long, value_name = "NAME")]
+    connector: Vec<String>,
+}
+
+impl Owners {
+    /// Runs the command.
+    pub fn run(self) -> Result<ExitCode, Failure> {
+        let Owners { mut connect, verb } = self;
+        connect.is_destructive = matches!(verb, Verb::Transfer(_));
+        let report = block_on(async {
+            let mut cluster = super::open_cluster(&connect)?;
+            match verb {
+                Verb::List(verb) => verb.run(&mut cluster).await,
+                Verb::Transfer(verb) => verb.run(&mut cluster).await,
+            }
+        })?;
+        Ok(report.print(connect.json)?)
+    }
+}
+
+fn failure(problem: Problem) -> Failure {
+    Failure::new(visible(&problem.message))
+}
+
+impl List {
+    async fn run(self, cluster: &mut Cluster) -> Result<Report, Failure> {
+        let mut table = Table::new(&["OWNER", "KIND", "NAME", "DOCUMENT"]);
+        let mut objects = Vec::new();
+        for (id, claim) in cluster.claims().await.map_err(failure)? {
+            let is_selected = self.owners.is_empty() || self.owners.contains(&claim.owner);
+            let is_orphaned = claim.is_orphaned();
+            if !is_selected || (self.orphaned && !is_orphaned) {
+                continue;
+            }
+            let kind = id.kind.name();
+            let document = if is_orphaned { "gone" } else { "present" };
+            table.row([claim.owner.as_str(), kind, id.user_name().unwrap_or(&id.name), document]);
+            objects.push(json!({ "kind": kind, "name": id.name, "owner": claim.owner, "orphaned": is_orphaned }));
+        }
+
+        let mut report = Report::new();
+        report.table(&table, if self.orphaned { "no orphaned topics" } else { "no owned objects" });
+        report.set("objects", Value::Array(objects));
+        Ok(report)
+    }
+}
+
+impl Objects {
+    fn named(&self) -> Vec<ObjectId> {
+        let mut ids = Vec::new();
+        for (kind, names) in
+            [(Kind::Topic, &self.topic), (Kind::User, &self.principal), (Kind::Connector, &self.connector)]
+        {
+            ids.extend(names.iter().map(|name| ObjectId::new(kind, name)));
+        }
+        for name in &self.user {
+            ids.push(ObjectId::new(Kind::User, &format!("User:{}", name.strip_prefix("User:").unwrap_or(name))));
+        }
+        ids
+    }
+}
+
+impl Transfer {
+    async fn run(self, cluster: &mut Cluster) -> Result<Report, Failure> {
+        let claims = cluster.claims().await.map_err(failure)?;
+        let mut ids = self.objects.named();
+        if let Some(from) = &self.objects.from {
+            ids.extend(claims.iter().filter(|(_, claim)| claim.owner == *from).map(|(id, _)| id.clone()));
+            if ids.is_empty() {
+                return Err(Failure::new(visible(&format!(
+                    "{from} owns nothing; `vltava owners list` shows the owners"
+                ))));
+            }
+        }
+
+        let to = &self.to;
+        let removable = ids.iter().filter(|id| id.kind != Kind::Topic).count();
+        if removable > 0 {
+            terminal::note(&format!("{to} will remove each user and connector for which it has no document"));
+            if !self.yes && question::can_ask() {
+                question::confirm(&format!("Transfer {}?", counted(ids.len(), "object")), "nothing was changed")?;
+            }
+        }
+        cluster.transfer(&ids, to, self.objects.from.is_none()).await.map_err(failure)?;
+
+        let mut report = Report::new();
+        let mut objects = Vec::new();
+        for id in &ids {
+            let old = claims.get(id).map(|claim| claim.owner.as_str());
+            report.line(format!("{id}: {} -> {to}", old.unwrap_or("no owner")));
+            objects.push(json!({ "kind": id.kind.name(), "name": id.name, "owner": to, "former_owner": old }));
+        }
+        report.set("objects", Value::Array(objects));
+        Ok(report)
+    }
+}

@@ -1,0 +1,313 @@
+//! Who owns a topic, a user or a connector: the records in partition 0 of the compacted topic `_vltava_owners`.
+//!
+//! | Key | Value | Meaning |
+//! |---|---|---|
+//! | `[KIND, NAME, OWNER]` | `{"id": …, "since": OFFSET, …}` | a [`Claim`] on a `topic`, `user` or `connector` |
+//! | `["replicas", TOPIC, ""]` | `{}` | a change of the replication factor is unfinished |
+//!
+//! Two owners may claim an object at the same time. The owner is a part of the key, so compaction keeps both claims,
+//! and the earlier one counts. Each writer reads the log up to its own claim before it changes the object. In a first
+//! claim `since` is null, and it counts from its own offset. Other keys and fields are ignored.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::time::Instant;
+use types::{ErrorCode, TopicPartition, Uuid};
+use vltava_client::{Admin, AdminError, IsolationLevel, OffsetSpec};
+
+/// The compacted topic that records who owns each object.
+pub const OWNERS_TOPIC: &str = "_vltava_owners";
+/// The kind of a claim on a topic.
+pub const TOPIC: &str = "topic";
+/// The kind of a claim on a principal, such as `User:alice`.
+pub const USER: &str = "user";
+
+const KINDS: [&str; 3] = [TOPIC, USER, "connector"];
+const MOVING: &str = "replicas";
+const FETCH_BYTES: usize = 1024 * 1024;
+/// After this time without a read, the log is read from its start, because compaction may have removed tombstones.
+const MAX_IDLE: Duration = Duration::from_hours(1);
+/// Limits how long an unavailable log delays a command or a page that only shows an owner.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A key and its value, or a tombstone.
+pub type Record = (String, Option<String>);
+
+/// An owner's record for an object.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Claim {
+    /// The name from `vltava apply --owner`, or `operator:NAMESPACE/CLUSTER`.
+    pub owner: String,
+    /// A topic's id, or the URL of a connector's worker. It is empty for a user, and until a topic is created.
+    pub identity: String,
+    /// The offset of the owner's first record for the object. Of several claims, the earliest counts.
+    pub since: i64,
+    /// The name of the object's resource, if that is another one.
+    pub resource: Option<String>,
+    /// The fingerprint of the secrets that the owner has last set.
+    pub secrets: Option<String>,
+    /// Whether the owner still has a document for it.
+    pub presence: Presence,
+}
+
+/// What an owner has last seen of a topic's document.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Presence {
+    /// It exists.
+    #[default]
+    Declared,
+    /// It is gone, and the topic stays.
+    Orphaned,
+    /// The operator has watched its deletion. The text is what the operator needs to confirm that after a restart.
+    Deleted(String),
+}
+
+impl Claim {
+    fn parse(owner: &str, offset: i64, value: &[u8]) -> Claim {
+        let value: Value = serde_json::from_slice(value).unwrap_or_default();
+        let text = |field: &str| value[field].as_str().map(str::to_owned);
+        let presence = match text("deletion") {
+            Some(evidence) => Presence::Deleted(evidence),
+            None if value["orphaned"] == true => Presence::Orphaned,
+            None => Presence::Declared,
+        };
+        Claim {
+            owner: owner.to_owned(),
+            identity: text("id").unwrap_or_default(),
+            since: value["since"].as_i64().unwrap_or(offset),
+            resource: text("resource"),
+            secrets: text("secrets"),
+            presence,
+        }
+    }
+
+    /// The record that stores it. `since` is `None` for a first claim.
+    pub fn record(&self, kind: &str, name: &str, since: Option<i64>) -> Record {
+        let mut value = json!({ "id": self.identity, "since": since });
+        for (field, text) in [("resource", &self.resource), ("secrets", &self.secrets)] {
+            if let Some(text) = text {
+                value[field] = text.as_str().into();
+            }
+        }
+        match &self.presence {
+            Presence::Declared => {}
+            Presence::Orphaned => value["orphaned"] = true.into(),
+            Presence::Deleted(evidence) => value["deletion"] = evidence.as_str().into(),
+        }
+        (self.tombstone(kind, name).0, Some(value.to_string()))
+    }
+
+    /// The record that deletes it.
+    pub fn tombstone(&self, kind: &str, name: &str) -> Record {
+        (json!([kind, name, self.owner]).to_string(), None)
+    }
+
+    /// Whether the owner has no document for the object any more.
+    pub fn is_orphaned(&self) -> bool {
+        self.presence != Presence::Declared
+    }
+
+    /// The owner, and whether it has lost the document.
+    pub fn summary(&self) -> String {
+        let remark = if self.is_orphaned() { ", which has no document for it any more" } else { "" };
+        format!("{}{remark}", self.owner)
+    }
+
+    /// Says who undoes a change by hand, and how to hold that off. Nobody undoes one without a document.
+    pub fn warning(&self, kind: &str, name: &str) -> Option<String> {
+        if self.is_orphaned() {
+            return None;
+        }
+        let owner = &self.owner;
+        let name = name.strip_prefix("User:").filter(|_| kind == USER).unwrap_or(name);
+        let start = format!("{kind} {name} belongs to the owner {owner}");
+        let Some((namespace, _)) = owner.strip_prefix("operator:").and_then(|it| it.split_once('/')) else {
+            return Some(format!(
+                "{start}, whose next `vltava apply` makes it equal to its document again; change the document too"
+            ));
+        };
+
+        let resource = self.resource.as_deref().unwrap_or(name);
+        Some(format!(
+            "{start}, which makes it equal to its resource again within minutes; change the resource, or pause it \
+             with `kubectl annotate -n {namespace} kafka{kind} {resource} strimzi.io/pause-reconciliation=true`"
+        ))
+    }
+}
+
+/// The record that marks a change of a topic's replication factor as unfinished, or removes that mark.
+pub fn moving_record(topic: &str, is_moving: bool) -> Record {
+    (json!([MOVING, topic, ""]).to_string(), is_moving.then(|| "{}".to_owned()))
+}
+
+/// The content of the log up to `next_offset`.
+#[derive(Default)]
+pub struct Owners {
+    /// The log's id, or `None` while it does not exist.
+    pub topic_id: Option<Uuid>,
+    next_offset: i64,
+    read_at: Option<Instant>,
+    /// By kind and name.
+    claims: BTreeMap<(&'static str, String), Vec<Claim>>,
+    moving: BTreeSet<String>,
+}
+
+impl Owners {
+    /// Reads the log to show owners. It is empty for a caller that may not read it, and if it is unavailable.
+    pub async fn visible(admin: &Admin) -> Owners {
+        let mut owners = Owners::default();
+        let result = Box::pin(owners.refresh(&admin.within(LOOKUP_TIMEOUT))).await;
+        if result.is_ok() { owners } else { Owners::default() }
+    }
+
+    /// The claim that counts on each object, with the object's kind and name.
+    pub fn all(&self) -> Vec<(&'static str, &str, &Claim)> {
+        let mut all = Vec::new();
+        for ((kind, name), claims) in &self.claims {
+            all.extend(earliest(claims).map(|claim| (*kind, name.as_str(), claim)));
+        }
+        all
+    }
+
+    /// The claim that counts on an object.
+    pub fn claim_on(&self, kind: &'static str, name: &str) -> Option<&Claim> {
+        earliest(self.claims_on(kind, name))
+    }
+
+    /// All claims on an object, with those that have lost a race for it.
+    pub fn claims_on(&self, kind: &'static str, name: &str) -> &[Claim] {
+        self.claims.get(&(kind, name.to_owned())).map_or(&[], Vec::as_slice)
+    }
+
+    /// Whether a change of the topic's replication factor is unfinished.
+    pub fn is_moving(&self, topic: &str) -> bool {
+        self.moving.contains(topic)
+    }
+
+    fn apply(&mut self, offset: i64, key: &[u8], value: Option<&[u8]>) {
+        let key: Value = serde_json::from_slice(key).unwrap_or_default();
+        let [Some(kind), Some(name), Some(owner)] = [0, 1, 2].map(|index| key[index].as_str()) else { return };
+        if kind == MOVING {
+            _ = if value.is_some() { self.moving.insert(name.to_owned()) } else { self.moving.remove(name) };
+        }
+        let Some(kind) = KINDS.into_iter().find(|it| *it == kind) else { return };
+
+        let id = (kind, name.to_owned());
+        let mut claims = self.claims.remove(&id).unwrap_or_default();
+        claims.retain(|claim| claim.owner != owner);
+        claims.extend(value.map(|value| Claim::parse(owner, offset, value)));
+        if !claims.is_empty() {
+            self.claims.insert(id, claims);
+        }
+    }
+
+    /// Looks for the log, and reads the records that are new since the last call.
+    pub async fn refresh(&mut self, admin: &Admin) -> Result<(), AdminError> {
+        let is_absent = |error: &AdminError| {
+            matches!(error.code(), Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId))
+        };
+        let topic_id = match admin.describe_topics(vec![OWNERS_TOPIC.to_owned()]).await.into_values().next() {
+            Some(Ok(topic)) => Some(topic.id),
+            Some(Err(error)) if !is_absent(&error) => return Err(error),
+            _ => None,
+        };
+        if topic_id != self.topic_id || self.read_at.is_none_or(|at| at.elapsed() > MAX_IDLE) {
+            *self = Owners { topic_id, ..Owners::default() };
+        }
+        if topic_id.is_some() { self.read(admin).await } else { Ok(()) }
+    }
+
+    /// Reads a log that exists up to its end.
+    pub async fn read(&mut self, admin: &Admin) -> Result<(), AdminError> {
+        // Unlike Fetch, ListOffsets waits until a new leader knows its high watermark.
+        let end = offset(admin, OffsetSpec::Latest).await?;
+        if end < self.next_offset {
+            *self = Owners { topic_id: self.topic_id, ..Owners::default() };
+        }
+        if self.next_offset == 0 {
+            self.next_offset = offset(admin, OffsetSpec::Earliest).await?;
+        }
+
+        // After a failure, the next refresh reads the log from its start.
+        self.read_at = None;
+        while self.next_offset < end {
+            self.fetch(admin).await?;
+        }
+        self.read_at = Some(Instant::now());
+        Ok(())
+    }
+
+    async fn fetch(&mut self, admin: &Admin) -> Result<(), AdminError> {
+        let from = [(TopicPartition::new(OWNERS_TOPIC, 0), self.next_offset)];
+        let fetched = admin.fetch_records(&from, FETCH_BYTES, IsolationLevel::ReadUncommitted).await;
+        let mut records = fetched.into_values().next().unwrap_or(Err(AdminError::Unanswered("fetch")))?;
+        for record in &mut records {
+            let record = record.map_err(|error| AdminError::Invalid(error.to_string()))?;
+            self.apply(record.offset, record.key.as_deref().unwrap_or_default(), record.value.as_deref());
+        }
+        if records.next_offset() <= self.next_offset {
+            return Err(AdminError::Unanswered("fetch"));
+        }
+        self.next_offset = records.next_offset();
+        Ok(())
+    }
+}
+
+fn earliest(claims: &[Claim]) -> Option<&Claim> {
+    claims.iter().min_by_key(|claim| claim.since)
+}
+
+async fn offset(admin: &Admin, spec: OffsetSpec) -> Result<i64, AdminError> {
+    let specs = vec![(TopicPartition::new(OWNERS_TOPIC, 0), spec)];
+    let listed = admin.list_offsets(specs, IsolationLevel::ReadUncommitted).await.into_values().next();
+    let listed = listed.unwrap_or(Err(AdminError::Unanswered("list_offsets")))?;
+    Ok(listed.offset.unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn owner_after(log: &[(i64, &str, Option<&str>)]) -> Option<String> {
+        let mut owners = Owners::default();
+        for (offset, owner, value) in log {
+            owners.apply(*offset, json!([TOPIC, "orders", owner]).to_string().as_bytes(), value.map(str::as_bytes));
+        }
+        owners.claim_on(TOPIC, "orders").map(|claim| claim.owner.clone())
+    }
+
+    #[test]
+    fn earliest_claim_counts_before_and_after_compaction() {
+        let first = Some(r#"{"id":"","since":null}"#);
+        let log = [(0, "shop", first), (1, "billing", first), (2, "shop", Some(r#"{"id":"x","since":0}"#))];
+        assert_eq!(owner_after(&log[..2]).as_deref(), Some("shop"));
+        assert_eq!(owner_after(&log).as_deref(), Some("shop"));
+        assert_eq!(owner_after(&log[1..]).as_deref(), Some("shop"));
+        assert_eq!(owner_after(&[log[0], (3, "shop", None)]), None);
+    }
+
+    #[test]
+    fn unknown_records_are_ignored() {
+        let mut owners = Owners::default();
+        for key in ["", "7", "[]", r#"["schema","a","b"]"#, r#"["topic",1,2]"#, "\u{0}"] {
+            owners.apply(0, key.as_bytes(), Some(b"{}"));
+        }
+        assert!(owners.all().is_empty());
+    }
+
+    #[test]
+    fn claims_are_read_back_unchanged() {
+        for presence in [Presence::Declared, Presence::Orphaned, Presence::Deleted("evidence".to_owned())] {
+            for text in [None, Some("text".to_owned())] {
+                let presence = presence.clone();
+                let claim = Claim { since: 7, resource: text.clone(), secrets: text, presence, ..Claim::default() };
+                let (key, value) = claim.record(TOPIC, "orders", Some(7));
+                let mut owners = Owners::default();
+                owners.apply(9, key.as_bytes(), value.as_deref().map(str::as_bytes));
+                assert_eq!(owners.all(), [(TOPIC, "orders", &claim)]);
+            }
+        }
+    }
+}

@@ -1,0 +1,33 @@
+//! A SCRAM user's password, and where it comes from.
+
+use std::fmt;
+
+/// `Debug` output hides it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Password {
+    /// `None` if a dry run cannot read it.
+    pub(crate) text: Option<String>,
+    /// The Secret for which the operator has just generated it. No application knows such a password.
+    pub(crate) generated_for: Option<String>,
+}
+
+impl Password {
+    pub(crate) const UNKNOWN: Password = Password { text: None, generated_for: None };
+
+    /// A new password, which is to be stored in this Secret.
+    pub fn generated(text: String, secret: &str) -> Password {
+        Password { text: Some(text), generated_for: Some(secret.to_owned()) }
+    }
+}
+
+impl From<&str> for Password {
+    fn from(text: &str) -> Password {
+        Password { text: Some(text.to_owned()), generated_for: None }
+    }
+}
+
+impl fmt::Debug for Password {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(config::secrets::MASK)
+    }
+}
