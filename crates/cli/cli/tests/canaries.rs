@@ -54,6 +54,8 @@ const CANARIES: &[Canary] = &[
     ("uploads-before-metadata", "simulation", "simulation", "diskless::restore"),
     ("sweeps-untiered-records", "simulation", "simulation", "diskless::replication"),
     ("leads-without-rebuild", "simulation", "simulation", "diskless::restore"),
+    ("download-drops-batch", "simulation", "simulation", "diskless::replication::records_travel"),
+    ("download-hides-dropped-batch", "simulation", "simulation", "diskless::diskless_topics_keep"),
     // The log.
     ("recovery-keeps-torn-batch", "storage", "lib", "log::tests::recovery"),
     ("recovery-keeps-torn-batch", "storage", "lib", "log::crash_tests"),

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use batch::BatchView;
 use bytes::Bytes;
 use observe::Counter;
 use parking_lot::Mutex;
@@ -12,7 +13,8 @@ use runtime::{Account, Permit};
 use store::{ErrorKind, Store, StoreError};
 use tiering::wal::{Reference, Referral, batches_in, checksum};
 use tokio::time::Instant;
-use types::Offset;
+use types::{Offset, canary};
+use wire::tags::GapLimitsField;
 use wire::{FetchResponse, Records, fetch_response};
 
 use super::Key;
@@ -56,7 +58,8 @@ pub(super) struct DownloadState {
 /// The download for one response.
 #[derive(Default)]
 pub(super) struct Resolved {
-    /// The response has the first section of each partition. These follow it; joining them would copy them.
+    /// An entry for each partition whose records were downloaded. The response has its first section, and these follow
+    /// it; joining them would copy them.
     pub(super) later_sections: BTreeMap<Key, Vec<Bytes>>,
     pub(super) memory: Option<Permit>,
     pub(super) has_failed: bool,
@@ -224,11 +227,78 @@ impl Downloads {
 
         let mut later_sections = BTreeMap::new();
         for (key, fetched, end, range) in targets {
-            let intact = sections[range].iter().map_while(|it| it.as_ref().ok());
-            let mut needed = intact.map(|it| batches_in(it, end..Offset::MAX)).filter(|it| !it.is_empty());
-            fetched.records = Some(Records::Bytes(needed.next().unwrap_or_default()));
-            later_sections.insert(key, needed.collect());
+            later_sections.insert(key, put_records(fetched, &sections[range], end));
         }
         Resolved { later_sections, memory: Some(permit), has_failed }
+    }
+}
+
+/// Takes a partition's records from `log_end` up to the first section that has failed. Puts the first section into the
+/// response, and returns the others.
+fn put_records(
+    fetched: &mut fetch_response::Partition,
+    sections: &[Result<Bytes, StoreError>],
+    log_end: Offset,
+) -> Vec<Bytes> {
+    let intact = sections.iter().map_while(|it| it.as_ref().ok());
+    let needed = intact.map(|it| batches_in(it, log_end..Offset::MAX)).filter(|it| !it.is_empty());
+    // Collected first, because `map_while` continues after a failed section if it is advanced again.
+    let mut needed: Vec<Bytes> = needed.collect();
+    let mut first = if needed.is_empty() { Bytes::new() } else { needed.remove(0) };
+
+    // No gap is assumed for a download. A leader that is too old to declare its gaps then sends the records itself.
+    if fetched.gap_limits().is_none() {
+        fetched.set_gap_limits(GapLimitsField { known: 0, inherited: 0 });
+    }
+
+    let hides_gap = canary::planted("download-hides-dropped-batch");
+    if (hides_gap || canary::planted("download-drops-batch"))
+        && let Ok(size) = BatchView::parse_stored(&first).map(|batch| batch.size())
+        && size < first.len()
+    {
+        first = first.slice(size..);
+        if hides_gap {
+            fetched.set_gap_limits(GapLimitsField { known: 0, inherited: Offset::MAX });
+        }
+    }
+
+    fetched.records = Some(Records::Bytes(first));
+    needed
+}
+
+#[cfg(test)]
+mod tests {
+    use batch::{BatchBuilder, Batches};
+
+    use super::*;
+
+    /// The offsets that a log which ends at `log_end` gets from three sections of two batches each.
+    fn offsets(failed: Option<Offset>, log_end: Offset) -> Vec<Offset> {
+        let batch = |offset| {
+            let mut builder = BatchBuilder::new(offset);
+            builder.append(0, None, Some(b"value"), &[]);
+            builder.build().unwrap()
+        };
+        let section = |index: Offset| match failed == Some(index) {
+            true => Err(StoreError::new(ErrorKind::Unavailable, "HTTP 500".to_owned())),
+            false => Ok(Bytes::from([batch(2 * index), batch(2 * index + 1)].concat())),
+        };
+
+        let mut fetched = fetch_response::Partition::default();
+        let later = put_records(&mut fetched, &[0, 1, 2].map(section), log_end);
+        assert_eq!(fetched.gap_limits(), Some(GapLimitsField { known: 0, inherited: 0 }));
+        let Some(Records::Bytes(first)) = fetched.records else { panic!("the response has no records") };
+        let records = [first, later.concat().into()].concat();
+        Batches::stored(&records).map(|batch| batch.unwrap().base_offset()).collect()
+    }
+
+    #[test]
+    fn records_end_before_the_first_section_that_has_failed() {
+        for log_end in 0..6 {
+            assert_eq!(offsets(None, log_end), Vec::from_iter(log_end..6));
+            for failed in 0..3 {
+                assert_eq!(offsets(Some(failed), log_end), Vec::from_iter(log_end..2 * failed));
+            }
+        }
     }
 }

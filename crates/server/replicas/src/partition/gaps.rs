@@ -27,8 +27,8 @@ pub fn explained(log: &Log, directory: Option<&LogDirectory>) -> Result<GapLimit
 }
 
 impl Partition {
-    /// The limits that go with the records from this offset on. New records without gaps need none, which keeps the
-    /// field out of nearly all responses, unless a follower would then take any gap.
+    /// The limits that go with the records from this offset on. They are omitted where a follower assumes no gap
+    /// either (`assumed_limits`), which keeps the field out of nearly all responses.
     pub fn gap_limits_from(&self, offset: Offset) -> Option<GapLimits> {
         let limits = self.log.gap_limits().ok()?;
         let log_end = self.log_end();
@@ -62,16 +62,14 @@ impl Partition {
         Ok(())
     }
 
-    /// The limits for a gap from a leader that sends none. Its topic may have been compacted at any time, so the gap is
-    /// taken, and then compared with the other replicas.
+    /// The limits for a gap in a response that has none, as from Apache Kafka. `None` if the log cannot have the gap.
     fn assumed_limits(&self, gap: &Range<Offset>, high_watermark: Offset) -> Option<GapLimits> {
-        let end = gap.end.max(high_watermark);
-        // Compaction stays below the high watermark, and only a mirror appends gaps above it.
-        let is_flipped_bit = gap.end > high_watermark && (gap.start ^ gap.end).count_ones() == 1;
         if self.expects_gaps() {
-            Some(GapLimits { known: end, inherited: 0 })
-        } else {
-            (!is_flipped_bit).then_some(GapLimits { known: 0, inherited: end })
+            // A mirror appends gaps above the high watermark. After a restart, those of compaction can be above it too.
+            return Some(GapLimits { known: gap.end.max(high_watermark), inherited: 0 });
         }
+        // The topic may have been compacted earlier, but only below the high watermark. Such a gap is accepted, and
+        // then compared with the other replicas.
+        (gap.end <= high_watermark).then_some(GapLimits { known: 0, inherited: high_watermark })
     }
 }

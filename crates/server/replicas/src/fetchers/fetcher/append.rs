@@ -36,12 +36,14 @@ impl Fetcher {
                 let key = (topic.topic_id, fetched.partition_index);
                 let Some(followed) = self.partitions.get(&key).cloned() else { continue };
                 let stored_end = referrals.get(&key).map_or(NO_OFFSET, |referral| referral.stored_end);
+                let later_sections = resolved.later_sections.remove(&key);
+                let is_downloaded = later_sections.is_some();
 
                 let result = match ErrorCode::from_code(fetched.error_code) {
                     ErrorCode::None => {
                         let mut result = self.append_unless_moved(&key, &followed, &fetched, stored_end);
                         time_slice.spend(*result.as_ref().unwrap_or(&0)).await;
-                        for section in resolved.later_sections.remove(&key).unwrap_or_default() {
+                        for section in later_sections.unwrap_or_default() {
                             let Ok(bytes) = result else { break };
                             time_slice.spend(section.len()).await;
                             fetched.records = Some(Records::Bytes(section));
@@ -54,6 +56,9 @@ impl Fetcher {
                     ErrorCode::OffsetMovedToTieredStorage => self.skip_remote(&key, &followed).map(|()| 0),
                     code => Err(PartitionError::Leader(code)),
                 };
+                if is_downloaded && matches!(result, Err(PartitionError::Gap { .. })) {
+                    self.reject_download();
+                }
                 self.note_partition(&mut appended, key, followed, fetched.high_watermark, result);
             }
         }

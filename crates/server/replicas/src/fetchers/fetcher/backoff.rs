@@ -1,7 +1,8 @@
 //! What a fetcher does after an error: of the connection, which delays all partitions, or of one partition.
 
 use conditions::table::logs::{LEADER_UNREACHABLE, REPLICA_STUCK};
-use types::ErrorCode;
+use storage::StorageError;
+use types::{ErrorCode, Offset};
 
 use super::Fetcher;
 use crate::fetchers::{Followed, Key};
@@ -17,9 +18,24 @@ pub(super) enum PartitionError {
     #[error("the leader returned {0}")]
     Leader(ErrorCode),
     #[error(transparent)]
-    Local(#[from] AppendError),
+    Local(AppendError),
     #[error("the fetched records do not start at this replica's log end offset")]
     NoProgress,
+    #[error("the fetched records lack offsets {first} to {last}, where the leader's log cannot have a gap")]
+    Gap { first: Offset, last: Offset },
+}
+
+impl From<AppendError> for PartitionError {
+    fn from(error: AppendError) -> PartitionError {
+        match error {
+            AppendError::Storage(StorageError::UnexpectedOffset { first, last, log_end })
+                if log_end < first && (first..Offset::MAX - 1).contains(&last) =>
+            {
+                PartitionError::Gap { first: log_end, last: first - 1 }
+            }
+            error => PartitionError::Local(error),
+        }
+    }
 }
 
 impl Fetcher {
@@ -46,6 +62,9 @@ impl Fetcher {
     pub(super) fn delay_partition(&mut self, key: Key, (partition, epoch): &Followed, error: &PartitionError) {
         let now = self.parts.clock.monotonic();
         let errors = self.session.delay(&key, partition.position(*epoch), self.parts.options.max_backoff, now);
+        if errors < ERRORS_BEFORE_CONDITION && matches!(error, PartitionError::Gap { .. }) {
+            tracing::warn!(target: "replication", %partition, leader = self.leader, %error, "fetching records again");
+        }
         if errors < ERRORS_BEFORE_CONDITION {
             return;
         }
@@ -55,6 +74,10 @@ impl Fetcher {
                 "; this broker's principal needs ClusterAction"
             }
             PartitionError::Leader(ErrorCode::OffsetMovedToTieredStorage) => "; run `vltava store check` here",
+            PartitionError::Gap { .. } => {
+                "; run `vltava log verify` on the leader's log. If Apache Kafka leads a formerly compacted topic, lower \
+                 min.insync.replicas until its high watermark has passed the gap"
+            }
             _ => "",
         };
         let condition = REPLICA_STUCK.because(format_args!("fetching from broker {}: {error}{hint}", self.leader));

@@ -42,4 +42,14 @@ impl Fetcher {
         }
         Downloaded { response, referrals, resolved }
     }
+
+    /// A log has rejected downloaded records. The same objects would fail again, so the leader sends the next ones.
+    pub(super) fn reject_download(&mut self) {
+        let Some(downloads) = &self.parts.downloads else { return };
+        let now = self.parts.clock.monotonic();
+        // A download counts once, also if it has failed in other ways or for other partitions.
+        downloads.failures.add(u64::from(now >= self.direct_until));
+        self.direct_until = now + DIRECT_AFTER_FAILURE;
+        self.download.caught_up_at = None;
+    }
 }

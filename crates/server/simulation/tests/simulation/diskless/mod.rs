@@ -11,6 +11,7 @@
 
 mod conditions;
 mod denied;
+mod downloads;
 mod losses;
 mod ownership;
 mod replication;

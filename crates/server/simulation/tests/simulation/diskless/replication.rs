@@ -22,7 +22,7 @@ pub(super) fn diskless(configs: &'static [(&str, &str)]) -> World {
 
 impl World {
     /// The record bytes that `A` has sent to followers.
-    fn direct_bytes(&self) -> u64 {
+    pub(super) fn direct_bytes(&self) -> u64 {
         self.machine(A).node().unwrap().metrics.replication.bytes_out.value()
     }
 

@@ -151,6 +151,23 @@ fn follower_takes_no_gap_that_its_leader_cannot_have() {
     // Apache Kafka sends no limits.
     assert_eq!([append(6 | 1 << 20, None), append(9, None)], [false, true]);
     assert_eq!(replica.take_inherited_gap(), Some(6));
+    // Without limits, a gap must end at or below the high watermark.
+    assert_eq!([append(101, None), append(100, None), append(104, None)], [false, true, false]);
+    assert_eq!(replica.log_end(), 101);
+}
+
+#[test]
+fn follower_of_a_compacted_topic_accepts_the_gaps_of_apache_kafka_above_the_high_watermark() {
+    let world = cluster(&without_scan(), &[A, B], COMPACTED);
+    let replica = world.replica(B).unwrap();
+    let machine = world.machine(B);
+    let _node = world.executor.enter(machine.owner);
+    let mut records = batch("value").to_vec();
+    batch::set_base_offset(&mut records, 7);
+
+    let directory = machine.node().unwrap().directories.at(0).unwrap();
+    replica.append_fetched(replica.leader_epoch(), directory, &records.into(), &Default::default()).unwrap();
+    assert_eq!((replica.log_end(), replica.take_inherited_gap()), (8, None));
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use batch::Batches;
+use replicas::partition::Partition;
 use storage::{Isolation, Log};
 use types::{LeaderEpoch, Offset};
 
@@ -16,6 +17,10 @@ pub(super) struct Committed {
     batches: BTreeMap<Offset, (LeaderEpoch, u32)>,
     /// Batches that were gone from a replica before they could be compared end here at the latest.
     unseen_end: Offset,
+    /// A leader had gaps up to this offset, which its followers may copy.
+    gaps_end: Offset,
+    /// The topic is or was compacted, so each replica has gaps of its own.
+    was_compacted: bool,
     pub(super) end: Offset,
     /// The leaders from this epoch on must have everything before `end`.
     pub(super) epoch: LeaderEpoch,
@@ -39,10 +44,29 @@ impl Committed {
         (known ^ found).count_ones() <= u32::from(self.may_have_flipped_epoch)
     }
 
-    /// Compares the batches in a range of one replica with the known ones, and adds the new ones.
-    pub(super) fn compare(&mut self, log: &Log, range: Range<Offset>, epoch: LeaderEpoch) -> Result<(), String> {
+    /// A follower has only the gaps of compaction, those that it has recorded as known, and those that a leader had.
+    pub(super) fn check_gap(&mut self, replica: &Partition, gap: Range<Offset>) -> Result<(), String> {
+        if replica.is_leader() {
+            self.gaps_end = self.gaps_end.max(gap.end);
+        }
+        // The gaps of a corrupt leader are not seen.
+        let is_explained = gap.end <= self.gaps_end || self.was_compacted || self.may_have_flipped_epoch;
+        if is_explained || gap.end <= replica.log().gap_limits().map_err(|error| error.to_string())?.known {
+            return Ok(());
+        }
+        Err(format!("the committed offsets {gap:?} are missing"))
+    }
+
+    /// Compares the batches in a range of one replica with the known ones, and adds the new ones. Returns the gaps.
+    pub(super) fn compare(
+        &mut self,
+        log: &Log,
+        range: Range<Offset>,
+        epoch: LeaderEpoch,
+    ) -> Result<Vec<Range<Offset>>, String> {
         // Compaction removes batches, and records from batches.
         let is_compacted = log.options().compact;
+        self.was_compacted |= is_compacted;
         let mut offset = range.start.max(log.local_start_offset());
         if offset > self.end {
             self.unseen_end = offset;
@@ -51,12 +75,18 @@ impl Committed {
         if !epochs.is_sorted_by(|a, b| a.epoch < b.epoch && a.start_offset < b.start_offset) {
             violated(format!("P6: the epochs of {} do not increase: {epochs:?}", log.partition()));
         }
+        let mut gaps = Vec::new();
+        let mut expected = offset;
         while offset < range.end {
             let read = log.read(offset, 1 << 20, true, Isolation::LogEnd).map_err(|error| error.to_string())?;
             let Some(slice) = read.slice else { return Err(format!("no batch holds offset {offset}")) };
             let bytes = slice.read().map_err(|error| error.to_string())?;
             for batch in Batches::new(&bytes).map_while(Result::ok).take_while(|it| it.last_offset() < range.end) {
                 let (base, found) = (batch.base_offset(), (batch.leader_epoch(), batch.crc()));
+                if base > expected {
+                    gaps.push(expected..base);
+                }
+                expected = batch.next_offset();
                 match self.batches.get(&base) {
                     Some(known) if self.is_same_epoch(known.0, found.0) && (is_compacted || known.1 == found.1) => {}
                     None if base >= self.end || base < self.unseen_end || is_compacted => {
@@ -77,6 +107,6 @@ impl Committed {
             }
             offset = read.next_offset;
         }
-        Ok(())
+        Ok(gaps)
     }
 }

@@ -14,7 +14,7 @@
 //! | C3 | a fenced broker leads nothing |
 //! | C5 | the leader is in the ISR, the ISR is among the replicas, and a broker holds only the replicas assigned to it |
 //! | P1 | a new leader has all committed records, and so has every member of the ISR or of a proposed ISR |
-//! | P2 | a committed batch is the same on all replicas and never changes |
+//! | P2 | a committed batch is the same on all replicas and never changes, and no follower skips one |
 //! | P3 | a leader's high watermark never decreases within its epoch |
 //! | P5 | no replica truncates committed records |
 //! | P6 | a log's leader epochs and their start offsets increase, and agree with its batches, also after a restart |

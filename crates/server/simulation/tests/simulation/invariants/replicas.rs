@@ -164,7 +164,10 @@ impl Replicas {
         };
         let committed = self.committed.entry(key_of(&partition)).or_default();
         committed.may_have_flipped_epoch |= !self.corrupt.is_empty();
-        if let Err(error) = committed.compare(partition.log(), seen.compared..end, epoch) {
+        let gaps = committed.compare(partition.log(), seen.compared..end, epoch);
+        if let Err(error) =
+            gaps.and_then(|gaps| gaps.into_iter().try_for_each(|gap| committed.check_gap(&partition, gap)))
+        {
             violated(format!("P2: in {partition} on broker {id}, {error}"));
         }
         seen.compared = end;

@@ -1,0 +1,59 @@
+//! Followers' downloads that fail halfway.
+
+use std::time::Duration;
+
+use store::Faults;
+use types::ErrorCode;
+
+use super::DISKLESS;
+use super::replication::diskless;
+use crate::scenarios::{A, B, C, WAIT_MS};
+use crate::world::World;
+
+/// Each gets a WAL object of its own.
+const VALUES: [&str; 6] = ["first", "second", "third", "fourth", "fifth", "sixth"];
+
+/// Several WAL objects are uploaded during one GET, so the next download has all of them.
+fn slow_gets() -> Faults {
+    Faults { get_delay: Duration::from_millis(1_200), ..Faults::latency() }
+}
+
+/// Sends one value in each upload interval, calls `meanwhile`, and waits for the acknowledgements.
+fn write_objects(world: &mut World, values: &[&str], meanwhile: impl FnOnce(&World)) {
+    let mut responses = Vec::new();
+    for value in values {
+        responses.push(world.begin(world.send(A, value)));
+        world.run_for(260);
+    }
+    meanwhile(world);
+    for response in responses {
+        assert_eq!(world.finish(&response), Some(ErrorCode::None));
+    }
+}
+
+#[test]
+fn acknowledged_records_outlive_their_leader_after_a_download_has_failed_halfway() {
+    // The followers download the third object alone, and then the last three together.
+    for failing in 3..VALUES.len() {
+        let mut world = diskless(DISKLESS);
+        world.write(A, VALUES[1]);
+        world.run_for(500);
+        let direct = world.direct_bytes();
+
+        world.bucket.set_faults(slow_gets());
+        write_objects(&mut world, &VALUES[2..], |world| world.bucket.remove(&world.wal_objects()[failing]));
+        world.bucket.set_faults(Faults::latency());
+        assert!(world.direct_bytes() > direct, "no download has failed");
+        for follower in [B, C] {
+            let limits = world.replica(follower).unwrap().log().gap_limits().unwrap();
+            assert_eq!(limits.end(), 0, "broker {follower} has taken a gap");
+        }
+
+        world.kill(A);
+        world.await_leadership(B);
+        world.wait_for("the records are not committed again", WAIT_MS, |world| {
+            world.replica(B).is_some_and(|it| it.high_watermark() == it.log_end())
+        });
+        assert_eq!(world.values(), VALUES);
+    }
+}
