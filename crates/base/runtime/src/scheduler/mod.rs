@@ -3,6 +3,7 @@
 #[cfg(target_os = "linux")]
 mod polling;
 mod runtimes;
+mod watchdog;
 
 use std::io;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 
 pub use self::runtimes::{Runtimes, all_runtimes, next_runtime, worker_count};
+pub use self::watchdog::watch_write;
 
 /// Lets another worker run the task that this thread woke most recently. Call it before work that may be slow.
 ///
@@ -24,12 +26,23 @@ pub fn share_woken_task() {
     }
 }
 
+/// Wakes an idle worker of this runtime. It takes over the sockets and the queued tasks of one that is blocked.
+pub fn wake_worker(runtime: &Handle) {
+    // A queued task has woken one already. While all workers are blocked, further tasks would only pile up.
+    if runtime.metrics().global_queue_depth() == 0 {
+        runtime.spawn(async {});
+    }
+}
+
 /// Builds a single runtime with at most `max_workers` threads, unless `TOKIO_WORKER_THREADS` sets the number.
 ///
 /// On Linux, one thread busy-polls while events arrive less than `poll` apart. Zero disables busy polling. No other
 /// thread may open or close files during this call.
 pub fn serving_threads(name: &str, max_workers: usize, poll: Duration) -> io::Result<Runtime> {
-    let mut builder = Builder::new_multi_thread();
+    build_single(Builder::new_multi_thread(), name, max_workers, poll)
+}
+
+fn build_single(mut builder: Builder, name: &str, max_workers: usize, poll: Duration) -> io::Result<Runtime> {
     builder.enable_all().thread_name(name);
     if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
         builder.worker_threads(default_workers(max_workers));

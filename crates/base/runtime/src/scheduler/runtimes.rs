@@ -16,7 +16,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle, Runtime};
 
-use super::{default_workers, serving_threads};
+use super::watchdog::{Watchdog, Writes};
+use super::{build_single, default_workers};
 use crate::host::raise_open_file_limit;
 
 /// Workers steal tasks only within their runtime, so a busy or blocked worker needs other workers in the same runtime.
@@ -47,10 +48,11 @@ pub struct Runtimes {
     others: Vec<Runtime>,
     /// Keeps the entry in [`NODES`] alive.
     _handles: Option<Arc<Handles>>,
+    _watchdog: Watchdog,
 }
 
 impl Runtimes {
-    /// Starts the workers that [`serving_threads`] would start, with one runtime for every four of them.
+    /// Starts the workers that [`super::serving_threads`] would start, with one runtime for every four of them.
     ///
     /// With busy polling there is only one runtime, because each runtime would need its own core to poll.
     pub fn start(name: &str, max_workers: usize, poll: Duration) -> io::Result<Runtimes> {
@@ -63,27 +65,37 @@ impl Runtimes {
         let is_polling = cfg!(target_os = "linux") && !poll.is_zero();
 
         if count == 1 || is_polling {
-            let first = serving_threads(name, max_workers, poll)?;
-            return Ok(Runtimes { first, others: Vec::new(), _handles: None });
+            let mut builder = Builder::new_multi_thread();
+            // On a small node, all workers often write at once, and a handoff for the last would cost too much.
+            let writes = Writes::of(&mut builder, usize::MAX);
+            let first = build_single(builder, name, max_workers, poll)?;
+            let _watchdog = Watchdog::start(vec![(first.handle().clone(), writes)])?;
+            return Ok(Runtimes { first, others: Vec::new(), _handles: None, _watchdog });
         }
         Runtimes::start_multiple(name, workers, count)
     }
 
-    fn start_multiple(name: &str, workers: usize, count: usize) -> io::Result<Runtimes> {
+    /// Starts `count` runtimes with `workers` threads in total, whatever the machine has.
+    pub fn start_multiple(name: &str, workers: usize, count: usize) -> io::Result<Runtimes> {
         assert!((2..=workers).contains(&count), "{count} runtimes for {workers} workers");
 
-        let build = |index: usize| {
+        let mut watched = Vec::new();
+        let mut build = |index: usize| {
+            let own_workers = workers / count + usize::from(index < workers % count);
             let mut builder = Builder::new_multi_thread();
             builder.enable_all().thread_name(name);
-            builder.worker_threads(workers / count + usize::from(index < workers % count));
+            builder.worker_threads(own_workers);
             if index > 0 {
                 builder.thread_name(format!("{name}-{index}"));
                 builder.max_blocking_threads((BLOCKING_THREADS / count).max(MIN_BLOCKING_THREADS));
             }
-            builder.build()
+            // The workers of other runtimes cannot help this one, so writes never occupy all of its own.
+            let writes = Writes::of(&mut builder, own_workers - 1);
+            builder.build().inspect(|runtime| watched.push((runtime.handle().clone(), writes)))
         };
         let first = build(0)?;
         let others = (1..count).map(build).collect::<io::Result<Vec<_>>>()?;
+        let _watchdog = Watchdog::start(watched)?;
 
         let all = std::iter::once(&first).chain(&others).map(|runtime| runtime.handle().clone()).collect();
         let handles = Arc::new(Handles { all, assigned: AtomicU32::new(0) });
@@ -91,7 +103,7 @@ impl Runtimes {
         nodes.retain(|node| node.strong_count() > 0);
         nodes.push(Arc::downgrade(&handles));
 
-        Ok(Runtimes { first, others, _handles: Some(handles) })
+        Ok(Runtimes { first, others, _handles: Some(handles), _watchdog })
     }
 
     /// Runs a future on this thread. Its tasks run on the first runtime.
@@ -195,6 +207,50 @@ mod tests {
         assert!(unrelated.block_on(async { next_runtime() }).is_none());
         assert_eq!(unrelated.block_on(async { worker_count() }), 2);
         assert_eq!(worker_count(), 1);
+    }
+
+    /// Blocks `writers` tasks in a write, after the runtime's driver has woken them. A later timer must still expire.
+    fn runs_a_timer_during_blocked_writes(runtime: &Handle, writers: usize) {
+        let disk = Arc::new(Mutex::new(()));
+        let stall = disk.lock();
+        let (events, received) = std::sync::mpsc::channel();
+        let (blocked, all_blocked) = std::sync::mpsc::channel();
+        for _ in 0..writers {
+            let disk = disk.clone();
+            let blocked = blocked.clone();
+            runtime.spawn(async move {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+                crate::watch_write(|| {
+                    blocked.send(()).unwrap();
+                    drop(disk.lock());
+                });
+            });
+        }
+        (0..writers).for_each(|_| all_blocked.recv_timeout(Duration::from_secs(90)).expect("every write begins"));
+
+        // This thread registers the timer, so no task is spawned that would wake a worker.
+        struct Report(std::sync::mpsc::Sender<()>);
+        impl std::task::Wake for Report {
+            fn wake(self: Arc<Self>) {
+                self.0.send(()).unwrap();
+            }
+        }
+        let _entered = runtime.enter();
+        let waker = Arc::new(Report(events)).into();
+        let timer = std::pin::pin!(tokio::time::sleep(Duration::from_millis(20)));
+        if timer.poll(&mut std::task::Context::from_waker(&waker)).is_pending() {
+            received.recv_timeout(Duration::from_secs(90)).expect("a worker polls the driver");
+        }
+        drop(stall);
+    }
+
+    #[test]
+    fn blocked_writes_stop_no_runtime() {
+        let runtimes = Runtimes::start_multiple("test", 8, 2).unwrap();
+        for runtime in runtimes.block_on(async { all_runtimes() }) {
+            runs_a_timer_during_blocked_writes(&runtime, 1);
+            runs_a_timer_during_blocked_writes(&runtime, 12);
+        }
     }
 
     #[test]

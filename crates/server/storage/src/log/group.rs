@@ -127,7 +127,7 @@ impl Log {
         if self.is_slow() {
             return Disk::block_in_place(|| self.write_and_publish(open, options));
         }
-        self.write_and_publish(open, options)
+        runtime::watch_write(|| self.write_and_publish(open, options))
     }
 
     fn write_and_publish(&self, open: &mut OpenLog, options: &LogOptions) -> Result<(), StorageError> {

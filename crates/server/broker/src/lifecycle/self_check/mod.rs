@@ -20,6 +20,7 @@ use conditions::{Raiser, table};
 use controller::fitness::{Judge, Symptom};
 use metadata::ClusterImage;
 use replicas::partition::Diskless;
+use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio_util::sync::CancellationToken;
@@ -67,8 +68,7 @@ pub(super) async fn run(node: Arc<Node>, stop: CancellationToken) {
     tokio::join!(biased; isolated, stop.run_until_cancelled(on_workers(&node, &symptom)));
 }
 
-/// The part that takes the partitions' locks. Its wake-up also matters by itself: a worker that blocks on the disk may
-/// have been the one that polled the sockets, and the others sleep until a task wakes them.
+/// The part that takes the partitions' locks.
 async fn on_workers(node: &Node, symptom: &Notify) {
     loop {
         symptom.notified().await;
@@ -82,6 +82,7 @@ async fn on_workers(node: &Node, symptom: &Notify) {
 struct SelfCheck {
     node: Arc<Node>,
     symptom: Arc<Notify>,
+    runtimes: Vec<Handle>,
     judge: Judge,
     disks: Vec<DiskCheck>,
     store: StoreCheck,
@@ -105,6 +106,7 @@ impl SelfCheck {
     fn new(node: Arc<Node>, symptom: Arc<Notify>) -> SelfCheck {
         SelfCheck {
             symptom,
+            runtimes: if tasks::is_simulated() { Vec::new() } else { runtime::all_runtimes() },
             judge: Judge::new(node.fitness.timeout),
             disks: DiskCheck::all(&node),
             store: StoreCheck::default(),
@@ -167,6 +169,8 @@ impl SelfCheck {
         self.disconnect_clients(&image);
         if !symptoms.is_empty() {
             self.symptom.notify_one();
+            // A worker that blocks on the disk may have been the one that polled its runtime's sockets.
+            self.runtimes.iter().for_each(runtime::wake_worker);
         }
         let is_alert = !symptoms.is_empty() || !self.in_question.is_empty() || self.store.is_waiting();
         match (is_alert, is_alone) {

@@ -13,9 +13,9 @@ use wire::{create_topics_request, fetch_request, produce_request};
 use super::*;
 
 /// The last version of Produce and Fetch with topic names.
-const VERSION: i16 = 12;
+pub(super) const VERSION: i16 = 12;
 
-fn options(disk: Disk, set: &[(&str, &str)]) -> ServerOptions {
+pub(super) fn options(disk: Disk, set: &[(&str, &str)]) -> ServerOptions {
     let common = [
         ("listeners", "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0"),
         ("log.dirs", "/data"),
@@ -33,7 +33,7 @@ fn options(disk: Disk, set: &[(&str, &str)]) -> ServerOptions {
     ServerOptions { disk, formats_itself: true, ..ServerOptions::new(Settings::from_properties(&pairs).unwrap().0) }
 }
 
-async fn eventually(what: &str, holds: impl Fn() -> bool) {
+pub(super) async fn eventually(what: &str, holds: impl Fn() -> bool) {
     for _ in 0..6_000 {
         if holds() {
             return;
@@ -43,15 +43,15 @@ async fn eventually(what: &str, holds: impl Fn() -> bool) {
     panic!("timed out waiting until {what}");
 }
 
-async fn connect(server: &Server) -> TcpStream {
+pub(super) async fn connect(server: &Server) -> TcpStream {
     TcpStream::connect(server.address().unwrap()).await.unwrap()
 }
 
-async fn send<R: Request>(client: &mut TcpStream, version: i16, request: &R) {
+pub(super) async fn send<R: Request>(client: &mut TcpStream, version: i16, request: &R) {
     client.write_all(&frame::request_frame(1, None, version, request).unwrap().into_bytes().unwrap()).await.unwrap();
 }
 
-async fn ask<R: Request>(client: &mut TcpStream, version: i16, request: &R) -> R::Response {
+pub(super) async fn ask<R: Request>(client: &mut TcpStream, version: i16, request: &R) -> R::Response {
     send(client, version, request).await;
     let mut response = vec![0; client.read_u32().await.unwrap() as usize];
     client.read_exact(&mut response).await.unwrap();
@@ -59,8 +59,12 @@ async fn ask<R: Request>(client: &mut TcpStream, version: i16, request: &R) -> R
 }
 
 /// Creates the topic `t` with four partitions.
-async fn create_topic(leader: &Server, replicas: &[i32]) -> TcpStream {
-    let assignments = (0..4).map(|partition_index| create_topics_request::Assignment {
+pub(super) async fn create_topic(leader: &Server, replicas: &[i32]) -> TcpStream {
+    create_partitions(leader, replicas, 4).await
+}
+
+async fn create_partitions(leader: &Server, replicas: &[i32], count: i32) -> TcpStream {
+    let assignments = (0..count).map(|partition_index| create_topics_request::Assignment {
         partition_index,
         broker_ids: replicas.to_vec(),
         ..Default::default()
@@ -80,7 +84,7 @@ async fn create_topic(leader: &Server, replicas: &[i32]) -> TcpStream {
 }
 
 /// A batch with records of 4 KiB.
-fn records(count: usize, codec: Codec) -> Bytes {
+pub(super) fn records(count: usize, codec: Codec) -> Bytes {
     let mut builder = BatchBuilder::new(0).compression(Compression::new(codec));
     for _ in 0..count {
         builder.append(0, None, Some(&[7; 4096]), &[]);
@@ -88,11 +92,15 @@ fn records(count: usize, codec: Codec) -> Bytes {
     builder.build().unwrap()
 }
 
-async fn produce(client: &mut TcpStream, index: i32, acks: i16, records: Bytes) {
+pub(super) async fn produce(client: &mut TcpStream, index: i32, acks: i16, records: Bytes) {
+    let response = ask(client, VERSION, &produce_request(index, acks, records)).await;
+    assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+}
+
+fn produce_request(index: i32, acks: i16, records: Bytes) -> ProduceRequest {
     let data = produce_request::PartitionData { index, records: Some(Records::Bytes(records)), ..Default::default() };
     let topic = produce_request::TopicData { name: "t".into(), partition_data: vec![data], ..Default::default() };
-    let request = ProduceRequest { acks, timeout_ms: 60_000, topic_data: vec![topic], ..Default::default() };
-    assert_eq!(ask(client, VERSION, &request).await.responses[0].partition_responses[0].error_code, 0);
+    ProduceRequest { acks, timeout_ms: 60_000, topic_data: vec![topic], ..Default::default() }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 32)]
@@ -185,4 +193,50 @@ fn a_blocked_follower_write_does_not_delay_the_partitions_of_other_fetchers() {
     });
     large.block_on(follower.stop()).unwrap();
     small.block_on(leader.stop()).unwrap();
+}
+
+/// Writes a record to partition 0 on each connection. There are enough of them for every runtime to have some.
+async fn produce_on_all(clients: &mut [TcpStream]) {
+    for client in clients {
+        let written = tasks::timeout(Duration::from_secs(60), produce(client, 0, 1, records(1, Codec::None))).await;
+        written.expect("a write to a partition that is not stalled gets its response");
+    }
+}
+
+/// The first blocked worker is the one that polled its runtime's sockets. The later writes outnumber the workers.
+#[test]
+fn stalled_writes_stop_none_of_several_runtimes() {
+    // The directories of these partitions contain `t-1`.
+    const STALLED: std::ops::Range<i32> = 10..20;
+    let runtimes = runtime::Runtimes::start_multiple("test", 6, 3).unwrap();
+    let disk = SimulatedDisk::new(0);
+    let start = Server::start(options(disk.disk(), &[("vltava.fitness.timeout.ms", "0")]));
+    let server = runtimes.block_on(start).unwrap();
+
+    // The clients have a runtime of their own, so that their wake-ups cannot help the node.
+    let clients = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    clients.block_on(async {
+        let mut others = vec![create_partitions(&server, &[server.node_id()], STALLED.end).await];
+        let mut victims = Vec::new();
+        for number in STALLED {
+            let mut victim = connect(&server).await;
+            produce(&mut victim, number, 1, records(1, Codec::None)).await;
+            victims.push(victim);
+            others.push(connect(&server).await);
+        }
+        produce_on_all(&mut others).await;
+
+        let release = Release(disk.clone());
+        disk.block_writes_to("t-1");
+        for (blocked, (number, victim)) in STALLED.zip(&mut victims).enumerate() {
+            send(victim, VERSION, &produce_request(number, 1, records(1, Codec::None))).await;
+            eventually("the write blocks", || disk.blocked_threads() > blocked).await;
+            produce_on_all(&mut others).await;
+        }
+        drop(release);
+        for victim in &mut victims {
+            assert!(victim.read_u32().await.unwrap() > 0, "the stalled write gets its response too");
+        }
+    });
+    runtimes.block_on(server.stop()).unwrap();
 }
