@@ -75,6 +75,9 @@ pub struct Listing {
     /// The value of `{file}` on the node that sends this listing, for the remedies of checks.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub file: String,
+    /// The log directories of the broker that sends this listing, for the checks of free space.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub disks: Vec<crate::DiskUse>,
 }
 
 /// The number of further conditions with one name.

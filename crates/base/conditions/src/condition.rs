@@ -86,6 +86,8 @@ pub struct Condition {
     pub subject: Subject,
     /// Why it holds.
     pub cause: String,
+    /// The template of the remedy. It is the row's, unless the raiser knows a better one.
+    pub remedy: &'static str,
     /// Further values for the row's placeholders.
     pub values: BTreeMap<String, String>,
     /// When it began, if that was before it is raised.
@@ -95,7 +97,14 @@ pub struct Condition {
 impl Condition {
     pub(crate) fn new(kind: &'static Kind, cause: &str) -> Condition {
         let cause = cause[..cause.floor_char_boundary(MAX_CAUSE_BYTES)].to_owned();
-        Condition { kind, subject: Subject::default(), cause, values: BTreeMap::new(), since_ms: None }
+        Condition {
+            kind,
+            subject: Subject::default(),
+            cause,
+            remedy: kind.remedy,
+            values: BTreeMap::new(),
+            since_ms: None,
+        }
     }
 
     /// The node that it is about. By default `{node}` is the node that raises it.
@@ -158,6 +167,11 @@ impl Condition {
         self
     }
 
+    /// Replaces the row's remedy, which covers all cases, with the one for this case.
+    pub fn remedy(self, remedy: &'static str) -> Condition {
+        Condition { remedy, ..self }
+    }
+
     /// Sets the start time of a condition that was stored.
     pub fn since(self, since_ms: TimestampMs) -> Condition {
         Condition { since_ms: Some(since_ms), ..self }
@@ -165,7 +179,7 @@ impl Condition {
 
     /// The row's placeholders that have no value.
     pub(crate) fn missing_values(&self) -> Vec<&'static str> {
-        let names = template::placeholders(self.kind.problem).chain(template::placeholders(self.kind.remedy));
+        let names = template::placeholders(self.kind.problem).chain(template::placeholders(self.remedy));
         names.filter(|name| self.value(name, "", Some(0)).is_none()).collect()
     }
 
@@ -190,8 +204,8 @@ impl Condition {
             since_ms,
             problem: self.problem(reporter, node),
             cause: self.cause.clone(),
-            remedy: template::render(self.kind.remedy, &values),
-            command: template::command(self.kind.remedy, &values),
+            remedy: template::render(self.remedy, &values),
+            command: template::command(self.remedy, &values),
             values: self.values.clone(),
             owner: None,
         }

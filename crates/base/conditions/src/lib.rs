@@ -12,6 +12,7 @@
 mod alerts;
 mod board;
 mod condition;
+mod disk_use;
 pub mod finding;
 mod generate;
 pub mod judgement;
@@ -27,6 +28,7 @@ mod template;
 pub use alerts::alert_rules;
 pub use board::{Conditions, Listing, MAX_PER_NAME, Unlisted};
 pub use condition::{Active, Condition, Subject};
+pub use disk_use::{DiskUse, Eviction};
 pub use generate::manual;
 pub use kind::{Clients, Kind, Severity, Source};
 pub use raiser::Raiser;

@@ -158,8 +158,12 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "The size limit for the copies of truncated records in each log directory. Half of it is reserved for records \
          that are known to have been committed."
     "vltava.disk.eviction.enable" Bool = Is("true"), Any, Medium, ClusterWide, Yes;
-        "Whether a broker whose disk runs short removes local segments that the object store has, the oldest first, \
+        "Whether a broker whose disk runs short removes local segments that the object store has, \
          whatever their local retention. Consumers then read those records from the store."
+    "vltava.disk.eviction.bytes" Long = Is("68719476736"), AtLeast(0), Medium, ReadOnly, Yes;
+        "The free disk space of a log directory below which the broker evicts segments. Writes continue in this space \
+         while the object store is down. Raised to twice the thresholds for the warning and for producers, and capped \
+         at 12 % of the disk."
     "vltava.disk.warn.bytes" Long = Is("4294967296"), AtLeast(0), Medium, ReadOnly, Yes;
         "The free disk space of a log directory below which the node logs a warning and reports it in the metrics. \
          Capped at a tenth of the disk."

@@ -52,7 +52,7 @@ impl Cause {
     pub fn remedy(self) -> &'static str {
         match self {
             Cause::HungDisk => "check the volume and the kernel log, and replace the disk if it does not recover",
-            Cause::FullDisk => "free disk space, enlarge the disk, or lower retention.bytes or retention.ms",
+            Cause::FullDisk => "enlarge the disk, or free space as `vltava cluster health` advises",
             Cause::StaleMetadata => {
                 "check the node's log, its metadata disk and its connection to the controllers, or restart it"
             }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use conditions::{Conditions, Raiser};
+use conditions::{Conditions, DiskUse, Raiser};
 use config::{Settings, key};
 use controller::detector::FailureDetector;
 use controller::fitness::Fitness;
@@ -109,6 +109,8 @@ pub struct Surveyed {
     pub rejections: Rejections,
     /// By the index of a log directory: the time until it is full, if it is filling.
     pub full_in: Mutex<Vec<Option<Duration>>>,
+    /// What the broker can free in each online log directory. The lock is never held during I/O.
+    pub disks: Mutex<Vec<DiskUse>>,
 }
 
 /// An internal topic that could not be created.
@@ -122,8 +124,13 @@ pub struct MissingTopic {
 impl Surveyed {
     pub fn new(conditions: &Conditions) -> Surveyed {
         let [logs, strays] = std::array::from_fn(|_| conditions.raiser());
-        let (missing_topics, rejections, full_in) = Default::default();
-        Surveyed { logs, strays, missing_topics, rejections, full_in }
+        let (missing_topics, rejections, full_in, disks) = Default::default();
+        Surveyed { logs, strays, missing_topics, rejections, full_in, disks }
+    }
+
+    /// What the broker can free in this log directory; `None` before the first survey.
+    pub fn disk(&self, path: &str) -> Option<DiskUse> {
+        self.disks.lock().iter().find(|disk| disk.path == path).cloned()
     }
 }
 

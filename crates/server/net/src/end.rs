@@ -17,6 +17,8 @@ pub(crate) enum End {
     Stalled,
     #[error("its unread responses held memory that other connections need")]
     UnreadResponses,
+    #[error("its unread responses kept deleted segments open on a disk that is nearly full")]
+    DeletedFiles,
     #[error("connections exceeded vltava.connection.memory.bytes, and this one was among the largest")]
     Evicted,
     #[error("the node reached its connection limit, and this connection had not authenticated")]

@@ -228,6 +228,7 @@ impl Listener {
             let end = match registration.eviction_cause() {
                 Some(EvictionCause::Memory) => End::Evicted,
                 Some(EvictionCause::Slots) => End::Displaced,
+                Some(EvictionCause::DiskSpace) => End::DeletedFiles,
                 None => end,
             };
             record_rejection(&end, &registration, &*service);
@@ -349,8 +350,8 @@ fn log_close(id: u64, peer: SocketAddr, end: End) {
             let error = tls_error.map_or_else(|| error.to_string(), tls::reason);
             info!(id, %peer, %error, left_out, "failed TLS handshake");
         }),
-        End::Evicted => EVICTED_LOG.log(since_start(), |left_out| {
-            warn!(id, %peer, reason = %End::Evicted, left_out, "closed a connection");
+        End::Evicted | End::DeletedFiles => EVICTED_LOG.log(since_start(), |left_out| {
+            warn!(id, %peer, reason = %end, left_out, "closed a connection");
         }),
         // `End::Rejected` is not among these, because the service has already logged its cause.
         End::Truncated | End::Stalled | End::UnreadResponses | End::Displaced | End::AuthenticationTimeout => {

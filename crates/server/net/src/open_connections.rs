@@ -11,6 +11,8 @@
 //!
 //! Connections from other nodes of the cluster are not evicted while they hold at most a quarter of the limit in total.
 
+mod files;
+
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -19,7 +21,7 @@ use std::sync::{Arc, OnceLock};
 
 use machine::limits::{self, Rejections};
 use parking_lot::Mutex;
-use runtime::{Account, Charge, Interrupter};
+use runtime::{Account, Charge, File, Interrupter};
 use tokio_util::sync::CancellationToken;
 
 /// Memory is counted in steps of this size, and released two steps at a time, so an ordinary request writes no shared
@@ -41,6 +43,8 @@ struct Shared {
     unauthenticated: AtomicUsize,
     /// The connections that are not evicted, by id. Newer connections have higher ids.
     entries: Mutex<HashMap<u64, Arc<Entry>>>,
+    /// The files of unread responses, by the id of their connection.
+    unsent_files: Mutex<HashMap<u64, Arc<[File]>>>,
 }
 
 #[derive(Debug)]
@@ -59,6 +63,7 @@ struct Entry {
 pub(crate) enum EvictionCause {
     Memory,
     Slots,
+    DiskSpace,
 }
 
 /// Keeps one connection in [`OpenConnections`]. It must outlive the memory that it accounts for.
@@ -79,6 +84,7 @@ impl OpenConnections {
             rejections: Rejections::default(),
             unauthenticated: AtomicUsize::new(0),
             entries: Mutex::default(),
+            unsent_files: Mutex::default(),
         }))
     }
 
@@ -302,6 +308,7 @@ impl Registration {
 
 impl Drop for Registration {
     fn drop(&mut self) {
+        self.set_unsent_files(Vec::new());
         let shared = &self.all.0;
         shared
             .unauthenticated

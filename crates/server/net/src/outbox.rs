@@ -10,7 +10,7 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use runtime::{FileSlice, socket};
+use runtime::{File, FileSlice, socket};
 
 use crate::Segment;
 use crate::read_ahead::{Load, ReadAhead, load};
@@ -156,6 +156,24 @@ impl Outbox {
     /// The memory that the unsent segments take.
     pub(crate) fn memory(&self) -> usize {
         self.memory + self.segments.len() * size_of::<Segment>()
+    }
+
+    /// Whether an unsent segment keeps a file open.
+    pub(crate) fn has_files(&self) -> bool {
+        self.slices > 0
+    }
+
+    /// Whether the next segment is still being read from the disk.
+    pub(crate) fn is_loading(&self) -> bool {
+        self.pending_load.is_some()
+    }
+
+    /// The files that the unsent segments keep open.
+    pub(crate) fn files(&self) -> impl Iterator<Item = &File> {
+        self.segments.iter().filter_map(|segment| match segment {
+            Segment::File(slice) => Some(&slice.file),
+            Segment::Bytes(_) => None,
+        })
     }
 
     /// The bytes that the socket has accepted since the connection was opened.

@@ -163,14 +163,17 @@ fn disk(
         }
     };
     let (free, total) = (directory.usable_bytes?, directory.total_bytes?);
-    let (severity, check, state) = match free.checked_div(total / 100)? {
+    let disk_use = snapshot.disk_use(id, path);
+    let evictable = disk_use.map_or(0, |it| it.evictable_bytes());
+    let (severity, check, state) = match free.saturating_add(evictable).checked_div(total / 100)? {
         ..FULL_DISK_PERCENT if free < FULL_DISK_BYTES => (Severity::Error, "disk-full", "full"),
         ..LOW_DISK_PERCENT => (Severity::Warning, "disk-low", "nearly full"),
         _ => return None,
     };
+    let cause = format!("{} of {} are free", (style.size)(free), (style.size)(total));
     let finding = Finding::new(severity, check, format!("log directory {path} of broker {id} is {state}"))
-        .cause(format!("{} of {} are free", (style.size)(free), (style.size)(total)))
-        .remedy(remedies::full_disk(snapshot, id));
+        .cause(disk_use.map(|it| it.explain(&cause)).unwrap_or(cause))
+        .remedy(remedies::full_disk(snapshot, id, path));
     Some(finding.nodes([id]))
 }
 
@@ -359,6 +362,21 @@ mod tests {
         let failed = AdminError::Refused { code: ErrorCode::KafkaStorageError, message: None };
         snapshot.brokers.get_mut(&1).unwrap().directories.insert("/d".to_owned(), Err(failed));
         assert_eq!(checks(&snapshot), ["disk-full", "disk-low", "disk-low", "disk-failed"]);
+    }
+
+    #[test]
+    fn evictable_segments_count_as_free_while_the_store_works() {
+        use conditions::{DiskUse, Eviction};
+        let mut snapshot = Snapshot::example(1, &[]);
+        snapshot.add_disk(1, "/a", 3);
+        let mut remedies = |eviction, stored_bytes| {
+            let disk = DiskUse { path: "/a".to_owned(), eviction, stored_bytes, ..DiskUse::default() };
+            snapshot.disks.insert(1, vec![disk]);
+            findings(&snapshot).into_iter().map(|it| it.remedy.contains("retention")).collect::<Vec<_>>()
+        };
+        assert!(remedies(Eviction::Working, 7 << 30).is_empty());
+        assert_eq!(remedies(Eviction::Working, 6 << 30), [false]);
+        assert_eq!(remedies(Eviction::Failing, 7 << 30), [true]);
     }
 
     #[test]

@@ -7,6 +7,7 @@ pub use conditions::finding::findings;
 use conditions::{
     Active, Conditions, Listing, MAX_REPORT_BYTES, Owner, REPORT_INTERVAL, Report, Subject, Unlisted, table,
 };
+pub use conditions::{DiskUse, Eviction};
 use types::{ErrorCode, NodeId, SharedSort};
 use vltava_client::{Admin, AdminError};
 use wire::{DescribeActivityRequest, DescribeActivityResponse};
@@ -33,6 +34,13 @@ pub fn listing(response: &DescribeActivityResponse) -> Option<Listing> {
 pub fn files<'r>(responses: impl Iterator<Item = (NodeId, &'r DescribeActivityResponse)>) -> BTreeMap<NodeId, String> {
     let named = responses.filter_map(|(id, response)| Some((id, listing(response)?.file)));
     named.filter(|(_, file)| file.starts_with('/')).collect()
+}
+
+/// What the brokers can free in their log directories. Apache Kafka and earlier versions report nothing.
+pub fn disks<'r>(
+    responses: impl Iterator<Item = (NodeId, &'r DescribeActivityResponse)>,
+) -> BTreeMap<NodeId, Vec<DiskUse>> {
+    responses.filter_map(|(id, response)| Some((id, listing(response)?.disks))).collect()
 }
 
 /// The conditions of several brokers: errors first, then the oldest. A service may have reported to two of them.
@@ -88,6 +96,10 @@ pub fn without_duplicates(findings: Vec<Finding>) -> Vec<Finding> {
             Some(check) => {
                 // Only the node knows the path of its configuration file.
                 if check.check == table::nodes::DENIED_STORE.name {
+                    check.remedy = finding.remedy;
+                } else if check.check == table::nodes::FULL_DISK.name {
+                    // It also knows what fills its disk, and whether its object store works.
+                    check.cause = finding.cause;
                     check.remedy = finding.remedy;
                 }
                 check.conditions.extend(finding.conditions);
@@ -172,5 +184,11 @@ mod tests {
         let expected =
             [("store-lost", Some(7)), ("no-quorum", None), ("hung-disk", Some(7)), ("diskless-backlog", Some(7))];
         assert_eq!(found, expected);
+    }
+
+    #[test]
+    fn unknown_state_of_a_later_version_makes_nothing_evictable() {
+        let read: DiskUse = serde_json::from_str(r#"{"eviction": "new", "stored_bytes": 7}"#).unwrap();
+        assert_eq!((read.stored_bytes, read.evictable_bytes()), (7, 0));
     }
 }

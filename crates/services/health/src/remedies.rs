@@ -79,8 +79,8 @@ pub(crate) fn failed_disk(snapshot: &Snapshot, id: NodeId) -> String {
     )
 }
 
-pub(crate) fn full_disk(snapshot: &Snapshot, id: NodeId) -> String {
-    let remedy = FREE_SPACE.to_owned();
+pub(crate) fn full_disk(snapshot: &Snapshot, id: NodeId, path: &str) -> String {
+    let remedy = snapshot.disk_use(id, path).map_or(FREE_SPACE, |it| it.remedy()).to_owned();
     let brokers = snapshot.alive().len();
     let can_move = snapshot.partitions.iter().any(|it| it.replicas.contains(&id) && it.replicas.len() < brokers);
     match can_move && can_rebalance(snapshot) {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use conditions::DiskUse;
 use types::{ErrorCode, NodeId, TopicPartition};
 use vltava_client::{
     Admin, AdminError, ConfigEntry, ConfigResource, DescribeConfigs, Each, LogDir, Reassignment, TopicDescription,
@@ -17,6 +18,8 @@ use crate::{ReadError, Style};
 
 /// A broker that accepts no connection within this time counts as unreachable.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Eviction keeps up to 14 % of a disk free, and one large segment can add to that.
+const FILLED_DISK_DIVISOR: u64 = 5;
 /// Limits the size of a DescribeConfigs response.
 const TOPICS_PER_REQUEST: usize = 500;
 /// The topic setting for tiered storage.
@@ -137,6 +140,8 @@ pub struct Snapshot {
     pub unfit: Unfit,
     /// The configuration files of the brokers that have reported theirs.
     pub files: BTreeMap<NodeId, String>,
+    /// What the brokers can free by themselves. It is read only if a disk is nearly filled.
+    pub disks: BTreeMap<NodeId, Vec<DiskUse>>,
     /// The partitions of all topics.
     pub partitions: Vec<Partition>,
     /// The number of further partitions, whose topics the caller may not describe. Apache Kafka does not report it.
@@ -343,7 +348,20 @@ impl Snapshot {
         for (id, directories) in admin.describe_log_dirs_of(self.alive(), partitions).await {
             self.store(id, directories, style, |broker| &mut broker.directories)?;
         }
+
+        let is_filled = |it: &LogDir| it.usable_bytes < it.total_bytes.map(|total| total / FILLED_DISK_DIVISOR);
+        // A plan compares the brokers, so it needs the figures of all.
+        if self.brokers.values().any(|broker| broker.directories.values().flatten().any(is_filled)) {
+            let request = request_listing(DescribeActivityRequest::default());
+            let reports = admin.within(PROBE_TIMEOUT).describe_activity(&self.alive(), &request).await;
+            self.disks = crate::conditions::disks(reports.iter().filter_map(|(id, it)| Some((*id, it.as_ref().ok()?))));
+        }
         Ok(())
+    }
+
+    /// What a broker can free in this log directory, if it has reported that.
+    pub fn disk_use(&self, id: NodeId, path: &str) -> Option<&DiskUse> {
+        self.disks.get(&id)?.iter().find(|disk| disk.path == path)
     }
 
     /// Stores a broker's response. A rejected request fails the command, and a missing response marks the broker.
@@ -386,14 +404,18 @@ pub fn throttled_topics(snapshot: &Snapshot) -> BTreeSet<String> {
     snapshot.topic_configs.iter().filter(|(_, configs)| has_list(configs)).map(|(topic, _)| topic.clone()).collect()
 }
 
+/// The listing is needed only for its file and its disks, so the filter matches no condition.
+fn request_listing(request: DescribeActivityRequest) -> DescribeActivityRequest {
+    let no_subject = conditions::Subject { node: Some(types::NO_NODE), ..Default::default() };
+    crate::conditions::request(request, &no_subject)
+}
+
 /// Lists the brokers and connects to each: a broker that has just died stays unfenced until its session times out.
 async fn read_brokers(admin: &Admin, style: Style) -> Result<Snapshot, AdminError> {
     let Snapshot { cluster_id, mut brokers, .. } = list_brokers(admin).await?;
     let admin = admin.within(PROBE_TIMEOUT);
     let listed: Vec<NodeId> = brokers.iter().filter(|(_, it)| it.liveness == Liveness::Alive).map(|it| *it.0).collect();
-    // The listing is needed only for its file, so the filter matches no condition.
-    let no_subject = conditions::Subject { node: Some(types::NO_NODE), ..Default::default() };
-    let request = crate::conditions::request(fitness::request(DescribeActivityRequest::default()), &no_subject);
+    let request = request_listing(fitness::request(DescribeActivityRequest::default()));
     let (probes, reports) = tokio::join!(admin.api_versions(), admin.describe_activity(&listed, &request));
     let probes = probes?;
     let responses = || reports.iter().filter_map(|(id, response)| Some((*id, response.as_ref().ok()?)));

@@ -35,7 +35,7 @@ pub fn planner_input(snapshot: &Snapshot, placement: &Placement) -> (Vec<plan::B
             true if placement.exclude.contains(&id) => State::Excluded,
             true => State::Available,
         };
-        let disks = free_space(broker);
+        let disks = free_space(snapshot, id, broker);
         let total = disks.iter().copied().fold(0, u64::saturating_add);
         let free_bytes = total.saturating_sub(incoming.get(&id).copied().unwrap_or(0));
         let disk_bytes = disks.into_iter().max().unwrap_or(0);
@@ -67,14 +67,24 @@ fn adding(partition: &Partition) -> impl Iterator<Item = &NodeId> {
     partition.reassignment.iter().flat_map(|it| &it.adding)
 }
 
-/// Each disk's free space above the reserve. It is unlimited if the broker does not report it.
-fn free_space(broker: &Broker) -> Vec<u64> {
-    let open = broker.directories.values().flatten().filter(|it| !it.is_cordoned);
-    let disks: Option<Vec<(u64, u64)>> = open.map(|it| it.total_bytes.zip(it.usable_bytes)).collect();
-    let Some(mut disks) = disks.filter(|_| !broker.directories.is_empty()) else { return vec![u64::MAX] };
+/// Each disk's free and evictable space above the reserve. It is unlimited if the broker does not report it.
+fn free_space(snapshot: &Snapshot, id: NodeId, broker: &Broker) -> Vec<u64> {
+    let mut disks = Vec::new();
+    for (path, directory) in &broker.directories {
+        let Some(directory) = directory.as_ref().ok().filter(|it| !it.is_cordoned) else { continue };
+        let Some((total, free)) = directory.total_bytes.zip(directory.usable_bytes) else { return vec![u64::MAX] };
+        disks.push((total, free, snapshot.disk_use(id, path).map_or(0, |it| it.evictable_bytes())));
+    }
+    if broker.directories.is_empty() {
+        return vec![u64::MAX];
+    }
+
     disks.sort_unstable();
     disks.dedup_by(|next, kept| next.0 == kept.0 && next.1 - kept.1 < SAME_DISK_BYTES);
-    disks.iter().map(|(total, free)| free.saturating_sub(total / 100 * RESERVE_PERCENT)).collect()
+    let usable = |&(total, free, evictable): &(u64, u64, u64)| {
+        free.saturating_add(evictable).saturating_sub(total / 100 * RESERVE_PERCENT)
+    };
+    disks.iter().map(usable).collect()
 }
 
 /// A run waits for the reassignments in progress, so it cannot start while one of them can never finish.
@@ -198,6 +208,16 @@ mod tests {
         let found = drain_findings(&cluster([24, 24]));
         assert_eq!((found[0].check, found[0].partitions.len()), ("no-space", 1));
         assert!(found[0].cause.contains("19 GiB"), "{found:?}");
+    }
+
+    #[test]
+    fn evictable_segments_count_as_free_space() {
+        use health::conditions::{DiskUse, Eviction};
+        let mut snapshot = cluster([3, 0]);
+        let disk =
+            DiskUse { path: "/a".into(), eviction: Eviction::Working, stored_bytes: 23 << 30, ..DiskUse::default() };
+        snapshot.disks.insert(2, vec![disk]);
+        assert!(drain_findings(&snapshot).is_empty());
     }
 
     #[test]

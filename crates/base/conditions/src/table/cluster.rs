@@ -7,8 +7,8 @@ use crate::Source::Cluster;
 /// What to do about a disk that is full or nearly full. A rebalance is no remedy where every broker has a replica of
 /// each partition.
 pub const FREE_SPACE: &str = "if the object store fails, repair that, which frees the disk and loses nothing; otherwise enlarge \
-     the disk, or lower retention.bytes or retention.ms of the largest topics in `vltava topics list --long`, which deletes \
-     their oldest records";
+     the disk; only without a working object store, lower retention.bytes or retention.ms of the largest topics in \
+     `vltava topics list --long`, which deletes their oldest records";
 
 kinds! {
     /// The controller quorum has no reachable leader, so nothing fails over.
@@ -106,7 +106,7 @@ kinds! {
         .source(Cluster(None))
         .remedy(FREE_SPACE);
 
-    /// A log directory has less than 10% free, or will be full within six hours at the present rate.
+    /// A log directory has less than 10% free or evictable, or will be full within six hours at the present rate.
     DISK_LOW = Kind::warning("disk-low")
         .repair("A broker first [frees what it can](node-failures.md#a-disk-that-runs-short).")
         // The last part is for an earlier build.

@@ -459,6 +459,16 @@ impl File {
         }
     }
 
+    /// The inode number and the length, if the file was opened in this [watched](Disk::watching) directory and has been
+    /// deleted since. It then takes disk space until it is closed.
+    pub fn deleted_in(&self, directory: &Path) -> Option<(u64, u64)> {
+        match &self.0 {
+            FileKind::Os(file) => file.deleted_in(directory),
+            FileKind::Memory(_) => None,
+            FileKind::Simulated(file) => file.deleted_in(directory),
+        }
+    }
+
     /// Whether the length is 0.
     pub fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)

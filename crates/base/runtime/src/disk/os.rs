@@ -189,6 +189,12 @@ impl OsFile {
         Ok(self.0.metadata()?.len())
     }
 
+    pub(super) fn deleted_in(&self, directory: &Path) -> Option<(u64, u64)> {
+        self.calls().filter(|calls| calls.root() == directory)?;
+        let metadata = self.0.metadata().ok()?;
+        (metadata.nlink() == 0).then(|| (metadata.ino(), metadata.len()))
+    }
+
     pub(super) fn modified_ms(&self) -> io::Result<i64> {
         let since_1970 = self.0.metadata()?.modified()?.duration_since(UNIX_EPOCH);
         Ok(since_1970.map_or(0, |time| time.as_millis() as i64))
@@ -281,6 +287,20 @@ mod tests {
 
         assert_eq!(file.read_at(&mut [0; 5], 0).unwrap(), 5);
         assert_eq!(file.0.metadata().unwrap().accessed().unwrap(), UNIX_EPOCH);
+    }
+
+    #[test]
+    fn open_file_is_known_as_deleted_only_in_its_own_directory() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = crate::Disk::os().watching(&[directory.path().to_owned()]);
+        let path = directory.path().join("a.log");
+        let file = disk.open(&path, Open::Create).unwrap();
+        file.set_len(5).unwrap();
+        assert_eq!(file.deleted_in(directory.path()), None);
+
+        disk.remove_file(&path).unwrap();
+        assert_eq!(file.deleted_in(directory.path()).map(|(_, length)| length), Some(5));
+        assert_eq!(file.deleted_in(Path::new("/other")), None);
     }
 
     #[test]

@@ -55,9 +55,11 @@ fn stopped_nodes(node: &Node, image: &ClusterImage) -> Vec<Finding> {
 fn disks(node: &Node) -> Vec<Finding> {
     let mut found = Vec::new();
     for directory in node.directories.iter() {
+        let surveyed = node.surveyed.disk(&directory.path().display().to_string());
+        let evictable = surveyed.map_or(0, |disk| disk.evictable_bytes());
         if directory.is_offline() {
             found.push(finding(&DISK_FAILED).nodes([node.id]));
-        } else if directory.space().is_ok_and(|space| space.available < space.total / 10) {
+        } else if directory.space().is_ok_and(|space| space.available + evictable < space.total / 10) {
             found.push(finding(&DISK_LOW).nodes([node.id]));
         }
     }

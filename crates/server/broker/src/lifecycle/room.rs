@@ -66,6 +66,16 @@ fn free_space(node: &Node, room: SpaceLevel, applies_retention: bool) {
         let what = "removed deleted files before the end of file.delete.delay.ms, because a disk is nearly full";
         node.conditions.repaired(&DISK_LOW, what);
     }
+
+    for directory in node.directories.with_metadata().filter(|it| it.space_level() >= SpaceLevel::Little) {
+        let count = node.memory.connections.close_readers_of_deleted_files(directory.path());
+        if count > 0 {
+            let path = directory.path().display();
+            let what =
+                format!("closed {count} connections whose unread responses kept deleted segments of {path} open");
+            node.conditions.repaired(&DISK_LOW, what);
+        }
+    }
 }
 
 /// The least room that a directory has.

@@ -302,4 +302,6 @@ fn check_own_voter_entry(settings: &Settings) -> Result<(), StartError> {
 }
 
 #[cfg(test)]
+mod frozen_reader_tests;
+#[cfg(test)]
 mod many_cores_tests;

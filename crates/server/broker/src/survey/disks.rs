@@ -1,4 +1,5 @@
-//! Predicts when each log directory will be full, and raises `disk-low` six hours before.
+//! Measures what the broker can free in each log directory, predicts when it will be full, and raises `disk-low` six
+//! hours before.
 //!
 //! Retention and uploads make the used space a sawtooth, so the rate comes from its low points. Segments that the object
 //! store has too are no growth, because the broker evicts them when it needs their space.
@@ -7,8 +8,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use broker_state::node::Node;
-use conditions::Condition;
 use conditions::table::cluster::DISK_LOW;
+use conditions::{Condition, DiskUse, Eviction};
 use object_storage::tier::evict::Cached;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -30,42 +31,65 @@ pub(super) struct Disks {
 }
 
 impl Disks {
-    /// Waits for the disk if a sample is due.
+    /// Waits for the disk.
     pub(super) fn conditions(&mut self, node: &Node) -> Vec<Condition> {
+        if node.broker.is_none() {
+            return Vec::new();
+        }
+        let measured = measure(node);
+        *node.surveyed.disks.lock() = measured.iter().flatten().map(|(disk, _)| disk.clone()).collect();
         let now = node.clock.monotonic();
-        if node.broker.is_some() && now >= self.due {
+        if now >= self.due {
             self.due = now + SAMPLE_INTERVAL;
-            let full_in = self.sample(node, now);
-            *node.surveyed.full_in.lock() = full_in;
+            *node.surveyed.full_in.lock() = self.sample(&measured, now);
         }
 
         let full_in = node.surveyed.full_in.lock().clone();
         let mut found = Vec::new();
-        for (directory, time) in node.directories.iter().zip(full_in) {
-            let Some(time) = time.filter(|it| *it < WARNING) else { continue };
-            let path = directory.path().display();
+        for (measured, time) in measured.iter().zip(full_in) {
+            let (Some((disk, _)), Some(time)) = (measured, time.filter(|it| *it < WARNING)) else { continue };
             let cause = format!("at the present rate, it is full in {} min", time.as_secs().div_ceil(60));
-            let condition = DISK_LOW.because(cause).path(&path).with("directory", &path);
+            // The forecast has counted these as free, so waiting for their eviction would not help.
+            let remedy = DiskUse { stored_bytes: 0, active_bytes: 0, ..disk.clone() }.remedy();
+            let condition = DISK_LOW.because(disk.explain(&cause)).remedy(remedy);
+            let condition = condition.path(&disk.path).with("directory", &disk.path);
             found.push(condition.with("instance", node.id).with("cluster", &node.cluster_id));
         }
         found
     }
 
-    fn sample(&mut self, node: &Node, now: Duration) -> Vec<Option<Duration>> {
-        self.growths.resize_with(node.directories.iter().count(), Growth::default);
-        let remote = node.broker().remote.as_ref();
-        let partitions = remote.map(|_| node.all_partitions()).unwrap_or_default();
-        let directories = node.directories.iter().zip(&mut self.growths).enumerate();
-        let forecasts = directories.map(|(index, (directory, growth))| {
-            let space = directory.space().ok().filter(|_| !directory.is_offline())?;
-            let cached = remote.map(|it| Cached::of(it, &partitions, index)).unwrap_or_default();
+    fn sample(&mut self, measured: &[Option<(DiskUse, u64)>], now: Duration) -> Vec<Option<Duration>> {
+        self.growths.resize_with(measured.len(), Growth::default);
+        let forecasts = measured.iter().zip(&mut self.growths).map(|(measured, growth)| {
+            let (disk, available) = measured.as_ref()?;
             // Without the store, the active segments are the first to show the growth.
-            let active_bytes = if cached.can_be_evicted { cached.active_bytes } else { 0 };
-            growth.add(now, space.total.saturating_sub(space.available + cached.bytes + active_bytes));
-            growth.time_to_use(space.available + cached.evictable_bytes() + active_bytes)
+            let active_bytes = if disk.eviction == Eviction::Working { disk.active_bytes } else { 0 };
+            growth.add(now, disk.total_bytes.saturating_sub(available + disk.stored_bytes + active_bytes));
+            growth.time_to_use(available + disk.evictable_bytes() + active_bytes)
         });
         forecasts.collect()
     }
+}
+
+/// The use and the free bytes of each log directory; `None` for one that is offline.
+fn measure(node: &Node) -> Vec<Option<(DiskUse, u64)>> {
+    let remote = node.broker().remote.as_ref();
+    let partitions = remote.map(|_| node.all_partitions()).unwrap_or_default();
+    let measured = node.directories.iter().enumerate().map(|(index, directory)| {
+        let space = directory.space().ok().filter(|_| !directory.is_offline())?;
+        let cached = remote.map(|it| Cached::of(it, &partitions, index)).unwrap_or_default();
+        let disk = DiskUse {
+            path: directory.path().display().to_string(),
+            total_bytes: space.total,
+            eviction: remote.map_or(Eviction::NoStore, |it| Cached::eviction(it)),
+            stored_bytes: cached.bytes,
+            uploading_bytes: cached.uploading_bytes,
+            active_bytes: cached.active_bytes,
+            deleted_bytes: node.memory.connections.deleted_bytes(directory.path()),
+        };
+        Some((disk, space.available))
+    });
+    measured.collect()
 }
 
 /// The used bytes of one disk at earlier times, the oldest first.

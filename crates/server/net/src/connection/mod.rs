@@ -7,7 +7,9 @@
 //! ```
 //!
 //! `memory.rs` decides whether another request may start, and `timeouts.rs` closes a connection that takes too long.
+//! `files.rs` reports the files that unread responses keep open.
 
+mod files;
 mod memory;
 mod receive;
 mod send;
@@ -23,6 +25,7 @@ use runtime::{Account, Permit};
 use tokio::time::{Instant, Sleep};
 use tokio_util::sync::CancellationToken;
 
+use self::files::UnsentFiles;
 use self::timeouts::Timeouts;
 use crate::end::End;
 use crate::frames::Frames;
@@ -60,6 +63,7 @@ pub(crate) struct Connection<'h, S: Service> {
     in_flight: Pipeline,
     outbox: Outbox,
     unsent: Unsent,
+    unsent_files: Option<UnsentFiles>,
     rest_of_chain: RestOfChain,
 
     /// This connection's entry in the node's memory accounting.
@@ -109,6 +113,7 @@ impl<'h, S: Service> Connection<'h, S> {
             in_flight: Pipeline::default(),
             outbox: Outbox::default(),
             unsent: Unsent::default(),
+            unsent_files: None,
             rest_of_chain: RestOfChain::default(),
             registration,
             response_permit: None,

@@ -37,6 +37,7 @@ impl<S: Service> Connection<'_, S> {
             self.record_response_read();
         }
         self.unsent.sent(unsent_bytes, Instant::now, |api_key, delay| self.service.sent_late(api_key, delay));
+        self.track_unsent_files();
         Ok(sent?)
     }
 

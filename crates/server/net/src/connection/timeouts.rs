@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::Connection;
+use super::files::READ_TIME;
 use crate::Service;
 use crate::end::End;
 
@@ -93,7 +94,7 @@ impl Timeouts {
         self.schedule_check_by(now + STALL_CHECK_INTERVAL);
     }
 
-    fn schedule_check_by(&mut self, latest: Instant) {
+    pub(super) fn schedule_check_by(&mut self, latest: Instant) {
         if self.timer.deadline() > latest {
             self.timer.as_mut().reset(latest);
         }
@@ -109,6 +110,7 @@ impl<S: Service> Connection<'_, S> {
                 self.timeouts.restart_frame(now);
             }
             self.timeouts.record_sent(self.outbox.total_sent(), now);
+            self.report_unsent_files(now);
             // The client may have authenticated with its last request.
             self.update_limits();
 
@@ -185,7 +187,8 @@ impl<S: Service> Connection<'_, S> {
             now + MAX_CHECK_INTERVAL
         };
 
-        self.timeouts.authentication_deadline.map_or(next, |deadline| next.min(deadline))
+        let next_report = self.unsent_files.as_ref().map(|_| now + READ_TIME);
+        self.timeouts.authentication_deadline.into_iter().chain(next_report).fold(next, Instant::min)
     }
 
     /// The shorter of the listener's and the session's idle timeouts.

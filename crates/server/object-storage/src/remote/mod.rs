@@ -41,8 +41,8 @@ use tasks::Group;
 use tiering::{Author, Chain};
 use types::{ErrorCode, LeaderEpoch, Offset, Str};
 
-/// The segments whose objects are checked at once. Each check downloads the indexes.
-const MAX_CHECKS: usize = 8;
+/// The small segments whose objects are checked at once. A check downloads the indexes, so a large one takes several.
+pub(crate) const CHECK_PERMITS: u32 = 32;
 /// What a GiB of the memory budget allows.
 const SEGMENTS_PER_GIB: usize = 400_000;
 
@@ -177,7 +177,7 @@ impl Remote {
                 logs.conditions.raiser(),
                 claim_file::ClaimFile::load(disk, &logs.settings),
             ),
-            checks: tokio::sync::Semaphore::new(MAX_CHECKS),
+            checks: tokio::sync::Semaphore::new(CHECK_PERMITS as usize),
             cache: cache::Cache::new(cache_bytes - cache_bytes / 6),
             fetches: fetch::Fetches::new(cache_bytes / 6),
             store,

@@ -14,6 +14,10 @@ use super::{Remote, RemoteError};
 const DOWNLOADS: usize = 3;
 /// The segments of one partition that are deleted, or whose manifests are read, at once.
 const MAX_PARALLEL: usize = 32;
+/// The check of a segment takes one more permit for each such part, because its indexes grow with it.
+const BYTES_PER_PERMIT: u32 = 128 << 20;
+/// The permits for the check of a large segment, and for a listing.
+const MAX_PERMITS: u32 = 4;
 
 /// Repeats a download whose content is corrupt.
 pub(super) async fn download<T, F: Future<Output = Result<T, RemoteError>>>(
@@ -33,14 +37,12 @@ impl Remote {
     pub(crate) async fn check_stored(&self, partition: &PartitionId, segment: &Segment) -> Result<(), RemoteError> {
         let path = self.path(partition, segment)?;
         let checked = async {
-            let _permit = self.checks.acquire().await;
-            let chunks = download(|| self.read_indexes(&path, segment)).await?.0.chunks;
-            let (log, expected) = (format!("{path}{LOG_SUFFIX}"), chunks.stored(chunks.count().saturating_sub(1)).end);
-            if self.store.size(&log).await? < expected {
-                Err(RemoteError::corrupt(&log, "it is too short"))
-            } else {
-                Ok(())
-            }
+            let _permit = self.checks.acquire_many((1 + segment.size / BYTES_PER_PERMIT).min(MAX_PERMITS)).await;
+            let log = format!("{path}{LOG_SUFFIX}");
+            let (indexes, size) = tokio::join!(download(|| self.read_indexes(&path, segment)), self.store.size(&log));
+            let chunks = indexes?.0.chunks;
+            let expected = chunks.stored(chunks.count().saturating_sub(1)).end;
+            if size? < expected { Err(RemoteError::corrupt(&log, "it is too short")) } else { Ok(()) }
         };
         match Box::pin(checked).await {
             Err(RemoteError::Store(error)) if error.is_not_found() => Err(RemoteError::WrongStore(path.clone())),
@@ -91,7 +93,7 @@ impl Remote {
 
     /// The paths of a partition's segments that have all their objects in the store.
     pub(crate) async fn list_paths(&self, partition: &PartitionId) -> Result<BTreeSet<String>, RemoteError> {
-        let _permit = self.checks.acquire().await;
+        let _permit = self.checks.acquire_many(MAX_PERMITS).await;
         let names: BTreeSet<String> =
             self.store.list(&partition.directory()).await?.into_iter().map(|it| it.name).collect();
         let mut paths: BTreeSet<&str> = names.iter().filter_map(|name| name.strip_suffix(MANIFEST_SUFFIX)).collect();

@@ -2,6 +2,7 @@
 //! because the copy will be the only one.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use replicas::partition::{Diskless, Tiered, gaps};
@@ -42,7 +43,8 @@ impl Leader<'_> {
         let age_ms = self.remote.logs.clock.now_ms().saturating_sub(local.newest_ms);
         let is_stable = !local.is_active && local.offsets.end <= self.partition.log().last_stable_offset();
         let is_corrupt = self.partition.corrupt_segments().contains_key(&local.offsets.start);
-        if !is_stable || is_corrupt || !rules.remote.is_due(age_ms, local.newer_bytes) {
+        let is_needed = local.offsets.start < Tiered::of(self.partition).state().upload_before.load(Ordering::Relaxed);
+        if !is_stable || is_corrupt || !(is_needed || rules.remote.is_due(age_ms, local.newer_bytes)) {
             return Ok(false);
         }
         let draft = match self.failed_copy.take() {

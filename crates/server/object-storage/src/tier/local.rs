@@ -13,7 +13,7 @@ use tiering::Chain;
 use types::{Offset, TimestampMs, canary};
 
 use super::download;
-use crate::remote::{Remote, RemoteError};
+use crate::remote::{CHECK_PERMITS, Remote, RemoteError};
 
 /// The segments that one round checks and deletes.
 const MAX_SEGMENTS: usize = 4;
@@ -44,11 +44,13 @@ pub(super) async fn retain(remote: &Arc<Remote>, partition: &Arc<Partition>) -> 
     if end <= start {
         return Ok(false);
     }
-    remove(remote, partition, Removable { rules, truncations, chain, offsets: start..end, reason: Reason::Expired })
-        .await
+    let removable = Removable { rules, truncations, chain, offsets: start..end, reason: Reason::Expired };
+    check(remote, partition, &removable).await.1?;
+    delete(remote, partition, removable).await
 }
 
 /// Local segments that a chain covers, with the state in which they were chosen.
+#[derive(Clone)]
 pub(super) struct Removable {
     pub(super) rules: TierRules,
     pub(super) truncations: u64,
@@ -57,6 +59,7 @@ pub(super) struct Removable {
     pub(super) reason: Reason,
 }
 
+#[derive(Clone, Copy)]
 pub(super) enum Reason {
     /// The local retention has ended.
     Expired,
@@ -64,21 +67,39 @@ pub(super) enum Reason {
     Evicted,
 }
 
-/// Checks the objects, and deletes the first few of the segments. Returns false if the log has changed meanwhile.
-pub(super) async fn remove(
+/// Looks for the segments' objects in parallel. Returns the offset up to which the store has them, and the error there.
+pub(super) async fn check(
+    remote: &Remote,
+    partition: &Partition,
+    Removable { chain, offsets, .. }: &Removable,
+) -> (Offset, Result<(), RemoteError>) {
+    if let Err(error) = remote.owner().await {
+        return (offsets.start, Err(error));
+    }
+    let tiered = Tiered::of(partition);
+    let id = tiered.id();
+    for pieces in chain.within(offsets.clone()).chunks(CHECK_PERMITS as usize) {
+        let checks: Vec<_> = pieces.iter().map(|piece| remote.check_stored(&id, &piece.segment)).collect();
+        for (piece, checked) in pieces.iter().zip(tasks::join_all(checks).await) {
+            let start = piece.start.max(offsets.start);
+            let is_unreadable = matches!(checked, Err(RemoteError::WrongStore(_) | RemoteError::Corrupt { .. }));
+            *tiered.state().unreadable.lock() = is_unreadable.then_some(start);
+            let is_lost = checked.as_ref().is_err_and(RemoteError::is_loss);
+            tiered.state().blocks_eviction.store(is_lost, Ordering::Relaxed);
+            if checked.is_err() {
+                return (start, checked);
+            }
+        }
+    }
+    (offsets.end, Ok(()))
+}
+
+/// Deletes the first few of the segments, which have passed the [`check`]. Returns false if the log has changed meanwhile.
+pub(super) async fn delete(
     remote: &Arc<Remote>,
     partition: &Arc<Partition>,
-    Removable { rules, truncations, chain, offsets, reason }: Removable,
+    Removable { rules, truncations, offsets, reason, .. }: Removable,
 ) -> Result<bool, RemoteError> {
-    remote.owner().await?;
-    for piece in chain.within(offsets.clone()) {
-        let checked = remote.check_stored(&Tiered::of(partition).id(), &piece.segment).await;
-        let is_unreadable = matches!(checked, Err(RemoteError::WrongStore(_) | RemoteError::Corrupt { .. }));
-        *Tiered::of(partition).state().unreadable.lock() = is_unreadable.then_some(piece.start.max(offsets.start));
-        let is_lost = checked.as_ref().is_err_and(RemoteError::is_loss);
-        Tiered::of(partition).state().blocks_eviction.store(is_lost, Ordering::Relaxed);
-        checked?;
-    }
     let (partition, directories) = (partition.clone(), remote.logs.directories.clone());
     let delete = move || {
         let removal = {

@@ -107,6 +107,7 @@ async fn examine_cluster(
     let (cluster_id, voters) = (survey.cluster.cluster_id.clone(), quorum.ok().map(Voters::of));
     let files = health::conditions::files(survey.responses());
     let mut snapshot = Snapshot { cluster_id, voters, brokers: brokers(survey), unfit, files, ..Snapshot::default() };
+    snapshot.disks = health::conditions::disks(survey.responses());
     let down: Vec<i32> = snapshot.brokers.keys().copied().filter(|id| !snapshot.is_alive(*id)).collect();
     let mut found = match quorum {
         Ok(_) => checks::quorum_findings(&snapshot),

@@ -1,7 +1,7 @@
 //! `SimulatedFile`: reads, writes and fsyncs, and the partial effect of each after a fault.
 
 use std::io::{self, IoSlice};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::tree::Id;
 use super::{Fault, SimulatedDisk, SpaceNeed, State, power_off_error};
@@ -81,6 +81,12 @@ impl SimulatedFile {
                 Err(fault.error())
             },
         )
+    }
+
+    pub(crate) fn deleted_in(&self, directory: &Path) -> Option<(u64, u64)> {
+        let is_linked = self.disk.0.lock().tree.linked_ids().any(|id| id == self.id);
+        let length = self.len().ok()?;
+        (self.path.starts_with(directory) && !is_linked).then_some((self.id as u64, length))
     }
 
     pub(crate) fn len(&self) -> io::Result<u64> {

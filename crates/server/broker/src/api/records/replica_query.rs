@@ -1,10 +1,11 @@
-//! Responds to another replica's query (`peers/query.rs`) for compaction or a repair, as leader or as follower.
+//! Responds to another replica's query (`peers/query.rs`) for compaction, a repair or eviction, as leader or as follower.
 //!
 //! Authorization: ClusterAction on the cluster.
 
 use std::sync::Arc;
 
 use log_upkeep::scrub::READ_BYTES;
+use object_storage::tier::evict;
 use replicas::partition::{Durability, LogStart, Partition, gaps};
 use request_path::request::Context;
 use security::{Operation, Resource};
@@ -26,6 +27,9 @@ pub(crate) async fn handle(context: Context, request: ReplicaQuery) -> ReplicaRe
     let durability = Durability::named(context.node.settings.get_str(config::key!("vltava.durability")));
     let directory = context.node.directories.at(partition.directory()).cloned();
     let result = tasks::blocking(move || {
+        if let Some(offset) = request.upload_before() {
+            return evict::upload_before(&partition, offset).map(|()| ReplicaReport::default());
+        }
         if request.start_offset < 0 {
             return progress(&partition, durability);
         }

@@ -222,7 +222,11 @@ impl SelfCheck {
 
     fn raise_conditions(&self) {
         self.raiser.set(self.node.fitness.problems().into_iter().filter_map(|problem| {
-            let condition = table::kind(problem.cause.name())?.because(problem.describe());
+            let kind = table::kind(problem.cause.name())?;
+            let condition = match self.node.surveyed.disk(&problem.path).filter(|_| problem.cause == Cause::FullDisk) {
+                Some(disk) => kind.because(disk.explain(&problem.describe())).remedy(disk.remedy()),
+                None => kind.because(problem.describe()),
+            };
             Some(if problem.path.is_empty() { condition } else { condition.path(&problem.path) })
         }));
     }

@@ -11,6 +11,7 @@ use storage::{Deletion, LogDirectory, ReadBuffer, StartState, Tiering};
 use tasks::BoxFuture;
 use tiering::{Chain, PartitionId};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, Offset, TimestampMs};
 
 use crate::partition::{AppendError, Found, Isolation, Partition, Read, ReadData, ReadRequest};
@@ -53,6 +54,10 @@ pub struct Tier {
     pub unreadable: Mutex<Option<Offset>>,
     /// The last check of the oldest local segment has not found it in the store, so eviction cannot pass it.
     pub blocks_eviction: AtomicBool,
+    /// A replica's disk runs short, so the leader uploads the segments before this offset whatever the copy lag.
+    pub upload_before: AtomicI64,
+    /// The offset for which this follower has last requested that, and when.
+    pub upload_request: Mutex<Option<(Offset, Instant)>>,
     /// An offset that is only in the store, and whose object is missing or corrupt.
     pub missing: Mutex<Option<Offset>>,
     /// The claimed incarnation in which the catalog's segments were compared with the store.

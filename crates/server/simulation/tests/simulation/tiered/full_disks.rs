@@ -8,11 +8,12 @@ use batch::BatchBuilder;
 use runtime::Random;
 use storage::SpaceLevel;
 use store::Faults;
+use tiering::LOG_SUFFIX;
 use types::{ErrorCode, NodeId};
 
 use super::scenarios::{put, start_with};
-use super::{Auditor, configure};
-use crate::clients::{operator, produce};
+use super::{Auditor, configure, segment_objects};
+use crate::clients::{admin, operator, produce};
 use crate::scenarios::{A, B, C, TOPIC, WAIT_MS};
 use crate::shape::LOG_DIR;
 use crate::world::World;
@@ -25,6 +26,10 @@ const BACKED_UP: &[(&str, &str)] = &[
     ("local.retention.ms", "-2"),
     ("segment.ms", "1000"),
 ];
+/// The active segment grows until the broker rolls it for its space.
+const LARGE_SEGMENTS: &[(&str, &str)] = &[("remote.storage.enable", "true")];
+/// A follower that catches up would otherwise fetch more at once than eviction keeps free on so small a disk.
+const SMALL_FETCHES: &[(&str, &str)] = &[("replica.fetch.max.bytes", "100000")];
 const BROKERS: [NodeId; 3] = [A, B, C];
 const DISK_BYTES: u64 = 3_000_000;
 const VALUE_BYTES: usize = 20_000;
@@ -39,8 +44,13 @@ struct Load {
 
 impl Load {
     fn start(configs: &'static [(&str, &str)]) -> Load {
+        Load::start_with(&[], configs)
+    }
+
+    fn start_with(settings: &[(&'static str, &'static str)], configs: &'static [(&str, &str)]) -> Load {
         // The reserve would be made for the disk's first size.
-        let mut world = start_with(&[("vltava.disk.reserve.bytes", "0")], &BROKERS, configs);
+        let settings = [settings, &[("vltava.disk.reserve.bytes", "0")]].concat();
+        let mut world = start_with(&settings, &BROKERS, configs);
         put(&mut world, "key", Some("first"));
         world.run_for(5_000);
         for broker in BROKERS {
@@ -70,6 +80,30 @@ impl Load {
             self.world.run_for(250);
         }
         count - (self.acknowledged.len() - before)
+    }
+
+    /// No write may be rejected, and no disk may stop a follower.
+    fn write_without_a_stop(&mut self, count: usize) {
+        for _ in 0..count {
+            assert_eq!(self.write(1), 0, "write {} is rejected", self.sent);
+            assert!(!self.is_any_full(), "a disk is full after write {}", self.sent);
+        }
+    }
+
+    /// Writes segments of one small record each. Their timestamps are those of a quiet partition's last days.
+    fn write_tiny_segments(&mut self, topic: &str, count: i64) {
+        let mut client = self.world.client("producer");
+        let place = (topic.to_owned(), 0);
+        let now_ms = self.world.clock.now_ms();
+        self.world.complete(async move {
+            for age in (1..=count).rev() {
+                let mut builder = BatchBuilder::new(0);
+                builder.append(now_ms - age * 60_000, None, Some(b"tiny"), &[]);
+                let request = produce(&place, builder.build().unwrap(), None);
+                let response = client.ask(11, &request).await.unwrap();
+                assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+            }
+        });
     }
 
     fn fill(&mut self) {
@@ -166,7 +200,7 @@ fn tiering_cannot_end_while_only_a_follower_has_evicted_records() {
 
 #[test]
 fn retention_has_segments_to_delete_although_none_has_reached_its_size() {
-    let mut load = Load::start(&[("remote.storage.enable", "true")]);
+    let mut load = Load::start(LARGE_SEGMENTS);
     load.world.bucket.set_available(false);
     load.world.run_for(5_000);
     load.fill();
@@ -188,11 +222,108 @@ fn retention_frees_a_full_follower_without_the_store() {
     });
 }
 
-fn run(seed: u64) {
-    eprintln!("seed {seed}");
+#[test]
+fn follower_that_runs_short_alone_has_its_leader_roll_and_upload() {
+    const COPY_LAG: &[(&str, &str)] = &[
+        ("remote.storage.enable", "true"),
+        ("segment.ms", "1000"),
+        ("remote.copy.lag.ms", "-1"),
+        ("remote.copy.lag.bytes", "-1"),
+    ];
+    for configs in [LARGE_SEGMENTS, COPY_LAG] {
+        let (mut load, small) = with_one_small_disk(configs);
+        load.write_without_a_stop(DISK_WRITES + 20);
+        assert_eq!(load.local_starts().map(|it| it > 0), BROKERS.map(|it| it == small));
+        load.check_records();
+    }
+}
+
+#[test]
+fn writes_at_four_fifths_of_the_upload_rate_never_stop() {
+    let mut load = Load::start(LARGE_SEGMENTS);
+    configure(&mut load.world, None, &[("remote.log.manager.copy.max.bytes.per.second", "100000")]);
+    load.write_without_a_stop(DISK_WRITES * if types::test_size::is_short() { 4 } else { 18 } / 3);
+    load.check_records();
+}
+
+#[test]
+fn tiny_segments_do_not_delay_the_eviction_of_large_ones() {
+    let mut load = Load::start(TIERED);
+    load.world.bucket.set_faults(Faults::none());
+    let mut client = load.world.client("admin");
+    load.world.complete(async move { admin::create(&mut client, "quiet", 1, TIERED).await });
+    load.world.settle();
+    let count = if types::test_size::is_short() { 200 } else { 2_000 };
+    load.write_tiny_segments("quiet", count);
+    load.world.wait_for("the tiny segments are not uploaded", 10 * WAIT_MS, |world| {
+        world.nodes().filter_map(|node| Some((node.broker.as_ref()?, node.all_partitions()))).all(
+            |(broker, replicas)| {
+                let mut quiet = replicas.iter().filter(|it| it.topic_name() == "quiet");
+                quiet.all(|it| broker.remote.as_ref().unwrap().tiered_end(it) == Some(count - 1))
+            },
+        )
+    });
+
+    load.world.bucket.set_faults(Faults { get_delay: Duration::from_millis(400), ..Faults::latency() });
+    load.write_without_a_stop(DISK_WRITES + 20);
+    load.check_records();
+}
+
+#[test]
+fn eviction_waits_at_a_segment_whose_object_is_lost_until_it_is_copied_again() {
+    let mut load = Load::start(TIERED);
+    load.write_without_a_stop(DISK_WRITES / 2);
+    let lost = segment_objects(&load.world).into_keys().filter(|it| it.ends_with(LOG_SUFFIX)).nth(1).unwrap();
+    load.world.bucket.remove(lost);
+
+    load.write(DISK_WRITES / 2 + 20);
+    put(&mut load.world, "key", Some("again"));
+    assert!(load.local_starts().iter().all(|start| *start > 20), "{:?}", load.local_starts());
+    load.check_records();
+}
+
+#[test]
+fn full_disk_advises_deleting_records_only_without_the_store() {
+    let full_disk = |load: &Load| {
+        let mut conditions = load.world.nodes().flat_map(|node| node.conditions.list().conditions);
+        conditions.find(|it| it.name == "full-disk").expect("a disk is full")
+    };
+    let mut load = Load::start(TIERED);
+    configure(&mut load.world, None, &[("remote.log.manager.copy.max.bytes.per.second", "1")]);
+    load.fill();
+    load.world.run_for(10_000);
+    let condition = full_disk(&load);
+    assert!(condition.cause.contains("0 MiB are evictable, 3 MiB await their upload"), "{}", condition.cause);
+    assert!(condition.remedy.starts_with("the object store works"), "{}", condition.remedy);
+
+    load.world.bucket.set_available(false);
+    load.world.run_for(WAIT_MS);
+    assert!(full_disk(&load).remedy.contains("retention.bytes"));
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Disks {
+    Equal,
+    /// One is small, and the others are up to three times as large. No segment reaches its size or its age.
+    Unequal,
+}
+
+fn run(seed: u64, disks: Disks) {
+    eprintln!("seed {seed}, {disks:?} disks");
     let random = Random::seeded(seed);
     let below = |limit: u64| random.next_u64() % limit;
-    let mut load = Load::start(if seed.is_multiple_of(2) { BACKED_UP } else { TIERED });
+    let mut load = match (disks, seed.is_multiple_of(2)) {
+        (Disks::Equal, true) => Load::start(BACKED_UP),
+        (Disks::Equal, false) => Load::start(TIERED),
+        (Disks::Unequal, true) => Load::start_with(SMALL_FETCHES, &BACKED_UP[..3]),
+        (Disks::Unequal, false) => Load::start_with(SMALL_FETCHES, LARGE_SEGMENTS),
+    };
+    if let Disks::Unequal = disks {
+        let small = BROKERS[below(3) as usize];
+        for broker in BROKERS.into_iter().filter(|it| *it != small) {
+            load.world.machine(broker).simulated.set_capacity(DISK_BYTES + below(2 * DISK_BYTES));
+        }
+    }
     for _ in 0..2 {
         load.write(below(DISK_WRITES as u64) as usize);
         let slow = Faults { put_delay: Duration::from_secs(3 + below(10)), ..Faults::latency() };
@@ -234,11 +365,16 @@ fn run(seed: u64) {
 
 #[test]
 fn writes_resume_without_a_command_when_the_store_returns() {
-    (0..if types::test_size::is_short() { 2 } else { 8 }).for_each(run);
+    (0..if types::test_size::is_short() { 2 } else { 8 }).for_each(|seed| run(seed, Disks::Equal));
+}
+
+#[test]
+fn writes_resume_on_unequal_disks_too() {
+    (1..if types::test_size::is_short() { 2 } else { 9 }).for_each(|seed| run(seed, Disks::Unequal));
 }
 
 #[test]
 #[ignore = "takes minutes"]
 fn writes_resume_without_a_command_for_a_long_time() {
-    crate::seeds_for_minutes().for_each(run);
+    crate::seeds_for_minutes().for_each(|seed| run(seed, if seed % 4 < 2 { Disks::Equal } else { Disks::Unequal }));
 }

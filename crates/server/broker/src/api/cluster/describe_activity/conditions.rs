@@ -80,7 +80,9 @@ fn listing(context: &Context, filter: &Subject) -> Listing {
     }
     let unlisted = unlisted.into_iter().filter(|(_, count)| *count > 0).map(|(name, count)| Unlisted { name, count });
     let file = context.node.conditions.value("file").filter(|_| may_see_cluster).unwrap_or_default();
-    Listing { conditions: visible.into_values().flatten().collect(), unlisted: unlisted.collect(), file }
+    let has_disks = may_see_cluster && filter.needs_cluster();
+    let disks = if has_disks { context.node.surveyed.disks.lock().clone() } else { Vec::new() };
+    Listing { conditions: visible.into_values().flatten().collect(), unlisted: unlisted.collect(), file, disks }
 }
 
 fn may_see(context: &Context, active: &Active) -> bool {

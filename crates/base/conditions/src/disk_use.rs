@@ -1,0 +1,110 @@
+//! `DiskUse`: the space in a log directory that a broker can free by itself, and the remedy that follows from it.
+//! A broker's conditions and the checks of `cluster health` both take their texts from here.
+
+use serde::{Deserialize, Serialize};
+
+use crate::table::cluster::FREE_SPACE;
+
+const WITHOUT_STORE: &str = "enlarge the disk, or lower retention.bytes or retention.ms of the largest topics in \
+     `vltava topics list --long`, which deletes their oldest records";
+const ENABLE_EVICTION: &str = "let the broker evict the segments that the object store has, which loses nothing: \
+     `vltava configs alter --broker-defaults --set vltava.disk.eviction.enable=true`; or enlarge the disk";
+const AWAIT_UPLOADS: &str = "the object store works, and the broker frees the disk as its uploads finish, so wait with \
+     `vltava cluster health --wait 300`; if this lasts, limit the producers' rate with a quota, or enlarge the disk";
+const TIER_TOPICS: &str = "the object store works, but little on this disk is tiered: set remote.storage.enable=true on \
+     the largest topics in `vltava topics list --long`, which loses nothing; or remove other programs' files, or \
+     enlarge the disk";
+
+/// Whether a broker can evict segments.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Eviction {
+    /// The broker has no object store, or only reads it.
+    NoStore,
+    /// `vltava.disk.eviction.enable` is false.
+    Disabled,
+    /// The object store works.
+    Working,
+    /// The object store fails, or a later version has reported a state that this one does not know.
+    #[default]
+    #[serde(other)]
+    Failing,
+}
+
+/// What a broker knows about the space in one log directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DiskUse {
+    /// The log directory.
+    pub path: String,
+    /// The size of its file system.
+    pub total_bytes: u64,
+    /// Whether the broker can evict segments.
+    pub eviction: Eviction,
+    /// The closed segments that the object store has too.
+    pub stored_bytes: u64,
+    /// The closed segments that await their upload.
+    pub uploading_bytes: u64,
+    /// The active segments of tiered topics.
+    pub active_bytes: u64,
+    /// The deleted files that unread responses keep open.
+    pub deleted_bytes: u64,
+}
+
+impl DiskUse {
+    /// The space that eviction can free now. It counts as free.
+    pub fn evictable_bytes(&self) -> u64 {
+        if self.eviction == Eviction::Working { self.stored_bytes } else { 0 }
+    }
+
+    /// Adds the figures to the cause of a condition.
+    pub fn explain(&self, cause: &str) -> String {
+        let deleted = format!("{} are deleted but still open for unread responses", mebibytes(self.deleted_bytes));
+        let state = match self.eviction {
+            Eviction::NoStore | Eviction::Disabled if self.deleted_bytes == 0 => return cause.to_owned(),
+            Eviction::NoStore | Eviction::Disabled => return format!("{cause}; {deleted}"),
+            Eviction::Working => "are evictable",
+            Eviction::Failing => "are evictable when the object store works again",
+        };
+        let [stored, uploading, active] = [self.stored_bytes, self.uploading_bytes, self.active_bytes].map(mebibytes);
+        format!(
+            "{cause}; of the tiered topics, {stored} {state}, {uploading} await their upload, and {active} are in \
+             active segments; {deleted}"
+        )
+    }
+
+    /// What frees the disk. While the object store works, that never deletes a record.
+    pub fn remedy(&self) -> &'static str {
+        let parts = [self.stored_bytes, self.uploading_bytes, self.active_bytes, self.deleted_bytes];
+        let freed_bytes = parts.into_iter().fold(0, u64::saturating_add);
+        match self.eviction {
+            Eviction::NoStore => WITHOUT_STORE,
+            Eviction::Failing => FREE_SPACE,
+            Eviction::Disabled => ENABLE_EVICTION,
+            // A tenth of the disk ends `disk-low`.
+            Eviction::Working if freed_bytes >= self.total_bytes / 10 => AWAIT_UPLOADS,
+            Eviction::Working => TIER_TOPICS,
+        }
+    }
+}
+
+fn mebibytes(bytes: u64) -> String {
+    format!("{} MiB", bytes.div_ceil(1 << 20))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_remedy_deletes_records_while_the_store_works() {
+        let remedy = |eviction, active_bytes| {
+            DiskUse { eviction, total_bytes: 1_000, active_bytes, ..DiskUse::default() }.remedy()
+        };
+        for text in [remedy(Eviction::Working, 0), remedy(Eviction::Working, 900), remedy(Eviction::Disabled, 0)] {
+            assert!(!text.contains("retention") && !text.contains("delete"), "{text}");
+        }
+        assert_eq!([99, 100].map(|bytes| remedy(Eviction::Working, bytes)), [TIER_TOPICS, AWAIT_UPLOADS]);
+        assert!(remedy(Eviction::NoStore, 0).contains("retention.bytes"));
+    }
+}
