@@ -33,7 +33,7 @@ fn write_objects(world: &mut World, values: &[&str], meanwhile: impl FnOnce(&Wor
 
 #[test]
 fn acknowledged_records_outlive_their_leader_after_a_download_has_failed_halfway() {
-    // The followers download the third object alone, and then the last three together.
+    // The followers download several objects together, of which one is missing.
     for failing in 3..VALUES.len() {
         let mut world = diskless(DISKLESS);
         world.write(A, VALUES[1]);
