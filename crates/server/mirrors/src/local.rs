@@ -28,8 +28,8 @@ pub(super) const FLUSH: &str = "flush";
 pub(super) const SEAL: &str = "seal";
 /// Commit the source's group offsets.
 pub(super) const COMMIT: &str = "commit";
-/// The same for a promotion, and report the offsets that are not taken. The task's topics are those that fail back, in
-/// order. In them, the source's offsets replace all others.
+/// The same for a promotion, and report the offsets that are not taken. The task's topics are those that fail back,
+/// sorted. In them, the source's offsets replace all others.
 pub(super) const COMMIT_FINAL: &str = "commit-final";
 /// List the groups that have offsets in the topics.
 pub(super) const GROUPS: &str = "groups";

@@ -8,6 +8,7 @@ use groups::{
     OffsetAndMetadata,
 };
 use metadata::ClusterImage;
+use metadata::image::mirror::key::COMMON_ENDS;
 use replicas::coordinator_key::partition_of;
 use tasks::BoxFuture;
 use types::{CONSUMER_OFFSETS, ErrorCode, LeaderEpoch, NO_EPOCH, NodeId, Offset, Str};
@@ -49,19 +50,17 @@ fn is_from_client(own: &OffsetAndMetadata, rewound_ms: i64) -> bool {
 }
 
 /// Whether the task is the last copy of offsets before the topic fails back. A client in this cluster may then have
-/// committed a position from before the truncation, and nothing tells that commit from progress in the new records.
+/// committed a position from before the truncation, which cannot be distinguished from progress in the new records.
 pub(super) fn fails_back(task: &MirrorTask, topic: &Str) -> bool {
     task.topics.binary_search(topic).is_ok()
 }
 
-/// Tells the operator that a failback has replaced an offset that a client had set in this cluster.
+/// The note for an offset that a client had set in this cluster, and that a failback has replaced. The command line
+/// recognizes it by its start.
 pub(super) fn override_note(kind: &str, id: &str, source: &Commit, before: Offset) -> Str {
     let Commit { topic, partition, offset, .. } = source;
     tracing::info!(group = id, %topic, partition, before, offset, "a failback replaces an offset of this cluster");
-    format!(
-        "{kind} {id} had other offsets here, such as {before} in {topic}-{partition}, and now has the source's ({offset})"
-    )
-    .into()
+    format!("the failback has moved {kind} {id}, for example from {before} to {offset} in {topic}-{partition}").into()
 }
 
 fn open_transaction(id: &str, topic: &str) -> String {
@@ -281,9 +280,11 @@ impl Mirrors {
             };
             let own = |it: &Commit| local.offsets.get(&(it.topic.clone(), it.partition)).map(|own| own.offset);
             let must_take = |it: &Commit| fails_back(task, &it.topic) && own(it) != Some(it.offset);
-            let (taken, left): (Vec<_>, Vec<_>) = commits.iter().cloned().partition(|it| {
-                let rewound_ms = self.rewound_ms(&it.topic);
-                !local.has_members && (must_take(it) || local.takes(it, *is_active, refresh_before_ms, rewound_ms))
+            let rewound = self.rewound_again(task, &local, commits);
+            let (taken, left): (Vec<_>, Vec<_>) = commits.iter().chain(&rewound).cloned().partition(|it| {
+                let is_taken = fails_back(task, &it.topic)
+                    || local.takes(it, *is_active, refresh_before_ms, self.rewound_ms(&it.topic));
+                is_taken && !local.has_members
             });
             let overridden = taken.iter().filter(|it| must_take(it));
             let mut overridden = overridden.filter_map(|it| Some((it, self.client_offset(&local, it)?.offset)));
@@ -293,7 +294,10 @@ impl Mirrors {
                 report.problems.push(open_transaction(id, topic).into());
             }
 
-            let replaced = |it: &Commit| self.client_offset(&local, it).filter(|own| own.offset == it.offset);
+            // As a copy, an offset that the source lacks would block the promotion.
+            let replaced = |it: &Commit| {
+                self.client_offset(&local, it).filter(|own| own.offset == it.offset || rewound.contains(it))
+            };
             self.begin_commit(id, &taken, replaced, &mut pending);
             let stays_reset = |it: &&Commit| {
                 self.client_offset(&local, it).is_some_and(|own| own.is_reset && own.offset != it.offset)
@@ -320,6 +324,24 @@ impl Mirrors {
         }
         report.problems.extend(finish_commits(pending).await);
         Ok(report)
+    }
+
+    /// The commits that move a group back to the truncation once more, in the partitions that fail back and in which the
+    /// source has no offset for it. `source` is sorted.
+    fn rewound_again(&self, task: &MirrorTask, local: &LocalGroup, source: &[Commit]) -> Vec<Commit> {
+        let image = self.image();
+        let mut common_ends = BTreeMap::new();
+        let mut commits = Vec::new();
+        for (key @ (topic, number), own) in local.offsets.iter().filter(|(key, _)| fails_back(task, &key.0)) {
+            let is_at_source = source.binary_search_by(|it| (&it.topic, it.partition).cmp(&(topic, *number))).is_ok();
+            let ends = common_ends
+                .entry(topic)
+                .or_insert_with(|| image.mirrored_topic(topic).map(|it| it.offsets(COMMON_ENDS)).unwrap_or_default());
+            if let Some(end) = ends.get(*number as usize).filter(|end| !is_at_source && own.offset > **end) {
+                commits.push(commit(key, *end, &own.metadata));
+            }
+        }
+        commits
     }
 
     pub(super) async fn clamp_local(&self, task: &MirrorTask) -> Result<()> {

@@ -266,9 +266,6 @@ impl Mirrors {
             self.update(view, MirrorUpdate::default()).await?;
         }
         let found = self.check_groups(source, view, &pending, &ends, response).await?;
-        let mut returning = failback::returning_topics(source, view, &self.parts.cluster_id).await?;
-        returning.retain(|name| topics.contains_key(name));
-        Box::pin(self.finish_group_state(source, view, &found, &returning, request.dry_run, response)).await?;
         let starts = source.offsets_at(&topics, EARLIEST).await;
         for topic in &pending {
             let keeps_more = |key: &&Key| {
@@ -294,6 +291,10 @@ impl Mirrors {
             left.retain(|name| selection.includes(name));
             Box::pin(self.check_leftovers(source, view, &pending, &left, response)).await?;
         }
+        // A failback replaces offsets, so it does that only after the checks that can need a person.
+        let mut returning = failback::returning_topics(source, view, &self.parts.cluster_id).await?;
+        returning.retain(|name| topics.contains_key(name));
+        Box::pin(self.finish_group_state(source, view, &found, &returning, request.dry_run, response)).await?;
         if response.blockers.is_empty() && !request.dry_run {
             let copied = self.copy_offsets(view, COMMIT_FINAL, &returning, found.groups.clone()).await?;
             response.notes.extend(copied.notes);

@@ -167,12 +167,13 @@ fn take_notes_of_switch<'a>(response: &mut MirrorResponse, printed: &'a mut Vec<
     let first_new = printed.len();
     let is_switched = |topic: &Topic| topic.state == "stopping" || topic.state == "stopped";
     let has_started = response.mirrors.first().is_some_and(|it| it.topics.iter().all(is_switched));
-    if has_started && !response.blockers.is_empty() {
+    for note in &response.notes {
         // A later request can end the suspension of retention, and repeats that note otherwise.
-        for note in response.notes.iter().filter(|note| !note.contains("--accept-retention")) {
-            if !printed.contains(note) {
-                printed.push(note.clone());
-            }
+        let is_final = has_started && !note.contains("--accept-retention");
+        // A request that is blocked afterwards has still replaced the offsets.
+        let is_only_once = is_final || note.starts_with("the failback has moved ");
+        if is_only_once && !response.blockers.is_empty() && !printed.contains(note) {
+            printed.push(note.clone());
         }
     }
     response.notes.retain(|note| !printed.contains(note));
@@ -251,5 +252,13 @@ mod tests {
         assert_eq!(respond("stopping", true), (vec![loss], vec![retention.clone()]));
         assert_eq!(respond("stopping", true), (Vec::new(), vec![retention.clone()]));
         assert_eq!(respond("stopped", false), (Vec::new(), vec![retention]));
+    }
+
+    #[test]
+    fn note_of_replaced_offsets_is_printed_although_the_promotion_is_blocked() {
+        let moved = Str::from("the failback has moved group g, for example from 6 to 2 in t-0");
+        let notes = vec![moved.clone(), "another note".into()];
+        let mut response = MirrorResponse { blockers: vec!["a blocker".into()], notes, ..MirrorResponse::default() };
+        assert_eq!(take_notes_of_switch(&mut response, &mut Vec::new()), [moved]);
     }
 }

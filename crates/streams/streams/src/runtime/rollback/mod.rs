@@ -182,8 +182,8 @@ async fn plan<'a>(
         let commit = commits.get(input).ok_or(Obstacle::Unknown)?;
         let stamp = Stamp::read(&commit.metadata).ok_or(Obstacle::Unknown)?;
         let saved = saved_offset(&commit.metadata).ok_or(Obstacle::Unknown)?;
-        // A switch moves an idle group past its markers. An offset that has passed records comes from another program,
-        // such as Kafka Streams, which copies the metadata into its own commits.
+        // The switch of an earlier version moved an idle group past its markers. An offset that has passed records comes
+        // from another program, such as Kafka Streams, which copies the metadata into its own commits.
         if commit.offset > saved {
             let log = log::Log::open(instance, consumer.admin(), input).await?;
             if saved < log.range.start || commit.offset > log.range.end {

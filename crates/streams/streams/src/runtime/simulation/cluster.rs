@@ -236,10 +236,10 @@ impl Cluster {
                 }
             }
         }
-        // A switch appends a marker, and moves the offsets of idle groups past it.
+        // A switch appends a marker. Earlier versions also moved idle groups past it, as the odd partitions do here.
         for (partition, log) in &mut self.logs {
             if let Some(commit) = self.offsets.get_mut(partition).filter(|it| it.offset == log.entries.len() as i64) {
-                commit.offset += 1;
+                commit.offset += i64::from(partition.partition % 2);
             }
             log.entries.push(None);
         }

@@ -215,7 +215,7 @@ fn position_from_before_the_outage_that_is_committed_after_the_truncation_skips_
     let notes = old.until_done(&action(BACK, "promote")).notes;
     assert_eq!(groups.map(|group| old.offset_at_any_broker(group)), [2; 2], "M5");
     assert!(
-        notes.iter().any(|it| it.contains("group with-epoch had other offsets here, such as 6 in t-0")),
+        notes.iter().any(|it| it.starts_with("the failback has moved group with-epoch, for example from 6 to 2")),
         "{notes:?}"
     );
 }
@@ -235,4 +235,26 @@ fn promotion_waits_for_a_transaction_that_would_replace_the_offsets_of_the_stand
     old.ask_until_ok(3, commit);
     old.until_done(&action(BACK, "promote"));
     assert_eq!(old.offset_at_any_broker("job"), 4, "M5");
+}
+
+#[test]
+fn late_commit_in_a_partition_without_an_offset_at_the_standby_skips_nothing() {
+    let pair = pair_of(&single(), &single(), &[]);
+    pair.source().create_topic("other", &[]);
+    let pair = pair.copy(&[]);
+    pair.fail_over(|_| ());
+    let partitions = vec![offset_commit_request::Partition::default()];
+    let topics = vec![offset_commit_request::Topic { name: "other".into(), partitions, ..Default::default() }];
+    pair.target().ask_until_ok(8, OffsetCommitRequest { group_id: "g".into(), topics, ..Default::default() });
+    let end = pair.target().leader(TOPIC, 0).log_end();
+    pair.start_failback();
+
+    let mut old = pair.source();
+    old.until_copied(BACK, end);
+    old.commit_offset("g", LOST_END);
+    old.until_done(&action(BACK, "promote"));
+    let fetch = wire::OffsetFetchRequest { group_id: "g".into(), topics: None, ..Default::default() };
+    let topics = old.call(5, fetch).topics;
+    let offsets: Vec<_> = topics.iter().map(|it| (it.name.as_str(), it.partitions[0].committed_offset)).collect();
+    assert_eq!(offsets, [("other", 0), (TOPIC, COMMON_END)], "M5");
 }
