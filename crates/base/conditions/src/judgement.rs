@@ -47,6 +47,12 @@ enum Scope {
     Store,
     /// The object store, for all nodes. Each node notices an outage in its own way, and at its own time.
     Bucket,
+    /// The speed of the metadata log on its nodes.
+    MetadataLogs,
+    /// The speed of metadata commits, for all nodes.
+    Commits,
+    /// The same, unless it names nodes that are down.
+    CommitsIfAllRun,
     /// A replica of each of its partitions.
     Logs,
     /// The availability of its partitions.
@@ -66,7 +72,7 @@ enum Scope {
 impl Scope {
     /// Whether one node's report stands for those of all others.
     fn is_shared(self) -> bool {
-        matches!(self, Scope::Check | Scope::Bucket)
+        matches!(self, Scope::Check | Scope::Bucket | Scope::Commits)
     }
 }
 
@@ -80,6 +86,8 @@ enum Part<'a> {
     Space(NodeId),
     Store(NodeId),
     Bucket,
+    MetadataLog(NodeId),
+    Commits,
     Log(&'a TopicPartition),
     Partition(&'a TopicPartition),
     Topic(&'a str),
@@ -96,19 +104,20 @@ type Rule = (&'static [&'static str], &'static [Scope], &'static [Scope]);
 const RULES: &[Rule] = {
     use Scope::*;
     &[
-        // Its nodes are the voters that are down. They have one remedy, which differs from that of a single node.
-        (&["no-quorum"], &[], &[Quorum, Nodes]),
         (&["hung-disk"], &[], &[Nodes, Replicas]),
-        (&["stale-metadata"], &[Nodes, Quorum], &[Nodes, Replicas]),
+        (&["slow-metadata-fsync"], &[Nodes, Check], &[MetadataLogs, Commits, Check]),
+        // Its nodes are the voters that are down. They have one remedy, which differs from that of a single node.
+        (&["no-quorum"], &[CommitsIfAllRun], &[Quorum, Nodes]),
+        (&["stale-metadata"], &[Nodes, Quorum, MetadataLogs], &[Nodes, Replicas]),
         (&["broker-down", "broker-unreachable"], &[Nodes], &[Nodes, Replicas, AnyBroker]),
         (&["too-few-brokers"], &[Nodes], &[AnyBroker]),
-        (&["controller-failing"], &[Quorum, Nodes, Check], &[Check]),
+        (&["controller-failing"], &[Quorum, Nodes, Commits, Check], &[Check]),
         (&["internal-topic-missing"], &[AnyBroker, Quorum], &[]),
         (&["disk-failed"], &[], &[Replicas]),
         (&["full-disk"], &[], &[Replicas, Space]),
         (&["disk-full"], &[Space], &[Replicas]),
         (&["disk-low", "compaction-failed"], &[Space], &[]),
-        (&["voter-behind"], &[Nodes, Space], &[]),
+        (&["voter-behind"], &[Nodes, Space, MetadataLogs], &[]),
         (&["store-wrong-url", "store-foreign", "store-taken", "store-lost"], &[Check], &[Store, Check]),
         (&["store-failing"], &[Store, Bucket], &[Store, Bucket]),
         (&["denied-store"], &[Store, Bucket], &[Store, Bucket]),
@@ -146,6 +155,9 @@ fn parts(finding: &Finding, scope: Scope) -> Vec<Part<'_>> {
         Scope::Space => nodes.map(Part::Space).collect(),
         Scope::Store => nodes.map(Part::Store).collect(),
         Scope::Bucket => vec![Part::Bucket],
+        Scope::MetadataLogs => nodes.map(Part::MetadataLog).collect(),
+        Scope::CommitsIfAllRun if !finding.nodes.is_empty() => Vec::new(),
+        Scope::Commits | Scope::CommitsIfAllRun => vec![Part::Commits],
         Scope::Logs => finding.partitions.iter().map(Part::Log).collect(),
         Scope::Partitions => finding.partitions.iter().map(Part::Partition).collect(),
         Scope::Topics => {

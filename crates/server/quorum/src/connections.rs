@@ -16,6 +16,8 @@ pub(crate) enum RequestKind {
     BeginQuorumEpoch,
     EndQuorumEpoch,
     Fetch,
+    /// A fetch that only shows that both sides are alive.
+    Heartbeat,
     FetchSnapshot,
     AddVoter,
     RemoveVoter,

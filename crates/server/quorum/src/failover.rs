@@ -12,8 +12,8 @@
 //! - A follower grants pre-votes.
 //! - A rejected pre-vote is retried after the retry backoff, because the voter may not have noticed the loss yet.
 //! - If two voters request pre-votes at the same time, the one with the shorter log or the higher id stops its round.
-//! - An election round times out after about `ROUND_TIMEOUT_MS`. Each further round gets more time, so that slow disks
-//!   and networks can complete one.
+//! - An election round times out after about `ROUND_TIMEOUT_MS`. Each further round gets more time, so that slow
+//!   networks can complete one. `slow_disks.rs` adds the time for slow writes.
 //! - Fetches go to the leader and to all bootstrap servers in parallel and are not parked, so that an unresponsive node
 //!   does not delay the discovery of the new leader.
 //!
@@ -34,7 +34,7 @@ pub(crate) const RANK_STEP_MS: i64 = 20;
 /// How long a voter waits for a suspected leader that neither responds nor refuses the connection.
 const PROBE_TIMEOUT_MS: i64 = 40;
 /// The timeout of the first election round.
-const ROUND_TIMEOUT_MS: i64 = 100;
+pub(crate) const ROUND_TIMEOUT_MS: i64 = 100;
 /// The increase of the timeout with each further round.
 const ROUND_TIMEOUT_STEP_MS: i64 = 50;
 /// The upper bound of the random part of a round's timeout.

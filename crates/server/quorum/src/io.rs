@@ -2,7 +2,8 @@
 //!
 //! The driver executes all outputs in order before the next step. `Persist` must be durable before any later output is
 //! executed; if it fails, the node stops. `AppendControl`, `Append` and `Truncate` change the log immediately. `Sync`
-//! only starts an fsync, and `LogSynced` reports its completion.
+//! only starts an fsync, and `LogSynced` reports its completion. `Quorum::write_returned` reports how long `Persist` or
+//! another write has blocked the driver.
 
 use bytes::Bytes;
 use machine::Ticket;

@@ -38,6 +38,7 @@ mod quorum;
 mod random;
 mod replica;
 mod role;
+mod slow_disks;
 mod snapshot_point;
 mod state;
 mod transition;

@@ -76,6 +76,8 @@ impl Quorum {
             committed: self.history.committed,
             epoch_checksum: self.history.checksum(self.history.committed.epoch),
             voters: self.voters().ids().collect(),
+            election_write: self.write_times.own,
+            slow_fsync: None,
         }
     }
 
@@ -137,6 +139,7 @@ impl Quorum {
         }
 
         self.record_summary(sender);
+        self.record_write_time(sender);
         self.eligibility.sender_voters = Some(sender.voters.clone());
         self.step(now, input, out);
         self.eligibility.sender_voters = None;

@@ -13,7 +13,7 @@
 //!
 //! Each step handles its input and then polls the role for expired timers and requests to send. See `transition.rs` for
 //! role transitions, `leadership.rs` for leader discovery and `persist.rs` for the durability rules. `failover.rs`
-//! shortens the timers after the loss of a leader.
+//! shortens the timers after the loss of a leader, and `slow_disks.rs` extends them while writes are slow.
 
 use std::time::Duration;
 
@@ -34,6 +34,7 @@ use crate::origin::History;
 use crate::random::Random;
 use crate::replica::ReplicaKey;
 use crate::role::{Role, RoleName};
+use crate::slow_disks::WriteTimes;
 use crate::state::QuorumState;
 use crate::voters::VoterSet;
 
@@ -73,10 +74,11 @@ pub struct Quorum {
     pub(crate) shutting_down: bool,
     /// Set from the loss of a leader until a live leader is found.
     pub(crate) failover: Option<Failover>,
+    pub(crate) write_times: WriteTimes,
     /// The number of role transitions. `poll` uses it to detect that the role has changed.
     pub(crate) transitions: u64,
     announced: (LeaderEpoch, Option<NodeId>),
-    polled_at: Duration,
+    pub(crate) polled_at: Duration,
     needs_poll: bool,
 }
 
@@ -120,6 +122,7 @@ impl Quorum {
             sync_requested: None,
             shutting_down: false,
             failover: None,
+            write_times: WriteTimes::default(),
             transitions: 0,
             announced: (types::NO_EPOCH, None),
             polled_at: now.monotonic,
@@ -216,6 +219,9 @@ impl Quorum {
                 self.on_end_epoch_response(now, from, &response, out)
             }
             (RequestKind::Fetch, Ok(Response::Fetch(response))) => self.on_fetch_response(now, from, response, out),
+            (RequestKind::Heartbeat, Ok(Response::Fetch(response))) => {
+                self.on_heartbeat_response(now, from, &response, out)
+            }
             (RequestKind::FetchSnapshot, Ok(Response::FetchSnapshot(response))) => {
                 self.on_fetch_snapshot_response(now, from, response, out)
             }
@@ -391,6 +397,7 @@ impl Machine for Quorum {
     type Output = Output;
 
     fn step(&mut self, now: Now, input: Input, out: &mut Vec<Output>) {
+        let now = self.unblocked_time(now);
         match input {
             Input::Tick => {}
             Input::Request { ticket, listener, request } => self.handle_request(now, ticket, listener, request, out),
@@ -421,9 +428,10 @@ impl Machine for Quorum {
     /// The next timer deadline. Work that was due but blocked at the last step waits for an input.
     fn deadline(&self) -> Option<Duration> {
         if self.needs_poll {
-            return Some(self.polled_at);
+            return Some(self.polled_at + self.write_times.total);
         }
         let timers = self.role.timers(self.is_voter()).into_iter().chain(self.connections.deadlines());
-        timers.filter(|instant| *instant > self.polled_at).min()
+        let next = timers.chain(self.heartbeat_deadline()).filter(|instant| *instant > self.polled_at).min()?;
+        Some(next + self.write_times.total)
     }
 }

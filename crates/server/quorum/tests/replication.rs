@@ -160,6 +160,18 @@ fn follower_fetches_again_only_when_its_log_is_durable() {
 }
 
 #[test]
+fn follower_repeats_its_durable_offset_during_a_slow_fsync_and_discards_the_records() {
+    let mut script = follower(3, 3);
+    let with_records = || FetchResponse { records: batch(3, 5, 1, Vec::new()), ..fetched(2, 1, Some(3)) };
+    assert_eq!(respond(&mut script, with_records()), ["append fetched up to 4", "sync 5 e1"]);
+    for _ in 0..7 {
+        assert_eq!(script.pass(500), ["send fetch e1 3/1 to 2"]);
+        assert!(respond(&mut script, with_records()).is_empty());
+    }
+    assert_eq!(script.synced(5), ["send fetch e1 5/1 to 2"]);
+}
+
+#[test]
 fn broker_does_not_fsync() {
     let mut options = options(&[2, 3]);
     options.can_become_voter = false;

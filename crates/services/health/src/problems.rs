@@ -75,6 +75,22 @@ mod tests {
     }
 
     #[test]
+    fn slow_metadata_fsyncs_explain_failed_requests_and_a_long_election_but_no_stopped_voter() {
+        let slow = [raised("slow-metadata-fsync", 1), raised("slow-metadata-fsync", 2)];
+        let with_slow = |others: &[Finding]| outline(&[&slow, others].concat());
+        let behind = |id: NodeId| Finding::error("voter-behind", "").nodes([id]);
+        let no_quorum = Finding::error("no-quorum", "");
+
+        let effects = [raised("controller-failing", 3), raised("stale-metadata", 2), behind(2), no_quorum.clone()];
+        let expected =
+            "slow-metadata-fsync slow-metadata-fsync controller-failing stale-metadata voter-behind no-quorum";
+        assert_eq!(with_slow(&effects), [expected]);
+        assert_eq!(with_slow(&[behind(3)]), ["voter-behind", "slow-metadata-fsync slow-metadata-fsync"]);
+        assert_eq!(with_slow(&[no_quorum.nodes([3])]), ["no-quorum", "slow-metadata-fsync slow-metadata-fsync"]);
+        assert_eq!(with_slow(&[raised("hung-disk", 1)]), ["hung-disk slow-metadata-fsync", "slow-metadata-fsync"]);
+    }
+
+    #[test]
     fn lost_quorum_explains_the_unavailable_catalog() {
         let findings = [raised("store-catalog-unavailable", 1), Finding::error("no-quorum", "").nodes([2, 3])];
         assert_eq!(outline(&findings), ["no-quorum store-catalog-unavailable"]);

@@ -38,6 +38,16 @@ kinds! {
              on the node tests them",
         );
 
+    /// An fsync of a voter's metadata log has taken 2 s or more within the last 15 s. The controller
+    /// [stays](../explanation/failover.md#slow-fsyncs), but metadata changes and failovers wait for the disk.
+    SLOW_METADATA_FSYNC = Kind::warning("slow-metadata-fsync")
+        .affects_clients_if("they change metadata, or a broker fails")
+        .problem("fsyncs of the metadata log are slow on node {node}")
+        .remedy(
+            "reduce the load on that disk, or give metadata.log.dir a disk of its own; `vltava quorum describe` shows \
+             which voters lag",
+        );
+
     /// A broker's heartbeats or ISR changes fail. Leaders cannot change their ISRs, and the broker may be fenced.
     CONTROLLER_FAILING = Kind::error("controller-failing")
         .problem("requests of {reporter} to the controller fail")

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use broker_state::authentication::Bearer;
 use broker_state::node::Node;
+use conditions::Condition;
+use conditions::table::nodes::SLOW_METADATA_FSYNC;
 use log_upkeep::compaction;
 use log_upkeep::moves;
 use metadata_link::live_config::LiveConfig;
@@ -90,7 +92,11 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &Group) {
         node.broker.iter().for_each(|it| it.telemetry.expire(&node.cluster.image(), node.clock.monotonic()));
     });
     // Apart from the survey, which can wait for a disk.
-    repeat_blocking(node, group, FLUSH_CHECK, |node| node.conditions.tick());
+    let raiser = node.conditions.raiser();
+    repeat_blocking(node, group, FLUSH_CHECK, move |node| {
+        raiser.set(slow_metadata_fsync(node));
+        node.conditions.tick();
+    });
     let survey = parking_lot::Mutex::new(Survey::new(node));
     repeat_blocking(node, group, FLUSH_CHECK, move |node| {
         survey.lock().run_if_due(node);
@@ -112,6 +118,11 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &Group) {
         let moving = directories.remove_leftovers();
         moving.into_iter().for_each(|(target, partitions)| moves::resume(&all_moves, partitions, target));
     }));
+}
+
+fn slow_metadata_fsync(node: &Node) -> Option<Condition> {
+    let (voter, took) = node.kraft.slow_fsync(node.id)?;
+    Some(SLOW_METADATA_FSYNC.because(format!("an fsync has taken {:.1} s", took.as_secs_f64())).node(voter))
 }
 
 async fn survey_coordinators(node: Arc<Node>) {

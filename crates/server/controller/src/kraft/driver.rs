@@ -14,7 +14,7 @@ use machine::{Machine, Now, Ticket};
 use metadata::controller::{Activate, Bootstrap, BrokerHeartbeat, ControllerOptions};
 use metadata::{ClusterImage, Command};
 use observe::RateLimitedLog;
-use quorum::message::{FetchedRecords, LogSummary, Response, SnapshotBytes};
+use quorum::message::{FetchedRecords, LogSummary, Request, Response, SnapshotBytes};
 use quorum::{Alarm, Batches, Input, Output, Quorum, QuorumOptions, SnapshotId};
 use records::MetadataRecord;
 use replicas::cluster::Cluster;
@@ -247,6 +247,12 @@ impl Driver {
                 let is_related = !sender.as_ref().is_some_and(|sender| self.machine.is_unrelated(sender));
                 let is_usable = is_related && fetch.diverging.is_none();
                 self.catch_up_to = self.catch_up_to.or(fetch.high_watermark.filter(|_| is_usable));
+                let slow_fsync = sender.as_ref().and_then(LogSummary::slow_fsync);
+                self.parts.kraft.0.slow_fsyncs.leader_reported(slow_fsync, self.parts.clock.monotonic());
+            }
+            Input::Request { request: Request::Fetch(fetch), .. } if self.machine.voters().contains(&fetch.replica) => {
+                let took = sender.as_ref().and_then(LogSummary::slow_fsync).map(|(_, took)| took);
+                self.parts.kraft.0.slow_fsyncs.follower_reported(fetch.replica.id, took, self.parts.clock.monotonic());
             }
             &Input::LeaderLost { epoch, leader_id } if self.lost_epoch != Some(epoch) => {
                 self.lost_epoch = Some(epoch);
@@ -329,13 +335,13 @@ impl Driver {
 
     fn carry_out_one(&mut self, output: Output) -> Result<Option<Input>, AppendFailure> {
         match output {
-            Output::Persist(state) => self.log.persist(&state)?,
+            Output::Persist(state) => self.persist(&state)?,
             Output::AppendControl { base_offset, epoch, records } => {
                 self.log.append_control(base_offset, epoch, &records, self.now().wall_ms)?;
             }
             Output::Append(batches) => self.append_fetched(&batches)?,
             Output::Truncate { end_offset } => {
-                self.log.truncate(end_offset)?;
+                self.write_blocking(|log| log.truncate(end_offset))?;
                 self.on_disk_end = self.on_disk_end.min(self.log.end());
                 self.uncommitted.retain(|(offset, _)| *offset < end_offset);
                 self.notes.truncated(end_offset);
@@ -638,7 +644,7 @@ impl Driver {
             tracing::warn!(%error, "cannot read the metadata log that the leader's snapshot replaces");
         }
 
-        self.log.install_snapshot(id)?;
+        self.write_blocking(|log| log.install_snapshot(id))?;
         tracing::info!(end_offset = id.end_offset, "installed the leader's metadata snapshot");
         // This node never sees the records that deleted the topics which the snapshot lacks.
         let known = self.committed.topics().map(|topic| topic.id).chain(logged);

@@ -23,6 +23,7 @@ mod liveness;
 mod log;
 mod network;
 mod roles;
+mod slow_fsyncs;
 mod snapshots;
 mod status;
 mod tagged;
@@ -51,6 +52,7 @@ use types::{ErrorCode, NodeId, Offset, Str, Uuid};
 
 pub use metadata_link::controller_link::ActiveController;
 pub(crate) use metadata_link::controller_link::Decided;
+use slow_fsyncs::SlowFsyncs;
 use status::Status;
 
 /// The length of each of the driver's queues. Further requests fail with an error that clients retry.
@@ -118,6 +120,7 @@ struct Shared {
     /// The result of the last request to each voter or bootstrap server.
     contacts: Mutex<BTreeMap<NodeId, Contact>>,
     summary: Mutex<LogSummary>,
+    slow_fsyncs: SlowFsyncs,
     status: Status,
 }
 
@@ -132,6 +135,7 @@ impl Kraft {
             publisher: Arc::default(),
             contacts: Mutex::default(),
             summary: Mutex::default(),
+            slow_fsyncs: SlowFsyncs::default(),
             status: Status::default(),
         }))
     }
@@ -143,7 +147,22 @@ impl Kraft {
 
     /// What this node tells other nodes about its metadata log.
     pub fn log_summary(&self) -> LogSummary {
-        self.0.summary.lock().clone()
+        let now = self.0.clock.monotonic();
+        let summary = self.0.summary.lock().clone();
+        let own = self.0.slow_fsyncs.own(now).map(|took| (summary.node_id(), took));
+        let of_follower = self.0.slow_fsyncs.of_other_voter(now).filter(|_| self.is_active_here());
+        summary.with_slow_fsync(own.or(of_follower))
+    }
+
+    /// A voter whose fsyncs of the metadata log are slow, and how long one took. A voter reports itself, whose id is
+    /// `local`. An observer repeats its leader's report, because `cluster health` reads no controller's conditions.
+    pub fn slow_fsync(&self, local: NodeId) -> Option<(NodeId, Duration)> {
+        let now = self.0.clock.monotonic();
+        if self.0.status.report().is_voter {
+            self.0.slow_fsyncs.own(now).map(|took| (local, took))
+        } else {
+            self.0.slow_fsyncs.of_other_voter(now)
+        }
     }
 
     /// Where the active controller is.

@@ -3,9 +3,13 @@
 //!
 //! ```text
 //! node id 4 | origin 8 | log end: epoch 4, offset 8 | committed: epoch 4, offset 8 | checksum 8 | count 2 | voter ids
+//! | longest write of this election 4 | slow fsync: duration 4, voter 4
 //! ```
 //!
-//! Zero stands for an unknown origin or checksum. A reader ignores further bytes.
+//! Zero stands for an unknown origin or checksum. The second line is left out if both durations, which are in
+//! milliseconds, are zero. A reader ignores further bytes.
+
+use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
 use types::NodeId;
@@ -23,9 +27,28 @@ pub struct LogSummary {
     /// The checksum of the first batch of the epoch `committed.epoch`.
     pub(crate) epoch_checksum: Option<u64>,
     pub(crate) voters: Vec<NodeId>,
+    /// The sender's longest blocking write in the current election.
+    pub(crate) election_write: Duration,
+    /// The sender, or a follower of it, if its fsyncs are slow, and how long one took.
+    pub(crate) slow_fsync: Option<(NodeId, Duration)>,
 }
 
 impl LogSummary {
+    /// The sender.
+    pub fn node_id(&self) -> NodeId {
+        self.node_id
+    }
+
+    /// Adds a node with a recent slow fsync, and its duration. The state machine does not use them.
+    pub fn with_slow_fsync(self, slow_fsync: Option<(NodeId, Duration)>) -> LogSummary {
+        LogSummary { slow_fsync, ..self }
+    }
+
+    /// The slow fsync that the sender reports.
+    pub fn slow_fsync(&self) -> Option<(NodeId, Duration)> {
+        self.slow_fsync
+    }
+
     /// Encodes the summary as the value of the tagged field.
     pub fn encode(&self) -> Bytes {
         let mut bytes = Vec::new();
@@ -38,6 +61,12 @@ impl LogSummary {
         bytes.put_u64(self.epoch_checksum.unwrap_or(0));
         bytes.put_u16(self.voters.len() as u16);
         self.voters.iter().for_each(|&id| bytes.put_i32(id));
+        let (slow_node, slow_fsync) = self.slow_fsync.unwrap_or_default();
+        let durations_ms = [self.election_write, slow_fsync].map(|it| it.as_millis().try_into().unwrap_or(u32::MAX));
+        if durations_ms != [0, 0] {
+            durations_ms.into_iter().for_each(|ms| bytes.put_u32(ms));
+            bytes.put_i32(slow_node);
+        }
         bytes.into()
     }
 
@@ -58,7 +87,11 @@ impl LogSummary {
         let epoch_checksum = checksum(bytes)?;
         let count = bytes.try_get_u16().ok().filter(|&count| usize::from(count) <= MAX_VOTERS)?;
         let voters = (0..count).map(|_| bytes.try_get_i32().ok()).collect::<Option<_>>()?;
-        Some(LogSummary { node_id, origin, end, committed, epoch_checksum, voters })
+        let mut duration = || Duration::from_millis(bytes.try_get_u32().unwrap_or(0).into());
+        let election_write = duration();
+        let took = duration();
+        let slow_fsync = bytes.try_get_i32().ok().filter(|_| !took.is_zero()).map(|node| (node, took));
+        Some(LogSummary { node_id, origin, end, committed, epoch_checksum, voters, election_write, slow_fsync })
     }
 }
 
@@ -71,11 +104,20 @@ mod tests {
         let end = EpochEnd { epoch: 4, end_offset: 90 };
         let committed = EpochEnd { epoch: 3, end_offset: 80 };
         let summary =
-            LogSummary { node_id: 2, origin: Some(7), end, committed, epoch_checksum: None, voters: vec![1, 2, 3] };
+            LogSummary { node_id: 2, origin: Some(7), end, committed, voters: vec![1, 2, 3], ..LogSummary::default() };
         let bytes = summary.encode();
         assert_eq!(LogSummary::decode(&bytes), Some(summary));
         for length in 0..bytes.len() {
             assert_eq!(LogSummary::decode(&bytes.slice(..length)), None, "{length} bytes");
         }
+    }
+
+    #[test]
+    fn durations_follow_the_fields_that_an_earlier_version_reads() {
+        let plain = LogSummary { node_id: 2, voters: vec![1, 2, 3], ..LogSummary::default() };
+        let slow = LogSummary { election_write: Duration::from_millis(258), ..plain.clone() };
+        let slow = slow.with_slow_fsync(Some((1, Duration::from_millis(3))));
+        assert_eq!(slow.encode(), [&plain.encode()[..], &[0, 0, 1, 2, 0, 0, 0, 3, 0, 0, 0, 1]].concat());
+        assert_eq!(LogSummary::decode(&slow.encode()), Some(slow));
     }
 }

@@ -128,7 +128,9 @@ impl Quorum {
     /// Fetches from the leader, or from the bootstrap servers if the leader does not respond.
     fn fetch_from_leader(&mut self, now: Now, out: &mut Vec<Output>) {
         let Some(leader) = self.leader_destination() else { return };
-        if self.is_failing_over(now) {
+        if self.heartbeat_deadline().is_some_and(|deadline| deadline <= now.monotonic) {
+            self.send_heartbeat(now, leader, out);
+        } else if self.is_failing_over(now) {
             self.probe(now, vec![leader], out);
             // A voter learns of the new leader from the election.
             if !self.is_voter() {
@@ -163,8 +165,9 @@ impl Quorum {
     }
 
     /// Restarts the fetch timer after a successful response from the leader.
-    fn reset_fetch_timer(&mut self, now: Now) {
+    pub(crate) fn reset_fetch_timer(&mut self, now: Now) {
         self.end_failover();
+        self.write_times.end_election();
         self.history.rejected_epoch = None;
         let deadline = now.after_ms(self.options.fetch_timeout_ms);
         if let Role::Follower(follower) = &mut self.role {

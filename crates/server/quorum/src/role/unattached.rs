@@ -69,7 +69,7 @@ impl Quorum {
     pub(crate) fn probe(&mut self, now: Now, servers: Vec<Destination>, out: &mut Vec<Output>) {
         if self.may_fetch() {
             for server in servers {
-                self.send(now, server, |quorum| quorum.fetch_request_with_wait(0), out);
+                self.send(now, server, |quorum| Request::Fetch(quorum.fetch_with_wait(0)), out);
             }
         }
     }
@@ -104,11 +104,11 @@ impl Quorum {
     }
 
     pub(crate) fn fetch_request(&self) -> Request {
-        self.fetch_request_with_wait(self.options.fetch_max_wait_ms)
+        Request::Fetch(self.fetch_with_wait(self.options.fetch_max_wait_ms))
     }
 
-    fn fetch_request_with_wait(&self, max_wait_ms: i32) -> Request {
-        Request::Fetch(FetchRequest {
+    pub(crate) fn fetch_with_wait(&self, max_wait_ms: i32) -> FetchRequest {
+        FetchRequest {
             cluster_id: Some(self.options.cluster_id.clone()),
             replica: self.options.local,
             epoch: self.election.epoch,
@@ -117,6 +117,6 @@ impl Quorum {
             high_watermark: self.committed.unwrap_or(types::NO_OFFSET),
             max_wait_ms,
             max_bytes: self.options.fetch_max_bytes,
-        })
+        }
     }
 }

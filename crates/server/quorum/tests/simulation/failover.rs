@@ -11,7 +11,7 @@ const SEEDS: u64 = 30;
 
 /// A cluster with one observer that has elected a leader and replicates client records. Returns the leader and its
 /// epoch.
-fn running(seed: u64, voters: i32) -> (World, NodeId, LeaderEpoch) {
+pub fn running(seed: u64, voters: i32) -> (World, NodeId, LeaderEpoch) {
     let mut world = World::new(seed, Plan { true_hints: true, ..fault_free(voters) });
     time_until(&mut world, |world| world.checker.committed_end() > 0);
     world.run_until(world.now + 200 + seed * 7);

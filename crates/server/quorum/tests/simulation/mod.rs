@@ -6,18 +6,19 @@ mod disk_faults;
 mod failover;
 mod nemesis;
 mod random;
+mod slow_disks;
 mod world;
 
 use quorum::{Quorum, RoleName};
 use random::Random;
 use world::{Plan, World};
 
-/// The end of the fault phase, and the time of the last client record in the recovery phase.
+/// How long the clients write with faults, and then without.
 const FAULT_PHASE_MS: u64 = 12_000;
-const LAST_RECORD_MS: u64 = 24_000;
+const RECOVERY_MS: u64 = 12_000;
 /// On the slowest network a follower fetches barely faster than the clients write, so it catches up only after the last
 /// record.
-const END_MS: u64 = 34_000;
+const CATCH_UP_MS: u64 = 10_000;
 
 /// Swarm testing: each seed has its own mix of faults, and some have none.
 fn plan(seed: u64, voters: i32, dynamic: bool) -> Plan {
@@ -40,10 +41,16 @@ fn run(seed: u64, plan: Plan) -> World {
     let mut world = World::new(seed, plan);
     world.run_until(FAULT_PHASE_MS);
     world.stop_faults();
+    recover(&mut world, seed);
+    world
+}
+
+/// Runs without faults, and asserts that all replicas end with the same committed log.
+fn recover(world: &mut World, seed: u64) {
     let before = world.checker.committed_end();
-    world.run_until(LAST_RECORD_MS);
+    world.run_until(world.now + RECOVERY_MS);
     world.stop_clients();
-    world.run_until(END_MS);
+    world.run_until(world.now + CATCH_UP_MS);
     let end = world.checker.committed_end();
     assert!(end > before, "R15 EventuallyLeader: nothing was committed after the faults (seed {seed})");
     let leaders = world.leaders();
@@ -53,7 +60,6 @@ fn run(seed: u64, plan: Plan) -> World {
         assert_eq!(known, Some(end), "R15: node {id} reaches the final high watermark (seed {seed})");
         assert_eq!(world.end_offset(id), end, "R4: all logs are equal after the faults, node {id} (seed {seed})");
     }
-    world
 }
 
 fn run_seeds(seeds: std::ops::Range<u64>, voters: i32, dynamic: bool) {
@@ -136,14 +142,28 @@ fn partitioned_voter_does_not_depose_the_leader() {
     }
 }
 
-/// Regression test for record loss: a leader crashes before its log is durable and restarts first.
+/// Regression test for record loss: a leader loses records that a follower has, and restarts before any election. In
+/// its old epoch it would write other records at the same offsets.
 #[test]
 fn crashed_leader_that_restarts_first_does_not_lead_an_old_epoch() {
-    let mut reelections = 0;
     for seed in types::test_size::seeds(0..20) {
+        let (mut world, leader, epoch) = failover::running(seed, 3);
+        world.slow_fsync_ms.insert(leader, 5_000..=5_000);
+        world.run_until(world.now + 500);
+        let committed = world.checker.committed_end();
+
+        world.crash(leader);
+        world.slow_fsync_ms.clear();
+        let disk = world.disks.get_mut(&leader).expect("a disk");
+        disk.truncate(disk.synced_end);
+        assert!(world.end_offset(leader) < committed, "the leader has lost no committed record (seed {seed})");
+        world.start(leader);
+        let restarted = world.quorum(leader).map(|it| (it.role(), it.epoch(), it.append_epoch()));
+        assert_eq!(restarted, Some((RoleName::Resigned, epoch, None)), "seed {seed}");
+
         // The checker asserts at each step that no node leads an epoch twice, and that no commit is lost.
-        let world = run(seed, Plan { crashes: true, ..fault_free(3) });
-        reelections += world.checker.elections() - 1;
+        recover(&mut world, seed);
+        assert_ne!(world.leaders(), [leader], "R5: its log is too short (seed {seed})");
+        assert!(world.checker.elections() > 1, "seed {seed}");
     }
-    assert!(reelections > 0, "no crash has hit a leader");
 }

@@ -34,7 +34,7 @@ impl World {
     /// The nodes that currently accept appends.
     pub fn leaders(&self) -> Vec<NodeId> {
         let leads = |id: &NodeId| self.quorum(*id).is_some_and(|quorum| quorum.append_epoch().is_some());
-        self.nodes.keys().copied().filter(leads).collect()
+        self.nodes.keys().copied().filter(leads).filter(|id| !self.is_blocked(*id)).collect()
     }
 
     pub fn nemesis(&mut self) {

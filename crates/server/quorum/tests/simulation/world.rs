@@ -2,9 +2,11 @@
 //! nemesis that injects partitions and power failures.
 //!
 //! All events run in the order of one queue. A node's outputs are executed immediately and in order, as in the real
-//! driver. Only fsyncs and messages take time.
+//! driver. Only fsyncs and messages take time. On a slow disk `Persist` does too, and blocks its node.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use machine::{Machine, Now, Ticket};
 use quorum::message::{ApiVersionsResponse, FetchedRecords, LogSummary, Request, Response};
@@ -71,6 +73,10 @@ pub enum Event {
         end_offset: Offset,
         epoch: LeaderEpoch,
     },
+    Persisted {
+        node: NodeId,
+        incarnation: u64,
+    },
     /// `peer` refused a connection of `node`.
     Refused {
         node: NodeId,
@@ -88,6 +94,17 @@ pub struct Node {
     quorum: Option<Quorum>,
     incarnation: u64,
     timer_at: Option<u64>,
+    write: Option<BlockingWrite>,
+}
+
+/// A `Persist` in progress.
+struct BlockingWrite {
+    takes_ms: u64,
+    voters_before: Option<VoterSet>,
+    /// The `Persist` and the outputs after it.
+    outputs: Vec<Output>,
+    /// The inputs that have arrived meanwhile, with their senders.
+    inputs: Vec<(Option<LogSummary>, Input)>,
 }
 
 /// A request that awaits its response.
@@ -120,6 +137,8 @@ pub struct World {
     killed: BTreeSet<NodeId>,
     /// Nodes with a log that is unrelated to the cluster's. The checker ignores their outputs.
     pub unrelated: BTreeSet<NodeId>,
+    /// How long an fsync takes on each slow disk.
+    pub slow_fsync_ms: BTreeMap<NodeId, RangeInclusive<u64>>,
 }
 
 pub fn key(id: NodeId) -> ReplicaKey {
@@ -148,6 +167,7 @@ impl World {
             clients: true,
             killed: BTreeSet::new(),
             unrelated: BTreeSet::new(),
+            slow_fsync_ms: BTreeMap::new(),
             plan,
         };
 
@@ -187,7 +207,7 @@ impl World {
         }
 
         self.disks.insert(id, disk);
-        self.nodes.insert(id, Node { options, quorum: None, incarnation: 0, timer_at: None });
+        self.nodes.insert(id, Node { options, quorum: None, incarnation: 0, timer_at: None, write: None });
     }
 
     /// Starts a node from the state on its disk.
@@ -200,6 +220,7 @@ impl World {
         let node = self.nodes.get_mut(&id).expect("a node");
         node.incarnation += 1;
         node.timer_at = None;
+        node.write = None;
         node.options.seed = seed;
         self.checker.started(id);
         let mut out = Vec::new();
@@ -274,6 +295,11 @@ impl World {
                     self.step(node, Input::LogSynced { end_offset, epoch });
                 }
             }
+            Event::Persisted { node, incarnation } => {
+                if self.is_up(node, incarnation) {
+                    self.end_write(node);
+                }
+            }
             Event::Restart(id) => {
                 if self.nodes[&id].quorum.is_none() && !self.killed.contains(&id) {
                     self.start(id);
@@ -298,6 +324,9 @@ impl World {
         }
         node.timer_at = None;
         self.step(id, Input::Tick);
+        if self.is_blocked(id) {
+            return;
+        }
         let deadline = self.quorum(id).and_then(Quorum::deadline);
         assert!(deadline.is_none_or(|next| next.as_millis() as u64 > self.now), "node {id} would spin");
     }
@@ -365,6 +394,9 @@ impl World {
         let now = Now::at_ms(self.now);
         let node = self.nodes.get_mut(&id).expect("a node");
         let Some(quorum) = &mut node.quorum else { return };
+        if let Some(write) = &mut node.write {
+            return write.inputs.push((sender, input));
+        }
         let before = (quorum.role(), quorum.epoch(), quorum.voters().clone());
         let is_tick = matches!(input, Input::Tick);
         let mut out = Vec::new();
@@ -375,14 +407,50 @@ impl World {
         self.execute(id, Some(&before.2), out);
     }
 
-    /// Executes a node's outputs.
+    /// Returns true while the node waits for a `Persist`.
+    pub fn is_blocked(&self, id: NodeId) -> bool {
+        self.nodes[&id].write.is_some()
+    }
+
+    /// The duration of one fsync, if the node's disk is slow.
+    fn slow_fsync(&mut self, id: NodeId) -> Option<u64> {
+        let range = self.slow_fsync_ms.get(&id)?;
+        Some(self.random.between(*range.start(), range.end() + 1))
+    }
+
+    fn begin_write(&mut self, id: NodeId, write: BlockingWrite) {
+        self.schedule(write.takes_ms, Event::Persisted { node: id, incarnation: self.nodes[&id].incarnation });
+        self.nodes.get_mut(&id).expect("a node").write = Some(write);
+    }
+
+    fn end_write(&mut self, id: NodeId) {
+        let write = self.nodes.get_mut(&id).expect("a node").write.take();
+        let BlockingWrite { takes_ms, voters_before, mut outputs, inputs } = write.expect("a write is in progress");
+        self.execute_one(id, voters_before.as_ref(), outputs.remove(0), takes_ms);
+        self.execute(id, voters_before.as_ref(), outputs);
+        inputs.into_iter().for_each(|(sender, input)| self.step_from(id, sender, input));
+    }
+
+    /// Executes a node's outputs, up to a `Persist` that blocks it.
     fn execute(&mut self, id: NodeId, voters_before: Option<&VoterSet>, out: Vec<Output>) {
-        for output in out {
+        let mut out = out.into_iter();
+        while let Some(output) = out.next() {
             if !self.unrelated.contains(&id) {
                 self.checker.output(id, &output);
             }
             self.update_digest(id, &output);
-            self.execute_one(id, voters_before, output);
+            if matches!(output, Output::Persist(_))
+                && let Some((file_ms, directory_ms)) = self.slow_fsync(id).zip(self.slow_fsync(id))
+            {
+                let write = BlockingWrite {
+                    takes_ms: file_ms + directory_ms,
+                    voters_before: voters_before.cloned(),
+                    outputs: std::iter::once(output).chain(out).collect(),
+                    inputs: Vec::new(),
+                };
+                return self.begin_write(id, write);
+            }
+            self.execute_one(id, voters_before, output, 0);
         }
 
         let now = self.now;
@@ -404,7 +472,7 @@ impl World {
         assert_eq!(end_offset, Some(self.disks[&id].end_offset()), "node {id}: machine and disk see the same log");
     }
 
-    fn execute_one(&mut self, id: NodeId, voters_before: Option<&VoterSet>, output: Output) {
+    fn execute_one(&mut self, id: NodeId, voters_before: Option<&VoterSet>, output: Output, took_ms: u64) {
         let disk = self.disks.get_mut(&id).expect("a disk");
         if let (Output::Commit { .. }, Some(quorum)) = (&output, &mut self.nodes.get_mut(&id).expect("a node").quorum) {
             quorum.read_checksums(|offset| disk.checksum(offset));
@@ -417,6 +485,8 @@ impl World {
             Output::Persist(state) => {
                 checker.persisted(id, disk.state.as_ref(), &state);
                 disk.state = Some(state);
+                let quorum = self.nodes.get_mut(&id).and_then(|node| node.quorum.as_mut());
+                quorum.expect("it runs").write_returned(Duration::from_millis(took_ms));
             }
             Output::AppendControl { base_offset, epoch, records } => {
                 for record in &records {
@@ -440,7 +510,7 @@ impl World {
             Output::Sync { end_offset, epoch } => {
                 let truncations = disk.truncations;
                 let incarnation = self.nodes[&id].incarnation;
-                let duration = self.random.between(0, 15);
+                let duration = self.slow_fsync(id).unwrap_or_else(|| self.random.between(0, 15));
                 self.schedule(duration, Event::Synced { node: id, incarnation, truncations, end_offset, epoch });
             }
             Output::Send { correlation, to, request } => {

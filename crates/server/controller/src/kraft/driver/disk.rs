@@ -1,19 +1,22 @@
 //! How the driver deals with a slow or full disk.
 //!
-//! Workers run fsyncs and write snapshots. A voter whose disk is full, or whose fsync hangs, resigns and does not
-//! stand. If the write that failed is an output of the state machine, the driver of a voter or an observer is blocked:
-//! it holds the remaining outputs and drops all messages until that write succeeds. To the quorum this is a paused
-//! process.
+//! Workers fsync the log and write snapshots. The other durable writes block the driver, which reports their duration
+//! to the state machine.
+//!
+//! A voter whose disk is full, or whose fsync hangs, resigns and does not stand. If the write that failed is an output
+//! of the state machine, the driver of a voter or an observer is blocked: it holds the remaining outputs and drops all
+//! messages until that write succeeds. To the quorum this is a paused process.
 
 use std::time::Duration;
 
 use metadata_link::checkpoint::Checkpoint;
-use quorum::{ControlRecord, EpochEnd, Input, LogIdentity, SnapshotInfo};
+use quorum::{ControlRecord, EpochEnd, Input, LogIdentity, QuorumState, SnapshotInfo};
 use types::{LeaderEpoch, Offset};
 
 use super::Driver;
 use crate::kraft::Kraft;
 use crate::kraft::log::{AppendFailure, MetadataLog};
+use crate::kraft::slow_fsyncs::Write;
 use crate::kraft::worker::Worker;
 
 /// The names of the workers' threads.
@@ -28,6 +31,8 @@ const FETCH_TIMEOUTS_PER_FSYNC: u32 = 5;
 pub(super) struct DiskState {
     fsyncs: Worker<Result<Input, String>>,
     next_fsync: Option<Input>,
+    /// When the fsync in progress counts as hung, measured from its start.
+    fsync_timeout: Duration,
     snapshots: Worker<Result<SnapshotInfo, String>>,
     /// Set while the disk is full.
     retry_at: Option<Duration>,
@@ -43,6 +48,7 @@ impl DiskState {
         DiskState {
             fsyncs: Worker::new(FSYNC_THREAD, kraft.0.driver.clone()),
             next_fsync: None,
+            fsync_timeout: Duration::ZERO,
             snapshots: Worker::new(SNAPSHOT_THREAD, kraft.0.driver.clone()),
             retry_at: None,
             is_blocked: false,
@@ -57,11 +63,23 @@ impl DiskState {
     }
 }
 
-fn fsync(log: &MetadataLog, done: Input) -> Result<Input, String> {
+/// The caller must have called `begin_write(Write::Log)`.
+fn fsync(log: &MetadataLog, kraft: &Kraft, done: Input) -> Result<Input, String> {
     if !types::canary::planted("metadata-not-synced") {
         log.sync()?;
     }
+    kraft.end_write(Write::Log);
     Ok(done)
+}
+
+impl Kraft {
+    fn begin_write(&self, write: Write) {
+        self.0.slow_fsyncs.begin(write, self.0.clock.monotonic());
+    }
+
+    fn end_write(&self, write: Write) {
+        self.0.slow_fsyncs.end(write, self.0.clock.monotonic());
+    }
 }
 
 impl Driver {
@@ -73,7 +91,8 @@ impl Driver {
     pub(super) fn sync(&mut self, end_offset: Offset, epoch: LeaderEpoch) -> Result<Option<Input>, String> {
         let done = Input::LogSynced { end_offset, epoch };
         if self.is_sole_voter() {
-            return fsync(&self.log, done).map(Some);
+            self.parts.kraft.begin_write(Write::Log);
+            return fsync(&self.log, &self.parts.kraft, done).map(Some);
         }
         self.disk.next_fsync = Some(done);
         self.start_fsync().map(|()| None)
@@ -82,13 +101,38 @@ impl Driver {
     fn start_fsync(&mut self) -> Result<(), String> {
         let is_idle = self.disk.fsyncs.busy_since().is_none();
         let Some(done) = self.disk.next_fsync.take_if(|_| is_idle) else { return Ok(()) };
+        let now = self.parts.clock.monotonic();
+        let timeout = tasks::millis(self.parts.quorum.fetch_timeout_ms) * FETCH_TIMEOUTS_PER_FSYNC;
+        // The first fsync in an epoch or a segment includes the directory, so a slow disk gets time for one more.
+        self.disk.fsync_timeout = timeout + self.parts.kraft.0.slow_fsyncs.own(now).unwrap_or_default().min(timeout);
+
         let log = self.log.clone();
-        self.disk.fsyncs.start(self.parts.clock.monotonic(), move || fsync(&log, done))
+        let kraft = self.parts.kraft.clone();
+        kraft.begin_write(Write::Log);
+        self.disk.fsyncs.start(now, move || fsync(&log, &kraft, done))
+    }
+
+    /// Carries out `Output::Persist`.
+    pub(super) fn persist(&mut self, state: &QuorumState) -> Result<(), AppendFailure> {
+        self.parts.kraft.begin_write(Write::QuorumState);
+        let persisted = self.write_blocking(|log| log.persist(state));
+        self.parts.kraft.end_write(Write::QuorumState);
+        persisted
+    }
+
+    /// Runs a durable write on the driver's thread. Its time counts against no other node.
+    pub(super) fn write_blocking<E>(&mut self, write: impl FnOnce(&MetadataLog) -> Result<(), E>) -> Result<(), E> {
+        let began = self.parts.clock.monotonic();
+        // A write to a full disk is repeated, and must not extend the timers each time.
+        write(&self.log)?;
+        self.machine.write_returned(self.parts.clock.monotonic().saturating_sub(began));
+        // The messages that follow the write report its duration.
+        self.share_summary();
+        Ok(())
     }
 
     fn fsync_deadline(&self) -> Option<Duration> {
-        let timeout = tasks::millis(self.parts.quorum.fetch_timeout_ms) * FETCH_TIMEOUTS_PER_FSYNC;
-        self.disk.fsyncs.busy_since().map(|since| since + timeout)
+        self.disk.fsyncs.busy_since().map(|since| since + self.disk.fsync_timeout)
     }
 
     /// When [`Driver::poll_disk`] has work.
@@ -145,7 +189,7 @@ impl Driver {
     pub(super) fn store_identity(&mut self) -> Result<(), AppendFailure> {
         let identity = self.machine.log_identity();
         if identity != self.disk.stored_identity {
-            self.log.store_identity(identity)?;
+            self.write_blocking(|log| log.store_identity(identity))?;
             self.disk.stored_identity = identity;
         }
         Ok(())

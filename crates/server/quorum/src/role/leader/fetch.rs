@@ -89,6 +89,7 @@ impl Quorum {
         }
         leader.progress_of(&request.replica, now).fetched(now, request.fetch_offset, leader_end);
         leader.count_for_quorum(&request.replica, now, check_quorum_ms);
+        self.write_times.end_election();
         self.update_high_watermark(out);
     }
 

@@ -44,7 +44,7 @@ pub(crate) struct Leader {
     pub(crate) observers: BTreeMap<ReplicaKey, Progress>,
     /// The voters that have fetched since the check-quorum timer was last reset.
     fetched: BTreeSet<NodeId>,
-    check_quorum_deadline: Duration,
+    pub(crate) check_quorum_deadline: Duration,
     begin_deadline: Duration,
     waiting: Vec<WaitingFetch>,
     change: Option<PendingChange>,
@@ -136,7 +136,8 @@ impl Leader {
         let others_needed = if self.is_local_voter() { majority - 1 } else { majority };
         if self.fetched.len() >= others_needed {
             self.fetched.clear();
-            self.check_quorum_deadline = now.after_ms(check_quorum_ms);
+            // A new leader may have extended the timer: a voter can fetch once before it has persisted the leader.
+            self.check_quorum_deadline = self.check_quorum_deadline.max(now.after_ms(check_quorum_ms));
         }
     }
 

@@ -77,6 +77,43 @@ fn controller_whose_fsync_hangs_resigns() {
 }
 
 #[test]
+fn slow_fsyncs_on_all_voters_cost_no_election_and_raise_a_condition() {
+    let (mut world, active) = start(&[]);
+    let before = epoch(&world, active);
+    let is_reported = |world: &World, node| world.conditions(node).contains(&"slow-metadata-fsync".to_owned());
+    // The last write stands for two fsyncs: of a segment, and of its directory.
+    for (name, ms) in [("first", 5_000), ("second", 5_000), ("third", 10_500)] {
+        VOTERS.into_iter().for_each(|voter| stall(&world, voter, "metadata-fsync", ms));
+        create(&mut world, name);
+    }
+    assert_eq!((world.active_controller(), epoch(&world, active)), (Some(active), before));
+    // `cluster health` reads the conditions from the brokers.
+    for node in VOTERS.into_iter().chain(BROKERS) {
+        assert!(is_reported(&world, node), "node {node}");
+    }
+    let image = world.machine(active).node().unwrap().cluster.image().clone();
+    assert!(BROKERS.iter().all(|broker| image.is_active(*broker)));
+    world.wait_for("the condition stays", WAIT_MS, |world| world.nodes().all(|node| !is_reported(world, node.id)));
+}
+
+#[test]
+fn brokers_report_the_slow_fsyncs_of_followers() {
+    let (mut world, active) = start(&[]);
+    VOTERS.into_iter().filter(|id| *id != active).for_each(|id| stall(&world, id, "metadata-fsync", 5_000));
+    create(&mut world, "slow");
+    assert!(world.conditions(BROKERS[0]).contains(&"slow-metadata-fsync".to_owned()));
+}
+
+#[test]
+fn controller_resigns_if_the_fsyncs_of_its_followers_hang() {
+    let (mut world, active) = start(&[]);
+    VOTERS.into_iter().filter(|id| *id != active).for_each(|id| stall(&world, id, "metadata-fsync", FOREVER_MS));
+    let mut client = world.client("admin");
+    world.begin(async move { admin::create(&mut client, "never-committed", 1, &[]).await });
+    world.wait_for("it keeps leading", 15_000, |world| world.active_controller().is_none());
+}
+
+#[test]
 fn slow_fsync_snapshot_and_publisher_cost_no_election() {
     let (mut world, active) = start(FREQUENT_SNAPSHOTS);
     let before = epoch(&world, active);
