@@ -1,9 +1,9 @@
 //! Elections that compare the replicas' logs.
 
 use metadata::MetadataVersion;
-use metadata::controller::Completeness::{Complete, Doubtful, Intact};
+use metadata::controller::Completeness::{Complete, Doubtful, Intact, JustStarted};
 use metadata::controller::*;
-use metadata::image::ConfigResource;
+use metadata::image::{ConfigResource, LeaderRecoveryState};
 use types::NodeId;
 
 use crate::support::*;
@@ -24,6 +24,12 @@ fn cluster(min_in_sync: &str) -> Cluster {
 
 /// `log` is the last epoch, its start, the high watermark and the end offset.
 fn report(cluster: &mut Cluster, broker: NodeId, completeness: Completeness, log: [i64; 4], covered: &[NodeId]) {
+    let mut report = report_of(cluster, completeness, log);
+    report.covered = covered.iter().map(|id| (*id, cluster.epoch(*id))).collect();
+    cluster.ask(Command::HeartbeatWithLogs(cluster.heartbeat_of(broker), report));
+}
+
+fn report_of(cluster: &Cluster, completeness: Completeness, log: [i64; 4]) -> LogReport {
     let log = ReportedLog {
         leader_epoch: cluster.partition("t", 0).leader_epoch,
         last_epoch: log[0] as i32,
@@ -35,8 +41,7 @@ fn report(cluster: &mut Cluster, broker: NodeId, completeness: Completeness, log
     };
     let mut report = LogReport::default();
     report.logs.insert((cluster.image().topic_id("t").expect("the topic exists"), 0), log);
-    report.covered = covered.iter().map(|id| (*id, cluster.epoch(*id))).collect();
-    cluster.ask(Command::HeartbeatWithLogs(cluster.heartbeat_of(broker), report));
+    report
 }
 
 /// Leaves brokers 2 and 3 eligible.
@@ -138,4 +143,61 @@ fn snapshots_do_not_outvote_an_unreadable_log_that_has_committed_more() {
         (2..=3).for_each(|broker| report(&mut cluster, broker, Intact, [0, 0, 8, 8], &[]));
         assert_eq!(cluster.partition("t", 0).leader, leader);
     }
+}
+
+/// The leader and the sets, and whether the election was unclean.
+fn outcome(cluster: &Cluster) -> (String, bool) {
+    (cluster.told("t", 0), cluster.partition("t", 0).leader_recovery_state == LeaderRecoveryState::Recovering)
+}
+
+#[test]
+fn a_log_that_continues_an_eligible_one_is_elected_cleanly_only_if_both_are_intact() {
+    for (longest, eligible, high_watermark, is_unclean) in [
+        (JustStarted, JustStarted, 10, false),
+        (Complete, Intact, 10, false),
+        (Doubtful, Intact, 10, true),
+        (Intact, Doubtful, 10, true),
+        (Doubtful, Doubtful, 10, true),
+        // The eligible logs lack a committed record, so they are old snapshots.
+        (Intact, Intact, 11, true),
+    ] {
+        let mut cluster = after_outage();
+        report(&mut cluster, 1, longest, [0, 0, high_watermark, 12], &[]);
+        (2..=3).for_each(|broker| report(&mut cluster, broker, eligible, [0, 0, 10, 10], &[]));
+        let (sets, was_unclean) = outcome(&cluster);
+        assert!(sets.starts_with("leader 1 isr [1]"), "{sets}");
+        assert_eq!(was_unclean, is_unclean, "{longest:?} {eligible:?} {high_watermark}");
+    }
+}
+
+#[test]
+fn an_eligible_log_wins_against_an_equal_one_or_an_uncommitted_epoch_if_all_are_intact() {
+    for log in [[0, 0, 10, 10], [1, 10, 10, 12]] {
+        let mut cluster = after_outage();
+        report(&mut cluster, 1, JustStarted, log, &[]);
+        (2..=3).for_each(|broker| report(&mut cluster, broker, JustStarted, [0, 0, 10, 10], &[]));
+        assert_eq!(outcome(&cluster), ("leader 2 isr [2] elr [3]".to_owned(), false), "{log:?}");
+    }
+}
+
+#[test]
+fn brokers_that_have_just_started_wait_for_the_last_replica() {
+    let mut cluster = after_outage();
+    (2..=3).for_each(|broker| report(&mut cluster, broker, JustStarted, [0, 0, 10, 10], &[]));
+    assert_eq!(cluster.partition("t", 0).leader, -1);
+}
+
+#[test]
+fn a_longer_log_that_has_missed_a_deletion_is_elected_uncleanly() {
+    let mut cluster = after_outage();
+    report(&mut cluster, 1, Intact, [0, 0, 10, 12], &[]);
+    for broker in 2..=3 {
+        let mut report = report_of(&cluster, Intact, [0, 0, 10, 10]);
+        for (key, log) in &mut report.logs {
+            log.start_offset = 5;
+            report.deletions.insert(*key, 0);
+        }
+        cluster.ask(Command::HeartbeatWithLogs(cluster.heartbeat_of(broker), report));
+    }
+    assert_eq!(outcome(&cluster), ("leader 1 isr [1] elr []".to_owned(), true));
 }

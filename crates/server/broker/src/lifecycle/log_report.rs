@@ -17,7 +17,7 @@ pub(crate) fn report(node: &Node) -> Option<LogReport> {
     // replicas, which are probably starting too.
     let session = tasks::millis(node.settings.get_int("broker.session.timeout.ms"));
     let unconfirmed = match inherited.completeness {
-        Completeness::Intact if node.clock.monotonic() < inherited.registered_at + session => Completeness::Doubtful,
+        Completeness::Intact if node.clock.monotonic() < inherited.registered_at + session => Completeness::JustStarted,
         completeness => completeness,
     };
     report.covered = node.directories.log_reports.covered().unwrap_or_default();

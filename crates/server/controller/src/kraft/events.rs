@@ -7,7 +7,7 @@ use std::time::Duration;
 use metadata::image::{LeaderRecoveryState, Partition};
 use metadata::{Changes, ClusterImage, Command};
 use observe::{PartitionList, RateLimitedLog, info_up_to};
-use types::NodeId;
+use types::{LeaderEpoch, NodeId};
 
 /// A decision that changes at most this many partitions has a line for each at INFO. A larger one has summaries.
 const MAX_PARTITION_LINES: usize = 3;
@@ -43,7 +43,7 @@ enum Kind {
 }
 
 impl Kind {
-    fn of(old: &Partition, new: &Partition, cause: Cause) -> Option<Kind> {
+    fn of(old: &Partition, new: &Partition, last_unclean: LeaderEpoch, cause: Cause) -> Option<Kind> {
         let is_catch_up =
             matches!(cause, Cause::AlterPartition(_)) && old.isr.iter().all(|replica| new.isr.contains(replica));
         Some(match new.leader {
@@ -51,7 +51,7 @@ impl Kind {
             _ if new.leader == old.leader && is_catch_up => Kind::CatchUp,
             _ if new.leader == old.leader => Kind::Isr,
             types::NO_NODE => Kind::Offline,
-            _ if is_unclean_election(old, new) => Kind::UncleanElection,
+            _ if is_unclean_election(old, new, last_unclean) => Kind::UncleanElection,
             _ => Kind::Election,
         })
     }
@@ -192,7 +192,8 @@ fn changed_partitions<'a>(
         let Some((old, new)) = before.topic_by_id(topic.id).zip(after.topic_by_id(topic.id)) else { continue };
         for &number in &topic.partitions {
             let Some((old, new)) = old.partitions.get(&number).zip(new.partitions.get(&number)) else { continue };
-            if let Some(kind) = Kind::of(old, new, cause) {
+            let [_, last_unclean] = after.unclean_elections(topic.id, number);
+            if let Some(kind) = Kind::of(old, new, last_unclean, cause) {
                 changed.push(Change { kind, topic: &topic.name, number, old, new });
             }
         }
@@ -225,14 +226,14 @@ fn log_brokers(changes: &Changes, before: &ClusterImage, after: &ClusterImage, c
     reason
 }
 
-/// Can the new leader lack committed records? The change that completes a reassignment can add a replica to the ISR
-/// and elect it in one step, which is clean.
-pub(super) fn is_unclean_election(old: &Partition, new: &Partition) -> bool {
+/// Can the new leader lack committed records? One from outside the ISR has them all if it has completed a reassignment,
+/// or if its log was compared with an eligible one. `last_unclean` is the epoch of the partition's last unclean
+/// election, which the leader may have recovered from between two images.
+pub(super) fn is_unclean_election(old: &Partition, new: &Partition, last_unclean: LeaderEpoch) -> bool {
     // One change can add a replica to the ISR and elect it. An unclean election leaves no other member.
     if old.has_leader() && new.isr.contains(&old.leader) {
         return false;
     }
     let was_complete = old.isr.contains(&new.leader) || old.eligible_leader_replicas.contains(&new.leader);
-    let was_reassigned = old.is_reassigning() || !old.replicas.contains(&new.leader);
-    !was_complete && (!was_reassigned || new.leader_recovery_state == LeaderRecoveryState::Recovering)
+    !was_complete && (last_unclean > old.leader_epoch || new.leader_recovery_state == LeaderRecoveryState::Recovering)
 }

@@ -82,7 +82,8 @@ impl History {
             let Some((old, new)) = before.topic_by_id(topic.id).zip(after.topic_by_id(topic.id)) else { continue };
             for &number in &topic.partitions {
                 let Some((old, new)) = old.partitions.get(&number).zip(new.partitions.get(&number)) else { continue };
-                for change in (Step { before, after, old, new }).changes() {
+                let [_, last_unclean] = after.unclean_elections(topic.id, number);
+                for change in (Step { before, after, old, new, last_unclean }).changes() {
                     let event = partitions.entry(change).or_insert_with(|| change.event());
                     event.partition_count += 1;
                     if event.event_partitions.len() < MAX_NAMED_PARTITIONS {
@@ -143,6 +144,8 @@ struct Step<'a> {
     after: &'a ClusterImage,
     old: &'a Partition,
     new: &'a Partition,
+    /// The epoch of its last unclean election.
+    last_unclean: LeaderEpoch,
 }
 
 impl Step<'_> {
@@ -161,7 +164,7 @@ impl Step<'_> {
             None
         } else if !self.new.has_leader() {
             Some(Change::Offline { from, cause: self.absence(from, Cause::Resigned) })
-        } else if is_unclean_election(self.old, self.new) {
+        } else if is_unclean_election(self.old, self.new, self.last_unclean) {
             Some(Change::Unclean { to })
         } else if !self.old.has_leader() {
             Some(Change::Online { to })
@@ -203,7 +206,7 @@ impl Change {
                 event("unclean-election", to, format!("Broker {to} became leader from outside the ISR"), cause)
             }
             Change::Online { to } => {
-                let cause = format!("broker {to} has an eligible replica and is active again");
+                let cause = format!("broker {to} has the committed records and is active again");
                 event("election", to, format!("Broker {to} became leader of offline partitions"), cause)
             }
             Change::Election { from, to, cause } => {

@@ -114,7 +114,8 @@ impl Status {
                     continue;
                 }
                 self.eligible_elections.add(old.eligible_leader_replicas.contains(&new.leader).into());
-                self.unclean_elections.add(super::events::is_unclean_election(old, new).into());
+                let [_, last_unclean] = image.unclean_elections(change.id, *number);
+                self.unclean_elections.add(super::events::is_unclean_election(old, new, last_unclean).into());
             }
         }
     }

@@ -4,13 +4,15 @@ use metadata::controller::{Completeness, LogReport, Missing, ReportedLog};
 use wire::log_report_data::{CoveredBroker, Log};
 use wire::{BrokerHeartbeatRequest, LogReportData};
 
-/// In the order of their codes.
-const COMPLETENESS: [Completeness; 5] = [
+/// In the order of their codes. A controller ignores a report with a code that it does not know, so its election waits
+/// until the broker no longer reports `JustStarted`.
+const COMPLETENESS: [Completeness; 6] = [
     Completeness::Unreadable,
     Completeness::Doubtful,
     Completeness::Intact,
     Completeness::Complete,
     Completeness::Partial,
+    Completeness::JustStarted,
 ];
 
 /// In the order of their codes.

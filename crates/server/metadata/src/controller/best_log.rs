@@ -13,6 +13,10 @@
 //! Without a complete or intact replica, an operator must decide in two cases: the disks that could commit by themselves
 //! were replaced, or two logs diverge and either may be the committed one.
 //!
+//! A winner that is not eligible is elected cleanly if its log continues that of an eligible replica, and neither can
+//! have lost records. After a power failure, the best log may lack what all replicas had only in their page caches, so
+//! that election is unclean.
+//!
 //! A log that lacks segments leads by itself only if it lacks just its first ones, and has all that any other replica has.
 //!
 //! A broker that reports says so in its registration. Kafka's rules apply to a partition with a replica on any other.
@@ -47,6 +51,21 @@ pub enum Completeness {
     Complete,
     /// It is being fetched again, and the corrupt log that it replaces may hold more.
     Partial,
+    /// As `Intact`, but its broker has just started. It counts as `Doubtful` until all replicas have reported logs that
+    /// pass their checks.
+    JustStarted,
+}
+
+impl Completeness {
+    /// Is there no sign that the log has lost records?
+    fn passes_checks(self) -> bool {
+        matches!(self, Completeness::Intact | Completeness::Complete | Completeness::JustStarted)
+    }
+
+    /// Can an election rely on the log without the other replicas?
+    fn is_trusted(self) -> bool {
+        matches!(self, Completeness::Intact | Completeness::Complete)
+    }
 }
 
 /// Which segments an incomplete log lacks.
@@ -187,8 +206,16 @@ impl Known<'_> {
             && !self.is_superseded_by(other)
     }
 
+    /// Is this log that of `other` with further records? Logs with the same last epoch agree up to the shorter end.
+    fn continues(&self, other: &Known<'_>) -> bool {
+        let has_missed_deletion = other.deleted_epoch.is_some() && self.log.start_offset < other.log.start_offset;
+        self.log.last_epoch == other.log.last_epoch
+            && self.log.end_offset >= other.log.end_offset
+            && !has_missed_deletion
+    }
+
     fn has_committed_records(&self) -> bool {
-        self.is_eligible && matches!(self.log.completeness, Completeness::Intact | Completeness::Complete)
+        self.is_eligible && self.log.completeness.is_trusted()
     }
 }
 
@@ -278,6 +305,12 @@ impl<'c> Comparison<'c> {
                 }
             }
         }
+        let has_all_logs = comparison.unknown.is_empty() && unreadable.is_empty();
+        if has_all_logs && comparison.known.iter().all(|it| it.log.completeness.passes_checks()) {
+            for it in comparison.known.iter_mut().filter(|it| it.log.completeness == Completeness::JustStarted) {
+                it.log.completeness = Completeness::Intact;
+            }
+        }
         let furthest = comparison.known.iter().map(Known::position).max();
         comparison.unknown.extend(unreadable.into_iter().filter(|it| Some(it.1) > furthest).map(|it| &**it.0));
         comparison
@@ -302,8 +335,19 @@ impl<'c> Comparison<'c> {
             .or_else(last_resort);
         winner.map_or(Elected { leader: NO_NODE, unclean: false }, |it| Elected {
             leader: it.id,
-            unclean: !it.is_eligible,
+            unclean: !it.is_eligible && !self.continues_eligible_log(it),
         })
+    }
+
+    /// Does this replica have all committed records, because it has all records of an intact eligible replica?
+    fn continues_eligible_log(&self, winner: &Known<'_>) -> bool {
+        // An eligible log that ends below any high watermark is an old snapshot, although it passes its checks.
+        let committed = self.known.iter().map(|it| it.log.high_watermark).fold(self.unreadable_committed, Ord::max);
+        let is_whole =
+            |it: &&Known<'_>| it.is_eligible && it.log.completeness.passes_checks() && it.log.end_offset >= committed;
+        winner.log.completeness.passes_checks()
+            && !self.must_wait()
+            && self.known.iter().filter(is_whole).any(|it| winner.continues(it))
     }
 
     /// Does this replica lack segments?
@@ -377,7 +421,9 @@ impl<'c> Comparison<'c> {
     /// A snapshot of a disk can pass for intact. So against an unreadable log, an eligible one must reach that log's high
     /// watermark, and a second one must be intact and no longer.
     fn is_confirmed(&self) -> bool {
-        let trusted = || self.known.iter().filter(|it| it.log.completeness != Completeness::Doubtful);
+        let is_doubtful =
+            |it: &Known<'_>| matches!(it.log.completeness, Completeness::Doubtful | Completeness::JustStarted);
+        let trusted = || self.known.iter().filter(|it| !is_doubtful(it));
         let is_confirmed = |it: &Known<'_>| {
             it.has_committed_records()
                 && it.log.end_offset >= self.unreadable_committed

@@ -169,7 +169,9 @@ impl<'d> PartitionChange<'d> {
             self.isr = vec![elected.leader];
             self.eligible.clear();
             self.leader_recovery_state = LeaderRecoveryState::Recovering;
-        } else if self.eligible.contains(&elected.leader) {
+        } else if elected.leader != NO_NODE
+            && (self.eligible.contains(&elected.leader) || !self.isr.contains(&elected.leader))
+        {
             self.isr = vec![elected.leader];
             // A leader that can commit alone leaves the others behind.
             let commits_alone = self.min_in_sync_replicas <= 1;

@@ -14,6 +14,7 @@
 mod catalog;
 mod compaction;
 mod full_disks;
+mod outages;
 pub(super) mod scenarios;
 
 use std::collections::BTreeMap;
