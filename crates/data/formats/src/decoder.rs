@@ -7,6 +7,7 @@ use serde::de::DeserializeOwned;
 
 use crate::cache::Cache;
 use crate::client::Client;
+use crate::protobuf::has_unknown_fields;
 use crate::schema::Schema;
 use crate::wire::{self, SchemaId};
 use crate::{Codec, DataError, Error};
@@ -53,6 +54,13 @@ impl Payload<'_> {
     pub fn decode_json(&self, out: &mut Vec<u8>) -> Result<(), Error> {
         let start = out.len();
         self.codec.decode_json(self.bytes, out).map(|()| self.codec.name_message(start, out))
+    }
+
+    /// Whether `whole`, which this payload has decoded to `json`, may only look like the wire format: it has the size of
+    /// a big-endian `long`, or Protobuf fields that the schema lacks. [`Decoder::is_of_topic`] then decides.
+    pub fn may_be_other_data(&self, whole: &[u8], json: &[u8]) -> bool {
+        let has_prefix = whole.len() > self.bytes.len();
+        has_prefix && (whole.len() == size_of::<i64>() || (self.codec.message().is_some() && has_unknown_fields(json)))
     }
 
     /// Decodes the payload into a type.
@@ -102,6 +110,28 @@ impl Decoder {
             Err(_) => {}
         }
         fetched.map(|resolved| resolved.schema().clone())
+    }
+
+    /// Whether a subject that is named after the topic has this schema for its keys or its values. It is false if the
+    /// registry does not tell. The result is not cached.
+    pub async fn is_of_topic(&self, id: SchemaId, topic: &str, is_key: bool) -> bool {
+        let context = self.context.as_deref();
+        let Ok(definition) = self.client.schema(id, context).await else { return false };
+        let has_schema = async |subject: &str| self.client.lookup(subject, &definition, false).await.is_ok();
+        let name = format!("{}{topic}", context.unwrap_or_default());
+        if has_schema(&format!("{name}-{}", if is_key { "key" } else { "value" })).await {
+            return true;
+        }
+
+        // TopicRecordNameStrategy appends the record's name, which has no hyphen.
+        for subject in self.client.subjects(Some(&name), false).await.unwrap_or_default() {
+            let record = subject.strip_prefix(&name).and_then(|rest| rest.strip_prefix('-'));
+            let is_record = record.is_some_and(|it| !it.contains('-') && !["key", "value"].contains(&it));
+            if (subject == name || is_record) && has_schema(&subject).await {
+                return true;
+            }
+        }
+        false
     }
 }
 

@@ -199,6 +199,11 @@ impl Writer {
         Self(Arc::new(Framing { id, codec, bytes: bytes.into(), header }))
     }
 
+    /// A writer that checks values before their schema is registered. Its records have the id 0, which no schema has.
+    pub fn unregistered(codec: Codec) -> Self {
+        Self::new(SchemaId::Id(0), codec, None)
+    }
+
     /// The id that the records carry.
     pub fn id(&self) -> SchemaId {
         self.0.id

@@ -5,6 +5,7 @@ mod data;
 mod documents;
 mod metered;
 pub(crate) mod model;
+mod outline;
 pub(crate) mod pattern;
 
 use std::sync::OnceLock;
@@ -12,6 +13,7 @@ use std::sync::OnceLock;
 pub(crate) use self::data::compact;
 use self::documents::Documents;
 use self::model::Model;
+pub use self::outline::Types;
 use crate::schema::{ResolvedReference, SchemaError};
 use crate::tree::{Numbers, Tree};
 

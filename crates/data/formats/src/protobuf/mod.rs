@@ -25,7 +25,7 @@ pub(crate) use self::encode::{check_numbers, encode};
 pub use self::lower::has_presence;
 use self::print::Style;
 pub(crate) use self::to_json::to_json;
-pub(crate) use self::well_known::TYPE_KEY;
+pub(crate) use self::well_known::{TYPE_KEY, has_unknown_fields};
 use crate::schema::{ResolvedReference, SchemaError};
 
 /// A compiled Protobuf file with its imports. [`crate::schema::Schema::parse`] makes one.

@@ -38,6 +38,12 @@ pub(super) fn form(kind: &MessageDescriptor) -> Option<Form> {
     })
 }
 
+/// Whether decoded JSON has a member with fields that the schema lacks.
+pub(crate) fn has_unknown_fields(json: &[u8]) -> bool {
+    let Ok(json) = str::from_utf8(json) else { return false };
+    json.contains("\"@") && UNKNOWN_KEYS.iter().any(|key| json.contains(&format!("\"{key}\":")))
+}
+
 /// The message that the URL in an `Any` names.
 pub(super) fn packed_type(any: &MessageDescriptor, url: &str) -> Option<MessageDescriptor> {
     any.parent_pool().get_message_by_name(url.rsplit_once('/')?.1)

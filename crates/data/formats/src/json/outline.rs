@@ -1,0 +1,127 @@
+//! The types that a JSON Schema allows for a value and for its properties, for input that has no types of its own.
+
+use super::JsonSchema;
+use super::model::{Combinator, Id, Model, Object, Shape};
+
+/// The kinds of JSON value that a schema may accept. Keywords such as `not` and `pattern` can still reject a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Types(u8);
+
+#[allow(missing_docs, reason = "the names are JSON Schema's")]
+impl Types {
+    pub const NONE: Types = Types(0);
+    pub const NULL: Types = Types(1);
+    pub const BOOLEAN: Types = Types(2);
+    pub const INTEGER: Types = Types(4);
+    /// It contains [`Types::INTEGER`].
+    pub const NUMBER: Types = Types(4 | 8);
+    pub const STRING: Types = Types(16);
+    pub const ARRAY: Types = Types(32);
+    pub const OBJECT: Types = Types(64);
+    pub const ALL: Types = Types(127);
+
+    /// Whether all kinds of `other` are allowed.
+    pub fn contains(self, other: Types) -> bool {
+        self.0 & other.0 == other.0
+    }
+
+    fn combined(combinator: Combinator, parts: impl Iterator<Item = Types>) -> Types {
+        Types(match combinator {
+            Combinator::All => parts.fold(Types::ALL.0, |all, part| all & part.0),
+            Combinator::Any | Combinator::One => parts.fold(0, |any, part| any | part.0),
+        })
+    }
+
+    fn of_literal(json: &str) -> Types {
+        match json.as_bytes().first() {
+            Some(b'n') => Types::NULL,
+            Some(b't' | b'f') => Types::BOOLEAN,
+            Some(b'"') => Types::STRING,
+            Some(b'[') => Types::ARRAY,
+            Some(b'{') => Types::OBJECT,
+            _ => Types::NUMBER,
+        }
+    }
+}
+
+impl JsonSchema {
+    /// The types of the whole value.
+    pub fn types(&self) -> Types {
+        self.model.types(self.model.root)
+    }
+
+    /// The names of the properties that the schema declares or requires, sorted.
+    pub fn property_names(&self) -> Vec<&str> {
+        let mut objects = Vec::new();
+        self.model.collect_objects(self.model.root, &mut objects);
+        let names = objects.into_iter().flat_map(|object| object.properties.keys().chain(&object.required));
+        std::collections::BTreeSet::from_iter(names.map(String::as_str)).into_iter().collect()
+    }
+
+    /// The types of a property. `None` stands for any property that is not declared.
+    pub fn property_types(&self, name: Option<&str>) -> Types {
+        self.model.property_types(self.model.root, name)
+    }
+
+    /// Whether every valid object has this property.
+    pub fn requires(&self, name: &str) -> bool {
+        self.model.requires(self.model.root, name)
+    }
+}
+
+// The builder has limited the depth and the number of the subschemas that apply to one value.
+impl Model {
+    fn types(&self, id: Id) -> Types {
+        match self.shape(id) {
+            Shape::Any | Shape::Ref(_) | Shape::Not(_) | Shape::Conditional(_) => Types::ALL,
+            Shape::Never => Types::NONE,
+            Shape::Null => Types::NULL,
+            Shape::Boolean => Types::BOOLEAN,
+            Shape::Number { is_integer: true, .. } => Types::INTEGER,
+            Shape::Number { .. } => Types::NUMBER,
+            Shape::String { .. } => Types::STRING,
+            Shape::Array(_) => Types::ARRAY,
+            Shape::Object(_) => Types::OBJECT,
+            Shape::Enum(values) => Types::combined(Combinator::Any, values.values().map(|it| Types::of_literal(it))),
+            Shape::Const(_, text) => Types::of_literal(text),
+            Shape::Combined(combinator, parts) => Types::combined(*combinator, parts.iter().map(|it| self.types(*it))),
+        }
+    }
+
+    fn collect_objects<'a>(&'a self, id: Id, objects: &mut Vec<&'a Object>) {
+        match self.shape(id) {
+            Shape::Object(object) => objects.push(object),
+            Shape::Combined(_, parts) => parts.iter().for_each(|part| self.collect_objects(*part, objects)),
+            _ => {}
+        }
+    }
+
+    fn property_types(&self, id: Id, name: Option<&str>) -> Types {
+        match self.shape(id) {
+            Shape::Object(object) => match name.and_then(|name| object.properties.get(name)) {
+                Some(property) => self.types(*property),
+                None => {
+                    let others = object.patterns.values().chain([&object.additional]);
+                    Types::combined(Combinator::Any, others.map(|it| self.types(*it)))
+                }
+            },
+            Shape::Combined(combinator, parts) => {
+                let parts: Vec<Types> = parts.iter().map(|part| self.property_types(*part, name)).collect();
+                // An alternative that is silent about the property would hide the type that another one gives it.
+                let is_declared = parts.iter().any(|it| ![Types::ALL, Types::NONE].contains(it));
+                Types::combined(*combinator, parts.into_iter().filter(|it| !is_declared || *it != Types::ALL))
+            }
+            _ if self.types(id).contains(Types::OBJECT) => Types::ALL,
+            _ => Types::NONE,
+        }
+    }
+
+    fn requires(&self, id: Id, name: &str) -> bool {
+        match self.shape(id) {
+            Shape::Object(object) => object.required.contains(name),
+            Shape::Combined(Combinator::All, parts) => parts.iter().any(|part| self.requires(*part, name)),
+            Shape::Combined(_, parts) => parts.iter().all(|part| self.requires(*part, name)),
+            _ => !self.types(id).contains(Types::OBJECT),
+        }
+    }
+}
