@@ -9,35 +9,85 @@ use crate::filter::Field;
 use crate::json::{self, Step};
 use crate::{content, csv, parse, time};
 
+/// How deep [`Fields::paths`] looks into a key or a value.
+const MAX_LISTED_DEPTH: usize = 4;
+
 /// A field such as `key`, `value.total`, `header.source` or `timestamp`.
 #[derive(Clone, Debug)]
 pub struct Column {
     name: String,
+    /// The field as it was typed, without `as NAME`.
+    source: String,
     /// `None` is the topic.
     field: Option<Field>,
+    shape: Shape,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Shape {
+    Plain,
+    /// `integer(key)`: the bytes are a big-endian integer.
+    Integer,
+    /// `value.*`: it stands for one column for each member.
+    Spread,
+}
+
+/// What a column has in one record, for a row of CSV.
+#[derive(Debug, PartialEq)]
+pub enum Cell<'a> {
+    /// The record has no such field.
+    Missing,
+    /// A null, or a tombstone.
+    Null,
+    /// A number or a boolean.
+    Literal(Cow<'a, str>),
+    /// A string, or the JSON of a structure.
+    Text(Cow<'a, str>),
+    /// A key, a value or a header that is not text.
+    Binary(&'a [u8]),
 }
 
 impl Column {
-    /// Parses fields with commas between them. The error message has the position of the mistake.
-    pub fn list(text: &str) -> Result<Vec<Column>, String> {
-        let mut columns = Vec::new();
-        for (name, mut field) in parse::columns(text)? {
-            // A column shows every value of a repeated name, so that none is hidden.
-            if let Some(Field::Part(_, path)) = &mut field {
-                for step in path {
-                    if let Step::Member(name) = step {
-                        *step = Step::Members(std::mem::take(name));
-                    }
+    pub(crate) fn new(name: String, source: String, mut field: Option<Field>, shape: Shape) -> Column {
+        // A column shows every value of a repeated name, so that none is hidden.
+        if let Some(Field::Part(_, path)) = &mut field {
+            for step in path {
+                if let Step::Member(name) = step {
+                    *step = Step::Members(std::mem::take(name));
                 }
             }
-            columns.push(Column { name, field });
         }
-        Ok(columns)
+        Column { name, source, field, shape }
+    }
+
+    /// Parses fields with commas between them. The error message has the position of the mistake.
+    pub fn list(text: &str) -> Result<Vec<Column>, String> {
+        parse::columns(text)
+    }
+
+    /// The name behind `as`, or else the field as it was typed.
+    pub fn name(&self) -> &str {
+        &self.name
     }
 
     /// The field as it was typed.
-    pub fn name(&self) -> &str {
-        &self.name
+    pub fn source(&self) -> &str {
+        &self.source
+    }
+
+    /// Whether it ends in `.*`. Unless it is replaced by [`Self::member`], it selects the whole object.
+    pub fn is_spread(&self) -> bool {
+        self.shape == Shape::Spread
+    }
+
+    /// The column of one member of a spread. It has the member's name, or with `is_qualified` its whole path.
+    pub fn member(&self, name: &str, is_qualified: bool) -> Column {
+        let mut field = self.field.clone();
+        if let Some(Field::Part(_, path)) = &mut field {
+            path.push(Step::Member(name.to_owned()));
+        }
+        let source = format!("{}{name}", self.source.trim_end_matches('*'));
+        Column::new(if is_qualified { source.clone() } else { name.to_owned() }, source, field, Shape::Plain)
     }
 
     /// Whether it reads the key (0) or the value (1).
@@ -129,6 +179,56 @@ impl<'a> Fields<'a> {
         }
     }
 
+    /// The column's value with its type. Several values are a JSON array.
+    pub fn typed_cell(&self, column: &Column) -> Cell<'a> {
+        let text = |bytes: Cow<'a, [u8]>| match bytes {
+            Cow::Borrowed(bytes) => String::from_utf8_lossy(bytes),
+            Cow::Owned(bytes) => String::from_utf8_lossy(&bytes).into_owned().into(),
+        };
+        let mut all = self.all(column);
+        if all.len() > 1 || (column.is_list() && !all.is_empty()) {
+            return Cell::Text(as_json(column, &all).into());
+        }
+        match all.pop() {
+            None => Cell::Missing,
+            Some(Found::Bytes(None)) => Cell::Null,
+            Some(Found::Bytes(Some(bytes))) => {
+                content::printable(bytes).map_or(Cell::Binary(bytes), |text| Cell::Text(text.into()))
+            }
+            Some(Found::Number(number)) => Cell::Literal(number.to_string().into()),
+            Some(Found::Text(text)) => Cell::Text(text.into()),
+            Some(Found::Json(json)) => match (json::content(json), json.trim_ascii_start().first()) {
+                (None, _) => Cell::Null,
+                (Some(content), Some(b'"' | b'{' | b'[')) => Cell::Text(text(content)),
+                (Some(content), _) => Cell::Literal(text(content)),
+            },
+        }
+    }
+
+    /// The names of the members of the object that a column selects. `None` if it selects no object.
+    pub fn member_names(&self, column: &Column) -> Option<Vec<String>> {
+        let all = self.all(column);
+        let Some(Found::Json(object)) = all.first() else { return None };
+        Some(json::members(object)?.iter().map(|(name, _)| String::from_utf8_lossy(name).into_owned()).collect())
+    }
+
+    /// The fields that this record has, such as `value.total` and `header.source`.
+    pub fn paths(&self) -> Vec<String> {
+        fn add(prefix: &str, json: &[u8], depth: usize, paths: &mut Vec<String>) {
+            for (name, value) in json::members(json).filter(|_| depth < MAX_LISTED_DEPTH).unwrap_or_default() {
+                let path = format!("{prefix}.{}", String::from_utf8_lossy(&name));
+                add(&path, value, depth + 1, paths);
+                paths.push(path);
+            }
+        }
+        let headers = self.record.headers.iter();
+        let mut paths: Vec<String> = headers.map(|it| format!("header.{}", String::from_utf8_lossy(&it.key))).collect();
+        for (part, name) in ["key", "value"].into_iter().enumerate() {
+            add(name, self.json_of(part).unwrap_or_default(), 0, &mut paths);
+        }
+        paths
+    }
+
     fn all(&self, column: &Column) -> Vec<Found<'a>> {
         let mut all = Vec::new();
         self.visit(column, &mut |found| {
@@ -141,6 +241,12 @@ impl<'a> Fields<'a> {
     /// Passes the selected values to `take` until it returns true.
     fn visit(&self, column: &Column, take: &mut dyn FnMut(Found<'a>) -> bool) {
         let record = self.record;
+        let take = &mut |found: Found<'a>| match found {
+            Found::Bytes(Some(bytes)) if column.shape == Shape::Integer => {
+                take(content::integer(bytes).map_or(found, Found::Number))
+            }
+            found => take(found),
+        };
         match &column.field {
             None => take(Found::Text(record.partition.topic.to_string())),
             Some(Field::Partition) => take(Found::Number(record.partition.partition.into())),
@@ -149,6 +255,9 @@ impl<'a> Fields<'a> {
             Some(Field::Timestamp) => take(Found::Text(time::format(record.timestamp_ms))),
             Some(Field::Header(name)) => {
                 record.headers.iter().any(|it| it.key == name.as_bytes() && take(Found::Bytes(it.value.as_deref())))
+            }
+            Some(Field::Part(part, path)) if path.is_empty() && column.shape == Shape::Integer => {
+                take(Found::Bytes([&record.key, &record.value][*part].as_deref()))
             }
             Some(Field::Part(part, path)) if path.is_empty() => take(self.whole(*part)),
             Some(Field::Part(part, path)) => {
@@ -161,7 +270,14 @@ impl<'a> Fields<'a> {
     fn whole(&self, part: usize) -> Found<'a> {
         let raw = [&self.record.key, &self.record.value][part].as_deref();
         let is_structure = |text: &[u8]| matches!(text.trim_ascii_start().first(), Some(b'{' | b'['));
-        let may_be_json = self.parts[part].is_some_and(|text| is_structure(text) || Some(text) != raw);
+        // Embedded, this object would stand for binary data.
+        let is_base64 = |text: &[u8]| {
+            text.trim_ascii_start()
+                .strip_prefix(b"{")
+                .is_some_and(|it| it.trim_ascii_start().starts_with(b"\"base64\""))
+        };
+        let may_be_json =
+            self.parts[part].is_some_and(|text| (is_structure(text) && !is_base64(text)) || Some(text) != raw);
         match may_be_json.then(|| self.json_of(part)).flatten() {
             Some(text) => Found::Json(text),
             None => Found::Bytes(self.parts[part]),
@@ -223,6 +339,17 @@ mod tests {
             assert_eq!(fields.json(&columns), format!(r#"{{"{name}":{json}}}"#));
             assert_eq!(fields.cell(&columns[0]).0, cell, "{name}");
         }
+    }
+
+    #[test]
+    fn columns_are_renamed_spread_and_read_as_integers() {
+        let record = ConsumerRecord { key: Some(vec![0, 0, 1, 2].into()), ..record() };
+        let fields = Fields::new(&record, [record.key.as_deref(), record.value.as_deref()]);
+        let columns = Column::list("integer(key) as id, value.total as 'in all', value.*").unwrap();
+        assert_eq!(fields.json(&columns[..2]), r#"{"id":258,"in all":12.50}"#);
+        assert_eq!(fields.member_names(&columns[2]).unwrap(), ["id", "total", "note", "a,b", "items"]);
+        let cells = ["total", "note", "a,b", "none"].map(|name| fields.typed_cell(&columns[2].member(name, false)));
+        assert_eq!(cells, [Cell::Literal("12.50".into()), Cell::Text("=1".into()), Cell::Null, Cell::Missing]);
     }
 
     #[test]

@@ -14,7 +14,7 @@ pub fn integer(bytes: &[u8]) -> Option<i64> {
 }
 
 /// The same, unless the bytes are text.
-pub(crate) fn binary_integer(bytes: &[u8]) -> Option<i64> {
+pub fn binary_integer(bytes: &[u8]) -> Option<i64> {
     integer(bytes).filter(|_| str::from_utf8(bytes).is_err() || bytes.iter().any(is_control))
 }
 
@@ -37,6 +37,7 @@ pub fn as_json(bytes: Option<&[u8]>) -> Value {
     str::from_utf8(bytes).map_or_else(|_| as_base64(bytes), Value::from)
 }
 
-pub(crate) fn as_base64(bytes: &[u8]) -> Value {
+/// The bytes as `{"base64": "…"}`.
+pub fn as_base64(bytes: &[u8]) -> Value {
     json!({ "base64": STANDARD.encode(bytes) })
 }

@@ -1,17 +1,68 @@
-//! Cells of CSV files that a spreadsheet opens as text, and never runs as a formula.
+//! Cells of CSV files that a spreadsheet never runs as a formula, and the values that it would change.
+
+use std::borrow::Cow;
 
 /// Without it, Excel does not read a file as UTF-8.
 pub const BYTE_ORDER_MARK: &str = "\u{feff}";
+/// A spreadsheet that splits at one of these ignores the quotes, so a cell can also start behind it.
+const SEPARATORS: [char; 4] = [';', '\t', '\r', '\n'];
+/// A spreadsheet keeps so many digits of a number.
+const SPREADSHEET_DIGITS: usize = 15;
 
-/// A quoted cell, and whether apostrophes were added to it.
-///
-/// A spreadsheet that splits at semicolons or tabs ignores the quotes, so a cell can also start behind one of these or a
-/// line break. Wherever that cell would be a formula, it gets an apostrophe in front.
+/// A quoted cell, and whether apostrophes were added to it. Each place where a formula could start gets one.
 pub fn cell(text: &str) -> (String, bool) {
     let is_number = text.parse::<f64>().is_ok_and(f64::is_finite);
-    let (mut cell, mut is_escaped) = (String::from('"'), false);
-    for (index, piece) in text.split_inclusive([';', '\t', '\r', '\n']).enumerate() {
-        if !is_number && (is_formula(piece) || (index == 0 && piece.starts_with(['\t', '\r']))) {
+    escaped(text, &|index, piece| !is_number && (is_formula(piece) || (index == 0 && piece.starts_with(['\t', '\r']))))
+}
+
+/// Like [`cell`], but text that cannot call a function, such as a phone number or an item of a list, stays as it is.
+pub fn guarded(text: &str) -> (String, bool) {
+    escaped(text, &|_, piece| needs_guard(piece))
+}
+
+/// Removes the apostrophes that [`guarded`] has added.
+pub fn unguarded(text: &str) -> Cow<'_, str> {
+    if !text.contains('\'') {
+        return text.into();
+    }
+    let pieces = text.split_inclusive(SEPARATORS);
+    pieces.map(|piece| piece.strip_prefix('\'').filter(|rest| needs_guard(rest)).unwrap_or(piece)).collect()
+}
+
+/// A quoted cell with exactly this text.
+pub fn quoted(text: &str) -> String {
+    format!("\"{}\"", text.replace('"', "\"\""))
+}
+
+/// Whether a spreadsheet would show other characters for this text, because it takes it for a number, a date or a formula.
+pub fn is_changed_by_spreadsheets(text: &str) -> bool {
+    let looks_numeric = text.contains(|it: char| it.is_ascii_digit())
+        && text.bytes().all(|byte| byte.is_ascii_digit() || b"+-.eE/%".contains(&byte));
+    if !looks_numeric {
+        return is_formula(text) && text.trim().len() > 1;
+    }
+
+    let magnitude = text.strip_prefix('-').unwrap_or(text);
+    if text.parse::<f64>().is_ok() {
+        let has_leading_zero = matches!(magnitude.as_bytes(), [b'0', b'0'..=b'9', ..]);
+        let has_trailing_zero = magnitude.contains('.') && magnitude.ends_with('0');
+        return has_leading_zero || has_trailing_zero || magnitude.contains(['+', 'e', 'E']) || loses_digits(text);
+    }
+    // `1-2` and `3/4` become dates. An ISO date stays the same date.
+    let is_short = |part: &str| (1..=2).contains(&part.len());
+    is_formula(text) || text.split(['-', '/']).all(is_short)
+}
+
+/// Whether a spreadsheet would round this number before its decimal point.
+pub fn loses_digits(number: &str) -> bool {
+    number.trim_start_matches('-').bytes().take_while(u8::is_ascii_digit).count() > SPREADSHEET_DIGITS
+}
+
+fn escaped(text: &str, needs_apostrophe: &dyn Fn(usize, &str) -> bool) -> (String, bool) {
+    let mut cell = String::from('"');
+    let mut is_escaped = false;
+    for (index, piece) in text.split_inclusive(SEPARATORS).enumerate() {
+        if needs_apostrophe(index, piece) {
             cell.push('\'');
             is_escaped = true;
         }
@@ -21,9 +72,22 @@ pub fn cell(text: &str) -> (String, bool) {
 }
 
 /// Skips the apostrophes that the text has itself, so that removing one from each such place restores it.
+fn formula_start(piece: &str) -> &str {
+    piece.trim_start_matches(|it: char| it.is_whitespace() || matches!(it, '"' | '\'' | '\u{feff}'))
+}
+
 fn is_formula(piece: &str) -> bool {
-    let start = piece.trim_start_matches(|it: char| it.is_whitespace() || matches!(it, '"' | '\'' | '\u{feff}'));
-    start.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
+    formula_start(piece).starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
+}
+
+fn needs_guard(piece: &str) -> bool {
+    let text = formula_start(piece).trim_end().trim_end_matches(';');
+    let consists_of = |is_plain: fn(char) -> bool| text.chars().all(|it| is_plain(it) || " +-./@".contains(it));
+    let calls_nothing = consists_of(|it| it.is_alphanumeric() || ",:?".contains(it))
+        || consists_of(|it| it.is_ascii_digit() || "()".contains(it));
+    // After an operator, the formula could continue in the next cell.
+    let is_complete = text.ends_with(|it: char| it.is_alphanumeric() || ".?)".contains(it));
+    is_formula(piece) && !(calls_nothing && is_complete)
 }
 
 #[cfg(test)]
@@ -41,5 +105,36 @@ mod tests {
         let cells = ["a;=1;b", "a\r\n+1", "a\t@b", "a;\"=1", "a;'=1", "a;b"].map(cell);
         let expected = ["a;'=1;b", "a\r\n'+1", "a\t'@b", "a;'\"\"=1", "a;''=1", "a;b"];
         assert_eq!(cells, expected.map(|it| (format!("\"{it}\""), it != "a;b")));
+    }
+
+    #[test]
+    fn only_text_that_could_call_a_function_is_guarded() {
+        for text in ["+420 601 123 456", "+1 (555) 010-0100", "to do:\n- tea\n- jam", "@ada", "-2.5"] {
+            assert_eq!(guarded(text), (quoted(text), false));
+        }
+        for text in ["=1", "+SUM(A1)", "-2+cmd|' /C calc'!A0", "a\n@SUM(A1)", "a;-1+"] {
+            assert!(guarded(text).1, "{text}");
+        }
+    }
+
+    #[test]
+    fn generated_text_is_restored_from_its_guarded_cell() {
+        const PIECES: [&str; 12] = ["'", "=", "+", "-", "\"", ";", "\n", "\t", " ", "a", "1", "("];
+        for seed in 0..5_000 {
+            let random = runtime::Random::seeded(seed);
+            let text: String = (0..seed % 9).map(|_| PIECES[random.next_u64() as usize % PIECES.len()]).collect();
+            let cell = guarded(&text).0;
+            assert_eq!(unguarded(&cell[1..cell.len() - 1].replace("\"\"", "\"")), text, "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn ids_and_phone_numbers_are_changed_by_spreadsheets() {
+        for text in ["00501", "4000123412341234", "+420601", "+1 555 0100", "1E5", "1.10", "1-2", "=A1"] {
+            assert!(is_changed_by_spreadsheets(text), "{text}");
+        }
+        for text in ["501", "0", "0.5", "-3", "2026-03-04", "10.0.0.1", "tea", "-", ""] {
+            assert!(!is_changed_by_spreadsheets(text), "{text}");
+        }
     }
 }

@@ -55,6 +55,22 @@ fn search<'j>(json: &'j [u8], path: &[Step], predicate: Predicate<'_, 'j>) -> Op
     }
 }
 
+/// The name of a member, and the JSON text of its value.
+pub(crate) type Member<'a> = (Cow<'a, [u8]>, &'a [u8]);
+
+/// The members of an object, in their order. `None` for any other value.
+pub fn members(json: &[u8]) -> Option<Vec<Member<'_>>> {
+    let mut rest = json.trim_ascii_start().strip_prefix(b"{")?.trim_ascii_start();
+    let mut members = Vec::new();
+    while !rest.starts_with(b"}") {
+        let (name, after_name) = split_value(rest)?;
+        let (value, after_value) = split_value(after_name.strip_prefix(b":")?.trim_ascii_start())?;
+        members.push((unquote(name), value));
+        rest = after_value.strip_prefix(b",").unwrap_or(after_value).trim_ascii_start();
+    }
+    Some(members)
+}
+
 /// The value at the start of `json`, and what follows it after any white space.
 fn split_value(json: &[u8]) -> Option<(&[u8], &[u8])> {
     let length = match json.first()? {

@@ -5,6 +5,7 @@
 //! | Which records match? | `filter.rs`, with the grammar in `parse.rs` |
 //! | What does a path select in JSON? | `json.rs` |
 //! | How are chosen fields written? | `column.rs`, `csv.rs` |
+//! | Which time does a cell of a file mean? | `written_time.rs` |
 //! | Are these bytes text or a number? | `content.rs` |
 
 mod column;
@@ -14,6 +15,9 @@ mod filter;
 mod json;
 mod parse;
 pub mod time;
+mod written_time;
 
-pub use column::{Column, Fields};
+pub use column::{Cell, Column, Fields};
 pub use filter::Filter;
+pub use json::members;
+pub use written_time::WrittenTime;

@@ -8,10 +8,12 @@
 //! step     = "." name | "[" (string | index | "*") "]"
 //! test     = "exists" | ("contains" | "matches") string | ("==" | "!=" | "<" | "<=" | ">" | ">=") literal
 //! literal  = string | number | "true" | "false" | "null"
+//! column   = ("topic" | field | "integer(" field ")") ["as" (name | string)] | field ".*"
 //! ```
 
 use regex::bytes::RegexBuilder;
 
+use crate::column::{Column, Shape};
 use crate::filter::{Condition, Field, Literal, Number, Operator, Test};
 use crate::json::Step;
 use crate::time;
@@ -22,6 +24,8 @@ const MAX_DEPTH: usize = 32;
 const MAX_PATTERNS: usize = 4;
 /// The limit on a compiled pattern, and on the cache of its DFA.
 const MAX_PATTERN_BYTES: usize = 512 << 10;
+
+const FIELDS: [&str; 6] = ["key", "value", "header", "partition", "offset", "timestamp"];
 
 /// An operator stands before those that are its prefixes.
 const OPERATORS: [(&str, Operator); 7] = [
@@ -46,18 +50,16 @@ pub(super) fn expression(text: &str, reads: &mut [bool; 2]) -> Parsed<Condition>
     if parser.rest.is_empty() { Ok(condition) } else { parser.fail("expected and, or, or the end of the filter") }
 }
 
-/// Parses fields with commas between them. Each comes with its text, and `None` stands for `topic`.
-pub(super) fn columns(text: &str) -> Parsed<Vec<(String, Option<Field>)>> {
+/// Parses columns with commas between them.
+pub(super) fn columns(text: &str) -> Parsed<Vec<Column>> {
     let mut parser = Parser { text, rest: text.trim_start(), reads: &mut [false; 2], patterns: 0 };
     let mut columns = Vec::new();
     loop {
         while parser.symbol(",") {}
-        let start = parser.rest;
-        if start.is_empty() {
+        if parser.rest.is_empty() {
             return Ok(columns);
         }
-        let field = if parser.keyword("topic") { None } else { Some(parser.field()?) };
-        columns.push((start[..start.len() - parser.rest.len()].trim_end().to_owned(), field));
+        columns.push(parser.column()?);
         if !parser.rest.is_empty() && !parser.rest.starts_with(',') {
             return parser.fail("expected a comma");
         }
@@ -108,6 +110,28 @@ impl<'a> Parser<'a> {
         Ok(Condition::Test(field, test))
     }
 
+    fn column(&mut self) -> Parsed<Column> {
+        let start = self.rest;
+        let is_integer = self.symbol("integer(");
+        let field = if self.keyword("topic") { None } else { Some(self.field()?) };
+        let shape = match field {
+            _ if is_integer && self.symbol(")") => Shape::Integer,
+            _ if is_integer => return self.fail("expected a closing parenthesis"),
+            Some(Field::Part(..)) if self.symbol(".*") => Shape::Spread,
+            _ => Shape::Plain,
+        };
+        let source = start[..start.len() - self.rest.len()].trim_end().to_owned();
+
+        let name = if shape == Shape::Spread || !self.keyword("as") {
+            source.clone()
+        } else if self.word().is_empty() {
+            self.string("expected a name after as")?
+        } else {
+            self.take(self.word().len()).to_owned()
+        };
+        Ok(Column::new(name, source, field, shape))
+    }
+
     fn field(&mut self) -> Parsed<Field> {
         if let Some(part) = ["key", "value"].into_iter().position(|name| self.keyword(name)) {
             self.reads[part] = true;
@@ -123,14 +147,22 @@ impl<'a> Parser<'a> {
         let fields = [("partition", Field::Partition), ("offset", Field::Offset), ("timestamp", Field::Timestamp)];
         match fields.into_iter().find(|(name, _)| self.keyword(name)) {
             Some((_, field)) => Ok(field),
-            None => self.fail("expected key, value, header, partition, offset or timestamp"),
+            None => {
+                let word = self.word();
+                let guess = match config::nearest_of(FIELDS.into_iter(), word) {
+                    _ if word.is_empty() => String::new(),
+                    Some(nearest) => format!("; write {nearest}, or value.{word} for a field of the value"),
+                    None => format!("; write value.{word} for a field of the value"),
+                };
+                self.fail(&format!("expected key, value, header, partition, offset or timestamp{guess}"))
+            }
         }
     }
 
     fn path(&mut self) -> Parsed<Vec<Step>> {
         let mut path = Vec::new();
         while path.len() <= MAX_DEPTH {
-            path.push(if self.symbol(".") {
+            path.push(if !self.rest.starts_with(".*") && self.symbol(".") {
                 match self.word() {
                     "" => return self.fail("expected a name after the dot"),
                     name => Step::Member(self.take(name.len()).to_owned()),

@@ -81,6 +81,10 @@ fn key_is_found_as_text_as_a_decoded_string_and_as_a_binary_number() {
 fn errors_have_a_position() {
     let cases = [
         ("vlaue == 1", "At character 1 (vlaue): expected key, value,"),
+        (
+            "cents > 3",
+            "At character 1 (cents): expected key, value, header, partition, offset or timestamp; write value.cents",
+        ),
         ("key == 'é' and value.a is 1", "At character 24 (is): expected ==,"),
         ("key == paid", "At character 8 (paid): expected a text in quotes"),
         ("key contains \"a", "At character 14 (\"a): the closing quote is missing."),
