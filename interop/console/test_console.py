@@ -86,7 +86,7 @@ class ConsoleTest(BrowserTest):
         for _ in range(2):
             self.page.wait_for_event("request", lambda it: "x-refresh" in it.headers)
         self.page.mouse.up()
-        expect(self.page).to_have_url(re.compile(r"/topics/orders$"))
+        expect(self.page).to_have_url(re.compile(r"/records/orders$"))
 
     def test_2_keyboard_and_theme(self) -> None:
         self.open("topics")
@@ -106,7 +106,6 @@ class ConsoleTest(BrowserTest):
         self.press("Search")
         expect(self.page.locator("#results tbody tr")).to_have_count(1)
         self.save("search")
-        self.open_options()
         with self.page.expect_download() as download:
             self.press("Export JSON lines")
         self.assertEqual(json.loads(Path(download.value.path()).read_text())["key"], f"order-{ORDERS - 1}")
@@ -340,7 +339,8 @@ class ConsoleTest(BrowserTest):
         expect(drawing).to_contain_text(f"Group {MARKUP}")
         self.save("flow")
         self.resize(WIDE)
-        drawing.locator("a[href='topics/page-views']").click()
+        drawing.locator("a[href='records/page-views']").click()
+        self.follow("Partitions")
         self.follow("Last hour")
         expect(self.page.locator("figure.chart")).to_have_count(2)
         self.save("topic-graphs")

@@ -3,6 +3,7 @@
 //!
 //! The brokers rank their clients and groups, so the cost does not depend on the number of topics.
 
+mod dead_letters;
 mod drawing;
 mod recent;
 
@@ -34,6 +35,7 @@ const DETAIL_ROWS: usize = 1_000;
 const MAX_DESCRIBED_GROUPS: usize = MAX_TOPICS * (MAX_PEERS + 1);
 /// How the client id of another cluster's mirror starts.
 const MIRROR_CLIENT: &str = "vltava-mirror-";
+const SHARE_GROUP: &str = "Share group";
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![Route::get("/flow", show)]
@@ -76,6 +78,8 @@ struct Peer {
     lag: Option<Lag>,
     /// The time since a client has last used the topic.
     seen_ms_ago: Option<i64>,
+    /// Where a share group sends the records that it gives up.
+    dead_letter_topic: Option<String>,
 }
 
 impl Peer {
@@ -86,7 +90,8 @@ impl Peer {
             Some(1..) => format!("lag {} ({})", lag.records_text(), lag.time_text()),
             _ => format!("lag {}", lag.records_text()),
         });
-        Vec::from_iter([self.state.clone(), lag, rate].into_iter().flatten()).join(" · ")
+        let dead_letters = self.dead_letter_topic.as_ref().map(|topic| format!("dead letters to {topic}"));
+        Vec::from_iter([self.state.clone(), lag, rate, dead_letters].into_iter().flatten()).join(" · ")
     }
 
     fn of_client(kind: &'static str, client_id: &str, principal: &str, link: String) -> Peer {
@@ -140,6 +145,7 @@ async fn show(context: Context) -> Outcome {
         add_groups(&context, &mut topics, reports.lags(), &connectors)
     );
     Recent { uses, members, rates, connectors: &connectors }.add_to(&mut topics);
+    dead_letters::add_to(&context, &mut topics).await;
 
     for connector in &connectors {
         for topic in topics.values_mut().filter(|topic| connector.configured.names.contains(&topic.name)) {
@@ -252,7 +258,7 @@ async fn add_groups(
         let lag = Lag::of(&in_topic.map(|(partition, position)| (partition.clone(), *position)).collect());
         let peer = connectors.iter().find(|it| it.is_sink() && it.group == row.group).map(Peer::of_connector);
         let peer = peer.unwrap_or_else(|| Peer {
-            kind: if row.is_share { "Share group" } else { "Group" },
+            kind: if row.is_share { SHARE_GROUP } else { "Group" },
             name: crate::groups::label(&row.group).to_owned(),
             link: crate::groups::link(&row.group),
             ..Peer::default()
@@ -279,9 +285,8 @@ fn add_mirror(topics: &mut BTreeMap<String, Topic>, mirror: &health::mirrors::Mi
                 tone: state.as_deref().map_or("", crate::mirrors::tone),
                 bytes_per_second: state.is_none().then_some(topic.bytes_in_per_second),
                 state,
-                records_per_second: None,
                 lag: lag.records.map(|_| lag),
-                seen_ms_ago: None,
+                ..Peer::default()
             },
         );
     }

@@ -52,8 +52,8 @@ impl Browse {
 
     /// Each column with the link to its counts.
     fn counts(&self) -> Vec<(&str, Link)> {
-        let names = self.query.view.columns.iter().map(|column| column.name());
-        names.map(|name| (name, self.query.link_to("counts").with("by", name))).collect()
+        let columns = self.query.view.columns.iter();
+        columns.map(|column| (column.name(), self.query.link_to("counts").with("by", column.source()))).collect()
     }
 }
 

@@ -1,5 +1,7 @@
 //! Decodes keys and values in the Schema Registry's wire format to JSON, or with the decoders that the user has chosen.
 
+use std::collections::BTreeMap;
+
 use formats::schema::SchemaType;
 use formats::wire::{KEY_HEADER, SchemaId, VALUE_HEADER, seems_framed};
 use formats::{Decoder, Error, Lookup};
@@ -27,6 +29,8 @@ pub(super) enum Undecoded {
     TooLarge,
     #[error("the schema with {0} was not looked up, because {MAX_FAILED_LOOKUPS} other lookups had failed")]
     NotLookedUp(SchemaId),
+    #[error("it fits the schema with {0} only by chance or in part, and no subject of this topic has that schema")]
+    Foreign(SchemaId),
     #[error("{0}")]
     Mismatch(String),
     #[error(transparent)]
@@ -78,12 +82,14 @@ struct Schemas {
     failed_lookups: u32,
     /// Set when the registry is down, so that each record does not wait for it again.
     outage: Option<Error>,
+    /// For a part and a schema id, whether bytes that could be something else are decoded with it.
+    trusted: BTreeMap<(usize, i32), bool>,
 }
 
 impl Decoding {
     pub(super) fn new(registry: Option<Registry>, choices: [Choice; 2]) -> Decoding {
         let decoder = registry.map(|Registry { client, runtime }| (Decoder::new(client), runtime));
-        let schemas = Schemas { decoder, failed_lookups: 0, outage: None };
+        let schemas = Schemas { decoder, failed_lookups: 0, outage: None, trusted: BTreeMap::new() };
         Decoding { schemas, choices, parts: Default::default() }
     }
 
@@ -98,7 +104,7 @@ impl Decoding {
             part.json.clear();
             part.outcome = match &self.choices[index] {
                 Choice::Automatic if seems_framed(bytes, header) => {
-                    Some(self.schemas.decode(bytes, header, &mut part.json).await)
+                    Some(self.schemas.decode((&record.partition.topic, index), bytes, header, &mut part.json).await)
                 }
                 Choice::Automatic | Choice::Plain => None,
                 _ if bytes.len() > MAX_PAYLOAD_BYTES => Some(Err(Undecoded::TooLarge)),
@@ -110,7 +116,13 @@ impl Decoding {
 }
 
 impl Schemas {
-    async fn decode(&mut self, bytes: &[u8], header: Option<&[u8]>, json: &mut Vec<u8>) -> Result<Origin, Undecoded> {
+    async fn decode(
+        &mut self,
+        (topic, part): (&str, usize),
+        bytes: &[u8],
+        header: Option<&[u8]>,
+        json: &mut Vec<u8>,
+    ) -> Result<Origin, Undecoded> {
         let (decoder, runtime) = self.decoder.as_ref().ok_or(Undecoded::NoRegistry)?;
         if bytes.len() > MAX_PAYLOAD_BYTES {
             return Err(Undecoded::TooLarge);
@@ -135,6 +147,25 @@ impl Schemas {
             }
         };
         payload.codec.decode_json_within(payload.bytes, MAX_JSON_BYTES, json)?;
+        if let SchemaId::Id(id) = payload.id {
+            // Unlike a key, a value of eight bytes is more often a short record than a `long`. `@` marks unknown fields.
+            let is_short_value = part == 1 && bytes.len() == size_of::<i64>() && !json.contains(&b'@');
+            let is_trusted = match self.trusted.get(&(part, id)) {
+                // A record that cannot be anything else shows that the topic uses the schema.
+                _ if is_short_value || !payload.may_be_other_data(bytes, json) => true,
+                Some(known) => *known,
+                None => {
+                    let decoder = decoder.clone();
+                    let topic = topic.to_owned();
+                    let lookup = async move { decoder.is_of_topic(SchemaId::Id(id), &topic, part == 0).await };
+                    runtime.spawn(lookup).await.unwrap_or(false)
+                }
+            };
+            self.trusted.insert((part, id), is_trusted);
+            if !is_trusted {
+                return Err(Undecoded::Foreign(payload.id));
+            }
+        }
         Ok(Origin::Registry(payload.id, payload.codec.schema().schema_type()))
     }
 }

@@ -67,6 +67,11 @@ async fn a_dead_letter_links_to_its_original_and_is_redriven_once() {
         assert!(html.contains("\"records/jobs/0/0\"") && !html.contains("tombstone"), "{path}: {html}");
     }
     assert!(browser.html("/groups/workers").await.contains("dlq.jobs"));
+    let is_linked = async || {
+        let flow = browser.html("/flow").await;
+        flow.contains("dead letters to dlq.jobs") && flow.contains("\"groups/workers/dead-letters\"")
+    };
+    eventually_eq("the flow links the group to its dead letters", is_linked, true).await;
     assert_eq!(browser.json("/groups/workers/dead-letters").await["letters"].as_array().unwrap().len(), 1);
     assert_eq!(browser.post("/records/dlq.jobs/0/0/resend", &[("topic", "jobs")]).await.status, 400);
 

@@ -156,3 +156,17 @@ async fn only_a_checked_schema_is_registered_and_a_deleted_one_keeps_its_id() {
     assert!(browser.submit("/schemas/s/delete", &[("version", "all"), ("confirm", "s")]).await.contains("No subjects"));
     assert_eq!(browser.json("/schema-ids/2").await["schema"], string);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_key_is_decoded_only_with_a_schema_of_its_topic() {
+    let Setup { broker, registry: _registry, client, browser } = setup().await;
+    let schema = avro(json!([{"name": "id", "type": "long"}, {"name": "note", "type": "string"}]));
+    client.register("other-value", &schema, false).await.unwrap();
+    create_topic(&admin(&broker), "users", 1).await;
+    // The number 16,908,897 is also the schema id 1, the number 1 and the text "a".
+    browser.submit("/records/users/produce", &[("key", "0000000001020261"), ("key_encoding", "hex")]).await;
+    let export = browser.html("/records/users/export").await;
+    assert!(export.contains("only by chance") && !export.contains("note"), "{export}");
+    client.register("users-key", &schema, false).await.unwrap();
+    assert!(browser.html("/records/users/export").await.contains(r#"{"id":1,"note":"a"}"#));
+}
