@@ -57,7 +57,7 @@ def lay_out(binary: Path, work: Path) -> Path:
     tree = work / f"vltava-{VERSION}-linux-{MACHINE}"
     write(tree / "bin/vltava", binary.read_bytes(), 0o755)
     # Confluent's names have no suffix, and Apache's have one.
-    for tool in set(re.findall(r"(?:kafka|connect)-[a-z-]*[a-z]", run(binary, "--help"))):
+    for tool in set(re.findall(r"(?:kafka|connect)-[a-z-]*[a-z]", run(binary, "kafka-tools"))):
         (tree / "bin" / tool).symlink_to("vltava")
         (tree / "bin" / f"{tool}.sh").symlink_to("vltava")
     for shell, path in COMPLETIONS.items():

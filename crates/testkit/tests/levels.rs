@@ -307,8 +307,8 @@ const TERMINAL: Layers = &[
 
 #[rustfmt::skip]
 const COMMANDS: Layers = &[
-    &["conditions", "csv", "ownership", "usage"],
-    &["groups", "quorum", "schemas", "topics"],
+    &["conditions", "csv", "ownership", "schemas", "usage"],
+    &["groups", "quorum", "topics"],
     &["acls", "api_versions", "bench", "certs", "cluster", "completion", "configs", "demo", "features", "log",
       "logdirs", "manifests", "mirrors", "partitions", "profile", "quotas", "stdio", "tokens", "transactions", "users"],
     &["clients"],

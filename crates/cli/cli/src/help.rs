@@ -1,12 +1,52 @@
-//! The groups of the top help, and the other names of commands.
+//! The top help with its first steps and groups, the brief help of `-h`, and the other names of commands.
 
 use std::fmt::Write;
 
 use clap::Command;
 
+const FIRST_STEPS: &str = "  vltava serve                         start a node on this machine
+  vltava dev demo                      fill it with sample topics
+  echo hello | vltava produce first    write a record
+  vltava consume first                 read it
+";
+const EXIT_CODES: &str = "Exit codes: 0 success, 1 failure, 2 usage error, 3 a check has failed.";
+
+/// The flags that `-h` shows of the commands that have too many for a screen, each with a text for one line.
+const BRIEF_FLAGS: [(&str, &[(&str, &str)]); 2] = [
+    (
+        "produce",
+        &[
+            ("csv", "Read CSV with a header"),
+            ("json-values", "Read a JSON array, or indented JSON"),
+            ("key-column", "Take the key from this column"),
+            ("key-separator", "Each line starts with a key and this"),
+            ("schema", "Encode with this schema file"),
+            ("dry-run", "Check the input, and send nothing"),
+            ("bootstrap-server", "The brokers"),
+        ],
+    ),
+    (
+        "consume",
+        &[
+            ("follow", "Keep waiting for new records"),
+            ("from", "Start at an offset, a time or an age"),
+            ("last", "The last N of each partition"),
+            ("key", "Only records with this key"),
+            ("filter", "Only matches, as of 'value.total > 9'"),
+            ("long", "Add times, offsets, keys and headers"),
+            ("fields", "Print fields, such as 'key,value.*'"),
+            ("csv", "Print CSV"),
+            ("group", "Join this group, and commit offsets"),
+            ("bootstrap-server", "The brokers"),
+        ],
+    ),
+];
+/// The flags of all client commands that `-h` leaves out.
+const RARE_FLAGS: [&str; 5] = ["bootstrap_controller", "command_config", "setting", "profile", "timeout_ms"];
+
 /// The headings of the top help with their commands. A build may lack some commands.
-const GROUPS: [(&str, &[&str]); 6] = [
-    ("Run a node", &["serve", "dev", "format", "store", "restore", "registry", "proxy", "operator"]),
+const GROUPS: [(&str, &[&str]); 7] = [
+    ("Run a node", &["serve", "dev", "format"]),
     (
         "Records and applications",
         &["produce", "consume", "topics", "groups", "schemas", "connect", "tables", "transactions"],
@@ -16,8 +56,9 @@ const GROUPS: [(&str, &[&str]); 6] = [
         &["cluster", "configs", "partitions", "quorum", "features", "mirrors", "apply", "export", "owners"],
     ),
     ("Security", &["users", "acls", "quotas", "tokens", "certs"]),
+    ("Services and backups", &["registry", "proxy", "operator", "store", "restore"]),
     ("Inspect and measure", &["top", "clients", "logdirs", "log", "api-versions", "bench"]),
-    ("This shell", &["profile", "completion"]),
+    ("This shell", &["profile", "completion", "kafka-tools"]),
 ];
 
 /// Lets the singular of each noun stand for it, `ls` for `list`, and `rm` for `delete`.
@@ -53,7 +94,7 @@ pub(crate) fn with_aliases(command: Command) -> Command {
 /// Replaces the one list of commands in the help by [`GROUPS`].
 pub(crate) fn grouped(command: Command) -> Command {
     let heading = *command.get_styles().get_header();
-    let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
+    let mut template = format!("{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{}", first_steps(&command));
     for (title, names) in GROUPS {
         // clap aligns and wraps each group as the subcommands of a command that exists only for that.
         let mut group = Command::new("vltava").disable_help_subcommand(true).help_template("{subcommands}");
@@ -64,7 +105,40 @@ pub(crate) fn grouped(command: Command) -> Command {
         let _ = write!(template, "\n{heading}{title}:{heading:#}\n{}", group.render_help().ansi());
     }
     let _ = write!(template, "\n{heading}Options:{heading:#}\n{{options}}{{after-help}}");
-    command.help_template(template)
+    command.help_template(template).after_help(EXIT_CODES)
+}
+
+fn first_steps(command: &Command) -> String {
+    let heading = *command.get_styles().get_header();
+    let steps = FIRST_STEPS.split_inclusive('\n').filter(|line| cfg!(feature = "registry") || !line.contains("demo"));
+    format!("{heading}First steps:{heading:#}\n{}", String::from_iter(steps))
+}
+
+/// The help of `-h`: the commands by name, and for each only its usual flags.
+pub(crate) fn brief(command: Command) -> Command {
+    let heading = *command.get_styles().get_header();
+    let mut template = format!("{{about-with-newline}}\n{}\n", first_steps(&command));
+    for (title, names) in GROUPS {
+        let names: Vec<&str> = names.iter().copied().filter(|name| command.find_subcommand(name).is_some()).collect();
+        let _ = writeln!(template, "{heading}{title}:{heading:#}\n  {}", names.join(", "));
+    }
+    template += "\n`vltava --help` describes the commands, and `vltava COMMAND -h` one of them.";
+    command.help_template(template).mut_subcommands(brief_subcommand)
+}
+
+fn brief_subcommand(command: Command) -> Command {
+    let chosen = BRIEF_FLAGS.iter().find(|(name, _)| *name == command.get_name()).map(|(_, flags)| *flags);
+    let command = command.mut_args(|flag| {
+        let text = chosen.map(|flags| flags.iter().find(|(name, _)| Some(*name) == flag.get_long()));
+        match text {
+            _ if flag.is_positional() => flag,
+            Some(Some((_, text))) => flag.help(*text).help_heading(None).next_line_help(false),
+            Some(None) => flag.hide(true),
+            None if flag.is_global_set() && RARE_FLAGS.contains(&flag.get_id().as_str()) => flag.hide(true),
+            None => flag,
+        }
+    });
+    command.after_help("--help shows all flags, and examples.").mut_subcommands(brief_subcommand)
 }
 
 #[cfg(test)]

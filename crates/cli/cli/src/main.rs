@@ -3,6 +3,8 @@
 mod dev;
 mod help;
 mod operator;
+mod tips;
+mod tool_list;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -73,6 +75,7 @@ enum Command {
     Log(commands::log::Log),
     Bench(commands::bench::Bench),
     Completion(commands::completion::Completion),
+    KafkaTools(tool_list::ToolList),
 }
 
 fn main() -> ExitCode {
@@ -139,22 +142,21 @@ fn main() -> ExitCode {
         Command::Log(command) => command.run(),
         Command::Bench(command) => command.run(),
         Command::Completion(command) => command.run(command_line().subcommands(kafka_tools::commands())),
+        Command::KafkaTools(command) => command.run(),
     };
     result.unwrap_or_else(report)
 }
 
-/// The whole command line; its help names Kafka's tools as well.
 fn command_line() -> clap::Command {
-    let tools: Vec<&str> = kafka_tools::names().collect();
-    help::grouped(help::with_aliases(Arguments::command())).after_help(format!(
-        "Apache Kafka's tools, with the same flags and output: vltava {}. A link to vltava with one of these names \
-         also runs the tool.\n\nExit codes: 0 success, 1 failure, 2 usage error, 3 a check has failed.",
-        tools.join(", ")
-    ))
+    help::grouped(help::with_aliases(Arguments::command()))
 }
 
 fn arguments(words: Vec<OsString>) -> Result<Arguments, clap::Error> {
-    command_line().try_get_matches_from(words).and_then(|matches| Arguments::from_arg_matches(&matches))
+    let is_brief = words.len() < 2 || words.iter().any(|word| word == "-h");
+    let command = if is_brief { help::brief(command_line()) } else { command_line() };
+    let matches =
+        command.try_get_matches_from(&words).map_err(|error| tips::improve(error, &command_line(), &words))?;
+    Arguments::from_arg_matches(&matches)
 }
 
 /// The error for a subcommand that is unknown because this build lacks its Cargo feature.

@@ -13,6 +13,7 @@ mod proxy;
 mod registry;
 mod samples;
 mod schemas;
+mod typed_files;
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};

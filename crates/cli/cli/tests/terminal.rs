@@ -8,6 +8,7 @@ mod doubts;
 mod files;
 mod help;
 mod lists;
+mod loading;
 mod profiles;
 mod records;
 mod selection;

@@ -1,5 +1,7 @@
 //! Splits CSV text into fields, for files of offsets and for `vltava produce --csv`.
 
+use std::borrow::Cow;
+
 /// The error for a text that ends inside a quoted field.
 pub(crate) const UNCLOSED_QUOTE: &str = "a quote is not closed";
 
@@ -11,26 +13,37 @@ pub(crate) struct Splitter<'a> {
     pub(crate) trims: bool,
 }
 
-impl Splitter<'_> {
-    /// The next field. A quoted one may span lines.
+/// A field, and whether it had quotes, which some programs use to tell text from null and from numbers.
+pub(crate) struct Cell<'a> {
+    pub(crate) text: Cow<'a, str>,
+    pub(crate) is_quoted: bool,
+}
+
+impl<'a> Splitter<'a> {
+    /// The text of the next field.
     pub(crate) fn field(&mut self) -> Result<String, &'static str> {
+        self.cell().map(|cell| cell.text.into_owned())
+    }
+
+    /// The next field. A quoted one may span lines.
+    pub(crate) fn cell(&mut self) -> Result<Cell<'a>, &'static str> {
         let delimiter = self.delimiter;
         let ends = |character: char| character == delimiter || matches!(character, '\n' | '\r');
         let is_blank = |character: char| character.is_whitespace() && !ends(character);
         let Some(mut rest) = self.rest.trim_start_matches(is_blank).strip_prefix('"') else {
             let (field, rest) = self.rest.split_at(self.rest.find(ends).unwrap_or(self.rest.len()));
             self.rest = rest;
-            return Ok(if self.trims { field.trim() } else { field }.to_owned());
+            return Ok(Cell { text: if self.trims { field.trim() } else { field }.into(), is_quoted: false });
         };
-        let mut field = String::new();
+        let mut text = Cow::Borrowed("");
         loop {
             let (part, after) = rest.split_once('"').ok_or(UNCLOSED_QUOTE)?;
-            field.push_str(part);
+            text += part;
             let Some(more) = after.strip_prefix('"') else {
                 self.rest = after.trim_start_matches(is_blank);
-                return Ok(field);
+                return Ok(Cell { text, is_quoted: true });
             };
-            field.push('"');
+            text += "\"";
             rest = more;
         }
     }

@@ -10,7 +10,7 @@ const WITH_NOTE: &str =
     r#"{"type":"record","name":"Order","fields":[{"name":"id","type":"long"},{"name":"note","type":"string"}]}"#;
 
 /// A node with a registry, and a directory with schema files.
-struct Shop {
+pub(super) struct Shop {
     _node: Node,
     directory: TempDir,
     port: u16,
@@ -18,7 +18,7 @@ struct Shop {
 }
 
 impl Shop {
-    fn start() -> Shop {
+    pub(super) fn start() -> Shop {
         let (directory, port) = (tempfile::tempdir().expect("a directory"), free_port());
         let listeners = format!("listeners=PLAINTEXT://localhost:{port},CONTROLLER://localhost:0");
         let node =
@@ -31,12 +31,12 @@ impl Shop {
         shop
     }
 
-    fn write(&self, file: &str, text: &str) {
+    pub(super) fn write(&self, file: &str, text: &str) {
         std::fs::write(self.directory.path().join(file), text).expect("written");
     }
 
     /// Runs a command that must exit with `code`. Returns its standard output and its standard error.
-    fn run(&self, code: i32, line: &str, input: &str) -> (String, String) {
+    pub(super) fn run(&self, code: i32, line: &str, input: &str) -> (String, String) {
         self.write("input", input);
         let mut command = Command::new(VLTAVA);
         command.args(line.split(' ')).args(["-b", &format!("localhost:{}", self.port)]).current_dir(&self.directory);
@@ -48,7 +48,7 @@ impl Shop {
         (out, error)
     }
 
-    fn ok(&self, line: &str) -> String {
+    pub(super) fn ok(&self, line: &str) -> String {
         self.run(0, line, "").0
     }
 

@@ -152,3 +152,26 @@ async fn a_rejected_record_stops_the_copy_until_it_is_fixed_and_a_foreign_record
     user.run("produce shared line --partition 0").succeeded();
     copy("shared").failed_with("does not have exactly the records that this copy wrote");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_compacted_copy_continues_only_while_it_cannot_miss_a_tombstone() {
+    let user = User::with_orders(&[]).await;
+    user.run("configs alter --topic orders --set cleanup.policy=compact,delete").succeeded();
+    user.write("lines", format!("a:1\nb:{}\na:NULL\n", "b".repeat(5_000)));
+    user.run("produce orders lines --partition 0 --key-separator : --null NULL").succeeded();
+    let copy = |target: &str| user.run(&format!("topics copy orders {target} -X compression.type=none"));
+    for target in ["soon", "late"] {
+        user.run(&format!("topics create {target} --like orders --config max.message.bytes=2KiB")).succeeded();
+        copy(target).failed_with("offset 1 of orders-0");
+        user.run(&format!("configs alter --topic {target} --delete max.message.bytes")).succeeded();
+    }
+    assert_eq!(copy("soon").succeeded().err, "");
+
+    user.run("topics delete-records --all orders").succeeded();
+    copy("late").failed_with("were deleted before they were copied");
+    user.run("configs alter --topic orders --set delete.retention.ms=0").succeeded();
+    copy("late").failed_with("older than the `delete.retention.ms`").failed_with("vltava topics delete late");
+
+    user.run("topics create wider --partitions 3").succeeded();
+    copy("wider").failed_with("--ignore-partitions");
+}

@@ -8,10 +8,14 @@ use crate::terminal::user::Outcome;
 const START: &str = "<!-- Generated from `vltava --help`. -->\n";
 const END: &str = "<!-- End of the generated table. -->";
 
-fn help(words: &[&str]) -> String {
+fn run(words: &[&str]) -> Outcome {
     let mut command = Command::new(env!("CARGO_BIN_EXE_vltava"));
-    command.args(words).arg("--help");
-    Outcome::of(command).succeeded().out
+    command.args(words);
+    Outcome::of(command)
+}
+
+fn help(words: &[&str]) -> String {
+    run(&[words, &["--help"]].concat()).succeeded().out
 }
 
 /// The names and descriptions under a heading. A long description continues on lines that are indented further.
@@ -31,7 +35,7 @@ fn entries(section: &str) -> Vec<(&str, String)> {
 fn the_manual_lists_every_subcommand() {
     let top = help(&[]);
     let mut table = "\n| Group | Command | Purpose | Subcommands |\n|---|---|---|---|\n".to_owned();
-    for group in top.split("\n\n").skip(2).take_while(|section| !section.starts_with("Options:")) {
+    for group in top.split("\n\n").skip(3).take_while(|section| !section.starts_with("Options:")) {
         let mut title = group.split(':').next().unwrap();
         for (name, about) in entries(group) {
             let own = help(&[name]);
@@ -63,8 +67,9 @@ fn own_flags_come_before_those_of_the_connection() {
 
 #[test]
 fn the_time_flags_of_kafkas_tools_take_units() {
-    let (top, mut flags) = (help(&[]), 0);
-    let tools = top.split([' ', ',', '.', '\n']).filter(|word| word.starts_with("kafka-"));
+    let list = run(&["kafka-tools"]).succeeded().out;
+    let mut flags = 0;
+    let tools = list.split_whitespace().filter(|word| word.starts_with("kafka-"));
     for tool in tools.filter(|tool| !tool.starts_with("kafka-server-")) {
         for line in help(&[tool]).lines().filter(|line| line.contains("<MS>") && line.trim_start().starts_with("--")) {
             // A value is parsed before the flag behind it prints the help.
@@ -73,4 +78,37 @@ fn the_time_flags_of_kafkas_tools_take_units() {
         }
     }
     assert!(flags > 10, "{flags}");
+}
+
+#[test]
+fn the_brief_help_fits_a_screen_and_starts_with_the_first_steps() {
+    for words in [&["-h"][..], &["produce", "-h"], &["consume", "-h"]] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_vltava"));
+        command.args(words).env("COLUMNS", "80");
+        let text = Outcome::of(command).succeeded().out;
+        assert!(text.lines().count() <= 24 && text.lines().all(|line| line.len() <= 80), "{text}");
+    }
+    for top in [help(&[]), run(&["-h"]).out, run(&[]).err] {
+        let steps = ["vltava serve", "vltava dev demo", "vltava produce", "vltava consume", "Records and applications"];
+        let places = steps.map(|step| top.find(step));
+        assert!(places[0].is_some() && places.is_sorted() && !top.contains("kafka-topics"), "{top}");
+    }
+}
+
+#[test]
+fn a_guess_gets_the_command_that_was_meant() {
+    for (guess, tip) in [
+        ("start", "'vltava serve'"),
+        ("health", "'vltava cluster health'"),
+        ("demo", "'vltava dev demo'"),
+        ("topic consume orders", "'vltava consume'"),
+        ("topics copy a b --partitions 6", "--ignore-partitions"),
+        ("topics copy a b --to-cluster c", "vltava mirrors create"),
+        ("topics copy a prod:9092/a", "vltava mirrors create"),
+        ("produce orders --file f", "vltava produce TOPIC FILE"),
+        ("consume orders --filter cents>3", "value.cents"),
+    ] {
+        let outcome = run(&guess.split(' ').collect::<Vec<_>>());
+        assert!(outcome.code == 2 && outcome.err.contains(tip) && !outcome.err.contains("similar"), "{outcome:?}");
+    }
 }

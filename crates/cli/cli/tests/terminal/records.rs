@@ -39,6 +39,28 @@ async fn the_isolation_level_of_a_file_hides_aborted_records() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lookups_and_exports_leave_out_aborted_records_and_name_an_open_transaction() {
+    let user = User::with_orders(&[]).await;
+    user.write("line", "kept");
+    user.run("produce orders line -k ada -p 0").succeeded();
+    let config = ProducerConfig::new(user.broker.address().to_string()).transactional_id(Some("t".to_owned()));
+    let producer = Producer::new(config).unwrap();
+    producer.init_transactions().await.unwrap();
+    producer.begin_transaction().unwrap();
+    producer.send(ProducerRecord::to("orders").partition(0).key("ada").value("aborted")).await.unwrap().await.unwrap();
+    assert!(user.run("consume orders --csv").succeeded().err.contains("an open transaction hides"));
+
+    producer.abort_transaction().await.unwrap();
+    for flags in
+        ["--key ada --last 1", "--csv", "--long", "--fields value", "--filter offset>=0", "--current", "--sort"]
+    {
+        let out = user.run(&format!("consume orders {flags}")).succeeded().out;
+        assert!(out.contains("kept") && !out.contains("aborted"), "{flags}: {out}");
+    }
+    assert_eq!(user.run("consume orders").succeeded().out, "kept\naborted\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_group_of_a_file_gets_commits_with_the_leader_epoch() {
     let user = User::with_orders(&[]).await;
     user.write("lines", "a\nb\n");

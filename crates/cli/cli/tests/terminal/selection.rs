@@ -45,8 +45,12 @@ async fn fields_are_printed_as_json_as_csv_and_in_the_long_form() {
     );
 
     let csv = user.run("consume orders --csv --fields offset,value.total,value.note -n 3").succeeded();
-    assert_eq!(csv.out, "\"offset\",\"value.total\",\"value.note\"\n0,\"120.50\",\"'=1+1\"\n1,\"7\",\n2,,\n");
-    assert!(csv.err.contains("apostrophe"), "{csv:?}");
+    assert_eq!(csv.out, "\"offset\",\"value.total\",\"value.note\"\n0,120.50,\"=1+1\"\n1,7,\n2,,\n");
+    assert!(csv.err.contains("formula"), "{csv:?}");
+    let mut to_file = user.command("consume orders --csv --fields value.note -n 1");
+    to_file.stdout(std::fs::File::create(user.path("export")).unwrap());
+    assert!(Outcome::of(to_file).succeeded().err.contains("apostrophe"));
+    assert_eq!(std::fs::read_to_string(user.path("export")).unwrap(), "\u{feff}\"value.note\"\n\"'=1+1\"\n");
 
     let long = user.run("consume orders --long --key ann").succeeded().out;
     let lines: Vec<_> = long.lines().map(|line| line.strip_prefix("2026-01-31T12:00:00.000Z  orders-0@")).collect();
@@ -95,4 +99,20 @@ async fn a_group_commits_nothing_for_a_reader_that_has_left() {
     command.stdout(writer);
     Outcome::of(command).succeeded();
     assert_eq!(user.run("consume orders --group billing").succeeded().out.lines().count(), 5);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_newest_records_and_the_state_cover_all_partitions() {
+    let user = User::with_orders(&[]).await;
+    let records = [("ann", 1, "1"), ("bob", 0, "2"), ("cid", 1, "3"), ("ann", 0, "4"), ("bob", 1, "null")];
+    let line = |(time, (key, partition, value))| {
+        format!(r#"{{"key":"{key}","partition":{partition},"value":{value},"timestamp_ms":170000000000{time}}}"#)
+    };
+    user.write("records", (0..).zip(records).map(line).collect::<Vec<_>>().join("\n"));
+    user.run("produce orders records --json-lines").succeeded();
+    let printed = |flags: &str| user.run(&format!("consume orders --format %k=%s, {flags}")).succeeded().out;
+    assert_eq!(printed("--key ann --last 1"), "ann=4,");
+    assert_eq!(printed("--sort -n 4"), "ann=1,bob=2,cid=3,ann=4,");
+    assert_eq!(printed("--current"), "ann=4,cid=3,");
+    assert_eq!(printed("--current --filter value<4"), "cid=3,");
 }

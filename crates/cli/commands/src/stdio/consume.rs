@@ -1,7 +1,10 @@
 //! `vltava consume TOPIC…`: records become lines.
 
+mod chosen;
+mod held;
 mod output;
 mod patterns;
+mod printing;
 mod selector;
 mod share;
 
@@ -18,11 +21,12 @@ use terminal::parse;
 use types::{ErrorCode, TopicPartition};
 use vltava_client::{Admin, AdminError, Consumer, ConsumerConfig, IsolationLevel, OffsetSpec, ShareRecord};
 
+use self::chosen::Chosen;
 use self::output::{Form, Printer};
 pub(super) use self::selector::Selector;
 use super::last;
 use super::produce::PROGRESS;
-use super::reading::{self, Ends, Outcome};
+use super::reading::{Ends, Outcome};
 use super::registry::Registry;
 use super::sharing::Acknowledgement;
 use super::template::Template;
@@ -34,7 +38,10 @@ commits only the offsets of records that it has printed.
 
 Fields are key and value, with a JSON path such as value.items[*].sku, and header.NAME, partition,
 offset and timestamp. A filter tests them with == != < <= > >=, contains, matches and exists, and
-combines tests with and, or, not and parentheses.
+combines tests with and, or, not and parentheses. In --fields, value.* stands for all members,
+`value.total as total` renames a field, and integer(key) prints a binary integer as a number.
+
+--filter, --key, --fields, --csv, --long, --sort and --current leave out aborted records.
 
 Examples:
   vltava consume orders                                   all existing records
@@ -46,7 +53,9 @@ Examples:
   vltava consume orders --long                            with times, positions, keys and headers
   vltava consume orders --filter 'value.total > 100 and header.source == \"web\"'
   vltava consume orders --key customer-7 --last 1         the newest record of a key
-  vltava consume orders --fields key,value.total          as JSON; --csv prints CSV
+  vltava consume prices --current                         the newest record of each key
+  vltava consume orders --fields 'key,value.total as total'   as JSON
+  vltava consume orders --fields 'key,timestamp,value.*' --csv > orders.csv
   vltava consume orders --format '%p:%o %k=%s\\n'
   vltava consume orders --registry http://localhost:8081   Avro, Protobuf and JSON Schema as JSON
   vltava consume orders --group billing --follow
@@ -68,7 +77,8 @@ pub struct Consume {
     /// The same as --from earliest.
     #[arg(long, conflicts_with_all = ["from", "last"])]
     from_beginning: bool,
-    /// Start with the last N records of each partition, or with its last N that match.
+    /// Start with the last N records of each partition, or with its last N that match. With --key, print the key's
+    /// newest N.
     #[arg(long, value_name = "N", conflicts_with_all = ["from", "to", "group"])]
     last: Option<usize>,
     /// Where to stop: before this offset, time or age, or at latest.
@@ -83,6 +93,12 @@ pub struct Consume {
     /// Print only the records with this key.
     #[arg(short, long, value_name = "TEXT", allow_hyphen_values = true, conflicts_with_all = ["group", "share"])]
     key: Option<String>,
+    /// Print the records of all partitions in the order of their timestamps.
+    #[arg(long, conflicts_with_all = ["follow", "group", "share"])]
+    sort: bool,
+    /// Print only the newest record of each key, and no deleted key: the state of a compacted topic.
+    #[arg(long, conflicts_with_all = ["follow", "group", "share", "last"])]
+    current: bool,
     /// Consume as a member of this group, and commit the offsets of printed records.
     #[arg(short, long, value_name = "ID")]
     group: Option<String>,
@@ -176,7 +192,7 @@ impl Consume {
             if !self.share {
                 return self.read(&settings, &mut selector, &mut printer).await;
             }
-            printer.print_header()?;
+            printer.print_header(false)?;
             let mut count = 0;
             let print = async |record: &ShareRecord, output: &mut Vec<u8>| {
                 show_progress(&mut count);
@@ -193,6 +209,7 @@ impl Consume {
         }
         read?;
         selector.note_if_none_matched();
+        printer.finish();
         Ok(ExitCode::SUCCESS)
     }
 
@@ -206,6 +223,9 @@ impl Consume {
         if let Some(Point::Last(count)) = self.from {
             if self.to.is_some() || self.group.is_some() || self.share {
                 return Err(Failure::usage("--from -N means --last N, which excludes --to, --group and --share"));
+            }
+            if self.current {
+                return Err(Failure::usage("--from -N means --last N, which excludes --current"));
             }
             self.from = None;
             self.last = Some(count);
@@ -231,8 +251,8 @@ impl Consume {
 
     fn form(&self) -> Result<Form, Failure> {
         Ok(match (&self.fields, &self.format) {
-            (fields, _) if self.csv => Form::Csv(output::columns(fields.as_deref().unwrap_or(output::USUAL_FIELDS))?),
-            (Some(fields), _) => Form::JsonFields(output::columns(fields)?),
+            (fields, _) if self.csv => Form::Csv(Chosen::parse(fields.as_deref().unwrap_or(output::USUAL_FIELDS))?),
+            (Some(fields), _) => Form::JsonFields(Chosen::parse(fields)?),
             _ if self.long => Form::Long,
             _ if self.connect.json => Form::Json,
             (None, Some(template)) => Form::Template(template.clone()),
@@ -260,20 +280,12 @@ impl Consume {
         if !commits && !self.follow && self.from == Some(Point::Spec(OffsetSpec::Latest)) {
             terminal::warn("--from latest prints nothing without --follow");
         }
-        let (consumer, ends) = self.begin(consumer, config, selector).await?;
+        self.print_all(consumer, config, selector, printer).await
+    }
 
-        printer.print_header()?;
-        let is_filtered = self.is_filtered();
-        let mut count = 0;
-        reading::run_selected(consumer, ends, commits, async |record, output| {
-            if !is_filtered {
-                show_progress(&mut count);
-            } else if !selector.accepts(record).await? {
-                return Ok(false);
-            }
-            printer.print(record, None, output).await.map(|()| true)
-        })
-        .await
+    /// True for the forms that look something up or export it. Others have Kafka's default, and print aborted records.
+    fn is_lookup(&self) -> bool {
+        self.is_filtered() || self.fields.is_some() || self.csv || self.long || self.sort || self.current
     }
 
     fn is_filtered(&self) -> bool {
@@ -287,11 +299,12 @@ impl Consume {
             (Some(Point::Spec(OffsetSpec::Latest)), _) | (None, true) if self.last.is_none() => "latest",
             _ => "earliest",
         };
+        let isolation = if self.committed || self.is_lookup() { "read_committed" } else { "read_uncommitted" };
         let flags = [
             ("default.api.timeout.ms", settings.timeout_ms.map(|ms| ms.to_string())),
             // Commits name what was printed; nothing else may commit.
             ("enable.auto.commit", Some("false".to_owned())),
-            ("isolation.level", Some(if self.committed { "read_committed" } else { "read_uncommitted" }.to_owned())),
+            ("isolation.level", Some(isolation.to_owned())),
             ("group.id", self.group.clone()),
             ("auto.offset.reset", Some(reset.to_owned())),
         ];
@@ -321,7 +334,12 @@ impl Consume {
     /// True if a flag chooses the partitions or the records, which a group would choose itself.
     fn selects_records(&self) -> bool {
         let is_an_end = matches!(self.from, None | Some(Point::Spec(OffsetSpec::Earliest | OffsetSpec::Latest)));
-        !is_an_end || self.last.is_some() || !self.partition.is_empty() || self.is_filtered()
+        !is_an_end
+            || self.last.is_some()
+            || !self.partition.is_empty()
+            || self.is_filtered()
+            || self.sort
+            || self.current
     }
 
     /// A consumer at its first record, and where it ends.

@@ -1,121 +1,92 @@
-//! Turns the rows of a CSV file into JSON objects, for `vltava produce --csv`.
+//! Turns the rows of a CSV file into records, for `vltava produce --csv`.
 //!
-//! The header names the members. Its line also decides the delimiter. Every cell is a string, unless a schema gives its
-//! column another type. What is ambiguous, such as a row with more or fewer cells than the header, is an error.
+//! The header names the columns. Its line also decides the delimiter. What is ambiguous, such as a row with more or fewer
+//! cells than the header, is an error.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io::{self, BufRead};
 
 use config::text::excerpt;
-use serde_json::Value;
-use serde_json::value::RawValue;
 use terminal::output::counted;
 
-use super::json_values::compact;
-use super::lines::{Warn, invalid, text_of};
-use crate::csv::{self, Splitter, UNCLOSED_QUOTE};
+use super::charset::Charset;
+use super::columns::{Columns, Mapping};
+use super::line_format::Outgoing;
+use super::lines::{Warn, invalid};
+use crate::csv::{self, Cell, Splitter, UNCLOSED_QUOTE};
 
 /// The delimiters. Of two that a header has equally often, the later one is taken.
 const DELIMITERS: [char; 4] = [',', '|', ';', '\t'];
 /// After so many lines with one cell, they are no title, and the file has one column.
 const MAX_TITLE_LINES: usize = 10;
-/// In milliseconds, this is in 1973.
-const MIN_TIMESTAMP: u64 = 100_000_000_000;
 
-/// What a schema says about its fields, by name.
-pub(crate) type Kinds = BTreeMap<String, CellKind>;
-
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct CellKind {
-    pub(crate) cell_type: CellType,
-    /// An empty cell leaves the field out.
-    pub(crate) is_optional: bool,
-    /// That would give the field its default, so an empty cell is null instead.
-    pub(crate) has_default: bool,
-}
-
-#[derive(Clone, Copy, Debug, Default)]
-#[cfg_attr(not(feature = "registry"), allow(dead_code, reason = "only a schema gives a cell a type"))]
-pub(crate) enum CellType {
-    #[default]
-    Text,
-    Number,
-    /// Text, or a number that is too large for seconds since 1970 and for a date such as 20260304.
-    Timestamp,
-    Boolean,
-    /// An array or an object, written as JSON.
-    Nested,
-}
-
-impl CellKind {
-    /// True for a number such as `1.234`. Spreadsheets save semicolons where that means 1234.
-    fn may_be_thousands(self, cell: &str) -> bool {
-        let Some((whole, rest)) = cell.trim().split_once('.') else { return false };
-        let starts_a_group = whole.parse::<i16>().is_ok_and(|whole| (1..1_000).contains(&whole.unsigned_abs()));
-        let is_group = rest.len() == 3 && rest.bytes().all(|byte| byte.is_ascii_digit());
-        matches!(self.cell_type, CellType::Number) && starts_a_group && is_group
-    }
-
-    /// The JSON of a cell. One that does not have its type stays a string, which the schema then rejects.
-    fn json(self, cell: &str) -> Option<String> {
-        let trimmed = cell.trim();
-        let is_json = |starts: fn(char) -> bool| {
-            trimmed.starts_with(starts) && serde_json::from_str::<&RawValue>(trimmed).is_ok()
-        };
-        Some(match self.cell_type {
-            _ if cell.is_empty() && self.is_optional => return self.has_default.then(|| "null".to_owned()),
-            CellType::Timestamp if trimmed.parse::<i64>().is_ok_and(|it| it.unsigned_abs() >= MIN_TIMESTAMP) => {
-                trimmed.trim_start_matches(['+', '0']).to_owned()
-            }
-            CellType::Number if is_json(|first| first == '-' || first.is_ascii_digit()) => trimmed.to_owned(),
-            CellType::Nested if is_json(|first| matches!(first, '[' | '{')) => compact(trimmed),
-            CellType::Boolean if ["true", "false"].iter().any(|word| word.eq_ignore_ascii_case(trimmed)) => {
-                trimmed.to_ascii_lowercase()
-            }
-            _ => Value::from(cell).to_string(),
-        })
-    }
-}
+/// The number of a row's first line, and its record or what is wrong with it.
+type Row = (u64, Result<Outgoing, String>);
 
 pub(super) struct CsvRows<'a> {
     lines: PhysicalLines<'a>,
     delimiter: char,
     /// True if the header has a space after each delimiter, as in a file that was typed.
     trims: bool,
-    /// The name of each column as a JSON string, with its kind. A column without a name must stay empty.
-    columns: Vec<Option<(String, CellKind)>>,
+    /// True for a file of `consume --csv`, which has apostrophes before formulas.
+    is_guarded: bool,
+    /// `None` for an empty file.
+    columns: Option<Columns>,
+    rows: u64,
+    /// The line of the first row, if that has only words. It is the real header if the next row has a number.
+    possible_header: Option<u64>,
+    /// The first row that had delimiters and no value.
+    empty_row: Option<u64>,
 }
 
 impl<'a> CsvRows<'a> {
-    /// Reads up to the header. `limit` is the most bytes of a row.
+    /// Reads up to the header. `limit` is the most bytes of a row, and `has_mark` tells of UTF-8's byte-order mark.
     pub(super) fn open(
         input: Box<dyn BufRead + 'a>,
+        (charset, has_mark): (Charset, bool),
         limit: usize,
-        kinds: &Kinds,
+        mut mapping: Mapping,
         warn: Warn<'a>,
     ) -> io::Result<CsvRows<'a>> {
-        let lines =
-            PhysicalLines { input, limit, warn, ahead: VecDeque::new(), count: 0, has_ended: false, is_latin_1: false };
-        let mut rows = CsvRows { lines, delimiter: ',', trims: false, columns: Vec::new() };
-        rows.skip_to_header()?;
-        let Some((line, mut names)) = rows.next_row()? else { return Ok(rows) };
-
-        while names.pop_if(|name| name.trim().is_empty()).is_some() {}
-        rows.trims = names.len() > 1 && names[1..].iter().all(|name| name.starts_with(' '));
-        let mut seen = std::collections::BTreeSet::new();
-        for name in names.iter().map(|name| name.trim()) {
-            if !name.is_empty() && !seen.insert(name) {
-                return Err(invalid(line, format!("the header has the column '{}' twice; rename one", excerpt(name))));
+        let lines = PhysicalLines { input, limit, charset, warn, ahead: VecDeque::new(), count: 0, has_ended: false };
+        let mut rows = CsvRows {
+            lines,
+            delimiter: ',',
+            trims: false,
+            is_guarded: false,
+            columns: None,
+            rows: 0,
+            possible_header: None,
+            empty_row: None,
+        };
+        for _ in 1..mapping.flags.header_line.unwrap_or(1) {
+            if rows.lines.next()?.is_none() {
+                return Err(invalid(rows.lines.count, "the file ends before --header-line"));
             }
-            let kind = kinds.get(name).copied().unwrap_or_default();
-            rows.columns.push((!name.is_empty()).then(|| (Value::from(name).to_string(), kind)));
         }
-        if seen.iter().any(|name| name.bytes().all(|byte| byte.is_ascii_digit() || b"-.:".contains(&byte))) {
+        rows.skip_to_header()?;
+        let Some((line, text)) = rows.next_text()? else { return Ok(rows) };
+
+        let cells = split(&text, rows.delimiter, false).map_err(|reason| invalid(line, reason))?;
+        rows.is_guarded = has_mark && line == 1 && cells.iter().all(|it| it.is_quoted) && text.ends_with("\"\n");
+        let mut cells = rows.unguarded(line, cells);
+        while cells.pop_if(|name| name.text.trim().is_empty()).is_some() {}
+        rows.trims = cells.len() > 1 && cells[1..].iter().all(|name| name.text.starts_with(' '));
+        let names: Vec<&str> = cells.iter().map(|name| name.text.trim()).collect();
+        if names
+            .iter()
+            .any(|name| !name.is_empty() && name.bytes().all(|it| it.is_ascii_digit() || b"-.:".contains(&it)))
+        {
             warn(
                 line,
-                "this row is taken as the header, and is not sent; if it is data, add a line with the columns' names",
+                "this row is taken as the header, and is not sent; if it is data, add a line with the columns' names, \
+                 and if it is a title, add --header-line",
             );
         }
+
+        mapping.flags.notation.has_semicolons = rows.delimiter == ';';
+        let columns = Columns::new(mapping, &names, &|message| warn(line, message));
+        rows.columns = Some(columns.map_err(|errors| invalid(line, errors.join(&format!("\nline {line}: "))))?);
         Ok(rows)
     }
 
@@ -136,14 +107,22 @@ impl<'a> CsvRows<'a> {
             let used = DELIMITERS.into_iter().max_by_key(|it| csv::count_delimiters(content, *it));
             let delimiter = named.or(used).unwrap_or(',');
             // A line that cannot be split alone starts a header with a line break in a name.
-            let cells = split(content, delimiter, true).map(|cells| cells.iter().filter(|it| !it.is_empty()).count());
+            let cells = split(content, delimiter, true).map(|cells| match &cells[..] {
+                // The header of one series, whose index has no name.
+                [index, name] if index.text.is_empty() && !name.text.is_empty() => 2,
+                _ => cells.iter().filter(|it| !it.text.is_empty()).count(),
+            });
             match cells {
                 Ok(0) => is_title = true,
                 Ok(1) => {
                     is_title = content.ends_with(delimiter) || content.starts_with('#');
                     above.push((line, text));
                 }
-                Err(_) if !above.is_empty() && !is_title => above.push((line, text)),
+                // A cell of the only column has a line break.
+                Err(_) if !above.is_empty() && !is_title => {
+                    above.push((line, text));
+                    break;
+                }
                 _ => {
                     self.delimiter = delimiter;
                     self.lines.ahead.push_back((line, text));
@@ -163,7 +142,7 @@ impl<'a> CsvRows<'a> {
             return Err(invalid(
                 *line,
                 format!(
-                    "'{text}' has one cell, and line {header_line} has several; remove the lines above the header, or \
+                    "'{text}' has one cell, and line {header_line} has several; add --header-line {header_line}, or \
                      quote the cells of a file with one column"
                 ),
             ));
@@ -172,52 +151,85 @@ impl<'a> CsvRows<'a> {
         Ok(())
     }
 
-    /// The next row as JSON, with the number of its first line.
-    pub(super) fn next_object(&mut self) -> io::Result<Option<(u64, String)>> {
-        let Some((line, cells)) = self.next_row()? else { return Ok(None) };
-        let filled = cells.iter().rposition(|cell| !cell.trim().is_empty()).map_or(0, |last| last + 1);
-        if cells.len() < self.columns.len() || filled > self.columns.len() {
-            let delimiter = self.delimiter.escape_debug();
-            let advice = match filled > self.columns.len() {
-                true => format!("quote a cell that contains '{delimiter}'"),
-                false => format!("end it with a '{delimiter}' for each empty cell, or remove it"),
-            };
-            let counts = format!("the row has {} and the header {}", counted(cells.len(), "cell"), self.columns.len());
-            return Err(invalid(line, format!("{counts}; {advice}")));
-        }
-
-        let mut members = Vec::new();
-        for (number, (column, cell)) in (1..).zip(self.columns.iter().zip(&cells)) {
-            match column {
-                Some((_, kind)) if self.delimiter == ';' && kind.may_be_thousands(cell) => {
-                    let reason =
-                        "in a file with semicolons, the point may separate thousands; remove it, or append a 0";
-                    return Err(invalid(line, format!("{cell} is ambiguous: {reason}")));
-                }
-                Some((name, kind)) => members.extend(kind.json(cell).map(|json| format!("{name}:{json}"))),
-                None if cell.trim().is_empty() => {}
-                None => {
-                    return Err(invalid(line, format!("column {number} has a value; give it a name in the header")));
-                }
-            }
-        }
-        Ok(Some((line, format!("{{{}}}", members.join(",")))))
-    }
-
-    /// The cells of the next row that has any content.
-    fn next_row(&mut self) -> io::Result<Option<(u64, Vec<String>)>> {
+    /// The next row that has any content. An error ends the file.
+    pub(super) fn next_row(&mut self) -> io::Result<Option<Row>> {
         while let Some((line, mut text)) = self.lines.next()? {
             let cells = loop {
                 match split(&text, self.delimiter, self.trims) {
                     Err(UNCLOSED_QUOTE) => self.add_lines_up_to_quote(line, &mut text)?,
-                    cells => break cells.map_err(|reason| invalid(line, reason))?,
+                    Err(reason) => return Ok(Some((line, Err(reason.to_owned())))),
+                    Ok(cells) => break self.unguarded(line, cells),
                 }
             };
-            if cells.iter().any(|cell| !cell.trim().is_empty()) {
-                return Ok(Some((line, cells)));
+            // With one column, `""` is how an empty value differs from an empty line.
+            let is_empty_value = matches!(&cells[..], [only] if only.is_quoted);
+            if !is_empty_value && cells.iter().all(|cell| cell.text.trim().is_empty()) {
+                self.empty_row = self.empty_row.or((cells.len() > 1).then_some(line));
+                continue;
             }
+            self.warn_of_layout(line, &cells);
+            return Ok(Some((line, self.record(line, &cells))));
+        }
+        // Spreadsheets end a file with empty rows, but those of an export are records.
+        if let Some(line) = self.empty_row.take().filter(|_| self.is_guarded) {
+            (self.lines.warn)(line, "rows without any value are skipped");
         }
         Ok(None)
+    }
+
+    fn record(&mut self, line: u64, cells: &[Cell<'_>]) -> Result<Outgoing, String> {
+        let columns = self.columns.as_mut().ok_or("the file has no header")?;
+        let filled = cells.iter().rposition(|cell| !cell.text.trim().is_empty()).map_or(0, |last| last + 1);
+        if cells.len() < columns.len() || filled > columns.len() {
+            let delimiter = self.delimiter.escape_debug();
+            let advice = match filled > columns.len() {
+                true => format!("quote a cell that contains '{delimiter}'"),
+                false => format!("end it with a '{delimiter}' for each empty cell, or remove it"),
+            };
+            return Err(format!(
+                "the row has {} and the header {}; {advice}",
+                counted(cells.len(), "cell"),
+                columns.len()
+            ));
+        }
+        columns.record(cells, &|message| (self.lines.warn)(line, message))
+    }
+
+    fn warn_of_layout(&mut self, line: u64, cells: &[Cell<'_>]) {
+        let warn = self.lines.warn;
+        if let Some(line) = self.empty_row.take() {
+            warn(line, "rows without any value are skipped");
+        }
+        self.rows += 1;
+        if self.rows == 1 {
+            let is_word = |cell: &Cell<'_>| cell.text.len() > 1 && !cell.text.contains(|it: char| it.is_ascii_digit());
+            let is_name = |cell: &Cell<'_>| is_word(cell) && !["NA", "NULL", "NaN"].contains(&&*cell.text);
+            self.possible_header = cells.iter().all(is_name).then_some(line);
+        } else if let Some(first) = self.possible_header.take()
+            && cells.iter().any(|cell| cell.text.trim().parse::<f64>().is_ok_and(f64::is_finite))
+        {
+            warn(first, &format!("this row looks like the header; if a title is above it, add --header-line {first}"));
+        }
+    }
+
+    fn unguarded<'c>(&self, line: u64, mut cells: Vec<Cell<'c>>) -> Vec<Cell<'c>> {
+        for cell in cells.iter_mut().filter(|_| self.is_guarded) {
+            let exact = selection::csv::unguarded(&cell.text);
+            if exact.len() < cell.text.len() {
+                cell.text = exact.into_owned().into();
+                (self.lines.warn)(line, "the apostrophes that `consume --csv` puts before formulas are removed");
+            }
+        }
+        cells
+    }
+
+    /// The text of the header, which may span lines.
+    fn next_text(&mut self) -> io::Result<Option<(u64, String)>> {
+        let Some((line, mut text)) = self.lines.next()? else { return Ok(None) };
+        while matches!(split(&text, self.delimiter, false), Err(UNCLOSED_QUOTE)) {
+            self.add_lines_up_to_quote(line, &mut text)?;
+        }
+        Ok(Some((line, text)))
     }
 
     /// Appends lines until one may close the open quote. Splitting the row after each line would take quadratic time.
@@ -235,11 +247,11 @@ impl<'a> CsvRows<'a> {
     }
 }
 
-fn split(row: &str, delimiter: char, trims: bool) -> Result<Vec<String>, &'static str> {
+fn split(row: &str, delimiter: char, trims: bool) -> Result<Vec<Cell<'_>>, &'static str> {
     let mut splitter = Splitter { rest: row, delimiter, trims };
-    let mut cells = vec![splitter.field()?];
+    let mut cells = vec![splitter.cell()?];
     while splitter.has_more()? {
-        cells.push(splitter.field()?);
+        cells.push(splitter.cell()?);
     }
     Ok(cells)
 }
@@ -248,13 +260,13 @@ fn split(row: &str, delimiter: char, trims: bool) -> Result<Vec<String>, &'stati
 struct PhysicalLines<'a> {
     input: Box<dyn BufRead + 'a>,
     limit: usize,
+    charset: Charset,
     warn: Warn<'a>,
     /// The lines that the search for the header has put back.
     ahead: VecDeque<(u64, String)>,
     count: u64,
     /// A terminal reports its end only once.
     has_ended: bool,
-    is_latin_1: bool,
 }
 
 impl PhysicalLines<'_> {
@@ -289,25 +301,38 @@ impl PhysicalLines<'_> {
         if self.count == 1 && (bytes.starts_with(b"PK\x03\x04") || bytes.starts_with(b"\x1f\x8b")) {
             return Err(invalid(1, "this is a workbook or a compressed file; save it as CSV"));
         }
-        Ok(Some((self.count, text_of(bytes, self.count, &mut self.is_latin_1, self.warn)?)))
+        let text = self.charset.text(bytes, &|message| (self.warn)(self.count, message));
+        Ok(Some((self.count, text.map_err(|reason| invalid(self.count, reason))?)))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::cell::RefCell;
+
     use runtime::Random;
+    use serde_json::Value;
 
     use super::*;
 
-    fn read_with(text: &str, capacity: usize, kinds: &Kinds) -> Result<Vec<String>, String> {
-        let input = Box::new(io::BufReader::with_capacity(capacity, text.as_bytes()));
-        let mut rows = CsvRows::open(input, 1_000, kinds, &|_, _| {}).map_err(|error| error.to_string())?;
-        let objects = std::iter::from_fn(|| rows.next_object().transpose());
-        objects.map(|object| object.map(|(_, json)| json).map_err(|error| error.to_string())).collect()
+    /// The values or the first error, and the warnings.
+    fn read_with(text: &str, capacity: usize) -> (Result<Vec<String>, String>, String) {
+        let warnings = RefCell::new(String::new());
+        let warn = |line: u64, message: &str| *warnings.borrow_mut() += &format!("line {line}: {message}\n");
+        let values = || {
+            let input = Box::new(io::BufReader::with_capacity(capacity, text.as_bytes()));
+            let mut rows = CsvRows::open(input, (Charset::Unknown, false), 1_000, Mapping::default(), &warn)?;
+            let mut values = Vec::new();
+            while let Some((line, record)) = rows.next_row()? {
+                values.push(String::from_utf8(record.map_err(|why| invalid(line, why))?.value.unwrap()).unwrap());
+            }
+            Ok(values)
+        };
+        (values().map_err(|error: io::Error| error.to_string()), warnings.take())
     }
 
     fn read(text: &str) -> Result<Vec<String>, String> {
-        read_with(text, 3, &Kinds::new())
+        read_with(text, 3).0
     }
 
     #[test]
@@ -346,7 +371,7 @@ mod tests {
                     expected.push(format!("{{{}}}", members.collect::<Vec<_>>().join(",")));
                 }
             }
-            assert_eq!(read_with(&text, 1 + below(9), &Kinds::new()), Ok(expected), "seed {seed}: {text:?}");
+            assert_eq!(read_with(&text, 1 + below(9)).0, Ok(expected), "seed {seed}: {text:?}");
         }
     }
 
@@ -360,6 +385,7 @@ mod tests {
             read("name\n\"a, b\"\n\"c\nd\"\n"),
             Ok(vec![r#"{"name":"a, b"}"#.into(), r#"{"name":"c\nd"}"#.into()])
         );
+        assert_eq!(read("a\n\"b\nc,d\"\n\"\"\n"), Ok(vec![r#"{"a":"b\nc,d"}"#.into(), r#"{"a":""}"#.into()]));
         assert_eq!(read(""), Ok(vec![]));
     }
 
@@ -369,9 +395,8 @@ mod tests {
             ("a,b\n1,2,50\n", "line 2: the row has 3 cells and the header 2"),
             ("a,b\n\"x\ny\",2\nTotal\n", "line 4: the row has 1 cell and"),
             ("a,a\n", "line 1: the header has the column 'a' twice"),
-            ("a,,b\n1,2,3\n", "line 2: column 2 has a value"),
+            ("a,,b\n1,2,3\n", "line 2: column 2: it has a value"),
             ("price\n1,5\n", "line 1: 'price' has one cell"),
-            (",price\n0,12\n", "line 1: ',price' has one cell"),
             ("a,b\n1,\"2\n3,4\n", "line 2: a quote is not closed"),
             (&format!("a,b\n\"{}", "x\n".repeat(1_000)), "line 2: a quote is not closed within"),
         ] {
@@ -380,21 +405,16 @@ mod tests {
     }
 
     #[test]
-    fn no_cell_becomes_a_default_or_a_time_in_1970() {
-        let kind = CellKind { cell_type: CellType::Timestamp, is_optional: true, has_default: true };
-        let cells = ["", "1767225600", "1767225600000"].map(|cell| kind.json(cell).unwrap());
-        assert_eq!(cells, ["null", "\"1767225600\"", "1767225600000"]);
+    fn an_unnamed_first_column_gets_a_name_unless_it_is_empty() {
+        let (values, warnings) = read_with(",price\n0,12\n", 8);
+        assert_eq!(values.unwrap(), [r#"{"index":"0","price":"12"}"#]);
+        assert!(warnings.contains("has no name"), "{warnings}");
+        assert_eq!(read_with(",a,b\n,1,2\n", 8), (Ok(vec![r#"{"a":"1","b":"2"}"#.into()]), String::new()));
     }
 
     #[test]
-    fn a_schema_gives_cells_their_types() {
-        let types = [("n", CellType::Number), ("b", CellType::Boolean), ("l", CellType::Nested), ("t", CellType::Text)];
-        let kinds = types.map(|(name, cell_type)| {
-            (name.to_owned(), CellKind { cell_type, is_optional: name == "l", has_default: false })
-        });
-        let kinds = Kinds::from(kinds);
-        assert!(read_with("n;t\n1;1.234\n1.234;a\n", 8, &kinds).unwrap_err().starts_with("line 3: 1.234 is ambiguous"));
-        let objects = read_with("n;b;l;t\n12.50;TRUE;[1, 2];007\n12,50;yes;;\n", 8, &kinds).unwrap();
-        assert_eq!(objects, [r#"{"n":12.50,"b":true,"l":[1,2],"t":"007"}"#, r#"{"n":"12,50","b":"yes","t":""}"#]);
+    fn a_title_that_is_as_wide_as_the_table_gets_a_warning() {
+        assert!(read_with("Sales,Europe\nitem,count\ntea,2\n", 8).1.contains("add --header-line 2"));
+        assert_eq!(read_with("item,count\ntea,2\njam,3\n", 8).1, "");
     }
 }

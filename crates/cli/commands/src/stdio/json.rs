@@ -56,8 +56,8 @@ pub(super) fn line(record: &ConsumerRecord, delivery_count: Option<i16>, parts: 
 }
 
 /// A record to be sent. Texts are taken as they are, what is neither text nor `base64` as the JSON that it is.
-/// A key or a value that has a schema stays JSON text.
-pub(super) fn to_record(line: &[u8], encoding: &Encoding) -> Result<Outgoing, String> {
+/// A key or a value that has a schema stays JSON text. The flag is true if `consume` has decoded the value.
+pub(super) fn to_record(line: &[u8], encoding: &Encoding) -> Result<(Outgoing, bool), String> {
     let document: &RawValue = serde_json::from_slice(line).map_err(|error| format!("invalid JSON: {error}"))?;
     let fields: Fields<'_> = from_str(document.get()).map_err(|_| "expected an object: {\"key\": …, \"value\": …}")?;
     let mut record = Outgoing::default();
@@ -81,7 +81,18 @@ pub(super) fn to_record(line: &[u8], encoding: &Encoding) -> Result<Outgoing, St
                 Some(time) if time < -1 => return Err(format!("timestamp_ms is {time}; it cannot be negative")),
                 time => record.timestamp_ms = time,
             },
-            "headers" => record.headers = to_headers(value)?,
+            "headers" => record.headers.extend(to_headers(value)?),
+            // `consume --fields` prints these two.
+            "timestamp" if value.get() == "null" => {}
+            "timestamp" => {
+                let time = text_of(&fields, name).and_then(|text| config::units::date_ms(&text)).filter(|ms| *ms >= 0);
+                record.timestamp_ms = Some(time.ok_or(
+                    "timestamp must be a time such as \"2026-01-31T12:00:00Z\"; for a number, use timestamp_ms",
+                )?);
+            }
+            _ if let Some(header) = name.strip_prefix("header.") => {
+                record.headers.extend(to_bytes(value)?.map(|bytes| (header.to_owned(), Some(bytes))));
+            }
             // Where a record was says nothing of where it goes.
             "topic" | "offset" | "timestamp_type" | "leader_epoch" | "delivery_count" | "transaction" | "columns" => {}
             other => {
@@ -94,7 +105,7 @@ pub(super) fn to_record(line: &[u8], encoding: &Encoding) -> Result<Outgoing, St
             }
         }
     }
-    Ok(record)
+    Ok((record, fields.contains_key("value_schema_id")))
 }
 
 pub(super) fn to_bytes(value: &RawValue) -> Result<Option<Vec<u8>>, String> {
@@ -108,6 +119,12 @@ pub(super) fn to_bytes(value: &RawValue) -> Result<Option<Vec<u8>>, String> {
         }
         None => Ok(Some(value.get().into())),
     }
+}
+
+/// The bytes of a cell that is `{"base64": "…"}`.
+pub(super) fn base64_bytes(text: &str) -> Option<Vec<u8>> {
+    let json = Some(text).filter(|text| text.starts_with(r#"{"base64":"#))?;
+    STANDARD.decode(encoded(from_str(json).ok()?)?).ok()
 }
 
 /// The text of `{"base64": "…"}`.
@@ -144,7 +161,7 @@ mod tests {
     use super::*;
 
     fn to_record(line: &[u8]) -> Result<Outgoing, String> {
-        super::to_record(line, &Encoding::default())
+        super::to_record(line, &Encoding::default()).map(|(record, _)| record)
     }
 
     #[test]
@@ -156,6 +173,12 @@ mod tests {
         assert_eq!(record.headers, [("h".to_owned(), Some(b"1".to_vec())), ("n".to_owned(), None)]);
         assert_eq!((record.partition, record.timestamp_ms), (Some(2), Some(5)));
         assert_eq!(to_record(b"{}").expect("valid"), Outgoing::default());
+        let record =
+            to_record(br#"{"timestamp":"1970-01-02T00:00:00.000Z","header.h":"1","header.n":null}"#).expect("valid");
+        assert_eq!(
+            (record.timestamp_ms, record.headers),
+            (Some(86_400_000), vec![("h".to_owned(), Some(b"1".to_vec()))])
+        );
         assert!(to_record(br#"{"valu":1}"#).is_err_and(|why| why.contains("'value'")));
         assert!(to_record(br#"{"broker":1}"#).is_err_and(|why| why.contains("omit --json-lines")));
         assert!(to_record(br#"{"value":"\ud83d"}"#).is_err(), "half a character");

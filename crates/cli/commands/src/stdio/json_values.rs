@@ -8,7 +8,8 @@ use std::io::{self, BufRead};
 use config::text::excerpt;
 use serde_json::value::RawValue;
 
-use super::lines::{Warn, invalid, text_of};
+use super::charset::Charset;
+use super::lines::{Warn, invalid};
 
 /// What may come next.
 #[derive(Clone, Copy, PartialEq)]
@@ -28,12 +29,12 @@ pub(super) struct JsonValues<'a> {
     line: u64,
     /// A terminal reports its end only once.
     has_ended: bool,
-    is_latin_1: bool,
+    charset: Charset,
 }
 
 impl<'a> JsonValues<'a> {
-    pub(super) fn new(input: Box<dyn BufRead + 'a>, limit: usize, warn: Warn<'a>) -> JsonValues<'a> {
-        JsonValues { input, limit, warn, place: Place::Outside, line: 1, has_ended: false, is_latin_1: false }
+    pub(super) fn new(input: Box<dyn BufRead + 'a>, charset: Charset, limit: usize, warn: Warn<'a>) -> JsonValues<'a> {
+        JsonValues { input, limit, warn, place: Place::Outside, line: 1, has_ended: false, charset }
     }
 
     /// The next value, with the number of its first line.
@@ -81,7 +82,8 @@ impl<'a> JsonValues<'a> {
         }
         self.line += bytes.iter().filter(|byte| **byte == b'\n').count() as u64;
 
-        let text = text_of(bytes, first_line, &mut self.is_latin_1, self.warn)?;
+        let text = self.charset.text(bytes, &|message| (self.warn)(first_line, message));
+        let text = text.map_err(|reason| invalid(first_line, reason))?;
         if let Err(error) = serde_json::from_str::<&RawValue>(&text) {
             let message = error.to_string();
             let reason = message.rsplit_once(" at line ").map_or(&*message, |(reason, _)| reason);
@@ -175,7 +177,7 @@ mod tests {
     /// The values, and the error that ended them. The input arrives in pieces of `capacity` bytes.
     fn read(text: &[u8], capacity: usize) -> (Vec<String>, Option<String>) {
         let input = Box::new(io::BufReader::with_capacity(capacity, text));
-        let mut values = JsonValues::new(input, 10_000, &|_, _| {});
+        let mut values = JsonValues::new(input, Charset::Unknown, 10_000, &|_, _| {});
         let mut all = Vec::new();
         loop {
             match values.next_value() {

@@ -1,17 +1,21 @@
-//! Lines, JSON values or CSV rows from standard input or files. A separate thread reads them, so waiting for input does
-//! not delay sending.
+//! Lines, JSON values or CSV rows from standard input or files. While records are sent, a separate thread reads them, so
+//! waiting for input does not delay sending.
 
+use std::collections::BTreeSet;
 use std::io::{self, BufRead, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
-use config::text::{self, Content, LineError, Lines};
+use config::text::{Content, LineError, Lines};
 use runtime::Disk;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-use super::csv_rows::{CsvRows, Kinds};
+use super::charset::Charset;
+use super::columns::Mapping;
+use super::csv_rows::CsvRows;
 use super::json_values::JsonValues;
+use super::line_format::Outgoing;
 
 /// The number of lines that are read ahead.
 const LINES_AHEAD: usize = 1_000;
@@ -25,6 +29,7 @@ const MAX_JSON_GROWTH: usize = 6;
 /// Linux keeps this many bytes of a line that is typed or pasted, with its line feed. It drops the rest.
 const TERMINAL_LINE_BYTES: usize = 4_096;
 const FILE_BUFFER_BYTES: usize = 64 * 1024;
+pub(super) const STANDARD_INPUT: &str = "standard input";
 
 /// How an input is split into records.
 pub(super) enum Framing {
@@ -32,7 +37,7 @@ pub(super) enum Framing {
     /// Lines with separators. They are text, so a file without any line feed has its lines end with CR.
     SeparatedLines(Content),
     JsonValues,
-    Csv(Kinds),
+    Csv(Box<Mapping>),
 }
 
 /// Where lines come from.
@@ -49,6 +54,23 @@ pub enum Source {
     Whole(Vec<PathBuf>),
 }
 
+impl Source {
+    /// The number of inputs.
+    pub(super) fn len(&self) -> usize {
+        match self {
+            Source::Input { .. } => 1,
+            Source::Files(paths) | Source::Whole(paths) => paths.len(),
+        }
+    }
+
+    pub(super) fn path(&self, index: usize) -> Option<&Path> {
+        match self {
+            Source::Input { .. } => None,
+            Source::Files(paths) | Source::Whole(paths) => paths.get(index).map(PathBuf::as_path),
+        }
+    }
+}
+
 /// A line without its end.
 #[derive(Debug)]
 pub struct Line {
@@ -58,7 +80,24 @@ pub struct Line {
     pub number: u64,
     /// The index of its file.
     pub file: usize,
-    _memory: Option<OwnedSemaphorePermit>,
+    /// The record of a CSV row, or what is wrong with the line. It then has no bytes.
+    pub(super) parsed: Option<Result<Outgoing, String>>,
+    memory: Option<OwnedSemaphorePermit>,
+}
+
+impl Line {
+    fn new(bytes: Vec<u8>, number: u64, file: usize) -> Line {
+        Line { bytes, number, file, parsed: None, memory: None }
+    }
+
+    fn of_parsed(parsed: Result<Outgoing, String>, number: u64, file: usize) -> Line {
+        Line { parsed: Some(parsed), ..Line::new(Vec::new(), number, file) }
+    }
+
+    fn size(&self) -> usize {
+        let parts = self.parsed.iter().flatten().flat_map(|record| [&record.key, &record.value]).flatten();
+        self.bytes.len() + parts.map(Vec::len).sum::<usize>()
+    }
 }
 
 /// Why a line is missing.
@@ -85,45 +124,46 @@ pub fn read(
     blank_warning: Option<&'static str>,
     max_request_size: usize,
 ) -> io::Result<mpsc::Receiver<Result<Line, Unread>>> {
-    read_framed(source, Framing::Lines(content), blank_warning, max_request_size)
+    Reader { framing: Framing::Lines(content), charset: Charset::Unknown, blank_warning, max_request_size }
+        .spawn(source)
 }
 
-/// Like [`read`]. A JSON value or a CSV row arrives as one line of JSON, with the number of its first line.
-pub(super) fn read_framed(
-    source: Source,
-    framing: Framing,
-    blank_warning: Option<&'static str>,
-    max_request_size: usize,
-) -> io::Result<mpsc::Receiver<Result<Line, Unread>>> {
-    let content = match framing {
-        Framing::Lines(content) | Framing::SeparatedLines(content) => content,
-        Framing::JsonValues | Framing::Csv(_) => Content::Text,
-    };
-    let (lines, received) = mpsc::channel(LINES_AHEAD);
-    let memory = Arc::new(Semaphore::new(BYTES_AHEAD));
-    let reader =
-        Reader { lines, framing, content, blank_warning, max_request_size, memory, runtime: Handle::current() };
-    runtime::spawn_thread("lines", move || {
-        if let Err(message) = reader.read_all(&source) {
-            // If the command has ended, it does not need the error.
-            let _ = reader.lines.blocking_send(Err(Unread::Failed(message)));
-        }
-    })?;
-    Ok(received)
-}
+/// Takes a line, and returns whether it wants more.
+type Sink<'a> = &'a mut dyn FnMut(Result<Line, Unread>) -> bool;
 
-struct Reader {
-    lines: mpsc::Sender<Result<Line, Unread>>,
-    framing: Framing,
-    content: Content,
-    blank_warning: Option<&'static str>,
-    max_request_size: usize,
-    memory: Arc<Semaphore>,
-    runtime: Handle,
+/// How inputs are read. A JSON value or a CSV row counts as one line, with the number of its first line.
+pub(super) struct Reader {
+    pub(super) framing: Framing,
+    pub(super) charset: Charset,
+    pub(super) blank_warning: Option<&'static str>,
+    pub(super) max_request_size: usize,
 }
 
 impl Reader {
-    fn read_all(&self, source: &Source) -> Result<(), String> {
+    /// Reads all inputs on a thread of its own. Must be called within a runtime.
+    pub(super) fn spawn(self, source: Source) -> io::Result<mpsc::Receiver<Result<Line, Unread>>> {
+        let (lines, received) = mpsc::channel(LINES_AHEAD);
+        let memory = Arc::new(Semaphore::new(BYTES_AHEAD));
+        let runtime = Handle::current();
+        runtime::spawn_thread("lines", move || {
+            let mut send = |mut line: Result<Line, Unread>| {
+                // A long line waits until it fits into the memory for reading ahead.
+                if let Some(line) = line.as_mut().ok().filter(|line| line.size() >= LONG_LINE_BYTES) {
+                    let weight = line.size().min(BYTES_AHEAD) as u32;
+                    line.memory = runtime.block_on(memory.clone().acquire_many_owned(weight)).ok();
+                }
+                lines.blocking_send(line).is_ok()
+            };
+            if let Err(message) = (0..source.len()).try_for_each(|index| self.read(&source, index, &mut send)) {
+                // If the command has ended, it does not need the error.
+                send(Err(Unread::Failed(message)));
+            }
+        })?;
+        Ok(received)
+    }
+
+    /// Reads one of the inputs.
+    pub(super) fn read(&self, source: &Source, index: usize, sink: Sink<'_>) -> Result<(), String> {
         let unreadable = |path: &Path, error: io::Error| format!("cannot read {}: {error}", path.display());
         match source {
             Source::Input { prompt } => {
@@ -134,14 +174,14 @@ impl Reader {
                     true => Box::new(io::BufReader::new(WholeLines(io::stdin()))),
                     false => Box::new(io::stdin().lock()),
                 };
-                let read = self.read_input(input, self.content, "standard input", 0, *prompt);
-                read.map_err(|error| format!("cannot read standard input: {error}"))
+                let read = self.read_input(input, self.content(), (STANDARD_INPUT, 0), *prompt, sink);
+                read.map_err(|error| format!("cannot read {STANDARD_INPUT}: {error}"))
             }
-            Source::Files(paths) => paths
-                .iter()
-                .enumerate()
-                .try_for_each(|(index, path)| self.read_file(path, index).map_err(|error| unreadable(path, error))),
-            Source::Whole(paths) => paths.iter().enumerate().try_for_each(|(index, path)| {
+            Source::Files(paths) => {
+                self.read_file(&paths[index], index, sink).map_err(|it| unreadable(&paths[index], it))
+            }
+            Source::Whole(paths) => {
+                let path = &paths[index];
                 let bytes =
                     Disk::os().read_bounded(path, self.max_request_size).map_err(|error| match error.kind() {
                         io::ErrorKind::FileTooLarge => {
@@ -149,75 +189,102 @@ impl Reader {
                         }
                         _ => unreadable(path, error),
                     })?;
-                let _ = self.lines.blocking_send(Ok(self.line(bytes, 1, index)));
+                sink(Ok(Line::new(bytes, 1, index)));
                 Ok(())
-            }),
+            }
         }
     }
 
-    fn read_file(&self, path: &Path, index: usize) -> io::Result<()> {
+    fn content(&self) -> Content {
+        match self.framing {
+            Framing::Lines(content) | Framing::SeparatedLines(content) => content,
+            Framing::JsonValues | Framing::Csv(_) => Content::Text,
+        }
+    }
+
+    fn read_file(&self, path: &Path, index: usize, sink: Sink<'_>) -> io::Result<()> {
         let mut file = io::BufReader::with_capacity(FILE_BUFFER_BYTES, open(path)?);
-        let mut line_ends = self.content;
+        let mut line_ends = self.content();
         if let Framing::SeparatedLines(_) = self.framing {
             let start = file.fill_buf()?;
             if start.contains(&b'\r') && !start.contains(&b'\n') && !start.contains(&0) {
                 line_ends = Content::Text;
             }
         }
-        self.read_input(Box::new(file), line_ends, &path.display().to_string(), index, false)
+        self.read_input(Box::new(file), line_ends, (&path.display().to_string(), index), false, sink)
     }
 
     fn read_input(
         &self,
-        input: Box<dyn BufRead>,
+        mut input: Box<dyn BufRead>,
         line_ends: Content,
-        name: &str,
-        file: usize,
+        (name, file): (&str, usize),
         prompt: bool,
+        sink: Sink<'_>,
     ) -> io::Result<()> {
-        let growth = if self.content == Content::Text { MAX_JSON_GROWTH } else { 1 };
+        let growth = if self.content() == Content::Text { MAX_JSON_GROWTH } else { 1 };
         let limit = self.max_request_size.saturating_mul(growth).saturating_add(SYNTAX_BYTES);
         show_prompt(prompt)?;
-        let lines = Lines::new(input, line_ends, limit)?;
-        warn_of_utf16(&lines, name);
-
-        let warn = |line: u64, message: &str| terminal::warn(&format!("{name}, line {line}: {message}"));
-        match &self.framing {
-            Framing::Lines(_) | Framing::SeparatedLines(_) => self.read_lines(lines, name, file, prompt),
-            Framing::JsonValues => {
-                let mut values = JsonValues::new(lines.into_inner(), limit, &warn);
-                self.send_all(&mut || values.next_value(), file)
-            }
-            Framing::Csv(kinds) => {
-                let mut rows = CsvRows::open(lines.into_inner(), limit, kinds, &warn)?;
-                self.send_all(&mut || rows.next_object(), file)
-            }
+        let start = input.fill_buf()?;
+        // A terminal reports its end only once.
+        if start.is_empty() {
+            return Ok(());
         }
-    }
+        let has_mark = start.starts_with(selection::csv::BYTE_ORDER_MARK.as_bytes());
+        let is_unicode = has_mark || start.starts_with(b"\xff\xfe") || start.starts_with(b"\xfe\xff");
+        if is_unicode && matches!(self.charset, Charset::CodePage(_)) {
+            return Err(io::Error::other("it has the byte-order mark of Unicode; omit --encoding"));
+        }
+        let lines = Lines::new(self.charset.converted(input), line_ends, limit)?;
 
-    fn send_all(&self, next: &mut dyn FnMut() -> io::Result<Option<(u64, String)>>, file: usize) -> io::Result<()> {
-        while let Some((number, text)) = next()? {
-            if self.lines.blocking_send(Ok(self.line(text.into_bytes(), number, file))).is_err() {
-                break;
+        let warn = |line: u64, message: &str| warn_once(name, line, message);
+        if lines.is_converted() {
+            warn(1, "the text is UTF-16; the records are converted to UTF-8");
+        } else if lines.is_unconverted_utf16() {
+            warn(1, "the text looks like UTF-16 but has no byte-order mark; its bytes are sent unchanged");
+        }
+        match &self.framing {
+            Framing::Lines(_) | Framing::SeparatedLines(_) => self.read_lines(lines, (name, file), prompt, sink)?,
+            Framing::JsonValues => {
+                let mut values = JsonValues::new(lines.into_inner(), self.charset, limit, &warn);
+                while values.next_value()?.is_some_and(|(number, text)| sink(Ok(Line::new(text.into(), number, file))))
+                {
+                }
+            }
+            Framing::Csv(mapping) => {
+                let mut rows =
+                    CsvRows::open(lines.into_inner(), (self.charset, has_mark), limit, (**mapping).clone(), &warn)?;
+                while rows.next_row()?.is_some_and(|(number, row)| sink(Ok(Line::of_parsed(row, number, file)))) {}
             }
         }
         Ok(())
     }
 
-    fn read_lines(&self, mut lines: Lines<'_>, name: &str, file: usize, prompt: bool) -> io::Result<()> {
-        let (mut has_warned, mut blank_warning) = (false, self.blank_warning);
+    fn read_lines(
+        &self,
+        mut lines: Lines<'_>,
+        (name, file): (&str, usize),
+        prompt: bool,
+        sink: Sink<'_>,
+    ) -> io::Result<()> {
+        let is_text = self.content() == Content::Text;
         for number in 1.. {
+            let warn = |message: &str| warn_once(name, number, message);
             let line = match lines.next_line() {
                 Ok(None) => break,
-                Ok(Some(bytes)) if self.content == Content::Text && bytes.trim_ascii().is_empty() => {
-                    if let Some(message) = blank_warning.take() {
-                        terminal::warn(&format!("{name}, line {number}: {message}"));
-                    }
+                Ok(Some(bytes)) if is_text && bytes.trim_ascii().is_empty() => {
+                    self.blank_warning.into_iter().for_each(warn);
                     None
                 }
+                Ok(Some(bytes)) if is_text => Some(Ok(match self.charset.text(bytes, &warn) {
+                    Ok(text) => Line::new(text.into_bytes(), number, file),
+                    Err(reason) => Line::of_parsed(Err(reason.to_owned()), number, file),
+                })),
                 Ok(Some(bytes)) => {
-                    let bytes = self.checked(bytes, (name, number), &mut has_warned)?;
-                    Some(Ok(self.line(bytes, number, file)))
+                    if number == 1 && bytes.contains(&b'\r') && !bytes.contains(&0) {
+                        warn("a carriage return without a line feed does not end a line; it stays in the record");
+                    }
+                    Some(Ok(Line::new(bytes, number, file)))
                 }
                 Err(LineError::Io(error)) => return Err(error),
                 Err(error @ LineError::TooLong(_)) => Some(Err(Unread::TooLong(format!(
@@ -225,41 +292,12 @@ impl Reader {
                     self.max_request_size
                 )))),
             };
-            if line.is_some_and(|line| self.lines.blocking_send(line).is_err()) {
+            if line.is_some_and(|line| !sink(line)) {
                 break;
             }
             show_prompt(prompt)?;
         }
         Ok(())
-    }
-
-    /// Converts a JSON line in Latin-1, and warns once per file of a form that may not be what the user expects.
-    fn checked(&self, bytes: Vec<u8>, (name, number): (&str, u64), has_warned: &mut bool) -> io::Result<Vec<u8>> {
-        let mut warn = |message: &str| {
-            if !std::mem::replace(has_warned, true) {
-                terminal::warn(&format!("{name}, line {number}: {message}"));
-            }
-        };
-        match self.content {
-            Content::Text if std::str::from_utf8(&bytes).is_err() => {
-                let text = text::decode_exactly(&bytes);
-                let text = text.map_err(|error| io::Error::other(format!("line {number}: {error}")))?;
-                warn("the text is not UTF-8; it is read as Latin-1");
-                return Ok(text.into_owned().into_bytes());
-            }
-            Content::Bytes if number == 1 && bytes.contains(&b'\r') && !bytes.contains(&0) => {
-                warn("a carriage return without a line feed does not end a line; it stays in the record");
-            }
-            Content::Text | Content::Bytes => {}
-        }
-        Ok(bytes)
-    }
-
-    /// Waits until the line fits into the memory for reading ahead.
-    fn line(&self, bytes: Vec<u8>, number: u64, file: usize) -> Line {
-        let weight = Some(bytes.len().min(BYTES_AHEAD)).filter(|weight| *weight >= LONG_LINE_BYTES);
-        let acquire = |weight: usize| self.runtime.block_on(self.memory.clone().acquire_many_owned(weight as u32)).ok();
-        Line { _memory: weight.and_then(acquire), bytes, number, file }
     }
 }
 
@@ -279,15 +317,13 @@ impl<R: Read> Read for WholeLines<R> {
     }
 }
 
-/// The text of a JSON value or a CSV row. `is_latin_1` records that one has been converted, to warn only once.
-pub(super) fn text_of(bytes: Vec<u8>, line: u64, is_latin_1: &mut bool, warn: Warn<'_>) -> io::Result<String> {
-    String::from_utf8(bytes).or_else(|error| {
-        let text = text::decode_exactly(error.as_bytes()).map_err(|error| invalid(line, error))?;
-        if !std::mem::replace(is_latin_1, true) {
-            warn(line, "the text is not UTF-8; it is read as Latin-1");
-        }
-        Ok(text.into_owned())
-    })
+/// Prints a warning for the first line of an input that gives cause for it. A file is read twice, and warns once.
+pub(super) fn warn_once(name: &str, line: u64, message: &str) {
+    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    if PRINTED.lock().unwrap_or_else(PoisonError::into_inner).insert(format!("{name}\0{message}")) {
+        terminal::end_progress();
+        terminal::warn(&format!("{name}, line {line}: {message}"));
+    }
 }
 
 /// Prints a warning about a line.
@@ -304,14 +340,6 @@ fn open(path: &Path) -> io::Result<std::fs::File> {
 
 fn show_prompt(prompt: bool) -> io::Result<()> {
     if prompt { io::stdout().write_all(b">").and_then(|()| io::stdout().flush()) } else { Ok(()) }
-}
-
-fn warn_of_utf16(lines: &Lines<'_>, name: &str) {
-    if lines.is_converted() {
-        terminal::warn(&format!("{name} is UTF-16; the records are converted to UTF-8"));
-    } else if lines.is_unconverted_utf16() {
-        terminal::warn(&format!("{name} looks like UTF-16 but has no byte-order mark; its bytes are sent unchanged"));
-    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,9 @@
 //! | question | file |
 //! |---|---|
 //! | How does a line become a record? | `line_format.rs` |
-//! | How do JSON values and CSV rows become records? | `json_values.rs`, `csv_rows.rs` |
+//! | How do JSON values and CSV rows become records? | `json_values.rs`, `csv_rows.rs`, `columns.rs` |
+//! | Which value does a cell have? | `cells/` |
+//! | What is checked before a file is sent? | `produce/check.rs`, `produce/limits.rs` |
 //! | Which records are printed, and how? | `consume/selector.rs`, `consume/output.rs` |
 //! | How is a record written as JSON, and read from it? | `json.rs` |
 //! | How are Avro, Protobuf and JSON Schema read and written? | `registry/` |
@@ -14,6 +16,9 @@
 //! | Where do the last N records start? | `last.rs` |
 //! | What do the words of `--format` mean? | `template.rs` |
 
+mod cells;
+mod charset;
+mod columns;
 pub mod consume;
 mod csv_rows;
 mod json;
@@ -22,6 +27,7 @@ mod last;
 pub mod line_format;
 pub mod lines;
 mod pipe;
+mod positions;
 pub mod produce;
 pub mod reading;
 #[cfg_attr(not(feature = "registry"), path = "registry/absent.rs")]

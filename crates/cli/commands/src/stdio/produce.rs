@@ -1,4 +1,8 @@
-//! `vltava produce TOPIC`: lines become records.
+//! `vltava produce TOPIC`: lines become records. Files are read twice: first to check them, and then to send them.
+
+mod check;
+mod limits;
+mod records;
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -11,17 +15,22 @@ use runtime::Clock;
 use terminal::connect::settings::{self, Settings};
 use terminal::connect::{Connect, DEFAULT_TIMEOUT_MS, block_on_workers};
 use terminal::exit::Failure;
-use terminal::output::{Report, time};
+use terminal::output::{Report, counted};
 use terminal::pairs::{self, default, set};
 use terminal::parse;
 use terminal::stop::Stop;
 use vltava_client::ProducerConfig;
 
-use super::json;
-use super::line_format::{LineFormat, Outgoing};
-use super::lines::{self, Framing, Line, Source};
+use self::check::Checked;
+use self::limits::Limits;
+pub(super) use self::records::Origin;
+use self::records::Records;
+use super::charset::Charset;
+use super::columns::{ColumnFlags, Mapping};
+use super::lines::{Framing, Reader, STANDARD_INPUT, Source};
+use super::positions::Positions;
 use super::registry::{Encoding, Registry, SchemaFlags};
-use super::sending::Sending;
+use super::sending::{Sending, Written};
 use super::template::unescaped;
 
 /// So often the progress is shown, in records.
@@ -30,39 +39,61 @@ pub(super) const PROGRESS: u64 = 10_000;
 /// For a younger record, the topic's retention is not looked up.
 const RECENT_MS: i64 = 3_600_000;
 
+/// A longer list of the written records would not fit a message.
+const MAX_LISTED_RANGES: usize = 300;
+
 /// Names of codecs.
 pub const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 
 /// Produce records to a topic, one per line of standard input or of files.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:
+#[command(after_help = "Files are checked first: if a record has an error, none is sent. Standard input and pipes
+are sent as they arrive.
+
+Examples:
   echo hello | vltava produce orders
+  vltava produce orders orders.jsonl                      each line is a value, such as JSON
+  vltava produce orders --csv orders.csv --key-column id  each row becomes a JSON object
+  vltava produce orders --csv orders.csv --schema order.avsc --dry-run
+  vltava produce orders --schema order.avsc orders.jsonl   JSON values become Avro
+  vltava produce orders --json-values orders.json         an array of values, or values on several lines
   vltava produce orders --key-separator : < keys-and-values.txt
   vltava produce orders --key customer-7 --header trace=7f3a --partition 2 message.txt
   vltava produce orders --json-lines records.jsonl        lines such as {\"key\": \"k\", \"value\": \"v\", \"headers\": {\"a\": \"1\"}}
-  vltava consume orders --json | vltava produce copy --json-lines --ignore-partitions
-  vltava produce orders --schema order.avsc orders.jsonl   JSON values become Avro
-  vltava produce orders --json-values orders.json         an array of values, or values on several lines
-  vltava produce orders --csv orders.csv                  each row becomes a JSON object
+  vltava consume orders --committed --json | vltava produce copy --json-lines --ignore-partitions
   vltava produce photos --whole-files *.jpg               each file is one record")]
 pub struct Produce {
     /// The topic.
-    topic: String,
+    #[arg(value_name = "TOPIC", required_unless_present = "topic")]
+    first_word: Option<String>,
     /// Read these files instead of standard input.
     files: Vec<PathBuf>,
+    /// The topic, as in Kafka's tools.
+    #[arg(long, default_value = "", hide_default_value = true)]
+    topic: String,
+    /// Check the input, and send nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not send the first N records. After a failure, the message has the value that continues without duplicates.
+    #[arg(long, value_name = "N", value_parser = Positions::parse)]
+    skip_records: Option<Positions>,
     /// Send each file as one record.
-    #[arg(long, requires = "files", conflicts_with_all = ["json_lines", "key_separator", "header_separator"])]
+    #[arg(long, conflicts_with_all = ["json_lines", "key_separator", "header_separator", "encoding"])]
     whole_files: bool,
-    /// Parse each line as JSON with the optional fields key, value, headers, partition and timestamp_ms. `vltava
-    /// consume --json` prints this format.
+    /// Each line describes a whole record, as `vltava consume --json` prints it: key, value, headers, partition and
+    /// timestamp_ms. An ordinary JSON Lines file needs no flag.
     #[arg(long, conflicts_with_all = ["key_separator", "header_separator", "null"])]
     json_lines: bool,
     /// Read JSON values, which may span lines. Each is a record, and so is each item of an outermost array.
     #[arg(long, conflicts_with_all = ["whole_files", "key_separator", "header_separator"])]
     json_values: bool,
     /// Read CSV with a header. Each row is a JSON object whose values are text, or have the types of the schema.
-    #[arg(long, conflicts_with_all = ["whole_files", "json_lines", "json_values", "key_separator", "header_separator", "null"])]
+    #[arg(long, conflicts_with_all = ["whole_files", "json_lines", "json_values", "key_separator", "header_separator"])]
     csv: bool,
+    /// The encoding of the text, such as windows-1250 or latin1 [default: UTF-8 or UTF-16, and for CSV and JSON
+    /// otherwise windows-1252].
+    #[arg(long, value_name = "NAME", value_parser = Charset::parse)]
+    encoding: Option<Charset>,
     /// Ignore the partitions in JSON lines, as when the topic has fewer partitions than their source.
     #[arg(long, requires = "json_lines")]
     ignore_partitions: bool,
@@ -72,11 +103,11 @@ pub struct Produce {
     /// Each line starts with headers as name:value,name:value, followed by this separator.
     #[arg(long, value_name = "TEXT", value_parser = unescaped)]
     header_separator: Option<String>,
-    /// Send keys and values that equal this text as null.
-    #[arg(long, value_name = "TEXT")]
+    /// Send keys, values and cells that equal this text as null, such as NA.
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     null: Option<String>,
     /// The key for records that do not have one.
-    #[arg(long, value_name = "TEXT")]
+    #[arg(short, long, value_name = "TEXT")]
     key: Option<String>,
     /// Add this header to every record; may be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse::pair)]
@@ -94,6 +125,8 @@ pub struct Produce {
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = parse::setting)]
     set: Vec<(String, String)>,
     #[command(flatten)]
+    columns: ColumnFlags,
+    #[command(flatten)]
     schemas: SchemaFlags,
     #[command(flatten)]
     registry: Registry,
@@ -102,23 +135,58 @@ pub struct Produce {
     connect: Connect,
 }
 
+/// What a run has done.
+#[derive(Default)]
+struct Outcome {
+    checked: Checked,
+    written: Written,
+    failure: Option<Failure>,
+    /// True if it stopped before the end of its input.
+    is_unfinished: bool,
+}
+
 impl Produce {
     /// Runs the command.
-    pub fn run(self) -> Result<ExitCode, Failure> {
-        let as_json = self.connect.json;
-        let (topic, written, failed) = block_on_workers(async { self.send_all().await })?;
-        let mut report = Report::new();
-        report.line(format!("{topic}: {written} {} written", if written == 1 { "record" } else { "records" }));
-        report.set("topic", topic);
-        report.set("written", written);
-        match failed {
-            None => Ok(report.print(as_json)?),
-            Some(failure) => {
-                report.set("error", failure.to_string());
-                report.print(as_json)?;
-                Ok(failure.report())
-            }
+    pub fn run(mut self) -> Result<ExitCode, Failure> {
+        match self.first_word.take() {
+            Some(topic) if self.topic.is_empty() => self.topic = topic,
+            file => drop(self.files.splice(..0, file.map(PathBuf::from))),
         }
+        if self.whole_files && self.files.is_empty() {
+            return Err(Failure::usage("--whole-files needs the names of files"));
+        }
+        if let Some(key) = self.key.as_ref().filter(|_| self.csv) {
+            terminal::warn(&format!(
+                "every row gets the key '{key}', because --key is a text and not a column; --key-column names one"
+            ));
+        }
+
+        let outcome = block_on_workers(self.check_and_send())?;
+        let mut report = Report::new();
+        report.line(match self.dry_run {
+            true => format!("{}: {} checked, none written", self.topic, counted(outcome.checked.records, "record")),
+            false => format!("{}: {} written", self.topic, counted(outcome.written.count, "record")),
+        });
+        report.set("topic", self.topic.as_str());
+        report.set("written", outcome.written.count);
+        report.set("checked", outcome.checked.records);
+        report.set("invalid", outcome.checked.invalid);
+        let done = self.done(&outcome);
+        report.set("skip_records", done.as_ref().map(Positions::to_string));
+        outcome.failure.iter().for_each(|failure| report.set("error", failure.to_string()));
+
+        let printed = report.print(self.connect.json)?;
+        let code = outcome.failure.map_or(printed, Failure::report);
+        done.iter().for_each(|done| terminal::note(&how_to_continue(done, outcome.written.is_uncertain)));
+        Ok(code)
+    }
+
+    /// The records that another run must skip. `None` if it need not run, or can start from the beginning.
+    fn done(&self, outcome: &Outcome) -> Option<Positions> {
+        let mut done = self.skip_records.clone().unwrap_or_default();
+        outcome.written.positions.ranges().iter().for_each(|range| done.add(range.clone()));
+        let is_typed = self.files.is_empty() && std::io::stdin().is_terminal();
+        (outcome.is_unfinished && !is_typed && !done.ranges().is_empty()).then_some(done)
     }
 
     fn config(&self, settings: &Settings) -> Result<ProducerConfig, Failure> {
@@ -146,164 +214,129 @@ impl Produce {
         Ok(config)
     }
 
-    async fn send_all(self) -> Result<(String, u64, Option<Failure>), Failure> {
+    async fn check_and_send(&self) -> Result<Outcome, Failure> {
         let settings = self.registry.settings(&self.connect, &self.set)?;
         let config = self.config(&settings)?;
-        let max_request_size = config.max_request_size;
-        let encoding = self.schemas.encoding(&settings, &self.topic).await?;
-        let mut sending = Sending::new(config, self.topic.clone(), settings.is_patient)?;
+        let mut encoding = self.schemas.encoding(&settings, &self.topic).await?;
+        let mut sending = Sending::new(config.clone(), self.topic.clone(), settings.is_patient)?;
+        let reader = self.reader(&encoding, config.max_request_size);
+        let source = self.source();
+
+        let mut outcome = Outcome::default();
+        let mut limits = None;
+        if self.dry_run || !self.files.is_empty() {
+            let limits = limits.insert(Limits::of(&sending.admin(), &self.topic, &config).await);
+            if let Some(cause) = limits.unknown.as_ref().filter(|_| self.dry_run) {
+                terminal::warn(&format!("the topic's limits are not checked: {cause}"));
+            }
+            outcome.checked = check::run(&source, &reader, &mut Records::new(self, &encoding), limits, self.dry_run);
+            outcome.failure = outcome.checked.failure();
+            if outcome.failure.is_some() {
+                return Ok(outcome);
+            }
+        }
+        encoding.register(&self.topic, self.dry_run).await?;
+        if self.dry_run {
+            return Ok(outcome);
+        }
+
         let mut stop = Stop::new()?;
-        let failed = self.send_lines(&mut sending, &encoding, max_request_size, &mut stop).await.err();
-        let (written, settled) = sending.end(&mut stop).await;
+        let sent = self.send(reader, Records::new(self, &encoding), &mut sending, (limits, &config), &mut stop).await;
+        let (written, settled) = sending.finish(&mut stop).await;
         terminal::end_progress();
-        Ok((self.topic, written, failed.or(settled.err())))
+        outcome.written = written;
+        outcome.is_unfinished = !matches!(sent, Ok(true)) || settled.is_err();
+        // Ctrl-C is the usual end of a pipe, but it leaves a file incomplete.
+        let interruption = matches!(sent, Ok(false) if !self.files.is_empty()).then(|| Failure::new("interrupted"));
+        outcome.failure = sent.err().or(settled.err()).or(interruption);
+        Ok(outcome)
     }
 
-    async fn send_lines(
+    /// Returns false if it was interrupted.
+    async fn send(
         &self,
+        reader: Reader,
+        mut records: Records<'_>,
         sending: &mut Sending,
-        encoding: &Encoding,
-        max_request_size: usize,
+        (mut limits, config): (Option<Limits>, &ProducerConfig),
         stop: &mut Stop,
-    ) -> Result<(), Failure> {
-        if let Some(key) = self.key.as_ref().filter(|_| self.csv) {
-            terminal::warn(&format!("every row gets the key '{key}', because --key is a text and not a column"));
-        }
-        let format = LineFormat {
-            key: self.key_separator.is_some(),
-            key_separator: self.key_separator.clone().unwrap_or_default(),
-            headers: self.header_separator.is_some(),
-            headers_delimiter: self.header_separator.clone().unwrap_or_default(),
-            null_marker: self.null.clone(),
-            ..LineFormat::default()
-        };
-        let is_typed = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
-        let source = match (self.files.is_empty(), self.whole_files) {
-            (true, _) => Source::Input { prompt: is_typed && !self.csv && !self.json_values },
-            (false, true) => Source::Whole(self.files.clone()),
-            (false, false) => Source::Files(self.files.clone()),
-        };
-        // `consume` prints a tombstone as a blank line.
-        let blank_warning = (!self.json_lines)
-            .then_some("blank lines are skipped; to copy tombstones, use `consume --json` and `produce --json-lines`");
-        let mut lines = lines::read_framed(source, self.framing(encoding), blank_warning, max_request_size)?;
-        let mut expiry = Expiry::new();
-        let mut number = 0_u64;
+    ) -> Result<bool, Failure> {
+        let mut lines = reader.spawn(self.source())?;
+        let old_times = 0..Clock::system().now_ms() - RECENT_MS;
+        let mut count = 0_u64;
         loop {
             let line = tokio::select! {
                 biased;
-                () = stop.asked() => return Ok(()),
+                () = stop.asked() => return Ok(false),
                 line = lines.recv() => line,
                 failure = sending.failure() => return Err(failure),
             };
-            let Some(line) = line else { return Ok(()) };
-            let line = line.map_err(Failure::new)?;
-            if line.number == 1 {
-                self.warn_of_other_form(&line);
-            }
-            let is_blank = line.bytes.trim_ascii().is_empty();
-            let record = match self.record(&format, encoding, line) {
-                // A blank line has no separator, so it is no record.
-                Err(_) if is_blank && (format.key || format.headers) => continue,
-                record => record?,
-            };
-            number += 1;
-            let creation = if number == 1 { stop.finish(sending.creation_warning()).await.flatten() } else { None };
+            let Some(line) = line else { return Ok(true) };
+            let Some((record, _)) = records.next(line.map_err(Failure::new)?).map_err(Failure::new)? else { continue };
+            count += 1;
+            let creation = if count == 1 { stop.finish(sending.creation_warning()).await.flatten() } else { None };
+            sending.position = records.position;
             sending.send(&record, stop).await?;
             creation.iter().for_each(|warning| terminal::warn(warning));
-            if let Some(timestamp_ms) = record.timestamp_ms.filter(|time| (0..expiry.checked_from_ms).contains(time)) {
-                stop.finish(expiry.check(sending, timestamp_ms)).await;
+            if let Some(timestamp_ms) = record.timestamp_ms.filter(|time| old_times.contains(time)) {
+                if limits.is_none() {
+                    limits = stop.finish(Limits::of(&sending.admin(), &self.topic, config)).await;
+                }
+                limits.iter().for_each(|limits| limits.warn_of_expiry(timestamp_ms));
             }
-            if number.is_multiple_of(PROGRESS) {
-                terminal::progress(&format!("{number} records sent"));
+            if count.is_multiple_of(PROGRESS) {
+                terminal::progress(&format!("{count} records sent"));
             }
         }
     }
 
-    fn framing(&self, encoding: &Encoding) -> Framing {
-        let content = if self.json_lines || encoding.encodes("value") { Content::Text } else { Content::Bytes };
-        if self.csv {
-            Framing::Csv(encoding.cell_kinds())
+    fn source(&self) -> Source {
+        let is_typed = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
+        match (self.files.is_empty(), self.whole_files) {
+            (true, _) => Source::Input { prompt: is_typed && !self.csv && !self.json_values },
+            (false, true) => Source::Whole(self.files.clone()),
+            (false, false) => Source::Files(self.files.clone()),
+        }
+    }
+
+    fn reader(&self, encoding: &Encoding, max_request_size: usize) -> Reader {
+        let is_json = self.json_lines || encoding.encodes("value") || self.columns.names_columns();
+        let content = if is_json { Content::Text } else { Content::Bytes };
+        let framing = if self.csv {
+            Framing::Csv(Box::new(self.mapping(encoding)))
         } else if self.json_values {
             Framing::JsonValues
         } else if self.key_separator.is_some() || self.header_separator.is_some() {
             Framing::SeparatedLines(content)
         } else {
             Framing::Lines(content)
-        }
-    }
-
-    /// Warns if the first line of an input shows that its lines are not records.
-    fn warn_of_other_form(&self, first: &Line) {
-        if self.whole_files || self.csv || self.json_values {
-            return;
-        }
-        let file = self.files.get(first.file);
-        let name = file.map_or_else(|| "standard input".to_owned(), |file| file.display().to_string());
-        let has_separator = self.key_separator.is_some() || self.header_separator.is_some();
-        let is_csv = |extension: &std::ffi::OsStr| ["csv", "tsv"].iter().any(|it| extension.eq_ignore_ascii_case(it));
-        let start = first.bytes.trim_ascii();
-        let is_open = matches!(
-            start,
-            [b'{' | b'['] | [b'{', b'"', .., b',' | b'{' | b'['] | [b'[', b'{'] | [b'[', b'{', b'"', .., b',']
-        );
-        if is_open {
-            terminal::warn(&format!(
-                "{name} looks like JSON that spans lines, but each line is a record; --json-values sends each value, \
-                 and --whole-files each file"
-            ));
-        } else if !has_separator && file.and_then(|file| file.extension()).is_some_and(is_csv) {
-            terminal::warn(&format!("each line of {name} is a record, also a header; --csv sends the rows as JSON"));
-        }
-    }
-
-    /// The record of a line. If there are several files, an error names the file.
-    fn record(&self, format: &LineFormat, encoding: &Encoding, line: Line) -> Result<Outgoing, Failure> {
-        let (number, file) = (line.number, self.files.get(line.file).filter(|_| self.files.len() > 1));
-        let record = match (self.whole_files, self.json_lines) {
-            (true, _) => Ok(Outgoing { value: Some(line.bytes), ..Outgoing::default() }),
-            (false, true) => json::to_record(&line.bytes, encoding).map_err(|why| format!("line {number}: {why}")),
-            (false, false) => format.record(&line.bytes, number),
         };
-        let encode = |record| encoding.apply(self.completed(record)).map_err(|why| format!("line {number}: {why}"));
-        record
-            .and_then(encode)
-            .map_err(|why| Failure::new(file.map_or_else(|| why.clone(), |it| format!("{}: {why}", it.display()))))
+        // `consume` prints a tombstone as a blank line.
+        let blank_warning = (!self.json_lines)
+            .then_some("blank lines are skipped; to copy tombstones, use `consume --json` and `produce --json-lines`");
+        Reader { framing, charset: self.encoding.unwrap_or_default(), blank_warning, max_request_size }
     }
 
-    /// The record with what all records have.
-    fn completed(&self, mut record: Outgoing) -> Outgoing {
-        record.key = record.key.or_else(|| self.key.as_ref().map(|key| key.clone().into_bytes()));
-        let headers = self.header.iter().map(|(name, value)| (name.clone(), Some(value.clone().into_bytes())));
-        record.headers.extend(headers);
-        record.partition = record.partition.filter(|_| !self.ignore_partitions).or(self.partition);
-        record.timestamp_ms = record.timestamp_ms.or(self.timestamp);
-        record
+    fn mapping(&self, encoding: &Encoding) -> Mapping {
+        let [key, value] = encoding.tables();
+        let mut flags = self.columns.clone();
+        flags.notation.null.clone_from(&self.null);
+        Mapping { flags, key, value }
+    }
+
+    fn name_of(&self, file: usize) -> String {
+        self.files.get(file).map_or_else(|| STANDARD_INPUT.to_owned(), |path| path.display().to_string())
     }
 }
 
-/// Warns once of records that are older than the topic's retention, because the broker soon deletes them.
-struct Expiry {
-    now_ms: i64,
-    /// A record of this time or a later one needs no warning.
-    checked_from_ms: i64,
-}
-
-impl Expiry {
-    fn new() -> Expiry {
-        let now_ms = Clock::system().now_ms();
-        Expiry { now_ms, checked_from_ms: now_ms - RECENT_MS }
+fn how_to_continue(done: &Positions, is_uncertain: bool) -> String {
+    let start = "To continue, run the command again on the same input with --skip-records";
+    if done.ranges().len() > MAX_LISTED_RANGES {
+        let first = done.ranges().first().filter(|it| *it.start() == 1).map_or(0, |it| *it.end());
+        return format!(
+            "{start} {first}. That repeats some later records; with --json, `skip_records` lists all written ones."
+        );
     }
-
-    async fn check(&mut self, sending: &Sending, timestamp_ms: i64) {
-        self.checked_from_ms = sending.retention_ms().await.map_or(0, |retention_ms| self.now_ms - retention_ms);
-        if timestamp_ms < self.checked_from_ms {
-            self.checked_from_ms = 0;
-            terminal::warn(&format!(
-                "a record has the time {}, which is older than the topic's `retention.ms`, so it may be deleted within \
-                 minutes",
-                time::format(timestamp_ms)
-            ));
-        }
-    }
+    let doubt = if is_uncertain { " Records without an acknowledgement may then be written twice." } else { "" };
+    format!("{start} {done}{}{doubt}", if is_uncertain { "." } else { "" })
 }

@@ -51,6 +51,8 @@ pub struct Outcome {
     pub idle: bool,
     /// Standard output was closed by its reader, or took nothing more after Ctrl-C.
     pub unread: bool,
+    /// Ctrl-C has ended it.
+    pub(super) is_interrupted: bool,
 }
 
 /// Reads and prints until one of the ends or Ctrl-C.
@@ -74,7 +76,7 @@ pub(super) async fn run_selected(
     let mut pipe = Pipe::of_output().filter(|_| commits && ends.count.is_none());
     let mut silence = Silence::default();
     let mut is_unassigned = false;
-    let mut outcome = Outcome { printed: 0, idle: false, unread: false };
+    let mut outcome = Outcome { printed: 0, idle: false, unread: false, is_interrupted: false };
     let mut last = Instant::now();
     let mut touched = BTreeSet::new();
     let mut stop = Stop::new()?;
@@ -89,7 +91,10 @@ pub(super) async fn run_selected(
         };
         let records = tokio::select! {
             biased;
-            () = stop.asked() => break Ok(()),
+            () = stop.asked() => {
+                outcome.is_interrupted = true;
+                break Ok(());
+            }
             records = next => records,
         };
         // What passes by itself the consumer keeps to itself.
@@ -114,7 +119,10 @@ pub(super) async fn run_selected(
             let is_printed = tokio::select! {
                 biased;
                 result = print(record, &mut buffer) => result,
-                () = stop.asked() => break,
+                () = stop.asked() => {
+                    outcome.is_interrupted = true;
+                    break;
+                }
             };
             match is_printed {
                 Ok(true) => outcome.printed += 1,
@@ -262,7 +270,7 @@ async fn keep_places(
 }
 
 /// The present ends of partitions that have none yet.
-async fn look_for_ends(consumer: &Consumer, ends: &mut Ends) -> Result<(), Failure> {
+pub(super) async fn look_for_ends(consumer: &Consumer, ends: &mut Ends) -> Result<(), Failure> {
     let new: Vec<TopicPartition> =
         consumer.assignment().into_iter().filter(|partition| !ends.offsets.contains_key(partition)).collect();
     if !new.is_empty() {

@@ -13,10 +13,12 @@ use terminal::waiting;
 use tokio::time::timeout;
 use types::ErrorCode;
 use vltava_client::{
-    ConfigResource, Delivery, DescribeConfigs, Producer, ProducerConfig, ProducerRecord, RecordMetadata, SendError,
+    Admin, ConfigResource, Delivery, DescribeConfigs, Producer, ProducerConfig, ProducerRecord, RecordMetadata,
+    SendError,
 };
 
 use super::line_format::Outgoing;
+use super::positions::Positions;
 
 /// Records that have been sent and not been answered yet.
 const UNANSWERED: usize = 10_000;
@@ -27,12 +29,24 @@ const MAX_LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 const UNACKNOWLEDGED: &str = "the brokers have not acknowledged the last records";
 
+/// What is known about the records that were sent.
+#[derive(Default)]
+pub(super) struct Written {
+    pub(super) count: u64,
+    pub(super) positions: Positions,
+    /// True if a record may have been written without an acknowledgement.
+    pub(super) is_uncertain: bool,
+}
+
 /// A producer and what it has under way.
 pub struct Sending {
     producer: Producer,
     topic: String,
-    pending: VecDeque<Delivery>,
-    written: u64,
+    /// Each with its position in the input.
+    pending: VecDeque<(u64, Delivery)>,
+    /// The position of the record that is sent next.
+    pub(super) position: u64,
+    written: Written,
     /// The last known number of partitions; 0 before the first record.
     partitions: usize,
     /// True if a missing topic is waited for even when the broker will not create it.
@@ -48,7 +62,16 @@ impl Sending {
         if is_patient {
             warn_while_unreachable(&producer.admin());
         }
-        Ok(Sending { producer, topic, pending: VecDeque::new(), written: 0, partitions: 0, is_patient, lookup_timeout })
+        Ok(Sending {
+            producer,
+            topic,
+            pending: VecDeque::new(),
+            position: 0,
+            written: Written::default(),
+            partitions: 0,
+            is_patient,
+            lookup_timeout,
+        })
     }
 
     /// Sends a record; waits only where too many are under way, or nobody takes them. Not for long where somebody has asked to stop.
@@ -58,7 +81,7 @@ impl Sending {
 
     /// The warning to print if the first record creates the topic, because its name may be misspelt.
     pub(super) async fn creation_warning(&self) -> Option<String> {
-        let admin = self.producer.admin().within(self.lookup_timeout);
+        let admin = self.admin();
         let topic = &self.topic;
         let error = admin.describe_topics([topic.as_str()]).await.into_values().next()?.err()?;
         if error.code() != Some(ErrorCode::UnknownTopicOrPartition) {
@@ -70,14 +93,9 @@ impl Sending {
         Some(format!("the topic {topic} did not exist and was created{guess}"))
     }
 
-    /// The topic's `retention.ms`, if it deletes records by their age and the caller may see that.
-    pub(super) async fn retention_ms(&self) -> Option<i64> {
-        let admin = self.producer.admin().within(self.lookup_timeout);
-        let described = admin.describe_configs([ConfigResource::topic(&self.topic)], DescribeConfigs::default()).await;
-        let entries = described.into_values().next()?.ok()?;
-        let value = |key: &str| entries.iter().find(|entry| entry.name == key)?.value.as_deref();
-        let deletes = value("cleanup.policy")?.contains("delete") && value("message.timestamp.type")? == "CreateTime";
-        value("retention.ms")?.parse().ok().filter(|retention_ms| deletes && *retention_ms >= 0)
+    /// An admin for lookups that may fail.
+    pub(super) fn admin(&self) -> Admin {
+        self.producer.admin().within(self.lookup_timeout)
     }
 
     async fn hand_over(&mut self, record: &Outgoing) -> Result<(), Failure> {
@@ -103,7 +121,8 @@ impl Sending {
                 Err(_) => return Err(self.no_partition(number)),
             },
         };
-        self.pending.push_back(delivery);
+        self.pending.push_back((self.position, delivery));
+        self.position += 1;
         if self.pending.len() > UNANSWERED {
             self.settle_oldest().await?;
         }
@@ -159,12 +178,9 @@ impl Sending {
     /// Completes when a record that is under way fails, so that a command that waits for input notices it. It can be
     /// cancelled at any time.
     pub async fn failure(&mut self) -> Failure {
-        while let Some(oldest) = self.pending.front_mut() {
-            let outcome = acknowledgement(oldest).await;
-            self.pending.pop_front();
-            match outcome {
-                Ok(_) => self.written += 1,
-                Err(error) => return error.into(),
+        while !self.pending.is_empty() {
+            if let Err(failure) = self.settle_oldest().await {
+                return failure;
             }
         }
         std::future::pending().await
@@ -183,25 +199,52 @@ impl Sending {
         settled
     }
 
+    /// It can be cancelled at any time.
     async fn settle_oldest(&mut self) -> Result<(), Failure> {
-        if let Some(mut delivery) = self.pending.pop_front() {
-            acknowledgement(&mut delivery).await?;
-            self.written += 1;
+        let Some((position, oldest)) = self.pending.front_mut() else { return Ok(()) };
+        let position = *position;
+        let outcome = acknowledgement(oldest).await;
+        self.pending.pop_front();
+        if let Err(error) = outcome {
+            self.written.is_uncertain |= !is_rejected(&error);
+            return Err(error.into());
         }
+        self.written.count += 1;
+        self.written.positions.add(position..=position);
         Ok(())
     }
 
     /// Ends, after everything under way was written or failed; who has asked to stop waits a moment for that. How many records are known
     /// to be written, and what became of the others.
-    pub async fn end(mut self, stop: &mut Stop) -> (u64, Result<(), Failure>) {
-        match stop.finish(self.settle_all()).await {
-            Some(settled) => {
-                stop.finish(self.producer.close()).await;
-                (self.written, settled)
-            }
-            None => (self.written, Err(interrupted())),
-        }
+    pub async fn end(self, stop: &mut Stop) -> (u64, Result<(), Failure>) {
+        let (written, settled) = self.finish(stop).await;
+        (written.count, settled)
     }
+
+    /// Like [`Self::end`], with the positions of the written records.
+    pub(super) async fn finish(mut self, stop: &mut Stop) -> (Written, Result<(), Failure>) {
+        if let Some(settled) = stop.finish(self.settle_all()).await {
+            stop.finish(self.producer.close()).await;
+            return (self.written, settled);
+        }
+        // Other partitions may have acknowledged later records.
+        for (position, delivery) in self.pending {
+            if let Some(Ok(_)) = delivery.now_or_never() {
+                self.written.count += 1;
+                self.written.positions.add(position..=position);
+            }
+        }
+        (Written { is_uncertain: true, ..self.written }, Err(interrupted()))
+    }
+}
+
+/// Whether the record is known not to be in the log.
+fn is_rejected(error: &SendError) -> bool {
+    use ErrorCode::{InvalidRecord, InvalidTimestamp, MessageTooLarge, RecordListTooLarge, TopicAuthorizationFailed};
+    matches!(
+        error.code(),
+        Some(InvalidRecord | InvalidTimestamp | MessageTooLarge | RecordListTooLarge | TopicAuthorizationFailed)
+    )
 }
 
 /// Most records are acknowledged by the time that they are awaited, and need no timer.

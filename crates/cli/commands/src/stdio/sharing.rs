@@ -31,7 +31,7 @@ pub async fn run(
     mut is_idle: impl AsyncFnMut(&ShareConsumer, Duration) -> Result<bool, Failure>,
     mut print: impl AsyncFnMut(&ShareRecord, &mut Vec<u8>) -> Result<Acknowledgement, Failure>,
 ) -> Result<Outcome, Failure> {
-    let mut outcome = Outcome { printed: 0, idle: false, unread: false };
+    let mut outcome = Outcome { printed: 0, idle: false, unread: false, is_interrupted: false };
     let (mut stop, mut last, mut partitions) = (Stop::new()?, Instant::now(), 0);
     let work = async {
         while !outcome.idle && !outcome.unread && count.is_none_or(|count| outcome.printed < count) {

@@ -1,11 +1,12 @@
 //! How `vltava consume` prints a record: by a template, as JSON, as chosen fields, or in the long form.
 
-use selection::{Column, Fields, csv};
+use selection::{Fields, content};
 use terminal::connect::settings::Settings;
 use terminal::exit::Failure;
 use vltava_client::ConsumerRecord;
 
 use super::Purpose;
+use super::chosen::{self, Chosen};
 use crate::stdio::json;
 use crate::stdio::registry::Decoding;
 use crate::stdio::template::Template;
@@ -17,23 +18,14 @@ pub(super) enum Form {
     Template(Template),
     /// The whole record, as `produce --json-lines` reads it.
     Json,
-    JsonFields(Vec<Column>),
-    Csv(Vec<Column>),
+    JsonFields(Chosen),
+    Csv(Chosen),
     Long,
-}
-
-pub(super) fn columns(text: &str) -> Result<Vec<Column>, Failure> {
-    let columns = Column::list(text).map_err(|error| Failure::usage(error).about("--fields"))?;
-    if columns.is_empty() {
-        return Err(Failure::usage("--fields: expected fields such as key,value.total,header.source"));
-    }
-    Ok(columns)
 }
 
 pub(super) struct Printer {
     form: Form,
     decoding: Decoding,
-    has_added_apostrophe: bool,
 }
 
 impl Printer {
@@ -41,22 +33,39 @@ impl Printer {
         let (printed, purpose) = match &form {
             Form::Template(template) => (template.prints(), Purpose::Records),
             Form::Json => ([true; 2], Purpose::Records),
-            Form::JsonFields(columns) | Form::Csv(columns) => {
-                ([0, 1].map(|part| columns.iter().any(|column| column.reads(part))), Purpose::Fields)
-            }
+            Form::JsonFields(chosen) | Form::Csv(chosen) => ([0, 1].map(|part| chosen.reads(part)), Purpose::Fields),
             Form::Long => ([true; 2], Purpose::Fields),
         };
         let decoding = Decoding::new(settings, printed.map(|is_printed| is_printed && !is_raw), purpose)?;
-        Ok(Printer { form, decoding, has_added_apostrophe: false })
+        Ok(Printer { form, decoding })
     }
 
-    /// Prints the first line of a CSV file.
-    pub(super) fn print_header(&self) -> Result<(), Failure> {
-        let Form::Csv(columns) = &self.form else { return Ok(()) };
-        // A spreadsheet needs the mark, and a program behind a pipe would take it as part of the first name.
-        let mark = if terminal::output_is_file() { csv::BYTE_ORDER_MARK } else { "" };
-        let names: Vec<String> = columns.iter().map(|column| csv::cell(column.name()).0).collect();
-        Ok(terminal::print(&format!("{mark}{}\n", names.join(",")))?)
+    /// Whether the header of a CSV file depends on the records.
+    pub(super) fn needs_survey(&self) -> bool {
+        matches!(&self.form, Form::Csv(chosen) if chosen.has_spread())
+    }
+
+    /// Gives the members of a record their columns.
+    pub(super) async fn survey(&mut self, record: &ConsumerRecord) -> Result<(), Failure> {
+        let Form::Csv(chosen) = &mut self.form else { return Ok(()) };
+        let [key, value] = self.decoding.decode(record).await?;
+        chosen.learn(record, &Fields::new(record, [key.or(record.key.as_deref()), value.or(record.value.as_deref())]))
+    }
+
+    /// Prints the first line of a CSV file, unless that has to wait for the members of the first record.
+    pub(super) fn print_header(&mut self, is_surveyed: bool) -> Result<(), Failure> {
+        match &mut self.form {
+            Form::Csv(chosen) if is_surveyed || !chosen.has_spread() => {
+                Ok(terminal::print(&terminal::data(&chosen.header()))?)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn finish(&self) {
+        if let Form::JsonFields(chosen) | Form::Csv(chosen) = &self.form {
+            chosen.finish();
+        }
     }
 
     pub(super) async fn print(
@@ -67,7 +76,7 @@ impl Printer {
     ) -> Result<(), Failure> {
         let decoded @ [key, value] = self.decoding.decode(record).await?;
         let parts = [key.or(record.key.as_deref()), value.or(record.value.as_deref())];
-        match &self.form {
+        match &mut self.form {
             Form::Template(template) => {
                 let append = if terminal::is_displayed() { terminal::append_escaped } else { Vec::extend_from_slice };
                 template.render(record, parts, output, append);
@@ -75,22 +84,11 @@ impl Printer {
             Form::Json => {
                 output.extend_from_slice(terminal::json(json::line(record, delivery_count, decoded)).as_bytes())
             }
-            Form::JsonFields(columns) => {
-                let line = Fields::new(record, parts).json(columns) + "\n";
-                output.extend_from_slice(terminal::json(line).as_bytes());
+            Form::JsonFields(chosen) => {
+                output.extend_from_slice(terminal::json(chosen.json(record, &Fields::new(record, parts))).as_bytes());
             }
-            Form::Csv(columns) => {
-                let fields = Fields::new(record, parts);
-                let (cells, apostrophes): (Vec<String>, Vec<bool>) = columns.iter().map(|it| fields.cell(it)).unzip();
-                if apostrophes.contains(&true) && !std::mem::replace(&mut self.has_added_apostrophe, true) {
-                    terminal::warn(&format!(
-                        "text that a spreadsheet would run as a formula gets an apostrophe in front, first at offset {} \
-                         of {}; --fields without --csv prints exact values",
-                        record.offset, record.partition
-                    ));
-                }
-                output.extend_from_slice(terminal::data(&cells.join(",")).as_bytes());
-                output.push(b'\n');
+            Form::Csv(chosen) => {
+                output.extend_from_slice(terminal::data(&chosen.row(record, &Fields::new(record, parts))?).as_bytes());
             }
             Form::Long => long(record, parts, output),
         }
@@ -105,17 +103,21 @@ fn long(record: &ConsumerRecord, [key, value]: [Option<&[u8]>; 2], output: &mut 
     output.extend_from_slice(start.as_bytes());
     for (part, null) in [(key, "(no key)"), (value, "(tombstone)")] {
         output.extend_from_slice(b"  ");
-        terminal::append_escaped(
-            output,
-            part.map_or(null.as_bytes(), |it| if it.is_empty() { b"(empty)" } else { it }),
-        );
+        append(output, part.map_or(null.as_bytes(), |it| if it.is_empty() { b"(empty)" } else { it }));
     }
 
     for (index, header) in record.headers.iter().enumerate() {
         output.extend_from_slice(if index == 0 { b"  [" } else { b", " });
         terminal::append_escaped(output, &header.key);
         output.push(b'=');
-        terminal::append_escaped(output, header.value.as_deref().unwrap_or(b"(null)"));
+        append(output, header.value.as_deref().unwrap_or(b"(null)"));
     }
     output.extend_from_slice(if record.headers.is_empty() { b"\n" } else { b"]\n" });
+}
+
+fn append(output: &mut Vec<u8>, bytes: &[u8]) {
+    match content::integer(bytes).filter(|_| chosen::is_integer(bytes)) {
+        Some(integer) => output.extend_from_slice(format!("{integer} (int{})", 8 * bytes.len()).as_bytes()),
+        None => terminal::append_escaped(output, bytes),
+    }
 }

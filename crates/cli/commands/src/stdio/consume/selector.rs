@@ -62,6 +62,13 @@ impl Selector {
         }
     }
 
+    /// Starts to count again, for another pass over the same records.
+    pub(super) fn restart(&mut self) {
+        self.end_progress();
+        self.read = 0;
+        self.matched = 0;
+    }
+
     /// An empty output could also mean an empty topic.
     pub(super) fn note_if_none_matched(&self) {
         if self.read > 0 && self.matched == 0 {

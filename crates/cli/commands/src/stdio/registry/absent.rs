@@ -10,10 +10,11 @@ use terminal::exit::Failure;
 use terminal::pairs;
 use vltava_client::ConsumerRecord;
 
+use crate::stdio::cells::Table;
 use crate::stdio::consume::Purpose;
-use crate::stdio::csv_rows::Kinds;
 use crate::stdio::json::{Fields, to_bytes};
 use crate::stdio::line_format::Outgoing;
+use crate::stdio::produce::Origin;
 
 const FEATURE: &str = "registry";
 
@@ -55,15 +56,19 @@ impl Encoding {
         false
     }
 
-    pub(super) fn cell_kinds(&self) -> Kinds {
-        Kinds::new()
+    pub(super) fn tables(&self) -> [Option<Table>; 2] {
+        [None, None]
+    }
+
+    pub(super) async fn register(&mut self, _topic: &str, _is_dry_run: bool) -> Result<(), Failure> {
+        Ok(())
     }
 
     pub(super) fn to_part(&self, _: &Fields<'_>, _part: &str, value: &RawValue) -> Result<Option<Vec<u8>>, String> {
         to_bytes(value)
     }
 
-    pub(super) fn apply(&self, record: Outgoing) -> Result<Outgoing, String> {
+    pub(super) fn apply(&self, record: Outgoing, _: Origin, _: &dyn Fn(&str)) -> Result<Outgoing, String> {
         Ok(record)
     }
 }

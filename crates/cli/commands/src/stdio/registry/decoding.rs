@@ -1,5 +1,8 @@
 //! Decodes keys and values in the Schema Registry's wire format to JSON, for `vltava consume`.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use formats::wire::{KEY_HEADER, SchemaId, VALUE_HEADER, seems_framed};
 use formats::{Codec, Decoder, Error, Lookup, Payload};
 use serde_json::{Value, json};
@@ -14,6 +17,9 @@ use crate::stdio::consume::Purpose;
 pub(super) const PARTS: [&str; 2] = ["key", "value"];
 /// The headers that can hold the schema's GUID.
 pub(super) const ID_HEADERS: [&str; 2] = [KEY_HEADER, VALUE_HEADER];
+
+/// After so many warnings of undecoded records, the rest is not reported.
+const MAX_WARNINGS: u32 = 3;
 
 /// What became of a key or a value.
 #[derive(Debug, Default)]
@@ -62,6 +68,9 @@ pub(crate) struct Decoding {
     checks_keys: bool,
     /// Whether to warn of the next record that seems to have a schema and stays undecoded.
     warns_of_binary: bool,
+    /// For a topic, a part and a schema id, whether bytes that could be something else are decoded with it.
+    trusted: BTreeMap<(Arc<str>, usize, i32), bool>,
+    warnings: u32,
     parts: [Decoded; 2],
 }
 
@@ -78,6 +87,8 @@ impl Decoding {
             purpose,
             wanted,
             checks_keys: may_be_copied,
+            trusted: BTreeMap::new(),
+            warnings: 0,
             parts: Default::default(),
         })
     }
@@ -109,6 +120,36 @@ impl Decoding {
             };
             match opened.and_then(|payload| payload.decode_json(&mut part.json).map(|()| payload)) {
                 Ok(payload) => {
+                    if let SchemaId::Id(id) = payload.id {
+                        let key = (record.partition.topic.clone(), index, id);
+                        let known = self.trusted.get(&key).copied();
+                        // Unlike a key, a value of eight bytes is more often a short record than a `long`. `@` marks
+                        // unknown fields.
+                        let is_short_value =
+                            index == 1 && bytes.len() == size_of::<i64>() && !part.json.contains(&b'@');
+                        // A record that cannot be anything else shows that the topic uses the schema.
+                        let is_trusted = is_short_value
+                            || !payload.may_be_other_data(bytes, &part.json)
+                            || match known {
+                                Some(known) => known,
+                                None => decoder.is_of_topic(payload.id, &key.0, index == 0).await,
+                            };
+                        if known.is_none() && !is_trusted {
+                            terminal::warn(&terminal::visible(&format!(
+                                "{} and others like it are not decoded: they fit the schema with id {id} only by chance \
+                                 or in part, and the subject {}-{} does not have that schema",
+                                place(),
+                                key.0,
+                                PARTS[index]
+                            )));
+                        }
+                        if known != Some(is_trusted) {
+                            self.trusted.insert(key, is_trusted);
+                        }
+                        if !is_trusted {
+                            continue;
+                        }
+                    }
                     if index == 0 && self.checks_keys && changes_bytes(&payload, &part.json) {
                         self.checks_keys = false;
                         terminal::warn(&format!("a copy of {} would have other bytes; --raw keeps them", place()));
@@ -131,7 +172,11 @@ impl Decoding {
                 }
                 Err(error) => {
                     let used = if self.purpose == Purpose::Filter { "filtered" } else { "printed" };
-                    terminal::warn(&terminal::visible(&format!("{} is {used} undecoded: {error}", place())));
+                    self.warnings = self.warnings.saturating_add(1);
+                    if self.warnings <= MAX_WARNINGS {
+                        let end = if self.warnings == MAX_WARNINGS { "; further ones are not reported" } else { "" };
+                        terminal::warn(&terminal::visible(&format!("{} is {used} undecoded: {error}{end}", place())));
+                    }
                     part.outcome = Some(Err(error));
                 }
             }

@@ -1,26 +1,30 @@
 //! Encodes JSON keys and values in the Schema Registry's wire format, for `vltava produce`.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, Once, PoisonError};
+use std::sync::Once;
 
 use clap::Args;
 use config::text::excerpt;
-use formats::client::{Client, ResolvedSchema};
-use formats::data::{Logical, Losses, Type};
+use formats::client::{Client, Definition};
+use formats::data::Losses;
 use formats::schema::{Schema, SchemaType};
-use formats::values;
 use formats::wire::SchemaId;
-use formats::{Codec, Encoder, EncoderOptions, Selection, SubjectStrategy, Writer};
+use formats::{Codec, Encoder, EncoderOptions, Error, Selection, SubjectStrategy, Writer};
 use serde_json::value::RawValue;
 use terminal::connect::settings::Settings;
 use terminal::exit::Failure;
+use terminal::waiting;
 
 use super::decoding::{ID_HEADERS, PARTS};
+use super::{doubts, types};
 use crate::schemas::imports::Imports;
 use crate::schemas::{connection, file};
-use crate::stdio::csv_rows::{CellKind, CellType, Kinds};
+use crate::stdio::cells::{Field, Table, Type};
 use crate::stdio::json::{Fields, text_of, to_bytes};
 use crate::stdio::line_format::Outgoing;
+use crate::stdio::produce::Origin;
 
 /// The flags that select schemas.
 #[derive(Debug, Args)]
@@ -50,60 +54,123 @@ pub(crate) struct SchemaFlags {
     schema_type: Option<SchemaType>,
 }
 
-/// The writers of the key and the value, and the changes that they have warned of.
+/// The schemas of the key and the value.
 #[derive(Default)]
-pub(crate) struct Encoding([Option<Writer>; 2], Mutex<Losses>);
+pub(crate) struct Encoding([Option<Part>; 2]);
+
+struct Part {
+    writer: Writer,
+    table: Table,
+    /// A schema file is registered only when the records have passed their check.
+    file: Option<SchemaFile>,
+    /// The fields in which a value of JSON, and a row of CSV, can be doubtful.
+    doubtful: [Option<Field>; 2],
+    /// The changes, and the doubtful fields, that were warned of.
+    warned: RefCell<(Losses, BTreeSet<String>)>,
+}
+
+struct SchemaFile {
+    path: PathBuf,
+    definition: Definition,
+    imports: Imports,
+    client: Client,
+    encoder: Encoder,
+}
 
 impl SchemaFlags {
-    /// Registers or fetches the schemas.
+    /// Reads or fetches the schemas. It changes nothing in the registry.
     pub(crate) async fn encoding(&self, settings: &Settings, topic: &str) -> Result<Encoding, Failure> {
-        terminal::waiting::explained(connection::WAITING, self.fetch(settings, topic)).await
-    }
-
-    async fn fetch(&self, settings: &Settings, topic: &str) -> Result<Encoding, Failure> {
-        let parts =
+        let flags =
             [(&self.key_subject, &self.key_schema, &self.key_message), (&self.subject, &self.schema, &self.message)];
-        let mut writers = [None, None];
-        for (index, (subject, file, message)) in parts.into_iter().enumerate() {
-            match (file, subject, message) {
+        let mut parts = [None, None];
+        for (index, (subject, path, message)) in flags.into_iter().enumerate() {
+            match (path, subject, message) {
                 (None, None, Some(_)) => return Err(Failure::usage("a message name needs a subject or a schema file")),
                 (None, None, None) => continue,
                 _ => {}
             }
             let client = connection::required(settings)?;
-            let schema = match file {
-                Some(file) => {
-                    let loaded = self.load(&client, file, subject.as_deref(), message.as_deref()).await;
-                    Some(loaded.map_err(|failure| failure.about(file.display()))?)
-                }
-                None => None,
-            };
             let mut options = EncoderOptions::default();
             options.is_key = index == 0;
             options.subject = subject.clone().map_or(SubjectStrategy::Topic, SubjectStrategy::Fixed);
-            options.selection = if schema.is_some() { Selection::AutoRegister } else { Selection::Latest };
+            options.selection = if path.is_some() { Selection::AutoRegister } else { Selection::Latest };
             options.message.clone_from(message);
-            let encoder = Encoder::new(client, options);
-            writers[index] = Some(encoder.fetch(topic, schema.as_ref()).await?);
+            let encoder = Encoder::new(client.clone(), options);
+            parts[index] = Some(match path {
+                Some(path) => {
+                    self.load(path, message.as_deref(), client, encoder).map_err(|it| it.about(path.display()))?
+                }
+                None => Part::new(waiting::explained(connection::WAITING, encoder.fetch(topic, None)).await?, None),
+            });
         }
-        Ok(Encoding(writers, Mutex::default()))
+        Ok(Encoding(parts))
     }
 
-    /// Reads a schema and registers its imports. It checks them and the message before anything is registered.
-    async fn load(
-        &self,
-        client: &Client,
-        path: &Path,
-        subject: Option<&str>,
-        message: Option<&str>,
-    ) -> Result<ResolvedSchema, Failure> {
-        let mut definition = file::read(path, self.schema_type)?;
+    fn load(&self, path: &Path, message: Option<&str>, client: Client, encoder: Encoder) -> Result<Part, Failure> {
+        let definition = file::read(path, self.schema_type)?;
         let imports = Imports::of(path, &definition)?;
         let schema = Schema::parse_stored(definition.schema_type, &definition.schema, &imports.texts())?;
-        Codec::new(&schema, message)?;
+        let writer = Writer::unregistered(Codec::new(&schema, message)?);
+        Ok(Part::new(writer, Some(SchemaFile { path: path.to_owned(), definition, imports, client, encoder })))
+    }
+}
 
-        definition.references = imports.register(client, subject).await?;
-        Ok(client.resolve(definition, subject).await?)
+impl SchemaFile {
+    async fn register(mut self, topic: &str) -> Result<Writer, Failure> {
+        let subject = self.encoder.subject(topic, None)?;
+        let about = |failure: Failure| failure.about(self.path.display());
+        self.definition.references = self.imports.register(&self.client, Some(&subject)).await.map_err(about)?;
+        let schema = self.client.resolve(self.definition, Some(&subject)).await.map_err(|error| about(error.into()))?;
+        Ok(self.encoder.fetch(topic, Some(&schema)).await?)
+    }
+
+    async fn check(&self, topic: &str) -> Result<(), Failure> {
+        let subject = self.encoder.subject(topic, None)?;
+        if !self.imports.texts().is_empty() {
+            terminal::warn(&format!("the schema has imports, so a dry run does not compare it with {subject}"));
+            return Ok(());
+        }
+        match self.client.check(&subject, None, &self.definition, false).await {
+            Ok(result) if !result.is_compatible => {
+                let reasons = result.messages.join("; ");
+                Err(Failure::new(format!("the schema is not compatible with {subject}: {reasons}"))
+                    .about(self.path.display()))
+            }
+            Ok(_) | Err(Error::Registry { code: 40401 | 40402, .. }) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+impl Part {
+    fn new(writer: Writer, file: Option<SchemaFile>) -> Part {
+        let table = types::table(writer.codec());
+        let is_nested = |field: &&Field| matches!(field.types[..], [Type::Record(_) | Type::Items(_)]);
+        let nested = Type::Record(table.fields().iter().filter(is_nested).cloned().collect());
+        let of_row = Field { types: vec![nested], ..Field::untyped() };
+        let doubtful = [table.whole.clone(), of_row].map(|field| Some(field).filter(doubts::are_possible));
+        Part { writer, table, file, doubtful, warned: RefCell::default() }
+    }
+
+    fn encode(&self, json: &[u8], origin: Origin, warn: &dyn Fn(&str)) -> Result<Vec<u8>, String> {
+        let text = str::from_utf8(json).map_err(|_| "it is not UTF-8")?;
+        let mut encoded = Vec::with_capacity(json.len());
+        let (result, losses) = Losses::of(|| self.writer.encode_json(text, &mut encoded));
+        result.map_err(|error| doubts::explain(&self.table.whole, json).unwrap_or_else(|| error.to_string()))?;
+
+        let (known_losses, known_doubts) = &mut *self.warned.borrow_mut();
+        known_losses.merge(losses).for_each(|loss| warn(&loss.to_string()));
+        if let Some(field) =
+            self.doubtful[usize::from(origin == Origin::Row)].as_ref().filter(|_| origin != Origin::Copy)
+        {
+            doubts::report(field, json, &mut |name, message| {
+                if !known_doubts.contains(name) {
+                    known_doubts.insert(name.to_owned());
+                    warn(&message());
+                }
+            });
+        }
+        Ok(encoded)
     }
 }
 
@@ -113,30 +180,29 @@ impl Encoding {
         self.writer(part).is_some()
     }
 
-    /// How the cells of a CSV file become the fields of the values' schema.
-    pub(crate) fn cell_kinds(&self) -> Kinds {
-        let schema = self.writer("value").and_then(|it| values::schema_of(it.codec(), values::Options::default()));
-        let mut kinds = Kinds::new();
-        for field in schema.iter().flat_map(|schema| schema.fields()) {
-            let cell_type = match (field.schema.logical(), &field.schema.kind) {
-                // A number such as 20260304 would be taken as days since 1970.
-                (Some(Logical::Date | Logical::Time), _) | (None, Type::String | Type::Bytes) => CellType::Text,
-                (Some(Logical::Timestamp), _) => CellType::Timestamp,
-                (_, Type::Boolean) => CellType::Boolean,
-                (_, Type::Array(_) | Type::Map(..) | Type::Struct(_)) => CellType::Nested,
-                _ => CellType::Number,
-            };
-            let has_default = field.schema.default.as_ref().is_some_and(|default| !default.is_null());
-            kinds.insert(
-                field.name.to_string(),
-                CellKind { cell_type, is_optional: field.schema.optional, has_default },
-            );
+    /// The types of the key and the value.
+    pub(crate) fn tables(&self) -> [Option<Table>; 2] {
+        self.0.each_ref().map(|part| part.as_ref().map(|part| part.table.clone()))
+    }
+
+    /// Registers the schema files, or in a dry run asks whether the registry would accept them.
+    pub(crate) async fn register(&mut self, topic: &str, is_dry_run: bool) -> Result<(), Failure> {
+        for part in self.0.iter_mut().flatten() {
+            match part.file.take() {
+                Some(file) if is_dry_run => waiting::explained(connection::WAITING, file.check(topic)).await?,
+                Some(file) => part.writer = waiting::explained(connection::WAITING, file.register(topic)).await?,
+                None => {}
+            }
         }
-        kinds
+        Ok(())
+    }
+
+    fn part(&self, part: &str) -> Option<&Part> {
+        self.0[PARTS.iter().position(|name| *name == part)?].as_ref()
     }
 
     fn writer(&self, part: &str) -> Option<&Writer> {
-        self.0[PARTS.iter().position(|name| *name == part)?].as_ref()
+        self.part(part).map(|part| &part.writer)
     }
 
     /// The key or the value of a JSON line. With a schema it stays JSON text, which must keep its meaning.
@@ -161,7 +227,9 @@ impl Encoding {
             ));
         }
         let id = fields.get(id);
-        if let Some(id) = id.and_then(|id| id.get().parse().ok()).filter(|id| SchemaId::Id(*id) != writer.id()) {
+        let is_other =
+            |id: &i32| self.part(part).is_some_and(|it| it.file.is_none()) && SchemaId::Id(*id) != writer.id();
+        if let Some(id) = id.and_then(|id| id.get().parse().ok()).filter(is_other) {
             OTHER_SCHEMA.call_once(|| {
                 terminal::warn(&format!("a {part} of schema id {id} is encoded with the schema of {}", writer.id()));
             });
@@ -171,17 +239,12 @@ impl Encoding {
     }
 
     /// Replaces JSON text with its encoding. A null stays a null.
-    pub(crate) fn apply(&self, mut record: Outgoing) -> Result<Outgoing, String> {
-        for (index, part) in [&mut record.key, &mut record.value].into_iter().enumerate() {
-            let (Some(writer), Some(bytes)) = (&self.0[index], part) else { continue };
-            let json = str::from_utf8(bytes).map_err(|_| format!("the {} is not UTF-8", PARTS[index]))?;
-            let mut encoded = Vec::new();
-            let (result, losses) = Losses::of(|| writer.encode_json(json, &mut encoded));
-            result.map_err(|error| format!("{}: {error}", PARTS[index]))?;
-            for loss in self.1.lock().unwrap_or_else(PoisonError::into_inner).merge(losses) {
-                terminal::warn(&format!("in a {}, {loss}", PARTS[index]));
-            }
-            *bytes = encoded;
+    pub(crate) fn apply(&self, mut record: Outgoing, origin: Origin, warn: &dyn Fn(&str)) -> Result<Outgoing, String> {
+        for (index, bytes) in [&mut record.key, &mut record.value].into_iter().enumerate() {
+            let (Some(part), Some(bytes)) = (&self.0[index], bytes) else { continue };
+            let name = PARTS[index];
+            let encoded = part.encode(bytes, origin, &|message| warn(&format!("in the {name}, {message}")));
+            *bytes = encoded.map_err(|why| format!("{name}: {why}"))?;
             // Consumers would prefer the header of a copied record to the new prefix.
             record.headers.retain(|(name, _)| name != ID_HEADERS[index]);
         }

@@ -2,7 +2,9 @@
 //! feature `registry`.
 
 mod decoding;
+mod doubts;
 mod encoding;
+mod types;
 
 pub(super) use self::decoding::{Decoded, Decoding};
 pub(super) use self::encoding::{Encoding, SchemaFlags};

@@ -8,10 +8,15 @@
 //! | How is the target created, and how does it keep the records' times? | `target.rs` |
 //! | What is stored, and where does a run continue? | `progress.rs` |
 //! | How are records read and written? | `reader.rs`, `transfer.rs` |
+//! | When is it too late to continue? | `tombstones.rs` |
+//! | How does the target get its schemas? | `subjects.rs` |
 
 mod progress;
 mod reader;
+#[cfg_attr(not(feature = "registry"), path = "without_subjects.rs")]
+mod subjects;
 mod target;
+mod tombstones;
 mod transfer;
 
 use std::process::ExitCode;
@@ -25,36 +30,52 @@ use terminal::stop::Stop;
 use vltava_client::{Acks, ProducerConfig};
 
 use self::progress::Progress;
+use self::subjects::{Registry, Subjects};
 use self::target::Target;
-use self::transfer::Transfer;
+use self::transfer::{Copied, Transfer};
 use super::layout::Layout;
 
 /// Brokers accept requests of 100 MiB by default. The target's `max.message.bytes` limits a record.
 const MAX_REQUEST_BYTES: usize = 64 << 20;
 const BATCH_BYTES: usize = 64 << 10;
 
-/// Copy a topic's configuration and records to a new topic.
+const OTHER_CLUSTER: &str = "for another cluster, use `vltava mirrors create`, or `vltava consume SOURCE --committed \
+                             --json --raw | vltava produce TARGET --json-lines --profile OTHER`";
+
+/// Copy a topic's configuration, records and schemas to a new topic.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Each record keeps its partition, key, value, headers and timestamp. The command copies the committed
 records that exist at its start, and waits for open transactions. After an interruption, run
 it again: it continues without duplicates. Nothing else may write to the target meanwhile.
 
+For another partition count, a filter or another cluster, create the target and use a pipe, as in
+the last example; each side takes its own --profile. `vltava mirrors` also keeps the offsets.
+
 Examples:
   vltava topics copy orders orders-test
-  vltava topics copy events events-v2 -X compression.type=zstd"
+  vltava topics copy events events-v2 -X compression.type=zstd
+  vltava consume orders --committed --json --raw | vltava produce orders-12 --json-lines --ignore-partitions"
 )]
 pub(super) struct CopyTopic {
     /// The topic to read.
     source: String,
     /// The topic to create. An existing one must never have had records.
     target: String,
+    #[command(flatten)]
+    registry: Registry,
 }
 
 impl CopyTopic {
     pub(super) fn run(self, connect: &Connect) -> Result<ExitCode, Failure> {
         if self.source == self.target {
-            return Err(Failure::usage("the source and the target are the same topic"));
+            return Err(Failure::usage(format!("the source and the target are the same topic; {OTHER_CLUSTER}")));
+        }
+        if let Some(name) = [&self.source, &self.target].into_iter().find(|name| name.contains([':', '/', '@'])) {
+            return Err(Failure::usage(format!(
+                "{} is not the name of a topic; {OTHER_CLUSTER}",
+                terminal::visible(name)
+            )));
         }
         let report = block_on_workers(async {
             let mut stop = Stop::new()?;
@@ -69,7 +90,8 @@ impl CopyTopic {
     }
 
     async fn copy(&self, connect: &Connect) -> Result<Report, Failure> {
-        let settings = connect.settings(&[])?;
+        let settings = self.registry.settings(connect, &[])?;
+        let subjects = Subjects::new(&settings)?;
         let mut pairs = settings.pairs.clone();
         // The source may hold records that fit its limit only when they are compressed.
         default(&mut pairs, "compression.type", "lz4");
@@ -78,22 +100,34 @@ impl CopyTopic {
         let admin = settings.admin(config.client.clone())?;
 
         let source = Layout::of(&admin, &self.source).await?;
-        let target = Target::open(&admin, &self.target, &source).await?;
-        let progress = Progress::new(&admin, &self.target, source.id, target.id);
+        let target = Target::open(&admin, &self.target, &self.source, &source).await?;
+        let mut progress = Progress::new(&admin, &self.target, source.id, target.id);
         let resumed = progress.load(source.partitions).await?;
+        tombstones::check_resumption(&admin, [&self.source, &self.target], &source, &resumed, progress.started_ms)
+            .await?;
         target.accept_any_time(&admin).await?;
 
         let is_resumed = resumed.iter().any(|partition| partition.next_offset > 0);
         let transfer =
             Transfer { source: &self.source, target: &target, progress: &progress, config: in_order(config) };
-        let copied = transfer.run(resumed).await?;
+        let Copied { count: copied, has_schemas } = transfer.run(resumed).await?;
+        if copied > 0 && tombstones::may_have_expired(&source, progress.started_ms) {
+            terminal::warn(&format!(
+                "the copy took longer than the `delete.retention.ms` of {}, so {} may have a key that was deleted \
+                 meanwhile; to be sure, raise that key, delete the target and copy again",
+                self.source, self.target
+            ));
+        }
 
+        let subjects = subjects.copy(&self.source, &self.target, has_schemas).await;
         target.restore_time_keys(&admin, &source).await?;
         progress.delete().await;
 
         let mut report = Report::new();
         let earlier = if is_resumed { ", after those of an earlier run" } else { "" };
         report.line(format!("{}: {} copied from {}{earlier}", self.target, counted(copied, "record"), self.source));
+        subjects.iter().for_each(|subject| report.line(format!("{subject}: the subject has the source's schemas")));
+        report.set("subjects", subjects);
         report.set("source", self.source.as_str());
         report.set("target", self.target.as_str());
         report.set("copied", copied);

@@ -28,7 +28,7 @@ pub(super) struct Target {
 
 impl Target {
     /// Creates the topic, or checks that an existing one can take the records.
-    pub(super) async fn open(admin: &Admin, name: &str, source: &Layout) -> Result<Target, Failure> {
+    pub(super) async fn open(admin: &Admin, name: &str, source_name: &str, source: &Layout) -> Result<Target, Failure> {
         let strict_keys = |layout: &Layout| -> Vec<_> {
             TIME_KEYS.into_iter().filter(|(key, keeping)| ![*keeping, ""].contains(&layout.value(key))).collect()
         };
@@ -49,7 +49,9 @@ impl Target {
         let own = await_layout(admin, name).await?;
         if own.partitions != source.partitions {
             return Err(Failure::new(format!(
-                "{name} exists with {} partitions, and the source has {}; choose another name, or delete {name}",
+                "{name} exists with {} partitions, and the source has {}. A copy keeps each record's partition; to \
+                 repartition by key, run `vltava consume {source_name} --committed --json --raw | vltava produce {name} \
+                 --json-lines --ignore-partitions`",
                 own.partitions, source.partitions
             )));
         }

@@ -23,6 +23,14 @@ pub(super) struct Transfer<'a> {
     pub(super) config: ProducerConfig,
 }
 
+/// What one run has written.
+#[derive(Default)]
+pub(super) struct Copied {
+    pub(super) count: u64,
+    /// Whether a key, and whether a value, seemed to be in the Schema Registry's wire format.
+    pub(super) has_schemas: [bool; 2],
+}
+
 /// The copy of one partition.
 struct Lane {
     /// The source offset of the last record that an earlier run has written.
@@ -35,8 +43,7 @@ struct Lane {
 }
 
 impl Transfer<'_> {
-    /// Returns the number of records that this run has written.
-    pub(super) async fn run(&self, resumed: Vec<Resumed>) -> Result<u64, Failure> {
+    pub(super) async fn run(&self, resumed: Vec<Resumed>) -> Result<Copied, Failure> {
         let mut lanes = self.lanes(&resumed).await?;
         let partitions: Vec<_> = (0..resumed.len() as i32).map(|it| TopicPartition::new(self.source, it)).collect();
         let starts = partitions.iter().cloned().zip(resumed.iter().map(|partition| partition.read_from));
@@ -44,16 +51,19 @@ impl Transfer<'_> {
         let producer = Producer::new(self.config.clone())?;
 
         let total = reader.remaining().max(1) as f64;
-        let mut copied = 0;
+        let mut copied = Copied::default();
         while let Some(records) = reader.next().await? {
             for record in records {
+                for (has_schema, bytes) in copied.has_schemas.iter_mut().zip([&record.key, &record.value]) {
+                    *has_schema |= bytes.as_deref().is_some_and(seems_to_have_schema);
+                }
                 self.enqueue(&mut lanes, record)?;
             }
             while lanes.iter().any(|lane| !lane.queue.is_empty()) {
-                copied += self.round(&producer, &mut lanes).await?;
+                copied.count += self.round(&producer, &mut lanes).await?;
             }
             let percent = 100.0 - 100.0 * reader.remaining() as f64 / total;
-            terminal::progress(&format!("{copied} records copied, {percent:.0} %"));
+            terminal::progress(&format!("{} records copied, {percent:.0} %", copied.count));
         }
         Ok(copied)
     }
@@ -175,6 +185,11 @@ impl Transfer<'_> {
         };
         waiting::explained("the brokers have not acknowledged the last records", all).await
     }
+}
+
+/// It decides only about a warning. A big-endian `long` starts like the wire format too.
+fn seems_to_have_schema(bytes: &[u8]) -> bool {
+    matches!(bytes, [0, 0, _, _, _, _, ..]) && bytes.len() != size_of::<i64>()
 }
 
 /// An upper bound on the size of a batch with only this record.

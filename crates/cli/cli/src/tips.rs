@@ -1,0 +1,83 @@
+//! Tips for a guessed command or flag, where the nearest spelling would mislead.
+
+use std::ffi::OsString;
+
+use clap::Command;
+use clap::error::{ContextKind, ContextValue};
+
+/// Words of other programs, and the command that does the same.
+const SYNONYMS: [(&[&str], &str); 9] = [
+    (&["start", "run", "up", "server", "broker"], "serve"),
+    (&["status", "check", "doctor"], "cluster health"),
+    (&["info", "brokers", "nodes"], "cluster describe"),
+    (&["send", "write", "publish", "pub", "load", "import", "producer"], "produce"),
+    (&["read", "tail", "cat", "subscribe", "sub", "search", "consumer"], "consume"),
+    (&["lag", "consumers", "consumer-groups"], "groups describe"),
+    (&["list", "ls"], "topics list"),
+    (&["subjects"], "schemas list"),
+    (&["version"], "--version"),
+];
+
+const REPARTITION: &str = "a copy keeps each record's partition; create the target, and run `vltava consume SOURCE \
+                           --committed --json --raw | vltava produce TARGET --json-lines --ignore-partitions`";
+const OTHER_CLUSTER: &str = "for another cluster, use `vltava mirrors create`, or `vltava consume SOURCE --committed \
+                             --json --raw | vltava produce TARGET --json-lines --profile OTHER`";
+const FILTER: &str = "a copy has all records; to select some, run `vltava consume SOURCE --filter EXPRESSION --json | \
+                      vltava produce TARGET --json-lines`";
+
+/// A command, the starts of flags that it lacks, and the way to do that.
+const FLAGS: [(&str, &[&str], &str); 8] = [
+    ("topics copy", &["--partition", "--repartition"], REPARTITION),
+    ("topics copy", &["--to", "--target", "--dest", "--source", "--cluster"], OTHER_CLUSTER),
+    ("topics copy", &["--filter", "--key", "--from"], FILTER),
+    ("produce", &["--file", "--input", "-f"], "name the file after the topic: `vltava produce TOPIC FILE`"),
+    ("produce", &["--jsonl", "--ndjson"], "a JSON Lines file needs no flag: `vltava produce TOPIC FILE`"),
+    ("produce", &["--delimiter", "--sep", "--tsv"], "--csv finds the delimiter in the header"),
+    ("consume", &["--latest", "--compact", "--state"], "--current prints the newest record of each key"),
+    ("consume", &["--tail"], "--last N prints the last records, and --follow the new ones"),
+];
+
+/// Replaces clap's suggestion if a better one is known.
+pub(crate) fn improve(mut error: clap::Error, root: &Command, words: &[OsString]) -> clap::Error {
+    let mut command = root;
+    let mut path = Vec::new();
+    for word in words.iter().skip(1).skip_while(|word| *word == "help") {
+        let Some(inner) = command.find_subcommand(word) else { break };
+        command = inner;
+        path.push(inner.get_name());
+    }
+
+    let text = |kind| error.get(kind).map(ToString::to_string);
+    let tip = match error.kind() {
+        clap::error::ErrorKind::InvalidSubcommand => {
+            text(ContextKind::InvalidSubcommand).and_then(|word| meant_command(root, &word, path.is_empty()))
+        }
+        clap::error::ErrorKind::UnknownArgument => text(ContextKind::InvalidArg).and_then(|flag| {
+            let is_meant = |starts: &[&str]| starts.iter().any(|start| flag.starts_with(start));
+            FLAGS.iter().find(|(name, starts, _)| *name == path.join(" ") && is_meant(starts)).map(|it| it.2.to_owned())
+        }),
+        _ => None,
+    };
+    if let Some(tip) = tip {
+        error.remove(ContextKind::SuggestedSubcommand);
+        error.remove(ContextKind::SuggestedArg);
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
+    error
+}
+
+/// The command that has this word at another level, or under another name.
+fn meant_command(root: &Command, word: &str, is_first: bool) -> Option<String> {
+    let synonym = SYNONYMS.iter().find(|(words, _)| words.contains(&word)).map(|(_, command)| (*command).to_owned());
+    let paths: Vec<String> = match synonym {
+        // Behind a noun, other words are more likely misspelt subcommands of its own.
+        Some(command) if is_first || ["produce", "consume"].contains(&&*command) => vec![command],
+        _ if is_first => {
+            let nouns = root.get_subcommands().filter(|noun| noun.find_subcommand(word).is_some());
+            nouns.map(|noun| format!("{} {word}", noun.get_name())).collect()
+        }
+        _ => root.find_subcommand(word).map(|command| command.get_name().to_owned()).into_iter().collect(),
+    };
+    let calls: Vec<String> = paths.iter().map(|path| format!("'vltava {path}'")).collect();
+    (!calls.is_empty()).then(|| format!("did you mean {}?", calls.join(" or ")))
+}

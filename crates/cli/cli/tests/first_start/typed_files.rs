@@ -1,0 +1,117 @@
+//! Files with a schema: cells get the types of their columns, nothing is invented, and a copy gets its subjects.
+
+use runtime::Random;
+use serde_json::{Value, json};
+
+use super::schemas::Shop;
+
+const AVRO: &str = r#"{"type": "record", "name": "Row", "fields": [
+    {"name": "id", "type": "long"}, {"name": "note", "type": ["null", "string"]},
+    {"name": "price", "type": ["null", "double"]}, {"name": "paid", "type": "boolean"},
+    {"name": "at", "type": {"type": "long", "logicalType": "timestamp-millis"}},
+    {"name": "tags", "type": {"type": "array", "items": "string"}}, {"name": "next", "type": ["null", "Row"]}]}"#;
+const PROTOBUF: &str = "syntax = 'proto3'; import 'google/protobuf/timestamp.proto';
+    message Row { int64 id = 1; optional string note = 2; optional double price = 3; bool paid = 4;
+    google.protobuf.Timestamp at = 5; repeated string tags = 6; Row next = 7; }";
+const JSON_SCHEMA: &str = r##"{"type": "object", "required": ["id"], "additionalProperties": false, "properties": {
+    "id": {"$ref": "#/definitions/id"}, "note": {"type": ["null", "string"]},
+    "price": {"oneOf": [{"type": "null"}, {"type": "number"}]}, "paid": {"type": "boolean"},
+    "at": {"type": "string"}, "tags": {"type": "array"}, "next": {"$ref": "#"}}, "definitions": {"id": {"type": "integer"}}}"##;
+const SCHEMAS: [(&str, &str); 3] = [("row.avsc", AVRO), ("row.proto", PROTOBUF), ("row.json", JSON_SCHEMA)];
+
+fn shop() -> Shop {
+    let shop = Shop::start();
+    SCHEMAS.iter().for_each(|(file, text)| shop.write(file, text));
+    shop
+}
+
+#[test]
+fn generated_rows_come_back_equal_with_each_kind_of_schema() {
+    const NOTES: [&str; 8] = ["", "007", "NA", "a,\"b\"\n", "=1", "\u{1}", " é ", "true"];
+    let shop = shop();
+    for seed in types::test_size::seeds(0..4) {
+        let random = Random::seeded(seed);
+        let note = || NOTES.get(random.next_u64() as usize % (NOTES.len() + 1));
+        let row = |_| {
+            let price = Some(f64::from_bits(random.next_u64())).filter(|it| it.is_finite() && note().is_some());
+            let at = format!("2026-03-04T12:30:{:02}.{:03}Z", random.next_u64() % 60, 1 + random.next_u64() % 999);
+            let tags = Vec::from_iter(note());
+            let id = random.next_u64() as i64 >> (random.next_u64() % 64);
+            format!(
+                "{}\n",
+                json!({"id": id, "note": note(), "price": price, "paid": id % 2 == 0, "at": at, "tags": tags})
+            )
+        };
+        let rows: String = (0..200).map(row).collect();
+        for (file, _) in SCHEMAS {
+            let source = format!("{file}-{seed}");
+            shop.run(0, &format!("produce {source} --schema {file}"), &rows);
+            let export = shop.ok(&format!("consume {source} --csv --fields value.*"));
+            shop.run(0, &format!("produce {source}-copy --csv --subject {source}-value"), &export);
+            let stored = |topic: &str| shop.ok(&format!("consume {topic} --raw --fields value"));
+            assert!(stored(&source) == stored(&format!("{source}-copy")), "seed {seed}: {file}");
+        }
+    }
+}
+
+#[test]
+fn a_missing_value_is_never_invented_and_a_failed_check_registers_nothing() {
+    let shop = shop();
+    let header = "\"\",id,note,price,paid,at,tags\n";
+    for (file, _) in SCHEMAS {
+        let produce = format!("produce {file} --csv rows --schema {file}");
+        shop.write(
+            "rows",
+            &format!("{header}0,130.0,a,.097,t,2026-03-04T12:30:00Z,[]\n1,,b,NA,1,2026-03-04T12:30:00Z,[]\n"),
+        );
+        assert!(shop.run(1, &produce, "").1.contains("line 3: column id: the cell has no value"), "{file}");
+        shop.write("rows", &format!("{header}0,130.0,a,.097,t,2026-03-04T12:30:00Z,[]\n"));
+        shop.ok(&format!("{produce} --dry-run"));
+        assert!(!shop.ok("schemas list").contains(file));
+
+        assert!(shop.run(0, &produce, "").1.contains("column index: it is left out"), "{file}");
+        let stored: Value = serde_json::from_str(&shop.ok(&format!("consume {file}"))).expect("JSON");
+        assert_eq!([&stored["id"], &stored["price"], &stored["paid"]], [&json!(130), &json!(0.097), &json!(true)]);
+
+        let row = "\"ID\",\"Note\",\"paid\",\"at\",\"tags\"\n\"7\",\"\",\"t\",\"2026-03-04T12:30:00Z\",\"[]\"\n";
+        shop.run(0, &format!("produce {file} --csv --schema {file}"), row);
+        let quoted = shop.ok(&format!("consume {file} --from 1 --csv --fields value.id,value.note"));
+        assert!(quoted.ends_with("\n7,\n"), "{file}: {quoted}");
+    }
+
+    let warnings = |file: &str, code: i32, value: Value| {
+        shop.run(code, &format!("produce {file} --schema {file}"), &value.to_string()).1
+    };
+    let at = |at: Value| json!({"id": 1, "paid": true, "at": at, "tags": []});
+    assert!(warnings("row.proto", 0, json!({"paid": true})).contains("id is missing"));
+    assert!(warnings("row.avsc", 0, at(json!(1_767_225_600))).contains("is in the year 1970"));
+    assert!(warnings("row.avsc", 1, at(json!("2026-03-04T12:30:00.123456Z"))).contains("more digits"));
+    assert!(shop.run(1, "produce row.avsc --schema note.avsc --dry-run", "").1.contains("not compatible"));
+}
+
+#[test]
+fn a_long_key_is_decoded_only_with_a_schema_of_its_topic() {
+    let shop = Shop::start();
+    shop.ok("schemas register other-value note.avsc");
+    // The key 16,908,897 is also the schema id 1, the number 1 and the text "a".
+    shop.run(0, "produce users --json-lines", r#"{"key": {"base64": "AAAAAAECAmE="}, "value": "v"}"#);
+    let (line, warning) = shop.run(0, "consume users --long", "");
+    assert!(line.contains("  16908897 (int64)  ") && warning.contains("not decoded"), "{line}{warning}");
+    shop.ok("schemas register users-key note.avsc");
+    assert_eq!(shop.ok("consume users --fields key"), "{\"key\":{\"id\":1,\"note\":\"a\"}}\n");
+}
+
+#[test]
+fn a_copy_gets_every_version_of_its_subjects() {
+    let shop = Shop::start();
+    shop.run(0, "produce t --schema order.avsc", "{\"id\":1}");
+    shop.ok("schemas config t-value --compatibility forward");
+    shop.ok("schemas register t-value note.avsc");
+    assert!(shop.ok("topics copy t copy").contains("copy-value"));
+    for command in ["schemas get TOPIC-value@1", "schemas get TOPIC-value", "schemas config TOPIC-value"] {
+        assert_eq!(shop.ok(&command.replace("TOPIC", "copy")), shop.ok(&command.replace("TOPIC", "t")));
+    }
+
+    shop.ok("schemas register taken-value note.avsc");
+    assert!(shop.run(0, "topics copy t taken", "").1.contains("already has other schemas"));
+}

@@ -1,0 +1,291 @@
+//! Turns the text of a cell into JSON, by the type of its column. A cell that does not have that type is an error.
+//!
+//! `registry/types.rs` derives the types from a schema. Without a schema, every cell is text.
+#![cfg_attr(not(feature = "registry"), allow(dead_code, reason = "only a schema gives a cell a type"))]
+
+mod numbers;
+#[cfg(test)]
+mod tests;
+pub(super) mod times;
+
+use std::borrow::Cow;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use clap::Args;
+use config::text::excerpt;
+use serde_json::value::RawValue;
+
+use self::numbers::Number;
+use self::times::TimeType;
+use super::json_values::compact;
+use crate::csv::Cell;
+
+/// What R writes for a missing value.
+const NOT_AVAILABLE: &str = "NA";
+const OTHER_NULLS: [&str; 8] = ["null", "none", "n/a", "#n/a", "\\n", "<na>", "nan", "nat"];
+
+/// How a file writes its values.
+#[derive(Clone, Debug, Default, Args)]
+pub(crate) struct Notation {
+    /// Numbers in CSV have a decimal comma, as in 1.234,50.
+    #[arg(long, requires = "csv")]
+    pub(super) decimal_comma: bool,
+    /// Numbers in CSV have a decimal point, so a comma separates thousands.
+    #[arg(long, requires = "csv", conflicts_with = "decimal_comma")]
+    pub(super) decimal_point: bool,
+    /// The form of dates and times that are not ISO 8601, such as '%d.%m.%Y %H:%M', or %s for seconds since 1970; may
+    /// be repeated.
+    #[arg(long, value_name = "FORMAT", value_parser = times::format)]
+    pub(super) date_format: Vec<String>,
+    #[arg(skip)]
+    pub(super) null: Option<String>,
+    /// Spreadsheets save semicolons where the comma is the decimal mark.
+    #[arg(skip)]
+    pub(super) has_semicolons: bool,
+}
+
+/// The types of a key or a value, and of its fields.
+#[derive(Clone, Debug)]
+pub(crate) struct Table {
+    pub(super) whole: Field,
+    /// The type of the fields that the schema does not declare, if it allows them.
+    pub(super) other: Option<Field>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Field {
+    pub(super) name: String,
+    /// Protobuf's name in camel case.
+    pub(super) alias: Option<String>,
+    /// A union has several. Null is not among them.
+    pub(super) types: Vec<Type>,
+    pub(super) null: Null,
+    pub(super) absence: Absence,
+}
+
+/// What becomes of a cell without a value.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Null {
+    Allowed,
+    /// The field is left out.
+    Omitted,
+    /// Only the text of `--null` is null. An empty cell is empty text.
+    Marked,
+    /// With the change of the schema that would allow it.
+    Invalid(&'static str),
+}
+
+/// What a reader gets for a field that a record leaves out.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Absence {
+    Nothing,
+    Default,
+    /// Protobuf's 0, false or empty text.
+    Zero,
+    Invalid,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Type {
+    Text,
+    Bytes {
+        is_base64: bool,
+    },
+    Symbol(Vec<String>),
+    Boolean,
+    Integer(std::ops::RangeInclusive<i128>),
+    /// A decimal, or a number in JSON.
+    Number,
+    Float,
+    Time(TimeType),
+    Record(Vec<Field>),
+    /// An array or a map.
+    Items(Box<Field>),
+    /// An array or an object whose content only the encoder checks.
+    Structure,
+    /// `{"long": 5}`, which names the branch of an Avro union.
+    Branch(Vec<String>),
+}
+
+/// The assumptions that were made about a column, each of which gets one warning.
+#[derive(Debug, Default)]
+pub(super) struct Notes {
+    all: Vec<&'static str>,
+    reported: usize,
+}
+
+impl Notes {
+    pub(super) fn add(&mut self, note: &'static str) {
+        if !self.all.contains(&note) {
+            self.all.push(note);
+        }
+    }
+
+    pub(super) fn take_new(&mut self) -> &[&'static str] {
+        &self.all[std::mem::replace(&mut self.reported, self.all.len())..]
+    }
+}
+
+impl Table {
+    pub(super) fn fields(&self) -> &[Field] {
+        let record =
+            self.whole.types.iter().find_map(|it| if let Type::Record(fields) = it { Some(fields) } else { None });
+        record.map_or(&[], Vec::as_slice)
+    }
+
+    pub(super) fn declared(&self, name: &str) -> Option<&Field> {
+        self.fields().iter().find(|field| field.is_called(name))
+    }
+
+    /// The only field whose name differs from this one in its case.
+    pub(super) fn in_other_case(&self, name: &str) -> Option<&Field> {
+        let mut similar = self.fields().iter().filter(|field| field.name.eq_ignore_ascii_case(name));
+        similar.next().filter(|_| similar.next().is_none())
+    }
+}
+
+impl Field {
+    pub(super) fn new(name: &str, types: Vec<Type>, null: Null, absence: Absence) -> Field {
+        Field { name: name.to_owned(), alias: None, types, null, absence }
+    }
+
+    /// A field without a schema.
+    pub(super) fn untyped() -> Field {
+        Field::new("", vec![Type::Text], Null::Marked, Absence::Nothing)
+    }
+
+    pub(super) fn is_called(&self, name: &str) -> bool {
+        self.name == name || self.alias.as_deref() == Some(name)
+    }
+
+    /// The branch that takes any text.
+    pub(super) fn text_type(&self) -> Option<&Type> {
+        self.types.iter().find(|it| matches!(it, Type::Text | Type::Bytes { .. }))
+    }
+
+    /// The JSON of a cell, or `None` to leave the field out.
+    pub(super) fn json<'c>(
+        &self,
+        cell: &'c Cell<'_>,
+        notation: &Notation,
+        notes: &mut Notes,
+    ) -> Result<Option<Cow<'c, str>>, String> {
+        let text_type = self.text_type();
+        if self.is_null(cell, text_type.is_some(), notation) {
+            return match self.null {
+                Null::Allowed | Null::Marked => Ok(Some("null".into())),
+                Null::Omitted => Ok(None),
+                Null::Invalid(remedy) => {
+                    Err(format!("the cell has no value, and the field needs one; fill it, or {remedy}"))
+                }
+            };
+        }
+
+        // Of a union, the branch that takes the cell as it is written wins. Beside text, no other one counts.
+        let mut converted = None;
+        let mut first_error = None;
+        for kind in self.types.iter().filter(|it| !matches!(it, Type::Text | Type::Bytes { .. })) {
+            match kind.json(cell.text.trim(), notation, notes) {
+                Ok(json) if json.starts_with(['{', '[']) => return Ok(Some(json)),
+                Ok(json) if json == cell.text && (text_type.is_none() || !cell.is_quoted) => return Ok(Some(json)),
+                Ok(json) => converted = converted.or(Some(json)),
+                Err(error) => first_error = first_error.or(Some(error)),
+            }
+        }
+        if let Some(kind) = text_type {
+            if cell.text == NOT_AVAILABLE && !cell.is_quoted && notation.null.is_none() {
+                notes.add("NA is sent as text; if it stands for a missing value, add --null NA");
+            }
+            return Ok(Some(kind.text_json(cell).into()));
+        }
+        converted.map(Some).ok_or_else(|| self.rejection(cell.text.trim(), first_error))
+    }
+
+    /// As in PostgreSQL's and R's files, quotes tell text from null.
+    fn is_null(&self, cell: &Cell<'_>, takes_text: bool, notation: &Notation) -> bool {
+        let marker = notation.null.as_deref();
+        if takes_text {
+            let empty = matches!(self.null, Null::Allowed | Null::Omitted).then_some("");
+            return !cell.is_quoted && marker.or(empty) == Some(&*cell.text);
+        }
+        let text = cell.text.trim();
+        let is_symbol =
+            || self.types.iter().any(|it| matches!(it, Type::Symbol(all) if all.iter().any(|it| it == text)));
+        match marker {
+            _ if text.is_empty() => true,
+            Some(marker) if marker == text => !cell.is_quoted || !is_symbol(),
+            _ => text == NOT_AVAILABLE && !is_symbol(),
+        }
+    }
+
+    fn rejection(&self, text: &str, error: Option<String>) -> String {
+        let error = error.unwrap_or_else(|| "is a value, and the schema allows none".to_owned());
+        let may_be_null = !matches!(self.null, Null::Invalid(_)) && OTHER_NULLS.contains(&&*text.to_lowercase());
+        let advice = if may_be_null {
+            format!("; if it stands for a missing value, add --null '{text}'")
+        } else {
+            String::new()
+        };
+        format!("'{}' {error}{advice}", excerpt(text))
+    }
+}
+
+impl Type {
+    /// The error continues a sentence about the cell.
+    fn json<'c>(&self, text: &'c str, notation: &Notation, notes: &mut Notes) -> Result<Cow<'c, str>, String> {
+        match self {
+            Type::Boolean => boolean(text).map(Cow::Borrowed).ok_or_else(|| "is neither true nor false".to_owned()),
+            Type::Integer(range) => {
+                let integer = Number::parse(text, notation)?.to_integer()?;
+                if !range.contains(&integer) {
+                    return Err(format!("is outside the field's range, {} to {}", range.start(), range.end()));
+                }
+                Ok(integer.to_string().into())
+            }
+            Type::Float if let Some(name) = numbers::non_finite(text) => Ok(quoted(name).into()),
+            Type::Float | Type::Number => Ok(Number::parse(text, notation)?.to_json().into()),
+            Type::Time(kind) => Ok(format!("\"{}\"", kind.to_iso(text, notation, notes)?).into()),
+            Type::Symbol(symbols) if symbols.iter().any(|symbol| symbol == text) => Ok(quoted(text).into()),
+            Type::Symbol(symbols) => Err(format!("is none of {}", excerpt(symbols.join(", ")))),
+            Type::Branch(labels) => {
+                let members = selection::members(text.as_bytes()).unwrap_or_default();
+                let names_branch =
+                    matches!(&members[..], [(name, _)] if labels.iter().any(|it| it.as_bytes() == &**name));
+                structure(if names_branch { text } else { "" })
+            }
+            Type::Record(_) | Type::Items(_) | Type::Structure => structure(text),
+            Type::Text | Type::Bytes { .. } => Ok(quoted(text).into()),
+        }
+    }
+
+    fn text_json(&self, cell: &Cell<'_>) -> String {
+        match (self, postgres_bytes(cell)) {
+            (Type::Bytes { is_base64: true }, Some(bytes)) => quoted(&STANDARD.encode(bytes)),
+            // In Avro's JSON, each byte is the character with its code.
+            (Type::Bytes { .. }, Some(bytes)) => quoted(&bytes.into_iter().map(char::from).collect::<String>()),
+            _ => quoted(&cell.text),
+        }
+    }
+}
+
+pub(super) fn quoted(text: &str) -> String {
+    serde_json::to_string(text).unwrap_or_default()
+}
+
+fn boolean(text: &str) -> Option<&'static str> {
+    let spellings = [["true", "t", "yes", "y", "1", "1.0"], ["false", "f", "no", "n", "0", "0.0"]];
+    spellings.into_iter().find(|words| words.iter().any(|word| word.eq_ignore_ascii_case(text))).map(|words| words[0])
+}
+
+fn structure(text: &str) -> Result<Cow<'static, str>, String> {
+    let is_json = text.starts_with(['[', '{']) && serde_json::from_str::<&RawValue>(text).is_ok();
+    if is_json { Ok(compact(text).into()) } else { Err("is not an array or an object in JSON".to_owned()) }
+}
+
+/// The bytes of `\x01ff`.
+fn postgres_bytes(cell: &Cell<'_>) -> Option<Vec<u8>> {
+    let digits = cell.text.strip_prefix("\\x").filter(|_| !cell.is_quoted)?;
+    let byte = |at: usize| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
+    (0..digits.len()).step_by(2).map(byte).collect()
+}

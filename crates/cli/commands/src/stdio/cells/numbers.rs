@@ -1,0 +1,122 @@
+//! Numbers as programs write them into cells. They keep their digits, and one with two meanings is an error.
+
+use super::Notation;
+
+const GROUP_SEPARATORS: [char; 7] = [',', '.', ' ', '\u{a0}', '\u{202f}', '\'', '’'];
+/// Spreadsheets show a longer integer rounded, as in 1.23457E+15, and save what they show.
+const MAX_SPREADSHEET_DIGITS: usize = 11;
+/// R and pandas write `1e+05`. Up to so many digits, a double has them all.
+const MAX_DOUBLE_DIGITS: usize = 15;
+
+pub(super) struct Number<'a> {
+    is_negative: bool,
+    /// The digits before the decimal mark, without leading zeros.
+    whole: std::borrow::Cow<'a, str>,
+    fraction: &'a str,
+    exponent: i32,
+    /// The exponent as it was written, with its letter.
+    suffix: &'a str,
+}
+
+impl<'a> Number<'a> {
+    /// The error continues a sentence about the cell.
+    pub(super) fn parse(text: &'a str, notation: &Notation) -> Result<Number<'a>, String> {
+        let invalid = || {
+            let has_other_marks = text.contains(',') || text.matches('.').count() > 1;
+            let may_have_comma = has_other_marks && !notation.decimal_comma && !notation.decimal_point;
+            let advice = if may_have_comma { "; for a decimal comma, add --decimal-comma" } else { "" };
+            let mark = if notation.decimal_comma { " with a decimal comma" } else { "" };
+            format!("is not a number{mark}{advice}")
+        };
+        let unsigned = text.strip_prefix(['-', '+', '−']).unwrap_or(text);
+        let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
+        let (whole, fraction) =
+            mantissa.split_once(if notation.decimal_comma { ',' } else { '.' }).unwrap_or((mantissa, ""));
+        if !is_digits(fraction) || (whole.is_empty() && fraction.is_empty()) {
+            return Err(invalid());
+        }
+
+        let is_declared = notation.decimal_comma || notation.decimal_point;
+        let marks: &[char] = if notation.has_semicolons { &[',', '.'] } else { &[','] };
+        if !is_declared
+            && mantissa.split_once(marks).is_some_and(|(first, last)| starts_groups(first) && is_group(last))
+        {
+            return Err(
+                "is ambiguous, because its mark may separate thousands; add --decimal-comma or --decimal-point"
+                    .to_owned(),
+            );
+        }
+        let whole = match is_digits(whole) {
+            true => whole.trim_start_matches('0').into(),
+            false => without_groups(whole).ok_or_else(invalid)?.into(),
+        };
+        Ok(Number {
+            is_negative: text.starts_with(['-', '−']),
+            whole,
+            fraction,
+            exponent: exponent.parse().map_err(|_| invalid())?,
+            suffix: &unsigned[mantissa.len()..],
+        })
+    }
+
+    pub(super) fn to_json(&self) -> String {
+        let sign = if self.is_negative { "-" } else { "" };
+        let whole = if self.whole.is_empty() { "0" } else { &self.whole };
+        let point = if self.fraction.is_empty() { "" } else { "." };
+        [sign, whole, point, self.fraction, self.suffix].concat()
+    }
+
+    pub(super) fn to_integer(&self) -> Result<i128, String> {
+        const TOO_LARGE: &str = "is too large for an integer";
+        let fraction = self.fraction.trim_end_matches('0');
+        let mut digits = self.whole.bytes().chain(fraction.bytes());
+        let unscaled = digits.try_fold(0_i128, |sum, digit| sum.checked_mul(10)?.checked_add((digit - b'0').into()));
+        let unscaled = unscaled.ok_or(TOO_LARGE)?;
+        let zeros = self.exponent.saturating_sub(fraction.len() as i32);
+        let factor = 10_i128.checked_pow(zeros.unsigned_abs());
+        let integer = match factor {
+            _ if zeros >= 0 => factor.and_then(|factor| unscaled.checked_mul(factor)).ok_or(TOO_LARGE)?,
+            Some(factor) if unscaled % factor == 0 => unscaled / factor,
+            _ => return Err("is not an integer".to_owned()),
+        };
+
+        let has_unwritten_digits = self.exponent > self.fraction.len() as i32;
+        let max_digits = if self.suffix.starts_with('E') { MAX_SPREADSHEET_DIGITS } else { MAX_DOUBLE_DIGITS };
+        if has_unwritten_digits && integer.to_string().len() > max_digits {
+            return Err("may have lost its last digits; save the column as text, or with all digits".to_owned());
+        }
+        Ok(if self.is_negative { -integer } else { integer })
+    }
+}
+
+/// The name that the encoders have for an infinity or a NaN.
+pub(super) fn non_finite(text: &str) -> Option<&str> {
+    let magnitude = text.strip_prefix(['-', '+']).unwrap_or(text);
+    if ["inf", "infinity"].iter().any(|word| word.eq_ignore_ascii_case(magnitude)) {
+        Some(if text.starts_with('-') { "-Infinity" } else { "Infinity" })
+    } else if text.eq_ignore_ascii_case("nan") {
+        Some("NaN")
+    } else {
+        // `consume` prints an unusual NaN with its bits.
+        text.starts_with("NaN:").then_some(text)
+    }
+}
+
+fn is_digits(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+fn is_group(text: &str) -> bool {
+    text.len() == 3 && is_digits(text)
+}
+
+fn starts_groups(text: &str) -> bool {
+    (1..=3).contains(&text.len()) && is_digits(text) && !text.starts_with('0')
+}
+
+/// The digits of `1,234,567`.
+fn without_groups(whole: &str) -> Option<String> {
+    let separator = whole.chars().find(|it| GROUP_SEPARATORS.contains(it))?;
+    let (first, rest) = whole.split_once(separator)?;
+    (starts_groups(first) && rest.split(separator).all(is_group)).then(|| whole.replace(separator, ""))
+}

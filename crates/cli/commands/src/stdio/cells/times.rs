@@ -1,0 +1,157 @@
+//! Dates and times in cells, and the numbers that cannot be meant as one.
+
+use selection::WrittenTime;
+
+use super::numbers::Number;
+use super::{Notation, Notes};
+
+pub(in crate::stdio) const MILLISECOND: i128 = 1_000_000;
+const DAY: i128 = 86_400_000 * MILLISECOND;
+/// The milliseconds from 1970 to 1973 and to 2200. Today's time in a neighbouring unit is outside.
+const PLAUSIBLE_MS: std::ops::Range<i128> = 100_000_000_000..7_258_118_400_000;
+/// The days from 1970 to the year 10000.
+const MAX_DAYS: i128 = 2_932_897;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum TimeKind {
+    Date,
+    Clock,
+    Instant,
+    Local,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TimeType {
+    kind: TimeKind,
+    /// In nanoseconds.
+    unit: i128,
+}
+
+/// Checks the value of `--date-format`.
+pub(super) fn format(text: &str) -> Result<String, String> {
+    let advice = "expected the notation of strptime, such as '%d.%m.%Y %H:%M:%S' for 31.01.2026 12:30:00";
+    if text.contains('%') { Ok(text.to_owned()) } else { Err(advice.to_owned()) }
+}
+
+/// The timestamp of a record. The error continues a sentence about the cell.
+pub(in crate::stdio) fn timestamp_ms(text: &str, notation: &Notation, notes: &mut Notes) -> Result<i64, String> {
+    let nanos = TimeType::new(TimeKind::Instant, MILLISECOND).read(text, notation, notes)?.nanos;
+    if nanos % MILLISECOND != 0 {
+        notes.add("the timestamp of a record keeps only milliseconds");
+    }
+    let milliseconds = i64::try_from(nanos / MILLISECOND).ok().filter(|_| nanos >= 0);
+    milliseconds.ok_or_else(|| "is before 1970, which the timestamp of a record cannot be".to_owned())
+}
+
+impl TimeType {
+    pub(in crate::stdio) const DATE: TimeType = TimeType { kind: TimeKind::Date, unit: DAY };
+
+    pub(in crate::stdio) fn new(kind: TimeKind, unit: i128) -> TimeType {
+        TimeType { kind, unit }
+    }
+
+    /// The text that the encoders read. The error continues a sentence about the cell.
+    pub(super) fn to_iso(self, text: &str, notation: &Notation, notes: &mut Notes) -> Result<String, String> {
+        let time = self.read(text, notation, notes)?;
+        self.check_precision(time)?;
+        let iso = time.to_iso().ok_or("is outside the years 0 to 9999")?;
+        let (date, clock) = iso.split_once('T').unwrap_or_default();
+        Ok(match self.kind {
+            TimeKind::Date => date.to_owned(),
+            TimeKind::Clock => clock.to_owned(),
+            TimeKind::Instant => iso + "Z",
+            TimeKind::Local => iso,
+        })
+    }
+
+    /// Why the encoder has rejected this text in JSON, if it is a time.
+    pub(in crate::stdio) fn explain(self, text: &str) -> Option<String> {
+        let time = self.parse(text, &[])?;
+        let lacks_zone = self.kind == TimeKind::Instant && !time.has_zone;
+        let of_zone = lacks_zone.then(|| "has no time zone; append Z for UTC, or an offset".to_owned());
+        self.check_precision(time).err().or(of_zone)
+    }
+
+    /// Why this number is probably not meant as a time of this type.
+    pub(in crate::stdio) fn doubt(self, number: i128) -> Option<String> {
+        let nanos = number.saturating_mul(self.unit);
+        let (is_plausible, origin) = match self.kind {
+            TimeKind::Date => (number.abs() < MAX_DAYS, "1970"),
+            TimeKind::Clock => ((0..DAY).contains(&nanos), "midnight"),
+            TimeKind::Instant | TimeKind::Local => (PLAUSIBLE_MS.contains(&(nanos / MILLISECOND).abs()), "1970"),
+        };
+        if is_plausible {
+            return None;
+        }
+        let meaning = match (WrittenTime { nanos, has_zone: false }).to_iso() {
+            _ if self.kind == TimeKind::Clock => "is outside the day".to_owned(),
+            Some(iso) => format!("is in the year {}", &iso[..4]),
+            None => "is outside the years 0 to 9999".to_owned(),
+        };
+        Some(format!("counts {} since {origin}, so it {meaning}", self.unit_name()))
+    }
+
+    fn parse(self, text: &str, formats: &[String]) -> Option<WrittenTime> {
+        match self.kind {
+            TimeKind::Clock => WrittenTime::parse_clock(text, formats),
+            _ => WrittenTime::parse(text, formats),
+        }
+    }
+
+    fn read(self, text: &str, notation: &Notation, notes: &mut Notes) -> Result<WrittenTime, String> {
+        // Without a format, a number is never a timestamp in writing, so the search through the formats is saved.
+        let is_count = matches!(self.kind, TimeKind::Instant | TimeKind::Local)
+            && notation.date_format.is_empty()
+            && text.bytes().all(|byte| byte.is_ascii_digit());
+        let parsed = if is_count { None } else { self.parse(text, &notation.date_format) };
+        let Some(time) = parsed else { return self.read_count(text, notation) };
+        match (self.kind, time.has_zone) {
+            (TimeKind::Instant, false) => notes.add("a time without a zone is read as UTC"),
+            (TimeKind::Date | TimeKind::Local, true) => {
+                return Err("has a time zone, which the field cannot hold".to_owned());
+            }
+            _ => {}
+        }
+        Ok(time)
+    }
+
+    /// A number for a date or a time of day could be in any unit, and spreadsheets count days from 1900.
+    fn read_count(self, text: &str, notation: &Notation) -> Result<WrittenTime, String> {
+        let number = Number::parse(text, notation).and_then(|number| number.to_integer());
+        let (example, format) = match (self.kind, number) {
+            (TimeKind::Instant | TimeKind::Local, Ok(number)) => {
+                return match self.doubt(number) {
+                    None => Ok(WrittenTime { nanos: number * self.unit, has_zone: true }),
+                    Some(doubt) => Err(format!("{doubt}; write it as a date, or for seconds add --date-format %s")),
+                };
+            }
+            (TimeKind::Date, _) => ("a date such as 2026-03-04", "%d/%m/%Y"),
+            (TimeKind::Clock, _) => ("a time such as 12:30:00", "%H.%M"),
+            _ => ("a timestamp such as 2026-03-04 12:30:00", "%d/%m/%Y %H:%M"),
+        };
+        Err(match notation.date_format.is_empty() {
+            true => format!("is not {example}; name its form, as in --date-format '{format}'"),
+            false => format!("is not {example}, and does not match --date-format"),
+        })
+    }
+
+    fn check_precision(self, time: WrittenTime) -> Result<(), String> {
+        match self.kind {
+            _ if time.nanos % self.unit == 0 => Ok(()),
+            TimeKind::Date => Err("has a time of day, which a date cannot hold".to_owned()),
+            _ => Err(format!(
+                "has more digits than the field's {}; round it, or give the field a finer unit",
+                self.unit_name()
+            )),
+        }
+    }
+
+    fn unit_name(self) -> &'static str {
+        match self.unit {
+            DAY => "days",
+            MILLISECOND => "milliseconds",
+            1 => "nanoseconds",
+            _ => "microseconds",
+        }
+    }
+}

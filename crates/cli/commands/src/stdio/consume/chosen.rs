@@ -1,0 +1,233 @@
+//! The fields of `--fields` as JSON or CSV, and the warnings of what such a line does not show as it is.
+
+use std::collections::BTreeSet;
+
+use selection::{Cell, Column, Fields, content, csv};
+use terminal::exit::Failure;
+use vltava_client::ConsumerRecord;
+
+use crate::stdio::json;
+
+/// More members than this are data, such as the keys of a map, and no columns.
+const MAX_MEMBERS: usize = 2_000;
+/// The number of records whose fields are suggested for one that no record has.
+const SAMPLED_RECORDS: u64 = 20;
+
+pub(super) struct Chosen {
+    typed: Vec<Column>,
+    /// For each typed column that is a spread, the names of its members.
+    members: Vec<Vec<String>>,
+    /// The typed columns with each spread replaced by its members.
+    columns: Vec<Column>,
+    /// The typed columns that no record has had yet.
+    unseen: Vec<Column>,
+    known_paths: BTreeSet<String>,
+    records: u64,
+    has_header: bool,
+    /// A file may be opened by a spreadsheet. It gets a byte-order mark, and apostrophes before formulas.
+    is_file: bool,
+    /// The kinds of warning that were printed, each with its column.
+    warned: BTreeSet<(&'static str, String)>,
+}
+
+impl Chosen {
+    pub(super) fn parse(text: &str) -> Result<Chosen, Failure> {
+        let typed = Column::list(text).map_err(|error| Failure::usage(error).about("--fields"))?;
+        if typed.is_empty() {
+            return Err(Failure::usage("--fields: expected fields such as key,value.total,header.source"));
+        }
+        let mut chosen = Chosen {
+            members: vec![Vec::new(); typed.len()],
+            columns: Vec::new(),
+            unseen: typed
+                .iter()
+                .filter(|column| !column.is_spread() && column.source() != "timestamp")
+                .cloned()
+                .collect(),
+            typed,
+            known_paths: BTreeSet::new(),
+            records: 0,
+            has_header: false,
+            is_file: terminal::output_is_file(),
+            warned: BTreeSet::new(),
+        };
+        chosen.expand();
+        Ok(chosen)
+    }
+
+    pub(super) fn reads(&self, part: usize) -> bool {
+        self.typed.iter().any(|column| column.reads(part))
+    }
+
+    pub(super) fn has_spread(&self) -> bool {
+        self.typed.iter().any(Column::is_spread)
+    }
+
+    /// Adds a column for each member that is new.
+    pub(super) fn learn(&mut self, record: &ConsumerRecord, fields: &Fields<'_>) -> Result<(), Failure> {
+        let mut has_grown = false;
+        for (column, known) in self.typed.iter().zip(&mut self.members).filter(|(column, _)| column.is_spread()) {
+            let names = fields.member_names(column).unwrap_or_default();
+            if names == *known {
+                continue;
+            }
+            for name in names {
+                if known.contains(&name) {
+                    continue;
+                }
+                if self.has_header || known.len() >= MAX_MEMBERS {
+                    let member = column.member(&name, true);
+                    return Err(Failure::new(terminal::visible(&format!(
+                        "offset {} of {} has {}, for which the CSV has no column left; list the fields instead of {}, or \
+                         omit --csv",
+                        record.offset,
+                        record.partition,
+                        member.name(),
+                        column.name()
+                    ))));
+                }
+                known.push(name);
+                has_grown = true;
+            }
+        }
+        if has_grown {
+            self.expand();
+        }
+        Ok(())
+    }
+
+    fn expand(&mut self) {
+        let mut taken: BTreeSet<&str> = self.typed.iter().map(Column::name).collect();
+        self.columns.clear();
+        for (column, members) in self.typed.iter().zip(&self.members) {
+            match column.is_spread() {
+                true => self.columns.extend(members.iter().map(|name| column.member(name, !taken.insert(name)))),
+                false => self.columns.push(column.clone()),
+            }
+        }
+    }
+
+    /// The first line of a CSV file, once.
+    pub(super) fn header(&mut self) -> String {
+        if std::mem::replace(&mut self.has_header, true) {
+            return String::new();
+        }
+        // A spreadsheet needs the mark, and a program behind a pipe would take it as part of the first name.
+        let mark = if self.is_file { csv::BYTE_ORDER_MARK } else { "" };
+        let quote =
+            |column: &Column| if self.is_file { csv::guarded(column.name()).0 } else { csv::quoted(column.name()) };
+        format!("{mark}{}\n", self.columns.iter().map(quote).collect::<Vec<_>>().join(","))
+    }
+
+    pub(super) fn json(&mut self, record: &ConsumerRecord, fields: &Fields<'_>) -> String {
+        let names =
+            |column: &Column| column.is_spread().then(|| fields.member_names(column)).flatten().unwrap_or_default();
+        let members: Vec<Vec<String>> = self.typed.iter().map(names).collect();
+        if members != self.members {
+            self.members = members;
+            self.expand();
+        }
+        self.observe(record, fields);
+        fields.json(&self.columns) + "\n"
+    }
+
+    /// A row, after the header if that is still missing. Only text has quotes, and null is empty.
+    pub(super) fn row(&mut self, record: &ConsumerRecord, fields: &Fields<'_>) -> Result<String, Failure> {
+        self.learn(record, fields)?;
+        self.observe(record, fields);
+        let mut row = self.header();
+        let columns = std::mem::take(&mut self.columns);
+        let cells: Vec<String> =
+            columns.iter().map(|column| self.cell(record, column, fields.typed_cell(column))).collect();
+        self.columns = columns;
+        // Readers skip an empty line.
+        row += &if cells == [""] { "\"\"".to_owned() } else { cells.join(",") };
+        Ok(row + "\n")
+    }
+
+    fn cell(&mut self, record: &ConsumerRecord, column: &Column, cell: Cell<'_>) -> String {
+        let is_whole = ["key", "value"].contains(&column.source());
+        let (written, text, is_changed) = match cell {
+            Cell::Missing | Cell::Null => return String::new(),
+            Cell::Binary(bytes) => return csv::quoted(&content::as_base64(bytes).to_string()),
+            // `produce` would decode it.
+            Cell::Text(text) if is_whole && json::base64_bytes(&text).is_some() => {
+                return csv::quoted(&content::as_base64(text.as_bytes()).to_string());
+            }
+            Cell::Literal(text) => (text.to_string(), text.clone(), csv::loses_digits(&text)),
+            Cell::Text(text) => match csv::guarded(&text) {
+                (cell, true) if self.is_file => {
+                    self.warn("formula", column, record, &|| {
+                        "has text that a spreadsheet would run as a formula, so it gets an apostrophe in front. \
+                         `produce --csv` removes that, and a pipe gets the exact text"
+                            .to_owned()
+                    });
+                    return cell;
+                }
+                (_, true) => {
+                    self.warn("formula", column, record, &|| {
+                        "has text that a spreadsheet would run as a formula. Only in a file does it get an apostrophe \
+                         in front"
+                            .to_owned()
+                    });
+                    return csv::quoted(&text);
+                }
+                (cell, false) => (cell, text.clone(), csv::is_changed_by_spreadsheets(&text)),
+            },
+        };
+        if is_changed && !terminal::is_displayed() {
+            self.warn("changed", column, record, &|| {
+                let text = config::text::excerpt(&*text);
+                format!("has values such as '{text}', which a spreadsheet changes unless it imports the column as text")
+            });
+        }
+        written
+    }
+
+    /// Notes which fields a record has, and warns of what its line leaves out or hides.
+    fn observe(&mut self, record: &ConsumerRecord, fields: &Fields<'_>) {
+        self.records += 1;
+        self.unseen.retain(|column| fields.typed_cell(column) == Cell::Missing);
+        if !self.unseen.is_empty() && self.records <= SAMPLED_RECORDS {
+            self.known_paths.extend(fields.paths());
+        }
+
+        let typed = std::mem::take(&mut self.typed);
+        for column in &typed {
+            let source = column.source().trim_end_matches(".*");
+            let is_bytes = ["key", "value"].contains(&source) || source.starts_with("header");
+            if column.is_spread() && is_bytes && fields.member_names(column).is_none() {
+                self.warn("spread", column, record, &|| {
+                    format!("shows nothing of a tombstone or of what is no JSON object; the field `{source}` shows it")
+                });
+            } else if is_bytes && matches!(fields.typed_cell(column), Cell::Binary(bytes) if is_integer(bytes)) {
+                self.warn("integer", column, record, &|| {
+                    format!("may hold binary integers; the field 'integer({source})' prints them as numbers")
+                });
+            }
+        }
+        self.typed = typed;
+    }
+
+    fn warn(&mut self, kind: &'static str, column: &Column, record: &ConsumerRecord, message: &dyn Fn() -> String) {
+        if self.warned.insert((kind, column.name().to_owned())) {
+            let place = format!("first at offset {} of {}", record.offset, record.partition);
+            terminal::warn(&terminal::visible(&format!("{} {} ({place})", column.name(), message())));
+        }
+    }
+
+    /// Warns of the fields that no record had.
+    pub(super) fn finish(&self) {
+        for column in self.unseen.iter().filter(|_| self.records > 0) {
+            let name = column.source();
+            let nearest = config::nearest_of(self.known_paths.iter().map(String::as_str), name);
+            let guess = nearest.map(|path| format!("; did you mean {path}?")).unwrap_or_default();
+            terminal::warn(&terminal::visible(&format!("no printed record has {name}{guess}")));
+        }
+    }
+}
+
+/// Whether the bytes look like those of Kafka's integer serializers. Text in another encoding does not start like this.
+pub(super) fn is_integer(bytes: &[u8]) -> bool {
+    content::binary_integer(bytes).is_some() && !(b' '..0xff).contains(&bytes[0])
+}
