@@ -138,7 +138,9 @@ class ConsoleTest(BrowserTest):
     def test_3_records_fold_and_have_columns_and_local_times(self) -> None:
         self.open("records/orders")
         form, table, value = (self.page.locator(it).first.bounding_box() for it in (".selection", "table", "td.value"))
-        self.assertLess(form["height"], 40)
+        # Two rows: the search, and the filter with the exports.
+        self.assertLess(form["height"], 80)
+        expect(self.page.get_by_label("Filter expression")).to_be_visible()
         self.assertGreater(value["width"], table["width"] / 2)
         self.save("orders")
         expect(self.page.locator(".preview .member").first).to_have_text('"id"')
