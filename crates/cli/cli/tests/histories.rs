@@ -116,7 +116,8 @@ async fn all_clients_see_no_anomaly_under_kills_pauses_and_cut_connections() {
         testkit::skipped("librdkafka is not installed: run `interop/run --prepare histories`");
         return;
     };
-    survive_on(None, "replicated-or-synced", 30, Duration::from_secs(10), Some(&python)).await;
+    // On a busy machine, ten seconds can pass before the first transaction is aborted.
+    survive_on(None, "replicated-or-synced", 30, Duration::from_secs(25), Some(&python)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
