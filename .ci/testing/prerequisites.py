@@ -12,7 +12,7 @@ from pathlib import Path
 from options import ROOT, TARGET
 from processes import Command
 
-FIRST_BUILD_GIGABYTES = 8
+FIRST_BUILD_GIGABYTES = 4
 # A compiler without the C library's headers, or without a linker, would fail minutes later.
 C_PROGRAM = '#include <stdio.h>\nint main(void) { return puts(""); }\n'
 
@@ -36,4 +36,4 @@ def problems(scratch: Path) -> Iterator[str]:
     folder = target if target.exists() else ROOT
     gigabytes = shutil.disk_usage(folder).free / 1e9
     if gigabytes < FIRST_BUILD_GIGABYTES and not (target / "debug").exists():
-        yield f"the first run needs {FIRST_BUILD_GIGABYTES} GB of disk space, and {folder} has {gigabytes:.1f} GB free"
+        yield f"the first run needs about {FIRST_BUILD_GIGABYTES} GB, and {folder} has {gigabytes:.1f} GB free"
