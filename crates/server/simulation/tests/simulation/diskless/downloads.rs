@@ -10,7 +10,8 @@ use super::replication::diskless;
 use crate::scenarios::{A, B, C, WAIT_MS};
 use crate::world::World;
 
-/// Each gets a WAL object of its own.
+/// The records in an upload interval. A gap of this size does not look like a flipped bit.
+const REPEATS: usize = 3;
 const VALUES: [&str; 6] = ["first", "second", "third", "fourth", "fifth", "sixth"];
 
 /// Several WAL objects are uploaded during one GET, so the next download has all of them.
@@ -18,11 +19,11 @@ fn slow_gets() -> Faults {
     Faults { get_delay: Duration::from_millis(1_200), ..Faults::latency() }
 }
 
-/// Sends one value in each upload interval, calls `meanwhile`, and waits for the acknowledgements.
+/// Repeats one value in each upload interval, calls `meanwhile`, and waits for the acknowledgements.
 fn write_objects(world: &mut World, values: &[&str], meanwhile: impl FnOnce(&World)) {
     let mut responses = Vec::new();
     for value in values {
-        responses.push(world.begin(world.send(A, value)));
+        responses.extend((0..REPEATS).map(|_| world.begin(world.send(A, value))));
         world.run_for(260);
     }
     meanwhile(world);
@@ -34,7 +35,7 @@ fn write_objects(world: &mut World, values: &[&str], meanwhile: impl FnOnce(&Wor
 #[test]
 fn acknowledged_records_outlive_their_leader_after_a_download_has_failed_halfway() {
     // The followers download several objects together, of which one is missing.
-    for failing in 3..VALUES.len() {
+    for failing in 2..VALUES.len() {
         let mut world = diskless(DISKLESS);
         world.write(A, VALUES[1]);
         world.run_for(500);
@@ -54,6 +55,8 @@ fn acknowledged_records_outlive_their_leader_after_a_download_has_failed_halfway
         world.wait_for("the records are not committed again", WAIT_MS, |world| {
             world.replica(B).is_some_and(|it| it.high_watermark() == it.log_end())
         });
-        assert_eq!(world.values(), VALUES);
+        let repeated = VALUES[2..].iter().flat_map(|value| [*value; REPEATS]);
+        let expected: Vec<_> = VALUES[..2].iter().copied().chain(repeated).collect();
+        assert_eq!(world.values(), expected);
     }
 }
