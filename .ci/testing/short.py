@@ -13,7 +13,7 @@ from steps import Run, Step, suites
 ENVIRONMENT = {"INTEROP_CACHE": str(TARGET / "interop"), "PIP_NO_CACHE_DIR": "true", "PYTHONDONTWRITEBYTECODE": "true"}
 TIMES = TARGET / "test-times.txt"
 WHAT_ALL_ADDS = """\
-This was the short run. `./test --all` takes about four times as long, and installs two dozen programs. It adds:
+This was the short run. `./test --all` takes over an hour on two cores, and installs two dozen programs. It adds:
   the other Rust tests: Connect, Streams, the services, the client, hostile input, full disks and network partitions
   the clients in Java, Go and JavaScript, clusters with Apache Kafka, and real databases and object stores
   the Python package, the Helm chart, the operator, the manual and the linters"""
@@ -41,6 +41,11 @@ def selected_tests(run: Run) -> list[isolated.Test]:
     tests = [isolated.Test(rust.packages()[binary.package], name, binary.file, binary.package)
              for binary in run.test_binaries for name in isolated.names(binary.file)]
     positions = {test: found for test in tests if (found := short_tests.position(test.package, test.name))}
+    # A test that was moved or ignored must not leave the run silently.
+    for package, prefixes in short_tests.RUST.items():
+        for prefix in prefixes:
+            if not any(it.package == package and it.name.startswith(prefix) for it in positions):
+                raise LookupError(f"short_tests.py names `{prefix}`, but no test of {package} starts with that")
     return sorted(positions, key=positions.__getitem__)
 
 

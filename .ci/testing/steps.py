@@ -288,7 +288,7 @@ STEPS = (
     Step("examples", "released examples compile unchanged", examples, ("client", "streams")),
     Step("unit", "the Rust tests", unit, needs_build=True),
     Step("connectors", "the Rust tests that share database servers", connectors, ("connect",), needs_build=True,
-         overlaps_linters=True, lane="clients", part_of="unit"),
+         overlaps_linters=True, part_of="unit"),
     Step("python", "the Python wheel in a new virtual environment", python_package, ("streams",), needs_build=True,
          overlaps_linters=True, lane="clients"),
     # These three install Helm into the same folder, so they share a lane.
@@ -307,8 +307,7 @@ STEPS = (
     Step("lint", "cargo clippy, warnings are errors", lint),
     Step("features", "the builds with the default features and with none", features, ("cli",)),
     Step("scripts", "ruff, mypy, shellcheck and the tests of ./test", scripts, SUITE_AREAS),
-    Step("peer", "the client's tests again, against Apache Kafka", peer, ("client",), When.LONG, needs_build=True,
-         is_slow=True),
+    Step("peer", "Vltava's client against Apache Kafka", peer, ("client",), needs_build=True, is_slow=True),
     Step("threads", "the server tests with 32 worker threads", threads, SERVER, When.LONG, needs_build=True),
     Step("quick", "the first command's build: its budget of generated code, and real clients", quick, when=When.LONG),
     Step("release", "cargo build --release", release, ("cli",), When.LONG),

@@ -58,9 +58,9 @@ class Lanes(unittest.TestCase):
     def test_whole_run_has_each_default_step_once(self):
         steps = [step for step in STEPS if step.is_selected(Options(all=True, install=True))]
         self.assertEqual([" ".join(step.name for step in stage) for stage in stages(steps)], [
-            "tools", "format", "manual", "build", "examples", "unit",
-            "connectors python chart operations operator cluster",
-            "interop", "lint", "features", "scripts", "dependencies",
+            "tools", "format", "manual", "build", "examples", "unit", "connectors",
+            "python chart operations operator cluster",
+            "interop", "lint", "features", "scripts", "peer", "dependencies",
         ])
 
     def test_unit_selects_the_connectors_too(self):
