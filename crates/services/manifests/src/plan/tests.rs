@@ -211,7 +211,7 @@ fn with_password(password: &str) -> Document {
     user
 }
 
-/// The rule: without a flag, no adoption makes a limit that somebody has set lower than it was.
+/// The rule: without a flag, no adoption makes a limit that a user has set lower than it was.
 #[test]
 fn adoption_never_lowers_an_override() {
     let limits = [None, Some(5), Some(10), Some(20)];
@@ -273,7 +273,7 @@ fn input_without_users_removes_none_unless_that_is_allowed() {
     assert!(!is_rejected(as_shop(vec![document(Kind::User, json!({}))])));
 }
 
-/// The rule: after a whole run the user has the document's password, unless somebody has deleted that very one. The
+/// The rule: after a whole run the user has the document's password, unless that password was deleted by hand. The
 /// run after it sets nothing. Runs are also killed between their phases, and passwords are set by hand.
 #[test]
 fn password_is_set_exactly_when_it_may_differ() {

@@ -161,7 +161,7 @@ fn set_keys(step: &mut Step, desired: &Topic, state: &TopicState) {
         // An inherited value is shown only if the change is marked.
         let shown = old.filter(|old| old.is_override || risk.is_some()).map(|old| old.value.as_str());
         step.add_value(key, shown, Some(value), risk);
-        // A topic that a client has created with the defaults loses nothing that somebody has chosen.
+        // A topic that a client has created with the defaults loses nothing that a user has chosen.
         if let Some((old, risk)) = old.filter(|old| old.is_override).zip(risk) {
             step.losses.push(format!("change `{key}: {}` to {value}, which {risk}", old.value));
         }

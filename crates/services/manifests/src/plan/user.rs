@@ -110,7 +110,7 @@ fn compare_credentials(step: &mut Step, desired: &User, state: &UserState, add_o
     }
 }
 
-/// Leaves a password alone that the owner has set already, and rejects one that somebody has deleted since.
+/// Leaves a password alone that the owner has set already, and rejects one that was deleted by hand since.
 fn compare_fingerprint(step: &mut Step, id: &ObjectId, state: &UserState, request: &Request, snapshot: &Snapshot) {
     let Some(text) = step.change.user.password.as_ref().and_then(|(password, _)| password.text.clone()) else { return };
     if let Some(recorded) = fingerprint::recorded(&text, id, snapshot) {
