@@ -1,18 +1,42 @@
 //! Which tables and columns are captured, which columns form the key, and which are masked.
 
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
+
 use aws_lc_rs::digest;
 use connect_api::{Config, ConfigError, Pattern, Result, Schema, Type, Value, Warnings};
 use connector_support::hex::hex;
 
 const MAX_MASK_CHARS: usize = 1 << 20;
+const MAX_LOGGED_TABLES: usize = 1024;
 
-/// Whether pt-online-schema-change, gh-ost, Spirit or LHM gives a table this name. Applications use a leading `_` too.
-pub(crate) fn is_shadow(table: &str) -> bool {
-    let mut words = table.split('_');
-    match words.next() {
-        Some("") => words.skip(1).any(|word| ["new", "old", "gho", "del"].contains(&word)),
-        first => matches!(first, Some("lhmn" | "lhma")),
+/// Whether a tool fills a table with this name while it rebuilds another one. Applications use a leading `_` too.
+pub(crate) fn is_work_table(schema: &str, table: &str) -> bool {
+    let (first, rest) = table.split_once('_').unwrap_or_default();
+    match first {
+        // pg_repack.
+        "table" | "log" => schema == "repack" && rest.parse::<u32>().is_ok(),
+        // LHM and pg-osc.
+        "lhmn" | "lhma" | "pgosc" => true,
+        // pt-online-schema-change, gh-ost, Spirit and Vitess.
+        "" => {
+            rest.split('_').skip(1).any(|word| ["new", "old", "gho", "ghc", "del", "chkpnt", "vrepl"].contains(&word))
+        }
+        _ => false,
     }
+}
+
+/// A pattern without the escapes of its dots.
+fn unescaped(pattern: &str) -> String {
+    pattern.replace(r"\.", ".").replace("[.]", ".")
+}
+
+/// The part of a pattern for `SCHEMA.TABLE.COLUMN` that matches the column, unless it matches every one.
+fn column_part(pattern: &str) -> Option<Pattern> {
+    let text = unescaped(pattern);
+    let (dot, _) = text.rmatch_indices('.').find(|(dot, _)| !text[dot + 1..].starts_with(['*', '+', '?', '{']))?;
+    let part = Pattern::new(&format!("(?i){}", &text[dot + 1..])).ok()?;
+    (part.matches("?") == Ok(false)).then_some(part)
 }
 
 /// Patterns that match whole names and ignore case.
@@ -86,6 +110,10 @@ pub(crate) struct Selection {
     /// For each column of `message.key.columns`, the patterns of its table and of itself.
     keys: Vec<(Patterns, Patterns)>,
     masks: Vec<(Patterns, Mask)>,
+    /// The patterns of the excluded and masked columns, each with its [`column_part`].
+    protected: Vec<(String, Pattern)>,
+    /// The work tables that the log has named.
+    skipped: Mutex<BTreeSet<String>>,
 }
 
 impl Selection {
@@ -97,12 +125,17 @@ impl Selection {
                 masks.push((Patterns::of(config, key)?, mask));
             }
         }
+        let columns = Filter::new(config, "column")?;
+        let masked = masks.iter().filter(|(_, mask)| !matches!(mask, Mask::Truncate(_))).flat_map(|(it, _)| &it.0);
+        let protected = columns.exclude.0.iter().chain(masked);
         Ok(Selection {
+            protected: protected.filter_map(|(text, _)| Some((text.clone(), column_part(text)?))).collect(),
+            skipped: Mutex::default(),
             schemas: Filter::new(config, namespace)?,
             // PostGIS installs this table in the user's schema.
             builtin: (namespace == "schema").then_some("spatial_ref_sys"),
             tables: Filter::new(config, "table")?,
-            columns: Filter::new(config, "column")?,
+            columns,
             messages: Filter::new(config, "message.prefix")?,
             snapshots: Patterns::of(config, "snapshot.include.collection.list")?,
             full_identities: identity_patterns(config)?,
@@ -111,9 +144,29 @@ impl Selection {
         })
     }
 
+    /// A work table has the excluded and masked values of its original, so no wildcard captures it.
     pub(crate) fn captures(&self, schema: &str, table: &str) -> Result<bool> {
-        let is_builtin = self.builtin == Some(table);
-        Ok(!is_builtin && self.schemas.allows(schema)? && self.tables.allows(&format!("{schema}.{table}"))?)
+        let id = format!("{schema}.{table}");
+        if self.builtin == Some(table) || !self.schemas.allows(schema)? || !self.tables.allows(&id)? {
+            return Ok(false);
+        } else if !is_work_table(schema, table) || self.names(&id) {
+            return Ok(true);
+        }
+
+        let mut skipped = self.skipped.lock().unwrap_or_else(PoisonError::into_inner);
+        if skipped.len() < MAX_LOGGED_TABLES && skipped.insert(id.clone()) {
+            tracing::info!(table = id, "skipping a tool's work table; to capture it, name it in `table.include.list`");
+        }
+        Ok(false)
+    }
+
+    /// Whether `table.include.list` has this very name.
+    fn names(&self, table: &str) -> bool {
+        self.tables
+            .include
+            .0
+            .iter()
+            .any(|(text, _)| unescaped(text).trim_matches(['^', '$']).eq_ignore_ascii_case(table))
     }
 
     pub(crate) fn snapshots(&self, table: &str) -> Result<bool> {
@@ -147,8 +200,8 @@ impl Selection {
 
     /// The `SCHEMA.TABLE.COLUMN` whose lists and masks apply to a column.
     ///
-    /// Online schema changes copy `users` to a table such as `_users_new`, which gets the rules of `users`. Another table
-    /// that looks like a copy, such as `users_backup`, keeps its own rules and gets a warning.
+    /// A work table such as `_users_new` gets the rules of `users`. Any other table keeps its own rules, and gets a warning
+    /// if it looks like a copy: by its name, such as `users_backup`, or by that of the column.
     pub(crate) fn rule_name(&self, schema: &str, table: &str, column: &str, warnings: &Warnings) -> Result<String> {
         let own = format!("{schema}.{table}.{column}");
         let is_hidden =
@@ -159,20 +212,23 @@ impl Selection {
         {
             return Ok(own);
         }
+
         let words = Vec::from_iter(table.split('_'));
-        for original in (1..words.len()).rev().flat_map(|count| words.windows(count)) {
-            let name = format!("{schema}.{}.{column}", original.join("_"));
-            if !is_hidden(&name)? {
-                continue;
-            } else if is_shadow(table) {
-                return Ok(name);
+        let originals = (1..words.len()).rev().flat_map(|count| words.windows(count));
+        let mut names = originals.map(|original| format!("{schema}.{}.{column}", original.join("_")));
+        let hidden = match names.find(|name| is_hidden(name) != Ok(false)) {
+            Some(name) if is_work_table(schema, table) => return Ok(name),
+            None if !self.names(&format!("{schema}.{table}")) => {
+                self.protected.iter().find(|(_, part)| part.matches(column) != Ok(false)).map(|(text, _)| text.clone())
             }
+            found => found,
+        };
+        if let Some(name) = hidden {
             let message = format_args!(
-                "this column is captured as it is, although {name} is excluded or masked; if the table is a copy, add the \
-                 column to the same key"
+                "this column is captured as it is, although {name} is excluded or masked; if it has the same data, add it \
+                 to the same key"
             );
             warnings.warn(&format!("{own} (exposed)"), message);
-            break;
         }
         Ok(own)
     }

@@ -20,7 +20,7 @@ use super::table::Table;
 use super::table_map::{self, TableMap};
 use super::{history, schema_changes, signals};
 use crate::debezium::envelopes::SKIPPED_TRUNCATE;
-use crate::debezium::selection::is_shadow;
+use crate::debezium::selection::is_work_table;
 use crate::incremental::{Cause, Effect};
 
 const PARTIAL_UPDATE_ROWS: u8 = 39;
@@ -372,7 +372,7 @@ impl<'a> Changes<'a> {
 
         if ddl.renames {
             for (from, to) in ddl.names.iter().zip(&ddl.names[1..]).step_by(2) {
-                let has_copies = settings.captures(to)? && !is_shadow(&to.table);
+                let has_copies = settings.captures(to)? && !is_work_table(&to.database, &to.table);
                 columns.rename_table(from, to, has_copies, time_us);
             }
         }

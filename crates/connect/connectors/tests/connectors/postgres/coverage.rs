@@ -40,12 +40,29 @@ async fn table_that_had_rows_before_it_was_published_is_reported() {
 }
 
 #[tokio::test]
-async fn shadow_table_has_the_exclusions_of_its_original() {
+async fn work_tables_are_skipped_and_other_tables_with_a_protected_name_get_a_warning() {
+    let own = [("column.exclude.list", r"public\.a\.(ssn|pin_.*)"), ("column.mask.with.4.chars", "public[.]b[.].*")];
+    let Some(mut fixture) = Fixture::new(TABLES, &own).await else { return };
+    fixture.start().await.unwrap();
+    fixture.take(2).await;
+    fixture.db.execute("CREATE SCHEMA repack").await;
+    for table in ["repack.table_16400", "repack.log_16400", "_a_gho", "__a_new", "pgosc_st_a_1f", "export"] {
+        fixture.db.execute(&format!("CREATE TABLE {table} AS TABLE a")).await;
+    }
+    let records = fixture.drain().await;
+    assert_eq!(Vec::from_iter(records.iter().map(|record| &*record.topic)), ["p.public.export"]);
+    let exposed = warnings(&fixture).into_iter().filter(|key| key.ends_with("(exposed)"));
+    assert_eq!(Vec::from_iter(exposed), ["public.export.ssn (exposed)"]);
+}
+
+#[tokio::test]
+async fn named_work_table_has_the_exclusions_of_its_original() {
     let sql = format!(
         "{TABLES}; CREATE TABLE _a_new AS TABLE a; CREATE TABLE a_backup AS TABLE a; CREATE TABLE 订单 AS TABLE b"
     );
     let own = [
         ("column.exclude.list", "public.a.ssn"),
+        ("table.include.list", r"public\._a_new,public.*"),
         ("snapshot.mode", "initial_only"),
         ("topic.naming.strategy", "io.debezium.schema.SchemaUnicodeTopicNamingStrategy"),
     ];
