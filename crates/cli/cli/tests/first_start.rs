@@ -9,6 +9,7 @@ mod directories;
 mod fixture;
 mod local;
 mod manifests;
+mod operator;
 mod proxy;
 mod registry;
 mod samples;
