@@ -176,7 +176,9 @@ impl Mirrors {
         let (ends, mut excess): (Vec<Offset>, i64) = ((0..count).map(common_end).collect(), 0);
         for (number, end) in (0..).zip(&ends) {
             let leader = status.leaders.get(&(update.name.clone(), number));
-            let leader = leader.ok_or_else(|| format!("partition {number} has no leader here"))?;
+            let leader = leader.ok_or_else(|| {
+                format!("partition {number} has no leader here: run the command again when it has one")
+            })?;
             // Its commit would succeed without its records.
             if origin.is_some() && leader.last_stable_offset < leader.high_watermark {
                 return Err(format!(
