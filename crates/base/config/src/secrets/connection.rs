@@ -1,17 +1,19 @@
 //! The secrets in a URL or a connection string.
 //!
-//! The parts that are understood are shown: the scheme, the user's name, the address, the path, and parameters whose
-//! names and values are not those of secrets. Text that may belong to a password counts as part of it.
+//! The parts that are understood are shown: the scheme, the user's name, the address, a plain path, and parameters
+//! whose names and values are not those of secrets. Text that may belong to a password counts as part of it.
 
 use std::ops::Range;
 use std::sync::LazyLock;
 
 use regex::Regex;
 
-use super::{MASK, after_secret_name, is_placeholder, is_secret_name, split};
+use super::{MASK, after_secret_name, is_placeholder, is_secret_name, path, split};
 
-/// Names that stand for a secret in a URL's query, although they do not as the ending of a key.
-const SECRET_PARAMETERS: [&str; 9] = ["auth", "code", "jwt", "key", "pass", "pw", "sas", "sig", "signature"];
+/// Names that stand for a secret among an address's parameters, although they do not as the ending of a key.
+const SECRET_PARAMETERS: [&str; 8] = ["auth", "code", "jwt", "key", "pass", "pw", "sas", "sig"];
+/// The same for any part of a name, as in MySQL's `password2`.
+const SECRET_PARTS: [&str; 6] = ["credential", "passphrase", "passw", "pwd", "secret", "signature"];
 /// From this length on, a word of letters and digits counts as a token.
 const MIN_TOKEN_LENGTH: usize = 20;
 
@@ -42,7 +44,8 @@ pub(super) fn secrets(key: &str, value: &str) -> Vec<Range<usize>> {
     if is_address && !is_property_list {
         found.extend(other_login(value));
     }
-    found.extend(parameters(value));
+    found.extend(path::secrets(key, value));
+    found.extend(parameters(value, is_address || value.contains("://")));
     // A mask stays a secret, although the text that has shown it to be one is gone.
     found.extend(value.match_indices(MASK).map(|(start, _)| start..start + MASK.len()));
     found
@@ -79,27 +82,34 @@ fn other_login(value: &str) -> Option<Range<usize>> {
 }
 
 /// The secret values of properties and of a query's parameters.
-fn parameters(value: &str) -> Vec<Range<usize>> {
+fn parameters(value: &str, is_address: bool) -> Vec<Range<usize>> {
     // Only `;` ends a property before the query, and only `&` ends a parameter in it.
     let query = value.find('?').unwrap_or(value.len());
     let mut found = Vec::new();
     for (start, property) in split(value, &[';']) {
-        let secret = after_secret_name(property, '=').map(|offset| start + offset).filter(|secret| *secret <= query);
+        let is_parameter = is_address && PROPERTY.is_match(property);
+        let offset = if is_parameter { secret_in_parameter(property) } else { after_secret_name(property, '=') };
+        let secret = offset.map(|offset| start + offset).filter(|secret| *secret <= query);
         found.extend(secret.map(|secret| secret..end_of_secret(value, secret, ';')));
     }
     for (start, parameter) in split(&value[query..], &['&']) {
-        let secret = secret_in_query(parameter).map(|offset| query + start + offset);
+        let secret = secret_in_parameter(parameter).map(|offset| query + start + offset);
         found.extend(secret.map(|secret| secret..end_of_secret(value, secret, '&')));
     }
     found
 }
 
-/// Where the secret starts in one parameter of a query.
-fn secret_in_query(parameter: &str) -> Option<usize> {
+/// Where the secret starts in one parameter of an address.
+fn secret_in_parameter(parameter: &str) -> Option<usize> {
     let named = parameter.trim_start_matches('?');
     let (name, text) = named.split_once('=').unwrap_or(("", named));
-    let is_secret = SECRET_PARAMETERS.iter().any(|it| it.eq_ignore_ascii_case(name)) || is_token(text);
-    if is_secret { Some(parameter.len() - text.len()) } else { after_secret_name(parameter, '=') }
+    let name = name.trim().to_ascii_lowercase();
+    let has_secret_name = SECRET_PARAMETERS.contains(&name.as_str()) || SECRET_PARTS.iter().any(|it| name.contains(it));
+    if has_secret_name || is_token(text) {
+        Some(parameter.len() - text.len())
+    } else {
+        after_secret_name(parameter, '=')
+    }
 }
 
 /// Whether the text looks generated. The name of a file does not.

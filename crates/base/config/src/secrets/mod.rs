@@ -5,6 +5,7 @@
 //! placeholder is none.
 
 mod connection;
+mod path;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -165,6 +166,27 @@ mod tests {
             ("url", "https://<token>@host/x"),
             ("url", "https://host/x?pretty&sig=<a&b>&sv=2024-01-01"),
             ("url", "https://host/x?appid=<0123456789abcdef0123>&ca=/tmp/0123456789abcdef0123"),
+            ("url", "https://hooks.example/services/<T000/B000/xoxbXXXX>?pretty"),
+            ("url", "https://api.example/<bot123:AAE-x/sendMessage>"),
+            ("url", "https://host/ping/<eb095278-f28d-448d-87fb-7b75c171a6aa>"),
+            ("url", "https://host/api/webhooks/<plain/words>"),
+            ("url", "https://host/v1/token/<plain>"),
+            ("url", "https://host/<a#s3cret>"),
+            ("url", "https://host#<s3cret>"),
+            ("url", "https://me:<p>@host/in/<s3cret,ü>"),
+            ("url", "rtmp://host/live/<x7Kq>"),
+            ("urls", "https://a/v2,https://b:1/v2/<s3cret>"),
+            ("url", "https://host/v2.0/.well-known/sendMessage/${topic}-${file:/a/B2:c}/_doc/7/"),
+            ("url", "https://host/oauth2/token"),
+            ("url", "https://me:${file:/run/A:b}@host/bot${env:TOKEN}/send"),
+            ("url", "jdbc:sqlserver://db/SHOP_2b"),
+            ("url", "file:///tmp/.tmpA1b2/x"),
+            ("listeners", "PLAINTEXT://:9092,SSL://Host7b:9093"),
+            ("sasl.oauthbearer.jwks.endpoint.url", "https://host/eb095278-f28d/keys"),
+            ("azblob.connection.string", "BlobEndpoint=https://a.example/;SharedAccessSignature=<sv=2020&sig=a>"),
+            ("url", "jdbc:x://db;PW=<a>;App=<0123456789abcdef0123>;Mode=1"),
+            ("url", "jdbc:mysql://db/shop?password2=<short>&ssl=true"),
+            ("filter", "code=7"),
             ("dsn", "me:<p@w>@tcp(db:3306)/shop"),
             ("options", "host=db password=<a dbname=shop>"),
             ("options", "Data Source=db;User Id=a@b;Pwd=<'a;b=c'>;Pooling=true"),
@@ -186,6 +208,24 @@ mod tests {
         }
     }
 
+    #[test]
+    fn generated_tokens_in_paths_are_hidden() {
+        let letters = "abcdefghijklmnopqrstuvwxyz";
+        let mixed = format!("{letters}{}0123456789-_", letters.to_uppercase());
+        let mut state = 1_u64;
+        for (alphabet, length) in [(letters, 16), ("0123456789abcdef", 16), ("0123456789", 8), (&mixed, 16)] {
+            for _ in 0..200 {
+                let mut character = || {
+                    state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                    char::from(alphabet.as_bytes()[(state >> 33) as usize % alphabet.len()])
+                };
+                let token: String = (0..length).map(|_| character()).collect();
+                let masked = Masker::default().mask("target", &format!("https://host/in/{token}/send?pretty"));
+                assert_eq!(masked, "https://host/in/[hidden]?pretty", "{token}");
+            }
+        }
+    }
+
     /// Each form of connection string, with each password of up to three characters that have a meaning in one.
     #[test]
     fn no_part_of_a_password_is_shown() {
@@ -195,6 +235,7 @@ mod tests {
             "jdbc:oracle:thin:me/PASSWORD@//db:1521/shop",
             "jdbc:oracle:thin:me/PASSWORD@tcps://db/shop",
             "jdbc:unknown:me:PASSWORD@db",
+            "https://me:PASSWORD@host/events",
             "me:PASSWORD@tcp(db)/shop",
             "jdbc:sqlserver://db:1433;password={PASSWORD};encrypt=true",
             "Server=db;Password='PASSWORD';Pooling=true",
