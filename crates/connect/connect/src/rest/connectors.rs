@@ -81,6 +81,14 @@ pub(super) async fn patch_config(call: &Call, name: &str) -> Reply {
     put(call, NewConnector::named(name, config)?, Existing::ReplaceVersion(stored.version)).await
 }
 
+/// Lists the keys whose values differ from the stored ones. Unlike a validation, it needs no connection to a database.
+pub(super) async fn compare(call: &Call, name: &str) -> Reply {
+    let (config, herder) = (requests::properties(&call.json()?)?, call.herder().await?);
+    let stored = herder.connector(name)?.config;
+    let keys = config.iter().filter(|(key, value)| stored.get(*key) != Some(value)).map(|(key, _)| key);
+    ok(&json!({"differing": Vec::from_iter(keys)}))
+}
+
 pub(super) async fn get(call: &Call, name: &str) -> Reply {
     ok(&info(&*call.herder().await?, name)?)
 }

@@ -53,6 +53,8 @@ pub(super) fn find<'a>(
         ("POST", ["connectors", "try"]) => (configure, plugins::try_connector(call).boxed()),
         ("PUT", &["connectors", name, "config"]) => (configure, connectors::put_config(call, name).boxed()),
         ("PATCH", &["connectors", name, "config"]) => (configure, connectors::patch_config(call, name).boxed()),
+        // It confirms a guess of a secret.
+        ("POST", &["connectors", name, "config", "compare"]) => (configure, connectors::compare(call, name).boxed()),
         // A signal can contain SQL, which runs with the connector's credentials.
         ("POST", &["connectors", name, "signals"]) => (configure, connectors::signal(call, name).boxed()),
         (_, &["connectors", name, ref rest @ ..]) => {

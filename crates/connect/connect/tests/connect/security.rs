@@ -10,11 +10,12 @@ use crate::harness::{Api, QUICK_GROUPS, broker, config, counter};
 pub const JAAS: &str =
     r#"org.apache.kafka.common.security.plain.PlainLoginModule required username="admin" password="admin-secret";"#;
 const CONNECTOR_READS: [&str; 7] = ["", "/config", "/status", "/tasks", "/tasks/0/status", "/topics", "/offsets"];
-const WRITES: [&str; 18] = [
+const WRITES: [&str; 19] = [
     "POST /connectors",
     "POST /connectors/try",
     "PUT /connectors/c/config",
     "PATCH /connectors/c/config",
+    "POST /connectors/c/config/compare",
     "DELETE /connectors/c",
     "PUT /connectors/c/pause",
     "PUT /connectors/c/resume",
@@ -89,6 +90,9 @@ async fn secrets_are_masked_and_survive_a_round_trip() {
     }
     let text = json!(bodies).to_string();
     assert!(!text.contains("fatal-pin") && !text.contains("url-password"), "{text}");
+
+    let guess = json!({"pin": "fatal-pin", "url": "db://me:other@host/x"});
+    assert_eq!(api.expect(200, "POST /connectors/c/config/compare", guess).await, json!({"differing": ["url"]}));
 
     // Only the stored secret makes both new tasks fail.
     let mut masked = api.send(200, "GET /connectors/c/config").await;

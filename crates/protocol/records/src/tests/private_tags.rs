@@ -47,6 +47,7 @@ const NUMBERS: &[(u32, &str)] = &[
     (10_059, "ChangesReport"),
     (10_060, "Disconnect"),
     (10_070, "UploadBefore"),
+    (10_075, "Passwords"),
     (10_100, "SegmentLeaderEpoch"),
     (10_101, "SegmentMetadataOffset"),
     (10_102, "SegmentGeneration"),

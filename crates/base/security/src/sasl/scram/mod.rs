@@ -24,7 +24,7 @@ pub use client::ScramClient;
 pub(super) use messages::authorization_id_of;
 pub use server::ScramServer;
 
-use super::Refused;
+use super::{Refused, same_secret};
 
 /// The fewest iterations that a credential may have, as in Kafka.
 pub const MIN_ITERATIONS: u32 = 4_096;
@@ -89,6 +89,16 @@ impl ScramCredential {
             server_key: hash.hmac(salted, b"Server Key"),
             iterations,
         }
+    }
+
+    /// Identifies the credential in a comparison. Unlike its keys, it lets no eavesdropper authenticate.
+    pub fn check_value(&self) -> Vec<u8> {
+        ScramHash::Sha512.hmac(&self.stored_key, b"Check Value")
+    }
+
+    /// Whether `value` is its check value.
+    pub fn has_check_value(&self, value: &[u8]) -> bool {
+        same_secret(&self.check_value(), value)
     }
 }
 

@@ -36,6 +36,7 @@ mod page;
 mod topics;
 mod traffic_report;
 mod usage;
+mod user_passwords;
 
 use broker_state::activity::SAMPLE_INTERVAL_MS;
 use broker_state::node::Node;
@@ -51,6 +52,9 @@ use self::page::Selection;
 pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -> DescribeActivityResponse {
     if request.has_mirror_request() || request.has_mirror_task() {
         return Box::pin(mirrors::handle(&context, &request)).await;
+    }
+    if request.has_password_query() {
+        return user_passwords::handle(&context, &request);
     }
     if let Some(principal) = request.disconnect() {
         return Box::pin(disconnect::handle(&context, principal)).await;
@@ -149,6 +153,7 @@ pub(crate) fn response_bytes(node: &Node, request: &DescribeActivityRequest) -> 
     let rows: usize = rows.iter().filter(|(is_included, _)| *is_included).map(|(_, count)| count).sum();
     let offsets = if request.include_groups { 2 * groups.offset_bytes() } else { 0 };
     let tagged = conditions::response_bytes(node, request) + copies::response_bytes(request);
+    let tagged = tagged + user_passwords::response_bytes(request);
     rows * ELEMENT_BYTES + offsets + tagged + traffic_report::response_bytes(node, request)
 }
 

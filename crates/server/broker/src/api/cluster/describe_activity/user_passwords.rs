@@ -1,0 +1,49 @@
+//! Compares passwords with the stored SCRAM credentials, so that `vltava apply` sets only those that differ.
+//!
+//! The response has nothing against which a guess can be tested offline: SCRAM sends the salt to any client.
+//!
+//! Authorization: Alter on the cluster, which also allows replacing the credentials.
+
+use metadata::ClusterImage;
+use metadata::image::ScramKey;
+use request_path::request::Context;
+use security::sasl::ScramCredential;
+use security::{Operation, Resource};
+use types::ErrorCode;
+use wire::{DescribeActivityRequest, DescribeActivityResponse, PasswordReport, password_query, password_report};
+
+/// A query has at most 1,000 credentials, and a salt at most 1 KiB. The report is in memory twice while it is encoded.
+pub(super) fn response_bytes(request: &DescribeActivityRequest) -> usize {
+    if request.has_password_query() { 2 << 20 } else { 0 }
+}
+
+pub(super) fn handle(context: &Context, request: &DescribeActivityRequest) -> DescribeActivityResponse {
+    let rejected = |code: ErrorCode| DescribeActivityResponse { error_code: code.code(), ..Default::default() };
+    // A dry run often has a principal that may only read, so this is not logged as a denial.
+    if !context.would_allow(Operation::Alter, Resource::CLUSTER) {
+        return rejected(ErrorCode::ClusterAuthorizationFailed);
+    }
+    let Ok(query) = request.password_query() else { return rejected(ErrorCode::InvalidRequest) };
+
+    let image = context.node.cluster.image();
+    let credentials = query.credentials.into_iter().map(|it| compare(&image, it).unwrap_or_default()).collect();
+    let mut response = DescribeActivityResponse::default();
+    response.set_password_report(&PasswordReport { credentials, ..PasswordReport::default() });
+    response
+}
+
+fn compare(image: &ClusterImage, queried: password_query::Credential) -> Option<password_report::Credential> {
+    let stored = &image.scram_credentials().get(&ScramKey { user: queried.name, mechanism: queried.mechanism })?.0;
+    let credential = ScramCredential {
+        salt: stored.salt.to_vec(),
+        stored_key: stored.stored_key.to_vec(),
+        server_key: stored.server_key.to_vec(),
+        iterations: u32::try_from(stored.iterations).ok()?,
+    };
+    Some(password_report::Credential {
+        salt: stored.salt.clone(),
+        iterations: stored.iterations,
+        is_equal: credential.has_check_value(&queried.check_value),
+        ..password_report::Credential::default()
+    })
+}
