@@ -47,10 +47,11 @@ def topic_spec(generator: random.Random) -> Manifest:
 
 
 def user_spec(generator: random.Random) -> Manifest:
-    rules = [{"resource": {"type": "cluster"}, "operations": [it]} for it in ("Describe", "ClusterAction")]
+    rules = [{"resource": {"type": "cluster"}, "operations": [it]} for it in ("Describe", "ClusterAction", "All")]
+    rules.append({"resource": {"type": "cluster"}, "operations": ["Alter"], "type": "deny"})
     return {
         "authentication": {"type": "tls"},
-        "authorization": {"type": "simple", "acls": [rules[0], *(it for it in rules[1:] if generator.random() < 0.3)]},
+        "authorization": {"type": "simple", "acls": [rules[0], *(it for it in rules[1:] if generator.random() < 0.15)]},
         "quotas": {"producerByteRate": generator.choice([1000000, 2000000])} if generator.random() < 0.5 else {},
     }
 
@@ -58,7 +59,7 @@ def user_spec(generator: random.Random) -> Manifest:
 def generate(generator: random.Random) -> Case:
     plural, spec_of = generator.choice([("kafkatopics", topic_spec), ("kafkausers", user_spec)])
     before = spec_of(generator) if generator.random() < 0.9 else None
-    owner = generator.choice([None, None, None, "same", "other"]) if before else None
+    owner = generator.choice([None, None, None, "same", "forced", "other"]) if before else None
     return Case(plural, before, owner, spec_of(generator))
 
 
@@ -70,18 +71,18 @@ def apply(documents: list[Manifest], *flags: str) -> Any:
 
 
 def create_objects(cases: list[Case]) -> None:
-    documents, transfers = [], {owner: list[str]() for owner in ("other", "files", OWNER)}
+    documents, transfers = [], dict[tuple[str, bool], list[str]]()
     for side, own in (("filed", "files"), ("watched", OWNER)):
         for index, case in enumerate(cases):
             if case.before:
                 documents.append(case.document(f"{side}-{index}", case.before))
             if case.owner:
                 flag = "--topic=" if case.plural == "kafkatopics" else "--user=CN="
-                transfers[own if case.owner == "same" else "other"].append(f"{flag}{side}-{index}")
+                transfer = ("other" if case.owner == "other" else own, case.owner == "forced")
+                transfers.setdefault(transfer, []).append(f"{flag}{side}-{index}")
     apply(documents)
-    for owner, flags in transfers.items():
-        if flags:
-            admin("owners", "transfer", *flags, f"--to={owner}")
+    for (owner, is_forced), flags in transfers.items():
+        admin("owners", "transfer", *flags, f"--to={owner}", *(["--force-adoption"] if is_forced else []))
 
 
 def rejections_of_apply(cases: list[Case]) -> dict[int, str]:

@@ -5,6 +5,7 @@ import signal
 import subprocess
 import sys
 import time
+from functools import partial
 from typing import Any
 
 from api_server import kubectl
@@ -13,9 +14,11 @@ from installation import (
     ADMIN,
     CLUSTER_LABEL,
     LEASE,
+    OWNER,
     Installation,
     acls,
     admin,
+    conditions,
     orphans,
     overrides,
     replicas,
@@ -136,8 +139,14 @@ def generated_changes_converge_despite_kills(it: Installation) -> None:
             it.api.call("DELETE", LEASE)
             operator = it.start_operator()
 
+    def is_ready(path: str) -> bool:
+        found = conditions(it.api.call("GET", path))
+        if "certificate would work again" in found.get("NotReady=True", {}).get("message", ""):
+            admin("owners", "transfer", f"--user=CN={path.split('/')[1]}", f"--to={OWNER}", "--force-adoption")
+        return "Ready=True" in found
+
     for path in specs:
-        it.wait(path)
+        wait_until(f"{path} is ready", partial(is_ready, path), 120)
     for name in (f"generated-{index}" for index in range(4)):
         if spec := specs.get(f"kafkatopics/{name}", {}):
             wanted = {key: value for key, value in spec["config"].items() if value}
@@ -200,15 +209,19 @@ def topic_is_deleted_only_with_its_watched_resource(it: Installation) -> None:
     wait_until("the kept topics are listed", lambda: {"unwatched", "relabelled", "undefined"} <= orphans(), 60)
 
 
+def pending_removals() -> set[str]:
+    return {it["name"].removeprefix("User:") for it in admin("owners", "list")["objects"] if it["removal_pending"]}
+
+
 def deletion_survives_a_restart_but_not_a_new_namespace_or_definition(it: Installation) -> None:
     """Each deletion is recorded, and then the operator is killed. So the next one has only the record."""
 
-    def delete_and_kill(name: str) -> None:
+    def delete_and_kill(name: str, plural: str = "kafkatopics", spec: Any = None) -> None:
         operator = it.start_operator("--delete-topics", removal_delay="1h")
-        it.create(f"kafkatopics/{name}", {})
-        it.wait(f"kafkatopics/{name}")
-        it.api.call("DELETE", f"kafkatopics/{name}")
-        wait_until("the deletion is recorded", lambda: name in orphans(), 60)
+        it.create(f"{plural}/{name}", spec or {})
+        it.wait(f"{plural}/{name}")
+        it.api.call("DELETE", f"{plural}/{name}")
+        wait_until("the deletion is recorded", lambda: name in pending_removals(), 60)
         operator.kill()
         operator.wait()
         # Saves the wait for its expiry.
@@ -221,6 +234,8 @@ def deletion_survives_a_restart_but_not_a_new_namespace_or_definition(it: Instal
 
     delete_and_kill("pruned")
     restart("removed topic pruned")
+    delete_and_kill("only", "kafkausers", user_spec("scram-sha-512", "a", "Read"))
+    restart("removed user only")
 
     delete_and_kill("of-old-namespace")
     # The Lease is what a new namespace lacks.
@@ -239,15 +254,16 @@ def deletion_survives_a_restart_but_not_a_new_namespace_or_definition(it: Instal
 
 def unmanaged_user_outlives_its_resource(it: Installation) -> None:
     it.start_operator("--resync-interval=1s")
-    for name in ("released", "revoked", "remaining"):
+    for name in ("released", "revoked", "relabelled", "remaining"):
         it.create(f"kafkausers/{name}", user_spec("scram-sha-512", "a", "Read"))
         it.wait(f"kafkausers/{name}")
     # An invalid resource is not reconciled, so only its deletion can release the user.
     it.change("kafkausers/released", spec={"unknown": 1}, metadata={"annotations": {"strimzi.io/managed": "false"}})
+    it.change("kafkausers/relabelled", metadata={"labels": {CLUSTER_LABEL: "other"}})
     it.api.call("DELETE", "kafkausers/released")
     it.api.call("DELETE", "kafkausers/revoked")
     wait_until("the other user is removed", lambda: "revoked" not in user_names(), 60)
-    expect("released" in user_names(), "the unmanaged user was removed")
+    expect({"released", "relabelled"} <= user_names(), "the unmanaged or the relabelled user was removed")
     expect_in("changed user released; - owner", it.log())
 
 

@@ -11,6 +11,7 @@ from harness.waiting import wait_for
 from installation import (
     ADMIN,
     CLUSTER_LABEL,
+    OWNER,
     VALUES,
     Installation,
     acls,
@@ -288,7 +289,33 @@ def removed_password_never_works_again(it: Installation) -> None:
     passwords.append(it.secret("leaked")["password"])
     expect_equal("different passwords", len(set(passwords)), 3)
     run(vltava(), "topics", "list", *it.client_of("leaked"))
-    expect("set the secrets" not in it.log(), "a resync has set an unchanged password")
+    for password in passwords[:2]:
+        error_of(vltava(), "topics", "list", *scram("leaked", password.decode()))
+
+
+def removed_certificate_never_works_again(it: Installation) -> None:
+    path, spec = "kafkausers/returning", user_spec("tls", "a", "Read")
+    it.start_operator("--resync-interval=1s")
+    it.create(path, spec)
+    it.wait(path)
+    it.api.call("DELETE", path)
+    wait_until("the name is reserved", lambda: "name reserved" in run(vltava(), "owners", "list", *ADMIN), 60)
+    wait_until("the user is removed", lambda: "removed user CN=returning" in it.log(), 60)
+
+    it.create(path, spec)
+    it.wait(path, "NotReady=True", "--user=CN=returning")
+    wait_until("it has no access", lambda: not acls("User:CN=returning") and not it.secret("returning"), 60)
+    admin("owners", "transfer", "--user=CN=returning", f"--to={OWNER}", "--force-adoption")
+    it.wait(path)
+
+
+def user_whose_secret_cannot_be_written_is_not_adopted(it: Installation) -> None:
+    admin("acls", "add", "--principal=User:CN=taken", "--operation=read", "--topic=a")
+    it.put_secret("taken", {"other": b"value"})
+    it.start_operator()
+    it.create("kafkausers/taken", user_spec("tls", "a", "Read"))
+    it.wait("kafkausers/taken", "NotReady=True", "belongs to something else")
+    wait_until("it has no owner", lambda: "CN=taken" not in run(vltava(), "owners", "list", *ADMIN), 60)
 
 
 def connectors_report_their_state_and_restart(it: Installation) -> None:
@@ -314,6 +341,8 @@ def connectors_report_their_state_and_restart(it: Installation) -> None:
     it.change(path, spec={"state": "running"})
     wait_until("its task runs", lambda: status().count("RUNNING") == 2, 60)
     expect_equal("tasksMax", it.wait(path)["tasksMax"], 1)
+    kubectl("scale", path, "--replicas=2")
+    expect_equal("tasksMax", it.wait(path)["tasksMax"], 2)
 
     def listed() -> str:
         return run(vltava(), "connect", "list", *it.connect_flags(), env={"PASSWORD": password_in("operator")})

@@ -175,7 +175,7 @@ def test_owners_are_shown_and_transferred(site):
     documents = [topic("moved"), topic("moved-orphan"), *users(moved=User(True, reads("moved"), password="secret"))]
     site.apply(as_stream(documents), "--owner", "leaving")
     del documents[1]
-    assert "secrets" not in site.apply(as_stream(documents), "--owner", "leaving")
+    site.apply(as_stream(documents), "--owner", "leaving")
     assert site.run("owners", "list", "leaving", "--orphaned").stdout.split()[-2:] == ["moved-orphan", "gone"]
     assert "owner: leaving" in site.run("topics", "describe", "moved").stdout
     for words in (["configs", "alter", "--topic", "moved", "--set", "retention.ms=-1"],
@@ -183,12 +183,72 @@ def test_owners_are_shown_and_transferred(site):
         assert "belongs to the owner leaving" in site.run(*words).stderr
 
     assert "owners transfer --topic=moved --to=new" in site.apply(as_stream(documents), "--owner", "new", code=1)
+    assert "CN=movd" in site.run("owners", "transfer", "--user=movd", "--to=new", code=1).stderr
     site.run("owners", "transfer", "--from", "leaving", "--to", "new")
     assert "owns nothing" in site.run("owners", "transfer", "--from", "leaving", "--to", "new", code=1).stderr
     await_metadata(site.nodes)
-    assert "deletes records" in site.apply(as_stream(documents), "--owner", "new", "--reject-risky", code=1)
+    assert "adopting it would" in site.apply(as_stream(documents), "--owner", "new", code=1)
+    site.run("owners", "transfer", "--topic=moved", "--user=moved", "--to=new", "--force-adoption")
+    assert "! deletes records" in site.apply(as_stream(documents), "--owner", "new", "--reject-risky", code=1)
     assert site.topics()["moved"].config == {"retention.ms": "-1"}
-    assert "changed 2" in site.apply(as_stream(documents), "--owner", "new")
+    assert "changed 2, removed 0" in site.apply(as_stream(documents), "--owner", "new", "--delete-topics")
+    assert "moved-orphan" in site.topics()
+
+
+@pytest.mark.parametrize("flags", [["--owner", "compared"], []], ids=["owner", "no-owner"])
+def test_password_is_set_only_if_it_differs(site, flags):
+    name = f"compared-{len(flags)}"
+
+    def apply(password, *more, **options):
+        output = site.apply(as_stream(users(**{name: User(True, reads("a"), password=password)})), *flags, *more,
+                            **options)
+        await_metadata(site.nodes)
+        return output
+
+    apply("first")
+    assert ("cannot be compared" in apply("first")) == site.is_kafka
+    assert ("~ password" in apply("second", "--dry-run", code=0 if site.is_kafka else 3)) != site.is_kafka
+    site.run("users", "set", name, "--password-env=PASSWORD", "--mechanism=SCRAM-SHA-256",
+             variables={"PASSWORD": "by hand"})
+    await_metadata(site.nodes)
+    output = apply("first")
+    assert "was set by hand" in output if flags else ("~ password" in output) != site.is_kafka
+    site.run("topics", "list", login=(name, "first"))
+    if not flags:
+        return
+
+    assert "whose runs can fail" in site.run("users", "delete", name).stderr
+    await_metadata(site.nodes)
+    command = ["owners", "transfer", f"--user={name}", "--to=compared", "--force-adoption"]
+    assert " ".join(command) in apply("first", code=1)
+    site.run(*command)
+    apply("third")
+    site.run("topics", "list", login=(name, "third"))
+
+
+def test_claims_have_nothing_of_a_secret(site):
+    def latest_claim():
+        records = site.run("consume", "_vltava_owners", "--json").stdout.splitlines()
+        return [it for it in records if "User:hashed" in it][-1]
+
+    def apply(password):
+        site.apply(as_stream(users(hashed=User(True, reads("a"), password=password))), "--owner", "hashed")
+        await_metadata(site.nodes)
+        return latest_claim()
+
+    assert apply("first") == apply("second")
+    earlier = '["user","User:hashed","hashed"]|{"id":"","since":0,"secrets":"c2FsdA=="}\n'
+    site.run("produce", "_vltava_owners", "--key-separator=|", text=earlier)
+    assert "secrets" in latest_claim() and "secrets" not in apply("second")
+
+
+def test_adoption_keeps_the_inherited_retention_of_a_topic_with_records(site):
+    for name in ("inherited-empty", "inherited-used"):
+        site.run("topics", "create", name, "--partitions=1", "--replication-factor=1")
+    site.run("produce", "inherited-used", text="record\n")
+    await_metadata(site.nodes)
+    for name, code in (("inherited-empty", 0), ("inherited-used", 1)):
+        site.apply(as_stream([topic(name, config={"retention.ms": 3600000})]), "--owner", name, code=code)
 
 
 def test_one_of_several_simultaneous_owners_wins(site, folder):
@@ -312,6 +372,9 @@ def test_principal_that_only_reads_gets_a_plan_and_changes_nothing(site):
     await_metadata(site.nodes)
     login = ("reviewer", "secret")
 
+    # A principal that may not set a password may not test one either.
+    guess = as_stream(users(reviewer=User(True, acls, password="secret")))
+    assert "cannot be compared" in site.apply(guess, "--dry-run", login=login)
     assert "not validated it" in site.apply(as_stream([topic("reviewed")]), "--dry-run", code=3, login=login)
     assert "nothing was changed" in site.apply(as_stream([topic("reviewed")]), code=1, login=login)
     both = as_stream([topic("permitted"), *users(permitted=User(acls=reads("a")))])
@@ -346,6 +409,11 @@ def test_connector_secrets_stay_out_of_plans_and_exports(site):
     output += site.apply(connector("second-secret"), "--owner", "hidden") + site.run("export").stdout
     assert "-secret" not in output
     assert "secrets" not in site.apply(connector("second-secret"), "--owner", "hidden")
+    assert "~ database.password" in site.apply(connector("first-secret"), "--owner", "hidden", "--dry-run", code=3)
+    stop = [VLTAVA, "connect", "stop", "hidden", "--url", site.worker.url]
+    environment = os.environ | {"VLTAVA_BROKERS": site.nodes[0].address}
+    stopped = subprocess.run(stop, env=environment, capture_output=True, text=True, check=True)
+    assert "the owner hidden" in stopped.stderr
     assert "no differences" in site.apply(connector("[hidden]"), "--owner", "hidden")
     stored = site.run("consume", "connect-config").stdout
     assert "second-secret" in stored and "[hidden]" not in stored
@@ -379,6 +447,7 @@ def test_caller_with_a_certificate_keeps_its_own_access(site):
     settings = ["security.protocol=SSL", f"ssl.ca.location={site.certificates}/ca.pem", "ssl.keystore.type=PEM",
                 f"ssl.keystore.location={site.certificates}/client-robot.pem"]
     command = [VLTAVA, "apply", "-f", "-", "-b", site.nodes[0].tls, *(word for it in settings for word in ("-X", it))]
+    command.append("--force-adoption")
     text = as_stream(users(**{"CN=robot": User(acls=reads("a"))}))
     done = subprocess.run(command, input=text, capture_output=True, text=True, check=False)
     assert done.returncode == 1 and "the caller User:CN=robot would lose" in done.stderr
@@ -421,6 +490,11 @@ def test_worker_with_tls_and_a_login(site, folder):
         wait_for("the worker", lambda: plain.run(*words, *login, code=None, variables={"PASSWORD": "secret"}),
                  until=lambda done: done.returncode == 0)
         assert "401" in plain.run(*words, code=1).stderr
+        site.apply(as_stream(users(onlooker=User(True, reads("a"), password="secret"))))
+        await_metadata(site.nodes)
+        text = as_stream([resource("KafkaConnector", "reviewed", {"class": CONNECTOR_CLASS})])
+        dry_run = ["apply", "-f", "-", "--dry-run", *words[1:], "--connect-user=onlooker", *login[2:]]
+        assert "not validated it" in plain.run(*dry_run, text=text, code=3, variables={"PASSWORD": "secret"}).stdout
         assert "certificate" in plain.run(*words[:3], code=1).stderr
 
 

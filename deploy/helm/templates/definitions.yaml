@@ -36,7 +36,11 @@ spec:
     - name: {{ . }}
       served: true
       storage: {{ eq . "v1" }}
-      subresources: {status: {}}
+      subresources:
+        status: {}
+        {{- if eq $kind "KafkaConnector" }}
+        scale: {specReplicasPath: .spec.tasksMax, statusReplicasPath: .status.tasksMax}
+        {{- end }}
       schema:
         openAPIV3Schema:
           type: object

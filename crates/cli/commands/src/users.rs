@@ -154,6 +154,8 @@ impl Delete {
             return Ok(report);
         }
 
+        let remedy = "the user has a new password, or its document is deleted";
+        crate::ownership::warn_of_conflict(admin, crate::ownership::USER, &format!("User:{}", self.user), remedy).await;
         if self.disconnect {
             self.close_connections(admin, &mut report).await;
         } else if self.mechanism.is_empty() {

@@ -8,6 +8,8 @@
 //! Two owners may claim an object at the same time. The owner is a part of the key, so compaction keeps both claims,
 //! and the earlier one counts. Each writer reads the log up to its own claim before it changes the object. In a first
 //! claim `since` is null, and it counts from its own offset. Other keys and fields are ignored.
+//!
+//! Every team may read the topic, so a claim has nothing that is derived from a secret.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,8 +25,10 @@ pub const OWNERS_TOPIC: &str = "_vltava_owners";
 pub const TOPIC: &str = "topic";
 /// The kind of a claim on a principal, such as `User:alice`.
 pub const USER: &str = "user";
+/// The kind of a claim on a connector.
+pub const CONNECTOR: &str = "connector";
 
-const KINDS: [&str; 3] = [TOPIC, USER, "connector"];
+const KINDS: [&str; 3] = [TOPIC, USER, CONNECTOR];
 const MOVING: &str = "replicas";
 const FETCH_BYTES: usize = 1024 * 1024;
 /// After this time without a read, the log is read from its start, because compaction may have removed tombstones.
@@ -40,32 +44,65 @@ pub type Record = (String, Option<String>);
 pub struct Claim {
     /// The name from `vltava apply --owner`, or `operator:NAMESPACE/CLUSTER`.
     pub owner: String,
-    /// A topic's id, or the URL of a connector's worker. It is empty for a user, and until a topic is created.
+    /// A topic's id, the id of a user's cluster, or the URL of a connector's worker. It is empty until a topic is
+    /// created, and in a user's claim of an earlier version.
     pub identity: String,
     /// The offset of the owner's first record for the object. Of several claims, the earliest counts.
     pub since: i64,
     /// The name of the object's resource, if that is another one.
     pub resource: Option<String>,
-    /// The fingerprint of the secrets that the owner has last set.
-    pub secrets: Option<String>,
+    /// What the owner has given to a user.
+    pub credential: Option<Credential>,
+    /// Set from a transfer, or the return of an orphaned topic's document, until the owner has applied a document.
+    pub transfer: Option<Transfer>,
     /// Whether the owner still has a document for it.
     pub presence: Presence,
+    /// Whether the stored record has an earlier version's hash of secrets. Writing the claim again removes that.
+    pub has_fingerprint: bool,
 }
 
-/// What an owner has last seen of a topic's document.
+/// What an owner has given to a user.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Credential {
+    /// A password. If the user has none now, it was deleted by hand.
+    Password,
+    /// A client certificate.
+    Certificate,
+    /// A client certificate, and the user has been removed since. The claim only reserves the name.
+    RemovedCertificate,
+}
+
+const CREDENTIALS: [(Credential, &str); 3] = [
+    (Credential::Password, "password"),
+    (Credential::Certificate, "certificate"),
+    (Credential::RemovedCertificate, "removed-certificate"),
+];
+
+/// What the first run of an object's new owner may do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Transfer {
+    /// It is checked like an adoption.
+    Checked,
+    /// It may take something from the object.
+    Forced,
+}
+
+const TRANSFERS: [(Transfer, &str); 2] = [(Transfer::Checked, "checked"), (Transfer::Forced, "forced")];
+
+/// What an owner has last seen of an object's document.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Presence {
     /// It exists.
     #[default]
     Declared,
-    /// It is gone, and the topic stays.
+    /// It is gone, and the object stays.
     Orphaned,
     /// The operator has watched its deletion. The text is what the operator needs to confirm that after a restart.
     Deleted(String),
 }
 
 impl Claim {
-    fn parse(owner: &str, offset: i64, value: &[u8]) -> Claim {
+    fn parse(kind: &str, owner: &str, offset: i64, value: &[u8]) -> Claim {
         let value: Value = serde_json::from_slice(value).unwrap_or_default();
         let text = |field: &str| value[field].as_str().map(str::to_owned);
         let presence = match text("deletion") {
@@ -73,22 +110,29 @@ impl Claim {
             None if value["orphaned"] == true => Presence::Orphaned,
             None => Presence::Declared,
         };
+        let has_fingerprint = !value["secrets"].is_null();
+        let credential = CREDENTIALS.into_iter().find(|(_, name)| value["credential"] == *name).map(|it| it.0);
         Claim {
             owner: owner.to_owned(),
             identity: text("id").unwrap_or_default(),
             since: value["since"].as_i64().unwrap_or(offset),
             resource: text("resource"),
-            secrets: text("secrets"),
+            credential: credential.or((has_fingerprint && kind == USER).then_some(Credential::Password)),
+            transfer: TRANSFERS.into_iter().find(|(_, name)| value["transfer"] == *name).map(|it| it.0),
             presence,
+            has_fingerprint,
         }
     }
 
     /// The record that stores it. `since` is `None` for a first claim.
     pub fn record(&self, kind: &str, name: &str, since: Option<i64>) -> Record {
         let mut value = json!({ "id": self.identity, "since": since });
-        for (field, text) in [("resource", &self.resource), ("secrets", &self.secrets)] {
+        let credential = CREDENTIALS.into_iter().find(|it| Some(it.0) == self.credential).map(|it| it.1);
+        let transfer = TRANSFERS.into_iter().find(|it| Some(it.0) == self.transfer).map(|it| it.1);
+        let resource = self.resource.as_deref();
+        for (field, text) in [("resource", resource), ("credential", credential), ("transfer", transfer)] {
             if let Some(text) = text {
-                value[field] = text.as_str().into();
+                value[field] = text.into();
             }
         }
         match &self.presence {
@@ -109,20 +153,40 @@ impl Claim {
         self.presence != Presence::Declared
     }
 
+    /// The claim after a change of its document's presence. A returning document of an orphaned topic is an adoption.
+    pub fn with_presence(&self, kind: &str, presence: Presence) -> Claim {
+        let returns = kind == TOPIC && self.presence == Presence::Orphaned && presence != Presence::Orphaned;
+        let transfer = self.transfer.or(returns.then_some(Transfer::Checked));
+        Claim { presence, transfer, ..self.clone() }
+    }
+
+    /// Whether it only keeps a removed user's name from being used again.
+    pub fn is_reservation(&self) -> bool {
+        self.credential == Some(Credential::RemovedCertificate)
+    }
+
     /// The owner, and whether it has lost the document.
     pub fn summary(&self) -> String {
-        let remark = if self.is_orphaned() { ", which has no document for it any more" } else { "" };
+        let remark = match self.presence {
+            Presence::Declared => "",
+            Presence::Orphaned => ", which has no document for it any more",
+            Presence::Deleted(_) => ", which is about to delete it, unless its resource returns",
+        };
         format!("{}{remark}", self.owner)
     }
 
-    /// Says who undoes a change by hand, and how to hold that off. Nobody undoes one without a document.
+    /// Says which owner undoes a change by hand, and how to pause that owner.
     pub fn warning(&self, kind: &str, name: &str) -> Option<String> {
-        if self.is_orphaned() {
+        if self.is_reservation() {
             return None;
         }
         let owner = &self.owner;
         let name = name.strip_prefix("User:").filter(|_| kind == USER).unwrap_or(name);
         let start = format!("{kind} {name} belongs to the owner {owner}");
+        if self.is_orphaned() {
+            let summary = self.summary();
+            return Some(format!("{kind} {name} belongs to the owner {summary}; a new document undoes the change"));
+        }
         let Some((namespace, _)) = owner.strip_prefix("operator:").and_then(|it| it.split_once('/')) else {
             return Some(format!(
                 "{start}, whose next `vltava apply` makes it equal to its document again; change the document too"
@@ -197,7 +261,7 @@ impl Owners {
         let id = (kind, name.to_owned());
         let mut claims = self.claims.remove(&id).unwrap_or_default();
         claims.retain(|claim| claim.owner != owner);
-        claims.extend(value.map(|value| Claim::parse(owner, offset, value)));
+        claims.extend(value.map(|value| Claim::parse(kind, owner, offset, value)));
         if !claims.is_empty() {
             self.claims.insert(id, claims);
         }
@@ -298,11 +362,23 @@ mod tests {
     }
 
     #[test]
+    fn fingerprint_of_an_earlier_version_is_read_but_not_written() {
+        for (kind, credential) in [(USER, Some(Credential::Password)), (CONNECTOR, None)] {
+            let claim = Claim::parse(kind, "shop", 3, br#"{"id":"","since":null,"secrets":"c2FsdA=="}"#);
+            assert_eq!((claim.since, claim.credential, claim.has_fingerprint), (3, credential, true));
+            let value = claim.record(kind, "a", Some(3)).1.unwrap();
+            assert_eq!(Claim::parse(kind, "shop", 9, value.as_bytes()), Claim { has_fingerprint: false, ..claim });
+        }
+    }
+
+    #[test]
     fn claims_are_read_back_unchanged() {
-        for presence in [Presence::Declared, Presence::Orphaned, Presence::Deleted("evidence".to_owned())] {
-            for text in [None, Some("text".to_owned())] {
+        let presences = [Presence::Declared, Presence::Orphaned, Presence::Deleted("evidence".to_owned())];
+        for (index, presence) in presences.into_iter().enumerate() {
+            for (text, transfer) in [(None, None), (Some("text".to_owned()), Some(TRANSFERS[index % 2].0))] {
                 let presence = presence.clone();
-                let claim = Claim { since: 7, resource: text.clone(), secrets: text, presence, ..Claim::default() };
+                let claim = Claim { since: 7, resource: text, presence, ..Claim::default() };
+                let claim = Claim { credential: Some(CREDENTIALS[index].0), transfer, ..claim };
                 let (key, value) = claim.record(TOPIC, "orders", Some(7));
                 let mut owners = Owners::default();
                 owners.apply(9, key.as_bytes(), value.as_deref().map(str::as_bytes));

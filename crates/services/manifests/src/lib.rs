@@ -11,9 +11,10 @@ mod cluster;
 mod document;
 mod plan;
 mod problem;
+mod scrub;
 mod snapshot;
 
-pub use activity::owners::{Claim, OWNERS_TOPIC, Presence};
+pub use activity::owners::{Claim, Credential, OWNERS_TOPIC, Presence, Transfer};
 pub use cluster::{Cluster, ConnectClient, DEFAULT_THROTTLE, Export, Observer, OnFailure};
 pub use document::{
     Authentication, AutoRestart, Connector, ConnectorState, Document, Input, Kind, Loaded, Mode, ObjectId, Password,
@@ -21,4 +22,5 @@ pub use document::{
 };
 pub use plan::{Action, Change, Line, Ownership, Plan, Removal, Request, Step, outlasts_runs, plan};
 pub use problem::{Origin, Problem};
+pub use scrub::Scrubber;
 pub use snapshot::Snapshot;

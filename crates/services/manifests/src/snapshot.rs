@@ -7,7 +7,7 @@ use security::{Acl, Principal};
 use types::Uuid;
 use vltava_client::{ConfigValueKind, ScramMechanism, Secret};
 
-use crate::{Claim, ConnectorState, ObjectId, Problem};
+use crate::{Claim, ConnectorState, Kind, ObjectId, Presence, Problem, Transfer};
 
 pub(crate) const RETENTION_MS: &str = "retention.ms";
 pub(crate) const RETENTION_BYTES: &str = "retention.bytes";
@@ -53,13 +53,33 @@ pub struct Snapshot {
     /// Whether the brokers have rules that may map `CN=admin` to `admin`.
     pub(crate) maps_certificates: bool,
     pub(crate) caller: Option<Caller>,
-    /// Read only for users and connectors.
+    /// Read only for users.
     pub(crate) cluster_id: String,
-    /// Random bytes for new fingerprints.
-    pub(crate) salt: [u8; 16],
     pub(crate) connect_url: Option<String>,
     /// Knows the password keys of the connectors' classes.
     pub(crate) masker: Masker,
+}
+
+impl Snapshot {
+    /// Whether a run for an object is an adoption: no owner has applied a document to this very object. A claim alone
+    /// does not show that, because a transfer writes one and a mirror copies them.
+    pub(crate) fn is_adoption(&self, id: &ObjectId) -> bool {
+        let Some(claim) = self.claims.get(id).filter(|claim| self.is_about(claim, id)) else { return true };
+        match claim.transfer {
+            Some(transfer) => transfer == Transfer::Checked,
+            // The new document of an orphaned topic may be another team's.
+            None => id.kind == Kind::Topic && claim.presence == Presence::Orphaned,
+        }
+    }
+
+    /// Whether a claim is about the present object, and not about a former one or one in another cluster.
+    pub(crate) fn is_about(&self, claim: &Claim, id: &ObjectId) -> bool {
+        match id.kind {
+            Kind::Topic => self.topics.get(&id.name).is_some_and(|state| claim.identity == state.id.to_string()),
+            Kind::User => claim.identity.is_empty() || claim.identity == self.cluster_id,
+            Kind::Connector => claim.identity.is_empty() || self.connect_url.as_ref() == Some(&claim.identity),
+        }
+    }
 }
 
 #[derive(Clone, Default)]
@@ -74,6 +94,8 @@ pub(crate) struct TopicState {
     pub(crate) mirror: Option<String>,
     /// An earlier run has started to change the replication factor.
     pub(crate) is_moving: bool,
+    /// Whether it is known never to have had a record. Read only for an adoption.
+    pub(crate) is_unused: bool,
 }
 
 #[derive(Clone)]
@@ -101,13 +123,18 @@ pub(crate) struct UserState {
     pub(crate) mechanisms: Vec<ScramMechanism>,
     /// The iteration count of each credential.
     pub(crate) iterations: Vec<u32>,
+    /// Whether all credentials have the document's password, or `None` if no broker has compared them.
+    pub(crate) has_same_password: Option<bool>,
 }
 
+#[derive(Default)]
 pub(crate) struct ConnectorStatus {
     pub(crate) config: BTreeMap<String, String>,
     /// `None` while it is failed, unassigned or restarting, because Connect does not report the target state.
     pub(crate) state: Option<ConnectorState>,
     pub(crate) has_failed: bool,
+    /// Whether the document's value is the stored one, for the masked keys that the worker has compared.
+    pub(crate) is_same: BTreeMap<String, bool>,
 }
 
 /// Whom the admin client authenticates as.

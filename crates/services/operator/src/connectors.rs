@@ -1,7 +1,7 @@
 //! Reports a connector's state, and restarts it after a failure if `autoRestart` asks for that.
 
 use jiff::Timestamp;
-use manifests::{ConnectClient, Connector};
+use manifests::{ConnectClient, Connector, Scrubber};
 use serde_json::{Value, json};
 use tracing::info;
 
@@ -16,10 +16,11 @@ pub(crate) async fn observe(
     old: &Value,
     outcome: &mut Outcome,
 ) -> Result<(), Failure> {
-    let Some(state) = connect.status(name).await.map_err(|problem| Failure::of_cluster(&problem))? else {
+    let Some(mut state) = connect.status(name).await.map_err(|problem| Failure::of_cluster(&problem))? else {
         outcome.verdict = Verdict::InProgress(Failure::new("Starting", "no worker has started the connector yet"));
         return Ok(());
     };
+    scrub_traces(&mut state, &Scrubber::new(&connector.config));
     let failure = failure_of(&state);
     let configured = connector.config.get("tasks.max").and_then(|it| it.parse::<usize>().ok());
     outcome.set("tasksMax", configured.or(state["tasks"].as_array().map(Vec::len)));
@@ -39,6 +40,16 @@ pub(crate) async fn observe(
         (None, _) => outcome.set("autoRestart", Value::Null),
     }
     failure.map_or(Ok(()), Err)
+}
+
+fn scrub_traces(state: &mut Value, scrubber: &Scrubber) {
+    let scrub = |part: &mut Value| {
+        if let Some(Value::String(trace)) = part.get_mut("trace") {
+            *trace = scrubber.scrub(trace);
+        }
+    };
+    state.get_mut("connector").into_iter().for_each(scrub);
+    state.get_mut("tasks").and_then(Value::as_array_mut).into_iter().flatten().for_each(scrub);
 }
 
 fn failure_of(state: &Value) -> Option<Failure> {

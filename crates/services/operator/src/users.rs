@@ -49,11 +49,13 @@ impl<'a> Secrets<'a> {
 
         let requested = self.requested_password(user).await?;
         let mut secret = UserSecret::new(username, &name, existing.clone());
-        let is_generated = requested.is_none() && value_of(&secret.secret, "password").is_none();
+        let former = value_of(&secret.secret, "password");
+        let is_generated = requested.is_none() && former.is_none();
         let password = secret.ensure_password(requested)?;
-        user.password = Some(match is_generated {
-            true => Password::generated(password.clone(), &name),
-            false => password.as_str().into(),
+        user.password = Some(match former {
+            None if is_generated => Password::generated(password.clone(), &name),
+            Some(former) if former != password.as_bytes() => Password::replacing(password.clone()),
+            _ => password.as_str().into(),
         });
         Ok(Draft { name, existing, password: Some(password) })
     }

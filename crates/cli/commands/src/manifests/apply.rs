@@ -29,13 +29,13 @@ const CHECK_BACKOFF: types::Backoff = types::Backoff::new(Duration::from_millis(
 #[derive(Debug, Args)]
 #[command(after_help = "The files have Strimzi's resources KafkaTopic, KafkaUser and KafkaConnector. Nothing changes \
 unless all of them are valid. Repeat the command to finish an interrupted run. \
-The plan marks with ! what deletes records, moves keys, lowers a limit or revokes a user. On a terminal, the run then \
+The plan marks with ! what deletes records, moves keys, lowers a limit, revokes a user or deletes a connector. On a terminal, the run then \
 asks first.
 
 Examples:
-  vltava apply -f kafka/ --owner shop --dry-run        prints the plan; exit code 3 if anything differs
-  vltava apply -f kafka/ --owner shop --reject-risky   for CI: fails if a step is marked with !
-  helm template ./chart | vltava apply -f - --owner shop --connect-url http://localhost:8083")]
+  vltava apply -f kafka/ --owner shop --dry-run        exit code 3 if it differs
+  vltava apply -f kafka/ --owner shop --reject-risky   for CI: fails at a !
+  helm template ./chart | vltava apply -f - --owner shop")]
 pub struct Apply {
     /// A YAML or JSON file, a directory with such files, or - for standard input; may be repeated.
     #[arg(short, long, value_name = "PATH", required = true)]
@@ -129,6 +129,7 @@ impl Apply {
             force_adoption: self.force_adoption,
             allow_empty: self.allow_empty,
             reject_risky: self.reject_risky,
+            issues_certificates: false,
             reserved_users: self.reserved_user.clone(),
             deselected: loaded.deselected.into_iter().map(|it| (it.id, it.origin)).collect(),
         })
@@ -179,7 +180,7 @@ impl Apply {
             marked.extend(step.lines().iter().filter(|it| it.risk.is_some()).map(|line| format!("{id}: {line}")));
         }
         marked.retain(|line| !confirmed.contains(line));
-        if marked.is_empty() || self.yes || !question::can_ask() {
+        if marked.is_empty() || self.yes || !question::can_ask_after_input() {
             return Ok(());
         }
 
@@ -211,7 +212,7 @@ impl Apply {
         for (step, _) in plan.steps.values_mut().zip(valid).filter(|(_, was_valid)| self.dry_run && *was_valid) {
             if step.problem.take_if(|problem| problem.is_denial()).is_some() {
                 step.notes
-                    .push("the brokers have not validated it, because this principal may not change it".to_owned());
+                    .push("the cluster has not validated it, because this principal may not change it".to_owned());
             }
         }
         Ok(plan)

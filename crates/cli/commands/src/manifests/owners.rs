@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use manifests::{Cluster, Kind, ObjectId, Problem};
+use manifests::{Cluster, Kind, ObjectId, Presence, Problem};
 use serde_json::{Value, json};
 use terminal::connect::{Connect, block_on};
 use terminal::exit::Failure;
@@ -30,7 +30,7 @@ enum Verb {
 
 /// List the topics, users and connectors that have an owner.
 #[derive(Debug, Args)]
-#[command(after_help = "A topic's document counts as gone from the first run of its owner that lacks it.
+#[command(after_help = "A document counts as gone from the first run of its owner that lacks it.
 
 Examples:
   vltava owners list
@@ -40,15 +40,15 @@ struct List {
     /// Only the objects of these owners.
     #[arg(value_name = "OWNER")]
     owners: Vec<String>,
-    /// Only the topics for which their owner has no document or resource any more.
+    /// Only the objects for which their owner has no document or resource any more.
     #[arg(long)]
     orphaned: bool,
 }
 
 /// Give objects to another owner. The objects themselves do not change.
 #[derive(Debug, Args)]
-#[command(after_help = "The new owner then makes each object equal to its document, without the checks of an \
-adoption. It removes a user or connector for which it has no document.
+#[command(after_help = "The new owner then makes each object equal to its document, with the checks of an adoption. \
+It removes a user or connector for which it has no document, and keeps such a topic.
 
 Examples:
   vltava owners transfer --from operator:old/shop --to operator:new/shop
@@ -59,6 +59,9 @@ struct Transfer {
     /// The new owner: a name for `apply --owner`, or operator:NAMESPACE/CLUSTER.
     #[arg(long, value_name = "OWNER", value_parser = owner)]
     to: String,
+    /// Let the owner's next run lose records, limits or ACLs, take over a super user, or restore a named user's credential.
+    #[arg(long)]
+    force_adoption: bool,
     /// Do not ask on a terminal.
     #[arg(short, long)]
     yes: bool,
@@ -115,9 +118,18 @@ impl List {
                 continue;
             }
             let kind = id.kind.name();
-            let document = if is_orphaned { "gone" } else { "present" };
+            let is_pending = matches!(claim.presence, Presence::Deleted(_));
+            let document = match claim.presence {
+                _ if claim.is_reservation() => "gone, name reserved",
+                Presence::Declared => "present",
+                Presence::Orphaned => "gone",
+                Presence::Deleted(_) => "gone, removal pending",
+            };
             table.row([claim.owner.as_str(), kind, id.user_name().unwrap_or(&id.name), document]);
-            objects.push(json!({ "kind": kind, "name": id.name, "owner": claim.owner, "orphaned": is_orphaned }));
+            objects.push(json!({
+                "kind": kind, "name": id.name, "owner": claim.owner, "orphaned": is_orphaned,
+                "removal_pending": is_pending,
+            }));
         }
 
         let mut report = Report::new();
@@ -163,7 +175,8 @@ impl Transfer {
                 question::confirm(&format!("Transfer {}?", counted(ids.len(), "object")), "nothing was changed")?;
             }
         }
-        cluster.transfer(&ids, to, self.objects.from.is_none()).await.map_err(failure)?;
+        let transfer = if self.force_adoption { manifests::Transfer::Forced } else { manifests::Transfer::Checked };
+        cluster.transfer(&ids, to, self.objects.from.is_none(), transfer).await.map_err(failure)?;
 
         let mut report = Report::new();
         let mut objects = Vec::new();

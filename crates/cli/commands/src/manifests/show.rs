@@ -31,7 +31,7 @@ pub(super) async fn plan(admin: &Admin, plan: &Plan, as_json: bool) -> Result<Re
     let mut text = Report::new();
     let mut objects = Vec::new();
     for (id, step) in
-        plan.steps.iter().filter(|(_, it)| it.problem.is_none() && (it.differs() || !it.remarks().is_empty()))
+        plan.steps.iter().filter(|(_, it)| is_valid_or_only_risky(it) && (it.differs() || !it.remarks().is_empty()))
     {
         let used = usage.topics.get(&id.name).filter(|_| is_risky(id, step)).map(|it| it.summary(usage.now_ms));
         match as_json {
@@ -51,13 +51,18 @@ pub(super) async fn plan(admin: &Admin, plan: &Plan, as_json: bool) -> Result<Re
     Ok(report)
 }
 
+/// A reviewer needs to see the steps that `--reject-risky` stops.
+fn is_valid_or_only_risky(step: &Step) -> bool {
+    step.problem.is_none() || step.is_rejected_as_risky
+}
+
 fn is_risky(id: &ObjectId, step: &Step) -> bool {
     id.kind == Kind::Topic && step.is_risky()
 }
 
 /// Who uses the topics that lose records or whose keys move.
 async fn usage(admin: &Admin, plan: &Plan) -> Usage {
-    let risky = plan.steps.iter().filter(|(id, step)| step.problem.is_none() && is_risky(id, step));
+    let risky = plan.steps.iter().filter(|(id, step)| is_valid_or_only_risky(step) && is_risky(id, step));
     let names: Vec<String> = risky.map(|(id, _)| id.name.clone()).collect();
     if names.is_empty() {
         return Usage::default();
@@ -157,7 +162,7 @@ fn summary(plan: &Plan, is_applied: bool) -> String {
     let secrets = plan.steps.values().filter(|step| step.action == Action::Keep && step.sets_secrets()).count();
     if secrets > 0 {
         let verb = if is_applied { "set" } else { "would set" };
-        text += &format!("; {verb} the secrets of {secrets}, which are new or cannot be compared");
+        text += &format!("; {verb} the secrets of {secrets}, which are adopted or cannot be compared");
     }
     text
 }

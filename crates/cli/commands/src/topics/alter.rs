@@ -42,7 +42,8 @@ impl Alter {
             match outcome {
                 Ok(()) => {
                     health::doubts::partitions(self.partitions).iter().for_each(|doubt| terminal::warn(doubt));
-                    crate::ownership::warn(admin, crate::ownership::TOPIC, vec![name.clone()]).await;
+                    let remedy = "its document has the new number of partitions";
+                    crate::ownership::warn_of_conflict(admin, crate::ownership::TOPIC, &name, remedy).await;
                     let said = if self.validate_only { "would have" } else { "has" };
                     report.line(format!("{name}: {said} {}", terminal::output::counted(self.partitions, "partition")));
                     let altered = !self.validate_only;

@@ -11,6 +11,16 @@ pub(crate) fn can_ask() -> bool {
     io::stdin().is_terminal() && terminal::is_displayed() && io::stderr().is_terminal()
 }
 
+/// The same for a command that may have read its input from a pipe. The reply then comes from the process's terminal.
+pub(crate) fn can_ask_after_input() -> bool {
+    terminal::is_displayed() && io::stderr().is_terminal() && (io::stdin().is_terminal() || open_terminal().is_ok())
+}
+
+#[allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a terminal is no file of a simulated disk")]
+fn open_terminal() -> io::Result<std::fs::File> {
+    std::fs::File::open("/dev/tty")
+}
+
 /// A heading and its indented lines.
 pub(crate) fn section(heading: String, lines: &[String]) -> Vec<String> {
     std::iter::once(heading).chain(lines.iter().map(|line| format!("  {line}"))).collect()
@@ -25,7 +35,12 @@ pub(crate) fn show(lines: &[String]) {
 pub(crate) fn confirm(question: &str, outcome: &str) -> Result<(), Failure> {
     io::stderr().write_all(format!("{question} [y/N] ").as_bytes())?;
     let mut reply = Vec::new();
-    io::stdin().lock().take(MAX_REPLY_BYTES).read_until(b'\n', &mut reply)?;
+    let input: Box<dyn BufRead> = if io::stdin().is_terminal() {
+        Box::new(io::stdin().lock())
+    } else {
+        Box::new(io::BufReader::new(open_terminal()?))
+    };
+    input.take(MAX_REPLY_BYTES).read_until(b'\n', &mut reply)?;
 
     if matches!(&reply.trim_ascii().to_ascii_lowercase()[..], b"y" | b"yes") {
         return Ok(());

@@ -10,6 +10,7 @@ use terminal::input;
 use terminal::output::{Report, Table};
 
 use super::connector_file::ConnectorFile;
+use super::ownership;
 use super::rest::Endpoint;
 use super::show::cell;
 
@@ -44,6 +45,9 @@ impl Create {
             };
             for (key, message) in info["warnings"].as_object().into_iter().flatten() {
                 terminal::warn(&format!("{key}: {}", cell(message)));
+            }
+            if exists {
+                ownership::warn(rest, &[name]).await;
             }
             report.line(format_args!("{} connector {name}.", if exists { "Updated" } else { "Created" }));
             report.set("connector", info);
@@ -80,6 +84,7 @@ impl Names {
                     Err(failure) => report.refuse("connector", name, failure),
                 }
             }
+            ownership::warn(rest, &changed).await;
             report.set("connectors", changed);
             Ok(())
         })

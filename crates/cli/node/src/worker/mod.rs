@@ -6,6 +6,7 @@ mod connector_file;
 mod copies;
 mod manage;
 pub mod mirror;
+mod ownership;
 mod rest;
 pub mod serve;
 mod show;

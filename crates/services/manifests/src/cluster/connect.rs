@@ -9,6 +9,7 @@ use reqwest::{Method, StatusCode, Url};
 use serde_json::{Value, json};
 use tls::rustls;
 use tokio::time::Instant;
+use types::ErrorCode;
 
 use super::{Boxed, Observer};
 use crate::plan::ConnectorChange;
@@ -133,7 +134,31 @@ impl ConnectClient {
         let status = self.status(name).await?.unwrap_or_default();
         let text = status["connector"]["state"].as_str().unwrap_or_default();
         let state = ConnectorState::ALL.into_iter().find(|it| it.name().eq_ignore_ascii_case(text));
-        Ok(Some(ConnectorStatus { config, state, has_failed: text == "FAILED" }))
+        Ok(Some(ConnectorStatus { config, state, has_failed: text == "FAILED", is_same: BTreeMap::new() }))
+    }
+
+    /// Lets the worker compare the values that it masks. Without a result, the plan sends them again.
+    pub(super) async fn compare_secrets(
+        &self,
+        name: &str,
+        desired: &BTreeMap<String, String>,
+        status: &mut ConnectorStatus,
+    ) {
+        let is_masked = |key: &String| status.config.get(key).is_some_and(|stored| stored.contains(MASK));
+        let mut secrets = desired.clone();
+        secrets.retain(|key, value| is_masked(key) && !value.contains(MASK));
+        if secrets.is_empty() {
+            return;
+        }
+
+        // Older workers lack the route, and it needs the permission to change the connector.
+        let path = ["connectors", name, "config", "compare"];
+        let Ok(Some(response)) = self.call(Method::POST, &path, "", Some(to_json(&secrets))).await else { return };
+        let Some(differing) = response["differing"].as_array() else { return };
+        for key in secrets.into_keys() {
+            let is_same = differing.iter().all(|it| *it != key);
+            status.is_same.insert(key, is_same);
+        }
     }
 
     /// For a class that the worker does not describe, secrets are recognized by their keys' names alone.
@@ -253,7 +278,8 @@ impl ConnectClient {
                 }
                 if !is_transient || Instant::now() + 2 * RETRY_DELAY >= deadline {
                     let text = format!("the Connect worker responded with {status}: {message}");
-                    return Err(Problem { is_stale: exists, ..Problem::new(text.trim_end_matches([' ', ':'])) });
+                    let code = (status == StatusCode::FORBIDDEN).then_some(ErrorCode::ClusterAuthorizationFailed);
+                    return Err(Problem { is_stale: exists, code, ..Problem::new(text.trim_end_matches([' ', ':'])) });
                 }
                 tokio::time::sleep(RETRY_DELAY).await;
             }

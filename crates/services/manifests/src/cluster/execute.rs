@@ -3,7 +3,7 @@
 use vltava_client::Execution;
 
 use super::{Boxed, Cluster, Observer};
-use crate::{Kind, Plan};
+use crate::{Credential, Plan};
 
 /// What happens after a step has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,6 +18,7 @@ pub enum OnFailure {
 enum Phase {
     CheckPermission,
     Claim,
+    RemoveFingerprints,
     DeleteConnectors,
     CreateTopics,
     RecordTopicIds,
@@ -28,7 +29,7 @@ enum Phase {
     RemoveDenials,
     Quotas,
     SetPasswords,
-    RecordFingerprints(Kind),
+    Record(Credential),
     AddReplicas,
     Configs,
     RemoveReplicas,
@@ -40,10 +41,11 @@ enum Phase {
 
 /// The first phases, after which the objects belong to the owner.
 const CLAIMING_PHASES: usize = 2;
-const PHASES: [Phase; 21] = [
+const PHASES: [Phase; 22] = [
     Phase::CheckPermission,
     // An object has its owner's record for as long as it may exist.
     Phase::Claim,
+    Phase::RemoveFingerprints,
     // A connector ends before its user does.
     Phase::DeleteConnectors,
     // A topic exists before a client may use it, and so could create it with the defaults.
@@ -55,7 +57,7 @@ const PHASES: [Phase; 21] = [
     Phase::Quotas,
     // A replaced password may have leaked, so it ends before its user gains anything.
     Phase::SetPasswords,
-    Phase::RecordFingerprints(Kind::User),
+    Phase::Record(Credential::Password),
     Phase::AddAllowances,
     Phase::RemoveAllowances,
     Phase::RemoveDenials,
@@ -65,7 +67,8 @@ const PHASES: [Phase; 21] = [
     Phase::RemoveReplicas,
     Phase::Partitions,
     Phase::PutConnectors,
-    Phase::RecordFingerprints(Kind::Connector),
+    // Later runs leave such a user alone, so its ACLs must be gone.
+    Phase::Record(Credential::RemovedCertificate),
     // What cannot be undone comes last.
     Phase::DeleteTopics,
     Phase::Release,
@@ -123,7 +126,8 @@ impl Cluster {
             Phase::RemoveDenials => Box::pin(self.remove_acls(plan, Deny, observer)),
             Phase::Quotas => Box::pin(self.alter_quotas(plan, Execution::Apply)),
             Phase::SetPasswords => Box::pin(self.alter_passwords(plan, true, observer)),
-            Phase::RecordFingerprints(kind) => Box::pin(self.record_fingerprints(plan, kind)),
+            Phase::Record(credential) => Box::pin(self.record_credential(plan, credential)),
+            Phase::RemoveFingerprints => self.remove_fingerprints(plan.owner.as_deref(), observer),
             Phase::AddReplicas => Box::pin(self.change_replicas(plan, false, observer)),
             Phase::Configs => Box::pin(self.alter_configs(plan, Execution::Apply)),
             Phase::RemoveReplicas => Box::pin(self.change_replicas(plan, true, observer)),

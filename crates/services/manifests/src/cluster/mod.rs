@@ -5,6 +5,7 @@ mod connect;
 mod execute;
 mod export;
 mod owners;
+mod passwords;
 mod read_topics;
 mod read_users;
 mod replicas;
@@ -85,15 +86,15 @@ impl Cluster {
             ids.extend(managed().map(|it| it.id.clone()));
             let names = |kind| ids.iter().filter(|id| id.kind == kind).map(|id| id.name.clone()).collect::<Vec<_>>();
 
-            if managed().any(|it| it.id.kind != Kind::Topic) {
-                let described = self.admin.describe_cluster(false).await;
-                snapshot.cluster_id = described.map_err(|error| self.problem(&error))?.cluster_id;
-                snapshot.salt = runtime::random_bytes();
+            if ids.iter().any(|id| id.kind == Kind::User) {
+                snapshot.cluster_id = self.cluster_id().await?;
             }
             self.read_topics(&names(Kind::Topic), &mut snapshot).await;
             self.read_topic_details(request, &mut snapshot).await;
             self.read_named_users(&names(Kind::User), &mut snapshot).await;
             self.read_super_users(&names(Kind::User), &mut snapshot).await;
+            self.read_mapped_users(request, &mut snapshot).await;
+            self.compare_passwords(request, &mut snapshot).await;
             if let Some(connect) = &self.connect {
                 let classes = managed().filter_map(|document| match &document.spec {
                     Spec::Connector(connector) => {
@@ -102,9 +103,18 @@ impl Cluster {
                     _ => None,
                 });
                 connect.read(&names(Kind::Connector), classes.collect(), &mut snapshot).await;
+                for document in managed() {
+                    let Spec::Connector(desired) = &document.spec else { continue };
+                    let Some(status) = snapshot.connectors.get_mut(&document.id.name) else { continue };
+                    connect.compare_secrets(&document.id.name, &desired.config, status).await;
+                }
             }
             Ok(snapshot)
         })
+    }
+
+    async fn cluster_id(&self) -> Result<String, Problem> {
+        Ok(self.admin.describe_cluster(false).await.map_err(|error| self.problem(&error))?.cluster_id)
     }
 
     /// Lets the brokers and the Connect worker validate the steps, and records their problems. It changes nothing.

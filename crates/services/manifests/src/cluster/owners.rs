@@ -6,10 +6,10 @@ use activity::owners::Record;
 use types::{ErrorCode, Uuid};
 use vltava_client::{AdminError, ConfigResource, Execution, NewTopic, Producer, ProducerConfig, ProducerRecord};
 
-use super::{Boxed, Cluster};
+use super::{Boxed, Cluster, Observer};
 use crate::plan::owned_by;
 use crate::snapshot::{CLEANUP_POLICY, PROTECTION};
-use crate::{Claim, Kind, OWNERS_TOPIC, ObjectId, Ownership, Plan, Presence, Problem};
+use crate::{Claim, Credential, Kind, OWNERS_TOPIC, ObjectId, Ownership, Plan, Presence, Problem, Step};
 
 const MAX_REPLICAS: usize = 3;
 
@@ -49,21 +49,50 @@ impl Cluster {
         self.problem(error).during(&format!("cannot read the owners in the topic {OWNERS_TOPIC}"))
     }
 
-    /// Records what an owner has seen of its topics' documents. Other owners' topics are left out.
+    /// Records what an owner has seen of its objects' documents. Other owners' objects are left out.
     pub fn set_presence<'a>(
         &'a mut self,
         owner: &'a str,
-        topics: Vec<(String, Presence)>,
+        objects: Vec<(ObjectId, Presence)>,
     ) -> Boxed<'a, Result<(), Problem>> {
         Box::pin(async move {
             self.refresh_owners().await?;
             let mut records = Vec::new();
-            for (name, presence) in topics {
-                let claim = self.claim_on(&ObjectId::new(Kind::Topic, &name));
-                let Some(claim) = claim.filter(|it| it.owner == owner && it.presence != presence) else { continue };
-                records.push(Claim { presence, ..claim.clone() }.record(Kind::Topic.name(), &name, Some(claim.since)));
+            for (id, presence) in objects {
+                let claim = self.claim_on(&id).filter(|it| it.owner == owner && !it.is_reservation());
+                let Some(claim) = claim.filter(|it| it.presence != presence) else { continue };
+                let kind = id.kind.name();
+                records.push(claim.with_presence(kind, presence).record(kind, &id.name, Some(claim.since)));
             }
             self.write_owners(&records).await
+        })
+    }
+
+    /// Writes the owner's claims again that had an earlier version's hash of secrets at the last read.
+    pub fn remove_fingerprints<'a>(&'a mut self, owner: Option<&'a str>, observer: &'a dyn Observer) -> Boxed<'a, ()> {
+        Box::pin(async move {
+            let mut records = Vec::new();
+            for (kind, name, claim) in self.owners.all() {
+                if claim.has_fingerprint && owner == Some(claim.owner.as_str()) {
+                    records.push(claim.record(kind, name, Some(claim.since)));
+                }
+            }
+            if let Err(problem) = self.write_owners(&records).await {
+                observer.warn(&format!("the hashes of secrets stay until the next run: {}", problem.message));
+            }
+        })
+    }
+
+    /// Takes back the claim of an accepted step that will not be executed. Otherwise the deletion of its document would
+    /// remove an object that the owner has never had.
+    pub fn withdraw<'a>(&'a mut self, id: &'a ObjectId, step: &'a Step) -> Boxed<'a, Result<(), Problem>> {
+        Box::pin(async move {
+            let Ownership::Claim(claim) = &step.ownership else { return Ok(()) };
+            let record = match &step.former_claim {
+                Some(former) => former.record(id.kind.name(), &id.name, Some(former.since)),
+                None => claim.tombstone(id.kind.name(), &id.name),
+            };
+            self.write_owners(&[record]).await
         })
     }
 
@@ -170,11 +199,14 @@ impl Cluster {
         _ = self.write_owners(&withdrawn).await;
     }
 
-    /// Adds the fingerprints of the secrets that have been set for the objects of this kind to their claims.
-    pub(super) async fn record_fingerprints(&mut self, plan: &mut Plan, kind: Kind) {
-        for (_, step) in plan.steps.iter_mut().filter(|(id, step)| id.kind == kind && step.problem.is_none()) {
-            if let (Ownership::Claim(claim), Some(fingerprint)) = (&mut step.ownership, &step.change.fingerprint) {
-                claim.secrets = Some(fingerprint.clone());
+    /// Adds a credential to the claims of the users that have just got or lost it.
+    pub(super) async fn record_credential(&mut self, plan: &mut Plan, credential: Credential) {
+        let steps = plan.steps.values_mut().filter(|it| it.problem.is_none());
+        for step in steps.filter(|it| it.change.user.credential == Some(credential)) {
+            let Ownership::Claim(claim) = &mut step.ownership else { continue };
+            claim.credential = Some(credential);
+            if claim.is_reservation() {
+                claim.presence = Presence::Orphaned;
             }
         }
         self.claim(plan).await;

@@ -1,11 +1,13 @@
 //! Reads topics into a snapshot. What needs a permission on the cluster is read only if a plan depends on it.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use health::snapshot::is_deleted;
 use types::TopicPartition;
 use vltava_client::{
-    AdminError, ConfigEntry, ConfigResource, ConfigSource, DescribeConfigs, Each, Reassignment, TopicDescription,
+    AdminError, ConfigEntry, ConfigResource, ConfigSource, DescribeConfigs, Each, IsolationLevel, OffsetSpec,
+    Reassignment, TopicDescription,
 };
 
 use super::{BATCH, Cluster};
@@ -14,6 +16,9 @@ use crate::snapshot::{
     TIMESTAMP_TYPE, TOMBSTONE_RETENTION_MS, TopicState, WATCHED_KEYS,
 };
 use crate::{Kind, ObjectId, Request, Snapshot, Spec};
+
+/// Limits how long an offline partition delays a run. Its topic then counts as used.
+const OFFSETS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Each watched key, a broker key that it inherits from, and the factor between them. The first with a value counts.
 const BROKER_KEYS: [(&str, &str, i64); 10] = [
@@ -95,6 +100,7 @@ impl Cluster {
     /// Reads the mirrors, the reassignments and the brokers' defaults, where a topic needs them.
     pub(super) async fn read_topic_details(&self, request: &Request, snapshot: &mut Snapshot) {
         self.read_mirrors(snapshot).await;
+        self.read_unused(request, snapshot).await;
 
         let mut resized = Vec::new();
         let mut needs_defaults = false;
@@ -117,6 +123,31 @@ impl Cluster {
         }
     }
 
+    /// Finds the topics without any record among those whose adoption sets a watched key that they inherit.
+    async fn read_unused(&self, request: &Request, snapshot: &mut Snapshot) {
+        let mut partitions = Vec::new();
+        for document in request.documents.iter().filter(|it| request.owner.is_some() && snapshot.is_adoption(&it.id)) {
+            let name = document.id.name.as_str();
+            let (Spec::Topic(desired), Some(state)) = (&document.spec, snapshot.topics.get(name)) else { continue };
+            if state.settings.iter().any(|it| !it.is_override && desired.config.contains_key(&it.key)) {
+                partitions.extend((0..state.partitions).map(|it| (TopicPartition::new(name, it), OffsetSpec::Latest)));
+            }
+        }
+        if partitions.is_empty() {
+            return;
+        }
+
+        let mut is_unused: BTreeMap<String, bool> = BTreeMap::new();
+        let admin = self.admin.within(OFFSETS_TIMEOUT);
+        for (partition, listed) in admin.list_offsets(partitions, IsolationLevel::ReadUncommitted).await {
+            let is_empty = listed.is_ok_and(|it| it.offset == Some(0));
+            *is_unused.entry(partition.topic.to_string()).or_insert(true) &= is_empty;
+        }
+        for (name, state) in &mut snapshot.topics {
+            state.is_unused = is_unused.get(name) == Some(&true);
+        }
+    }
+
     async fn read_mirrors(&self, snapshot: &mut Snapshot) {
         let copies = snapshot.topics.iter().filter(|(_, state)| state.setting(FORMER_IDS).is_some());
         let copies: Vec<String> = copies.map(|(name, _)| name.clone()).collect();
@@ -124,7 +155,10 @@ impl Cluster {
             return;
         }
         match health::mirrors::describe(&self.admin).await {
-            Err(error) => copies.iter().for_each(|it| self.note_failure(it, &error, "cannot list mirrors", snapshot)),
+            Err(error) => {
+                let operation = "it came through a mirror, and whether that still copies it is unknown";
+                copies.iter().for_each(|it| self.note_failure(it, &error, operation, snapshot));
+            }
             Ok(mirrors) => {
                 for mirror in &mirrors {
                     for topic in mirror.topics.iter().filter(|it| it.state != "stopped") {

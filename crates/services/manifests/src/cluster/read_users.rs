@@ -5,7 +5,7 @@ use vltava_client::{AclFilter, AdminError, QuotaEntity, QuotaEntityKind, QuotaFi
 
 use super::Cluster;
 use crate::snapshot::UserState;
-use crate::{Kind, ObjectId, Problem, Snapshot};
+use crate::{Kind, ObjectId, Problem, Request, Snapshot};
 
 /// A filter names one principal. For more than this number, one listing of all is cheaper.
 const MAX_FILTERED: usize = 4;
@@ -38,10 +38,10 @@ impl Cluster {
         }
     }
 
-    /// Reads the super users if one of these principals has no owner. Apache Kafka hides them.
+    /// Reads the super users if one of these principals may be adopted. Apache Kafka hides them.
     pub(super) async fn read_super_users(&self, principals: &[String], snapshot: &mut Snapshot) {
         let mut ids: Vec<ObjectId> = principals.iter().map(|it| ObjectId::new(Kind::User, it)).collect();
-        ids.retain(|id| !snapshot.claims.contains_key(id) && !snapshot.failures.contains_key(id));
+        ids.retain(|id| snapshot.is_adoption(id) && !snapshot.failures.contains_key(id));
         if ids.is_empty() {
             return;
         }
@@ -59,6 +59,19 @@ impl Cluster {
                 snapshot.super_users = value.split(';').map(|it| it.trim().to_owned()).collect();
             }
             snapshot.maps_certificates |= entry.name.ends_with("ssl.principal.mapping.rules") && value != "DEFAULT";
+        }
+    }
+
+    /// Reads the users as which the brokers' mapping rules may authenticate the certificates that a run would issue.
+    pub(super) async fn read_mapped_users(&self, request: &Request, snapshot: &mut Snapshot) {
+        if !request.issues_certificates || !snapshot.maps_certificates {
+            return;
+        }
+        for id in request.documents.iter().map(|it| &it.id) {
+            let Some(mapped) = id.without_cn().filter(|_| snapshot.is_adoption(id)) else { continue };
+            if let Err(problem) = self.read_users(Some(&mapped.name), snapshot).await {
+                snapshot.failures.insert(id.clone(), problem);
+            }
         }
     }
 

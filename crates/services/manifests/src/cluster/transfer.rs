@@ -1,28 +1,36 @@
 //! Gives objects to another owner, without a change to the objects.
 
 use super::{Boxed, Cluster};
-use crate::{Claim, Kind, ObjectId, Presence, Problem};
+use crate::{Claim, Credential, Kind, ObjectId, Presence, Problem, Snapshot, Transfer};
 
 impl Cluster {
     /// Makes `owner` the owner of these objects, whether or not they have one. An interrupted call can be repeated.
     ///
-    /// With `accepts_topics`, the topics must exist, and their present ids are recorded. The owner's next run is then no
-    /// adoption. Otherwise the recorded ids stay.
+    /// With `records_ids`, the topics must exist, and their present ids are recorded. Otherwise the recorded ids stay.
     pub fn transfer<'a>(
         &'a mut self,
         ids: &'a [ObjectId],
         owner: &'a str,
-        accepts_topics: bool,
+        records_ids: bool,
+        transfer: Transfer,
     ) -> Boxed<'a, Result<(), Problem>> {
         Box::pin(async move {
-            let topics = ids.iter().filter(|id| accepts_topics && id.kind == Kind::Topic).map(|id| id.name.clone());
+            let topics = ids.iter().filter(|id| records_ids && id.kind == Kind::Topic).map(|id| id.name.clone());
             let described = self.admin.describe_topics(topics.collect::<Vec<_>>()).await;
+            let cluster_id = self.cluster_id().await?;
             self.refresh_owners().await?;
+
+            // A super user may have no credential or ACL, and a forced transfer is how an owner gets it.
+            for id in ids.iter().filter(|id| id.kind == Kind::User && transfer == Transfer::Checked) {
+                self.check_user_exists(id).await?;
+            }
 
             let mut records = Vec::new();
             for id in ids {
                 let old = self.claim_on(id);
-                let mut claim = Claim { owner: owner.to_owned(), ..old.cloned().unwrap_or_default() };
+                let mut claim = old.cloned().unwrap_or_default();
+                claim.owner = owner.to_owned();
+                claim.transfer = Some(transfer);
                 // Only the owner that has watched a deletion may act on it.
                 if claim.is_orphaned() {
                     claim.presence = Presence::Orphaned;
@@ -31,6 +39,9 @@ impl Cluster {
                     Some(Ok(topic)) => claim.identity = topic.id.to_string(),
                     Some(Err(error)) => return Err(self.problem(error).during(&id.to_string())),
                     None => {}
+                }
+                if id.kind == Kind::User && transfer == Transfer::Forced {
+                    accept_user(&mut claim, &cluster_id, records_ids);
                 }
 
                 // The new claim has the old one's rank, and comes first. So the object is never without an owner.
@@ -46,4 +57,30 @@ impl Cluster {
             }
         })
     }
+
+    async fn check_user_exists(&self, id: &ObjectId) -> Result<(), Problem> {
+        if self.claim_on(id).is_some() {
+            return Ok(());
+        }
+        let mut snapshot = Snapshot::default();
+        self.read_users(Some(&id.name), &mut snapshot).await?;
+        if snapshot.users.contains_key(&id.name) {
+            return Ok(());
+        }
+        let name = id.user_name().filter(|name| !name.starts_with("CN="));
+        let hint = name.map(|name| format!("; a TLS user's name is CN={name}")).unwrap_or_default();
+        Err(Problem::new(format!("{id} has no owner, password, ACL or quota{hint}")))
+    }
+}
+
+/// Only a user that is named by itself may get a removed credential back.
+fn accept_user(claim: &mut Claim, cluster_id: &str, is_named: bool) {
+    // The password of another cluster was never set in this one.
+    let is_copied = !claim.identity.is_empty() && claim.identity != cluster_id;
+    claim.credential.take_if(|it| match it {
+        Credential::Password => is_named || is_copied,
+        Credential::RemovedCertificate => is_named,
+        Credential::Certificate => false,
+    });
+    cluster_id.clone_into(&mut claim.identity);
 }

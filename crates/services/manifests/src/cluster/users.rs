@@ -5,6 +5,7 @@ use types::ErrorCode;
 use vltava_client::{AclFilter, Execution, PatternFilter, QuotaEntity, QuotaEntityKind, ScramChange};
 
 use super::{BATCH, Cluster, Observer};
+use crate::plan::OWNER_ITERATIONS;
 use crate::{Kind, Plan, Step};
 
 /// The client hashes each password 4096 times before it sends the request.
@@ -103,7 +104,7 @@ impl Cluster {
             }
             let Some((password, mechanisms)) = step.change.user.password.as_ref().filter(|_| sets) else { continue };
             let text = password.text.as_deref().expect("only a dry run lacks a password");
-            let iterations = step.change.user.iterations;
+            let iterations = plan.owner.is_some().then_some(*OWNER_ITERATIONS.start());
             for &mechanism in mechanisms {
                 changes.push((name.to_owned(), ScramChange::Set { mechanism, password: text.into(), iterations }));
             }

@@ -206,10 +206,6 @@ impl Input {
             }
             Err(NoPassword::Invalid(problem) | NoPassword::Unavailable(problem)) => return Err(problem),
         };
-        if password.as_ref().is_some_and(|it| it.ends_with(['\n', '\r'])) {
-            let remedy = "encode it with `printf %s`, not `echo`, or write `|-` for `|`";
-            document.notes.push(format!("its password ends in a line break, which clients must send too; {remedy}"));
-        }
         user.password = password.as_deref().map(Password::from);
         Ok(())
     }

@@ -79,6 +79,12 @@ impl ObjectId {
     pub fn user_name(&self) -> Option<&str> {
         self.name.strip_prefix("User:").filter(|_| self.kind == Kind::User)
     }
+
+    /// For `User:CN=a`, the user `User:a` to which the brokers' usual mapping rules turn its certificate.
+    pub(crate) fn without_cn(&self) -> Option<ObjectId> {
+        let name = self.user_name()?.strip_prefix("CN=")?;
+        Some(ObjectId::new(Kind::User, &format!("User:{name}")))
+    }
 }
 
 impl fmt::Display for ObjectId {

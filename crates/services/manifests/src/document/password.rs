@@ -9,20 +9,27 @@ pub struct Password {
     pub(crate) text: Option<String>,
     /// The Secret for which the operator has just generated it. No application knows such a password.
     pub(crate) generated_for: Option<String>,
+    /// Whether it is known not to be the one that was set last.
+    pub(crate) is_new: bool,
 }
 
 impl Password {
-    pub(crate) const UNKNOWN: Password = Password { text: None, generated_for: None };
+    pub(crate) const UNKNOWN: Password = Password { text: None, generated_for: None, is_new: false };
 
     /// A new password, which is to be stored in this Secret.
     pub fn generated(text: String, secret: &str) -> Password {
-        Password { text: Some(text), generated_for: Some(secret.to_owned()) }
+        Password { text: Some(text), generated_for: Some(secret.to_owned()), is_new: true }
+    }
+
+    /// A password that replaces another one in the user's Secret.
+    pub fn replacing(text: String) -> Password {
+        Password { text: Some(text), generated_for: None, is_new: true }
     }
 }
 
 impl From<&str> for Password {
     fn from(text: &str) -> Password {
-        Password { text: Some(text.to_owned()), generated_for: None }
+        Password { text: Some(text.to_owned()), generated_for: None, is_new: false }
     }
 }
 

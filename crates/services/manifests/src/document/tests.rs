@@ -214,19 +214,14 @@ fn deep_nesting_and_large_aliases_are_rejected() {
 }
 
 #[test]
-fn unused_secrets_and_trailing_line_breaks_are_reported() {
+fn unused_secrets_are_reported() {
     let user = one("KafkaUser", "{authentication: {type: scram-sha-512}}");
-    for (name, data, warnings, notes) in [
-        ("a", "password: eA==", 0, 0),
-        ("b", "password: eA==", 1, 0),
-        ("a", "pass: eA==", 1, 0),
-        ("a", "password: eAo=", 0, 1),
-    ] {
+    for (name, data, warnings) in [("a", "password: eA==", 0), ("b", "password: eA==", 1), ("a", "pass: eA==", 1)] {
         let mut input = Input::default();
         input
             .add_file("f", format!("{user}---\nkind: Secret\nmetadata: {{name: {name}}}\ndata: {{{data}}}").as_bytes());
         let loaded = input.finish(&|_| true, &|_| Err(String::new())).unwrap();
-        assert_eq!((loaded.warnings.len(), loaded.documents[0].notes.len()), (warnings, notes), "{name} {data}");
+        assert_eq!((loaded.warnings.len(), loaded.documents[0].notes.len()), (warnings, 0), "{name} {data}");
     }
 }
 

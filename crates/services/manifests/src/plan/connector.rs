@@ -7,21 +7,22 @@ use std::collections::BTreeMap;
 
 use config::secrets::{MASK, Masker};
 
-use super::{Action, Request, Step, fingerprint};
+use super::{Action, Request, Step, guards};
 use crate::snapshot::ConnectorStatus;
-use crate::{Claim, Connector, ConnectorState, ObjectId, Snapshot};
+use crate::{Claim, Connector, ConnectorState, ObjectId, Scrubber, Snapshot};
 
 #[derive(Default)]
 pub(crate) struct ConnectorChange {
     /// The whole new configuration.
     pub(crate) config: Option<BTreeMap<String, String>>,
-    /// The worker hides values that the document has, and no fingerprint shows that they are the same.
+    /// The worker hides values that the document has, and has not compared them.
     pub(crate) has_hidden_values: bool,
-    /// Whether the configuration has a visible difference.
+    /// Whether the configuration is known to differ.
     pub(crate) differs: bool,
     pub(crate) state: Option<ConnectorState>,
     pub(crate) is_new: bool,
     pub(crate) is_deleted: bool,
+    pub(crate) scrubber: Scrubber,
 }
 
 /// Returns the worker's URL for the owner's record.
@@ -42,17 +43,31 @@ pub(super) fn compare(
         step.change.connector.is_new = true;
     }
 
-    let absent = BTreeMap::new();
-    let old = status.map_or(&absent, |it| &it.config);
-    let mut new = if request.add_only { old.clone() } else { BTreeMap::new() };
+    let absent = ConnectorStatus::default();
+    let stored = status.unwrap_or(&absent);
+    let mut new = if request.add_only { stored.config.clone() } else { BTreeMap::new() };
     new.extend(desired.config.clone());
-    compare_config(step, old, new, &snapshot.masker);
-    compare_fingerprint(step, id, request, snapshot);
+    compare_config(step, stored, new, &snapshot.masker);
+    if request.owner.is_some() && snapshot.is_adoption(id) {
+        guard_adoption(step, id, request);
+    }
     compare_state(step, desired.state, status);
     snapshot.connect_url.clone()
 }
 
-fn compare_config(step: &mut Step, old: &BTreeMap<String, String>, mut new: BTreeMap<String, String>, masker: &Masker) {
+/// Another class, or fewer keys, suggest another team's connector. Its secrets cannot be read back.
+fn guard_adoption(step: &mut Step, id: &ObjectId, request: &Request) {
+    for line in step.diff.iter_mut().filter(|line| line.sign != '+') {
+        line.risk = Some("takes it from a connector that this owner adopts");
+        if line.sign == '-' || line.text.starts_with("connector.class:") {
+            step.losses.push(format!("{} `{}`", if line.sign == '-' { "remove" } else { "change" }, line.text));
+        }
+    }
+    guards::reject_losses(step, id, request, "choose another name, or add what `vltava export` shows to the document");
+}
+
+fn compare_config(step: &mut Step, stored: &ConnectorStatus, mut new: BTreeMap<String, String>, masker: &Masker) {
+    let old = &stored.config;
     for (key, value) in &mut new {
         let old = old.get(key);
         let shown_old = old.map(|old| masker.mask(key, old));
@@ -60,12 +75,12 @@ fn compare_config(step: &mut Step, old: &BTreeMap<String, String>, mut new: BTre
         match old {
             Some(old) if old == value => {}
             Some(old) if shown_old.as_ref() == Some(value) => value.clone_from(old),
-            Some(old) if *old == shown_new => step.change.connector.has_hidden_values = true,
+            Some(old) if *old == shown_new => compare_secret(step, key, stored),
             _ if value.contains(MASK) => step.reject(format!(
                 "{key} has {MASK} from an export; replace it with the secret, or with a config provider's variable"
             )),
             // The worker knows secrets by their keys' types, which this masker may lack.
-            Some(old) if old == MASK && !config::has_variable(value) => step.change.connector.has_hidden_values = true,
+            Some(old) if old == MASK && !config::has_variable(value) => compare_secret(step, key, stored),
             _ if key == "name" => {}
             _ => step.add_value(key, shown_old.as_deref(), Some(&shown_new), None),
         }
@@ -75,21 +90,17 @@ fn compare_config(step: &mut Step, old: &BTreeMap<String, String>, mut new: BTre
     }
     step.change.connector.differs = step.differs();
     if step.differs() || step.change.connector.has_hidden_values {
+        step.change.connector.scrubber = Scrubber::with_masker(&new, masker);
         step.change.connector.config = Some(new);
     }
 }
 
-/// Does not resend a configuration that the owner has sent already. The worker would validate it, which fails while
-/// the connector's database is down.
-fn compare_fingerprint(step: &mut Step, id: &ObjectId, request: &Request, snapshot: &Snapshot) {
-    let change = &mut step.change.connector;
-    let Some(config) = &change.config else { return };
-    let text = serde_json::json!([snapshot.connect_url, config]).to_string();
-    if !change.differs && fingerprint::recorded(&text, id, snapshot).is_some() {
-        change.has_hidden_values = false;
-        change.config = None;
-    } else if request.owner.is_some() {
-        step.change.fingerprint = Some(fingerprint::of(&text, id, snapshot));
+/// An equal secret is not sent again. The worker would validate it, which fails while the connector's database is down.
+fn compare_secret(step: &mut Step, key: &str, stored: &ConnectorStatus) {
+    match stored.is_same.get(key) {
+        Some(true) => {}
+        Some(false) => step.add_line('~', format!("{key}: another secret"), None),
+        None => step.change.connector.has_hidden_values = true,
     }
 }
 
@@ -115,14 +126,19 @@ fn compare_state(step: &mut Step, desired: ConnectorState, status: Option<&Conne
 
 /// Returns whether the owner's record is deleted.
 pub(super) fn remove(step: &mut Step, id: &ObjectId, claim: &Claim, snapshot: &Snapshot) -> bool {
+    // A transfer of a connector without an owner records no worker, and the name may be misspelt.
+    if claim.identity.is_empty() {
+        return true;
+    }
     // Another Connect cluster may have a connector of the same name.
-    if snapshot.connect_url.as_ref() != Some(&claim.identity) {
+    if !snapshot.is_about(claim, id) {
         let url = &claim.identity;
         step.notes.push(format!("it has no document here and stays; a run with --connect-url {url} deletes it"));
         return false;
     }
     if snapshot.connectors.contains_key(&id.name) {
         step.action = Action::Remove;
+        step.add_line('-', "configuration".to_owned(), Some("deletes the connector"));
         step.change.connector.is_deleted = true;
     }
     true

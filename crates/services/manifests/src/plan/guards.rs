@@ -1,9 +1,9 @@
-//! Rejects what nobody can have meant. `vltava apply` and the operator have no such rules of their own.
+//! Rejects the steps that a document's author cannot have meant. `vltava apply` and the operator have no such rules of their own.
 //!
 //! An adoption is an owner's first run for an existing object. Its document may have the name of another team's object
 //! by accident, or may rely on the defaults of the cluster from which a mirror has copied the topic.
 
-use security::{Granted, Operation, Permission};
+use security::{Granted, Operation, Permission, ResourceType};
 
 use super::{Action, Plan, Request, Step};
 use crate::snapshot::UserState;
@@ -30,20 +30,20 @@ pub(super) fn reject_takeover(step: &mut Step, id: &ObjectId, state: &UserState,
     let only_allows = change.password.is_none()
         && change.revoked.is_empty()
         && change.removed.is_empty()
+        && change.quotas.is_empty()
         && change.added.iter().all(|it| it.permission == Permission::Allow);
     // An owner could set a password with its next run.
     if request.force_adoption || (only_allows && request.owner.is_none()) {
         return;
     }
 
-    let mapped = id.name.strip_prefix("User:CN=").filter(|_| all.maps_certificates).map(|it| format!("User:{it}"));
-    let mut allowances = state.acls.iter().filter(|it| it.permission == Permission::Allow);
-    let what = if all.super_users.iter().any(|it| *it == id.name || Some(it) == mapped.as_ref()) {
-        "a super user"
-    } else if allowances.any(|it| it.operation == Granted::One(Operation::ClusterAction)) {
-        "a node's user, because it has ClusterAction"
-    } else {
-        return;
+    let mapped = id.without_cn().filter(|_| request.issues_certificates && all.maps_certificates);
+    let is_own = |id: &ObjectId| all.claims.get(id).is_some_and(|it| Some(&it.owner) == request.owner.as_ref());
+    let mapped = mapped.filter(|mapped| all.users.contains_key(&mapped.name) && !is_own(mapped));
+    let what = match (privilege(id, state, all), mapped) {
+        (Some(privilege), _) => privilege.to_owned(),
+        (None, Some(mapped)) => format!("probably the {mapped} by the brokers' ssl.principal.mapping.rules"),
+        (None, None) => return,
     };
     step.reject(format!(
         "it is {what}, and this would take it over; choose another name; {}",
@@ -51,11 +51,25 @@ pub(super) fn reject_takeover(step: &mut Step, id: &ObjectId, state: &UserState,
     ));
 }
 
+/// Why the cluster depends on a user, if it does.
+pub(super) fn privilege(id: &ObjectId, state: &UserState, all: &Snapshot) -> Option<&'static str> {
+    let mapped = id.without_cn().filter(|_| all.maps_certificates).map(|it| it.name);
+    if all.super_users.iter().any(|it| *it == id.name || Some(it) == mapped.as_ref()) {
+        return Some("a super user");
+    }
+    let mut acls =
+        state.acls.iter().filter(|it| it.permission == Permission::Allow && it.kind == ResourceType::Cluster);
+    let acts_as_node = acls.any(|it| matches!(it.operation, Granted::All | Granted::One(Operation::ClusterAction)));
+    acts_as_node.then_some("a node's or an administrator's user, because it has ClusterAction")
+}
+
+/// The operator has no such flag, so the first remedy works for both.
 fn how_to_force(id: &ObjectId, request: &Request) -> String {
-    let flag = "if this is meant, run `vltava apply` with --force-adoption";
-    match &request.owner {
-        Some(owner) => format!("{flag}, or first run {}", transfer_command(id, owner)),
-        None => flag.to_owned(),
+    match request.owner {
+        Some(_) => {
+            format!("if this is meant, first run {}, or give that flag to `vltava apply`", forcing_command(id, request))
+        }
+        None => "if this is meant, add --force-adoption".to_owned(),
     }
 }
 
@@ -65,13 +79,28 @@ pub(super) fn transfer_command(id: &ObjectId, owner: &str) -> String {
     let is_plain = name.chars().all(|it| it.is_ascii_alphanumeric() || "._-=,:@".contains(it));
     let quoted = if is_plain { name.to_owned() } else { format!("'{}'", name.replace('\'', r"'\''")) };
     let flag = if id.kind == Kind::User && id.user_name().is_none() { "principal" } else { id.kind.name() };
-    format!("`vltava owners transfer --{flag}={quoted} --to={owner}`")
+    format!("vltava owners transfer --{flag}={quoted} --to={owner}")
+}
+
+/// The command after which an owner's next run may take something from an object, or give it a removed credential.
+pub(super) fn forcing_command(id: &ObjectId, request: &Request) -> String {
+    format!("`{} --force-adoption`", transfer_command(id, request.owner.as_deref().unwrap_or("OWNER")))
+}
+
+/// Kafka has no revocation list, so a removed user's certificate would get the ACLs of a new user with its name.
+pub(super) fn reject_returning_user(step: &mut Step, id: &ObjectId, request: &Request) {
+    let message = format!(
+        "a removed user had this name, and its certificate would work again; choose another name, or if that \
+         certificate has expired or cannot have leaked, run {}",
+        forcing_command(id, request)
+    );
+    step.reject_as("ResourceConflict", message);
 }
 
 /// Whether the user is one of the cluster's own services. TLS users count too, because of the brokers' mapping rules.
 pub(super) fn is_reserved(id: &ObjectId, request: &Request) -> bool {
-    let name = id.user_name().map(|name| name.strip_prefix("CN=").unwrap_or(name));
-    name.is_some_and(|name| request.reserved_users.iter().any(|it| it == name))
+    let id = id.without_cn().unwrap_or_else(|| id.clone());
+    id.user_name().is_some_and(|name| request.reserved_users.iter().any(|it| it == name))
 }
 
 /// A run for one topic's file, as one would give it to kubectl, must not delete passwords that no file has.
@@ -92,6 +121,7 @@ pub(super) fn reject_risks(plan: &mut Plan, request: &Request) {
         let risks = step.diff.iter().filter_map(|line| Some(format!("`{} {}` {}", line.sign, line.text, line.risk?)));
         let risks: Vec<String> = risks.collect();
         if !risks.is_empty() {
+            step.is_rejected_as_risky = step.problem.is_none();
             step.reject(format!("{}; if this is meant, run it once without --reject-risky", risks.join(", and ")));
         }
     }

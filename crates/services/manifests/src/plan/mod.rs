@@ -1,7 +1,6 @@
 //! Compares documents with a snapshot. It does no I/O, and the same input always gives the same plan.
 
 mod connector;
-mod fingerprint;
 mod guards;
 mod own_access;
 #[cfg(test)]
@@ -16,7 +15,7 @@ pub(crate) use connector::ConnectorChange;
 pub use topic::outlasts_runs;
 pub(crate) use topic::{TopicChange, is_set_by_backup};
 use types::{ErrorCode, Uuid};
-pub(crate) use user::UserChange;
+pub(crate) use user::{OWNER_ITERATIONS, UserChange};
 
 use crate::{Claim, Document, Kind, Mode, ObjectId, Origin, Presence, Problem, Snapshot, Spec};
 
@@ -39,6 +38,8 @@ pub struct Request {
     pub allow_empty: bool,
     /// Whether each step that is marked with `!` is rejected.
     pub reject_risky: bool,
+    /// Whether the caller issues a certificate to each user with the authentication `tls`.
+    pub issues_certificates: bool,
     /// The names that no user's document may have.
     pub reserved_users: Vec<String>,
     /// The documents that were skipped because of their labels. Their objects are not removed.
@@ -106,7 +107,7 @@ pub struct Step {
     pub origin: Origin,
     /// How the object differs from its document.
     pub action: Action,
-    /// The requests to send. They may set secrets again although nothing differs.
+    /// The requests to send. They also set the secrets that could not be compared.
     pub change: Change,
     /// What happens to the owner's record.
     pub ownership: Ownership,
@@ -118,8 +119,12 @@ pub struct Step {
     pub left_alone: Option<String>,
     /// Whether the step of a mirrored topic would be rejected after the switch. A note says why.
     pub is_rejected_later: bool,
+    /// Whether its only problem is a marked difference that the request rejects.
+    pub is_rejected_as_risky: bool,
     /// A topic's id, once it exists.
     pub topic_id: Option<Uuid>,
+    /// The owner's claim before the step.
+    pub(crate) former_claim: Option<Claim>,
     diff: Vec<Line>,
     /// What the step takes from an object that it adopts. Each continues "it would".
     losses: Vec<String>,
@@ -143,8 +148,6 @@ pub struct Change {
     pub(crate) topic: TopicChange,
     pub(crate) user: UserChange,
     pub(crate) connector: ConnectorChange,
-    /// The fingerprint to record when the secrets are set.
-    pub(crate) fingerprint: Option<String>,
 }
 
 /// What happens to the owner's record of an object.
@@ -188,7 +191,7 @@ impl Step {
         self.change.topic.replicas.is_some()
     }
 
-    /// Whether it sets a password or a connector's secret, which it does unless it has their fingerprint.
+    /// Whether it sets a password or a connector's secret, which it does unless they are known to be the same.
     pub fn sets_secrets(&self) -> bool {
         self.change.user.password.is_some() || self.change.connector.has_hidden_values
     }
@@ -244,6 +247,9 @@ impl Step {
         let mut words = words.map(|word| word.trim_end_matches('.'));
         let field = words.find_map(|word| self.field_lines.iter().find(|(key, _)| key == word));
 
+        if self.change.connector.config.is_some() {
+            problem.message = self.change.connector.scrubber.scrub(&problem.message);
+        }
         problem.origin = self.origin.clone();
         problem.origin.line = field.map_or(self.origin.line, |(_, line)| *line);
         self.problem.get_or_insert(problem);
@@ -301,7 +307,7 @@ fn named(documents: &[&Document], request: &Request, snapshot: &Snapshot) -> Ste
     let claim = snapshot.claims.get(id);
     let own_claim = claim.filter(|it| Some(&it.owner) == request.owner.as_ref());
     if document.mode != Mode::Managed {
-        exempt(&mut step, document.mode, own_claim);
+        exempt(&mut step, id.kind, document.mode, own_claim);
         return step;
     }
     if guards::is_reserved(id, request) {
@@ -309,6 +315,10 @@ fn named(documents: &[&Document], request: &Request, snapshot: &Snapshot) -> Ste
             "ResourceConflict",
             format!("the user {} is reserved for the cluster's own services; choose another name", document.name),
         );
+        return step;
+    }
+    if claim.is_some_and(Claim::is_reservation) && !request.add_only {
+        guards::reject_returning_user(&mut step, id, request);
         return step;
     }
     if let Some(claim) = claim.filter(|_| request.add_only && own_claim.is_none()) {
@@ -351,21 +361,21 @@ pub(crate) fn owned_by(id: &ObjectId, owner: &str, wanted_by: Option<&str>) -> P
          strimzi.io/managed: \"false\""
     );
     if let Some(new) = wanted_by {
-        message += &format!("; if that owner has given it up, run {}", guards::transfer_command(id, new));
+        message += &format!("; if that owner has given it up, run `{}`", guards::transfer_command(id, new));
     }
-    Problem::new(message)
+    Problem { reason: Some("ResourceConflict"), ..Problem::new(message) }
 }
 
-fn exempt(step: &mut Step, mode: Mode, own_claim: Option<&Claim>) {
+fn exempt(step: &mut Step, kind: Kind, mode: Mode, own_claim: Option<&Claim>) {
     let annotation = if mode == Mode::Paused { "pause-reconciliation" } else { "managed" };
     step.leave_alone(&format!("because of the annotation strimzi.io/{annotation}"));
-    match own_claim {
+    match own_claim.filter(|claim| !claim.is_reservation()) {
         Some(claim) if mode == Mode::Unmanaged => {
             step.ownership = Ownership::Release;
             step.add_value("owner", Some(&claim.owner), None, None);
         }
         Some(claim) if claim.is_orphaned() => {
-            step.ownership = Ownership::Claim(Claim { presence: Presence::Declared, ..claim.clone() });
+            step.ownership = Ownership::Claim(claim.with_presence(kind.name(), Presence::Declared));
         }
         _ => {}
     }
@@ -384,18 +394,17 @@ fn take_ownership(
         step.add_value("owner", None, Some(owner), None);
     }
 
-    // The old fingerprint goes before the secrets change, so that a killed run leaves none that is wrong.
-    let keeps_secrets = step.change.fingerprint.is_none() && step.change.user.revoked.is_empty();
     let object = document.id.user_name().unwrap_or(&document.id.name);
     let claim = Claim {
         owner: owner.clone(),
         identity,
         since: own_claim.map_or(0, |it| it.since),
         resource: Some(document.name.clone()).filter(|name| name != object),
-        secrets: own_claim.filter(|_| keeps_secrets).and_then(|it| it.secrets.clone()),
-        presence: Presence::Declared,
+        credential: step.change.user.initial_credential,
+        ..Claim::default()
     };
-    if own_claim != Some(&claim) || step.change.fingerprint.is_some() {
+    if own_claim != Some(&claim) || step.change.user.credential.is_some() {
+        step.former_claim = own_claim.cloned();
         step.ownership = Ownership::Claim(claim);
     }
 }
@@ -411,8 +420,9 @@ fn removed(id: &ObjectId, request: &Request, snapshot: &Snapshot) -> Step {
     let claim = &snapshot.claims[id];
     let is_released = match id.kind {
         Kind::Topic => topic::remove(&mut step, id, claim, request, snapshot),
+        Kind::User if claim.is_reservation() => false,
         Kind::User if guards::is_reserved(id, request) => true,
-        Kind::User => user::remove(&mut step, id, snapshot),
+        Kind::User => user::remove(&mut step, id, claim, snapshot),
         Kind::Connector => connector::remove(&mut step, id, claim, snapshot),
     };
     if let Some(origin) = request.deselected.get(id).filter(|_| step.action == Action::Remove) {

@@ -5,6 +5,7 @@ use vltava_client::{ConfigValueKind, ScramMechanism};
 
 use super::*;
 use crate::snapshot::{ConnectorStatus, Setting, TopicState, UserState};
+use crate::{Credential, Password, Transfer};
 
 fn document(kind: Kind, spec: Value) -> Document {
     let mut resource = json!({ "apiVersion": "kafka.strimzi.io/v1", "kind": kind.resource_kind(), "spec": spec });
@@ -79,6 +80,7 @@ fn only_changes_that_delete_records_or_lower_a_limit_are_marked() {
         ("max.message.bytes=10", json!({}), true),
         ("max.message.bytes=10", json!({ "max.message.bytes": 11 }), false),
         ("min.insync.replicas=2", json!({ "min.insync.replicas": 1 }), true),
+        ("vltava.deletion.protection.enable=true", json!({ "vltava.deletion.protection.enable": false }), true),
         ("message.timestamp.type=LogAppendTime", json!({}), true),
         ("cleanup.policy=compact", json!({ "cleanup.policy": "compact,delete" }), true),
         ("cleanup.policy=compact,delete", json!({ "cleanup.policy": "compact" }), false),
@@ -134,7 +136,8 @@ fn add_only_removes_nothing() {
         ["producerByteRate", "consumerByteRate"].map(|it| document(Kind::User, json!({ "quotas": { it: 1 } })));
     let request = Request { documents: vec![topic, first, second], add_only: true, ..Request::default() };
     let all: Vec<String> = plan(&request, &snapshot).steps.values().flat_map(lines).collect();
-    assert_eq!(all, ["+ flush.ms: 1", "+ producerByteRate: 1", "+ consumerByteRate: 1"]);
+    let quota = |field| format!("+ {field}: 1   ! throttles the user earlier");
+    assert_eq!(all, ["+ flush.ms: 1".to_owned(), quota("producerByteRate"), quota("consumerByteRate")]);
 }
 
 #[test]
@@ -154,9 +157,7 @@ fn connector_is_deleted_only_through_its_own_worker() {
     let mut snapshot = Snapshot::default();
     let claim = Claim { owner: "shop".to_owned(), identity: "http://first".to_owned(), ..Claim::default() };
     snapshot.claims.insert(ObjectId::new(Kind::Connector, "a"), claim);
-    snapshot
-        .connectors
-        .insert("a".to_owned(), ConnectorStatus { config: BTreeMap::new(), state: None, has_failed: false });
+    snapshot.connectors.insert("a".to_owned(), ConnectorStatus::default());
     for (url, is_deleted) in [(None, false), (Some("http://second"), false), (Some("http://first"), true)] {
         snapshot.connect_url = url.map(str::to_owned);
         let step = only_step(&as_shop(Vec::new()), &snapshot);
@@ -180,7 +181,7 @@ fn adoption_that_takes_something_from_a_user_must_be_forced() {
     snapshot.users.insert("User:a".to_owned(), state);
 
     let mut request = as_shop(vec![document(Kind::User, json!({ "quotas": { "producerByteRate": 5000 } }))]);
-    assert!(only_step(&request, &snapshot).problem.unwrap().message.contains("would remove `password"));
+    assert!(only_step(&request, &snapshot).problem.unwrap().message.contains("and remove `password"));
     request.force_adoption = true;
     let step = only_step(&request, &snapshot);
     assert!(step.problem.is_none() && step.lines()[0].risk.is_some());
@@ -273,70 +274,308 @@ fn input_without_users_removes_none_unless_that_is_allowed() {
     assert!(!is_rejected(as_shop(vec![document(Kind::User, json!({}))])));
 }
 
-/// The rule: after a whole run the user has the document's password, unless that password was deleted by hand. The
-/// run after it sets nothing. Runs are also killed between their phases, and passwords are set by hand.
+/// One user in a cluster whose brokers may compare passwords, and the runs of its owner.
+#[derive(Default)]
+struct UserWorld {
+    snapshot: Snapshot,
+    stored: Option<&'static str>,
+    is_set_by_hand: bool,
+    can_compare: bool,
+}
+
+impl UserWorld {
+    fn plan(&mut self, password: &str) -> Step {
+        let has_same_password = self.can_compare.then_some(self.stored == Some(password));
+        let iterations = vec![if self.is_set_by_hand { 4096 } else { 4097 }];
+        let mechanisms = vec![ScramMechanism::Sha512];
+        let state = UserState { mechanisms, iterations, has_same_password, ..UserState::default() };
+        self.snapshot.users = self.stored.map(|_| ("User:a".to_owned(), state)).into_iter().collect();
+        only_step(&as_shop(vec![with_password(password)]), &self.snapshot)
+    }
+
+    /// Executes this many of the three phases: the claim, the password, and its record.
+    fn run(&mut self, password: &'static str, phases: u64) {
+        let step = self.plan(password);
+        assert_eq!(step.problem, None);
+        if phases >= 2 && step.sets_secrets() {
+            self.stored = Some(password);
+            self.is_set_by_hand = false;
+        }
+        if let Ownership::Claim(mut claim) = step.ownership {
+            claim.credential = step.change.user.credential.filter(|_| phases == 3).or(claim.credential);
+            self.snapshot.claims.insert(ObjectId::new(Kind::User, "User:a"), claim);
+        }
+    }
+}
+
+/// The rule: after a whole run the user has the document's password, the next run sets none that it can compare, and
+/// no run restores a deleted one. Runs are also killed between their phases, and passwords are set by hand.
 #[test]
 fn password_is_set_exactly_when_it_may_differ() {
-    let id = ObjectId::new(Kind::User, "User:a");
     let random = runtime::Random::seeded(1);
-    let mut snapshot = Snapshot::default();
-    let mut stored = None;
-    let store = |snapshot: &mut Snapshot, iterations| {
-        let mechanisms = vec![ScramMechanism::Sha512];
-        snapshot
-            .users
-            .insert(id.name.clone(), UserState { mechanisms, iterations: vec![iterations], ..UserState::default() });
-    };
-
-    for _ in 0..120 {
-        let password = ["first", "second"][(random.next_u64() % 2) as usize];
-        let request = as_shop(vec![with_password(password)]);
-        snapshot.salt = random.next_16();
-        let step = only_step(&request, &snapshot);
-        assert!(step.problem.is_none());
-
-        let phases = (1 + random.next_u64() % 5).min(3);
-        if let Ownership::Claim(mut claim) = step.ownership {
-            if phases >= 2 && step.change.user.password.is_some() {
-                store(&mut snapshot, step.change.user.iterations.unwrap());
-                stored = Some(password);
+    for can_compare in [true, false] {
+        let mut world = UserWorld { can_compare, ..UserWorld::default() };
+        for _ in 0..200 {
+            let password = ["first", "second"][(random.next_u64() % 2) as usize];
+            let phases = (1 + random.next_u64() % 5).min(3);
+            world.run(password, phases);
+            if phases < 3 {
+                continue;
             }
-            claim.secrets = claim.secrets.or(step.change.fingerprint.filter(|_| phases == 3));
-            snapshot.claims.insert(id.clone(), claim);
-        }
-        if phases < 3 {
-            continue;
-        }
 
-        assert_eq!(stored, Some(password));
-        let again = only_step(&request, &snapshot);
-        assert!(!again.sets_secrets() && again.ownership == Ownership::Keep);
-        let users = std::mem::take(&mut snapshot.users);
-        assert!(only_step(&request, &snapshot).problem.unwrap().message.contains("deleted by hand"));
-        snapshot.users = users;
-        if random.next_u64().is_multiple_of(3) {
-            store(&mut snapshot, 4096);
-            stored = Some("by hand");
+            assert_eq!(world.stored, Some(password));
+            let again = world.plan(password);
+            assert!(!again.differs() && again.ownership == Ownership::Keep);
+            assert_eq!(again.sets_secrets(), !can_compare);
+            assert_eq!(lines(&world.plan("third")), ["~ password"][..usize::from(can_compare)]);
+
+            world.stored = None;
+            assert!(world.plan(password).problem.unwrap().message.contains("deleted by hand"));
+            world.is_set_by_hand = random.next_u64().is_multiple_of(3);
+            world.stored = Some(if world.is_set_by_hand { "by hand" } else { password });
+            assert_eq!(world.plan(password).is_risky(), world.is_set_by_hand);
         }
     }
 }
 
 #[test]
-fn connector_is_resent_only_for_another_secret_or_in_another_cluster() {
-    let connector = |password| {
-        let spec = json!({ "class": "C", "state": "stopped", "config": { "password": password } });
-        as_shop(vec![document(Kind::Connector, spec)])
-    };
-    let mut snapshot = Snapshot { connect_url: Some("http://first".to_owned()), ..Snapshot::default() };
-    let created = only_step(&connector("first"), &snapshot);
-    let Ownership::Claim(claim) = created.ownership else { panic!("a claim") };
-    snapshot.claims.insert(ObjectId::new(Kind::Connector, "a"), Claim { secrets: created.change.fingerprint, ..claim });
-    let config = snapshot.masker.mask_all(&created.change.connector.config.unwrap());
-    snapshot.connectors.insert("a".to_owned(), ConnectorStatus { config, state: None, has_failed: true });
+fn deleted_password_is_replaced_by_a_new_one_or_in_another_cluster() {
+    let mut world = UserWorld::default();
+    world.snapshot.cluster_id = "first".to_owned();
+    world.run("leaked", 3);
+    let mut snapshot = world.snapshot;
+    let mut renewed = with_password("");
+    if let Spec::User(spec) = &mut renewed.spec {
+        spec.password = Some(Password::replacing("new".to_owned()));
+    }
+    let step = only_step(&as_shop(vec![renewed]), &snapshot);
+    // Otherwise a run that is killed after it has written the Secret would look like a deletion by hand.
+    assert!(step.problem.is_none() && matches!(step.ownership, Ownership::Claim(Claim { credential: None, .. })));
 
-    let stop = only_step(&connector("first"), &snapshot).change.connector;
-    assert!(stop.config.is_none() && stop.state.is_some());
-    assert!(only_step(&connector("second"), &snapshot).change.connector.config.is_some());
     snapshot.cluster_id = "standby".to_owned();
-    assert!(only_step(&connector("first"), &snapshot).change.connector.config.is_some());
+    assert!(only_step(&as_shop(vec![with_password("leaked")]), &snapshot).problem.is_none());
+}
+
+#[test]
+fn name_of_a_removed_certificate_is_reserved() {
+    let id = ObjectId::new(Kind::User, "User:CN=a");
+    let user = |authentication| document(Kind::User, json!({ "authentication": { "type": authentication } }));
+    let request = |documents| Request { issues_certificates: true, allow_empty: true, ..as_shop(documents) };
+    for (authentication, is_reserved) in [("tls", true), ("tls-external", false)] {
+        let mut snapshot = Snapshot::default();
+        let Ownership::Claim(claim) = only_step(&request(vec![user(authentication)]), &snapshot).ownership else {
+            panic!("a claim")
+        };
+        snapshot.claims.insert(id.clone(), claim);
+        let removal = only_step(&request(Vec::new()), &snapshot);
+        assert_eq!(removal.ownership != Ownership::Release, is_reserved);
+        let Some(credential) = removal.change.user.credential else { continue };
+
+        snapshot.claims.get_mut(&id).unwrap().credential = Some(credential);
+        assert_eq!(credential, Credential::RemovedCertificate);
+        assert_eq!(only_step(&request(Vec::new()), &snapshot).ownership, Ownership::Keep);
+        for owner in [Some("shop"), Some("other"), None] {
+            let request = Request { owner: owner.map(str::to_owned), ..request(vec![user("tls-external")]) };
+            assert!(only_step(&request, &snapshot).problem.unwrap().message.contains("certificate would work again"));
+        }
+    }
+}
+
+#[test]
+fn transfer_leaves_the_checks_of_an_adoption_unless_it_is_forced() {
+    for transfer in [None, Some(Transfer::Checked), Some(Transfer::Forced)] {
+        let mut snapshot = with_topic("retention.ms=-1");
+        snapshot.claims.values_mut().for_each(|claim| claim.transfer = transfer);
+        let step = only_step(&as_shop(vec![document(Kind::Topic, json!({}))]), &snapshot);
+        assert_eq!(step.problem.is_some(), transfer == Some(Transfer::Checked));
+        assert_eq!(only_step(&as_shop(Vec::new()), &snapshot).change.topic.delete.is_some(), transfer.is_none());
+
+        let mut snapshot = Snapshot::default();
+        let state = UserState { mechanisms: vec![ScramMechanism::Sha512], ..UserState::default() };
+        snapshot.users.insert("User:a".to_owned(), state);
+        let claim = Claim { owner: "shop".to_owned(), transfer, ..Claim::default() };
+        snapshot.claims.insert(ObjectId::new(Kind::User, "User:a"), claim);
+        let mut user = with_password("");
+        if let Spec::User(spec) = &mut user.spec {
+            spec.password = Some(Password::generated("new".to_owned(), "a"));
+        }
+        assert_eq!(only_step(&as_shop(vec![user]), &snapshot).problem.is_some(), transfer.is_some());
+    }
+}
+
+#[test]
+fn adoption_lowers_an_inherited_limit_only_of_an_unused_topic() {
+    let mut snapshot = with_topic("retention.ms=10");
+    snapshot.claims.clear();
+    for is_unused in [false, true] {
+        let state = snapshot.topics.get_mut("a").unwrap();
+        state.settings[0].is_override = false;
+        state.is_unused = is_unused;
+        let request = as_shop(vec![document(Kind::Topic, json!({ "config": { "retention.ms": 5 } }))]);
+        assert_eq!(only_step(&request, &snapshot).problem.is_none(), is_unused);
+    }
+}
+
+#[test]
+fn run_without_an_owner_may_lower_but_not_drop_a_limit_of_a_mirrored_copy() {
+    let mut snapshot = with_topic("retention.ms=10 vltava.former.topic.ids=x");
+    snapshot.topics.get_mut("a").unwrap().settings[1].is_override = false;
+    snapshot.claims.clear();
+    let is_rejected = |config: Value| {
+        let request = Request { owner: None, ..as_shop(vec![document(Kind::Topic, json!({ "config": config }))]) };
+        only_step(&request, &snapshot).problem.is_some()
+    };
+    assert_eq!([is_rejected(json!({ "retention.ms": 5 })), is_rejected(json!({}))], [false, true]);
+}
+
+#[test]
+fn adoption_removes_only_overrides_that_are_known_to_be_harmless() {
+    for (old, is_harmless) in [("segment.ms=5", true), ("vltava.table.enable=false", false), ("unheard.of=1", false)] {
+        let mut snapshot = with_topic(old);
+        let request = as_shop(vec![document(Kind::Topic, json!({}))]);
+        assert!(!only_step(&request, &snapshot).is_risky());
+        snapshot.claims.clear();
+        assert_eq!(only_step(&request, &snapshot).problem.is_none(), is_harmless, "{old}");
+    }
+}
+
+#[test]
+fn returning_document_of_an_orphaned_topic_is_an_adoption_even_after_a_pause() {
+    let mut snapshot = with_topic("retention.ms=-1");
+    snapshot.claims.values_mut().for_each(|claim| claim.presence = Presence::Orphaned);
+    let document = document(Kind::Topic, json!({}));
+    assert!(only_step(&as_shop(vec![document.clone()]), &snapshot).problem.is_some());
+
+    let paused = only_step(&as_shop(vec![Document { mode: Mode::Paused, ..document.clone() }]), &snapshot);
+    let Ownership::Claim(claim) = paused.ownership else { panic!("a claim") };
+    snapshot.claims.insert(document.id.clone(), claim);
+    assert!(only_step(&as_shop(vec![document]), &snapshot).problem.is_some());
+}
+
+#[test]
+fn copy_of_an_orphaned_topic_keeps_its_owner() {
+    let mut snapshot = with_topic("vltava.former.topic.ids=former");
+    snapshot.claims.values_mut().for_each(|claim| claim.identity = "former".to_owned());
+    let step = only_step(&as_shop(Vec::new()), &snapshot);
+    assert!(step.change.topic.delete.is_none());
+    assert!(matches!(step.ownership, Ownership::Claim(Claim { presence: Presence::Orphaned, .. })));
+}
+
+#[test]
+fn password_that_the_owner_has_set_is_revoked_for_both_mechanisms() {
+    for (count, revoked) in [(4097, 2), (4096, 1)] {
+        let mut snapshot = Snapshot::default();
+        let state =
+            UserState { mechanisms: ScramMechanism::ALL.into(), iterations: vec![count; 2], ..UserState::default() };
+        snapshot.users.insert("User:a".to_owned(), state);
+        let step = only_step(&as_shop(vec![document(Kind::User, json!({}))]), &snapshot);
+        assert_eq!((step.change.user.revoked.len(), step.notes.len()), (revoked, 2 - revoked));
+    }
+}
+
+#[test]
+fn line_break_in_a_password_gets_a_note() {
+    assert!(only_step(&as_shop(vec![with_password("a\n")]), &Snapshot::default()).notes[0].contains("line break"));
+}
+
+/// A user with one ACL on the cluster.
+fn with_cluster_acl(permission: &str, operation: &str) -> Document {
+    let rule = json!({ "resource": { "type": "cluster" }, "operations": [operation], "type": permission });
+    document(Kind::User, json!({ "authorization": { "type": "simple", "acls": [rule] } }))
+}
+
+fn state_of(document: &Document) -> UserState {
+    let Spec::User(user) = &document.spec else { panic!("a user") };
+    UserState { acls: user.acls.clone(), ..UserState::default() }
+}
+
+#[test]
+fn adoption_adds_no_limit_and_drops_no_replica() {
+    let mut snapshot = with_topic("");
+    snapshot.claims.clear();
+    snapshot.topics.get_mut("a").unwrap().replicas = (3, 3);
+    let state = UserState { mechanisms: vec![ScramMechanism::Sha256], ..UserState::default() };
+    snapshot.users.insert("User:a".to_owned(), state);
+    for (document, loss) in [
+        (document(Kind::Topic, json!({ "replicas": 2 })), "keeps fewer copies"),
+        (document(Kind::User, json!({ "quotas": { "producerByteRate": 1 } })), "add the limit"),
+        (with_cluster_acl("deny", "Describe"), "add `deny"),
+    ] {
+        assert!(only_step(&as_shop(vec![document]), &snapshot).problem.unwrap().message.contains(loss));
+    }
+}
+
+#[test]
+fn lower_quota_and_loss_of_all_access_are_marked() {
+    let mut snapshot = Snapshot::default();
+    let mut state = state_of(&with_cluster_acl("allow", "Describe"));
+    state.quotas.insert("producer_byte_rate".to_owned(), 10.0);
+    snapshot.users.insert("User:a".to_owned(), state);
+    for (rate, operation, is_marked) in [(20, Some("Alter"), false), (5, Some("Describe"), true), (10, None, true)] {
+        let mut user = operation.map_or(document(Kind::User, json!({})), |it| with_cluster_acl("allow", it));
+        if let Spec::User(spec) = &mut user.spec {
+            spec.quotas.insert("producer_byte_rate".to_owned(), rate.into());
+        }
+        assert_eq!(only_step(&Request { owner: None, ..as_shop(vec![user]) }, &snapshot).is_risky(), is_marked);
+    }
+}
+
+#[test]
+fn nodes_user_is_neither_taken_over_nor_removed_with_a_copied_claim() {
+    for operation in ["ClusterAction", "All"] {
+        let document = with_cluster_acl("allow", operation);
+        let mut snapshot = Snapshot { cluster_id: "new".to_owned(), ..Snapshot::default() };
+        snapshot.users.insert("User:a".to_owned(), state_of(&document));
+        let claim = Claim { owner: "shop".to_owned(), identity: "old".to_owned(), ..Claim::default() };
+        snapshot.claims.insert(document.id.clone(), claim);
+
+        assert!(only_step(&as_shop(vec![document]), &snapshot).problem.unwrap().message.contains("ClusterAction"));
+        let removal = only_step(&as_shop(Vec::new()), &snapshot);
+        assert!(removal.change.user.removed.is_empty() && removal.ownership == Ownership::Release);
+    }
+}
+
+#[test]
+fn no_certificate_is_issued_that_maps_to_another_user() {
+    let mut snapshot = Snapshot::default();
+    snapshot.users.insert("User:a".to_owned(), state_of(&with_cluster_acl("allow", "Describe")));
+    let user = document(Kind::User, json!({ "authentication": { "type": "tls" } }));
+    let request = Request { issues_certificates: true, ..as_shop(vec![user]) };
+    for maps_certificates in [false, true] {
+        snapshot.maps_certificates = maps_certificates;
+        assert_eq!(only_step(&request, &snapshot).problem.is_some(), maps_certificates);
+    }
+}
+
+#[test]
+fn connector_is_resent_unless_its_secret_is_known_to_be_the_same() {
+    let spec = json!({ "class": "C", "state": "stopped", "config": { "password": "secret" } });
+    let request = Request { owner: None, ..as_shop(vec![document(Kind::Connector, spec)]) };
+    let mut snapshot = Snapshot { connect_url: Some("http://first".to_owned()), ..Snapshot::default() };
+    let config = snapshot.masker.mask_all(&only_step(&request, &snapshot).change.connector.config.unwrap());
+
+    for result in [Some(true), Some(false), None] {
+        let is_same = result.map(|it| ("password".to_owned(), it)).into_iter().collect();
+        let status = ConnectorStatus { config: config.clone(), state: None, has_failed: true, is_same };
+        snapshot.connectors.insert("a".to_owned(), status);
+        let step = only_step(&request, &snapshot);
+        assert_eq!(step.change.connector.config.is_none(), result == Some(true));
+        assert_eq!(lines(&step).contains(&"~ password: another secret".to_owned()), result == Some(false));
+        assert!(step.change.connector.state.is_some());
+    }
+}
+
+#[test]
+fn connector_that_is_taken_over_or_deleted_is_marked() {
+    let mut snapshot = Snapshot { connect_url: Some("http://first".to_owned()), ..Snapshot::default() };
+    let config = BTreeMap::from([("connector.class".to_owned(), "Other".to_owned())]);
+    snapshot.connectors.insert("a".to_owned(), ConnectorStatus { config, ..ConnectorStatus::default() });
+    let request = as_shop(vec![document(Kind::Connector, json!({ "class": "C" }))]);
+    let adoption = only_step(&request, &snapshot);
+    assert!(adoption.is_risky() && adoption.problem.is_some());
+
+    let Ownership::Claim(claim) = adoption.ownership else { panic!("a claim") };
+    snapshot.claims.insert(ObjectId::new(Kind::Connector, "a"), claim);
+    assert!(!only_step(&request, &snapshot).is_risky());
+    assert!(only_step(&as_shop(Vec::new()), &snapshot).is_risky());
 }

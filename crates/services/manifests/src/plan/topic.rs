@@ -9,12 +9,23 @@ use vltava_client::{ConfigChange, ConfigValueKind, CreatedTopic, NewTopic};
 use super::{Action, Ownership, Plan, Request, Step, doubt, guards};
 use crate::snapshot::{
     CLEANUP_POLICY, COMPACTION_LAG_MS, FORMER_IDS, MAX_MESSAGE_BYTES, MIN_ISR, PROTECTION, RETENTION_BYTES,
-    RETENTION_MS, Setting, TABLE_RETENTION_MS, TIMESTAMP_TYPE, TOMBSTONE_RETENTION_MS, TopicState,
+    RETENTION_MS, Setting, TABLE_RETENTION_MS, TIMESTAMP_TYPE, TOMBSTONE_RETENTION_MS, TopicState, WATCHED_KEYS,
 };
-use crate::{Claim, ObjectId, Presence, Snapshot, Topic};
+use crate::{Claim, ObjectId, Presence, Snapshot, Topic, Transfer};
 
 const DISKLESS: &str = "diskless.enable";
 const REMOTE: &str = "remote.storage.enable";
+/// The starts of the keys that only tune how records are stored. An adoption may remove them.
+const TUNING: [&str; 8] = [
+    "compression.",
+    "file.delete.",
+    "flush.",
+    "index.",
+    "local.retention.",
+    "min.cleanable.",
+    "preallocate",
+    "segment.",
+];
 
 #[derive(Default)]
 pub(crate) struct TopicChange {
@@ -56,21 +67,20 @@ fn compare_existing(step: &mut Step, id: &ObjectId, desired: &Topic, request: &R
     let state = &snapshot.topics[&id.name];
     if !request.add_only {
         compare_partitions(step, desired, state);
-        compare_replicas(step, desired, state, snapshot);
+        compare_replicas(step, desired, state, request, snapshot);
     }
-    set_keys(step, desired, state);
+    set_keys(step, desired, state, request);
     if !request.add_only {
-        remove_keys(step, desired, state, snapshot);
+        remove_keys(step, desired, state, request.owner.is_some() && snapshot.is_adoption(id), snapshot);
     }
     if step.differs() {
         doubt_min_isr(step, desired, desired.replicas.filter(|_| !request.add_only).or(Some(state.replicas.0)));
     }
 
-    // A claim on a former topic of this name does not count. A mirror's copy has overrides that nobody has written.
-    let is_claimed = snapshot.claims.get(id).is_some_and(|claim| claim.identity == state.id.to_string());
-    let is_adopted = request.owner.is_some() || state.setting(FORMER_IDS).is_some();
-    if is_adopted && !is_claimed && !request.add_only {
-        guards::reject_losses(step, id, request, "put the present value into spec.config");
+    // A mirror's copy has overrides that no document has had, so it is checked even without an owner.
+    let is_checked = request.owner.is_some() || state.setting(FORMER_IDS).is_some();
+    if is_checked && snapshot.is_adoption(id) && !request.add_only {
+        guards::reject_losses(step, id, request, "put the present value into the document");
     }
 }
 
@@ -131,13 +141,17 @@ fn compare_partitions(step: &mut Step, desired: &Topic, state: &TopicState) {
     step.change.topic.partitions = Some(new);
 }
 
-fn compare_replicas(step: &mut Step, desired: &Topic, state: &TopicState, snapshot: &Snapshot) {
+fn compare_replicas(step: &mut Step, desired: &Topic, state: &TopicState, request: &Request, snapshot: &Snapshot) {
     let (lowest, highest) = state.replicas;
     let Some(new) = desired.replicas.filter(|new| (*new, *new) != state.replicas || state.is_moving) else { return };
     let old = if lowest == highest { lowest.to_string() } else { format!("{lowest} to {highest}") };
+    let risk = (new < lowest).then_some("keeps fewer copies of each record");
+    if let Some(risk) = risk.filter(|_| request.owner.is_some()) {
+        step.losses.push(format!("change `replicas: {old}` to {new}, which {risk}"));
+    }
     match (new, new) == state.replicas {
         true => step.add_line('~', format!("replicas: {new}, finishing an interrupted change"), None),
-        false => step.add_line('~', format!("replicas: {old} -> {new}"), None),
+        false => step.add_line('~', format!("replicas: {old} -> {new}"), risk),
     }
     step.change.topic.replicas = Some((new, new < highest));
 
@@ -151,7 +165,7 @@ fn compare_replicas(step: &mut Step, desired: &Topic, state: &TopicState, snapsh
     }
 }
 
-fn set_keys(step: &mut Step, desired: &Topic, state: &TopicState) {
+fn set_keys(step: &mut Step, desired: &Topic, state: &TopicState, request: &Request) {
     for (key, value) in &desired.config {
         let old = state.setting(key);
         if old.is_some_and(|old| old.is_override && is_same(old, value)) {
@@ -161,8 +175,10 @@ fn set_keys(step: &mut Step, desired: &Topic, state: &TopicState) {
         // An inherited value is shown only if the change is marked.
         let shown = old.filter(|old| old.is_override || risk.is_some()).map(|old| old.value.as_str());
         step.add_value(key, shown, Some(value), risk);
-        // A topic that a client has created with the defaults loses nothing that a user has chosen.
-        if let Some((old, risk)) = old.filter(|old| old.is_override).zip(risk) {
+        // A topic that a client has only just created with the defaults loses nothing. Without an owner, no run is the
+        // last adoption, so a value that the document names must pass.
+        let is_loss = |old: &&Setting| request.owner.is_some() && (old.is_override || !state.is_unused);
+        if let Some((old, risk)) = old.filter(is_loss).zip(risk) {
             step.losses.push(format!("change `{key}: {}` to {value}, which {risk}", old.value));
         }
         step.notes.extend(doubt(key, value));
@@ -170,7 +186,7 @@ fn set_keys(step: &mut Step, desired: &Topic, state: &TopicState) {
     }
 }
 
-fn remove_keys(step: &mut Step, desired: &Topic, state: &TopicState, snapshot: &Snapshot) {
+fn remove_keys(step: &mut Step, desired: &Topic, state: &TopicState, is_adoption: bool, snapshot: &Snapshot) {
     for old in state.settings.iter().filter(|it| it.is_override && !desired.config.contains_key(&it.key)) {
         if outlasts_runs(&old.key) || is_set_by_cluster(old, state) {
             continue;
@@ -180,7 +196,9 @@ fn remove_keys(step: &mut Step, desired: &Topic, state: &TopicState, snapshot: &
             Some(default) => format!("{}: {} (the brokers' default is {default})", old.key, old.value),
             None => format!("{}: {}", old.key, old.value),
         };
-        let risk = risk(&old.key, &old.value, default);
+        let is_understood = WATCHED_KEYS.contains(&old.key.as_str()) || TUNING.iter().any(|it| old.key.starts_with(it));
+        let unknown = (is_adoption && !is_understood).then_some("may change what the topic's clients rely on");
+        let risk = risk(&old.key, &old.value, default).or(unknown);
         step.losses.extend(risk.map(|risk| format!("remove `{text}`, which {risk}")));
         step.add_line('-', text, risk);
         step.change.topic.config.push(ConfigChange::delete(old.key.as_str()));
@@ -273,6 +291,9 @@ fn risk(key: &str, old: &str, new: Option<&str>) -> Option<&'static str> {
         (TIMESTAMP_TYPE, new) if old == "LogAppendTime" && new.map(str::trim) != Some(old) => {
             Some("lets records expire by the producers' timestamps")
         }
+        (PROTECTION, Some(new)) if old == "true" && !new.trim().eq_ignore_ascii_case(old) => {
+            Some("allows its deletion")
+        }
         (REMOTE, new) if old == "true" && !new.is_some_and(|it| it.trim().eq_ignore_ascii_case("true")) => {
             Some("deletes the records in the object store")
         }
@@ -284,17 +305,27 @@ fn risk(key: &str, old: &str, new: Option<&str>) -> Option<&'static str> {
 pub(super) fn remove(step: &mut Step, id: &ObjectId, claim: &Claim, request: &Request, snapshot: &Snapshot) -> bool {
     let Some(state) = snapshot.topics.get(&id.name) else { return true };
     step.topic_id = Some(state.id);
-    if state.id.is_zero() || claim.identity != state.id.to_string() {
+    let is_copy =
+        state.value(FORMER_IDS).is_some_and(|ids| !claim.identity.is_empty() && ids.contains(&claim.identity));
+    if state.id.is_zero() || !(is_copy || snapshot.is_about(claim, id)) {
         step.notes.push("the topic stays, because its id is not the one that was recorded".to_owned());
         return true;
     }
     if is_mirrored(step, state) {
         return false;
     }
-    if !request.delete_topics {
-        step.notes.push("it has no document any more and stays; --delete-topics deletes it".to_owned());
-        if claim.presence != Presence::Orphaned {
-            step.ownership = Ownership::Claim(Claim { presence: Presence::Orphaned, ..claim.clone() });
+
+    // A mirror's copy keeps its owner, like a transferred topic.
+    let transfer = if snapshot.is_about(claim, id) { claim.transfer } else { Some(Transfer::Checked) };
+    if !request.delete_topics || transfer.is_some() {
+        let note = match transfer {
+            Some(_) => "it stays, because this owner has never applied it here; `vltava topics delete` deletes it",
+            None => "it has no document any more and stays; --delete-topics deletes it",
+        };
+        step.notes.push(note.to_owned());
+        let kept = Claim { identity: state.id.to_string(), presence: Presence::Orphaned, transfer, ..claim.clone() };
+        if kept != *claim {
+            step.ownership = Ownership::Claim(kept);
         }
         return false;
     }

@@ -1,12 +1,20 @@
 //! The step for a user: its SCRAM credentials, its ACLs and its quotas.
 
-use security::Acl;
+use std::ops::RangeInclusive;
+
+use security::{Acl, Permission};
 use vltava_client::ScramMechanism;
 
-use super::{Action, Request, Step, doubt, fingerprint, guards};
+use super::{Action, Ownership, Request, Step, doubt, guards};
 use crate::document::{QUOTAS, acl};
 use crate::snapshot::UserState;
-use crate::{Authentication, Document, ObjectId, Password, Problem, Snapshot, Spec, User};
+use crate::{Authentication, Claim, Credential, Document, ObjectId, Password, Problem, Snapshot, Spec, User};
+
+/// An owner sets passwords with the first of these iteration counts, and earlier versions with any. The default is 4096,
+/// so a password that was set by hand shows by its count.
+pub(crate) const OWNER_ITERATIONS: RangeInclusive<u32> = 4097..=4352;
+/// The whole text of the line for a changed password.
+const PASSWORD: &str = "password";
 
 #[derive(Default)]
 pub(crate) struct UserChange {
@@ -15,12 +23,14 @@ pub(crate) struct UserChange {
     pub(crate) removed: Vec<Acl>,
     pub(crate) quotas: Vec<(String, Option<f64>)>,
     pub(crate) password: Option<(Password, Vec<ScramMechanism>)>,
-    /// `None` for the default.
-    pub(crate) iterations: Option<u32>,
     pub(crate) replaces_password: bool,
+    /// What the claim has before the change.
+    pub(crate) initial_credential: Option<Credential>,
+    /// What the claim gets once the password is set, or the user is removed.
+    pub(crate) credential: Option<Credential>,
 }
 
-/// Returns the identity for the owner's record, which is empty.
+/// Returns the identity for the owner's record, which is the cluster's id.
 pub(super) fn compare(
     step: &mut Step,
     id: &ObjectId,
@@ -36,43 +46,67 @@ pub(super) fn compare(
         step.reject(format!("the cluster has no authorizer, so it cannot store ACLs; {remedy}"));
     }
 
-    compare_credentials(step, &desired, state, request.add_only);
-    compare_fingerprint(step, id, state, request, snapshot);
+    if desired.password.as_ref().and_then(|it| it.text.as_ref()).is_some_and(|it| it.ends_with(['\n', '\r'])) {
+        let remedy = "encode it with `printf %s`, not `echo`, or write `|-` for `|`";
+        step.notes.push(format!("its password ends in a line break, which clients must send too; {remedy}"));
+    }
+
+    compare_credentials(step, &desired, state, request);
+    track_credential(step, id, &desired, state, request, snapshot);
     compare_acls(step, &desired, state, request.add_only);
     compare_quotas(step, &desired, state, request.add_only);
     if *state == absent && step.differs() {
         step.action = Action::Create;
     }
-    if !snapshot.claims.contains_key(id) {
+    let is_adoption = snapshot.is_adoption(id);
+    if is_adoption {
         guards::reject_takeover(step, id, state, request, snapshot);
-        if request.owner.is_some() {
-            guard_adoption(step, id, state, request);
-        }
     }
-    Some(String::new())
+    if is_adoption && request.owner.is_some() && *state != absent {
+        guard_adoption(step, id, state, request);
+    }
+    // Not even a forced transfer allows this, because its message has not named the password.
+    if is_adoption || snapshot.claims.get(id).is_some_and(|claim| claim.transfer.is_some()) {
+        reject_generated_password(step, id, state);
+    }
+    Some(snapshot.cluster_id.clone())
 }
 
 fn guard_adoption(step: &mut Step, id: &ObjectId, state: &UserState, request: &Request) {
     for line in step.diff.iter_mut().filter(|line| line.sign == '-') {
-        line.risk = Some("takes it from a user that had no owner");
+        line.risk = Some("takes it from a user that this owner adopts");
         step.losses.push(format!("remove `{}`", line.text));
     }
     guards::reject_losses(step, id, request, "choose another name, or add what `vltava export` shows to the document");
 
-    let Some((password, _)) = step.change.user.password.as_ref().filter(|_| !state.mechanisms.is_empty()) else {
-        return;
+    // Apache Kafka cannot compare passwords, and a move from Strimzi sets the same one. So this needs no flag.
+    let risk = match state.has_same_password {
+        _ if step.change.user.password.is_none() || state.mechanisms.is_empty() => return,
+        Some(true) => return,
+        Some(false) => "replaces the existing password",
+        None => "replaces the existing password, if that is another one",
     };
-    // A generated password would certainly lock out the user's applications.
-    if let Some(secret) = &password.generated_for {
-        let name = id.user_name().unwrap_or_default();
-        return step.reject_as("InvalidSecret", format!(
-            "the user already has a password, which is in no Secret {secret}; put it there under the key `password`, \
-             or refer to it with password.valueFrom, or run `vltava users delete {name}` to get a new one"
-        ));
-    }
-    // Passwords cannot be compared, and a move from Strimzi sets the same one. So this needs no flag.
     step.change.user.replaces_password = true;
-    step.add_line('~', "password".to_owned(), Some("replaces the existing password, if that is another one"));
+    mark_password(step, risk);
+}
+
+fn mark_password(step: &mut Step, risk: &'static str) {
+    step.diff.retain(|line| line.text != PASSWORD);
+    step.add_line('~', PASSWORD.to_owned(), Some(risk));
+}
+
+/// A generated password would certainly lock out the applications of a user that has one.
+fn reject_generated_password(step: &mut Step, id: &ObjectId, state: &UserState) {
+    let password = step.change.user.password.as_ref().filter(|_| !state.mechanisms.is_empty());
+    let Some(secret) = password.and_then(|(password, _)| password.generated_for.as_ref()) else { return };
+    let name = id.user_name().unwrap_or_default();
+    step.reject_as(
+        "InvalidSecret",
+        format!(
+            "the user already has a password, which is in no Secret {secret}; put it there under the key `password`, \
+         or refer to it with password.valueFrom, or run `vltava users delete {name}` to get a new one"
+        ),
+    );
 }
 
 fn merged(documents: &[&Document]) -> User {
@@ -87,15 +121,20 @@ fn merged(documents: &[&Document]) -> User {
     all
 }
 
-fn compare_credentials(step: &mut Step, desired: &User, state: &UserState, add_only: bool) {
+fn compare_credentials(step: &mut Step, desired: &User, state: &UserState, request: &Request) {
     let has_credential = state.mechanisms.contains(&ScramMechanism::Sha512);
+    // An owner sets even the same password once, so that it notices the next change by hand.
+    let is_current = state.has_same_password == Some(true) && (request.owner.is_none() || !is_set_by_hand(state));
     match (desired.authentication, &desired.password) {
+        (Some(Authentication::Scram), Some(_)) if has_credential && is_current => {}
         (Some(Authentication::Scram), Some(password)) => {
             // Otherwise the old password would stay valid with SCRAM-SHA-256.
             let mut mechanisms = state.mechanisms.clone();
             if !has_credential {
                 mechanisms.push(ScramMechanism::Sha512);
                 step.add_value("password", None, Some(ScramMechanism::Sha512.name()), None);
+            } else if state.has_same_password == Some(false) {
+                step.add_line('~', PASSWORD.to_owned(), None);
             }
             step.change.user.password = Some((password.clone(), mechanisms));
         }
@@ -104,35 +143,71 @@ fn compare_credentials(step: &mut Step, desired: &User, state: &UserState, add_o
             step.notes.push(format!("it has no password and cannot authenticate; {remedy}"));
         }
         (Some(Authentication::Scram), None) => {}
-        // As in Strimzi, a document says nothing about SCRAM-SHA-256.
-        _ if has_credential && !add_only => revoke(step, ScramMechanism::Sha512),
+        _ if has_credential && !request.add_only => {
+            revoke(step, ScramMechanism::Sha512);
+            // As in Strimzi, a document says nothing about SCRAM-SHA-256. But an owner has set the same password there.
+            match state.mechanisms.iter().position(|it| *it == ScramMechanism::Sha256) {
+                Some(index) if state.iterations.get(index).is_some_and(|it| OWNER_ITERATIONS.contains(it)) => {
+                    revoke(step, ScramMechanism::Sha256);
+                }
+                Some(_) => step.notes.push("its SCRAM-SHA-256 password stays; `vltava users delete` deletes it".into()),
+                None => {}
+            }
+        }
         _ => {}
     }
 }
 
-/// Leaves a password alone that the owner has set already, and rejects one that was deleted by hand since.
-fn compare_fingerprint(step: &mut Step, id: &ObjectId, state: &UserState, request: &Request, snapshot: &Snapshot) {
-    let Some(text) = step.change.user.password.as_ref().and_then(|(password, _)| password.text.clone()) else { return };
-    if let Some(recorded) = fingerprint::recorded(&text, id, snapshot) {
-        if !state.mechanisms.contains(&ScramMechanism::Sha512) {
-            let name = id.user_name().unwrap_or_default();
-            let message = format!(
-                "its password was deleted by hand, and may have leaked; give it a new one, for which the operator \
-                 needs only the deletion of the user's Secret, or set the old one again with `vltava users set {name}`"
-            );
-            // A broker may not have the credential yet.
-            return step.fail(Problem { is_stale: true, ..Problem::new(message) });
-        }
-        if state.iterations.iter().all(|it| *it == fingerprint::iterations(recorded)) {
-            step.change.user.password = None;
-            return;
-        }
+fn is_set_by_hand(state: &UserState) -> bool {
+    state.iterations.iter().any(|it| !OWNER_ITERATIONS.contains(it))
+}
+
+/// Decides which credential the claim records, and rejects a password that may be one that was deleted by hand.
+fn track_credential(
+    step: &mut Step,
+    id: &ObjectId,
+    desired: &User,
+    state: &UserState,
+    request: &Request,
+    snapshot: &Snapshot,
+) {
+    let claim = snapshot.claims.get(id);
+    let mut recorded = claim.and_then(|claim| claim.credential);
+    let has_password = state.mechanisms.contains(&ScramMechanism::Sha512);
+    let password = desired.password.as_ref().filter(|_| desired.authentication == Some(Authentication::Scram));
+
+    // A mirror copies claims, but no passwords.
+    let is_copied = claim.is_some_and(|claim| !snapshot.is_about(claim, id));
+    let is_renewed = !has_password && password.is_some_and(|it| it.is_new);
+    if is_copied || is_renewed || !step.change.user.revoked.is_empty() {
+        recorded.take_if(|it| *it == Credential::Password);
     }
 
-    if request.owner.is_some() {
-        let new = fingerprint::of(&text, id, snapshot);
-        step.change.user.iterations = Some(fingerprint::iterations(&new));
-        step.change.fingerprint = Some(new);
+    if password.is_some() && !has_password && recorded == Some(Credential::Password) {
+        let remedy = match &desired.password_from {
+            Some(source) => format!("make sure that the Secret {} has a new one; if this stays, run", source.name),
+            None if request.issues_certificates => {
+                "delete its Secret to get a new one; to keep the old one, run".into()
+            }
+            None => "make sure that its Secret has a new one, and then run".into(),
+        };
+        let command = guards::forcing_command(id, request);
+        let message = format!("its password was deleted by hand, and may have leaked; {remedy} {command}");
+        // A broker may not have the credential yet.
+        step.fail(Problem { is_stale: true, ..Problem::new(message) });
+    }
+
+    let may_be_leaked = password.is_some_and(|it| !it.is_new) && state.has_same_password != Some(true);
+    if may_be_leaked && recorded == Some(Credential::Password) && is_set_by_hand(state) {
+        mark_password(step, "replaces a password that was set by hand, perhaps after a leak");
+    }
+
+    let change = &mut step.change.user;
+    change.initial_credential = recorded;
+    if request.issues_certificates && desired.authentication == Some(Authentication::Tls) {
+        change.initial_credential = Some(Credential::Certificate);
+    } else if password.is_some() && recorded.is_none() {
+        change.credential = Some(Credential::Password);
     }
 }
 
@@ -144,10 +219,20 @@ fn revoke(step: &mut Step, mechanism: ScramMechanism) {
 fn compare_acls(step: &mut Step, desired: &User, state: &UserState, add_only: bool) {
     for added in desired.acls.iter().filter(|it| !state.acls.contains(it)) {
         step.add_line('+', acl::describe(added), None);
+        if added.permission == Permission::Deny {
+            step.losses.push(format!("add `{}`", acl::describe(added)));
+        }
         step.change.user.added.push(added.clone());
     }
+    let mut keeps_access = desired.acls.iter().any(|it| it.permission == Permission::Allow);
     for removed in state.acls.iter().filter(|it| !add_only && !desired.acls.contains(it)) {
-        step.add_line('-', acl::describe(removed), None);
+        // One mark is enough for all allowances.
+        let is_marked = removed.permission == Permission::Allow && !std::mem::replace(&mut keeps_access, true);
+        let risk = match removed.permission {
+            Permission::Allow => is_marked.then_some("leaves the user without an allowance"),
+            Permission::Deny => Some("lifts a denial"),
+        };
+        step.add_line('-', acl::describe(removed), risk);
         step.change.user.removed.push(removed.clone());
     }
 }
@@ -158,9 +243,14 @@ fn compare_quotas(step: &mut Step, desired: &User, state: &UserState, add_only: 
         let new = desired.quotas.get(key).copied();
         if old != new && !(add_only && new.is_none()) {
             let [old_text, new_text] = [old, new].map(|value| value.map(|it| it.to_string()));
-            step.add_value(field, old_text.as_deref(), new_text.as_deref(), None);
-            if let Some((old, new)) = old.zip(new).filter(|(old, new)| new < old) {
-                step.losses.push(format!("lower `{field}: {old}` to {new}"));
+            // No quota is no limit.
+            let is_lower = new.is_some_and(|new| old.is_none_or(|old| new < old)) && *state != UserState::default();
+            let risk = is_lower.then_some("throttles the user earlier");
+            step.add_value(field, old_text.as_deref(), new_text.as_deref(), risk);
+            match (old, new) {
+                (Some(old), Some(new)) if new < old => step.losses.push(format!("lower `{field}: {old}` to {new}")),
+                (None, Some(new)) => step.losses.push(format!("add the limit `{field}: {new}`")),
+                _ => {}
             }
             step.notes.extend(new_text.and_then(|text| doubt(key, &text)));
             step.change.user.quotas.push((key.to_owned(), new));
@@ -169,16 +259,28 @@ fn compare_quotas(step: &mut Step, desired: &User, state: &UserState, add_only: 
 }
 
 /// Returns whether the owner's record is deleted.
-pub(super) fn remove(step: &mut Step, id: &ObjectId, snapshot: &Snapshot) -> bool {
-    let Some(state) = snapshot.users.get(&id.name) else { return true };
+pub(super) fn remove(step: &mut Step, id: &ObjectId, claim: &Claim, snapshot: &Snapshot) -> bool {
+    let state = snapshot.users.get(&id.name);
+    let privilege = state.filter(|_| snapshot.is_adoption(id)).and_then(|it| guards::privilege(id, it, snapshot));
+    if let Some(privilege) = privilege {
+        step.notes.push(format!("it stays, because it is {privilege}, and this owner has never applied it here"));
+        return true;
+    }
+
+    let has_certificate = claim.credential == Some(Credential::Certificate);
+    if has_certificate {
+        step.ownership = Ownership::Claim(claim.clone());
+        step.change.user.credential = Some(Credential::RemovedCertificate);
+    }
+    let Some(state) = state else { return !has_certificate };
     step.action = Action::Remove;
     for mechanism in &state.mechanisms {
         revoke(step, *mechanism);
     }
     compare_acls(step, &User::default(), state, false);
     compare_quotas(step, &User::default(), state, false);
-    if let Some(line) = step.diff.first_mut() {
-        line.risk = Some("removes the user");
+    for (index, line) in step.diff.iter_mut().enumerate() {
+        line.risk = (index == 0).then_some("removes the user");
     }
-    true
+    !has_certificate
 }

@@ -3,8 +3,8 @@
 //! The rules for removals:
 //!
 //! - An object is removed only while the last listing of its kind has succeeded, and no resource names it.
-//! - A topic is deleted only after a watched deletion of its managed resource. The worker records that at once, and a
-//!   later term resumes it.
+//! - The worker records each watched deletion of a managed resource, and a later term resumes it.
+//! - A topic is deleted only after such a deletion.
 //! - A user or a connector is also removed if the resources of its kind lack it, unless there are none at all.
 //! - A user or a connector whose last resource was not managed is released instead, so that no sweep finds it.
 //! - A removal waits until deletions have paused for the delay. The worker then checks that neither the namespace nor
@@ -27,6 +27,7 @@ use crate::resource::Resource;
 /// A changed resource waits for at most one batch.
 const BATCH_SIZE: usize = 50;
 const FIRST_RETRY: Duration = Duration::from_millis(500);
+const RECORDING_RETRY: Duration = Duration::from_secs(2);
 /// Continuous deletions postpone a removal by at most this many delays.
 const MAX_DELAYS: u32 = 30;
 
@@ -79,7 +80,22 @@ pub(crate) struct Removal {
     pub(crate) version: Option<u64>,
     /// The watch has ended early since the deletion, as it does when the definition is deleted.
     pub(crate) is_doubted: bool,
-    since: Instant,
+    /// The uid of another resource of the kind that existed at a watched deletion. Unlike a version, no update changes it.
+    pub(crate) witness: Option<String>,
+    /// When its delay started. In `unrecorded`, when the next attempt is due.
+    pub(crate) since: Instant,
+}
+
+impl Removal {
+    /// The removal of an object whose resource was deleted without a watch.
+    pub(crate) fn new(kind: Kind, object: String, since: Instant) -> Removal {
+        let resource = object.clone();
+        Removal { kind, object, resource, is_release: false, version: None, is_doubted: false, witness: None, since }
+    }
+
+    fn key(&self) -> Key {
+        (self.kind, self.object.clone())
+    }
 }
 
 struct Entry {
@@ -104,8 +120,8 @@ pub(crate) struct Inventory {
     /// The kinds whose last listing has succeeded.
     listed: BTreeSet<Kind>,
     removals: BTreeMap<Key, Removal>,
-    /// The topics whose deletions the worker has not recorded yet.
-    unrecorded: BTreeSet<Key>,
+    /// The watched deletions that the worker has not recorded yet, or not with their latest doubt.
+    unrecorded: BTreeMap<Key, Removal>,
     /// The objects whose removals an early end of the watch has cancelled.
     doubted: BTreeSet<Key>,
     last_deletion: Option<Instant>,
@@ -122,7 +138,7 @@ impl Inventory {
             claims: BTreeMap::new(),
             listed: BTreeSet::new(),
             removals: BTreeMap::new(),
-            unrecorded: BTreeSet::new(),
+            unrecorded: BTreeMap::new(),
             doubted: BTreeSet::new(),
             last_deletion: None,
             sweeps: BTreeMap::new(),
@@ -146,13 +162,12 @@ impl Inventory {
         }
     }
 
-    /// The next sweep resumes the recorded deletions of topics, which then need better evidence.
+    /// Once their doubt is recorded, a sweep resumes the watched deletions, which then need better evidence.
     fn cancel_removals(&mut self, kind: Kind, now: Instant) {
         let cancelled = self.removals.extract_if(.., |key, it| key.0 == kind && !it.is_release);
-        let cancelled: Vec<Key> = cancelled.map(|(key, _)| key).collect();
-        if kind == Kind::Topic && !cancelled.is_empty() {
-            self.doubted.extend(cancelled);
-            self.sweeps.insert(kind, now);
+        for (key, removal) in cancelled.filter(|(_, removal)| removal.version.is_some()) {
+            self.doubted.insert(key.clone());
+            self.unrecorded.insert(key, Removal { is_doubted: true, since: now, ..removal });
         }
     }
 
@@ -199,9 +214,9 @@ impl Inventory {
         let object = (resource.kind, resource.object.clone());
         self.wake_claimants(&object, now);
         // The sweep takes back the record of the deletion, even if the new resource is paused or invalid.
-        let was_deleted = self.removals.remove(&object).is_some() | self.doubted.remove(&object);
-        if was_deleted && resource.kind == Kind::Topic {
-            self.sweeps.insert(Kind::Topic, now);
+        self.unrecorded.remove(&object);
+        if self.removals.remove(&object).is_some() | self.doubted.remove(&object) {
+            self.sweeps.insert(resource.kind, now);
         }
         self.claims.entry(object).or_default().push(key.1.clone());
         let lane = Lane::of(resource.kind);
@@ -217,7 +232,9 @@ impl Inventory {
         // Only the resource that has managed a topic can delete it. Its status then names the topic.
         let may_delete = resource.is_managed && !resource.json()["status"]["topicName"].is_null();
         if !self.claims.contains_key(&object) && (resource.kind != Kind::Topic || may_delete) {
+            let other = self.entries.values().find(|entry| entry.resource.kind == resource.kind);
             let removal = Removal {
+                witness: other.and_then(|entry| entry.resource.json()["metadata"]["uid"].as_str().map(str::to_owned)),
                 kind: resource.kind,
                 object: resource.object,
                 resource: resource.name,
@@ -226,25 +243,41 @@ impl Inventory {
                 is_doubted: false,
                 since: now,
             };
-            self.unrecorded.extend((removal.kind == Kind::Topic).then(|| object.clone()));
+            if !removal.is_release {
+                self.unrecorded.insert(object.clone(), removal.clone());
+            }
             self.removals.insert(object, removal);
         }
     }
 
-    /// Takes the watched deletions of topics that are still to be recorded.
-    pub(crate) fn take_deletions(&mut self, lane: Lane) -> Vec<Removal> {
-        let keys = if lane == Lane::of(Kind::Topic) { std::mem::take(&mut self.unrecorded) } else { BTreeSet::new() };
-        keys.iter().filter_map(|key| self.removals.get(key)).cloned().collect()
+    /// The watched deletions to record. Each is due again after a delay, until [`Inventory::end_recording`].
+    pub(crate) fn take_deletions(&mut self, lane: Lane, now: Instant) -> Vec<Removal> {
+        let mut due = Vec::new();
+        for removal in self.unrecorded.values_mut().filter(|it| Lane::of(it.kind) == lane && it.since <= now) {
+            removal.since = now + RECORDING_RETRY;
+            due.push(removal.clone());
+        }
+        due
     }
 
-    /// Schedules the removal of a topic whose deletion was recorded, unless it is pending.
-    pub(crate) fn resume_deletion(&mut self, object: String, resource: String, version: u64, now: Instant) {
-        let kind = Kind::Topic;
-        let key = (kind, object.clone());
-        let is_doubted = self.doubted.contains(&key);
-        let version = Some(version);
-        let removal = Removal { kind, object, resource, is_release: false, version, is_doubted, since: now };
-        self.removals.entry(key).or_insert(removal);
+    pub(crate) fn end_recording(&mut self, recorded: &[Removal], now: Instant) {
+        for removal in recorded {
+            let key = removal.key();
+            // The watch may have replaced it meanwhile.
+            let is_same = |it: &Removal| (it.version, it.is_doubted) == (removal.version, removal.is_doubted);
+            if self.unrecorded.get(&key).is_some_and(is_same) {
+                self.unrecorded.remove(&key);
+            }
+            if !self.removals.contains_key(&key) {
+                self.sweeps.insert(removal.kind, now);
+            }
+        }
+    }
+
+    /// Schedules a removal whose deletion was recorded, unless it is pending.
+    pub(crate) fn resume_deletion(&mut self, mut removal: Removal) {
+        removal.is_doubted |= self.doubted.contains(&removal.key());
+        self.removals.entry(removal.key()).or_insert(removal);
     }
 
     pub(crate) fn has_resource(&self, kind: Kind, object: &str) -> bool {
@@ -252,7 +285,8 @@ impl Inventory {
     }
 
     pub(crate) fn has_removal(&self, kind: Kind, object: &str) -> bool {
-        self.removals.contains_key(&(kind, object.to_owned()))
+        let key = (kind, object.to_owned());
+        self.removals.contains_key(&key) || self.unrecorded.contains_key(&key)
     }
 
     pub(crate) fn is_listed(&self, kind: Kind) -> bool {
@@ -369,17 +403,7 @@ impl Inventory {
             return owned;
         }
         for name in owned {
-            let object = name.clone();
-            let removal = Removal {
-                kind,
-                object,
-                resource: name,
-                is_release: false,
-                version: None,
-                is_doubted: false,
-                since: now,
-            };
-            self.removals.insert((kind, removal.object.clone()), removal);
+            self.removals.insert((kind, name.clone()), Removal::new(kind, name, now));
         }
         Vec::new()
     }
@@ -411,8 +435,9 @@ impl Inventory {
     }
 
     pub(crate) fn end_removal(&mut self, removal: &Removal, now: Instant) {
-        let key = (removal.kind, removal.object.clone());
+        let key = removal.key();
         self.removals.remove(&key);
+        self.unrecorded.remove(&key);
         self.doubted.remove(&key);
         // The sweep counts the topics that stay.
         if removal.kind == Kind::Topic {
@@ -424,7 +449,7 @@ impl Inventory {
     pub(crate) fn deadline(&self, lane: Lane) -> Option<Instant> {
         let tasks = self.entries_in(lane).map(|entry| entry.due);
         let removals = self.removals_in(lane).map(|(_, due)| due);
-        let unrecorded = self.last_deletion.filter(|_| lane == Lane::of(Kind::Topic) && !self.unrecorded.is_empty());
+        let unrecorded = self.unrecorded.values().filter(|it| Lane::of(it.kind) == lane).map(|it| it.since);
         tasks.chain(removals).chain(unrecorded).chain(self.sweeps_in(lane).map(|(_, due)| due)).min()
     }
 }

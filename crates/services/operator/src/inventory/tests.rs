@@ -9,7 +9,7 @@ const RESYNC: Duration = Duration::from_secs(120);
 const DELAY: Duration = Duration::from_secs(10);
 
 fn resource(kind: Kind, name: &str, object: &str, generation: u64) -> Resource {
-    let metadata = json!({ "name": name, "generation": generation });
+    let metadata = json!({ "name": name, "generation": generation, "resourceVersion": generation.to_string() });
     Resource::new(
         kind,
         &json!({ "metadata": metadata, "spec": { "topicName": object }, "status": { "topicName": object } }),
@@ -71,6 +71,8 @@ enum Step {
         is_undefined: bool,
     },
     List,
+    /// Kafka stops or starts accepting the records of deletions.
+    Outage(bool),
     /// Another replica takes over, and knows only what is recorded.
     Restart,
     Wait {
@@ -84,6 +86,7 @@ fn step() -> impl Strategy<Value = Step> {
         3 => (0..4_u8).prop_map(|name| Step::Delete { name }),
         1 => any::<bool>().prop_map(|is_undefined| Step::Fail { is_undefined }),
         2 => Just(Step::List),
+        1 => any::<bool>().prop_map(Step::Outage),
         1 => Just(Step::Restart),
         4 => (0..15_u64).prop_map(|seconds| Step::Wait { seconds }),
     ]
@@ -102,8 +105,11 @@ struct World {
     owned: BTreeSet<String>,
     /// When the watch last saw the deletion of a resource of each object.
     watched_deletions: BTreeMap<String, Instant>,
-    /// The topics whose claims record a deletion.
+    /// The objects whose claims record a deletion.
     recorded: BTreeSet<String>,
+    is_kafka_down: bool,
+    /// The objects whose last resource this term has seen deleted.
+    doomed: BTreeSet<String>,
 }
 
 impl World {
@@ -115,11 +121,14 @@ impl World {
                 self.generation += 1;
                 let resource = resource(self.kind, &name, &object, self.generation);
                 self.resources.insert(name, resource.clone());
+                self.doomed.remove(&resource.object);
                 self.is_watching.then_some(Event::Changed(resource))
             }
             Step::Delete { name } => {
                 let deleted = self.resources.remove(&format!("r{name}")).filter(|_| self.is_watching);
                 self.watched_deletions.extend(deleted.iter().map(|it| (it.object.clone(), self.now)));
+                let is_last = |object: &String| self.resources.values().all(|it| it.object != *object);
+                self.doomed.extend(deleted.iter().map(|it| it.object.clone()).filter(is_last));
                 deleted.map(Event::Deleted)
             }
             Step::Fail { is_undefined } => {
@@ -130,7 +139,12 @@ impl World {
                 self.is_watching = true;
                 Some(Event::Listed(self.resources.values().cloned().collect()))
             }
+            Step::Outage(is_down) => {
+                self.is_kafka_down = is_down;
+                None
+            }
             Step::Restart => {
+                self.doomed.retain(|object| self.recorded.contains(object));
                 self.is_watching = false;
                 self.inventory = Inventory::new(RESYNC, DELAY);
                 None
@@ -146,25 +160,27 @@ impl World {
 
     fn work(&mut self) {
         while self.inventory.deadline(Lane::Kafka).is_some_and(|due| due <= self.now) {
-            assert!(self.is_watching, "nothing is due after a failed listing");
-            self.recorded.extend(self.inventory.take_deletions(Lane::Kafka).into_iter().map(|it| it.object));
+            let deletions = self.inventory.take_deletions(Lane::Kafka, self.now);
+            assert!(self.is_watching || !deletions.is_empty(), "nothing else is due after a failed listing");
+            if !self.is_kafka_down {
+                self.recorded.extend(deletions.iter().map(|it| it.object.clone()));
+                self.inventory.end_recording(&deletions, self.now);
+            }
             for Task { resource, .. } in self.inventory.take_tasks(Lane::Kafka, self.now) {
                 self.inventory.finish(&resource, Next::Resync, self.now);
                 self.reconciled.insert(resource.name, resource.inputs);
                 self.owned.insert(resource.object);
             }
-            match self.inventory.take_sweep(Lane::Kafka, self.now) {
-                Some(Kind::Topic) => {
-                    self.recorded.retain(|topic| !self.inventory.has_resource(Kind::Topic, topic));
-                    for topic in &self.recorded {
-                        self.inventory.resume_deletion(topic.clone(), topic.clone(), 1, self.now);
-                    }
+            if let Some(kind) = self.inventory.take_sweep(Lane::Kafka, self.now) {
+                self.recorded.retain(|object| !self.inventory.has_resource(kind, object));
+                for object in &self.recorded {
+                    let removal = Removal::new(kind, object.clone(), self.now);
+                    self.inventory.resume_deletion(Removal { version: Some(1), ..removal });
                 }
-                Some(kind) => {
+                if kind != Kind::Topic {
                     let spared = self.inventory.sweep(kind, self.owned.iter().cloned().collect(), self.now);
                     assert!(spared.is_empty() || self.resources.is_empty());
                 }
-                None => {}
             }
             for removal in self.inventory.take_removals(Lane::Kafka, self.now) {
                 assert!(self.resources.values().all(|it| it.object != removal.object), "{removal:?} has a resource");
@@ -172,6 +188,7 @@ impl World {
                 assert!(is_watched || self.kind != Kind::Topic, "{removal:?} was not watched");
                 self.owned.remove(&removal.object);
                 self.recorded.remove(&removal.object);
+                self.doomed.remove(&removal.object);
                 self.inventory.end_removal(&removal, self.now);
             }
         }
@@ -195,14 +212,18 @@ proptest! {
             owned: BTreeSet::new(),
             watched_deletions: BTreeMap::new(),
             recorded: BTreeSet::new(),
+            is_kafka_down: false,
+            doomed: BTreeSet::new(),
         };
-        steps.iter().chain([&Step::List]).for_each(|step| world.take(step));
+        let recovery = [Step::Outage(false), Step::List, Step::Wait { seconds: RECORDING_RETRY.as_secs() }];
+        steps.iter().chain(&recovery).for_each(|step| world.take(step));
         for (name, resource) in &world.resources {
             prop_assert_eq!(world.reconciled.get(name), Some(&resource.inputs));
         }
 
         world.take(&Step::Wait { seconds: DELAY.as_secs() });
         prop_assert!(world.recorded.is_empty(), "{:?} are not deleted", world.recorded);
+        prop_assert!(world.doomed.is_empty(), "{:?} are forgotten", world.doomed);
         if !is_topic && !world.resources.is_empty() {
             prop_assert_eq!(world.owned, world.resources.into_keys().collect::<BTreeSet<_>>());
         }
@@ -223,11 +244,12 @@ fn removal_waits_for_a_pause_in_the_deletions_but_not_for_ever() {
     assert_eq!(removals.iter().map(|it| it.object.as_str()).collect::<Vec<_>>(), ["t0"]);
 
     inventory.apply(Kind::Topic, Event::Interrupted, start);
-    assert!(!inventory.is_pending(&removals[0]) && inventory.take_deletions(Lane::Kafka).is_empty());
+    assert!(!inventory.is_pending(&removals[0]));
+    assert!(inventory.take_deletions(Lane::Kafka, start).iter().any(|it| it.object == "t0" && it.is_doubted));
     let later = start + DELAY * 2 * MAX_DELAYS;
     assert!(inventory.take_removals(Lane::Kafka, later).is_empty());
 
-    inventory.resume_deletion("t0".to_owned(), "r".to_owned(), 1, start);
+    inventory.resume_deletion(Removal::new(Kind::Topic, "t0".to_owned(), start));
     assert!(inventory.take_removals(Lane::Kafka, later)[0].is_doubted);
 }
 

@@ -78,11 +78,13 @@ impl<'a> Collection<'a> {
         Ok(verbs.is_some_and(|verbs| verbs.iter().any(|verb| verb == "create")))
     }
 
-    /// The lowest resource version in the first page of the kind's resources, whatever their labels. Deleting a
-    /// definition deletes all of them, so the present definition is at least as old.
-    pub(crate) async fn oldest_version(&self) -> Result<Option<u64>, Error> {
+    /// Whether the first page of the kind's resources, whatever their labels, has one with a lower version or with this
+    /// uid. Deleting a definition deletes all of them, so the present definition is at least as old.
+    pub(crate) async fn has_older_resource(&self, version: u64, uid: Option<&str>) -> Result<bool, Error> {
         let list = self.api.get(&self.query(&[("limit", PAGE_SIZE)])).await?;
-        Ok(list["items"].as_array().ok_or_else(not_a_list)?.iter().filter_map(version_of).min())
+        let mut items = list["items"].as_array().ok_or_else(not_a_list)?.iter();
+        let has_uid = |item: &Value| uid.is_some_and(|uid| item["metadata"]["uid"] == uid);
+        Ok(items.any(|item| has_uid(item) || version_of(item).is_some_and(|it| it < version)))
     }
 
     /// Whether the API server can still watch from this resource version. Its cache of a definition's resources

@@ -1,7 +1,7 @@
 //! Reconciles a batch of resources: documents, one plan, the accepted users' Secrets, the cluster, and each status.
 
 use futures_util::future::join_all;
-use manifests::{Document, Kind, Mode, ObjectId, Plan, Problem, Removal, Request, Spec};
+use manifests::{Cluster, Document, Kind, Mode, ObjectId, Plan, Problem, Removal, Request, Spec};
 use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -88,7 +88,7 @@ impl Worker<'_> {
         items.iter_mut().for_each(|item| defer_move(item, &mut plan));
         self.cluster.accept(&mut plan, &Log).await;
         for item in items {
-            write_secret(item, &mut plan, secrets).await;
+            write_secret(item, &mut plan, secrets, self.cluster).await;
         }
         self.cluster.execute_accepted(&mut plan, &Log).await;
         self.log_changes(&plan);
@@ -218,14 +218,17 @@ async fn prepare(item: &mut Item, secrets: &Secrets<'_>) -> Result<(), Failure> 
 }
 
 /// Writes the Secret of a user that the plan has accepted. Without it, neither of the user's principals changes.
-async fn write_secret(item: &mut Item, plan: &mut Plan, secrets: &mut Secrets<'_>) {
+async fn write_secret(item: &mut Item, plan: &mut Plan, secrets: &mut Secrets<'_>, cluster: &mut Cluster) {
     let former = former_principal(item);
     let (Some(draft), Some(Document { id, spec: Spec::User(user), .. })) = (item.secret.take(), &item.document) else {
         return;
     };
     if plan.steps[id].problem.is_none() {
         let Err(failure) = secrets.write(draft, user, &item.json, &mut item.outcome).await else { return };
-        plan.steps.remove(id);
+        let step = plan.steps.remove(id).expect("each document has a step");
+        if let Err(problem) = cluster.withdraw(id, &step).await {
+            warn!("cannot give up {id}: {}", problem.message);
+        }
         item.document = None;
         item.fail(failure);
     }

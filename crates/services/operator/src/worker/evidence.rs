@@ -4,6 +4,7 @@
 //! deletion. That needs no timing, and works after a restart too.
 
 use std::fmt;
+use std::time::Duration;
 
 use manifests::Kind;
 
@@ -11,7 +12,11 @@ use super::Worker;
 use crate::inventory::Removal;
 use crate::kubernetes::{Error, lease};
 
-/// What the operator knows of a deletion that it has watched. A topic's claim stores it as text.
+/// How long after its delay a recorded deletion is still finished. An operator that was away for longer may have been
+/// uninstalled with its resources, and may start before they return.
+const MAX_AGE: Duration = Duration::from_hours(1);
+
+/// What the operator knows of a deletion that it has watched. The object's claim stores it as text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Evidence {
     pub(super) lease_uid: String,
@@ -19,23 +24,40 @@ pub(super) struct Evidence {
     pub(super) version: u64,
     /// The name that the resource had.
     pub(super) resource: String,
+    /// When it was recorded, in seconds since 1970.
+    pub(super) time: i64,
+    /// The watch has ended early since the deletion.
+    pub(super) is_doubted: bool,
+    /// See [`Removal::witness`].
+    pub(super) witness: Option<String>,
 }
 
 impl Evidence {
+    /// `None` also for the text of an earlier version, whose age is unknown.
     pub(super) fn parse(text: &str) -> Option<Evidence> {
-        let (lease_uid, rest) = text.split_once(' ')?;
-        let (version, resource) = rest.split_once(' ')?;
+        let [lease_uid, version, resource, time, is_doubted, witness] = Vec::from_iter(text.split(' '))[..] else {
+            return None;
+        };
         Some(Evidence {
             lease_uid: lease_uid.to_owned(),
             version: version.parse().ok()?,
             resource: resource.to_owned(),
+            time: time.parse().ok()?,
+            is_doubted: is_doubted.parse().ok()?,
+            witness: (witness != "-").then(|| witness.to_owned()),
         })
+    }
+
+    /// Whether the holder of this Lease may finish the deletion. `now` is in seconds since 1970.
+    pub(super) fn is_valid(&self, lease_uid: &str, removal_delay: Duration, now: i64) -> bool {
+        self.lease_uid == lease_uid && now.abs_diff(self.time) <= (removal_delay + MAX_AGE).as_secs()
     }
 }
 
 impl fmt::Display for Evidence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {} {}", self.lease_uid, self.version, self.resource)
+        let Evidence { lease_uid, version, resource, time, is_doubted, witness } = self;
+        write!(f, "{lease_uid} {version} {resource} {time} {is_doubted} {}", witness.as_deref().unwrap_or("-"))
     }
 }
 
@@ -49,7 +71,7 @@ impl Worker<'_> {
         // A watch reports a lost label as a deletion.
         match collection.is_selected(&removal.resource).await? {
             Some(true) => return Ok(Some("its resource exists again")),
-            Some(false) if removal.kind == Kind::Topic => return Ok(Some("its resource has lost the cluster's label")),
+            Some(false) => return Ok(Some("its resource has lost the cluster's label")),
             None if removal.kind == Kind::Topic && !self.term.settings.delete_topics => {
                 return Ok(Some("its resource was deleted, and --delete-topics is not set"));
             }
@@ -69,10 +91,24 @@ impl Worker<'_> {
         let Some(version) = removal.version else {
             return Ok((removal.kind == Kind::Topic).then_some("its deletion has no resource version"));
         };
-        if collection.oldest_version().await?.is_some_and(|oldest| oldest < version) {
+        if collection.has_older_resource(version, removal.witness.as_deref()).await? {
             return Ok(None);
         }
         let is_same_definition = !removal.is_doubted && collection.remembers(version).await?;
         Ok((!is_same_definition).then_some("the definition of its resource may have been deleted"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recorded_deletion_is_finished_only_soon_and_with_the_same_lease() {
+        let evidence = Evidence::parse("lease 7 orders 1000 true uid").unwrap();
+        assert_eq!(evidence.to_string(), "lease 7 orders 1000 true uid");
+        let is_valid = |lease, now| evidence.is_valid(lease, Duration::from_secs(10), now);
+        assert_eq!([is_valid("lease", 4610), is_valid("lease", 4611), is_valid("new", 1000)], [true, false, false]);
+        assert_eq!(Evidence::parse("lease 7 orders"), None);
     }
 }

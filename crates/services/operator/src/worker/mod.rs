@@ -29,7 +29,7 @@ impl<'a> Worker<'a> {
     pub(crate) async fn run(mut self) {
         let inventory = &self.term.inventory;
         loop {
-            let deletions = inventory.borrow_mut().take_deletions(self.lane);
+            let deletions = inventory.borrow_mut().take_deletions(self.lane, Instant::now());
             if !deletions.is_empty() {
                 self.record_deletions(deletions).await;
             }
@@ -64,6 +64,7 @@ impl<'a> Worker<'a> {
         Request {
             owner: Some(settings.owner.clone()),
             reserved_users: settings.reserved_users.clone(),
+            issues_certificates: true,
             ..Request::default()
         }
     }
@@ -94,7 +95,6 @@ fn change_of(id: &ObjectId, step: &Step) -> Option<String> {
         Action::Create => "created",
         Action::Remove => "removed",
         Action::Change => "changed",
-        Action::Keep if step.sets_secrets() => "set the secrets of",
         Action::Keep => return None,
     };
     let details: String = step.lines().iter().map(|line| format!("; {line}")).collect();

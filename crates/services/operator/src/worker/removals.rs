@@ -15,41 +15,58 @@ use crate::resource::{name_of, objects_of, plural, release_of};
 const CONCURRENT_CHECKS: usize = 16;
 
 impl Worker<'_> {
-    /// Records watched deletions in the topics' claims, so that the next holder of the Lease finishes them.
+    /// Records watched deletions in the objects' claims, so that the next holder of the Lease finishes them.
     pub(super) async fn record_deletions(&mut self, deletions: Vec<Removal>) {
-        let mut topics = Vec::new();
-        for Removal { object, resource, version, .. } in deletions {
-            let Some(version) = version.filter(|_| self.term.settings.delete_topics) else { continue };
+        let mut objects = Vec::new();
+        for removal in deletions.iter().filter(|it| it.kind != Kind::Topic || self.term.settings.delete_topics) {
+            let Some(version) = removal.version else { continue };
             // A resource that has only lost its label still exists.
-            if !matches!(self.term.collection(Kind::Topic).is_selected(&resource).await, Ok(Some(_))) {
-                let evidence = Evidence { lease_uid: self.term.lease_uid.clone(), version, resource };
-                topics.push((object, Presence::Deleted(evidence.to_string())));
+            if matches!(self.term.collection(removal.kind).is_selected(&removal.resource).await, Ok(Some(_))) {
+                continue;
             }
+            let evidence = Evidence {
+                lease_uid: self.term.lease_uid.clone(),
+                version,
+                resource: removal.resource.clone(),
+                time: crate::now().as_second(),
+                is_doubted: removal.is_doubted,
+                witness: removal.witness.clone(),
+            };
+            let ids = objects_of(removal.kind, &removal.object);
+            objects.extend(ids.into_iter().map(|id| (id, Presence::Deleted(evidence.to_string()))));
         }
-        self.set_presence(topics).await;
+        if self.set_presence(objects).await {
+            self.term.inventory.borrow_mut().end_recording(&deletions, Instant::now());
+        }
     }
 
-    async fn set_presence(&mut self, topics: Vec<(String, Presence)>) {
-        if topics.is_empty() {
-            return;
+    /// Returns whether it has succeeded.
+    async fn set_presence(&mut self, objects: Vec<(ObjectId, Presence)>) -> bool {
+        if objects.is_empty() {
+            return true;
         }
-        if let Err(problem) = self.cluster.set_presence(&self.term.settings.owner, topics).await {
-            warn!("cannot record which topics have a resource: {}", problem.message);
-        }
+        let result = self.cluster.set_presence(&self.term.settings.owner, objects).await;
+        result.inspect_err(|problem| warn!("cannot record which objects have a resource: {}", problem.message)).is_ok()
     }
 
     /// Finds the objects whose resources were deleted while this replica did not watch.
     pub(super) async fn sweep(&mut self, kind: Kind) {
+        let owner = &self.term.settings.owner;
         let mut owned = match self.cluster.claims().await {
             Ok(claims) => claims,
             Err(problem) => return warn!("cannot look for deleted {}: {}", plural(kind), problem.message),
         };
-        owned.retain(|id, claim| id.kind == kind && claim.owner == self.term.settings.owner);
-        if kind == Kind::Topic {
-            return self.sweep_topics(owned).await;
+        owned.retain(|id, claim| id.kind == kind && claim.owner == *owner && !claim.is_reservation());
+        // A paused resource is in no plan.
+        if owned.values().any(|claim| claim.has_fingerprint) {
+            self.cluster.remove_fingerprints(Some(owner), &Log).await;
         }
 
-        let names = owned.keys().map(|id| name_of(id).to_owned()).collect();
+        let orphans = self.resume_deletions(owned).await;
+        if kind == Kind::Topic {
+            return self.keep_topics(orphans).await;
+        }
+        let names = orphans.iter().map(|id| name_of(id).to_owned()).collect();
         let spared = self.term.inventory.borrow_mut().sweep(kind, names, Instant::now());
         if let Some(example) = spared.first() {
             warn!(
@@ -58,24 +75,34 @@ impl Worker<'_> {
                 spared.len()
             );
         }
+        let kept = orphans.into_iter().filter(|id| spared.iter().any(|name| name == name_of(id)));
+        self.set_presence(kept.map(|id| (id, Presence::Orphaned)).collect()).await;
     }
 
-    /// Resumes the recorded deletions, and records which other topics have no resource. It deletes none itself.
-    async fn sweep_topics(&mut self, owned: BTreeMap<ObjectId, Claim>) {
+    /// Schedules the recorded deletions, and returns the other objects that have no resource.
+    async fn resume_deletions(&mut self, owned: BTreeMap<ObjectId, Claim>) -> Vec<ObjectId> {
+        let now = crate::now().as_second();
+        let is_valid = |it: &Evidence| it.is_valid(&self.term.lease_uid, self.term.settings.removal_delay, now);
         let mut declared = Vec::new();
         let mut orphans = Vec::new();
         for (id, claim) in owned {
             let mut inventory = self.term.inventory.borrow_mut();
             let evidence = if let Presence::Deleted(text) = &claim.presence { Evidence::parse(text) } else { None };
-            if inventory.has_resource(Kind::Topic, &id.name) {
-                declared.extend(claim.is_orphaned().then_some((id.name, Presence::Declared)));
-            } else if let Some(evidence) = evidence.filter(|it| it.lease_uid == self.term.lease_uid) {
-                inventory.resume_deletion(id.name, evidence.resource, evidence.version, Instant::now());
-            } else if !inventory.has_removal(Kind::Topic, &id.name) {
+            if inventory.has_resource(id.kind, name_of(&id)) {
+                declared.extend(claim.is_orphaned().then_some((id, Presence::Declared)));
+            } else if let Some(Evidence { resource, version, is_doubted, witness, .. }) = evidence.filter(is_valid) {
+                let removal = Removal::new(id.kind, name_of(&id).to_owned(), Instant::now());
+                inventory.resume_deletion(Removal { resource, version: Some(version), is_doubted, witness, ..removal });
+            } else if !inventory.has_removal(id.kind, name_of(&id)) {
                 orphans.push(id);
             }
         }
         self.set_presence(declared).await;
+        orphans
+    }
+
+    /// Records that these topics have no resource.
+    async fn keep_topics(&mut self, orphans: Vec<ObjectId>) {
         if orphans.is_empty() {
             return self.term.metrics.set_orphaned(0);
         }
@@ -143,7 +170,8 @@ impl Worker<'_> {
                 Ok(Some(reason)) => {
                     info!("{title} is kept: {reason}");
                     self.term.inventory.borrow_mut().end_removal(&removal, Instant::now());
-                    kept.extend((removal.kind == Kind::Topic).then_some((removal.object, Presence::Orphaned)));
+                    let ids = objects_of(removal.kind, &removal.object);
+                    kept.extend(ids.into_iter().map(|id| (id, Presence::Orphaned)));
                 }
                 Err(error) => warn!("{title} is kept for now: {error}"),
             }

@@ -1,0 +1,41 @@
+//! Warns that a connector which was changed by hand has an owner, who will undo the change.
+//!
+//! The worker does not know the owners. They are read from the cluster of the profile or the environment.
+
+use activity::owners::{CONNECTOR, Owners};
+use reqwest::Method;
+use terminal::connect::Connect;
+use vltava_client::Admin;
+
+use super::rest::Rest;
+
+const DEFAULT_SERVERS: &str = "localhost:9092";
+
+/// It prints nothing if no cluster is configured, or if the workers use another one.
+pub(super) async fn warn(rest: &Rest, names: &[&str]) {
+    let Some(admin) = configured_cluster().filter(|_| !names.is_empty()) else { return };
+    let owners = Owners::visible(&admin).await;
+    let claims = names.iter().filter_map(|name| owners.claim_on(CONNECTOR, name)?.warning(CONNECTOR, name));
+    let warnings: Vec<String> = claims.collect();
+    if !warnings.is_empty() && is_used_by_workers(&admin, rest).await {
+        warnings.iter().for_each(|warning| terminal::warn(&terminal::visible(warning)));
+    }
+}
+
+fn configured_cluster() -> Option<Admin> {
+    let connect = Connect::default();
+    let pairs = connect.pairs().ok()?;
+    let is_configured = terminal::pairs::value(&pairs, "bootstrap.servers").is_some_and(|it| it != DEFAULT_SERVERS);
+    if is_configured { connect.admin().ok() } else { None }
+}
+
+async fn is_used_by_workers(admin: &Admin, rest: &Rest) -> bool {
+    let Ok(described) = admin.describe_cluster(false).await else { return false };
+    for cluster in &rest.clusters {
+        let root = rest.call_at(&cluster.url, Method::GET, &[], "", None).await;
+        if root.is_ok_and(|root| root["kafka_cluster_id"] == described.cluster_id) {
+            return true;
+        }
+    }
+    false
+}

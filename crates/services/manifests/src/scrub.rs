@@ -1,0 +1,55 @@
+//! Keeps a connector's secrets out of a worker's messages. Apache Kafka's workers repeat whole connection strings.
+
+use std::collections::BTreeMap;
+
+use config::secrets::{MASK, Masker};
+
+/// A shorter secret occurs in other words by chance.
+const MIN_SECRET_BYTES: usize = 4;
+
+/// The secrets of one connector's configuration, the longest first.
+#[derive(Default)]
+pub struct Scrubber(Vec<String>);
+
+impl Scrubber {
+    /// Recognizes secrets by their keys' names and by their form.
+    pub fn new(config: &BTreeMap<String, String>) -> Scrubber {
+        Scrubber::with_masker(config, &Masker::default())
+    }
+
+    pub(crate) fn with_masker(config: &BTreeMap<String, String>, masker: &Masker) -> Scrubber {
+        let mut secrets = Vec::new();
+        for (key, value) in config {
+            secrets.extend(masker.find(key, value).into_iter().map(|range| value[range].to_owned()));
+        }
+        secrets.retain(|secret| secret.len() >= MIN_SECRET_BYTES);
+        secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+        Scrubber(secrets)
+    }
+
+    /// Hides the secrets, and those in any URL of the message, which may come from a config provider.
+    pub fn scrub(&self, message: &str) -> String {
+        let known = self.0.iter().fold(message.to_owned(), |message, secret| message.replace(secret, MASK));
+        let mut scrubbed = String::new();
+        for part in known.split_inclusive(char::is_whitespace) {
+            let word = part.trim_end();
+            let is_address = word.contains("://") || word.starts_with("jdbc:");
+            scrubbed += &if is_address { Masker::default().mask("", word) } else { word.to_owned() };
+            scrubbed += &part[word.len()..];
+        }
+        scrubbed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn known_secrets_and_those_in_urls_are_hidden() {
+        let config = BTreeMap::from([("database.password".to_owned(), "hunter2".to_owned())]);
+        let message = "hunter2 is wrong:\n\tNo suitable driver for jdbc:x://db/shop?password=resolved at Main";
+        let expected = "[hidden] is wrong:\n\tNo suitable driver for jdbc:x://db/shop?password=[hidden] at Main";
+        assert_eq!(Scrubber::new(&config).scrub(message), expected);
+    }
+}
