@@ -14,7 +14,7 @@ RUST = {
         "restart::",
         "restore::every_acknowledged_record_survives_the_loss_of_all_disks",
         "first_start::cluster::the_readme_kills_a_leader_and_reads_everything_back",
-        # One test each for Connect, the registry, the console, the REST proxy, the tables, `vltava apply` and the operator.
+        # One test each for Connect, the registry, the console, the REST proxy, tables, `apply` and the operator.
         "first_start::samples::single_node_sample_runs_the_pipeline_of_the_readme",
         "first_start::schemas::records_are_encoded_and_decoded_and_bad_ones_are_reported",
         "first_start::console::the_start_page_names_a_console_that_reaches_the_node_and_its_registry",
