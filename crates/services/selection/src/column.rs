@@ -216,13 +216,14 @@ impl<'a> Fields<'a> {
     pub fn paths(&self) -> Vec<String> {
         fn add(prefix: &str, json: &[u8], depth: usize, paths: &mut Vec<String>) {
             for (name, value) in json::members(json).filter(|_| depth < MAX_LISTED_DEPTH).unwrap_or_default() {
-                let path = format!("{prefix}.{}", String::from_utf8_lossy(&name));
+                let path = format!("{prefix}{}", parse::step_to(&String::from_utf8_lossy(&name)));
                 add(&path, value, depth + 1, paths);
                 paths.push(path);
             }
         }
         let headers = self.record.headers.iter();
-        let mut paths: Vec<String> = headers.map(|it| format!("header.{}", String::from_utf8_lossy(&it.key))).collect();
+        let mut paths: Vec<String> =
+            headers.map(|it| format!("header{}", parse::step_to(&String::from_utf8_lossy(&it.key)))).collect();
         for (part, name) in ["key", "value"].into_iter().enumerate() {
             add(name, self.json_of(part).unwrap_or_default(), 0, &mut paths);
         }

@@ -45,11 +45,11 @@ pub fn is_changed_by_spreadsheets(text: &str) -> bool {
     let magnitude = text.strip_prefix('-').unwrap_or(text);
     if text.parse::<f64>().is_ok() {
         let has_leading_zero = matches!(magnitude.as_bytes(), [b'0', b'0'..=b'9', ..]);
-        let has_trailing_zero = magnitude.contains('.') && magnitude.ends_with('0');
+        let has_trailing_zero = magnitude.contains('.') && magnitude.ends_with('0') && !magnitude.ends_with(".0");
         return has_leading_zero || has_trailing_zero || magnitude.contains(['+', 'e', 'E']) || loses_digits(text);
     }
     // `1-2` and `3/4` become dates. An ISO date stays the same date.
-    let is_short = |part: &str| (1..=2).contains(&part.len());
+    let is_short = |part: &str| (1..=2).contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_digit());
     is_formula(text) || text.split(['-', '/']).all(is_short)
 }
 
@@ -133,7 +133,7 @@ mod tests {
         for text in ["00501", "4000123412341234", "+420601", "+1 555 0100", "1E5", "1.10", "1-2", "=A1"] {
             assert!(is_changed_by_spreadsheets(text), "{text}");
         }
-        for text in ["501", "0", "0.5", "-3", "2026-03-04", "10.0.0.1", "tea", "-", ""] {
+        for text in ["501", "0", "0.5", "-3", "2026-03-04", "10.0.0.1", "tea", "-", "", "9E", "E5", "82.0"] {
             assert!(!is_changed_by_spreadsheets(text), "{text}");
         }
     }

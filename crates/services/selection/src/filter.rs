@@ -12,7 +12,7 @@ use regex::bytes::Regex;
 use vltava_client::ConsumerRecord;
 
 use crate::json::{self, Step};
-use crate::{content, parse};
+use crate::{Column, WrittenTime, content, parse};
 
 /// The conditions that a record must all meet. The default filter accepts every record.
 #[derive(Clone, Debug, Default)]
@@ -20,6 +20,7 @@ pub struct Filter {
     conditions: Vec<Condition>,
     /// Whether a condition reads the key, and the value.
     reads: [bool; 2],
+    paths: Vec<Column>,
 }
 
 #[derive(Clone, Debug)]
@@ -104,8 +105,20 @@ impl Filter {
 
     /// Adds an expression. The error message has the position of the mistake.
     pub fn require_expression(&mut self, text: &str) -> Result<(), String> {
-        self.conditions.push(parse::expression(text, &mut self.reads)?);
+        let (condition, paths) = parse::expression(text, &mut self.reads)?;
+        self.conditions.push(condition);
+        self.paths.extend(paths);
         Ok(())
+    }
+
+    /// Whether a condition compares a JSON path with null, which a missing member is not.
+    pub fn tests_null(&self) -> bool {
+        self.conditions.iter().any(Condition::tests_null)
+    }
+
+    /// The fields in the JSON of keys and values that the expressions test.
+    pub fn paths(&self) -> &[Column] {
+        &self.paths
     }
 
     /// Whether it accepts every record.
@@ -125,6 +138,15 @@ impl Filter {
 }
 
 impl Condition {
+    fn tests_null(&self) -> bool {
+        match self {
+            Condition::All(parts) | Condition::Any(parts) => parts.iter().any(Condition::tests_null),
+            Condition::Not(inner) => inner.tests_null(),
+            Condition::Test(Field::Part(_, path), Test::Compare(Operator::Equal, Literal::Null)) => !path.is_empty(),
+            _ => false,
+        }
+    }
+
     fn holds(&self, record: &ConsumerRecord, parts: [Option<&[u8]>; 2]) -> bool {
         match self {
             Condition::All(all) => all.iter().all(|it| it.holds(record, parts)),
@@ -134,7 +156,7 @@ impl Condition {
             Condition::Test(Field::Part(part, path), test) => match (parts[*part], path.is_empty()) {
                 (None, is_whole) => is_whole && !matches!(test, Test::Exists) && test.passes(None),
                 (bytes, true) => test.passes(bytes),
-                (Some(bytes), false) => json::any(bytes, path, &mut |it| test.passes(json::content(it).as_deref())),
+                (Some(bytes), false) => json::any(bytes, path, &mut |it| test.passes_json(it)),
             },
             Condition::Test(Field::Header(name), test) => {
                 record.headers.iter().any(|it| it.key == name.as_bytes() && test.passes(it.value.as_deref()))
@@ -161,6 +183,24 @@ fn is_key(wanted: &[u8], raw: Option<&[u8]>, decoded: Option<&[u8]>) -> bool {
 impl Test {
     pub(crate) fn contains(text: &str) -> Test {
         Test::Contains(Box::new(Finder::new(text).into_owned()))
+    }
+
+    /// A JSON number compares as a number also with a literal in quotes, and so does an infinity that a decoder has named.
+    fn passes_json(&self, json: &[u8]) -> bool {
+        if let Test::Compare(operator, literal) = self {
+            let numbers = match (literal, json) {
+                (Literal::Text(text), _) => {
+                    Number::parse(json).and_then(|it| Some((it, Number::parse(text.as_bytes())?)))
+                }
+                (Literal::Number(number), b"\"Infinity\"") => Some((Number::Float(f64::INFINITY), *number)),
+                (Literal::Number(number), b"\"-Infinity\"") => Some((Number::Float(f64::NEG_INFINITY), *number)),
+                _ => None,
+            };
+            if let Some((number, literal)) = numbers {
+                return operator.allows(number.compare(literal));
+            }
+        }
+        self.passes(json::content(json).as_deref())
     }
 
     /// `None` is null. JSON also counts without its escapes, and a binary integer also as its digits.
@@ -198,10 +238,12 @@ impl Test {
     }
 }
 
-/// Two times with an offset compare as instants, because their fractions and offsets upset the order of their texts.
+/// Two times in ISO 8601 compare as instants, because their fractions, offsets and separators upset the order of their
+/// texts. A time without a zone is UTC.
 fn compare_texts(text: &[u8], literal: &[u8]) -> Ordering {
-    let instant = |bytes: &[u8]| -> Option<jiff::Timestamp> {
-        str::from_utf8(bytes.get(10).filter(|it| **it == b'T').map(|_| bytes)?).ok()?.parse().ok()
+    let instant = |bytes: &[u8]| {
+        let is_time = matches!(bytes, [_, _, _, _, b'-', _, _, b'-', _, _, b'T' | b' ', ..]);
+        Some(WrittenTime::parse(str::from_utf8(is_time.then_some(bytes)?).ok()?, &[])?.nanos)
     };
     match instant(literal).and_then(|literal| Some((instant(text)?, literal))) {
         Some((time, literal)) => time.cmp(&literal),

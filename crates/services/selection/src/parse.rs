@@ -40,19 +40,23 @@ const OPERATORS: [(&str, Operator); 7] = [
 
 type Parsed<T> = Result<T, String>;
 
-/// Parses an expression, and marks in `reads` whether it reads the key and the value.
-pub(super) fn expression(text: &str, reads: &mut [bool; 2]) -> Parsed<Condition> {
+/// Parses an expression, and marks in `reads` whether it reads the key and the value. It also returns the tested paths.
+pub(super) fn expression(text: &str, reads: &mut [bool; 2]) -> Parsed<(Condition, Vec<Column>)> {
     if text.len() > MAX_EXPRESSION_BYTES {
         return Err(format!("The filter is longer than {MAX_EXPRESSION_BYTES} bytes."));
     }
-    let mut parser = Parser { text, rest: text.trim_start(), reads, patterns: 0 };
+    let mut parser = Parser { text, rest: text.trim_start(), reads, patterns: 0, paths: Vec::new() };
     let condition = parser.any(0)?;
-    if parser.rest.is_empty() { Ok(condition) } else { parser.fail("expected and, or, or the end of the filter") }
+    if parser.rest.is_empty() {
+        Ok((condition, parser.paths))
+    } else {
+        parser.fail("expected and, or, or the end of the filter")
+    }
 }
 
 /// Parses columns with commas between them.
 pub(super) fn columns(text: &str) -> Parsed<Vec<Column>> {
-    let mut parser = Parser { text, rest: text.trim_start(), reads: &mut [false; 2], patterns: 0 };
+    let mut parser = Parser { text, rest: text.trim_start(), reads: &mut [false; 2], patterns: 0, paths: Vec::new() };
     let mut columns = Vec::new();
     loop {
         while parser.symbol(",") {}
@@ -61,9 +65,23 @@ pub(super) fn columns(text: &str) -> Parsed<Vec<Column>> {
         }
         columns.push(parser.column()?);
         if !parser.rest.is_empty() && !parser.rest.starts_with(',') {
-            return parser.fail("expected a comma");
+            return parser.fail(&format!("expected a comma; {QUOTED_NAME}"));
         }
     }
+}
+
+const QUOTED_NAME: &str = r#"a name with spaces or dots is written as value["unit price"]"#;
+
+/// The step that selects this member in a path.
+pub(crate) fn step_to(name: &str) -> String {
+    match !name.is_empty() && name.chars().all(is_in_word) {
+        true => format!(".{name}"),
+        false => format!("[\"{}\"]", name.replace('\\', "\\\\").replace('"', "\\\"")),
+    }
+}
+
+fn is_in_word(character: char) -> bool {
+    character.is_alphanumeric() || matches!(character, '_' | '-' | '$' | '@')
 }
 
 struct Parser<'a> {
@@ -72,6 +90,8 @@ struct Parser<'a> {
     rest: &'a str,
     reads: &'a mut [bool; 2],
     patterns: usize,
+    /// The tested fields that have a path.
+    paths: Vec<Column>,
 }
 
 impl<'a> Parser<'a> {
@@ -102,7 +122,12 @@ impl<'a> Parser<'a> {
             let inner = self.any(depth + 1)?;
             return if self.symbol(")") { Ok(inner) } else { self.fail("expected and, or, or a closing parenthesis") };
         }
+        let start = self.rest;
         let field = self.field()?;
+        if matches!(&field, Field::Part(_, path) if !path.is_empty()) {
+            let source = start[..start.len() - self.rest.len()].trim_end();
+            self.paths.push(Column::new(source.to_owned(), source.to_owned(), Some(field.clone()), Shape::Plain));
+        }
         let test = match field {
             Field::Part(..) | Field::Header(_) => self.test()?,
             _ => self.integer_test(matches!(field, Field::Timestamp))?,
@@ -164,7 +189,7 @@ impl<'a> Parser<'a> {
         while path.len() <= MAX_DEPTH {
             path.push(if !self.rest.starts_with(".*") && self.symbol(".") {
                 match self.word() {
-                    "" => return self.fail("expected a name after the dot"),
+                    "" => return self.fail(&format!("expected a name after the dot; {QUOTED_NAME}")),
                     name => Step::Member(self.take(name.len()).to_owned()),
                 }
             } else if self.symbol("[") {
@@ -198,7 +223,7 @@ impl<'a> Parser<'a> {
         } else if let Some(operator) = self.operator() {
             Ok(Test::Compare(operator, self.literal()?))
         } else {
-            self.fail("expected ==, !=, <, <=, >, >=, contains, matches or exists")
+            self.fail(&format!("expected ==, !=, <, <=, >, >=, contains, matches or exists; {QUOTED_NAME}"))
         }
     }
 
@@ -278,8 +303,7 @@ impl<'a> Parser<'a> {
 
     /// The word at the current position, which may be empty. It is not consumed.
     fn word(&self) -> &'a str {
-        let is_part = |character: char| character.is_alphanumeric() || matches!(character, '_' | '-' | '$' | '@');
-        self.rest.split(|character| !is_part(character)).next().unwrap_or_default()
+        self.rest.split(|character| !is_in_word(character)).next().unwrap_or_default()
     }
 
     fn keyword(&mut self, keyword: &str) -> bool {

@@ -88,7 +88,18 @@ fn iso(text: &str) -> Option<WrittenTime> {
 }
 
 fn formatted(text: &str, format: &str) -> Option<WrittenTime> {
-    let parsed = strtime::parse(format, text).ok()?;
+    if let ("%s", Some((seconds, fraction))) = (format, text.split_once('.')) {
+        let is_fraction = fraction.len() <= 9 && fraction.bytes().all(|byte| byte.is_ascii_digit());
+        let nanos: i128 = format!("{fraction:0<9}").parse().ok().filter(|_| is_fraction)?;
+        let whole = formatted(seconds, format)?;
+        return Some(WrittenTime { nanos: whole.nanos + if text.starts_with('-') { -nanos } else { nanos }, ..whole });
+    }
+    let mut parsed = strtime::parse(format, text).ok()?;
+    // A month or a year stands for its first day.
+    if format.split('%').skip(1).all(|directive| directive.starts_with(['Y', 'y', 'm', 'b', 'B'])) {
+        parsed.set_month(parsed.month().or(Some(1))).ok()?;
+        parsed.set_day(Some(1)).ok()?;
+    }
     if parsed.timestamp().is_some() {
         return parsed.to_timestamp().ok().map(WrittenTime::of_instant);
     }
