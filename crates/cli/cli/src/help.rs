@@ -32,7 +32,7 @@ const BRIEF_FLAGS: [(&str, &[(&str, &str)]); 2] = [
             ("from", "Start at an offset, a time or an age"),
             ("last", "The last N of each partition"),
             ("key", "Only records with this key"),
-            ("filter", "Only matches, as of 'value.total > 9'"),
+            ("filter", "Only matches, such as 'value.n > 9'"),
             ("long", "Add times, offsets, keys and headers"),
             ("fields", "Print fields, such as 'key,value.*'"),
             ("csv", "Print CSV"),
@@ -112,6 +112,27 @@ fn first_steps(command: &Command) -> String {
     let heading = *command.get_styles().get_header();
     let steps = FIRST_STEPS.split_inclusive('\n').filter(|line| cfg!(feature = "registry") || !line.contains("demo"));
     format!("{heading}First steps:{heading:#}\n{}", String::from_iter(steps))
+}
+
+/// Stands for the spaces of an example while clap wraps the help, so that the example can be pasted.
+const UNBREAKABLE: &str = "\u{a0}";
+
+pub(crate) fn with_whole_examples(command: Command) -> Command {
+    let text = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+    let command = match text.split_once("Examples:\n") {
+        Some((prose, examples)) => {
+            command.after_help(format!("{prose}Examples:\n{}", examples.replace(' ', UNBREAKABLE)))
+        }
+        None => command,
+    };
+    command.mut_subcommands(with_whole_examples)
+}
+
+/// The help that clap returns as an error.
+pub(crate) fn text(help: &clap::Error) -> String {
+    let styled = help.render();
+    let text = if terminal::has_colours() { styled.ansi().to_string() } else { styled.to_string() };
+    text.replace(UNBREAKABLE, " ")
 }
 
 /// The help of `-h`: the commands by name, and for each only its usual flags.

@@ -96,6 +96,10 @@ fn main() -> ExitCode {
             terminal::tell(&format!("{}\n", json!({ "error": summary(&error) })));
             error.exit()
         }
+        Err(error) if error.kind() == clap::error::ErrorKind::DisplayHelp => {
+            terminal::tell(&help::text(&error));
+            return ExitCode::SUCCESS;
+        }
         Err(error) => error.exit(),
     };
     let result = match command {
@@ -154,6 +158,8 @@ fn command_line() -> clap::Command {
 fn arguments(words: Vec<OsString>) -> Result<Arguments, clap::Error> {
     let is_brief = words.len() < 2 || words.iter().any(|word| word == "-h");
     let command = if is_brief { help::brief(command_line()) } else { command_line() };
+    let has_help = words.iter().any(|word| word == "--help" || word == "help");
+    let command = if has_help { help::with_whole_examples(command) } else { command };
     let matches =
         command.try_get_matches_from(&words).map_err(|error| tips::improve(error, &command_line(), &words))?;
     Arguments::from_arg_matches(&matches)

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 
 use clap::Command;
 use clap::error::{ContextKind, ContextValue};
+use commands::topics::{copy_through_file, copy_to_other_cluster};
 
 /// Words of other programs, and the command that does the same.
 const SYNONYMS: [(&[&str], &str); 9] = [
@@ -18,24 +19,25 @@ const SYNONYMS: [(&[&str], &str); 9] = [
     (&["version"], "--version"),
 ];
 
-const REPARTITION: &str = "a copy keeps each record's partition; create the target, and run `vltava consume SOURCE \
-                           --committed --json --raw | vltava produce TARGET --json-lines --ignore-partitions`";
-const OTHER_CLUSTER: &str = "for another cluster, use `vltava mirrors create`, or `vltava consume SOURCE --committed \
-                             --json --raw | vltava produce TARGET --json-lines --profile OTHER`";
-const FILTER: &str = "a copy has all records; to select some, run `vltava consume SOURCE --filter EXPRESSION --json | \
-                      vltava produce TARGET --json-lines`";
-
 /// A command, the starts of flags that it lacks, and the way to do that.
-const FLAGS: [(&str, &[&str], &str); 8] = [
-    ("topics copy", &["--partition", "--repartition"], REPARTITION),
-    ("topics copy", &["--to", "--target", "--dest", "--source", "--cluster"], OTHER_CLUSTER),
-    ("topics copy", &["--filter", "--key", "--from"], FILTER),
-    ("produce", &["--file", "--input", "-f"], "name the file after the topic: `vltava produce TOPIC FILE`"),
-    ("produce", &["--jsonl", "--ndjson"], "a JSON Lines file needs no flag: `vltava produce TOPIC FILE`"),
-    ("produce", &["--delimiter", "--sep", "--tsv"], "--csv finds the delimiter in the header"),
-    ("consume", &["--latest", "--compact", "--state"], "--current prints the newest record of each key"),
-    ("consume", &["--tail"], "--last N prints the last records, and --follow the new ones"),
-];
+fn flag_tips() -> [(&'static str, &'static [&'static str], String); 11] {
+    let through_file = copy_through_file("SOURCE", "TARGET");
+    let repartition = format!("a copy keeps each record's partition; create the target, and run {through_file}");
+    let filter = format!("a copy has all records; to select some, run {through_file}, the first with --filter");
+    [
+        ("topics copy", &["--partition", "--repartition"], repartition),
+        ("topics copy", &["--to", "--target", "--dest", "--source", "--cluster"], copy_to_other_cluster()),
+        ("topics copy", &["--filter", "--key", "--from"], filter),
+        ("produce", &["--file", "--input", "-f"], "name the file after the topic: `vltava produce TOPIC FILE`".into()),
+        ("produce", &["--jsonl", "--ndjson"], "a JSON Lines file needs no flag: `vltava produce TOPIC FILE`".into()),
+        ("produce", &["--delimiter", "--sep", "--tsv"], "--csv finds the delimiter in the header".into()),
+        ("consume", &["--latest", "--compact", "--state"], "--current prints the newest record of each key".into()),
+        ("produce", &["--na"], "--null names the text of a missing value".into()),
+        ("consume", &["--output"], "--csv, --json, --fields and --format choose the output".into()),
+        ("consume", &["--where", "--limit"], "--filter selects records, and --count limits their number".into()),
+        ("consume", &["--tail"], "--last N prints the last records, and --follow the new ones".into()),
+    ]
+}
 
 /// Replaces clap's suggestion if a better one is known.
 pub(crate) fn improve(mut error: clap::Error, root: &Command, words: &[OsString]) -> clap::Error {
@@ -54,7 +56,7 @@ pub(crate) fn improve(mut error: clap::Error, root: &Command, words: &[OsString]
         }
         clap::error::ErrorKind::UnknownArgument => text(ContextKind::InvalidArg).and_then(|flag| {
             let is_meant = |starts: &[&str]| starts.iter().any(|start| flag.starts_with(start));
-            FLAGS.iter().find(|(name, starts, _)| *name == path.join(" ") && is_meant(starts)).map(|it| it.2.to_owned())
+            flag_tips().into_iter().find(|(name, starts, _)| *name == path.join(" ") && is_meant(starts)).map(|it| it.2)
         }),
         _ => None,
     };

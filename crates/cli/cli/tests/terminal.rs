@@ -11,6 +11,7 @@ mod lists;
 mod loading;
 mod profiles;
 mod records;
+mod resuming;
 mod selection;
 mod user;
 

@@ -20,6 +20,6 @@ mod strimzi_options;
 pub mod waiting;
 
 pub use screen::{
-    append_escaped, bold, data, end_progress, error, height, inert, is_displayed, json, name, note, output_is_file,
-    print, progress, tell, visible, warn, width,
+    append_escaped, bold, data, end_progress, error, has_colours, height, inert, is_displayed, json, name, note,
+    output_is_file, print, progress, tell, visible, warn, width,
 };

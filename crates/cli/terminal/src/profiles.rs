@@ -47,6 +47,11 @@ impl Store {
         directory.map(Store).ok_or_else(|| Failure::new("there is no directory for profiles; set VLTAVA_CONFIG_DIR"))
     }
 
+    /// The directory that has the folder of the profiles.
+    pub fn directory(&self) -> &Path {
+        &self.0
+    }
+
     /// The path of a profile's file.
     pub fn file(&self, name: &str) -> PathBuf {
         self.0.join("profiles").join(format!("{name}{EXTENSION}"))

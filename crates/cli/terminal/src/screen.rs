@@ -130,6 +130,11 @@ pub fn bold(text: &str) -> String {
     if colours(&io::stdout()) { format!("{BOLD}{text}{PLAIN}") } else { text.to_owned() }
 }
 
+/// Whether standard output gets colours.
+pub fn has_colours() -> bool {
+    colours(&io::stdout())
+}
+
 /// Columns of the terminal that standard output is; nothing where it is none.
 pub fn width() -> Option<usize> {
     let stdout = io::stdout();

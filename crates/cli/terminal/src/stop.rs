@@ -14,6 +14,7 @@ const GRACE: Duration = Duration::from_secs(3);
 pub struct Stop {
     interrupt: Signal,
     terminate: Signal,
+    hangup: Option<Signal>,
     asked: Option<Instant>,
 }
 
@@ -21,7 +22,17 @@ impl Stop {
     /// Installs the signal handlers. Must be called within a runtime.
     pub fn new() -> io::Result<Stop> {
         let [interrupt, terminate] = [SignalKind::interrupt(), SignalKind::terminate()].map(signal);
-        Ok(Stop { interrupt: interrupt?, terminate: terminate?, asked: None })
+        Ok(Stop { interrupt: interrupt?, terminate: terminate?, hangup: None, asked: None })
+    }
+
+    /// Also stops on SIGHUP, unless that is ignored, as under `nohup`. Only Linux reports this without unsafe code.
+    pub fn with_hangup(self) -> io::Result<Stop> {
+        #[expect(clippy::disallowed_methods, reason = "it is no file on a disk")]
+        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+        let mask = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+        // The lowest bit stands for SIGHUP.
+        let hangup = mask.is_some_and(|ignored| ignored & 1 == 0).then(|| signal(SignalKind::hangup()));
+        Ok(Stop { hangup: hangup.transpose()?, ..self })
     }
 
     /// Waits until somebody has asked.
@@ -51,7 +62,10 @@ impl Stop {
     }
 
     async fn signal(&mut self) {
+        // A terminal that closes can send SIGHUP twice, which must not cut the wait short.
+        let hangup = self.hangup.as_mut().filter(|_| self.asked.is_none());
         tokio::select! {
+            Some(()) = async { hangup?.recv().await } => {}
             _ = self.interrupt.recv() => {}
             _ = self.terminate.recv() => {}
         }

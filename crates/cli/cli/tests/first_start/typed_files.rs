@@ -16,7 +16,7 @@ const PROTOBUF: &str = "syntax = 'proto3'; import 'google/protobuf/timestamp.pro
 const JSON_SCHEMA: &str = r##"{"type": "object", "required": ["id"], "additionalProperties": false, "properties": {
     "id": {"$ref": "#/definitions/id"}, "note": {"type": ["null", "string"]},
     "price": {"oneOf": [{"type": "null"}, {"type": "number"}]}, "paid": {"type": "boolean"},
-    "at": {"type": "string"}, "tags": {"type": "array"}, "next": {"$ref": "#"}}, "definitions": {"id": {"type": "integer"}}}"##;
+    "at": {"type": "string", "format": "date-time"}, "tags": {"type": "array"}, "next": {"$ref": "#"}}, "definitions": {"id": {"type": "integer"}}}"##;
 const SCHEMAS: [(&str, &str); 3] = [("row.avsc", AVRO), ("row.proto", PROTOBUF), ("row.json", JSON_SCHEMA)];
 
 fn shop() -> Shop {
@@ -73,10 +73,16 @@ fn a_missing_value_is_never_invented_and_a_failed_check_registers_nothing() {
         let stored: Value = serde_json::from_str(&shop.ok(&format!("consume {file}"))).expect("JSON");
         assert_eq!([&stored["id"], &stored["price"], &stored["paid"]], [&json!(130), &json!(0.097), &json!(true)]);
 
+        let row = "id,paid,at,tags\n1e+05,t,4.3.2026,[]\nNA,t,4.3.2026,[]\n";
+        let keyed = format!("produce keyed-{file} --csv --schema {file} --key-column id --date-format %d.%m.%Y");
+        assert!(shop.run(1, &keyed, row).1.contains("line 3: column id"), "{file}");
+        let line = shop.ok(&format!("consume keyed-{file} --csv --fields key,value.at"));
+        assert!(line.contains("\n\"100000\",\"2026-03-04T00:00:00"), "{file}: {line}");
+
         let row = "\"ID\",\"Note\",\"paid\",\"at\",\"tags\"\n\"7\",\"\",\"t\",\"2026-03-04T12:30:00Z\",\"[]\"\n";
         shop.run(0, &format!("produce {file} --csv --schema {file}"), row);
         let quoted = shop.ok(&format!("consume {file} --from 1 --csv --fields value.id,value.note"));
-        assert!(quoted.ends_with("\n7,\n"), "{file}: {quoted}");
+        assert!(quoted.ends_with("\n\"7\",\n"), "{file}: {quoted}");
     }
 
     let warnings = |file: &str, code: i32, value: Value| {
@@ -86,18 +92,29 @@ fn a_missing_value_is_never_invented_and_a_failed_check_registers_nothing() {
     assert!(warnings("row.proto", 0, json!({"paid": true})).contains("id is missing"));
     assert!(warnings("row.avsc", 0, at(json!(1_767_225_600))).contains("is in the year 1970"));
     assert!(warnings("row.avsc", 1, at(json!("2026-03-04T12:30:00.123456Z"))).contains("more digits"));
+    assert!(warnings("row.json", 0, at(json!("soon"))).contains("does not have its `format`"));
+    shop.write("count.avsc", r#"{"type":"record","name":"C","fields":[{"name":"n","type":"int","default":0}]}"#);
+    assert!(warnings("count.avsc", 0, json!({})).contains("n is missing, and gets its default"));
     assert!(shop.run(1, "produce row.avsc --schema note.avsc --dry-run", "").1.contains("not compatible"));
 }
 
 #[test]
-fn a_long_key_is_decoded_only_with_a_schema_of_its_topic() {
+fn a_long_is_decoded_only_with_a_schema_of_its_topic() {
     let shop = Shop::start();
     shop.ok("schemas register other-value note.avsc");
     // The key 16,908,897 is also the schema id 1, the number 1 and the text "a".
-    shop.run(0, "produce users --json-lines", r#"{"key": {"base64": "AAAAAAECAmE="}, "value": "v"}"#);
+    shop.run(
+        0,
+        "produce users --json-lines",
+        r#"{"key": {"base64": "AAAAAAECAmE="}, "value": {"base64": "AAAAAAECAmE="}}"#,
+    );
     let (line, warning) = shop.run(0, "consume users --long", "");
-    assert!(line.contains("  16908897 (int64)  ") && warning.contains("not decoded"), "{line}{warning}");
-    shop.ok("schemas register users-key note.avsc");
+    assert!(
+        line.ends_with("  16908897 (int64)  16908897 (int64)\n") && warning.contains("not decoded"),
+        "{line}{warning}"
+    );
+    assert!(warning.contains("`vltava schemas get --id 1 | vltava schemas register users-key -`"), "{warning}");
+    shop.run(0, "schemas register users-key -", &shop.ok("schemas get --id 1"));
     assert_eq!(shop.ok("consume users --fields key"), "{\"key\":{\"id\":1,\"note\":\"a\"}}\n");
 }
 
@@ -107,11 +124,58 @@ fn a_copy_gets_every_version_of_its_subjects() {
     shop.run(0, "produce t --schema order.avsc", "{\"id\":1}");
     shop.ok("schemas config t-value --compatibility forward");
     shop.ok("schemas register t-value note.avsc");
-    assert!(shop.ok("topics copy t copy").contains("copy-value"));
+    shop.ok("schemas register t-shop.Order order.avsc");
+    let report = shop.ok("topics copy t copy");
+    assert!(report.contains("copy-value") && report.contains("copy-shop.Order"), "{report}");
     for command in ["schemas get TOPIC-value@1", "schemas get TOPIC-value", "schemas config TOPIC-value"] {
         assert_eq!(shop.ok(&command.replace("TOPIC", "copy")), shop.ok(&command.replace("TOPIC", "t")));
     }
 
     shop.ok("schemas register taken-value note.avsc");
     assert!(shop.run(0, "topics copy t taken", "").1.contains("already has other schemas"));
+}
+
+#[test]
+fn json_and_fully_quoted_rows_follow_the_rules_of_cells() {
+    let shop = shop();
+    let line = r#"{"id": 517.0, "paid": true, "at": "2013-01-01T10:00:00.000", "tags": []}"#;
+    assert!(shop.run(0, "produce t --schema row.avsc", line).1.contains("read as UTC"));
+    assert_eq!(
+        shop.ok("consume t --fields value.id,value.at"),
+        "{\"value.id\":517,\"value.at\":\"2013-01-01T10:00:00Z\"}\n"
+    );
+    assert!(shop.run(1, "produce t --schema row.avsc", &line.replace("517.0", "1.5")).1.contains("at id"));
+    assert_eq!(shop.ok("consume t --raw --filter value.id==517"), shop.ok("consume t --raw"));
+
+    for (file, _) in SCHEMAS {
+        shop.ok(&format!("topics create case-{file} --config retention.ms=-1"));
+        let flags = format!("--schema {file} --key-column ID --timestamp-column At");
+        shop.run(0, &format!("produce case-{file} --csv {flags}"), "ID,paid,At,tags\n7,t,2026-03-04T12:30:00Z,[]\n");
+        assert!(shop.ok(&format!("consume case-{file} --csv --fields value.id")).ends_with("\n\"7\"\n"), "{file}");
+    }
+    let export = shop.ok("consume t --csv --fields value.*");
+    assert!(export.contains("\"2013-01-01T10:00:00.000Z\""), "{export}");
+    let export = shop.ok("consume case-row.proto --csv --fields value.*");
+    assert!(export.starts_with("\"id\",\"note\",\"price\",\"paid\","), "{export}");
+    let seconds = line.replace("\"2013-01-01T10:00:00.000\"", "1357034400");
+    shop.run(0, "produce seconds --schema row.avsc --date-format %s", &seconds);
+    assert_eq!(shop.ok("consume seconds"), shop.ok("consume t"));
+
+    let quoted = |note: &str, price: &str| format!("\"1\",{note},{price},\"t\",\"2026-03-04T12:30:00Z\",\"{{a}}\"\n");
+    let rows = format!("id,note,price,paid,at,tags\n{}{}", quoted("\"\"", "\"2\""), quoted("\"\"", ""));
+    assert!(shop.run(0, "produce all --csv --schema row.avsc", &rows).1.contains("is sent as null"));
+    shop.run(0, "produce all --csv --schema row.avsc --null=", &rows);
+    let notes = shop.ok("consume all --fields value.note").replace("{\"value.note\":", "");
+    assert_eq!(notes, "null}\nnull}\n\"\"}\n\"\"}\n");
+}
+
+#[test]
+fn a_forgotten_and_a_corrected_schema_get_their_remedies() {
+    let shop = shop();
+    shop.run(0, "produce t --csv --schema order.avsc", "id\n1\n");
+    assert!(shop.run(0, "produce t --csv", "id\n1\n").1.contains("--subject t-value"));
+    let corrected = "produce t --csv --schema note.avsc";
+    assert!(shop.run(1, corrected, "id,note\n1,a\n").1.contains("`vltava schemas delete t-value`"));
+    shop.ok("schemas delete t-value");
+    shop.run(0, corrected, "id,note\n1,a\n");
 }

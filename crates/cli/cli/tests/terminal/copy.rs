@@ -50,7 +50,7 @@ async fn fill(user: &User, random: &Random) {
 }
 
 /// The sum of a topic's end offsets.
-async fn end_offsets(admin: &Admin, topic: &str, isolation: IsolationLevel) -> u64 {
+pub(super) async fn end_offsets(admin: &Admin, topic: &str, isolation: IsolationLevel) -> u64 {
     let specs = [0, 1].map(|partition| (TopicPartition::new(topic, partition), OffsetSpec::Latest));
     let listed = admin.list_offsets(specs, isolation).await;
     listed.into_values().filter_map(|it| it.ok()?.offset).sum::<i64>() as u64
@@ -154,7 +154,7 @@ async fn a_rejected_record_stops_the_copy_until_it_is_fixed_and_a_foreign_record
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_compacted_copy_continues_only_while_it_cannot_miss_a_tombstone() {
+async fn a_compacted_copy_fails_only_if_it_has_missed_a_tombstone() {
     let user = User::with_orders(&[]).await;
     user.run("configs alter --topic orders --set cleanup.policy=compact,delete").succeeded();
     user.write("lines", format!("a:1\nb:{}\na:NULL\n", "b".repeat(5_000)));
@@ -165,13 +165,21 @@ async fn a_compacted_copy_continues_only_while_it_cannot_miss_a_tombstone() {
         copy(target).failed_with("offset 1 of orders-0");
         user.run(&format!("configs alter --topic {target} --delete max.message.bytes")).succeeded();
     }
-    assert_eq!(copy("soon").succeeded().err, "");
+    // The time is over, but the tombstone is still there.
+    user.run("configs alter --topic orders --set delete.retention.ms=0").succeeded();
+    copy("soon").succeeded();
+    copy("at-once").succeeded();
 
     user.run("topics delete-records --all orders").succeeded();
-    copy("late").failed_with("were deleted before they were copied");
-    user.run("configs alter --topic orders --set delete.retention.ms=0").succeeded();
-    copy("late").failed_with("older than the `delete.retention.ms`").failed_with("vltava topics delete late");
+    user.run("configs alter --topic orders --set delete.retention.ms=1d").succeeded();
+    copy("late").failed_with("were deleted before they were copied").failed_with("vltava topics delete late");
+    copy("late").failed_with("has keys that were deleted from orders");
 
     user.run("topics create wider --partitions 3").succeeded();
-    copy("wider").failed_with("--ignore-partitions");
+    user.run("produce orders lines --partition 1 --key-separator :").succeeded();
+    let advice = copy("wider").failed_with("--ignore-partitions").err;
+    let commands: Vec<&str> = advice.split('`').filter_map(|it| it.strip_prefix("vltava ")).collect();
+    let (export, file) = commands[0].split_once(" > ").unwrap();
+    user.write(file, user.run(export).succeeded().out);
+    assert_eq!(user.run(commands[1]).succeeded().out, "wider: 3 records written\n");
 }

@@ -112,3 +112,11 @@ fn a_guess_gets_the_command_that_was_meant() {
         assert!(outcome.code == 2 && outcome.err.contains(tip) && !outcome.err.contains("similar"), "{outcome:?}");
     }
 }
+
+#[test]
+fn an_example_stays_on_one_line() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_vltava"));
+    command.args(["topics", "copy", "--help"]).env("COLUMNS", "60");
+    let text = Outcome::of(command).succeeded().out;
+    assert!(text.contains("\n  vltava produce orders-12 records.jsonl --json-lines --ignore-partitions\n"), "{text}");
+}

@@ -1,8 +1,5 @@
 //! A file is sent whole or not at all, and what `consume` exports, `produce` reads back.
 
-use std::io::Write;
-use std::process::Stdio;
-
 use runtime::Random;
 use serde_json::{Value, json};
 
@@ -13,23 +10,11 @@ fn rows(bad: &[u32]) -> String {
     "id,count\n".to_owned() + &(1..=1_000).map(row).collect::<String>()
 }
 
-fn piped(user: &User, line: &str, input: &str) -> Outcome {
+pub(super) fn piped(user: &User, line: &str, input: &str) -> Outcome {
     user.write("input", input);
     let mut command = user.command(line);
     command.stdin(std::fs::File::open(user.path("input")).expect("written"));
     Outcome::of(command)
-}
-
-/// The value of `--skip-records` that a message names.
-fn continuation(errors: &str) -> &str {
-    errors.rsplit_once("--skip-records ").expect(errors).1.trim_end()
-}
-
-fn sorted_values(user: &User, topic: &str) -> Vec<u32> {
-    let lines = user.run(&format!("consume {topic}")).succeeded().out;
-    let mut values: Vec<u32> = lines.lines().map(|line| line.trim().parse().expect("a number")).collect();
-    values.sort_unstable();
-    values
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -62,41 +47,30 @@ async fn the_check_finds_what_the_broker_would_reject() {
         user.run("produce --topic strict records --json-lines").failed_with("line 2: ").failed_with(cause);
     }
     assert_eq!(user.run("consume strict").succeeded().out, "");
+
+    user.write("records", "{\"partition\":0}\n{\"partition\":1}\n");
+    user.run("produce fresh records --json-lines")
+        .failed_with("line 2: fresh does not exist, and would be created with 1");
+    assert!(user.run("produce fresh records --dry-run").succeeded().err.contains("would be created"));
+    user.run("produce fresh records --skip-column partiton").failed_with("no value has the member 'partiton'");
+    user.run("produce a/b records --dry-run").failed_with("a/b");
+    user.write("cut.jsonl", "{}\n{\"id");
+    assert!(
+        user.run("produce orders cut.jsonl --dry-run").succeeded().err.contains("line 2: the line is not valid JSON")
+    );
+    assert!(!user.run("topics list").succeeded().out.contains("fresh"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pipe_continues_without_duplicates_after_a_bad_line_and_after_a_rejected_record() {
-    let user = User::with_orders(&[]).await;
-    user.run("configs alter --topic orders --set max.message.bytes=20000").succeeded();
-    let input = |bad_line: u32, large: u32| -> String {
-        let line = |number: u32| match number {
-            _ if number == bad_line => "no separator\n".to_owned(),
-            _ if number == large => format!("{number}:{number}{}\n", " ".repeat(30_000)),
-            _ => format!("{number}:{number}\n"),
-        };
-        (1..=600).map(line).collect()
-    };
-    let produce = |skipped: &str, input: String| {
-        piped(&user, &format!("produce orders --key-separator : --skip-records {skipped}"), &input)
-    };
-    let first = produce("0", input(200, 400)).failed_with("line number 200");
-    assert_eq!(continuation(&first.err), "199");
-    let second = produce("199", input(0, 400)).failed_with("MESSAGE_TOO_LARGE");
-    produce(continuation(&second.err), input(0, 0)).succeeded();
-    assert_eq!(sorted_values(&user, "orders"), Vec::from_iter(1..=600));
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_interrupted_run_names_where_to_continue() {
-    let user = User::with_orders(&[]).await;
-    let mut command = user.command("produce orders /dev/stdin");
-    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-    let mut input = child.stdin.take().unwrap();
-    input.write_all(b"1\n2\n").unwrap();
-    testkit::eventually_eq("both are written", async || sorted_values(&user, "orders").len(), 2).await;
-    assert!(std::process::Command::new("kill").args(["-INT", &child.id().to_string()]).status().unwrap().success());
-    let output = child.wait_with_output().unwrap();
-    assert_eq!((output.status.code(), continuation(&String::from_utf8_lossy(&output.stderr))), (Some(1), "2"));
+async fn no_topic_is_created_that_would_delete_its_records_at_once() {
+    let user = User::of(testkit::TestBroker::in_memory().await);
+    let rows = "at\n2013-01-01T10:00:00Z\n";
+    user.write("rows", rows);
+    piped(&user, "produce history --csv --timestamp-column at", rows).failed_with("older than");
+    let line = "produce history rows --csv --timestamp-column at";
+    let advice = user.run(line).failed_with("nothing was sent").err;
+    user.run(advice.split('`').find_map(|it| it.strip_prefix("vltava ")).unwrap()).succeeded();
+    assert!(!user.run(line).succeeded().err.contains("retention"));
 }
 
 /// The keys, timestamps and values of a topic with one partition.
@@ -135,7 +109,11 @@ async fn generated_records_come_back_equal_from_each_export() {
         };
         let record = |number: u64| {
             let key = if number.is_multiple_of(9) { json!({"base64": "/wAB"}) } else { text() };
-            let value = json!({"a,\"b": text(), "key": text(), "timestamp": text()}).to_string();
+            // Without a schema, a cell does not show whether its JSON was text.
+            let plain = || Some(text()).filter(|it| !it.as_str().is_some_and(|it| it.trim().starts_with('{')));
+            let typed = [json!(number), json!(-0.25), json!(true), json!([1, "a"]), json!({"n": null}), json!("12")];
+            let typed = &typed[number as usize % typed.len()];
+            let value = json!({"a,\"b": plain(), "key": plain(), "timestamp": plain(), "typed": typed}).to_string();
             format!("{}\n", json!({"key": key, "value": value, "timestamp_ms": 1_700_000_000_000 + number}))
         };
         let source = format!("source-{seed}");
@@ -146,7 +124,7 @@ async fn generated_records_come_back_equal_from_each_export() {
         let columns = "--key-column key --timestamp-column timestamp";
         let forms = [
             ("--csv".to_owned(), format!("--csv {columns} --value-column value")),
-            ("--csv --fields key,timestamp,value.*".to_owned(), format!("--csv {columns} --null=")),
+            ("--csv --fields key,timestamp,value.*".to_owned(), format!("--csv {columns} --infer-types")),
             ("--fields key,timestamp,value.*".to_owned(), columns.to_owned()),
             ("--fields key,timestamp,value".to_owned(), "--json-lines".to_owned()),
         ];
@@ -179,6 +157,11 @@ async fn a_column_is_the_key_or_the_time_and_options_name_the_notation() {
         user.run("consume orders --format %k|%d|%s").succeeded().out,
         r#"7|2026-01-31T00:00:00.000Z|{"id":"7","city":"Plzeň","note":null}"#
     );
+    let unused = user.run("produce orders --csv cities --dry-run --decimal-comma --date-format %d").succeeded().err;
+    assert!(unused.contains("--decimal-comma has no effect") && unused.contains("--date-format has no"), "{unused}");
+    piped(&user, "produce orders --csv --timestamp-column at", "id,at\n1,NA\n").succeeded();
+    let keyed = piped(&user, "produce orders --csv --key-column key", "key,n\nNA,1\n").succeeded();
+    assert!(keyed.err.contains("column key: NA is sent as text"), "{keyed:?}");
     user.run("produce orders --csv cities --key-column name").failed_with("the header has no column 'name'");
 }
 
@@ -190,7 +173,12 @@ async fn an_export_has_the_members_of_all_records_and_warns_of_what_misleads() {
     let export = user.run("consume orders --csv --fields value.*").succeeded();
     assert_eq!(export.out, "\"zip\",\"phone\",\"total\"\n\"00501\",,\n,\"+420 601\",2\n");
     assert!(export.err.contains("zip has values such as '00501'") && export.err.contains("phone has"), "{export:?}");
+    assert!(piped(&user, "produce copy --csv", &export.out).succeeded().err.contains("numbers are sent as text"));
+    assert!(user.run("consume orders --csv --fields value.zip").succeeded().err.contains("has null"));
     assert!(user.run("consume orders --fields value.totl").succeeded().err.contains("did you mean value.total?"));
+    assert!(user.run("consume orders --filter value.Total>1").succeeded().err.contains("did you mean value.total?"));
+    piped(&user, "produce dotted --csv", "Solar.R\n1\n").succeeded();
+    assert!(user.run("consume dotted --fields value.Solar.R").succeeded().err.contains(r#"mean value["Solar.R"]?"#));
     // Without a first pass, a later member has no column.
     user.run("consume orders --csv --fields value.* --follow --from earliest").failed_with("has value.phone");
 }

@@ -51,13 +51,27 @@ async fn lookups_and_exports_leave_out_aborted_records_and_name_an_open_transact
     assert!(user.run("consume orders --csv").succeeded().err.contains("an open transaction hides"));
 
     producer.abort_transaction().await.unwrap();
-    for flags in
-        ["--key ada --last 1", "--csv", "--long", "--fields value", "--filter offset>=0", "--current", "--sort"]
-    {
+    for flags in [
+        "--key ada --last 1",
+        "--csv",
+        "--long",
+        "--fields value",
+        "--filter offset>=0",
+        "--current",
+        "--sort",
+        "--json",
+        "--format %s",
+        "--last 1",
+    ] {
         let out = user.run(&format!("consume orders {flags}")).succeeded().out;
         assert!(out.contains("kept") && !out.contains("aborted"), "{flags}: {out}");
     }
     assert_eq!(user.run("consume orders").succeeded().out, "kept\naborted\n");
+    assert!(user.run("consume orders --json --set isolation.level=read_uncommitted").out.contains("aborted"));
+
+    user.write("export", "{\"value\":\"a\",\"transaction\":\"aborted\"}\n{\"value\":\"b\"}\n");
+    assert!(user.run("produce copy export --json-lines").succeeded().err.contains("marked as aborted"));
+    assert_eq!(user.run("consume copy").succeeded().out, "b\n");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

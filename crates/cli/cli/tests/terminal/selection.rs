@@ -45,7 +45,7 @@ async fn fields_are_printed_as_json_as_csv_and_in_the_long_form() {
     );
 
     let csv = user.run("consume orders --csv --fields offset,value.total,value.note -n 3").succeeded();
-    assert_eq!(csv.out, "\"offset\",\"value.total\",\"value.note\"\n0,120.50,\"=1+1\"\n1,7,\n2,,\n");
+    assert_eq!(csv.out, "\"offset\",\"value.total\",\"value.note\"\n0,\"120.50\",\"=1+1\"\n1,\"7\",\n2,,\n");
     assert!(csv.err.contains("formula"), "{csv:?}");
     let mut to_file = user.command("consume orders --csv --fields value.note -n 1");
     to_file.stdout(std::fs::File::create(user.path("export")).unwrap());
@@ -66,6 +66,9 @@ async fn a_filter_compares_times_as_instants() {
     user.write("times", lines.concat());
     user.run("produce orders -p 0 times").succeeded();
     assert_eq!(user.run(r#"consume orders --filter value.at>"2026-01-31T12:00:00Z""#).succeeded().out, lines[1]);
+    let mut without_zone = user.command("consume orders");
+    without_zone.args(["--filter", "value.at > '2026-01-31 12:00'"]);
+    assert_eq!(Outcome::of(without_zone).succeeded().out, lines[1]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -115,4 +118,18 @@ async fn the_newest_records_and_the_state_cover_all_partitions() {
     assert_eq!(printed("--sort -n 4"), "ann=1,bob=2,cid=3,ann=4,");
     assert_eq!(printed("--current"), "ann=4,cid=3,");
     assert_eq!(printed("--current --filter value<4"), "cid=3,");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lookup_tests_each_time_and_compares_numbers_as_numbers() {
+    let user = User::with_orders(&[]).await;
+    let line = |(year, price)| format!(r#"{{"timestamp":"{year}-06-01","value":{{"price":{price}}}}}"#);
+    let records = [(2005, "294.15"), (2007, "5"), (2004, r#""Infinity""#), (2005, "null")];
+    user.write("records", records.map(line).join("\n"));
+    user.run("produce orders records --json-lines -p 0").succeeded();
+    let offsets = |flags: &str| user.run(&format!("consume orders --format %o, {flags}")).succeeded();
+    assert_eq!(offsets("--from 2005-01-01 --to 2006-01-01").out, "0,3,");
+    assert_eq!(offsets("--filter value.price<'30'").out, "1,");
+    assert_eq!(offsets("--filter value.price>100").out, "0,2,");
+    assert!(offsets("--filter value.other==null").err.contains("`not FIELD exists`"));
 }

@@ -1,6 +1,7 @@
 //! `produce --encoding`: files in a code page with one byte for each character.
 
 use std::io::{self, BufRead, Read};
+use std::sync::LazyLock;
 
 /// The names of each code page, and the characters of its bytes from 0x80 on. `~` and the end of the text stand for the
 /// characters of Latin-1.
@@ -52,7 +53,8 @@ impl Charset {
     /// The text of a line. `warn` is called if its encoding had to be guessed.
     pub(super) fn text(self, bytes: Vec<u8>, warn: &dyn Fn(&str)) -> Result<String, &'static str> {
         String::from_utf8(bytes).or_else(|error| {
-            let text = decode(&table(CODE_PAGES[0].1), error.as_bytes());
+            static WINDOWS_1252: LazyLock<[char; 256]> = LazyLock::new(|| table(CODE_PAGES[0].1));
+            let text = decode(&WINDOWS_1252, error.as_bytes());
             if self != Charset::Unknown || text.contains(|it| ('\u{80}'..='\u{9f}').contains(&it)) {
                 return Err("the text is not UTF-8; save it as UTF-8, or name its encoding with --encoding");
             }

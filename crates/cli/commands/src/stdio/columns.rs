@@ -4,13 +4,14 @@ use clap::Args;
 use config::text::excerpt;
 use serde_json::value::RawValue;
 
-use super::cells::{Absence, Field, Notation, Notes, Table, quoted, times};
+use super::cells::{Absence, Field, NOT_AVAILABLE, Notation, Notes, Table, Type, is_number, quoted, times};
 use super::json;
 use super::line_format::Outgoing;
 use crate::csv::Cell;
 
 /// The name of a first column that has none, which is how pandas and R write the names of rows.
-const INDEX: &str = "index";
+/// The second is for a file that has a column of the first name, as in pandas.
+const INDEX_NAMES: [&str; 2] = ["index", "level_0"];
 /// The header of `consume --csv` without `--fields`.
 const USUAL_EXPORT: [&str; 5] = ["partition", "offset", "timestamp", "key", "value"];
 
@@ -30,7 +31,11 @@ pub(super) struct ColumnFlags {
     value_column: Option<String>,
     /// Leave this column out of the value; may be repeated.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["json_lines", "whole_files"])]
-    skip_column: Vec<String>,
+    pub(super) skip_column: Vec<String>,
+    /// Without a schema, send JSON's numbers, true and false without quotes, arrays and objects as such, and empty cells
+    /// as null.
+    #[arg(long, requires = "csv")]
+    infer_types: bool,
     /// The header of the CSV is this line. The lines above it are skipped.
     #[arg(long, value_name = "LINE", requires = "csv", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) header_line: Option<u64>,
@@ -61,6 +66,19 @@ pub(super) struct Mapping {
 pub(super) struct Columns {
     mapping: Mapping,
     columns: Vec<Column>,
+    quoting: Quoting,
+}
+
+/// What the quotes of a file mean, as far as its header and its rows have shown that.
+#[derive(Clone, Copy, PartialEq)]
+enum Quoting {
+    Unknown,
+    /// Every name of the header has them, as in the files of R and `consume --csv`.
+    Header,
+    /// They tell text from null. That is so in an export, whose header has names such as `value.total`.
+    Text,
+    /// Even numbers have them, so they mean nothing.
+    All,
 }
 
 struct Column {
@@ -104,12 +122,18 @@ impl Mapping {
             return Some(name);
         };
         let takes_any = self.value.as_ref().is_none_or(|table| table.other.is_some());
-        let stays = is_declared(name) || (takes_any && name != *usual);
+        let has_other_case = self.value.as_ref().is_some_and(|table| table.in_other_case(name).is_some());
+        let stays = is_declared(name) || has_other_case || (takes_any && name != *usual);
         (stays && !has_column(&format!("value.{name}"))).then_some(name)
     }
 
-    /// Moves the members of a JSON value that the flags name.
-    pub(super) fn apply_to_object(&self, record: &mut Outgoing, notes: &mut Notes) -> Result<(), String> {
+    /// Moves the members of a JSON value that the flags name, and removes those that it has from `unseen`.
+    pub(super) fn apply_to_object(
+        &self,
+        record: &mut Outgoing,
+        unseen: &mut Vec<String>,
+        notes: &mut Notes,
+    ) -> Result<(), String> {
         let value = record.value.as_deref().unwrap_or_default();
         let members = serde_json::from_slice::<&RawValue>(value).ok().and(selection::members(value));
         let members = members.ok_or("the value is not a JSON object, so it has no columns; for CSV, add --csv")?;
@@ -117,6 +141,7 @@ impl Mapping {
             members.iter().map(|(name, json)| (String::from_utf8_lossy(name), String::from_utf8_lossy(json))).collect();
         let member = |name: &str| members.iter().find(|it| it.0 == name).map(|(_, json)| &**json);
         let required = |name: &str| member(name).ok_or_else(|| format!("the value has no member '{name}'"));
+        unseen.retain(|name| member(name).is_none());
 
         if let Some(name) = &self.flags.key_column {
             let json = required(name)?;
@@ -129,8 +154,8 @@ impl Mapping {
         }
         if let Some(name) = &self.flags.timestamp_column {
             let json = required(name)?;
-            let text = serde_json::from_str::<String>(json).unwrap_or_else(|_| json.to_owned());
-            record.timestamp_ms = Some(self.timestamp_ms(&text, notes).map_err(|why| format!("{name}: {why}"))?);
+            let text = serde_json::from_str::<Option<String>>(json).map_or(json.to_owned(), Option::unwrap_or_default);
+            record.timestamp_ms = self.timestamp_ms(&text, notes).map_err(|why| format!("{name}: {why}"))?;
         }
 
         let names: Vec<_> = members.iter().map(|it| self.member_name(&it.0, &|name| member(name).is_some())).collect();
@@ -142,25 +167,42 @@ impl Mapping {
         Ok(())
     }
 
-    fn timestamp_ms(&self, text: &str, notes: &mut Notes) -> Result<i64, String> {
-        times::timestamp_ms(text.trim(), &self.flags.notation, notes)
-            .map_err(|why| format!("'{}' {why}", excerpt(text)))
+    fn timestamp_ms(&self, text: &str, notes: &mut Notes) -> Result<Option<i64>, String> {
+        let notation = &self.flags.notation;
+        let text = text.trim();
+        if ["", NOT_AVAILABLE].contains(&text) || notation.null.as_deref() == Some(text) {
+            notes.add("a row without a time gets that of --timestamp, or the current one");
+            return Ok(None);
+        }
+        times::timestamp_ms(text, notation, notes).map(Some).map_err(|why| format!("'{}' {why}", excerpt(text)))
     }
 
     /// A whole key or value. Without a schema it is the cell's text, or the bytes of `{"base64": "…"}`.
     fn whole(&self, table: Option<&Table>, column: &mut Column, cell: &Cell<'_>) -> Result<Option<Vec<u8>>, String> {
         let notation = &self.flags.notation;
-        if !cell.is_quoted && notation.null.as_deref().unwrap_or_default() == cell.text {
+        if !cell.is_quoted && (cell.text.is_empty() || notation.null.as_deref() == Some(&*cell.text)) {
             return Ok(None);
         }
         let Some(table) = table else {
+            // A key must agree with its member of the value, which has `130` for `130.0`.
+            if let Role::Member(_, field) | Role::Index(_, field) = &column.role
+                && field.text_type().is_none()
+                && let Ok(json) = field.json(cell, notation, &mut column.notes)
+                && !json.as_ref().is_some_and(|json| json.starts_with(['"', '{', '[']))
+            {
+                return Ok(json.filter(|json| json != "null").map(|json| json.into_owned().into_bytes()));
+            }
+            if column.is_key {
+                column.notes.add_if_not_available(cell, notation);
+            }
             return Ok(Some(json::base64_bytes(&cell.text).unwrap_or_else(|| cell.text.as_bytes().to_vec())));
         };
         // A key is often a record with the one field that the column is named after.
-        let field = table.declared(&column.name).filter(|_| !cell.text.starts_with('{'));
+        let field = table.declared(&column.name).or_else(|| table.in_other_case(&column.name));
+        let field = field.filter(|_| !cell.text.starts_with('{'));
         let json = field.unwrap_or(&table.whole).json(cell, notation, &mut column.notes)?;
         Ok(json.map(|json| match field {
-            Some(_) => format!("{{{}:{json}}}", quoted(&column.name)).into_bytes(),
+            Some(field) => format!("{{{}:{json}}}", quoted(&field.name)).into_bytes(),
             None => json.into_owned().into_bytes(),
         }))
     }
@@ -177,10 +219,13 @@ impl Mapping {
         }
         let Some(member) = self.member_name(name, &|name| names.contains(&name)) else { return Ok(Role::Skipped) };
         let (member, field) = match &self.value {
-            Some(table) => match table.declared(member).or(table.other.as_ref()) {
-                None if let Some(field) = table.in_other_case(member) => (field.name.as_str(), Some(field.clone())),
-                field => (member, field.cloned()),
+            Some(table) => match table.declared(member) {
+                None if let Some(field) = table.in_other_case(member).filter(|it| !names.contains(&&*it.name)) => {
+                    (field.name.as_str(), Some(field.clone()))
+                }
+                field => (member, field.or(table.other.as_ref()).cloned()),
             },
+            None if flags.infer_types => (member, Some(Field::inferred())),
             None => (member, Some(Field::untyped())),
         };
         match (field, is_index) {
@@ -203,14 +248,22 @@ impl Mapping {
 
 impl Columns {
     /// Checks the header against the flags and the schema. The error has every mistake in it.
-    pub(super) fn new(mapping: Mapping, header: &[&str], warn: &dyn Fn(&str)) -> Result<Columns, Vec<String>> {
-        let has_index = header.len() > 1 && header[0].is_empty() && !header.contains(&INDEX);
-        let names: Vec<&str> =
-            (0..).zip(header).map(|(at, name)| if at == 0 && has_index { INDEX } else { name }).collect();
+    pub(super) fn new(
+        mapping: Mapping,
+        header: &[&str],
+        is_quoted: bool,
+        warn: &dyn Fn(&str),
+    ) -> Result<Columns, Vec<String>> {
+        let index =
+            INDEX_NAMES.into_iter().find(|name| header.len() > 1 && header[0].is_empty() && !header.contains(name));
+        let has_index = index.is_some();
+        let names: Vec<&str> = (0..).zip(header).map(|(at, name)| index.filter(|_| at == 0).unwrap_or(name)).collect();
         let flags = &mapping.flags;
         if names == USUAL_EXPORT && !flags.names_columns() {
             warn(
-                "to restore the records of this export, add --key-column key --timestamp-column timestamp --value-column value",
+                "each row of this export becomes a JSON object. To restore its records instead, load it into an empty \
+                 topic with --key-column key --timestamp-column timestamp --value-column value, and with --subject if \
+                 they had a schema",
             );
         }
 
@@ -218,6 +271,10 @@ impl Columns {
         let mut errors: Vec<String> = absent
             .map(|name| format!("the header has no column '{name}', only {}", excerpt(names.join(", "))))
             .collect();
+        if flags.value_column.is_some() && ["key_encoding", "value_encoding"].iter().all(|it| names.contains(it)) {
+            errors
+                .push("the console's CSV has encodings of its own; export JSON lines, and use --json-lines".to_owned());
+        }
         let mut columns = Vec::new();
         let mut seen = std::collections::BTreeSet::new();
         for (at, &name) in names.iter().enumerate() {
@@ -237,6 +294,12 @@ impl Columns {
             });
         }
 
+        if mapping.value.as_ref().is_some_and(|table| !table.fields().is_empty()) {
+            let is_extra = |column: &&Column| matches!(&column.role, Role::Member(_, field) if field.name.is_empty());
+            for column in columns.iter().filter(is_extra) {
+                warn(&format!("the schema does not declare the column '{}', but allows it", excerpt(&column.name)));
+            }
+        }
         let fields = mapping.value.iter().flat_map(Table::fields).filter(|_| flags.value_column.is_none());
         let is_given = |field: &Field| {
             columns
@@ -252,32 +315,78 @@ impl Columns {
                 Absence::Invalid => errors.push(format!("{start}, which the schema requires")),
             }
         }
-        if errors.is_empty() { Ok(Columns { mapping, columns }) } else { Err(errors) }
+        if !errors.is_empty() {
+            return Err(errors);
+        }
+        let quoting = match is_quoted {
+            true if names.iter().any(|name| name.starts_with("value.")) => Quoting::Text,
+            true => Quoting::Header,
+            false => Quoting::Unknown,
+        };
+        let columns = Columns { mapping, columns, quoting };
+        columns.warn_of_unused_flags(warn);
+        Ok(columns)
+    }
+
+    fn warn_of_unused_flags(&self, warn: &dyn Fn(&str)) {
+        let mapping = &self.mapping;
+        let members = self.columns.iter().filter_map(|column| match &column.role {
+            Role::Member(_, field) | Role::Index(_, field) => Some(field),
+            _ => None,
+        });
+        let wholes =
+            mapping.key.iter().chain(&mapping.value).flat_map(|table| table.fields().iter().chain([&table.whole]));
+        let types: Vec<&Type> = members.chain(wholes).flat_map(|field| &field.types).collect();
+        let notation = &mapping.flags.notation;
+        if notation.decimal_comma && !types.iter().any(|it| matches!(it, Type::Integer(_) | Type::Number | Type::Float))
+        {
+            warn("--decimal-comma has no effect, because no column is a number; add a schema, or --infer-types");
+        }
+        let has_times = types.iter().any(|it| matches!(it, Type::Time(_) | Type::TimeText(_) | Type::TimeParts(_)));
+        if !notation.date_format.is_empty() && !has_times && mapping.flags.timestamp_column.is_none() {
+            warn("--date-format has no effect, because no schema and no --timestamp-column makes a column a time");
+        }
     }
 
     pub(super) fn len(&self) -> usize {
         self.columns.len()
     }
 
+    fn learn_quoting(&mut self, cells: &[Cell<'_>], warn: &dyn Fn(&str)) {
+        let Mapping { flags, value, .. } = &self.mapping;
+        let has_number = |is_meant: &dyn Fn(&Field, &Cell<'_>) -> bool| {
+            self.columns.iter().zip(cells).any(|(column, cell)| {
+                matches!(&column.role, Role::Member(_, field) if is_meant(field, cell))
+                    && is_number(&cell.text, &flags.notation)
+            })
+        };
+        let is_open = matches!(self.quoting, Quoting::Unknown | Quoting::Header);
+        if is_open
+            && cells.iter().all(|cell| cell.is_quoted || cell.text.is_empty())
+            && has_number(&|field, _| field.text_type().is_none())
+        {
+            self.quoting = Quoting::All;
+        } else if self.quoting == Quoting::Header
+            && value.is_none()
+            && !flags.infer_types
+            && cells.iter().any(|cell| cell.is_quoted)
+            && has_number(&|_, cell| !cell.is_quoted)
+        {
+            self.quoting = Quoting::Text;
+            warn("numbers are sent as text; --infer-types or a schema keeps them numbers");
+        }
+    }
+
     /// The record of a row. Its key and its value are JSON if they have a schema.
     pub(super) fn record(&mut self, cells: &[Cell<'_>], warn: &dyn Fn(&str)) -> Result<Outgoing, String> {
-        // A program that quotes even numbers does not tell text from null by quotes.
-        let is_number = |(column, cell): (&Column, &Cell<'_>)| {
-            matches!(&column.role, Role::Member(_, field) if field.text_type().is_none())
-                && cell.text.parse::<f64>().is_ok_and(f64::is_finite)
-        };
-        if cells.iter().all(|cell| cell.is_quoted) && self.columns.iter().zip(cells).any(is_number) {
-            let unquoted: Vec<Cell<'_>> =
-                cells.iter().map(|it| Cell { text: it.text.clone(), is_quoted: false }).collect();
-            return self.record(&unquoted, warn);
-        }
-
+        self.learn_quoting(cells, warn);
         let mapping = &self.mapping;
         let mut record = Outgoing::default();
         let mut object = String::with_capacity(cells.iter().map(|cell| cell.text.len() + 16).sum());
         let mut errors = Vec::new();
         for (column, cell) in self.columns.iter_mut().zip(cells) {
-            if let Err(why) = column.read(mapping, cell, &mut record, &mut object) {
+            let unquoted = (self.quoting == Quoting::All).then(|| column.unquoted(mapping, cell)).flatten();
+            if let Err(why) = column.read(mapping, unquoted.as_ref().unwrap_or(cell), &mut record, &mut object) {
                 errors.push(format!("column {}: {why}", column.name));
             }
             for note in column.notes.take_new() {
@@ -285,6 +394,18 @@ impl Columns {
             }
         }
         if mapping.flags.value_column.is_none() {
+            let mut members = self
+                .columns
+                .iter()
+                .zip(cells)
+                .filter(|(it, _)| matches!(it.role, Role::Member(..)) && !it.is_key && !it.is_timestamp)
+                .peekable();
+            if record.key.is_some()
+                && members.peek().is_some()
+                && members.all(|(_, cell)| !cell.is_quoted && cell.text.is_empty())
+            {
+                warn("a row with a key and empty cells is sent as a value; only --value-column gives a tombstone");
+            }
             object.push_str(if object.is_empty() { "{}" } else { "}" });
             record.value = Some(object.into_bytes());
         }
@@ -293,6 +414,22 @@ impl Columns {
 }
 
 impl Column {
+    /// The cell of a file that quotes everything. `None` if its quotes count all the same.
+    fn unquoted<'c>(&mut self, mapping: &Mapping, cell: &'c Cell<'_>) -> Option<Cell<'c>> {
+        if cell.is_quoted && cell.text.is_empty() {
+            let null = mapping.flags.notation.null.as_deref();
+            if null == Some("") {
+                return None;
+            }
+            if null.is_none()
+                && matches!(&self.role, Role::Member(_, it) if it.text_type().is_some() && it.is_optional())
+            {
+                self.notes.add("the file quotes its numbers, so \"\" is sent as null; --null '' keeps it empty text");
+            }
+        }
+        Some(Cell { text: (*cell.text).into(), is_quoted: false })
+    }
+
     fn read(
         &mut self,
         mapping: &Mapping,
@@ -304,10 +441,8 @@ impl Column {
         if self.is_key {
             record.key = mapping.whole(mapping.key.as_ref(), self, cell)?;
         }
-        if self.is_timestamp && is_blank {
-            self.notes.add("a row without a time gets that of --timestamp, or the current one");
-        } else if self.is_timestamp {
-            record.timestamp_ms = Some(mapping.timestamp_ms(&cell.text, &mut self.notes)?);
+        if self.is_timestamp {
+            record.timestamp_ms = mapping.timestamp_ms(&cell.text, &mut self.notes)?;
         }
 
         match &self.role {
@@ -315,7 +450,7 @@ impl Column {
             Role::Member(name, field) | Role::Index(name, field) => {
                 if let Role::Index(..) = self.role {
                     self.notes
-                        .add("the first column has no name, and gets this one; --skip-column index leaves it out");
+                        .add("the first column has no name in the file; --skip-column with this name leaves it out");
                 }
                 if let Some(json) = field.json(cell, &mapping.flags.notation, &mut self.notes)? {
                     object.extend([if object.is_empty() { "{" } else { "," }, name, ":", &json]);

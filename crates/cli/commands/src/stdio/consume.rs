@@ -7,6 +7,7 @@ mod patterns;
 mod printing;
 mod selector;
 mod share;
+mod unseen;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -37,11 +38,13 @@ use super::template::Template;
 commits only the offsets of records that it has printed.
 
 Fields are key and value, with a JSON path such as value.items[*].sku, and header.NAME, partition,
-offset and timestamp. A filter tests them with == != < <= > >=, contains, matches and exists, and
-combines tests with and, or, not and parentheses. In --fields, value.* stands for all members,
-`value.total as total` renames a field, and integer(key) prints a binary integer as a number.
+offset and timestamp; value[\"unit price\"] has a name with spaces or dots. A filter tests them with
+== != < <= > >=, contains, matches and exists, and combines tests with and, or, not and parentheses.
+In --fields, value.* stands for all members, `value.total as total` renames a field, and
+integer(key) prints a binary integer as a number.
 
---filter, --key, --fields, --csv, --long, --sort and --current leave out aborted records.
+Like Kafka's consumer, the plain command also prints aborted records. A flag that looks up
+records or formats them leaves those out.
 
 Examples:
   vltava consume orders                                   all existing records
@@ -130,7 +133,7 @@ pub struct Consume {
     csv: bool,
     #[command(flatten)]
     registry: Registry,
-    /// Do not decode keys and values that are in the Schema Registry's wire format.
+    /// Do not decode keys and values that are in the Schema Registry's wire format, except for a filter's JSON paths.
     #[arg(long)]
     raw: bool,
     /// A consumer property; may be repeated.
@@ -280,12 +283,18 @@ impl Consume {
         if !commits && !self.follow && self.from == Some(Point::Spec(OffsetSpec::Latest)) {
             terminal::warn("--from latest prints nothing without --follow");
         }
-        self.print_all(consumer, config, selector, printer).await
+        let outcome = self.print_all(consumer, config, selector, printer).await?;
+        // An incomplete export looks like a complete one.
+        if outcome.is_interrupted && self.is_lookup() && !self.follow && !commits {
+            return Err(Failure::new("interrupted before all records were printed"));
+        }
+        Ok(outcome)
     }
 
-    /// True for the forms that look something up or export it. Others have Kafka's default, and print aborted records.
+    /// True for the forms that look something up or export it. The plain one prints aborted records, as Kafka's does.
     fn is_lookup(&self) -> bool {
-        self.is_filtered() || self.fields.is_some() || self.csv || self.long || self.sort || self.current
+        let is_formatted = self.fields.is_some() || self.csv || self.long || self.format.is_some() || self.connect.json;
+        is_formatted || self.is_filtered() || self.last.is_some() || self.sort || self.current
     }
 
     fn is_filtered(&self) -> bool {
@@ -351,6 +360,13 @@ impl Consume {
     ) -> Result<(Consumer, Ends), Failure> {
         let partitions = self.partitions(consumer.admin()).await?;
         let mut ends = Ends { count: self.count, ..Ends::default() };
+        // Timestamps need not be in order, so a lookup tests each. A group would commit the records that are left out.
+        let tests_times = self.is_lookup() && !self.follow && self.group_to_join(&config).is_none();
+        let [from_ms, to_ms] = [self.from, self.to].map(|point| match point {
+            Some(Point::Spec(OffsetSpec::Timestamp(ms))) if tests_times => Some(ms),
+            _ => None,
+        });
+        ends.times_ms = from_ms.or(to_ms).map(|_| from_ms.unwrap_or(i64::MIN)..to_ms.unwrap_or(i64::MAX));
         if let Some(group) = self.group_to_join(&config) {
             if self.selects_records() {
                 let words = "--from: a group resumes from its committed offsets; only earliest and latest are \
@@ -373,7 +389,7 @@ impl Consume {
         match self.to {
             Some(Point::Spec(OffsetSpec::Timestamp(before_ms))) => {
                 // Records need not be in the order of their times: both the first that is too young and the present end count.
-                ends.before_ms = Some(before_ms);
+                ends.before_ms = Some(before_ms).filter(|_| !tests_times);
                 ends.at_present_end = true;
             }
             Some(Point::Offset(offset)) => {

@@ -19,6 +19,10 @@ use crate::csv::{self, Cell, Splitter, UNCLOSED_QUOTE};
 const DELIMITERS: [char; 4] = [',', '|', ';', '\t'];
 /// After so many lines with one cell, they are no title, and the file has one column.
 const MAX_TITLE_LINES: usize = 10;
+/// A title without delimiters or `#` may have so many lines.
+const MAX_PLAIN_TITLE_LINES: usize = 2;
+/// The limit for all lines, with the empty ones.
+const MAX_LINES_ABOVE_HEADER: usize = 1_000;
 
 /// The number of a row's first line, and its record or what is wrong with it.
 type Row = (u64, Result<Outgoing, String>);
@@ -30,17 +34,16 @@ pub(super) struct CsvRows<'a> {
     trims: bool,
     /// True for a file of `consume --csv`, which has apostrophes before formulas.
     is_guarded: bool,
+    has_quoted_header: bool,
     /// `None` for an empty file.
     columns: Option<Columns>,
     rows: u64,
     /// The line of the first row, if that has only words. It is the real header if the next row has a number.
     possible_header: Option<u64>,
-    /// The first row that had delimiters and no value.
-    empty_row: Option<u64>,
 }
 
 impl<'a> CsvRows<'a> {
-    /// Reads up to the header. `limit` is the most bytes of a row, and `has_mark` tells of UTF-8's byte-order mark.
+    /// Reads up to the header. `limit` is the most bytes of a row, and `has_mark` is true after UTF-8's byte-order mark.
     pub(super) fn open(
         input: Box<dyn BufRead + 'a>,
         (charset, has_mark): (Charset, bool),
@@ -54,10 +57,10 @@ impl<'a> CsvRows<'a> {
             delimiter: ',',
             trims: false,
             is_guarded: false,
+            has_quoted_header: false,
             columns: None,
             rows: 0,
             possible_header: None,
-            empty_row: None,
         };
         for _ in 1..mapping.flags.header_line.unwrap_or(1) {
             if rows.lines.next()?.is_none() {
@@ -68,7 +71,8 @@ impl<'a> CsvRows<'a> {
         let Some((line, text)) = rows.next_text()? else { return Ok(rows) };
 
         let cells = split(&text, rows.delimiter, false).map_err(|reason| invalid(line, reason))?;
-        rows.is_guarded = has_mark && line == 1 && cells.iter().all(|it| it.is_quoted) && text.ends_with("\"\n");
+        rows.has_quoted_header = cells.iter().all(|it| it.is_quoted);
+        rows.is_guarded = has_mark && line == 1 && rows.has_quoted_header && text.ends_with("\"\n");
         let mut cells = rows.unguarded(line, cells);
         while cells.pop_if(|name| name.text.trim().is_empty()).is_some() {}
         rows.trims = cells.len() > 1 && cells[1..].iter().all(|name| name.text.starts_with(' '));
@@ -85,7 +89,7 @@ impl<'a> CsvRows<'a> {
         }
 
         mapping.flags.notation.has_semicolons = rows.delimiter == ';';
-        let columns = Columns::new(mapping, &names, &|message| warn(line, message));
+        let columns = Columns::new(mapping, &names, rows.has_quoted_header, &|message| warn(line, message));
         rows.columns = Some(columns.map_err(|errors| invalid(line, errors.join(&format!("\nline {line}: "))))?);
         Ok(rows)
     }
@@ -96,12 +100,21 @@ impl<'a> CsvRows<'a> {
         let mut above: Vec<(u64, String)> = Vec::new();
         // A title is set apart by an empty line, or a spreadsheet has filled its row with delimiters.
         let mut is_title = false;
-        while above.len() < MAX_TITLE_LINES
+        let mut titles = 0;
+        while titles < MAX_TITLE_LINES
+            && above.len() < MAX_LINES_ABOVE_HEADER
             && let Some((line, text)) = self.lines.next()?
         {
             let content = text.trim_end_matches(['\n', '\r']);
             if let Some(delimiter) = csv::named_delimiter(content.trim_matches('"')).filter(|_| line == 1) {
                 named = Some(delimiter);
+                continue;
+            }
+            // The first name may have a line break, and the delimiters then follow it.
+            if above.is_empty() && content.starts_with('"') && content.matches('"').count() % 2 == 1 {
+                let mut text = text;
+                self.add_lines_up_to_quote(line, &mut text)?;
+                self.lines.ahead.push_back((line, text));
                 continue;
             }
             let used = DELIMITERS.into_iter().max_by_key(|it| csv::count_delimiters(content, *it));
@@ -113,8 +126,13 @@ impl<'a> CsvRows<'a> {
                 _ => cells.iter().filter(|it| !it.text.is_empty()).count(),
             });
             match cells {
-                Ok(0) => is_title = true,
+                Ok(0) => {
+                    is_title = true;
+                    // In a file with one column, it is a row.
+                    above.extend((titles > 0).then_some((line, text)));
+                }
                 Ok(1) => {
+                    titles += 1;
                     is_title = content.ends_with(delimiter) || content.starts_with('#');
                     above.push((line, text));
                 }
@@ -124,6 +142,11 @@ impl<'a> CsvRows<'a> {
                     break;
                 }
                 _ => {
+                    if named.is_none() && delimiter == ',' && csv::count_delimiters(content, ';') > 0 {
+                        let advice = "the header is split at its commas, but also has semicolons; a first line `sep=;` \
+                                      selects those";
+                        (self.lines.warn)(line, advice);
+                    }
                     self.delimiter = delimiter;
                     self.lines.ahead.push_back((line, text));
                     return self.skip_title(&above, is_title, line);
@@ -138,7 +161,14 @@ impl<'a> CsvRows<'a> {
     fn skip_title(&self, above: &[(u64, String)], is_title: bool, header_line: u64) -> io::Result<()> {
         let Some((line, text)) = above.first() else { return Ok(()) };
         let text = excerpt(text.trim_end());
-        if !is_title {
+        // More lines are rather the rows of a file with one column, one of which is empty.
+        let has_rows = above
+            .iter()
+            .filter(|(_, text)| !text.trim().is_empty() && !text.starts_with('#'))
+            .filter(|(_, text)| !text.trim_end().ends_with(self.delimiter))
+            .count()
+            > MAX_PLAIN_TITLE_LINES;
+        if !is_title || has_rows {
             return Err(invalid(
                 *line,
                 format!(
@@ -161,18 +191,17 @@ impl<'a> CsvRows<'a> {
                     Ok(cells) => break self.unguarded(line, cells),
                 }
             };
-            // With one column, `""` is how an empty value differs from an empty line.
-            let is_empty_value = matches!(&cells[..], [only] if only.is_quoted);
-            if !is_empty_value && cells.iter().all(|cell| cell.text.trim().is_empty()) {
-                self.empty_row = self.empty_row.or((cells.len() > 1).then_some(line));
+            // Spreadsheets write empty rows without quotes.
+            if cells.iter().all(|cell| !cell.is_quoted && cell.text.trim().is_empty()) {
+                if cells.len() > 1 {
+                    (self.lines.warn)(line, "rows without any value are skipped");
+                } else if self.columns.as_ref().is_some_and(|columns| columns.len() == 1) {
+                    (self.lines.warn)(line, "empty lines are skipped; an empty value needs quotes, and a null --null");
+                }
                 continue;
             }
             self.warn_of_layout(line, &cells);
             return Ok(Some((line, self.record(line, &cells))));
-        }
-        // Spreadsheets end a file with empty rows, but those of an export are records.
-        if let Some(line) = self.empty_row.take().filter(|_| self.is_guarded) {
-            (self.lines.warn)(line, "rows without any value are skipped");
         }
         Ok(None)
     }
@@ -183,6 +212,10 @@ impl<'a> CsvRows<'a> {
         if cells.len() < columns.len() || filled > columns.len() {
             let delimiter = self.delimiter.escape_debug();
             let advice = match filled > columns.len() {
+                true if filled == columns.len() + 1 && cells[0].is_quoted && self.has_quoted_header => format!(
+                    "if it starts with R's row name, save the file with row.names=FALSE or col.names=NA; otherwise \
+                     quote a cell that contains '{delimiter}'"
+                ),
                 true => format!("quote a cell that contains '{delimiter}'"),
                 false => format!("end it with a '{delimiter}' for each empty cell, or remove it"),
             };
@@ -197,9 +230,6 @@ impl<'a> CsvRows<'a> {
 
     fn warn_of_layout(&mut self, line: u64, cells: &[Cell<'_>]) {
         let warn = self.lines.warn;
-        if let Some(line) = self.empty_row.take() {
-            warn(line, "rows without any value are skipped");
-        }
         self.rows += 1;
         if self.rows == 1 {
             let is_word = |cell: &Cell<'_>| cell.text.len() > 1 && !cell.text.contains(|it: char| it.is_ascii_digit());
@@ -213,9 +243,14 @@ impl<'a> CsvRows<'a> {
     }
 
     fn unguarded<'c>(&self, line: u64, mut cells: Vec<Cell<'c>>) -> Vec<Cell<'c>> {
-        for cell in cells.iter_mut().filter(|_| self.is_guarded) {
+        for cell in &mut cells {
             let exact = selection::csv::unguarded(&cell.text);
-            if exact.len() < cell.text.len() {
+            if exact.len() < cell.text.len() && !self.is_guarded {
+                (self.lines.warn)(
+                    line,
+                    "an apostrophe before a formula is sent too; `consume --csv` adds it only in a file",
+                );
+            } else if exact.len() < cell.text.len() {
                 cell.text = exact.into_owned().into();
                 (self.lines.warn)(line, "the apostrophes that `consume --csv` puts before formulas are removed");
             }
@@ -367,7 +402,7 @@ mod tests {
                 let cells: Vec<&str> = names.iter().map(|_| CELLS[below(CELLS.len())]).collect();
                 text += &(write(&cells) + &line_end.repeat(below(2)));
                 let members = names.iter().zip(&cells).map(|(name, cell)| format!("\"{name}\":{}", Value::from(*cell)));
-                if cells.iter().any(|cell| !cell.is_empty()) {
+                if quotes_all || cells.iter().any(|cell| !cell.is_empty()) {
                     expected.push(format!("{{{}}}", members.collect::<Vec<_>>().join(",")));
                 }
             }
@@ -386,7 +421,17 @@ mod tests {
             Ok(vec![r#"{"name":"a, b"}"#.into(), r#"{"name":"c\nd"}"#.into()])
         );
         assert_eq!(read("a\n\"b\nc,d\"\n\"\"\n"), Ok(vec![r#"{"a":"b\nc,d"}"#.into(), r#"{"a":""}"#.into()]));
+        assert_eq!(read("\"a\nb\",c\n1,2\n"), Ok(vec![r#"{"a\nb":"1","c":"2"}"#.into()]));
+        assert!(read_with("a, x;b, y\n1,5;2,5\n", 8).1.contains("`sep=;`"));
+        assert!(read_with("a,b\n'=1,2\n", 8).1.contains("an apostrophe before a formula"));
         assert_eq!(read(""), Ok(vec![]));
+    }
+
+    #[test]
+    fn no_row_of_a_file_with_one_column_vanishes_silently() {
+        assert_eq!(read("note\n\"\"\nx\n"), Ok(vec![r#"{"note":""}"#.into(), r#"{"note":"x"}"#.into()]));
+        assert!(read_with("note\nx\n\ny\n", 8).1.contains("line 3: empty lines are skipped"));
+        assert!(read_with("a,b\n1,2\n,\n", 8).1.contains("line 3: rows without any value are skipped"));
     }
 
     #[test]
@@ -394,8 +439,13 @@ mod tests {
         for (text, expected) in [
             ("a,b\n1,2,50\n", "line 2: the row has 3 cells and the header 2"),
             ("a,b\n\"x\ny\",2\nTotal\n", "line 4: the row has 1 cell and"),
+            (
+                "\"a\",\"b\"\n\"1\",2,3\n",
+                "line 2: the row has 3 cells and the header 2; if it starts with R's row name",
+            ),
             ("a,a\n", "line 1: the header has the column 'a' twice"),
             ("a,,b\n1,2,3\n", "line 2: column 2: it has a value"),
+            ("note\na\nb\n\nc;d\n", "line 1: 'note' has one cell"),
             ("price\n1,5\n", "line 1: 'price' has one cell"),
             ("a,b\n1,\"2\n3,4\n", "line 2: a quote is not closed"),
             (&format!("a,b\n\"{}", "x\n".repeat(1_000)), "line 2: a quote is not closed within"),
@@ -409,6 +459,7 @@ mod tests {
         let (values, warnings) = read_with(",price\n0,12\n", 8);
         assert_eq!(values.unwrap(), [r#"{"index":"0","price":"12"}"#]);
         assert!(warnings.contains("has no name"), "{warnings}");
+        assert_eq!(read(",index\n0,7\n").unwrap(), [r#"{"level_0":"0","index":"7"}"#]);
         assert_eq!(read_with(",a,b\n,1,2\n", 8), (Ok(vec![r#"{"a":"1","b":"2"}"#.into()]), String::new()));
     }
 

@@ -17,6 +17,7 @@ use serde_json::{Value, from_str, json};
 use vltava_client::{ConsumerRecord, Header};
 
 use super::line_format::{Headers, Outgoing};
+use super::produce::Origin;
 use super::registry::{Decoded, Encoding};
 
 /// An object with its values as they were written: read and written again, numbers would lose digits and fields their order.
@@ -56,11 +57,14 @@ pub(super) fn line(record: &ConsumerRecord, delivery_count: Option<i16>, parts: 
 }
 
 /// A record to be sent. Texts are taken as they are, what is neither text nor `base64` as the JSON that it is.
-/// A key or a value that has a schema stays JSON text. The flag is true if `consume` has decoded the value.
-pub(super) fn to_record(line: &[u8], encoding: &Encoding) -> Result<(Outgoing, bool), String> {
+/// A key or a value that has a schema stays JSON text.
+pub(super) fn to_record(line: &[u8], encoding: &Encoding) -> Result<(Outgoing, Origin), String> {
     let document: &RawValue = serde_json::from_slice(line).map_err(|error| format!("invalid JSON: {error}"))?;
     let fields: Fields<'_> = from_str(document.get()).map_err(|_| "expected an object: {\"key\": …, \"value\": …}")?;
     let mut record = Outgoing::default();
+    if text_of(&fields, "transaction").is_some_and(|mark| mark == "aborted") {
+        return Ok((record, Origin::Aborted));
+    }
     for (name, &value) in &fields {
         let number = || from_str::<Option<i64>>(value.get()).map_err(|_| format!("{name} must be a number"));
         match name.as_str() {
@@ -105,7 +109,7 @@ pub(super) fn to_record(line: &[u8], encoding: &Encoding) -> Result<(Outgoing, b
             }
         }
     }
-    Ok((record, fields.contains_key("value_schema_id")))
+    Ok((record, if fields.contains_key("value_schema_id") { Origin::Copy } else { Origin::Json }))
 }
 
 pub(super) fn to_bytes(value: &RawValue) -> Result<Option<Vec<u8>>, String> {

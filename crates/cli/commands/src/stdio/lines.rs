@@ -162,6 +162,35 @@ impl Reader {
         Ok(received)
     }
 
+    /// Like [`Self::read`], but a second thread splits and types the next lines while `sink` works.
+    pub(super) fn read_ahead(&self, source: &Source, index: usize, sink: Sink<'_>) -> Result<(), String> {
+        let (batches, received) = std::sync::mpsc::sync_channel::<Vec<Result<Line, Unread>>>(1);
+        std::thread::scope(|scope| {
+            let reading = scope.spawn(move || {
+                let mut batch = Vec::new();
+                let mut bytes = 0;
+                let read = self.read(source, index, &mut |line: Result<Line, Unread>| {
+                    bytes += size_of::<Line>() + line.as_ref().map_or(LONG_LINE_BYTES, Line::size);
+                    batch.push(line);
+                    if bytes < FILE_BUFFER_BYTES {
+                        return true;
+                    }
+                    bytes = 0;
+                    batches.send(std::mem::take(&mut batch)).is_ok()
+                });
+                // The sink may want no more.
+                let _ = batches.send(batch);
+                read
+            });
+            for line in received.into_iter().flatten() {
+                if !sink(line) {
+                    break;
+                }
+            }
+            reading.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        })
+    }
+
     /// Reads one of the inputs.
     pub(super) fn read(&self, source: &Source, index: usize, sink: Sink<'_>) -> Result<(), String> {
         let unreadable = |path: &Path, error: io::Error| format!("cannot read {}: {error}", path.display());

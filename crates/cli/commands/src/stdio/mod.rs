@@ -7,6 +7,7 @@
 //! | How do JSON values and CSV rows become records? | `json_values.rs`, `csv_rows.rs`, `columns.rs` |
 //! | Which value does a cell have? | `cells/` |
 //! | What is checked before a file is sent? | `produce/check.rs`, `produce/limits.rs` |
+//! | How does a file continue after a kill? | `produce/progress.rs`, `produce/resume.rs` |
 //! | Which records are printed, and how? | `consume/selector.rs`, `consume/output.rs` |
 //! | How is a record written as JSON, and read from it? | `json.rs` |
 //! | How are Avro, Protobuf and JSON Schema read and written? | `registry/` |

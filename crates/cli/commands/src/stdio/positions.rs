@@ -22,6 +22,21 @@ impl Positions {
         Ok(positions)
     }
 
+    /// The value of `--skip-records`, which may be `@FILE`.
+    pub(super) fn parse_flag(text: &str) -> Result<Positions, String> {
+        let Some(path) = text.strip_prefix('@') else { return Positions::parse(text) };
+        let bytes = terminal::input::bytes(path.as_ref(), config::MAX_FILE_BYTES).map_err(|error| error.to_string())?;
+        Positions::parse(String::from_utf8_lossy(&bytes).trim())
+    }
+
+    pub(super) fn count(&self) -> u64 {
+        self.0.iter().map(|range| (range.end() - range.start()).saturating_add(1)).fold(0, u64::saturating_add)
+    }
+
+    pub(super) fn add_all(&mut self, other: &Positions) {
+        other.0.iter().for_each(|range| self.add(range.clone()));
+    }
+
     pub(super) fn add(&mut self, new: RangeInclusive<u64>) {
         // Nearly every record follows the last one.
         if let Some(last) = self.0.last_mut().filter(|last| last.end().checked_add(1) == Some(*new.start())) {

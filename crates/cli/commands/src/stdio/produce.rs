@@ -1,8 +1,12 @@
 //! `vltava produce TOPIC`: lines become records. Files are read twice: first to check them, and then to send them.
 
+mod arrivals;
 mod check;
 mod limits;
+mod progress;
 mod records;
+mod resume;
+mod run;
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -11,7 +15,6 @@ use std::time::Duration;
 
 use clap::Args;
 use config::text::Content;
-use runtime::Clock;
 use terminal::connect::settings::{self, Settings};
 use terminal::connect::{Connect, DEFAULT_TIMEOUT_MS, block_on_workers};
 use terminal::exit::Failure;
@@ -19,12 +22,15 @@ use terminal::output::{Report, counted};
 use terminal::pairs::{self, default, set};
 use terminal::parse;
 use terminal::stop::Stop;
-use vltava_client::ProducerConfig;
+use vltava_client::{Acks, ProducerConfig};
 
 use self::check::Checked;
 use self::limits::Limits;
+use self::progress::Progress;
 pub(super) use self::records::Origin;
 use self::records::Records;
+use self::resume::Resumption;
+use self::run::Run;
 use super::charset::Charset;
 use super::columns::{ColumnFlags, Mapping};
 use super::lines::{Framing, Reader, STANDARD_INPUT, Source};
@@ -33,14 +39,8 @@ use super::registry::{Encoding, Registry, SchemaFlags};
 use super::sending::{Sending, Written};
 use super::template::unescaped;
 
-/// So often the progress is shown, in records.
+/// The progress is shown and saved after so many records.
 pub(super) const PROGRESS: u64 = 10_000;
-
-/// For a younger record, the topic's retention is not looked up.
-const RECENT_MS: i64 = 3_600_000;
-
-/// A longer list of the written records would not fit a message.
-const MAX_LISTED_RANGES: usize = 300;
 
 /// Names of codecs.
 pub const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
@@ -48,7 +48,7 @@ pub const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 /// Produce records to a topic, one per line of standard input or of files.
 #[derive(Debug, Args)]
 #[command(after_help = "Files are checked first: if a record has an error, none is sent. Standard input and pipes
-are sent as they arrive.
+are sent as they arrive. If sending a file is interrupted or killed, the same command continues.
 
 Examples:
   echo hello | vltava produce orders
@@ -60,7 +60,7 @@ Examples:
   vltava produce orders --key-separator : < keys-and-values.txt
   vltava produce orders --key customer-7 --header trace=7f3a --partition 2 message.txt
   vltava produce orders --json-lines records.jsonl        lines such as {\"key\": \"k\", \"value\": \"v\", \"headers\": {\"a\": \"1\"}}
-  vltava consume orders --committed --json | vltava produce copy --json-lines --ignore-partitions
+  vltava produce copy export.jsonl --json-lines --ignore-partitions   the output of `consume --json`
   vltava produce photos --whole-files *.jpg               each file is one record")]
 pub struct Produce {
     /// The topic.
@@ -74,8 +74,9 @@ pub struct Produce {
     /// Check the input, and send nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Do not send the first N records. After a failure, the message has the value that continues without duplicates.
-    #[arg(long, value_name = "N", value_parser = Positions::parse)]
+    /// Do not send the first N records, or ranges such as 1-899,905-1200, or those in @FILE. After a failure, the message
+    /// has the value that continues without duplicates.
+    #[arg(long, value_name = "N", value_parser = Positions::parse_flag)]
     skip_records: Option<Positions>,
     /// Send each file as one record.
     #[arg(long, conflicts_with_all = ["json_lines", "key_separator", "header_separator", "encoding"])]
@@ -139,8 +140,12 @@ pub struct Produce {
 #[derive(Default)]
 struct Outcome {
     checked: Checked,
+    /// The records that the user or an earlier run has left out of this one.
+    skipped: Positions,
     written: Written,
     failure: Option<Failure>,
+    /// True if the same command would continue.
+    has_progress: bool,
     /// True if it stopped before the end of its input.
     is_unfinished: bool,
 }
@@ -152,6 +157,7 @@ impl Produce {
             Some(topic) if self.topic.is_empty() => self.topic = topic,
             file => drop(self.files.splice(..0, file.map(PathBuf::from))),
         }
+        types::validate_topic_name(&self.topic).map_err(|error| Failure::new(terminal::visible(&error.to_string())))?;
         if self.whole_files && self.files.is_empty() {
             return Err(Failure::usage("--whole-files needs the names of files"));
         }
@@ -173,20 +179,22 @@ impl Produce {
         report.set("invalid", outcome.checked.invalid);
         let done = self.done(&outcome);
         report.set("skip_records", done.as_ref().map(Positions::to_string));
+        report.set("uncertain", outcome.written.is_uncertain);
         outcome.failure.iter().for_each(|failure| report.set("error", failure.to_string()));
 
+        let advice = done.map(|done| resume::advice(&self, &outcome, &done));
         let printed = report.print(self.connect.json)?;
         let code = outcome.failure.map_or(printed, Failure::report);
-        done.iter().for_each(|done| terminal::note(&how_to_continue(done, outcome.written.is_uncertain)));
+        advice.iter().for_each(|advice| terminal::note(advice));
         Ok(code)
     }
 
     /// The records that another run must skip. `None` if it need not run, or can start from the beginning.
     fn done(&self, outcome: &Outcome) -> Option<Positions> {
-        let mut done = self.skip_records.clone().unwrap_or_default();
-        outcome.written.positions.ranges().iter().for_each(|range| done.add(range.clone()));
+        let mut done = outcome.skipped.clone();
+        done.add_all(&outcome.written.positions);
         let is_typed = self.files.is_empty() && std::io::stdin().is_terminal();
-        (outcome.is_unfinished && !is_typed && !done.ranges().is_empty()).then_some(done)
+        (outcome.is_unfinished && !is_typed && (done.count() > 0 || outcome.written.is_uncertain)).then_some(done)
     }
 
     fn config(&self, settings: &Settings) -> Result<ProducerConfig, Failure> {
@@ -218,76 +226,79 @@ impl Produce {
         let settings = self.registry.settings(&self.connect, &self.set)?;
         let config = self.config(&settings)?;
         let mut encoding = self.schemas.encoding(&settings, &self.topic).await?;
+        if self.csv || (self.json_values && !self.json_lines) {
+            self.schemas.warn_of_unused_subject(&settings, &self.topic).await;
+        }
         let mut sending = Sending::new(config.clone(), self.topic.clone(), settings.is_patient)?;
         let reader = self.reader(&encoding, config.max_request_size);
-        let source = self.source();
 
-        let mut outcome = Outcome::default();
+        let mut outcome = Outcome { skipped: self.skip_records.clone().unwrap_or_default(), ..Outcome::default() };
         let mut limits = None;
         if self.dry_run || !self.files.is_empty() {
-            let limits = limits.insert(Limits::of(&sending.admin(), &self.topic, &config).await);
-            if let Some(cause) = limits.unknown.as_ref().filter(|_| self.dry_run) {
-                terminal::warn(&format!("the topic's limits are not checked: {cause}"));
-            }
-            outcome.checked = check::run(&source, &reader, &mut Records::new(self, &encoding), limits, self.dry_run);
-            outcome.failure = outcome.checked.failure();
+            limits = Some(Limits::of(&sending.admin(), &self.topic, &config).await);
+        }
+        let mut stop = (!self.dry_run).then(|| Stop::new()?.with_hangup()).transpose()?;
+        if let Some(limits) = &limits {
+            limits.warn_if_unknown(self.dry_run);
+            let of_topic = if self.dry_run { limits.check_topic() } else { Ok(()) };
+            let mut records = Records::new(self, &encoding);
+            outcome.checked = check::run(&self.source(), &reader, &mut records, limits, stop.as_mut());
+            outcome.failure = outcome.checked.failure().or(of_topic.err().map(Failure::new));
             if outcome.failure.is_some() {
                 return Ok(outcome);
             }
         }
-        encoding.register(&self.topic, self.dry_run).await?;
-        if self.dry_run {
-            return Ok(outcome);
+        let Some(mut stop) = stop else { return encoding.register(&self.topic, true).await.map(|()| outcome) };
+        stop.finish(encoding.register(&self.topic, false)).await.unwrap_or_else(|| Err(interrupted()))?;
+
+        // Without acknowledgements, no record is known to be written.
+        let can_resume = !self.has_stream() && config.acks != Acks::None;
+        let brokers = &config.client.bootstrap_servers;
+        let mut progress = can_resume.then(|| Progress::open(brokers, &self.topic, &self.files)).flatten();
+        if let Some(progress) = &mut progress {
+            progress.checkpoint.skipped.clone_from(&outcome.skipped);
+            progress.checkpoint.done.clone_from(&outcome.skipped);
+            let resumption = Resumption {
+                flags: self,
+                admin: sending.admin(),
+                client: &config.client,
+                reader: &reader,
+                records: Records::new(self, &encoding),
+                is_compacted: limits.as_ref().is_some_and(|limits| limits.is_compacted),
+            };
+            stop.finish(resumption.run(progress)).await.unwrap_or_else(|| Err(interrupted()))?;
+            outcome.skipped.clone_from(&progress.checkpoint.done);
         }
 
-        let mut stop = Stop::new()?;
-        let sent = self.send(reader, Records::new(self, &encoding), &mut sending, (limits, &config), &mut stop).await;
+        let mut records = Records::new(self, &encoding);
+        records.skip(outcome.skipped.clone());
+        let mut run = Run { flags: self, config: &config, sending: &mut sending, limits, progress, has_begun: false };
+        let sent = run.send(reader, records, &mut stop).await;
+        let Run { progress, has_begun, .. } = run;
         let (written, settled) = sending.finish(&mut stop).await;
         terminal::end_progress();
-        outcome.written = written;
         outcome.is_unfinished = !matches!(sent, Ok(true)) || settled.is_err();
+        if let Some(mut progress) = progress {
+            if !outcome.is_unfinished {
+                progress.delete();
+            } else if has_begun && !written.is_uncertain {
+                progress.checkpoint.done.add_all(&written.positions);
+                progress.checkpoint.unlisted_from.clear();
+                progress.save();
+            }
+            outcome.has_progress = has_begun && progress.is_saved();
+        }
+        outcome.written = written;
         // Ctrl-C is the usual end of a pipe, but it leaves a file incomplete.
-        let interruption = matches!(sent, Ok(false) if !self.files.is_empty()).then(|| Failure::new("interrupted"));
+        let has_file = self.files.iter().any(|path| !check::is_stream(path));
+        let interruption = matches!(sent, Ok(false) if has_file).then(interrupted);
         outcome.failure = sent.err().or(settled.err()).or(interruption);
         Ok(outcome)
     }
 
-    /// Returns false if it was interrupted.
-    async fn send(
-        &self,
-        reader: Reader,
-        mut records: Records<'_>,
-        sending: &mut Sending,
-        (mut limits, config): (Option<Limits>, &ProducerConfig),
-        stop: &mut Stop,
-    ) -> Result<bool, Failure> {
-        let mut lines = reader.spawn(self.source())?;
-        let old_times = 0..Clock::system().now_ms() - RECENT_MS;
-        let mut count = 0_u64;
-        loop {
-            let line = tokio::select! {
-                biased;
-                () = stop.asked() => return Ok(false),
-                line = lines.recv() => line,
-                failure = sending.failure() => return Err(failure),
-            };
-            let Some(line) = line else { return Ok(true) };
-            let Some((record, _)) = records.next(line.map_err(Failure::new)?).map_err(Failure::new)? else { continue };
-            count += 1;
-            let creation = if count == 1 { stop.finish(sending.creation_warning()).await.flatten() } else { None };
-            sending.position = records.position;
-            sending.send(&record, stop).await?;
-            creation.iter().for_each(|warning| terminal::warn(warning));
-            if let Some(timestamp_ms) = record.timestamp_ms.filter(|time| old_times.contains(time)) {
-                if limits.is_none() {
-                    limits = stop.finish(Limits::of(&sending.admin(), &self.topic, config)).await;
-                }
-                limits.iter().for_each(|limits| limits.warn_of_expiry(timestamp_ms));
-            }
-            if count.is_multiple_of(PROGRESS) {
-                terminal::progress(&format!("{count} records sent"));
-            }
-        }
+    /// Whether an input can be read only once.
+    fn has_stream(&self) -> bool {
+        self.files.is_empty() || self.files.iter().any(|path| check::is_stream(path))
     }
 
     fn source(&self) -> Source {
@@ -329,14 +340,6 @@ impl Produce {
     }
 }
 
-fn how_to_continue(done: &Positions, is_uncertain: bool) -> String {
-    let start = "To continue, run the command again on the same input with --skip-records";
-    if done.ranges().len() > MAX_LISTED_RANGES {
-        let first = done.ranges().first().filter(|it| *it.start() == 1).map_or(0, |it| *it.end());
-        return format!(
-            "{start} {first}. That repeats some later records; with --json, `skip_records` lists all written ones."
-        );
-    }
-    let doubt = if is_uncertain { " Records without an acknowledgement may then be written twice." } else { "" };
-    format!("{start} {done}{}{doubt}", if is_uncertain { "." } else { "" })
+fn interrupted() -> Failure {
+    Failure::new("interrupted")
 }

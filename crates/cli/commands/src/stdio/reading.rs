@@ -38,6 +38,8 @@ pub struct Ends {
     pub at_present_end: bool,
     /// Before records of this time or later; a partition ends at the first of them.
     pub before_ms: Option<i64>,
+    /// Records with other timestamps are left out, and end nothing.
+    pub times_ms: Option<std::ops::Range<i64>>,
     /// When nothing came for so long.
     pub idle: Option<Duration>,
 }
@@ -152,7 +154,10 @@ pub(super) async fn run_selected(
         match stop.finish(write(buffer)).await {
             Some(Ok(is_read)) => outcome.unread = !is_read,
             Some(Err(error)) => break Err(error.into()),
-            None => outcome.unread = true,
+            None => {
+                outcome.unread = true;
+                outcome.is_interrupted = true;
+            }
         }
         if let Some(pipe) = pipe.as_mut().filter(|_| is_batch)
             && pipe.is_closed_after_write().await
@@ -283,6 +288,7 @@ impl Ends {
     fn is_beyond(&self, record: &ConsumerRecord) -> bool {
         self.offsets.get(&record.partition).is_some_and(|end| record.offset >= *end)
             || self.before_ms.is_some_and(|end| record.timestamp_ms >= end)
+            || self.times_ms.as_ref().is_some_and(|times| !times.contains(&record.timestamp_ms))
     }
 
     /// A partition ends at its first record that is too young.

@@ -1,6 +1,6 @@
 //! Records on their way: many at a time, and the first that fails ends it. Whatever ends it, what was sent is waited for.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
 use std::time::Duration;
 
@@ -34,6 +34,8 @@ const UNACKNOWLEDGED: &str = "the brokers have not acknowledged the last records
 pub(super) struct Written {
     pub(super) count: u64,
     pub(super) positions: Positions,
+    /// For each partition, the offset after its last acknowledged record.
+    pub(super) next_offsets: BTreeMap<i32, i64>,
     /// True if a record may have been written without an acknowledgement.
     pub(super) is_uncertain: bool,
 }
@@ -46,9 +48,9 @@ pub struct Sending {
     pending: VecDeque<(u64, Delivery)>,
     /// The position of the record that is sent next.
     pub(super) position: u64,
-    written: Written,
+    pub(super) written: Written,
     /// The last known number of partitions; 0 before the first record.
-    partitions: usize,
+    pub(super) partitions: usize,
     /// True if a missing topic is waited for even when the broker will not create it.
     is_patient: bool,
     lookup_timeout: Duration,
@@ -98,10 +100,16 @@ impl Sending {
         self.producer.admin().within(self.lookup_timeout)
     }
 
+    /// Waits for the topic's metadata, which may create it.
+    pub(super) async fn find_topic(&mut self) -> Result<(), Failure> {
+        self.partitions = self.count_partitions().await?;
+        Ok(())
+    }
+
     async fn hand_over(&mut self, record: &Outgoing) -> Result<(), Failure> {
         let is_missing = |count: usize| record.partition.filter(|it| !usize::try_from(*it).is_ok_and(|it| it < count));
         if self.partitions == 0 || is_missing(self.partitions).is_some() {
-            self.partitions = self.count_partitions().await?;
+            self.find_topic().await?;
         }
         let headers: Vec<(&str, Option<&[u8]>)> =
             record.headers.iter().map(|(key, value)| (key.as_str(), value.as_deref())).collect();
@@ -118,7 +126,7 @@ impl Sending {
             // The producer refreshes its metadata, in case the topic has just grown.
             Some(number) => match timeout(APPEARS_WITHIN, self.producer.send(sent)).await {
                 Ok(sent) => sent?,
-                Err(_) => return Err(self.no_partition(number)),
+                Err(_) => return Err(Failure::new(no_partition(&self.topic, number, self.partitions))),
             },
         };
         self.pending.push_back((self.position, delivery));
@@ -127,14 +135,6 @@ impl Sending {
             self.settle_oldest().await?;
         }
         Ok(())
-    }
-
-    fn no_partition(&self, number: i32) -> Failure {
-        let (topic, range) = (&self.topic, partition_range(self.partitions));
-        Failure::new(format!(
-            "{topic} has no partition {number}: {range}. Omit --partition, or add \
-             --ignore-partitions to ignore the partitions in JSON lines"
-        ))
     }
 
     /// Waits for the topic's metadata, and reports early if the topic does not exist.
@@ -151,7 +151,7 @@ impl Sending {
             true = missing => {}
         }
         let topic = &self.topic;
-        let cause = format!("the topic {topic} does not exist, and `auto.create.topics.enable` is off");
+        let cause = never_created(topic);
         if !self.is_patient {
             return Err(Failure::new(format!("{cause}; create it with `vltava topics create {topic}`")));
         }
@@ -205,9 +205,9 @@ impl Sending {
         let position = *position;
         let outcome = acknowledgement(oldest).await;
         self.pending.pop_front();
-        if let Err(error) = outcome {
-            self.written.is_uncertain |= !is_rejected(&error);
-            return Err(error.into());
+        let metadata = outcome.inspect_err(|error| self.written.is_uncertain |= !is_rejected(error))?;
+        if let Some(offset) = metadata.offset {
+            self.written.next_offsets.insert(metadata.partition.partition, offset + 1);
         }
         self.written.count += 1;
         self.written.positions.add(position..=position);
@@ -236,6 +236,18 @@ impl Sending {
         }
         (Written { is_uncertain: true, ..self.written }, Err(interrupted()))
     }
+}
+
+pub(super) fn never_created(topic: &str) -> String {
+    format!("the topic {topic} does not exist, and `auto.create.topics.enable` is off")
+}
+
+pub(super) fn no_partition(topic: &str, number: i32, count: usize) -> String {
+    format!(
+        "{topic} has no partition {number}: {}. Omit --partition, or add --ignore-partitions to ignore the partitions \
+         in JSON lines",
+        partition_range(count)
+    )
 }
 
 /// Whether the record is known not to be in the log.

@@ -21,6 +21,9 @@ use terminal::connect::Connect;
 use terminal::exit::Failure;
 use vltava_client::Admin;
 
+pub(crate) use self::copy::TopicReader;
+pub use self::copy::{copy_through_file, copy_to_other_cluster};
+
 /// Marks the topics of `dev demo`, because Kafka's topics have no labels. The value is harmless, and nobody would choose it.
 pub(crate) const DEMO_MARK: (&str, &str) = ("segment.jitter.ms", "3141");
 

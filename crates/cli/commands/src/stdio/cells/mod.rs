@@ -3,6 +3,7 @@
 //! `registry/types.rs` derives the types from a schema. Without a schema, every cell is text.
 #![cfg_attr(not(feature = "registry"), allow(dead_code, reason = "only a schema gives a cell a type"))]
 
+mod lists;
 mod numbers;
 #[cfg(test)]
 mod tests;
@@ -22,8 +23,9 @@ use super::json_values::compact;
 use crate::csv::Cell;
 
 /// What R writes for a missing value.
-const NOT_AVAILABLE: &str = "NA";
+pub(super) const NOT_AVAILABLE: &str = "NA";
 const OTHER_NULLS: [&str; 8] = ["null", "none", "n/a", "#n/a", "\\n", "<na>", "nan", "nat"];
+const NO_STRUCTURE: &str = "is not an array or an object in JSON; export it with to_json() or json.dumps()";
 
 /// How a file writes its values.
 #[derive(Clone, Debug, Default, Args)]
@@ -93,15 +95,20 @@ pub(crate) enum Type {
         is_base64: bool,
     },
     Symbol(Vec<String>),
+    Uuid,
     Boolean,
     Integer(std::ops::RangeInclusive<i128>),
     /// A decimal, or a number in JSON.
     Number,
     Float,
     Time(TimeType),
+    /// A string with JSON Schema's format `date` or `date-time`. One that has this form stays as it is.
+    TimeText(TimeType),
+    /// Protobuf's `google.type.Date` or `google.type.TimeOfDay`.
+    TimeParts(TimeType),
     Record(Vec<Field>),
-    /// An array or a map.
-    Items(Box<Field>),
+    Array(Box<Field>),
+    Map(Box<Field>),
     /// An array or an object whose content only the encoder checks.
     Structure,
     /// `{"long": 5}`, which names the branch of an Avro union.
@@ -110,7 +117,7 @@ pub(crate) enum Type {
 
 /// The assumptions that were made about a column, each of which gets one warning.
 #[derive(Debug, Default)]
-pub(super) struct Notes {
+pub(crate) struct Notes {
     all: Vec<&'static str>,
     reported: usize,
 }
@@ -119,6 +126,15 @@ impl Notes {
     pub(super) fn add(&mut self, note: &'static str) {
         if !self.all.contains(&note) {
             self.all.push(note);
+        }
+    }
+
+    /// For a cell that is sent as text.
+    pub(super) fn add_if_not_available(&mut self, cell: &Cell<'_>, notation: &Notation) {
+        if cell.text == NOT_AVAILABLE && !cell.is_quoted && notation.null.is_none() {
+            self.add("NA is sent as text; if it stands for a missing value, add --null NA");
+        } else if cell.text == "\\N" && !cell.is_quoted {
+            self.add("\\N and other escapes are sent as text; export with FORMAT csv, or add --null '\\N'");
         }
     }
 
@@ -155,8 +171,17 @@ impl Field {
         Field::new("", vec![Type::Text], Null::Marked, Absence::Nothing)
     }
 
+    /// A field of `--infer-types`.
+    pub(super) fn inferred() -> Field {
+        Field::new("", vec![Type::Number, Type::Boolean, Type::Structure, Type::Text], Null::Allowed, Absence::Nothing)
+    }
+
     pub(super) fn is_called(&self, name: &str) -> bool {
         self.name == name || self.alias.as_deref() == Some(name)
+    }
+
+    pub(super) fn is_optional(&self) -> bool {
+        matches!(self.null, Null::Allowed | Null::Omitted)
     }
 
     /// The branch that takes any text.
@@ -183,20 +208,27 @@ impl Field {
         }
 
         // Of a union, the branch that takes the cell as it is written wins. Beside text, no other one counts.
+        let is_as_written =
+            |json: &str| json == cell.text || (notation.decimal_comma && json == cell.text.replace(',', "."));
         let mut converted = None;
         let mut first_error = None;
         for kind in self.types.iter().filter(|it| !matches!(it, Type::Text | Type::Bytes { .. })) {
             match kind.json(cell.text.trim(), notation, notes) {
+                // Beside text, only JSON is a structure.
+                Ok(json) if json.starts_with(['{', '[']) && text_type.is_some() => {
+                    if structure(cell.text.trim()).is_ok_and(|written| written == json) {
+                        notes.add("a cell with a JSON array or object is sent as one, and not as text");
+                        return Ok(Some(json));
+                    }
+                }
                 Ok(json) if json.starts_with(['{', '[']) => return Ok(Some(json)),
-                Ok(json) if json == cell.text && (text_type.is_none() || !cell.is_quoted) => return Ok(Some(json)),
+                Ok(json) if is_as_written(&json) && (text_type.is_none() || !cell.is_quoted) => return Ok(Some(json)),
                 Ok(json) => converted = converted.or(Some(json)),
                 Err(error) => first_error = first_error.or(Some(error)),
             }
         }
         if let Some(kind) = text_type {
-            if cell.text == NOT_AVAILABLE && !cell.is_quoted && notation.null.is_none() {
-                notes.add("NA is sent as text; if it stands for a missing value, add --null NA");
-            }
+            notes.add_if_not_available(cell, notation);
             return Ok(Some(kind.text_json(cell).into()));
         }
         converted.map(Some).ok_or_else(|| self.rejection(cell.text.trim(), first_error))
@@ -206,8 +238,7 @@ impl Field {
     fn is_null(&self, cell: &Cell<'_>, takes_text: bool, notation: &Notation) -> bool {
         let marker = notation.null.as_deref();
         if takes_text {
-            let empty = matches!(self.null, Null::Allowed | Null::Omitted).then_some("");
-            return !cell.is_quoted && marker.or(empty) == Some(&*cell.text);
+            return !cell.is_quoted && (marker == Some(&*cell.text) || (cell.text.is_empty() && self.is_optional()));
         }
         let text = cell.text.trim();
         let is_symbol =
@@ -237,15 +268,29 @@ impl Type {
         match self {
             Type::Boolean => boolean(text).map(Cow::Borrowed).ok_or_else(|| "is neither true nor false".to_owned()),
             Type::Integer(range) => {
-                let integer = Number::parse(text, notation)?.to_integer()?;
+                let number = Number::parse(text, notation)?;
+                let integer = number.to_integer()?;
                 if !range.contains(&integer) {
                     return Err(format!("is outside the field's range, {} to {}", range.start(), range.end()));
                 }
-                Ok(integer.to_string().into())
+                Ok(if number.is_json && number.is_whole() && integer != 0 {
+                    text.into()
+                } else {
+                    integer.to_string().into()
+                })
             }
             Type::Float if let Some(name) = numbers::non_finite(text) => Ok(quoted(name).into()),
-            Type::Float | Type::Number => Ok(Number::parse(text, notation)?.to_json().into()),
-            Type::Time(kind) => Ok(format!("\"{}\"", kind.to_iso(text, notation, notes)?).into()),
+            Type::Float | Type::Number => {
+                let number = Number::parse(text, notation)?;
+                Ok(if number.is_json { text.into() } else { number.to_json().into() })
+            }
+            Type::TimeText(kind) if kind.is_rfc_3339(text) => Ok(quoted(text).into()),
+            Type::Time(kind) | Type::TimeText(kind) => {
+                Ok(format!("\"{}\"", kind.to_iso(text, notation, notes)?).into())
+            }
+            Type::TimeParts(kind) if !text.starts_with('{') => kind.to_parts(text, notation, notes).map(Cow::Owned),
+            Type::Uuid if is_uuid(text) => Ok(quoted(text).into()),
+            Type::Uuid => Err("is not a UUID".to_owned()),
             Type::Symbol(symbols) if symbols.iter().any(|symbol| symbol == text) => Ok(quoted(text).into()),
             Type::Symbol(symbols) => Err(format!("is none of {}", excerpt(symbols.join(", ")))),
             Type::Branch(labels) => {
@@ -254,7 +299,11 @@ impl Type {
                     matches!(&members[..], [(name, _)] if labels.iter().any(|it| it.as_bytes() == &**name));
                 structure(if names_branch { text } else { "" })
             }
-            Type::Record(_) | Type::Items(_) | Type::Structure => structure(text),
+            Type::Array(item) => match structure(text) {
+                Ok(json) if json.starts_with('[') => Ok(json),
+                _ => list(item, text, notation, notes).map(Cow::Owned),
+            },
+            Type::Record(_) | Type::Map(_) | Type::TimeParts(_) | Type::Structure => structure(text),
             Type::Text | Type::Bytes { .. } => Ok(quoted(text).into()),
         }
     }
@@ -273,6 +322,28 @@ pub(super) fn quoted(text: &str) -> String {
     serde_json::to_string(text).unwrap_or_default()
 }
 
+pub(super) fn is_number(text: &str, notation: &Notation) -> bool {
+    Number::parse(text, notation).is_ok()
+}
+
+/// The JSON of an array that is written in another notation.
+fn list(item: &Field, text: &str, notation: &Notation, notes: &mut Notes) -> Result<String, String> {
+    let cells = lists::items(text).ok_or(NO_STRUCTURE)?;
+    // A comma separates the items here.
+    let notation = Notation { decimal_point: true, decimal_comma: false, null: None, ..notation.clone() };
+    let mut items = Vec::new();
+    for cell in &cells {
+        let json = cell.as_ref().map(|cell| item.json(cell, &notation, notes)).transpose();
+        items.push(json.map_err(|why| format!("has a wrong item: {why}"))?.flatten().unwrap_or("null".into()));
+    }
+    Ok(format!("[{}]", items.join(",")))
+}
+
+fn is_uuid(text: &str) -> bool {
+    let mut digits = text.bytes().filter(|byte| *byte != b'-');
+    digits.clone().count() == 32 && digits.all(|byte| byte.is_ascii_hexdigit())
+}
+
 fn boolean(text: &str) -> Option<&'static str> {
     let spellings = [["true", "t", "yes", "y", "1", "1.0"], ["false", "f", "no", "n", "0", "0.0"]];
     spellings.into_iter().find(|words| words.iter().any(|word| word.eq_ignore_ascii_case(text))).map(|words| words[0])
@@ -280,7 +351,7 @@ fn boolean(text: &str) -> Option<&'static str> {
 
 fn structure(text: &str) -> Result<Cow<'static, str>, String> {
     let is_json = text.starts_with(['[', '{']) && serde_json::from_str::<&RawValue>(text).is_ok();
-    if is_json { Ok(compact(text).into()) } else { Err("is not an array or an object in JSON".to_owned()) }
+    if is_json { Ok(compact(text).into()) } else { Err(NO_STRUCTURE.to_owned()) }
 }
 
 /// The bytes of `\x01ff`.

@@ -7,6 +7,9 @@ const GROUP_SEPARATORS: [char; 7] = [',', '.', ' ', '\u{a0}', '\u{202f}', '\'', 
 const MAX_SPREADSHEET_DIGITS: usize = 11;
 /// R and pandas write `1e+05`. Up to so many digits, a double has them all.
 const MAX_DOUBLE_DIGITS: usize = 15;
+/// From here on, a double cannot hold every integer.
+const FIRST_ROUNDED: i128 = 1 << 53;
+const AMBIGUOUS: &str = "is ambiguous, because its mark may separate thousands; add --decimal-comma or --decimal-point";
 
 pub(super) struct Number<'a> {
     is_negative: bool,
@@ -16,6 +19,10 @@ pub(super) struct Number<'a> {
     exponent: i32,
     /// The exponent as it was written, with its letter.
     suffix: &'a str,
+    /// True if it is written as JSON writes it.
+    pub(super) is_json: bool,
+    /// True for `25.000` without an option. That is 25 only where a fraction is expected.
+    may_be_thousands: bool,
 }
 
 impl<'a> Number<'a> {
@@ -37,16 +44,19 @@ impl<'a> Number<'a> {
         }
 
         let is_declared = notation.decimal_comma || notation.decimal_point;
-        let marks: &[char] = if notation.has_semicolons { &[',', '.'] } else { &[','] };
-        if !is_declared
-            && mantissa.split_once(marks).is_some_and(|(first, last)| starts_groups(first) && is_group(last))
+        let is_plain = is_digits(whole);
+        let are_groups = |(first, last)| !is_declared && is_group(last) && starts_groups(first);
+        let may_be_thousands = are_groups((whole, fraction));
+        if (may_be_thousands && notation.has_semicolons)
+            || (!is_plain && mantissa.split_once(',').is_some_and(are_groups))
         {
-            return Err(
-                "is ambiguous, because its mark may separate thousands; add --decimal-comma or --decimal-point"
-                    .to_owned(),
-            );
+            return Err(AMBIGUOUS.to_owned());
         }
-        let whole = match is_digits(whole) {
+        let is_json = is_plain
+            && matches!(whole.as_bytes(), [b'0'] | [b'1'..=b'9', ..])
+            && (text.len() == unsigned.len() || text.starts_with('-'))
+            && (mantissa.len() == whole.len() || !(fraction.is_empty() || notation.decimal_comma));
+        let whole = match is_plain {
             true => whole.trim_start_matches('0').into(),
             false => without_groups(whole).ok_or_else(invalid)?.into(),
         };
@@ -56,7 +66,14 @@ impl<'a> Number<'a> {
             fraction,
             exponent: exponent.parse().map_err(|_| invalid())?,
             suffix: &unsigned[mantissa.len()..],
+            is_json,
+            may_be_thousands: may_be_thousands && mantissa.len() == unsigned.len(),
         })
+    }
+
+    /// Whether it has neither a fraction nor an exponent.
+    pub(super) fn is_whole(&self) -> bool {
+        self.fraction.is_empty() && self.suffix.is_empty()
     }
 
     pub(super) fn to_json(&self) -> String {
@@ -68,6 +85,9 @@ impl<'a> Number<'a> {
 
     pub(super) fn to_integer(&self) -> Result<i128, String> {
         const TOO_LARGE: &str = "is too large for an integer";
+        if self.may_be_thousands {
+            return Err(AMBIGUOUS.to_owned());
+        }
         let fraction = self.fraction.trim_end_matches('0');
         let mut digits = self.whole.bytes().chain(fraction.bytes());
         let unscaled = digits.try_fold(0_i128, |sum, digit| sum.checked_mul(10)?.checked_add((digit - b'0').into()));
@@ -82,7 +102,9 @@ impl<'a> Number<'a> {
 
         let has_unwritten_digits = self.exponent > self.fraction.len() as i32;
         let max_digits = if self.suffix.starts_with('E') { MAX_SPREADSHEET_DIGITS } else { MAX_DOUBLE_DIGITS };
-        if has_unwritten_digits && integer.to_string().len() > max_digits {
+        // pandas turns a column of integers with a gap into doubles.
+        let is_rounded_double = integer >= FIRST_ROUNDED && (self.fraction == "0" || !self.suffix.is_empty());
+        if is_rounded_double || (has_unwritten_digits && integer.to_string().len() > max_digits) {
             return Err("may have lost its last digits; save the column as text, or with all digits".to_owned());
         }
         Ok(if self.is_negative { -integer } else { integer })

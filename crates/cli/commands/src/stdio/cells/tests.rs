@@ -21,6 +21,10 @@ fn read(types: &[Type], text: &str) -> String {
     read_with(types, Null::Allowed, text, &Notation::default())
 }
 
+fn array(item: Type) -> Type {
+    Type::Array(Box::new(Field::new("", vec![item], Null::Allowed, Absence::Nothing)))
+}
+
 fn instant() -> Type {
     Type::Time(TimeType::new(TimeKind::Instant, MILLISECOND))
 }
@@ -45,7 +49,8 @@ fn generated_spellings_of_a_number_give_that_number() {
         let declared = Notation { decimal_comma: mark == ",", decimal_point: mark == ".", ..Notation::default() };
         assert_eq!(read_with(&[Type::Number], Null::Allowed, &text, &declared), expected, "seed {seed}: {text}");
         let integer = read_with(&[LONG], Null::Allowed, &text, &declared).parse::<i64>().ok();
-        let is_whole = fraction.bytes().all(|digit| digit == b'0');
+        let is_double = fraction == "0" && whole.parse::<i64>().unwrap() >= 1 << 53;
+        let is_whole = fraction.bytes().all(|digit| digit == b'0') && !is_double;
         assert_eq!(integer, is_whole.then(|| format!("{minus}{whole}").parse().unwrap()), "seed {seed}: {text}");
 
         // Without an option, the result is the same number or an error.
@@ -77,6 +82,26 @@ fn what_spreadsheets_pandas_r_and_psql_write_is_read() {
         (&[Type::Symbol(vec!["NA".into()])], "NA", "\"NA\""),
         (&[Type::Bytes { is_base64: true }], "\\x01ff", "\"Af8=\""),
         (&[Type::Structure], "[1, 2]", "[1,2]"),
+        (&[array(Type::Text)], r#"{a,"b \"c\"",NULL,"NULL"}"#, r#"["a","b \"c\"",null,"NULL"]"#),
+        (&[array(Type::Text)], "['a, b', None]", r#"["a, b",null]"#),
+        (&[array(Type::Boolean)], "{t,f}", "[true,false]"),
+        (&[array(LONG)], "{}", "[]"),
+        (&[array(LONG), Type::Text], "{1}", r#""{1}""#),
+        (&[Type::Float], "-05.", "-5"),
+        (&[Type::TimeParts(TimeType::DATE)], "2024-01-02", r#"{"year":2024,"month":1,"day":2}"#),
+        (
+            &[Type::TimeParts(TimeType::new(TimeKind::Clock, 1))],
+            "10:00:01.5",
+            r#"{"hours":10,"minutes":0,"seconds":1,"nanos":500000000}"#,
+        ),
+        (&[LONG], "-0", "0"),
+        (&[instant()], "253402300799000", "\"9999-12-31T23:59:59Z\""),
+        (&[Type::TimeText(TimeType::DATE)], "4 Mar 2026", "\"2026-03-04\""),
+        (
+            &[Type::TimeText(TimeType::new(TimeKind::Instant, 1))],
+            "2026-03-04T12:30:00+01:00",
+            "\"2026-03-04T12:30:00+01:00\"",
+        ),
         (&[Type::Time(TimeType::DATE)], "2026-03-04 00:00:00", "\"2026-03-04\""),
         (&[Type::Time(TimeType::DATE)], "4 Mar 2026", "\"2026-03-04\""),
         (&[clock], "1:05 PM", "\"13:05:00\""),
@@ -94,6 +119,13 @@ fn no_value_is_invented() {
     for (kind, text, cause) in [
         (LONG, "1.5", "is not an integer"),
         (LONG, "4.00012E+15", "lost its last digits"),
+        (LONG, "1.2345678901234568e+16", "lost its last digits"),
+        (LONG, "9007199254740992.0", "lost its last digits"),
+        (Type::Uuid, "123e4567-e89b", "is not a UUID"),
+        (LONG, "25.000", "is ambiguous"),
+        (array(LONG), "[1 2]", "is not an array"),
+        (array(LONG), "{{1},{2}}", "is not an array"),
+        (Type::TimeText(TimeType::DATE), "soon", "is not a date"),
         (LONG, "9223372036854775808", "outside the field's range"),
         (LONG, "NULL", "add --null 'NULL'"),
         (Type::Number, "1,234", "is ambiguous"),
@@ -116,10 +148,12 @@ fn no_value_is_invented() {
 
 #[test]
 fn options_name_the_null_and_the_form_of_dates() {
-    let date_format = vec!["%d/%m/%Y".to_owned(), "%s".to_owned()];
+    let date_format = vec!["%d/%m/%Y".to_owned(), "%s".to_owned(), "%b-%Y".to_owned()];
     let notation = Notation { null: Some("-".to_owned()), date_format, ..Notation::default() };
     let read = |kind: Type, text: &str| read_with(&[kind], Null::Allowed, text, &notation);
-    assert_eq!(["-", "\"-\"", ""].map(|text| read(Type::Text, text)), ["null", "\"-\"", "\"\""]);
+    assert_eq!(["-", "\"-\"", ""].map(|text| read(Type::Text, text)), ["null", "\"-\"", "null"]);
     assert_eq!(read(Type::Time(TimeType::DATE), "4/3/2026"), "\"2026-03-04\"");
+    assert_eq!(read(Type::Time(TimeType::DATE), "Mar-2018"), "\"2018-03-01\"");
+    assert_eq!(read(instant(), "1767225600.500000"), "\"2026-01-01T00:00:00.5Z\"");
     assert_eq!(read(instant(), "1767225600"), "\"2026-01-01T00:00:00Z\"");
 }

@@ -64,12 +64,31 @@ impl TimeType {
         })
     }
 
-    /// Why the encoder has rejected this text in JSON, if it is a time.
-    pub(in crate::stdio) fn explain(self, text: &str) -> Option<String> {
-        let time = self.parse(text, &[])?;
-        let lacks_zone = self.kind == TimeKind::Instant && !time.has_zone;
-        let of_zone = lacks_zone.then(|| "has no time zone; append Z for UTC, or an offset".to_owned());
-        self.check_precision(time).err().or(of_zone)
+    /// Whether the text is a date, or a timestamp with a zone, in the form that JSON Schema requires.
+    pub(in crate::stdio) fn is_rfc_3339(self, text: &str) -> bool {
+        let has_form = match (self.kind, text.as_bytes()) {
+            (TimeKind::Date, date) => matches!(date, [_, _, _, _, b'-', _, _, b'-', _, _]),
+            (_, [_, _, _, _, b'-', _, _, b'-', _, _, b'T' | b't', _, _, b':', _, _, b':', _, _, zone @ ..]) => {
+                matches!(zone, [.., b'Z' | b'z'] | [.., b'+' | b'-', _, _, b':', _, _])
+            }
+            _ => false,
+        };
+        has_form && self.parse(text, &[]).is_some()
+    }
+
+    /// The JSON of a `google.type.Date` or a `google.type.TimeOfDay`.
+    pub(super) fn to_parts(self, text: &str, notation: &Notation, notes: &mut Notes) -> Result<String, String> {
+        let iso = self.to_iso(text, notation, notes)?;
+        let (whole, fraction) = iso.split_once('.').unwrap_or((&iso, ""));
+        let nanos = format!("{fraction:0<9}");
+        let names = match self.kind {
+            TimeKind::Date => &["year", "month", "day"][..],
+            _ => &["hours", "minutes", "seconds", "nanos"],
+        };
+        let member =
+            |(name, digits): (&&str, &str)| format!("\"{name}\":{}", digits.parse::<u32>().unwrap_or_default());
+        let members: Vec<String> = names.iter().zip(whole.split(['-', ':']).chain([&*nanos])).map(member).collect();
+        Ok(format!("{{{}}}", members.join(",")))
     }
 
     /// Why this number is probably not meant as a time of this type.
@@ -104,7 +123,7 @@ impl TimeType {
             && notation.date_format.is_empty()
             && text.bytes().all(|byte| byte.is_ascii_digit());
         let parsed = if is_count { None } else { self.parse(text, &notation.date_format) };
-        let Some(time) = parsed else { return self.read_count(text, notation) };
+        let Some(time) = parsed else { return self.read_count(text, notation, notes) };
         match (self.kind, time.has_zone) {
             (TimeKind::Instant, false) => notes.add("a time without a zone is read as UTC"),
             (TimeKind::Date | TimeKind::Local, true) => {
@@ -116,12 +135,21 @@ impl TimeType {
     }
 
     /// A number for a date or a time of day could be in any unit, and spreadsheets count days from 1900.
-    fn read_count(self, text: &str, notation: &Notation) -> Result<WrittenTime, String> {
+    fn read_count(self, text: &str, notation: &Notation, notes: &mut Notes) -> Result<WrittenTime, String> {
         let number = Number::parse(text, notation).and_then(|number| number.to_integer());
         let (example, format) = match (self.kind, number) {
             (TimeKind::Instant | TimeKind::Local, Ok(number)) => {
+                let time = WrittenTime { nanos: number.saturating_mul(self.unit), has_zone: true };
+                if text.len() == 12 && ("19".."21").contains(&text) {
+                    notes.add("12 digits are read as a count since 1970; for a date, add --date-format %Y%m%d%H%M");
+                }
                 return match self.doubt(number) {
-                    None => Ok(WrittenTime { nanos: number * self.unit, has_zone: true }),
+                    None => Ok(time),
+                    // 9999-12-31 often stands for no end. Today's time in the next finer unit is beyond that.
+                    Some(_) if (time.nanos / MILLISECOND).abs() >= PLAUSIBLE_MS.end && time.to_iso().is_some() => {
+                        notes.add("a number is a time before 1740 or after 2199; check its unit");
+                        Ok(time)
+                    }
                     Some(doubt) => Err(format!("{doubt}; write it as a date, or for seconds add --date-format %s")),
                 };
             }
@@ -144,6 +172,11 @@ impl TimeType {
                 self.unit_name()
             )),
         }
+    }
+
+    /// The digits of a second's fraction. `None` for a date.
+    pub(in crate::stdio) fn digits(self) -> Option<usize> {
+        (self.kind != TimeKind::Date).then(|| 9 - self.unit.ilog10() as usize)
     }
 
     fn unit_name(self) -> &'static str {

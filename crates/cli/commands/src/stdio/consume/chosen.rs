@@ -1,17 +1,19 @@
 //! The fields of `--fields` as JSON or CSV, and the warnings of what such a line does not show as it is.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use selection::{Cell, Column, Fields, content, csv};
 use terminal::exit::Failure;
 use vltava_client::ConsumerRecord;
 
+use super::unseen::Unseen;
+use crate::stdio::cells::{Table, Type};
 use crate::stdio::json;
 
 /// More members than this are data, such as the keys of a map, and no columns.
 const MAX_MEMBERS: usize = 2_000;
-/// The number of records whose fields are suggested for one that no record has.
-const SAMPLED_RECORDS: u64 = 20;
+/// Each kind of warning is printed for so many columns.
+const MAX_WARNED_COLUMNS: usize = 5;
 
 pub(super) struct Chosen {
     typed: Vec<Column>,
@@ -19,11 +21,13 @@ pub(super) struct Chosen {
     members: Vec<Vec<String>>,
     /// The typed columns with each spread replaced by its members.
     columns: Vec<Column>,
-    /// The typed columns that no record has had yet.
-    unseen: Vec<Column>,
-    known_paths: BTreeSet<String>,
-    records: u64,
+    unseen: Unseen,
+    /// For each time in the schema of the values, the digits of its fraction. pandas needs one width for a column.
+    time_digits: BTreeMap<String, usize>,
     has_header: bool,
+    /// Programs rely on the quotes around the JSON numbers of plain fields. With `*`, `as` or `integer`, only text has
+    /// quotes, so that `produce` can tell the two apart.
+    quotes_numbers: bool,
     /// A file may be opened by a spreadsheet. It gets a byte-order mark, and apostrophes before formulas.
     is_file: bool,
     /// The kinds of warning that were printed, each with its column.
@@ -39,14 +43,14 @@ impl Chosen {
         let mut chosen = Chosen {
             members: vec![Vec::new(); typed.len()],
             columns: Vec::new(),
-            unseen: typed
+            unseen: Unseen::new(
+                typed.iter().filter(|column| !column.is_spread() && column.source() != "timestamp").cloned().collect(),
+            ),
+            quotes_numbers: typed
                 .iter()
-                .filter(|column| !column.is_spread() && column.source() != "timestamp")
-                .cloned()
-                .collect(),
+                .all(|it| !it.is_spread() && it.name() == it.source() && !it.source().starts_with("integer(")),
             typed,
-            known_paths: BTreeSet::new(),
-            records: 0,
+            time_digits: BTreeMap::new(),
             has_header: false,
             is_file: terminal::output_is_file(),
             warned: BTreeSet::new(),
@@ -61,6 +65,21 @@ impl Chosen {
 
     pub(super) fn has_spread(&self) -> bool {
         self.typed.iter().any(Column::is_spread)
+    }
+
+    /// Gives `value.*` the fields of a schema in their order, also those that a Protobuf record leaves out.
+    pub(super) fn declare(&mut self, table: &Table) {
+        let Some(index) = self.typed.iter().position(|column| column.source() == "value.*") else { return };
+        for field in table.fields().iter().filter(|field| !field.name.starts_with('@')) {
+            let known = &mut self.members[index];
+            if !self.has_header && known.len() < MAX_MEMBERS && !known.contains(&field.name) {
+                known.push(field.name.clone());
+            }
+            if let [Type::Time(kind)] = &field.types[..] {
+                self.time_digits.extend(kind.digits().map(|digits| (format!("value.{}", field.name), digits)));
+            }
+        }
+        self.expand();
     }
 
     /// Adds a column for each member that is new.
@@ -131,18 +150,23 @@ impl Chosen {
         fields.json(&self.columns) + "\n"
     }
 
-    /// A row, after the header if that is still missing. Only text has quotes, and null is empty.
+    /// A row, after the header if that is still missing. Null is empty.
     pub(super) fn row(&mut self, record: &ConsumerRecord, fields: &Fields<'_>) -> Result<String, Failure> {
         self.learn(record, fields)?;
         self.observe(record, fields);
-        let mut row = self.header();
+        let row = self.header();
         let columns = std::mem::take(&mut self.columns);
         let cells: Vec<String> =
             columns.iter().map(|column| self.cell(record, column, fields.typed_cell(column))).collect();
         self.columns = columns;
+        if cells != [""] {
+            return Ok(row + &cells.join(",") + "\n");
+        }
         // Readers skip an empty line.
-        row += &if cells == [""] { "\"\"".to_owned() } else { cells.join(",") };
-        Ok(row + "\n")
+        self.warn("nulls", &self.columns[0].clone(), record, &|| {
+            "has null, which a single column shows as empty text; add a field such as offset".to_owned()
+        });
+        Ok(row + "\"\"\n")
     }
 
     fn cell(&mut self, record: &ConsumerRecord, column: &Column, cell: Cell<'_>) -> String {
@@ -150,22 +174,31 @@ impl Chosen {
         let (written, text, is_changed) = match cell {
             Cell::Missing | Cell::Null => return String::new(),
             Cell::Binary(bytes) => return csv::quoted(&content::as_base64(bytes).to_string()),
+            Cell::Text(text)
+                if let Some(time) = self.time_digits.get(column.source()).and_then(|it| padded(&text, *it)) =>
+            {
+                return csv::quoted(&time);
+            }
             // `produce` would decode it.
             Cell::Text(text) if is_whole && json::base64_bytes(&text).is_some() => {
                 return csv::quoted(&content::as_base64(text.as_bytes()).to_string());
             }
+            Cell::Literal(text) if self.quotes_numbers && (column.reads(0) || column.reads(1)) => {
+                (csv::quoted(&text), text.clone(), csv::loses_digits(&text))
+            }
             Cell::Literal(text) => (text.to_string(), text.clone(), csv::loses_digits(&text)),
             Cell::Text(text) => match csv::guarded(&text) {
                 (cell, true) if self.is_file => {
-                    self.warn("formula", column, record, &|| {
-                        "has text that a spreadsheet would run as a formula, so it gets an apostrophe in front. \
-                         `produce --csv` removes that, and a pipe gets the exact text"
+                    self.warn("formulas", column, record, &|| {
+                        "has text that a spreadsheet would run as a formula, so it gets an apostrophe at its start, or after a \
+                         semicolon, tab or line break. `produce --csv` removes these from the unchanged file, and a \
+                         pipe gets the exact text"
                             .to_owned()
                     });
                     return cell;
                 }
                 (_, true) => {
-                    self.warn("formula", column, record, &|| {
+                    self.warn("formulas", column, record, &|| {
                         "has text that a spreadsheet would run as a formula. Only in a file does it get an apostrophe \
                          in front"
                             .to_owned()
@@ -176,7 +209,7 @@ impl Chosen {
             },
         };
         if is_changed && !terminal::is_displayed() {
-            self.warn("changed", column, record, &|| {
+            self.warn("values that a spreadsheet changes", column, record, &|| {
                 let text = config::text::excerpt(&*text);
                 format!("has values such as '{text}', which a spreadsheet changes unless it imports the column as text")
             });
@@ -186,22 +219,18 @@ impl Chosen {
 
     /// Notes which fields a record has, and warns of what its line leaves out or hides.
     fn observe(&mut self, record: &ConsumerRecord, fields: &Fields<'_>) {
-        self.records += 1;
-        self.unseen.retain(|column| fields.typed_cell(column) == Cell::Missing);
-        if !self.unseen.is_empty() && self.records <= SAMPLED_RECORDS {
-            self.known_paths.extend(fields.paths());
-        }
+        self.unseen.observe(fields);
 
         let typed = std::mem::take(&mut self.typed);
         for column in &typed {
             let source = column.source().trim_end_matches(".*");
             let is_bytes = ["key", "value"].contains(&source) || source.starts_with("header");
             if column.is_spread() && is_bytes && fields.member_names(column).is_none() {
-                self.warn("spread", column, record, &|| {
+                self.warn("values without members", column, record, &|| {
                     format!("shows nothing of a tombstone or of what is no JSON object; the field `{source}` shows it")
                 });
             } else if is_bytes && matches!(fields.typed_cell(column), Cell::Binary(bytes) if is_integer(bytes)) {
-                self.warn("integer", column, record, &|| {
+                self.warn("binary integers", column, record, &|| {
                     format!("may hold binary integers; the field 'integer({source})' prints them as numbers")
                 });
             }
@@ -210,21 +239,33 @@ impl Chosen {
     }
 
     fn warn(&mut self, kind: &'static str, column: &Column, record: &ConsumerRecord, message: &dyn Fn() -> String) {
-        if self.warned.insert((kind, column.name().to_owned())) {
+        if self.warned.insert((kind, column.name().to_owned()))
+            && self.warned.iter().filter(|it| it.0 == kind).count() <= MAX_WARNED_COLUMNS
+        {
             let place = format!("first at offset {} of {}", record.offset, record.partition);
             terminal::warn(&terminal::visible(&format!("{} {} ({place})", column.name(), message())));
         }
     }
 
-    /// Warns of the fields that no record had.
+    /// Warns of the fields that no record had, and names the columns whose warnings were left out.
     pub(super) fn finish(&self) {
-        for column in self.unseen.iter().filter(|_| self.records > 0) {
-            let name = column.source();
-            let nearest = config::nearest_of(self.known_paths.iter().map(String::as_str), name);
-            let guess = nearest.map(|path| format!("; did you mean {path}?")).unwrap_or_default();
-            terminal::warn(&terminal::visible(&format!("no printed record has {name}{guess}")));
+        self.unseen.warn("printed record");
+        for kind in self.warned.iter().map(|it| it.0).collect::<BTreeSet<_>>() {
+            let names: Vec<&str> = self.warned.iter().filter(|it| it.0 == kind).map(|it| it.1.as_str()).collect();
+            if names.len() > MAX_WARNED_COLUMNS {
+                terminal::warn(&terminal::visible(&format!("these columns all have {kind}: {}", names.join(", "))));
+            }
         }
     }
+}
+
+/// A time in ISO 8601 with so many digits in its fraction. `None` for other text.
+fn padded(text: &str, digits: usize) -> Option<String> {
+    let time = text.trim_end_matches('Z');
+    let (whole, fraction) = time.split_once('.').unwrap_or((time, ""));
+    let is_time =
+        whole.matches(':').count() == 2 && time.bytes().all(|it| it.is_ascii_digit() || b"-T:.".contains(&it));
+    (is_time && !time.starts_with('-')).then(|| format!("{whole}.{fraction:0<digits$}{}", &text[time.len()..]))
 }
 
 /// Whether the bytes look like those of Kafka's integer serializers. Text in another encoding does not start like this.

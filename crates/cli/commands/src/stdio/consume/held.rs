@@ -76,6 +76,13 @@ impl Held {
         if self.without_key > 0 {
             terminal::warn(&format!("--current leaves out {} without a key", counted(self.without_key, "record")));
         }
+        let is_tie = |all: &Vec<Last>| {
+            let latest = all.iter().map(|last| last.timestamp_ms).max();
+            all.iter().filter(|last| Some(last.timestamp_ms) == latest).count() > 1
+        };
+        if self.keys.values().any(is_tie) {
+            terminal::warn("a key's newest records in two partitions have the same time; the higher partition counts");
+        }
         let newest = |all: Vec<Last>| all.into_iter().max_by_key(|last| (last.timestamp_ms, last.partition))?.record;
         let mut records: Vec<ConsumerRecord> = self.keys.into_values().filter_map(newest).collect();
         match self.newest {

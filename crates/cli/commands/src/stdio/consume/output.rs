@@ -49,6 +49,7 @@ impl Printer {
     pub(super) async fn survey(&mut self, record: &ConsumerRecord) -> Result<(), Failure> {
         let Form::Csv(chosen) = &mut self.form else { return Ok(()) };
         let [key, value] = self.decoding.decode(record).await?;
+        value.new_table().iter().for_each(|table| chosen.declare(table));
         chosen.learn(record, &Fields::new(record, [key.or(record.key.as_deref()), value.or(record.value.as_deref())]))
     }
 
@@ -88,6 +89,7 @@ impl Printer {
                 output.extend_from_slice(terminal::json(chosen.json(record, &Fields::new(record, parts))).as_bytes());
             }
             Form::Csv(chosen) => {
+                value.new_table().iter().for_each(|table| chosen.declare(table));
                 output.extend_from_slice(terminal::data(&chosen.row(record, &Fields::new(record, parts))?).as_bytes());
             }
             Form::Long => long(record, parts, output),

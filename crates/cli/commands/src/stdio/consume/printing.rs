@@ -28,8 +28,10 @@ impl Consume {
         printer: &mut Printer,
     ) -> Result<Outcome, Failure> {
         let commits = self.group_to_join(&config).is_some();
-        if config.isolation_level == IsolationLevel::ReadCommitted && self.is_lookup() && !self.follow {
-            await_open_transactions(consumer.admin(), self.partitions(consumer.admin()).await?).await;
+        if config.isolation_level == IsolationLevel::ReadCommitted && self.is_lookup() {
+            let wait = await_open_transactions(consumer.admin().clone(), self.partitions(consumer.admin()).await?);
+            // A follower would miss the records that arrive during the wait.
+            if self.follow { drop(tokio::spawn(wait)) } else { wait.await }
         }
         let (consumer, mut ends) = self.begin(consumer, config.clone(), selector).await?;
 
@@ -115,7 +117,7 @@ async fn print_held(
         if output.len() >= WRITE_BYTES || number == records.len() {
             let is_read = tokio::select! {
                 biased;
-                () = stop.asked() => false,
+                () = stop.asked() => return Ok(Outcome { is_interrupted: true, ..outcome }),
                 is_read = reading::write(std::mem::take(&mut output)) => is_read?,
             };
             if !is_read {
@@ -132,15 +134,10 @@ fn complete(outcome: Outcome) -> Result<Outcome, Failure> {
 }
 
 /// An open transaction hides all later records of its partition. This waits a moment for it, and then warns.
-async fn await_open_transactions(admin: &Admin, partitions: Vec<TopicPartition>) {
-    let ends = async |isolation| -> BTreeMap<TopicPartition, i64> {
-        let specs = partitions.iter().map(|partition| (partition.clone(), OffsetSpec::Latest));
-        let listed = admin.list_offsets(specs, isolation).await;
-        listed.into_iter().filter_map(|(partition, listed)| Some((partition, listed.ok()?.offset?))).collect()
-    };
-    let written = ends(IsolationLevel::ReadUncommitted).await;
+async fn await_open_transactions(admin: Admin, partitions: Vec<TopicPartition>) {
+    let written = end_offsets(&admin, partitions, IsolationLevel::ReadUncommitted).await;
     for attempt in 1.. {
-        let stable = ends(IsolationLevel::ReadCommitted).await;
+        let stable = end_offsets(&admin, written.keys().cloned().collect(), IsolationLevel::ReadCommitted).await;
         let hidden = stable.iter().find(|(partition, end)| written.get(partition).is_some_and(|it| it > end));
         let Some((partition, offset)) = hidden else { return };
         if attempt == MAX_STABLE_POLLS {
@@ -151,4 +148,15 @@ async fn await_open_transactions(admin: &Admin, partitions: Vec<TopicPartition>)
         }
         tokio::time::sleep(STABLE_POLL).await;
     }
+}
+
+/// A partition that does not respond is left out, because the reading reports it.
+async fn end_offsets(
+    admin: &Admin,
+    partitions: Vec<TopicPartition>,
+    isolation: IsolationLevel,
+) -> BTreeMap<TopicPartition, i64> {
+    let specs: Vec<_> = partitions.into_iter().map(|partition| (partition, OffsetSpec::Latest)).collect();
+    let listed = admin.list_offsets(specs, isolation).await;
+    listed.into_iter().filter_map(|(partition, listed)| Some((partition, listed.ok()?.offset?))).collect()
 }

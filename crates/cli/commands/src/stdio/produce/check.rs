@@ -1,16 +1,22 @@
-//! Reads files without sending them, so that a mistake in one row leaves the topic as it was. It keeps one record at a time.
+//! Reads files without sending them, so that a mistake in one row leaves the topic as it was.
+//! It keeps only a few records at a time.
 
 use std::path::Path;
 
+use futures_util::FutureExt;
 use terminal::exit::Failure;
 use terminal::output::counted;
+use terminal::stop::Stop;
 
 use super::PROGRESS;
 use super::limits::Limits;
 use super::records::Records;
 use crate::stdio::lines::{Reader, Source, Unread};
+use crate::stdio::positions::Positions;
 
 const MAX_SHOWN_ERRORS: usize = 5;
+/// The check looks for a signal after so many records.
+const SIGNAL_INTERVAL: u64 = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct Checked {
@@ -21,43 +27,56 @@ pub(super) struct Checked {
     has_unread_rest: bool,
 }
 
-/// Checks the files that can be read twice, or in a dry run all input.
+/// Checks the files that can be read twice. Without `stop` it is a dry run, which checks all input. That may block, so
+/// a signal keeps its default action.
 pub(super) fn run(
     source: &Source,
     reader: &Reader,
     records: &mut Records<'_>,
     limits: &Limits,
-    is_dry_run: bool,
+    mut stop: Option<&mut Stop>,
 ) -> Checked {
+    let is_dry_run = stop.is_none();
     let mut checked = Checked::default();
+    let mut is_whole = true;
+    let mut is_interrupted = false;
     for index in 0..source.len() {
         if !is_dry_run && source.path(index).is_none_or(is_stream) {
             // The positions of the records behind a pipe are not known, so none counts as skipped.
-            records.forget_position();
+            records.skip(Positions::default());
+            is_whole = false;
             continue;
         }
-        let read = reader.read(source, index, &mut |line| {
+        let read = reader.read_ahead(source, index, &mut |line| {
+            line.iter().for_each(|line| records.warn_of_broken_json(line));
             let error = match line.map(|line| records.next(line)) {
                 Ok(Ok(None)) => return true,
-                Ok(Ok(Some((record, place)))) => {
-                    limits.check(&record, is_dry_run).err().map(|why| records.error(place, &why))
-                }
+                Ok(Ok(Some((record, place)))) => limits.check(&record).err().map(|why| records.error(place, &why)),
                 Ok(Err(error)) | Err(Unread::TooLong(error) | Unread::Failed(error)) => Some(error),
             };
             checked.count(error);
-            true
+            is_interrupted = checked.records.is_multiple_of(SIGNAL_INTERVAL)
+                && stop.as_mut().is_some_and(|stop| stop.asked().now_or_never().is_some());
+            !is_interrupted
         });
+        let read = if is_interrupted { Err("interrupted".to_owned()) } else { read };
         if let Err(errors) = read {
             checked.errors.extend(errors.lines().map(str::to_owned));
             checked.has_unread_rest = true;
         }
+        if is_interrupted {
+            break;
+        }
+    }
+    if is_whole && checked.errors.is_empty() {
+        checked.errors.extend(records.unseen_columns());
     }
     terminal::end_progress();
     checked
 }
 
 /// A missing file is no stream, so that the check reports it.
-fn is_stream(path: &Path) -> bool {
+pub(super) fn is_stream(path: &Path) -> bool {
     path.metadata().is_ok_and(|it| !it.is_file() && !it.is_dir())
         || path.starts_with("/dev/fd")
         || path.starts_with("/dev/stdin")

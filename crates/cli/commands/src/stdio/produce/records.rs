@@ -1,5 +1,7 @@
 //! Turns what was read into the record to send. The check and the sending both use it, so they cannot disagree.
 
+use serde_json::value::RawValue;
+
 use super::Produce;
 use crate::stdio::cells::Notes;
 use crate::stdio::columns::Mapping;
@@ -20,6 +22,8 @@ pub(crate) enum Origin {
     Row,
     /// `consume` has decoded it, so it is a copy of what was stored.
     Copy,
+    /// An export of the console has marked its record as aborted, so it is not sent.
+    Aborted,
 }
 
 pub(super) struct Records<'a> {
@@ -29,6 +33,8 @@ pub(super) struct Records<'a> {
     mapping: Mapping,
     notes: Notes,
     skipped: Positions,
+    /// The members to leave out that no JSON value has had. `None` before the first one.
+    unseen: Option<Vec<String>>,
     /// The number of records that were read, with the skipped and the invalid ones.
     pub(super) position: u64,
 }
@@ -51,12 +57,19 @@ impl<'a> Records<'a> {
             mapping: flags.mapping(encoding),
             notes: Notes::default(),
             skipped,
+            unseen: None,
             position: 0,
         }
     }
 
-    pub(super) fn forget_position(&mut self) {
-        self.skipped = Positions::default();
+    pub(super) fn skip(&mut self, positions: Positions) {
+        self.skipped = positions;
+    }
+
+    /// A message for each member that `--skip-column` names and no JSON value had. A misspelt one would be sent.
+    pub(super) fn unseen_columns(&self) -> Vec<String> {
+        let message = |name| format!("no value has the member '{name}', which --skip-column names");
+        self.unseen.iter().flatten().map(message).collect()
     }
 
     /// `None` for a line that is no record, or whose record is skipped.
@@ -76,13 +89,20 @@ impl<'a> Records<'a> {
         }
 
         let (mut record, origin) = self.parse(line)?;
+        if origin == Origin::Aborted {
+            warn_once(&self.flags.name_of(place.0), place.1, "records that are marked as aborted are skipped");
+            return Ok(None);
+        }
         let flags = self.flags;
         if !flags.csv && flags.columns.names_columns() && record.value.is_some() {
-            self.mapping.apply_to_object(&mut record, &mut self.notes).map_err(|why| self.error(place, &why))?;
+            let unseen = self.unseen.get_or_insert_with(|| flags.columns.skip_column.clone());
+            self.mapping
+                .apply_to_object(&mut record, unseen, &mut self.notes)
+                .map_err(|why| self.error(place, &why))?;
             self.notes.take_new().iter().for_each(|note| warn_once(&flags.name_of(place.0), place.1, note));
         }
         let warn = |message: &str| terminal::warn(&self.error(place, message));
-        let encoded = self.encoding.apply(self.completed(record), origin, &warn);
+        let encoded = self.encoding.apply(self.completed(record), origin, &self.mapping.flags.notation, &warn);
         encoded.map(|record| Some((record, place))).map_err(|why| self.error(place, &why))
     }
 
@@ -104,9 +124,7 @@ impl<'a> Records<'a> {
             return Ok((Outgoing { value: Some(line.bytes), ..Outgoing::default() }, Origin::Json));
         }
         if self.flags.json_lines {
-            let (record, is_decoded) =
-                json::to_record(&line.bytes, self.encoding).map_err(|why| self.error(place, &why))?;
-            return Ok((record, if is_decoded { Origin::Copy } else { Origin::Json }));
+            return json::to_record(&line.bytes, self.encoding).map_err(|why| self.error(place, &why));
         }
         let record = self.format.record(&line.bytes, line.number).map_err(|why| self.in_file(line.file, why))?;
         Ok((record, Origin::Json))
@@ -121,6 +139,29 @@ impl<'a> Records<'a> {
         record.partition = record.partition.filter(|_| !flags.ignore_partitions).or(flags.partition);
         record.timestamp_ms = record.timestamp_ms.or(flags.timestamp);
         record
+    }
+
+    /// Warns if a file's name promises JSON, and a line that nothing else parses is not one record of that.
+    pub(super) fn warn_of_broken_json(&self, line: &Line) {
+        let flags = self.flags;
+        let is_parsed =
+            flags.whole_files || flags.csv || flags.json_values || flags.json_lines || self.encoding.encodes("value");
+        let extension = flags.files.get(line.file).and_then(|file| file.extension()).unwrap_or_default();
+        if is_parsed
+            || self.format.key
+            || self.format.headers
+            || !["jsonl", "ndjson", "json"].iter().any(|it| extension == *it)
+        {
+            return;
+        }
+        let message = match serde_json::from_slice::<&RawValue>(&line.bytes) {
+            Err(_) => "the line is not valid JSON, and is sent as it is",
+            Ok(json) if extension == "json" && json.get().starts_with('[') => {
+                "the array is one record; --json-values sends each item"
+            }
+            Ok(_) => return,
+        };
+        warn_once(&flags.name_of(line.file), line.number, message);
     }
 
     /// Warns if the first line of an input shows that its lines are not records.

@@ -10,7 +10,7 @@ use terminal::exit::Failure;
 use terminal::pairs;
 use vltava_client::ConsumerRecord;
 
-use crate::stdio::cells::Table;
+use crate::stdio::cells::{Notation, Table};
 use crate::stdio::consume::Purpose;
 use crate::stdio::json::{Fields, to_bytes};
 use crate::stdio::line_format::Outgoing;
@@ -40,6 +40,8 @@ pub(super) struct SchemaFlags {
 }
 
 impl SchemaFlags {
+    pub(super) async fn warn_of_unused_subject(&self, _: &Settings, _topic: &str) {}
+
     pub(super) async fn encoding(&self, _: &Settings, _topic: &str) -> Result<Encoding, Failure> {
         match self.schema.is_empty() {
             true => Ok(Encoding::default()),
@@ -68,7 +70,13 @@ impl Encoding {
         to_bytes(value)
     }
 
-    pub(super) fn apply(&self, record: Outgoing, _: Origin, _: &dyn Fn(&str)) -> Result<Outgoing, String> {
+    pub(super) fn apply(
+        &self,
+        record: Outgoing,
+        _: Origin,
+        _: &Notation,
+        _: &dyn Fn(&str),
+    ) -> Result<Outgoing, String> {
         Ok(record)
     }
 }
@@ -93,6 +101,10 @@ impl Decoding {
 pub(super) struct Decoded;
 
 impl Decoded {
+    pub(super) fn new_table(&self) -> Option<Table> {
+        None
+    }
+
     pub(super) fn or<'a>(&self, raw: Option<&'a [u8]>) -> Option<&'a [u8]> {
         raw
     }

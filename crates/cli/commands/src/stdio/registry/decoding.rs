@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use formats::schema::Schema;
 use formats::wire::{KEY_HEADER, SchemaId, VALUE_HEADER, seems_framed};
 use formats::{Codec, Decoder, Error, Lookup, Payload};
 use serde_json::{Value, json};
@@ -11,6 +12,7 @@ use terminal::exit::Failure;
 use vltava_client::ConsumerRecord;
 
 use crate::schemas::connection::{self, LOCAL_URL};
+use crate::stdio::cells::Table;
 use crate::stdio::consume::Purpose;
 
 /// The names of the two parts of a record, in the order of every pair in this module.
@@ -29,6 +31,9 @@ pub(crate) struct Decoded {
     json: Vec<u8>,
     /// The codec of a decoded part, which knows its Protobuf message.
     codec: Option<Codec>,
+    /// True if the previous decoded part had another schema.
+    has_new_schema: bool,
+    last_id: Option<SchemaId>,
 }
 
 impl Decoded {
@@ -49,6 +54,12 @@ impl Decoded {
         }
         fields.as_object_mut().and_then(|fields| fields.remove(name));
         *embedded += &format!(r#","{name}":{},"{name}_schema_id":{id}"#, String::from_utf8_lossy(&self.json));
+    }
+
+    /// The fields of an Avro or Protobuf schema, if the previous part had another one. JSON Schema's have no order.
+    pub(crate) fn new_table(&self) -> Option<Table> {
+        let codec = self.codec.as_ref().filter(|_| self.has_new_schema)?;
+        (!matches!(codec.schema(), Schema::Json(_))).then(|| super::types::table(codec))
     }
 
     /// The JSON text, or else the record's own bytes.
@@ -98,6 +109,7 @@ impl Decoding {
         for (index, bytes) in [&record.key, &record.value].into_iter().enumerate() {
             let part = &mut self.parts[index];
             part.outcome = None;
+            part.has_new_schema = false;
             let (Some(bytes), true) = (bytes, self.wanted[index]) else { continue };
             if self.warns_of_binary && self.decoder.is_none() && seems_framed(bytes, None) {
                 self.warns_of_binary = false;
@@ -123,21 +135,17 @@ impl Decoding {
                     if let SchemaId::Id(id) = payload.id {
                         let key = (record.partition.topic.clone(), index, id);
                         let known = self.trusted.get(&key).copied();
-                        // Unlike a key, a value of eight bytes is more often a short record than a `long`. `@` marks
-                        // unknown fields.
-                        let is_short_value =
-                            index == 1 && bytes.len() == size_of::<i64>() && !part.json.contains(&b'@');
                         // A record that cannot be anything else shows that the topic uses the schema.
-                        let is_trusted = is_short_value
-                            || !payload.may_be_other_data(bytes, &part.json)
+                        let is_trusted = !payload.may_be_other_data(bytes, &part.json)
                             || match known {
                                 Some(known) => known,
                                 None => decoder.is_of_topic(payload.id, &key.0, index == 0).await,
                             };
                         if known.is_none() && !is_trusted {
                             terminal::warn(&terminal::visible(&format!(
-                                "{} and others like it are not decoded: they fit the schema with id {id} only by chance \
-                                 or in part, and the subject {}-{} does not have that schema",
+                                "{} and others like it are not decoded: they may fit the schema with id {id} only by \
+                                 chance or in part, and it was not found in a subject of the topic. If it is theirs, run \
+                                 `vltava schemas get --id {id} | vltava schemas register {}-{} -`",
                                 place(),
                                 key.0,
                                 PARTS[index]
@@ -154,6 +162,7 @@ impl Decoding {
                         self.checks_keys = false;
                         terminal::warn(&format!("a copy of {} would have other bytes; --raw keeps them", place()));
                     }
+                    part.has_new_schema = part.last_id.replace(payload.id) != Some(payload.id);
                     (part.outcome, part.codec) = (Some(Ok(payload.id)), Some(payload.codec));
                 }
                 Err(Error::UnknownSchema(_)) if !self.is_named => {

@@ -1,18 +1,20 @@
-//! JSON that its schema accepts, but that probably does not mean what will be read: a missing Protobuf field, or a
-//! number that is absurd as a date or a time.
+//! JSON that its schema accepts, but that probably does not mean what will be read: a missing field that gets a
+//! value, or a date or a time that is absurd. And JSON that it rejects only for a spelling that a cell may have.
 
 use config::text::excerpt;
 use serde_json::value::RawValue;
+use types::SharedSort;
 
-use crate::stdio::cells::{Absence, Field, Type};
+use crate::csv::Cell;
+use crate::stdio::cells::{Absence, Field, Notation, Notes, Type};
 
 /// Whether a value of this field can be doubtful at all.
 pub(super) fn are_possible(field: &Field) -> bool {
-    field.absence == Absence::Zero
+    matches!(field.absence, Absence::Zero | Absence::Default)
         || field.types.iter().any(|kind| match kind {
-            Type::Time(_) => true,
+            Type::Time(_) | Type::TimeText(_) => true,
             Type::Record(fields) => fields.iter().any(are_possible),
-            Type::Items(item) => are_possible(item),
+            Type::Array(item) | Type::Map(item) => are_possible(item),
             _ => false,
         })
 }
@@ -22,6 +24,16 @@ pub(super) fn report(whole: &Field, json: &[u8], warn: &mut dyn FnMut(&str, &dyn
     visit(whole, Some(json), &mut |field, value| match (value, &field.types[..]) {
         (None, _) if field.absence == Absence::Zero => {
             warn(&field.name, &|| format!("{} is missing, and will be read as 0, false or empty", field.name));
+        }
+        (None, _) if field.absence == Absence::Default => {
+            warn(&field.name, &|| format!("{} is missing, and gets its default", field.name));
+        }
+        (Some(value), [Type::TimeText(kind)]) => {
+            if let Some(text) = serde_json::from_slice::<String>(value).ok().filter(|text| !kind.is_rfc_3339(text)) {
+                warn(&field.name, &|| {
+                    format!("{} is '{}', which does not have its `format`", field.name, excerpt(&text))
+                });
+            }
         }
         (Some(value), [Type::Time(kind)]) => {
             let number = str::from_utf8(value).ok().and_then(|text| text.parse::<i64>().ok());
@@ -33,17 +45,46 @@ pub(super) fn report(whole: &Field, json: &[u8], warn: &mut dyn FnMut(&str, &dyn
     });
 }
 
-/// Why the encoder has rejected a time, for which it only names the expected form.
-pub(super) fn explain(whole: &Field, json: &[u8]) -> Option<String> {
+/// Rewrites the integers and the times of rejected JSON by the rules for cells, as `517.0` and a time without a zone.
+/// The second result is the error of the first time that has no meaning.
+pub(super) fn respell(whole: &Field, json: &str, notation: &Notation, notes: &mut Notes) -> (String, Option<String>) {
+    let notation =
+        Notation { decimal_point: true, null: None, date_format: notation.date_format.clone(), ..Notation::default() };
+    let mut changes = Vec::new();
     let mut cause = None;
-    visit(whole, Some(json), &mut |field, value| {
-        if let (None, [Type::Time(kind)], Some(value)) = (&cause, &field.types[..], value)
-            && let Ok(text) = serde_json::from_slice::<String>(value)
-        {
-            cause = kind.explain(&text).map(|why| format!("at {}: '{}' {why}", field.name, excerpt(&text)));
+    visit(whole, Some(json.as_bytes()), &mut |field, value| {
+        let Some(value) = value.and_then(|value| str::from_utf8(value).ok()) else { return };
+        let text = match &field.types[..] {
+            [Type::Time(_) | Type::TimeParts(_)] if value.starts_with('"') => {
+                serde_json::from_str(value).unwrap_or_default()
+            }
+            [Type::Integer(_) | Type::Time(_)] if value.parse::<f64>().is_ok() && value.contains(['.', 'e', 'E']) => {
+                value.to_owned()
+            }
+            [Type::Time(_)] if !notation.date_format.is_empty() && value != "null" => value.to_owned(),
+            _ => return,
+        };
+        let cell = Cell { text: text.into(), is_quoted: true };
+        match field.json(&cell, &notation, notes) {
+            // Each value is a part of `json`.
+            Ok(Some(new)) if new != "null" => {
+                changes.push((value.as_ptr().addr() - json.as_ptr().addr(), value.len(), new.into_owned()))
+            }
+            Err(why) => cause = cause.take().or(Some(format!("at {}: {why}", field.name))),
+            Ok(_) => {}
         }
     });
-    cause
+
+    changes.shared_sort_by_key(|change| change.0);
+    let mut respelt = String::new();
+    let mut copied = 0;
+    // Two fields can have one name, the first as its alias.
+    changes.dedup_by_key(|change| change.0);
+    for (start, length, new) in changes {
+        respelt.extend([&json[copied..start], &new]);
+        copied = start + length;
+    }
+    (respelt + &json[copied..], cause)
 }
 
 /// Passes each field to `see`, with its JSON or `None` if it is missing. It does not enter a union of several types.
@@ -51,7 +92,7 @@ fn visit(field: &Field, json: Option<&[u8]>, see: &mut dyn FnMut(&Field, Option<
     see(field, json);
     let Some(json) = json else { return };
     match &field.types[..] {
-        [Type::Record(fields)] => {
+        [Type::Record(fields)] | [Type::Record(fields), Type::Structure] => {
             // `@type` selects another Protobuf message.
             let members = selection::members(json).filter(|all| !all.iter().any(|(name, _)| **name == *b"@type"));
             let Some(members) = members else { return };
@@ -60,7 +101,9 @@ fn visit(field: &Field, json: Option<&[u8]>, see: &mut dyn FnMut(&Field, Option<
                 visit(inner, given.map(|(_, value)| *value), see);
             }
         }
-        [Type::Items(item)] if are_possible(item) => {
+        [Type::Array(item) | Type::Map(item)]
+            if are_possible(item) || matches!(item.types[..], [Type::Integer(_) | Type::Record(_)]) =>
+        {
             let items: Vec<&RawValue> = serde_json::from_slice(json).unwrap_or_default();
             items.iter().for_each(|it| visit(item, Some(it.get().as_bytes()), see));
             let entries = selection::members(json).unwrap_or_default();

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Once;
+use std::time::Duration;
 
 use clap::Args;
 use config::text::excerpt;
@@ -21,10 +22,14 @@ use super::decoding::{ID_HEADERS, PARTS};
 use super::{doubts, types};
 use crate::schemas::imports::Imports;
 use crate::schemas::{connection, file};
-use crate::stdio::cells::{Field, Table, Type};
+use crate::stdio::cells::{Absence, Field, Notation, Notes, Table, Type};
 use crate::stdio::json::{Fields, text_of, to_bytes};
 use crate::stdio::line_format::Outgoing;
 use crate::stdio::produce::Origin;
+
+const INCOMPATIBLE: u16 = 409;
+/// A lookup that only decides about a warning may delay the records this long.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The flags that select schemas.
 #[derive(Debug, Args)]
@@ -65,8 +70,8 @@ struct Part {
     file: Option<SchemaFile>,
     /// The fields in which a value of JSON, and a row of CSV, can be doubtful.
     doubtful: [Option<Field>; 2],
-    /// The changes, and the doubtful fields, that were warned of.
-    warned: RefCell<(Losses, BTreeSet<String>)>,
+    /// The changes, the doubtful fields and the assumptions that were warned of.
+    warned: RefCell<(Losses, BTreeSet<String>, Notes)>,
 }
 
 struct SchemaFile {
@@ -106,6 +111,22 @@ impl SchemaFlags {
         Ok(Encoding(parts))
     }
 
+    /// Warns if the topic's values have a schema that the flags do not name.
+    pub(crate) async fn warn_of_unused_subject(&self, settings: &Settings, topic: &str) {
+        if self.schema.is_some() || self.subject.is_some() {
+            return;
+        }
+        let Some(client) = connection::named(settings).ok().flatten().or_else(|| connection::unnamed(settings)) else {
+            return;
+        };
+        let subject = format!("{topic}-value");
+        if let Ok(Ok(_)) = tokio::time::timeout(LOOKUP_TIMEOUT, client.versions(&subject, false)).await {
+            terminal::warn(&format!(
+                "the values are sent as plain JSON, although the topic has a schema; --subject {subject} encodes them"
+            ));
+        }
+    }
+
     fn load(&self, path: &Path, message: Option<&str>, client: Client, encoder: Encoder) -> Result<Part, Failure> {
         let definition = file::read(path, self.schema_type)?;
         let imports = Imports::of(path, &definition)?;
@@ -121,7 +142,12 @@ impl SchemaFile {
         let about = |failure: Failure| failure.about(self.path.display());
         self.definition.references = self.imports.register(&self.client, Some(&subject)).await.map_err(about)?;
         let schema = self.client.resolve(self.definition, Some(&subject)).await.map_err(|error| about(error.into()))?;
-        Ok(self.encoder.fetch(topic, Some(&schema)).await?)
+        self.encoder.fetch(topic, Some(&schema)).await.map_err(|error| match error {
+            Error::Registry { status: INCOMPATIBLE, .. } => {
+                Failure::new(format!("{error}\n{}", other_subject(&subject)))
+            }
+            error => error.into(),
+        })
     }
 
     async fn check(&self, topic: &str) -> Result<(), Failure> {
@@ -130,11 +156,17 @@ impl SchemaFile {
             terminal::warn(&format!("the schema has imports, so a dry run does not compare it with {subject}"));
             return Ok(());
         }
+        if self.client.lookup(&subject, &self.definition, false).await.is_ok() {
+            return Ok(());
+        }
         match self.client.check(&subject, None, &self.definition, false).await {
             Ok(result) if !result.is_compatible => {
                 let reasons = result.messages.join("; ");
-                Err(Failure::new(format!("the schema is not compatible with {subject}: {reasons}"))
-                    .about(self.path.display()))
+                Err(Failure::new(format!(
+                    "the schema is not compatible with {subject}: {reasons}\n{}",
+                    other_subject(&subject)
+                ))
+                .about(self.path.display()))
             }
             Ok(_) | Err(Error::Registry { code: 40401 | 40402, .. }) => Ok(()),
             Err(error) => Err(error.into()),
@@ -142,23 +174,46 @@ impl SchemaFile {
     }
 }
 
+/// A subject outlives its topic, so it also rejects a corrected schema after the topic was deleted.
+fn other_subject(subject: &str) -> String {
+    format!(
+        "If no records need its schemas any more, run `vltava schemas delete {subject}`. Otherwise use another topic or \
+         subject."
+    )
+}
+
 impl Part {
     fn new(writer: Writer, file: Option<SchemaFile>) -> Part {
         let table = types::table(writer.codec());
-        let is_nested = |field: &&Field| matches!(field.types[..], [Type::Record(_) | Type::Items(_)]);
-        let nested = Type::Record(table.fields().iter().filter(is_nested).cloned().collect());
+        let is_nested = |field: &&Field| matches!(field.types[..], [Type::Record(_) | Type::Array(_) | Type::Map(_)]);
+        // The check of the header has reported the fields that have no column.
+        let present = |field: &Field| Field { absence: Absence::Nothing, ..field.clone() };
+        let nested = Type::Record(table.fields().iter().filter(is_nested).map(present).collect());
         let of_row = Field { types: vec![nested], ..Field::untyped() };
         let doubtful = [table.whole.clone(), of_row].map(|field| Some(field).filter(doubts::are_possible));
         Part { writer, table, file, doubtful, warned: RefCell::default() }
     }
 
-    fn encode(&self, json: &[u8], origin: Origin, warn: &dyn Fn(&str)) -> Result<Vec<u8>, String> {
+    fn encode(&self, json: &[u8], origin: Origin, notation: &Notation, warn: &dyn Fn(&str)) -> Result<Vec<u8>, String> {
         let text = str::from_utf8(json).map_err(|_| "it is not UTF-8")?;
         let mut encoded = Vec::with_capacity(json.len());
-        let (result, losses) = Losses::of(|| self.writer.encode_json(text, &mut encoded));
-        result.map_err(|error| doubts::explain(&self.table.whole, json).unwrap_or_else(|| error.to_string()))?;
+        // With a format, a number of JSON input may be valid and still mean another time.
+        if origin == Origin::Json && !notation.date_format.is_empty() {
+            let respelt = doubts::respell(&self.table.whole, text, notation, &mut self.warned.borrow_mut().2).0;
+            self.warned.borrow_mut().2.take_new().iter().for_each(|note| warn(note));
+            return self.encode(respelt.as_bytes(), origin, &Notation::default(), warn);
+        }
+        let (result, mut losses) = Losses::of(|| self.writer.encode_json(text, &mut encoded));
+        let (known_losses, known_doubts, notes) = &mut *self.warned.borrow_mut();
+        if result.is_err() {
+            let (respelt, cause) = doubts::respell(&self.table.whole, text, notation, notes);
+            encoded.clear();
+            let second = Losses::of(|| self.writer.encode_json(&respelt, &mut encoded));
+            second.0.map_err(|error| cause.unwrap_or_else(|| error.to_string()))?;
+            losses = second.1;
+            notes.take_new().iter().for_each(|note| warn(note));
+        }
 
-        let (known_losses, known_doubts) = &mut *self.warned.borrow_mut();
         known_losses.merge(losses).for_each(|loss| warn(&loss.to_string()));
         if let Some(field) =
             self.doubtful[usize::from(origin == Origin::Row)].as_ref().filter(|_| origin != Origin::Copy)
@@ -239,11 +294,17 @@ impl Encoding {
     }
 
     /// Replaces JSON text with its encoding. A null stays a null.
-    pub(crate) fn apply(&self, mut record: Outgoing, origin: Origin, warn: &dyn Fn(&str)) -> Result<Outgoing, String> {
+    pub(crate) fn apply(
+        &self,
+        mut record: Outgoing,
+        origin: Origin,
+        notation: &Notation,
+        warn: &dyn Fn(&str),
+    ) -> Result<Outgoing, String> {
         for (index, bytes) in [&mut record.key, &mut record.value].into_iter().enumerate() {
             let (Some(part), Some(bytes)) = (&self.0[index], bytes) else { continue };
             let name = PARTS[index];
-            let encoded = part.encode(bytes, origin, &|message| warn(&format!("in the {name}, {message}")));
+            let encoded = part.encode(bytes, origin, notation, &|message| warn(&format!("in the {name}, {message}")));
             *bytes = encoded.map_err(|why| format!("{name}: {why}"))?;
             // Consumers would prefer the header of a copied record to the new prefix.
             record.headers.retain(|(name, _)| name != ID_HEADERS[index]);

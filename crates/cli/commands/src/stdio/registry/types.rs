@@ -6,6 +6,7 @@ use formats::json::{JsonSchema, Types};
 use formats::protobuf::has_presence;
 use formats::protobuf::prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use formats::schema::Schema;
+use serde_json::Value;
 
 use crate::stdio::cells::times::{MILLISECOND, TimeKind, TimeType};
 use crate::stdio::cells::{Absence, Field, Null, Table, Type};
@@ -18,7 +19,7 @@ pub(super) fn table(codec: &Codec) -> Table {
     let mut builder = Builder { fields_left: MAX_NESTED_FIELDS };
     match (codec.schema(), codec.message()) {
         (Schema::Avro(schema), _) => Table { whole: builder.avro(&schema, "", schema.root(), 0), other: None },
-        (Schema::Json(schema), _) => json_table(&schema),
+        (Schema::Json(schema), _) => json_table(&schema, &codec.schema().stored_text(false)),
         (_, message) => {
             let mut types: Vec<Type> = message.map(|it| builder.message(it, 0)).into_iter().collect();
             if let Some(Type::Record(fields)) = types.first_mut() {
@@ -71,7 +72,8 @@ impl Builder {
             (Some(Logical::Time(unit)), _) => time(TimeKind::Clock, unit),
             (Some(Logical::Timestamp(unit)), _) => time(TimeKind::Instant, unit),
             (Some(Logical::LocalTimestamp(unit)), _) => time(TimeKind::Local, unit),
-            (Some(Logical::Uuid), _) | (_, avro::Kind::String) => Type::Text,
+            (Some(Logical::Uuid), _) => Type::Uuid,
+            (_, avro::Kind::String) => Type::Text,
             (_, avro::Kind::Bytes | avro::Kind::Fixed(_)) => Type::Bytes { is_base64: false },
             (_, avro::Kind::Boolean) => Type::Boolean,
             (_, avro::Kind::Int) => integer(i32::MIN, i32::MAX),
@@ -79,7 +81,8 @@ impl Builder {
             (_, avro::Kind::Float | avro::Kind::Double) => Type::Float,
             (_, avro::Kind::Enum(symbols)) => Type::Symbol(symbols.symbols.clone()),
             (_, avro::Kind::Array(item) | avro::Kind::Map(item)) if self.enters(depth, 1) => {
-                Type::Items(Box::new(self.avro(schema, "an item", *item, depth + 1)))
+                let item = Box::new(self.avro(schema, "an item", *item, depth + 1));
+                if matches!(node.kind, avro::Kind::Map(_)) { Type::Map(item) } else { Type::Array(item) }
             }
             (_, avro::Kind::Record(record)) if self.enters(depth, record.fields.len()) => {
                 let field = |declared: &avro::Field| {
@@ -101,6 +104,10 @@ impl Builder {
                 let inner = message.get_field(1).and_then(|field| self.protobuf_types(&field.kind(), depth).pop());
                 inner.unwrap_or(Type::Structure)
             }
+            None if message.full_name() == "google.type.Date" => Type::TimeParts(TimeType::DATE),
+            None if message.full_name() == "google.type.TimeOfDay" => {
+                Type::TimeParts(TimeType::new(TimeKind::Clock, 1))
+            }
             None if self.enters(depth, message.fields().len()) => {
                 Type::Record(message.fields().map(|field| self.protobuf(&field, depth + 1)).collect())
             }
@@ -116,7 +123,7 @@ impl Builder {
         }
         field.types = self.protobuf_types(&declared.kind(), depth);
         if declared.is_list() {
-            field.types = vec![Type::Items(Box::new(field.clone()))];
+            field.types = vec![Type::Array(Box::new(field.clone()))];
         } else if declared.is_required() || !has_presence(declared) {
             field.null = Null::Invalid("declare it optional");
             field.absence = if declared.is_required() { Absence::Invalid } else { Absence::Zero };
@@ -150,15 +157,38 @@ fn integer<T: Into<i128>>(min: T, max: T) -> Type {
     Type::Integer(min.into()..=max.into())
 }
 
-fn json_table(schema: &JsonSchema) -> Table {
+fn json_table(schema: &JsonSchema, text: &str) -> Table {
+    let root: Value = serde_json::from_str(text).unwrap_or_default();
     let mut whole = json_field("", schema.types(), true);
     let names = schema.property_names();
     if !names.is_empty() {
-        let property = |name: &str| json_field(name, schema.property_types(Some(name)), schema.requires(name));
+        let property = |name: &str| {
+            let mut field = json_field(name, schema.property_types(Some(name)), schema.requires(name));
+            if let ([only @ Type::Text], Some(kind)) =
+                (&mut field.types[..], time_type(&root, &root["properties"][name], 0))
+            {
+                *only = Type::TimeText(kind);
+            }
+            field
+        };
         whole.types.insert(0, Type::Record(names.into_iter().map(property).collect()));
     }
     let other = schema.property_types(None);
     Table { whole, other: (other != Types::NONE).then(|| json_field("", other, false)) }
+}
+
+/// The `format` of a subschema, through local references and alternatives with null.
+fn time_type(root: &Value, schema: &Value, depth: usize) -> Option<TimeType> {
+    match schema["format"].as_str() {
+        Some("date") => return Some(TimeType::DATE),
+        Some("date-time") => return Some(TimeType::new(TimeKind::Instant, 1)),
+        _ => {}
+    }
+    let target = schema["$ref"].as_str().and_then(|it| root.pointer(it.strip_prefix('#')?));
+    let alternatives = ["anyOf", "oneOf"].into_iter().filter_map(|name| schema[name].as_array()).flatten();
+    let mut inner = target.into_iter().chain(alternatives.filter(|it| it["type"] != "null"));
+    let only = inner.next().filter(|_| inner.next().is_none() && depth < MAX_DEPTH)?;
+    time_type(root, only, depth + 1)
 }
 
 fn json_field(name: &str, allowed: Types, is_required: bool) -> Field {

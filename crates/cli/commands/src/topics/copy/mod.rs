@@ -8,7 +8,7 @@
 //! | How is the target created, and how does it keep the records' times? | `target.rs` |
 //! | What is stored, and where does a run continue? | `progress.rs` |
 //! | How are records read and written? | `reader.rs`, `transfer.rs` |
-//! | When is it too late to continue? | `tombstones.rs` |
+//! | Has the copy missed a tombstone? | `tombstones.rs` |
 //! | How does the target get its schemas? | `subjects.rs` |
 
 mod progress;
@@ -22,6 +22,7 @@ mod transfer;
 use std::process::ExitCode;
 
 use clap::Args;
+use runtime::Clock;
 use terminal::connect::{Connect, block_on_workers};
 use terminal::exit::Failure;
 use terminal::output::{Report, counted};
@@ -30,6 +31,7 @@ use terminal::stop::Stop;
 use vltava_client::{Acks, ProducerConfig};
 
 use self::progress::Progress;
+pub(crate) use self::reader::Reader as TopicReader;
 use self::subjects::{Registry, Subjects};
 use self::target::Target;
 use self::transfer::{Copied, Transfer};
@@ -39,8 +41,19 @@ use super::layout::Layout;
 const MAX_REQUEST_BYTES: usize = 64 << 20;
 const BATCH_BYTES: usize = 64 << 10;
 
-const OTHER_CLUSTER: &str = "for another cluster, use `vltava mirrors create`, or `vltava consume SOURCE --committed \
-                             --json --raw | vltava produce TARGET --json-lines --profile OTHER`";
+/// The commands that copy what `topics copy` cannot. With a file between them, the second can continue after a failure.
+pub fn copy_through_file(source: &str, target: &str) -> String {
+    format!(
+        "`vltava consume {source} --committed --json --raw > records.jsonl` and `vltava produce {target} records.jsonl \
+         --json-lines --ignore-partitions`"
+    )
+}
+
+/// How to copy a topic to another cluster.
+pub fn copy_to_other_cluster() -> String {
+    let commands = copy_through_file("SOURCE", "TARGET");
+    format!("for another cluster, use `vltava mirrors create`, or run {commands}, each with its own --profile")
+}
 
 /// Copy a topic's configuration, records and schemas to a new topic.
 #[derive(Debug, Args)]
@@ -49,13 +62,14 @@ const OTHER_CLUSTER: &str = "for another cluster, use `vltava mirrors create`, o
 records that exist at its start, and waits for open transactions. After an interruption, run
 it again: it continues without duplicates. Nothing else may write to the target meanwhile.
 
-For another partition count, a filter or another cluster, create the target and use a pipe, as in
+For another partition count, a filter or another cluster, create the target and use a file, as in
 the last example; each side takes its own --profile. `vltava mirrors` also keeps the offsets.
 
 Examples:
   vltava topics copy orders orders-test
   vltava topics copy events events-v2 -X compression.type=zstd
-  vltava consume orders --committed --json --raw | vltava produce orders-12 --json-lines --ignore-partitions"
+  vltava consume orders --committed --json --raw > records.jsonl
+  vltava produce orders-12 records.jsonl --json-lines --ignore-partitions"
 )]
 pub(super) struct CopyTopic {
     /// The topic to read.
@@ -69,12 +83,16 @@ pub(super) struct CopyTopic {
 impl CopyTopic {
     pub(super) fn run(self, connect: &Connect) -> Result<ExitCode, Failure> {
         if self.source == self.target {
-            return Err(Failure::usage(format!("the source and the target are the same topic; {OTHER_CLUSTER}")));
+            return Err(Failure::usage(format!(
+                "the source and the target are the same topic; {}",
+                copy_to_other_cluster()
+            )));
         }
         if let Some(name) = [&self.source, &self.target].into_iter().find(|name| name.contains([':', '/', '@'])) {
             return Err(Failure::usage(format!(
-                "{} is not the name of a topic; {OTHER_CLUSTER}",
-                terminal::visible(name)
+                "{} is not the name of a topic; {}",
+                terminal::visible(name),
+                copy_to_other_cluster()
             )));
         }
         let report = block_on_workers(async {
@@ -101,22 +119,18 @@ impl CopyTopic {
 
         let source = Layout::of(&admin, &self.source).await?;
         let target = Target::open(&admin, &self.target, &self.source, &source).await?;
-        let mut progress = Progress::new(&admin, &self.target, source.id, target.id);
+        let progress = Progress::new(&admin, &self.target, source.id, target.id);
         let resumed = progress.load(source.partitions).await?;
-        tombstones::check_resumption(&admin, [&self.source, &self.target], &source, &resumed, progress.started_ms)
-            .await?;
         target.accept_any_time(&admin).await?;
 
         let is_resumed = resumed.iter().any(|partition| partition.next_offset > 0);
+        let client = config.client.clone();
+        let started_ms = Clock::system().now_ms();
         let transfer =
             Transfer { source: &self.source, target: &target, progress: &progress, config: in_order(config) };
-        let Copied { count: copied, has_schemas } = transfer.run(resumed).await?;
-        if copied > 0 && tombstones::may_have_expired(&source, progress.started_ms) {
-            terminal::warn(&format!(
-                "the copy took longer than the `delete.retention.ms` of {}, so {} may have a key that was deleted \
-                 meanwhile; to be sure, raise that key, delete the target and copy again",
-                self.source, self.target
-            ));
+        let Copied { count: copied, has_schemas, has_skipped } = transfer.run(resumed).await?;
+        if tombstones::may_be_missed(&source, started_ms, is_resumed || has_skipped) {
+            tombstones::compare(&client, [&self.source, &self.target], &source).await?;
         }
 
         let subjects = subjects.copy(&self.source, &self.target, has_schemas).await;

@@ -2,13 +2,12 @@
 //!
 //! Before a round writes to a partition, it commits the target offset of its first record. The commit's metadata lists
 //! the source offsets of the round's records. So the target's end offset names the last record that has arrived, even if
-//! either topic is compacted in between. It ends with `@` and the time at which the copy started. The group is deleted when the copy is complete.
+//! either topic is compacted in between. The group is deleted when the copy is complete.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use runtime::Clock;
 use terminal::exit::Failure;
 use types::{ErrorCode, Offset, TopicPartition, Uuid};
 use vltava_client::{Admin, CommittedOffset, IsolationLevel, OffsetSpec};
@@ -52,7 +51,8 @@ impl Round {
             let first: Offset = first.parse().ok()?;
             Some(first..first.checked_add(count.parse::<u16>().ok()?.into())?)
         };
-        text.split(' ').map(range).collect::<Option<_>>().map(Round)
+        // Some builds have appended `@` and a time.
+        text.split('@').next()?.split(' ').map(range).collect::<Option<_>>().map(Round)
     }
 }
 
@@ -84,27 +84,23 @@ pub(super) struct Progress<'a> {
     group: String,
     /// The start of each metadata. With the topics' ids, the progress of another copy is never taken for this one's.
     prefix: String,
-    /// When the first run started. `None` if earlier builds have stored the progress without it.
-    pub(super) started_ms: Option<i64>,
 }
 
 impl<'a> Progress<'a> {
     pub(super) fn new(admin: &'a Admin, target: &'a str, source_id: Uuid, target_id: Uuid) -> Progress<'a> {
         let group = format!("vltava-copy-{target}");
         let prefix = format!("{source_id} {target_id} ");
-        Progress { admin, target, group, prefix, started_ms: Some(Clock::system().now_ms()) }
+        Progress { admin, target, group, prefix }
     }
 
     /// Where each partition continues, by its number.
-    pub(super) async fn load(&mut self, partitions: i32) -> Result<Vec<Resumed>, Failure> {
+    pub(super) async fn load(&self, partitions: i32) -> Result<Vec<Resumed>, Failure> {
         let partitions: Vec<_> = (0..partitions).map(|number| TopicPartition::new(self.target, number)).collect();
         let mut rounds = BTreeMap::new();
-        let mut started_ms = self.started_ms;
         let listed = self.admin.list_group_offsets(&self.group, Some(&partitions)).await;
         for (partition, committed) in listed.map_err(|error| self.failure(error))? {
             let Some(committed) = committed.map_err(|error| self.failure(error))? else { continue };
-            if let Some((round, time)) = committed.metadata.strip_prefix(&self.prefix).and_then(decode) {
-                started_ms = started_ms.min(time);
+            if let Some(round) = committed.metadata.strip_prefix(&self.prefix).and_then(Round::decode) {
                 rounds.insert(partition, (committed.offset, round));
             }
         }
@@ -115,11 +111,6 @@ impl<'a> Progress<'a> {
         while is_resumed && earlier_ends != ends && fits(&rounds, &ends) {
             tokio::time::sleep(SETTLE_TIME).await;
             earlier_ends = std::mem::replace(&mut ends, self.end_offsets(&partitions).await?);
-        }
-
-        // A copy that has written nothing starts again.
-        if ends.values().any(|end| *end > 0) {
-            self.started_ms = started_ms;
         }
 
         let resumed = ends.into_iter().map(|(partition, end)| Resumed::of(rounds.remove(&partition), end));
@@ -146,8 +137,7 @@ impl<'a> Progress<'a> {
     /// Stores, for each partition, the target offset at which a round is about to be written.
     pub(super) async fn announce(&self, rounds: &[(i32, Offset, Round)]) -> Result<(), Failure> {
         let commit = |(partition, offset, round): &(i32, Offset, Round)| {
-            let start = self.started_ms.map(|ms| format!("@{ms}")).unwrap_or_default();
-            let metadata = format!("{}{}{start}", self.prefix, round.encode());
+            let metadata = format!("{}{}", self.prefix, round.encode());
             (
                 TopicPartition::new(self.target, *partition),
                 CommittedOffset { metadata, ..CommittedOffset::new(*offset) },
@@ -182,12 +172,6 @@ impl<'a> Progress<'a> {
     }
 }
 
-/// A round, and the start of its copy.
-fn decode(text: &str) -> Option<(Round, Option<i64>)> {
-    let (round, started_ms) = text.split_once('@').unwrap_or((text, ""));
-    Some((Round::decode(round)?, started_ms.parse().ok()))
-}
-
 /// False once another producer has written more than a round, so that the wait for it ends.
 fn fits(rounds: &BTreeMap<TopicPartition, (Offset, Round)>, ends: &BTreeMap<TopicPartition, Offset>) -> bool {
     ends.iter().all(|(partition, end)| Resumed::of(rounds.get(partition).cloned(), *end).is_some())
@@ -209,8 +193,8 @@ mod tests {
     fn the_end_offset_names_the_records_that_have_arrived() {
         let mut round = Round::default();
         assert!([10, 11, 15, 40].into_iter().all(|offset| round.add(offset)));
-        assert_eq!(decode(&round.encode()), Some((round.clone(), None)));
-        assert_eq!(decode("10+2 15+1 40+1@7"), Some((round.clone(), Some(7))));
+        assert_eq!(Round::decode(&round.encode()), Some(round.clone()));
+        assert_eq!(Round::decode("10+2 15+1 40+1@7"), Some(round.clone()));
         let arrived = |end| Resumed::of(Some((100, round.clone())), end).map(|it| (it.read_from, it.arrived));
         assert_eq!(arrived(100), Some((10, vec![])));
         assert_eq!(arrived(103), Some((10, vec![10, 11, 15])));
@@ -223,6 +207,6 @@ mod tests {
         let first = |index: i64| i64::MAX / 2 + index * 20_000;
         let mut round = Round((0..MAX_RANGES as i64).map(|index| first(index)..first(index) + 10_000).collect());
         assert!(!round.add(i64::MAX - 1));
-        assert!(round.encode().len() + 2 * Uuid::ZERO.to_string().len() + 2 + format!("@{}", i64::MAX).len() <= 4096);
+        assert!(round.encode().len() + 2 * Uuid::ZERO.to_string().len() + 2 <= 4096);
     }
 }

@@ -15,16 +15,18 @@ const POLL: Duration = Duration::from_millis(50);
 const MAX_POLL_RECORDS: usize = 10_000;
 const STALL_TIMEOUT: Duration = Duration::from_mins(2);
 
-pub(super) struct Reader {
+pub(crate) struct Reader {
     consumer: Consumer,
     /// The position and the end of each partition that has unread offsets.
     unread: BTreeMap<TopicPartition, (Offset, Offset)>,
     /// The time that polls have taken since a position last moved.
     stalled: Duration,
+    /// True if the log start offset has passed offsets that were to be read.
+    pub(super) has_skipped: bool,
 }
 
 impl Reader {
-    pub(super) async fn new(client: ClientConfig, starts: BTreeMap<TopicPartition, Offset>) -> Result<Reader, Failure> {
+    pub(crate) async fn new(client: ClientConfig, starts: BTreeMap<TopicPartition, Offset>) -> Result<Reader, Failure> {
         let mut consumer = Consumer::new(ConsumerConfig {
             isolation_level: IsolationLevel::ReadCommitted,
             offset_reset: OffsetReset::Earliest,
@@ -48,7 +50,12 @@ impl Reader {
 
         consumer.assign(unread.keys().cloned())?;
         unread.iter().try_for_each(|(partition, (start, _))| consumer.seek(partition, *start))?;
-        Ok(Reader { consumer, unread, stalled: Duration::ZERO })
+        Ok(Reader { consumer, unread, stalled: Duration::ZERO, has_skipped: false })
+    }
+
+    /// The end offsets of the partitions that have unread offsets.
+    pub(super) fn ends(&self) -> impl Iterator<Item = (TopicPartition, Offset)> {
+        self.unread.iter().map(|(partition, (_, end))| (partition.clone(), *end))
     }
 
     /// The number of offsets that are still to be read.
@@ -57,7 +64,7 @@ impl Reader {
     }
 
     /// The next records, which may be none. `None` at the end.
-    pub(super) async fn next(&mut self) -> Result<Option<Vec<ConsumerRecord>>, Failure> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Vec<ConsumerRecord>>, Failure> {
         if self.unread.is_empty() {
             return Ok(None);
         }
@@ -67,10 +74,9 @@ impl Reader {
             |record: &&ConsumerRecord| self.unread.get(&record.partition).is_some_and(|it| record.offset < it.1);
         let records: Vec<ConsumerRecord> = polled.iter().filter(is_wanted).cloned().collect();
         for (partition, offset, count) in self.consumer.take_skipped() {
-            terminal::warn(&format!(
-                "{} of {partition} from {offset} were deleted during the copy",
-                counted(count, "offset")
-            ));
+            self.has_skipped = true;
+            let count = counted(count, "offset");
+            terminal::warn(&format!("{count} of {partition} from {offset} were deleted before they were read"));
         }
 
         let before = self.remaining();
@@ -88,7 +94,7 @@ impl Reader {
         let Some(partition) = self.unread.keys().next() else { return Ok(()) };
         if self.stalled > STALL_TIMEOUT {
             return Err(Failure::new(format!(
-                "cannot read {partition}; check that it has a leader and no open transaction, and copy again"
+                "cannot read {partition}; check that it has a leader and no open transaction, and try again"
             )));
         }
         if self.stalled > waiting::SILENCE {

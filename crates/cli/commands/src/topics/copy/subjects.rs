@@ -26,25 +26,63 @@ impl Subjects {
     /// seemed to have one. The records are usable without a subject, so a failure is a warning.
     pub(super) async fn copy(&self, source: &str, target: &str, has_schemas: [bool; 2]) -> Vec<String> {
         let mut copied = Vec::new();
-        for (part, has_schema) in ["key", "value"].into_iter().zip(has_schemas) {
-            let from = format!("{source}-{part}");
-            let to = format!("{target}-{part}");
-            let outcome = match &self.client {
-                Some(client) => waiting::explained(connection::WAITING, copy_subject(client, &from, &to)).await,
-                None => Err(Error::Unavailable("it is not known; give --registry".to_owned())),
-            };
-            match outcome {
-                Ok(is_copied) => copied.extend(is_copied.then_some(to)),
-                // Many clusters have no registry.
-                Err(Error::Unavailable(_) | Error::Registry { status: 404, .. }) if !has_schema => {}
-                Err(error) => terminal::warn(&terminal::visible(&format!(
-                    "the subject {from} was not copied: {error}. This registers its latest schema: `vltava schemas get \
-                     {from} | vltava schemas register {to} -`"
-                ))),
+        let has_schema = has_schemas.contains(&true);
+        let Some(client) = &self.client else {
+            if has_schema {
+                terminal::warn(&format!(
+                    "no subject was copied, because no registry is named; {}",
+                    remedy(source, target, "value")
+                ));
             }
+            return copied;
+        };
+
+        let mut has_warned = false;
+        for suffix in waiting::explained(connection::WAITING, suffixes(client, source)).await {
+            let from = format!("{source}-{suffix}");
+            let to = format!("{target}-{suffix}");
+            let is_expected = has_schemas[usize::from(suffix != "key")];
+            let cause = match waiting::explained(connection::WAITING, copy_subject(client, &from, &to)).await {
+                Ok(is_copied) => {
+                    copied.extend(is_copied.then_some(to));
+                    continue;
+                }
+                // Many clusters have no registry.
+                Err(Error::Unavailable(_) | Error::Registry { status: 404, .. }) if !is_expected => continue,
+                Err(error @ Error::Config(_)) => {
+                    format!(
+                        "{error}. If no records need them, run `vltava schemas delete {to}`; then {}",
+                        remedy(source, target, &suffix)
+                    )
+                }
+                Err(error) => format!("{error}; {}", remedy(source, target, &suffix)),
+            };
+            has_warned = true;
+            terminal::warn(&terminal::visible(&format!("the subject {from} was not copied: {cause}")));
+        }
+        if has_schema && copied.is_empty() && !has_warned {
+            terminal::warn(&format!(
+                "the records seem to have a schema, but no subject is named after {source}, so none was copied"
+            ));
         }
         copied
     }
+}
+
+fn remedy(source: &str, target: &str, suffix: &str) -> String {
+    format!(
+        "this registers the latest schema: `vltava schemas get {source}-{suffix} | vltava schemas register \
+         {target}-{suffix} -`"
+    )
+}
+
+/// What follows the topic's name in its subjects. TopicRecordNameStrategy appends a record's name, which has no hyphen.
+async fn suffixes(client: &Client, topic: &str) -> Vec<String> {
+    let prefix = format!("{topic}-");
+    let subjects = client.subjects(Some(&prefix), false).await.unwrap_or_default();
+    let records = subjects.iter().filter_map(|it| it.strip_prefix(&prefix)).filter(|it| !it.contains('-'));
+    let usual = ["key", "value"];
+    usual.into_iter().chain(records.filter(|it| !usual.contains(it))).map(str::to_owned).collect()
 }
 
 /// Returns false if the source has no such subject. It can be repeated after an interruption.

@@ -50,9 +50,10 @@ impl Target {
         if own.partitions != source.partitions {
             return Err(Failure::new(format!(
                 "{name} exists with {} partitions, and the source has {}. A copy keeps each record's partition; to \
-                 repartition by key, run `vltava consume {source_name} --committed --json --raw | vltava produce {name} \
-                 --json-lines --ignore-partitions`",
-                own.partitions, source.partitions
+                 repartition by key, run {}",
+                own.partitions,
+                source.partitions,
+                super::copy_through_file(source_name, name)
             )));
         }
         let own_strict = strict_keys(&own);
@@ -62,6 +63,16 @@ impl Target {
             )));
         }
         warn_of_differences(name, &own, source);
+        let retention_ms = |layout: &Layout| {
+            let is_deleted = layout.value("cleanup.policy").contains("delete");
+            layout.value("retention.ms").parse::<u64>().ok().filter(|_| is_deleted).unwrap_or(u64::MAX)
+        };
+        if retention_ms(&own) < retention_ms(source) {
+            terminal::warn(&format!(
+                "{name} has a shorter retention than {source_name}, so it deletes the older records within minutes; to \
+                 keep them, raise its `retention.ms` now"
+            ));
+        }
 
         Ok(Target {
             name: name.to_owned(),

@@ -1,60 +1,149 @@
 //! A copy that misses a tombstone keeps a deleted key. That can happen once the source has removed records that the copy
-//! has not read: by compaction after `delete.retention.ms`, or by moving its log start offset.
+//! has not read: by compaction after `delete.retention.ms`, or by moving its log start offset. Such a copy ends with a
+//! comparison of the keys.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::ops::RangeInclusive;
 
 use runtime::Clock;
 use terminal::exit::Failure;
-use types::TopicPartition;
-use vltava_client::{Admin, IsolationLevel, OffsetSpec};
+use types::{Offset, TopicPartition};
+use vltava_client::{ClientConfig, ConsumerRecord};
 
-use super::progress::Resumed;
+use super::reader::Reader;
 use crate::topics::layout::Layout;
 
-/// Whether compaction may have removed a tombstone since the copy started. An unknown start counts as long ago.
-pub(super) fn may_have_expired(source: &Layout, started_ms: Option<i64>) -> bool {
+/// More keys than this are compared in several passes.
+const MAX_KEYS: usize = 4_000_000;
+/// Compaction can move a key beyond the end offset of a read, so the new records are read too.
+const SOURCE_READS: u32 = 3;
+
+/// Whether the source may have removed a tombstone before a copy that started at this time has read it.
+pub(super) fn may_be_missed(source: &Layout, started_ms: i64, has_gap: bool) -> bool {
     let retention_ms: i64 = source.value("delete.retention.ms").parse().unwrap_or(0);
-    is_compacted(source) && started_ms.is_none_or(|started_ms| Clock::system().now_ms() - started_ms >= retention_ms)
+    source.value("cleanup.policy").contains("compact")
+        && (has_gap || Clock::system().now_ms() - started_ms >= retention_ms)
 }
 
-/// Fails if a copy that has written records cannot continue safely.
-pub(super) async fn check_resumption(
-    admin: &Admin,
-    [name, target]: [&str; 2],
-    source: &Layout,
-    resumed: &[Resumed],
-    started_ms: Option<i64>,
-) -> Result<(), Failure> {
-    let begun = (0..).zip(resumed).filter(|(_, partition)| partition.next_offset > 0);
-    let begun: Vec<_> = begun.map(|(number, partition)| (TopicPartition::new(name, number), partition)).collect();
-    if begun.is_empty() {
-        return Ok(());
-    }
-    let refuse = |cause: &str| {
-        Err(Failure::new(format!(
-            "cannot continue, because {cause}, so {target} could keep a key that was deleted; run `vltava topics delete \
-             {target}`, and copy again"
-        )))
-    };
-    if may_have_expired(source, started_ms) {
-        return refuse(&format!("the copy is older than the `delete.retention.ms` of {name}"));
-    }
+/// Fails if the target has a value for a key of which the source has no record.
+pub(super) async fn compare(client: &ClientConfig, [name, target]: [&str; 2], source: &Layout) -> Result<(), Failure> {
+    let from_start = |topic: &str| (0..source.partitions).map(|it| (TopicPartition::new(topic, it), 0)).collect();
+    // Retention removes an older key without a tombstone, and will remove it from the target too.
+    let retention_ms = source.value("retention.ms").parse::<i64>().ok();
+    let retention_ms = retention_ms.filter(|ms| *ms >= 0 && source.value("cleanup.policy").contains("delete"));
+    let retained_from_ms = retention_ms.map_or(i64::MIN, |ms| Clock::system().now_ms() - ms);
 
-    let specs = begun.iter().map(|(partition, _)| (partition.clone(), OffsetSpec::Earliest));
-    let starts = admin.list_offsets(specs, IsolationLevel::ReadUncommitted).await;
-    for (partition, resumed) in &begun {
-        let unread = resumed.arrived.last().map_or(resumed.read_from, |last| last + 1);
-        let start = starts.get(partition).and_then(|listed| listed.as_ref().ok()?.offset).unwrap_or(0);
-        if start > unread {
-            let cause =
-                format!("the offsets {unread} to {} of {partition} were deleted before they were copied", start - 1);
-            if is_compacted(source) {
-                return refuse(&cause);
+    let mut next_hash = Some(0);
+    while let Some(first_hash) = next_hash {
+        let mut keys = LiveKeys::new(first_hash, MAX_KEYS);
+        read(client, from_start(target), &mut |record| keys.add(record, retained_from_ms)).await?;
+        let mut starts = from_start(name);
+        for _ in 0..SOURCE_READS {
+            if !keys.places.is_empty() {
+                starts = read(client, starts, &mut |record| keys.remove(record)).await?;
             }
-            terminal::warn(&cause);
         }
+        if let Some((partition, offset)) = keys.places.values().min() {
+            return Err(Failure::new(format!(
+                "{target} has keys that were deleted from {name} during the copy, such as that at offset {offset} of \
+                 partition {partition}. Run `vltava topics delete {target}`, and copy again within the \
+                 `delete.retention.ms` of {name}; raise it if the copy needs longer"
+            )));
+        }
+        next_hash = keys.hashes.end().checked_add(1);
     }
     Ok(())
 }
 
-fn is_compacted(source: &Layout) -> bool {
-    source.value("cleanup.policy").contains("compact")
+/// Reads up to the current end offsets, and returns where another read would continue.
+async fn read(
+    client: &ClientConfig,
+    mut starts: BTreeMap<TopicPartition, Offset>,
+    see: &mut dyn FnMut(&ConsumerRecord),
+) -> Result<BTreeMap<TopicPartition, Offset>, Failure> {
+    let mut reader = Reader::new(client.clone(), starts.clone()).await?;
+    starts.extend(reader.ends());
+    while let Some(records) = reader.next().await? {
+        records.iter().for_each(&mut *see);
+        terminal::progress(&format!("comparing the keys, {} offsets left", reader.remaining()));
+    }
+    Ok(starts)
+}
+
+/// The keys that have a value, as far as their hashes are in a range. The range shrinks to stay within a limit.
+struct LiveKeys {
+    hashes: RangeInclusive<u64>,
+    limit: usize,
+    /// The partition and the offset of each key's last record.
+    places: BTreeMap<u64, (i32, Offset)>,
+}
+
+impl LiveKeys {
+    fn new(first_hash: u64, limit: usize) -> LiveKeys {
+        LiveKeys { hashes: first_hash..=u64::MAX, limit, places: BTreeMap::new() }
+    }
+
+    fn add(&mut self, record: &ConsumerRecord, retained_from_ms: i64) {
+        let hash = key_hash(record);
+        if record.key.is_none() || record.value.is_none() || record.timestamp_ms < retained_from_ms {
+            self.places.remove(&hash);
+        } else if self.hashes.contains(&hash) {
+            self.places.insert(hash, (record.partition.partition, record.offset));
+        }
+        if self.places.len() > self.limit
+            && let Some((highest, _)) = self.places.pop_last()
+        {
+            self.hashes = *self.hashes.start()..=highest - 1;
+        }
+    }
+
+    fn remove(&mut self, record: &ConsumerRecord) {
+        self.places.remove(&key_hash(record));
+    }
+}
+
+fn key_hash(record: &ConsumerRecord) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (record.partition.partition, &record.key).hash(&mut hasher);
+    hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use vltava_client::TimestampType;
+
+    use super::*;
+
+    #[test]
+    fn passes_within_any_limit_find_each_live_key_once() {
+        for seed in 0..200 {
+            let random = runtime::Random::seeded(seed);
+            let record = |offset| ConsumerRecord {
+                partition: TopicPartition::new("t", 0),
+                offset,
+                timestamp_ms: 0,
+                timestamp_type: TimestampType::CreateTime,
+                leader_epoch: None,
+                key: Some((random.next_u64() % 20).to_string().into()),
+                value: (!random.next_u64().is_multiple_of(3)).then(|| "v".into()),
+                headers: Vec::new(),
+            };
+            let log: Vec<ConsumerRecord> = (0..60).map(record).collect();
+            let is_last = |it: &ConsumerRecord| log[it.offset as usize + 1..].iter().all(|later| later.key != it.key);
+            let live: Vec<_> = log.iter().filter(|it| it.value.is_some() && is_last(it)).map(|it| it.offset).collect();
+
+            let mut found = Vec::new();
+            let mut next_hash = Some(0);
+            while let Some(first_hash) = next_hash {
+                let mut keys = LiveKeys::new(first_hash, 1 + seed as usize % 25);
+                log.iter().for_each(|record| keys.add(record, i64::MIN));
+                assert!(keys.places.len() <= keys.limit);
+                found.extend(keys.places.values().map(|(_, offset)| *offset));
+                next_hash = keys.hashes.end().checked_add(1);
+            }
+            found.sort_unstable();
+            assert_eq!(found, live, "seed {seed}");
+        }
+    }
 }

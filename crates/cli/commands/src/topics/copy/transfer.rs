@@ -6,7 +6,9 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use terminal::exit::Failure;
 use terminal::waiting;
 use types::{Offset, TopicPartition};
-use vltava_client::{ConsumerRecord, Delivery, Producer, ProducerConfig, ProducerRecord};
+use vltava_client::{
+    Admin, ConsumerRecord, Delivery, IsolationLevel, OffsetSpec, Producer, ProducerConfig, ProducerRecord,
+};
 
 use super::progress::{Progress, Resumed, Round, diverged};
 use super::reader::Reader;
@@ -29,12 +31,16 @@ pub(super) struct Copied {
     pub(super) count: u64,
     /// Whether a key, and whether a value, seemed to be in the Schema Registry's wire format.
     pub(super) has_schemas: [bool; 2],
+    /// True if retention has deleted records during the run, before it read them.
+    pub(super) has_skipped: bool,
 }
 
 /// The copy of one partition.
 struct Lane {
     /// The source offset of the last record that an earlier run has written.
     written_through: Option<Offset>,
+    /// The first source offset that an earlier run has not written. `None` if it has written nothing.
+    unread_from: Option<Offset>,
     /// The hashes of that run's last records, as the target has them, by their source offsets.
     expected: BTreeMap<Offset, u64>,
     /// The target offset of the next record.
@@ -49,6 +55,7 @@ impl Transfer<'_> {
         let starts = partitions.iter().cloned().zip(resumed.iter().map(|partition| partition.read_from));
         let mut reader = Reader::new(self.config.client.clone(), starts.collect()).await?;
         let producer = Producer::new(self.config.clone())?;
+        warn_of_deleted(&producer.admin(), partitions.iter().zip(&lanes)).await;
 
         let total = reader.remaining().max(1) as f64;
         let mut copied = Copied::default();
@@ -65,7 +72,7 @@ impl Transfer<'_> {
             let percent = 100.0 - 100.0 * reader.remaining() as f64 / total;
             terminal::progress(&format!("{} records copied, {percent:.0} %", copied.count));
         }
-        Ok(copied)
+        Ok(Copied { has_skipped: reader.has_skipped, ..copied })
     }
 
     /// Reads the records that the last round of an earlier run has left in the target.
@@ -76,6 +83,8 @@ impl Transfer<'_> {
         for (number, partition) in (0..).zip(resumed) {
             lanes.push(Lane {
                 written_through: partition.arrived.last().copied(),
+                unread_from: (partition.next_offset > 0)
+                    .then(|| partition.arrived.last().map_or(partition.read_from, |last| last + 1)),
                 expected: BTreeMap::new(),
                 next_offset: partition.next_offset,
                 queue: VecDeque::new(),
@@ -184,6 +193,21 @@ impl Transfer<'_> {
             Ok(())
         };
         waiting::explained("the brokers have not acknowledged the last records", all).await
+    }
+}
+
+/// Warns of the records that the source has deleted since an earlier run stopped before them.
+async fn warn_of_deleted<'a>(admin: &Admin, lanes: impl Iterator<Item = (&'a TopicPartition, &'a Lane)>) {
+    let begun: BTreeMap<_, _> = lanes.filter_map(|(partition, lane)| Some((partition, lane.unread_from?))).collect();
+    let specs = begun.keys().map(|partition| ((*partition).clone(), OffsetSpec::Earliest));
+    for (partition, listed) in admin.list_offsets(specs, IsolationLevel::ReadUncommitted).await {
+        let unread = begun[&partition];
+        if let Some(start) = listed.ok().and_then(|it| it.offset).filter(|start| *start > unread) {
+            let last = start - 1;
+            terminal::warn(&format!(
+                "the offsets {unread} to {last} of {partition} were deleted before they were copied"
+            ));
+        }
     }
 }
 
