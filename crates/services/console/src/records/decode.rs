@@ -148,11 +148,9 @@ impl Schemas {
         };
         payload.codec.decode_json_within(payload.bytes, MAX_JSON_BYTES, json)?;
         if let SchemaId::Id(id) = payload.id {
-            // Unlike a key, a value of eight bytes is more often a short record than a `long`. `@` marks unknown fields.
-            let is_short_value = part == 1 && bytes.len() == size_of::<i64>() && !json.contains(&b'@');
             let is_trusted = match self.trusted.get(&(part, id)) {
                 // A record that cannot be anything else shows that the topic uses the schema.
-                _ if is_short_value || !payload.may_be_other_data(bytes, json) => true,
+                _ if !payload.may_be_other_data(bytes, json) => true,
                 Some(known) => *known,
                 None => {
                     let decoder = decoder.clone();

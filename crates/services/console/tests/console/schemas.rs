@@ -106,8 +106,9 @@ async fn records_are_encoded_decoded_and_searched_with_their_schemas() {
     ];
     let produce = "/records/orders/produce";
     for (id, (format, definition)) in definitions.iter().enumerate() {
-        client.register(format, definition, false).await.unwrap();
-        let form = [("value_encoding", "schema"), ("value_subject", format)];
+        let subject = format!("orders-Order{id}");
+        client.register(&subject, definition, false).await.unwrap();
+        let form = [("value_encoding", "schema"), ("value_subject", &subject)];
         browser.submit(produce, &[&form[..], &[("value", &json!({"id": id + 10}).to_string())]].concat()).await;
         let page = browser.json(&format!("/records/orders?filter=value.id=={}", id + 10)).await;
         assert_eq!((page["rows"].as_array().unwrap().len(), &page["rows"][0]["value"]["format"]), (1, &json!(format)));
@@ -158,13 +159,15 @@ async fn only_a_checked_schema_is_registered_and_a_deleted_one_keeps_its_id() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_long_key_is_decoded_only_with_a_schema_of_its_topic() {
+async fn a_long_is_decoded_only_with_a_schema_of_its_topic() {
     let Setup { broker, registry: _registry, client, browser } = setup().await;
     let schema = avro(json!([{"name": "id", "type": "long"}, {"name": "note", "type": "string"}]));
     client.register("other-value", &schema, false).await.unwrap();
     create_topic(&admin(&broker), "users", 1).await;
     // The number 16,908,897 is also the schema id 1, the number 1 and the text "a".
-    browser.submit("/records/users/produce", &[("key", "0000000001020261"), ("key_encoding", "hex")]).await;
+    let long = "0000000001020261";
+    let form = [("key", long), ("key_encoding", "hex"), ("value", long), ("value_encoding", "hex")];
+    browser.submit("/records/users/produce", &form).await;
     let export = browser.html("/records/users/export").await;
     assert!(export.contains("only by chance") && !export.contains("note"), "{export}");
     client.register("users-key", &schema, false).await.unwrap();
