@@ -23,7 +23,7 @@ use connect_api::{Config, ConfigError, Key, KeyType};
 
 pub(crate) use queue::{GONE, Job, OFFSET_KEY, Progress, Queue};
 pub use queue::{replaced_topics, snapshot_outcome};
-pub(crate) use repairs::{Cause, Effect, Repairs, check_size};
+pub(crate) use repairs::{Cause, Effect, Gap, Repairs, check_size};
 pub(crate) use signal::{Action, Signal};
 pub(crate) use window::Window;
 
@@ -34,7 +34,7 @@ pub(crate) const CHUNK_SIZE: &str = "incremental.snapshot.chunk.size";
 pub(crate) const SIGNAL_TABLE: &str = "signal.data.collection";
 /// The detail of the status that says why the next chunk cannot be read.
 pub(crate) const DELAY_DETAIL: &str = "incremental_snapshot_delay";
-const AUTO_REPAIR: &str = "auto.repair";
+pub(crate) const AUTO_REPAIR: &str = "auto.repair";
 const MAX_BYTES: &str = "auto.repair.max.bytes";
 const CHANNELS: &str = "signal.enabled.channels";
 

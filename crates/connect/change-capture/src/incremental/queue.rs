@@ -15,6 +15,7 @@ use super::signal::{Action, Request, Signal};
 use super::topic::Position;
 use super::{AUTO_REPAIR, RowKey};
 use crate::debezium::envelopes::{now_us, read_end};
+use crate::debezium::keys::is_topic_character;
 
 /// The key of the source offset whose value is the queue as JSON text.
 pub(crate) const OFFSET_KEY: &str = "vltava_incremental_snapshot";
@@ -26,7 +27,7 @@ const MAX_MOVED_BYTES: usize = 32 << 10;
 const MAX_MOVED_KEYS: usize = 256;
 const MAX_OUTCOMES: usize = 16;
 const MAX_TEXT_CHARS: usize = 400;
-const MAX_DUE_TABLES: usize = 1024;
+pub(super) const MAX_DUE_TABLES: usize = 1024;
 const MAX_REMEMBERED_TABLES: usize = 512;
 const MAX_OUTCOME_TOPICS: usize = 32;
 /// Each start of a read repeats the rows of the last one in the topic.
@@ -68,7 +69,7 @@ pub(crate) struct Read {
     /// The checksum of the table's definition.
     definition: u32,
     has_key: bool,
-    /// How often the job has begun.
+    /// How often the job has begun, apart from the starts that emitted no row.
     starts: u32,
 }
 
@@ -133,7 +134,7 @@ pub(crate) struct Queue {
     /// The tables that `auto.repair` will read, and that have no job yet.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) due: BTreeMap<String, Cause>,
-    /// The last tables that were dropped or renamed, the oldest first.
+    /// The last tables that were dropped or renamed, the oldest first. `DATABASE.` stands for all tables of a database.
     #[serde(skip_serializing_if = "VecDeque::is_empty")]
     gone: VecDeque<String>,
     /// The tables with [`Part::Reported`].
@@ -246,7 +247,7 @@ impl Queue {
         };
 
         match known {
-            Some(known) if known.effect < cause.effect => *known = cause,
+            Some(known) if known.effect < cause.effect || cause.is_snapshot => *known = cause,
             Some(_) => {}
             None if is_full => return Err(cause),
             None => _ = self.due.insert(table.to_owned(), cause),
@@ -281,6 +282,10 @@ impl Queue {
         position.and_then(|position| self.gone.remove(position)).is_some()
     }
 
+    pub(super) fn has_lost_database(&self, table: &str) -> bool {
+        self.gone.iter().any(|gone| gone.ends_with('.') && table.starts_with(gone))
+    }
+
     /// Notes that a table's key has changed, and that a condition says so. Its copies then need not raise their own.
     pub(crate) fn note_new_key(&mut self, table: &str) {
         if self.rekeyed.len() < MAX_REMEMBERED_TABLES {
@@ -307,7 +312,7 @@ impl Queue {
         if has_key && self.read.as_ref().is_some_and(|read| read.definition == crc.sum()) {
             return Ok(());
         }
-        let starts = self.read.as_ref().map_or(0, |read| read.starts) + 1;
+        let starts = self.read.as_ref().map_or(1, |read| read.starts + u32::from(read.rows > 0));
         if !has_key && starts > MAX_KEYLESS_STARTS {
             return Err(Error::data("it has no key, and its read was interrupted too often, as by waits for Kafka"));
         }
@@ -378,7 +383,9 @@ impl Queue {
         if let Some(outcome) = self.outcomes.last_mut().filter(|outcome| outcome.topics.len() < MAX_OUTCOME_TOPICS) {
             outcome.topics.push(topic.clone());
         }
-        let connector = [("name", config.text("topic.prefix"))];
+        // A copy that has missed rows of the read prints these arguments of `vltava connect snapshot`.
+        let arguments = [config.text("name"), &job.table].map(shell_word).join(" ");
+        let connector = [("name", config.text("topic.prefix")), ("snapshot", &arguments)];
         let source =
             source.iter().chain(&connector).map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         Some(read_end(topic, &End { id, rows, signal: job.signal, has_key, source }))
@@ -442,6 +449,10 @@ impl Queue {
             (None, None) => Value::Null,
         }
     }
+}
+
+fn shell_word(text: &str) -> String {
+    if text.chars().all(is_topic_character) { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 pub(super) fn shorten(text: &str) -> String {

@@ -11,7 +11,7 @@ use connect_api::{Config, Error, Result};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::queue::{Queue, shorten};
+use super::queue::{Job, MAX_DUE_TABLES, Queue, shorten};
 use super::routes::{Route, Routes, route};
 use super::{AUTO_REPAIR, MAX_BYTES};
 use crate::debezium::selection::Selection;
@@ -27,7 +27,7 @@ const READ_INTERVAL: Duration = Duration::from_secs(600);
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Effect {
-    /// The table has new files, as after VACUUM FULL. Only `auto.repair` acts, because it may also have been unlogged.
+    /// Copies are probably equal, as after VACUUM FULL or a restart. Only `auto.repair` acts, if the table is small enough.
     Rewritten,
     /// A copy that follows column ids and types is equal. Only `auto.repair` acts, for the sake of other copies.
     Followed,
@@ -44,11 +44,14 @@ pub(crate) struct Cause {
     key: String,
     pub message: String,
     pub effect: Effect,
+    /// The read stands for a snapshot that `snapshot.mode` requests, so `auto.repair.max.bytes` does not apply.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_snapshot: bool,
 }
 
 impl Cause {
     pub(crate) fn new(effect: Effect, subject: impl Display, kind: &str, message: impl Display) -> Cause {
-        Cause { key: format!("{subject} ({kind})"), message: shorten(&message.to_string()), effect }
+        Cause { key: format!("{subject} ({kind})"), message: shorten(&message.to_string()), effect, is_snapshot: false }
     }
 
     /// Leaves the read to a user. `obstacle` says why `auto.repair` has not made it.
@@ -67,6 +70,15 @@ impl Cause {
             Effect::Differs => config.warnings().copy_differs(&self.key, may_read.then_some(table), message),
         }
     }
+}
+
+/// Changes that the log no longer has.
+pub(crate) struct Gap {
+    /// The subject in the key of its difference.
+    pub subject: &'static str,
+    pub message: String,
+    /// `snapshot.mode` requests a new snapshot.
+    pub starts_again: bool,
 }
 
 /// When the due tables are read. A restarted task begins with no history.
@@ -111,6 +123,41 @@ impl Repairs {
         }
     }
 
+    /// Reports a table without a key whose records a restart may repeat. Its copies would have those rows twice.
+    pub(crate) fn report_repeats(&mut self, queue: &mut Queue, table: &str) {
+        let message = "the task has restarted, and may have repeated rows of this table without a key";
+        self.report(queue, table, Cause::new(Effect::Rewritten, table, "repeated", message));
+    }
+
+    /// Reports that the log lacks changes of any `captured` table. Returns whether reads of them all repair that.
+    pub(crate) fn report_gap(
+        &mut self,
+        queue: &mut Queue,
+        selection: &Selection,
+        captured: &[String],
+        gap: &Gap,
+    ) -> Result<bool> {
+        let (config, key) = (self.config.clone(), format!("{} (gap)", gap.subject));
+        let routes = Routes::new(&config, captured);
+        let mut is_possible = self.is_automatic() && captured.len() <= MAX_DUE_TABLES;
+        for table in captured {
+            is_possible &= routes.obstacle(table).is_none() && selection.snapshots(table)?;
+        }
+        if !is_possible {
+            config.warnings().copy_differs(&key, None, &gap.message);
+            return Ok(false);
+        }
+
+        // A task that has failed at this gap has reported it. A read that fails reports its own table.
+        config.warnings().resolve(&key);
+        queue.abandon_read();
+        for table in captured {
+            let cause = Cause::new(Effect::Differs, table, "gap", &gap.message);
+            self.report(queue, table, Cause { is_snapshot: gap.starts_again, ..cause });
+        }
+        Ok(true)
+    }
+
     /// Reports a table that was dropped or renamed. Its copies keep their rows until another table takes the name.
     pub(crate) fn report_gone(&mut self, queue: &mut Queue, table: &str, cause: &Cause) {
         if self.is_automatic() {
@@ -121,9 +168,9 @@ impl Repairs {
         }
     }
 
-    /// Reports a table that has appeared. Copies may have the rows of an earlier one with its name.
+    /// Reports a table that has appeared. Copies may have the rows of an earlier one with its name, or of a dropped database.
     pub(crate) fn report_new(&mut self, queue: &mut Queue, table: &str) {
-        if queue.take_gone(table) {
+        if queue.take_gone(table) || queue.has_lost_database(table) {
             self.report(
                 queue,
                 table,
@@ -174,8 +221,8 @@ impl Repairs {
 }
 
 /// Fails if a table is too large for a read that no user has requested.
-pub(crate) fn check_size(config: &Config, bytes: u64) -> Result<()> {
-    if bytes > config.count(MAX_BYTES) as u64 {
+pub(crate) fn check_size(config: &Config, job: &Job, bytes: u64) -> Result<()> {
+    if job.cause.as_ref().is_some_and(|cause| !cause.is_snapshot) && bytes > config.count(MAX_BYTES) as u64 {
         return Err(Error::data(format!("its {bytes} bytes exceed `{MAX_BYTES}`")));
     }
     Ok(())
@@ -253,6 +300,16 @@ mod tests {
         assert!(connector.queue.due.is_empty());
         connector.repairs.report_new(&mut connector.queue, "s.b");
         assert!(connector.queue.due.contains_key("s.b"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_table_of_a_dropped_database_is_read_when_it_returns() {
+        let mut connector = Connector::new(&[(AUTO_REPAIR, "true")]);
+        connector.repairs.report_gone(&mut connector.queue, "s.", &Cause::new(Effect::Differs, "s.", "DDL", "dropped"));
+        for table in ["s.a", "s.b", "other.a"] {
+            connector.repairs.report_new(&mut connector.queue, table);
+        }
+        assert_eq!(Vec::from_iter(connector.queue.due.keys()), ["s.a", "s.b"]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -2,8 +2,9 @@
 //!
 //! A change in the binlog has the whole row, so it replaces the chunk's row of that key.
 //!
-//! A table without a key is read by one query, in one view. The position of that view lies between the stream's and the end
-//! of the binlog. So the read starts again if the table has a change in between, which the view may or may not have.
+//! A table without a key is read by one query, in one view. The position of that view lies between the ends of the binlog
+//! before and after its start. So the read starts again if the table has a change in between, which the view may or may not
+//! have. If that keeps happening, a short lock keeps commits out of that time.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use super::altered::{BuildTimes, build_times};
 use super::capture::Capture;
 use super::catalog::{Definition, Name, SqlType};
 use super::input::{Input, text};
-use super::offset::Position;
+use super::offset::{Offset, Position};
 use super::rows::Cell;
 use super::select::{Order, Select};
 use super::server::gtids;
@@ -31,6 +32,7 @@ const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_XA_COMMITS: usize = 1024;
 /// How often the read of a table without a key may start again.
 const MAX_RESTARTS: u32 = 60;
+const MAX_RESTARTS_WITHOUT_LOCK: u32 = 3;
 
 struct Chunk {
     window: Window<(Vec<Cell>, usize)>,
@@ -49,6 +51,8 @@ struct Reader {
     key: Vec<usize>,
     /// The query for such a table, once it runs.
     scan: Option<Select>,
+    /// What that query sees for certain.
+    view: Option<Offset>,
     filter: String,
     built: BuildTimes,
     /// The rows to request next, which are fewer if they are large.
@@ -66,6 +70,8 @@ pub(super) struct Backfill {
     /// The end of the binlog at a time. The reads that were requested before begin when the stream is there.
     start: Option<(i64, Position)>,
     restarts: u32,
+    /// Whether [`Backfill::view`] has the transaction that is being streamed.
+    pub is_seen: bool,
 }
 
 impl Backfill {
@@ -77,7 +83,19 @@ impl Backfill {
             next_attempt: Instant::now(),
             start: None,
             restarts: 0,
+            is_seen: false,
         }
+    }
+
+    /// What the open read of a table without a key sees for certain.
+    pub(super) fn view(&self) -> Option<&Offset> {
+        self.reader.as_ref()?.view.as_ref()
+    }
+
+    /// Whether that read has the table's rows of the transaction that is being streamed.
+    #[inline]
+    pub(super) fn has_read(&self, table: &Table) -> bool {
+        self.is_seen && self.reader.as_ref().is_some_and(|reader| reader.table.id == table.id)
     }
 
     pub(super) fn note_xa_commit(&mut self, xid: String) {
@@ -108,7 +126,9 @@ impl Backfill {
         // Only the first chunk of a table without a key waits for the stream.
         let is_unclear =
             |it: &mut Reader| it.key.is_empty() && it.chunk.as_ref().is_some_and(|it| it.end != Position::default());
-        if self.reader.take_if(|it| it.table.id == table.id && is_unclear(it)).is_some() {
+        if self.has_read(table) {
+            return;
+        } else if self.reader.take_if(|it| it.table.id == table.id && is_unclear(it)).is_some() {
             self.restarts += 1;
             self.next_attempt = Instant::now() + RETRY_BACKOFF;
         }
@@ -189,11 +209,27 @@ impl Backfill {
             none => none.insert(Reader::open(capture, &job).await?),
         };
         if reader.scan.is_some() {
-            return reader.fetch(capture).await;
+            return reader.fetch(capture, Position::default()).await;
+        }
+        let server = capture.server.clone();
+        let may_lock = capture.settings.config.text("snapshot.locking.mode") != "none";
+        let mut lock = None;
+        if reader.key.is_empty() && may_lock && self.restarts > MAX_RESTARTS_WITHOUT_LOCK {
+            // The lock ends with its connection.
+            lock = view::lock(&server, std::slice::from_ref(&reader.table.definition.name)).await?;
         }
         for wait in WAITS_MS {
-            if begin(capture, &mut reader.wire, &self.streamed, &mut self.xa_commits).await? {
-                return if reader.key.is_empty() { reader.fetch(capture).await } else { reader.read(capture).await };
+            if reader.key.is_empty() {
+                let before = server.end(&mut reader.wire).await?;
+                let view = server.offset_at(&mut reader.wire, before).await?;
+                if begin(capture, &mut reader.wire, &view.position, &mut self.xa_commits).await? {
+                    let end = server.end(&mut reader.wire).await?;
+                    drop(lock);
+                    reader.view = Some(view);
+                    return reader.fetch(capture, end).await;
+                }
+            } else if begin(capture, &mut reader.wire, &self.streamed, &mut self.xa_commits).await? {
+                return reader.read(capture).await;
             }
             sleep(Duration::from_millis(wait)).await;
         }
@@ -289,7 +325,7 @@ impl Reader {
         if job.cause.is_some() {
             let sql = format!("SELECT data_length FROM information_schema.tables WHERE {}", name.condition());
             let [bytes] = wire.row(&sql).await?;
-            check_size(&capture.settings.config, bytes.parse().unwrap_or(0))?;
+            check_size(&capture.settings.config, job, bytes.parse().unwrap_or(0))?;
         }
         if job.replaces {
             let columns = Vec::from_iter(definition.columns.iter().map(|it| (&it.name, &it.declared)));
@@ -314,19 +350,18 @@ impl Reader {
             table,
             key,
             scan: None,
+            view: None,
             filter,
             limit: capture.settings.config.count(CHUNK_SIZE),
             chunk: None,
         })
     }
 
-    /// Reads the next rows of a table without a key. The first call must follow the start of the view.
-    async fn fetch(&mut self, capture: &Capture) -> Result<()> {
-        let mut end = Position::default();
+    /// Reads the next rows of a table without a key. They wait until the stream is at `end`.
+    async fn fetch(&mut self, capture: &Capture, end: Position) -> Result<()> {
         let select = match &mut self.scan {
             Some(select) => select,
             none => {
-                end = capture.server.end(&mut self.wire).await?;
                 let sql = Order { table: &self.table, key: &[] }.query("TRUE", "");
                 none.insert(Select::start(&mut self.wire, &sql, &self.table, false).await?)
             }

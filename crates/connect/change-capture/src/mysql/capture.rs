@@ -25,7 +25,7 @@ use crate::debezium::envelopes::{MAX_BATCH_BYTES, max_batch_records, now_us};
 use crate::debezium::topics::Topics;
 use crate::debezium::waiting::{LOCK_TIMEOUT, is_blocked};
 use crate::incremental::topic::Received;
-use crate::incremental::{self, Cause, Queue, Repairs};
+use crate::incremental::{self, Cause, Gap, Queue, Repairs};
 
 /// The tables whose definitions are remembered, and the columns of each.
 pub(super) const MAX_CACHED: usize = 8192;
@@ -48,6 +48,8 @@ pub(super) struct Capture {
     pub stored: watch::Receiver<u64>,
     pub queue: Queue,
     pub repairs: Repairs,
+    /// With `auto.repair`, the end of the binlog when the task resumed. An earlier run may have written the changes before it.
+    pub repeats_until: Position,
     /// The signals from Kafka.
     pub signals: Option<mpsc::Receiver<Received>>,
     /// The columns that the catalog has shown, newest first. The binlog can still have those that are gone.
@@ -86,6 +88,7 @@ impl Capture {
             ticket: 0,
             queue: Queue::default(),
             repairs: Repairs::new(&settings.config),
+            repeats_until: Position::default(),
             signals: None,
             known: HashMap::new(),
             history: History::default(),
@@ -126,19 +129,27 @@ impl Capture {
         let (mode, is_takeover) =
             (settings.snapshot_mode(), stored.as_ref().is_some_and(|it| it.position.file_id.is_none()));
         let tables = Box::pin(self.check(is_takeover)).await?;
+        let mut reads_again = false;
         if let Some(offset) = stored.as_mut().filter(|_| settings.streams())
             && let Some(gap) = server.gap(&mut self.catalog.wire, offset).await?
         {
             if gap.kind != ErrorKind::Fatal {
                 return Err(gap);
             }
-            // A reset of the offsets removes all other evidence of the gap.
-            let message = format_args!("{gap}. A new snapshot lacks the rows deleted in between");
-            settings.copy_differs("binlog", "gap", None, message);
+            let message = format!("{gap}. A new snapshot lacks the rows deleted in between");
             if !matches!(mode, "when_needed" | "always") {
+                // A reset of the offsets removes all other evidence of the gap.
+                settings.copy_differs("binlog", "gap", None, message);
                 return Err(Error { message: format!("{gap}. {NEW_SNAPSHOT}"), ..gap });
             }
+            let message = if self.repairs.is_automatic() { gap.message } else { message };
+            let captured = Vec::from_iter(tables.iter().map(|(name, _)| name.to_string()));
+            let gap = Gap { subject: "binlog", message, starts_again: true };
+            reads_again = self.repairs.report_gap(&mut self.queue, &settings.selection, &captured, &gap)?;
             stored = None;
+        }
+        if stored.is_some() && self.repairs.is_automatic() && !self.is_exactly_once {
+            self.repeats_until = server.end(&mut self.catalog.wire).await?;
         }
         let previous = previous.filter(|_| stored.is_some());
         if let Some(previous) = previous.as_ref().filter(|_| stored.as_ref().is_some_and(|it| it.snapshot.is_none())) {
@@ -155,7 +166,7 @@ impl Capture {
                 let oldest = server.files().await?.into_iter().next().unwrap_or_default();
                 self.offset.position = Position { pos: FIRST_POSITION, ..oldest };
             }
-            None => Box::pin(self.start()).await?,
+            None => Box::pin(self.start(settings.takes_snapshot() && !reads_again)).await?,
         }
         while self.offset.snapshot.is_some() {
             let offset = self.offset.clone();
@@ -203,8 +214,8 @@ impl Capture {
         Ok(view)
     }
 
-    async fn start(&mut self) -> Result<()> {
-        let (server, reads_rows) = (self.server.clone(), self.settings.takes_snapshot());
+    async fn start(&mut self, reads_rows: bool) -> Result<()> {
+        let server = self.server.clone();
         if !reads_rows {
             let end = server.end(&mut self.catalog.wire).await?;
             self.offset = server.offset_at(&mut self.catalog.wire, end).await?;

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use connect_api::read::Part;
 use connect_api::{Bytes, Error, ErrorKind, Result, Text};
 
 use super::backfill::Backfill;
@@ -212,7 +213,12 @@ impl<'a> Changes<'a> {
                 table => table.as_ref().map_err(Error::clone)?,
             };
             self.source.row = row;
-            self.source.part = capture.queue.part_of(&table.id);
+            let may_repeat = !table.has_key() && self.end.order() <= capture.repeats_until.order();
+            if may_repeat && mapped.is_captured && capture.queue.part_of(&table.id).is_none() {
+                capture.repairs.report_repeats(&mut capture.queue, &table.id);
+            }
+            let has_read = self.backfill.has_read(table);
+            self.source.part = capture.queue.part_of(&table.id).map(|part| if has_read { Part::Due } else { part });
             match op {
                 _ if !mapped.is_captured => {}
                 "u" => capture.events.update(table, &first, &second, &self.source)?,
@@ -320,8 +326,8 @@ impl<'a> Changes<'a> {
             tracing::warn!(prefix = settings.config.text("topic.prefix"), table = %name, position, "{problem}");
         }
         let message = format!("{problem} (first at {position})");
-        // A name without a table stands for a whole database, which no snapshot can read.
-        if name.table.is_empty() {
+        // A name without a table stands for a whole database. `auto.repair` reads its tables when they return.
+        if name.table.is_empty() && !self.capture.repairs.is_automatic() {
             settings.copy_differs(name, kind, None, message);
             return Ok(());
         }
@@ -384,7 +390,18 @@ impl<'a> Changes<'a> {
         let has_ids = server.variable("binlog_alter_two_phase") != "ON";
         let is_followed = has_ids && Parsed::new(sql, server.is_mariadb).only_renames_columns();
         let first = ddl.names.first().filter(|_| ddl.action == "ALTER");
-        let changes_rows = ddl.changes_rows || first.is_some_and(|name| self.capture.columns.reuses_name(name, sql));
+        let changes_key = match first.filter(|_| ddl.changes_index && !ddl.changes_rows) {
+            Some(name) if settings.captures(name)? && !settings.selection.has_key_columns(&name.to_string())? => {
+                let current = self.capture.catalog.describe(name).await?;
+                current.is_some_and(|it| !it.ddl.contains("\n  PRIMARY KEY "))
+            }
+            _ => false,
+        };
+        if let Some(name) = first.filter(|_| changes_key && !self.capture.repairs.is_automatic()) {
+            self.capture.queue.note_new_key(&name.to_string());
+        }
+        let changes_rows =
+            ddl.changes_rows || changes_key || first.is_some_and(|name| self.capture.columns.reuses_name(name, sql));
         for name in ddl.names.iter().filter(|_| changes_rows) {
             let has_copies = match name.table.is_empty() {
                 true => settings.captures_database(name)? && settings.may_list_tables_of(&name.database),

@@ -75,6 +75,8 @@ pub(super) struct Ddl {
     pub names: Vec<Name>,
     /// Whether it can remove, add or convert rows.
     pub changes_rows: bool,
+    /// Whether it can add or drop a unique index. That is the key of a table without a primary one.
+    pub changes_index: bool,
     pub renames: bool,
     pub has_boolean: bool,
 }
@@ -203,14 +205,14 @@ impl Parser<'_> {
         }
     }
 
-    /// Whether a clause of this ALTER TABLE can change the existing rows or their keys.
+    /// Whether this ALTER TABLE has a clause that is not known to be harmless.
     fn alters_rows(&self) -> bool {
         let (all, mut depth) = (Vec::from_iter(tokens(self.rest)), 0);
         let ends_clause = |token: &Token<'_>| {
             depth += i32::from(is(token, "(")) - i32::from(is(token, ")"));
             depth == 0 && is(token, ",")
         };
-        all.split(ends_clause).any(clause_alters_rows)
+        !all.split(ends_clause).all(is_harmless)
     }
 
     fn ddl(&mut self, action: &'static str, renames: bool) -> Statement {
@@ -218,12 +220,15 @@ impl Parser<'_> {
         let changes_rows = self.eat("OR IGNORE") || action == "DROP" || renames;
         let mut ddl = Ddl { action, changes_rows, renames, ..Ddl::default() };
         let has_primary = tokens(self.rest).any(|token| token.0.eq_ignore_ascii_case("PRIMARY"));
+        let is_unique = self.has("UNIQUE");
         self.skip("REPLACE ONLINE UNIQUE FULLTEXT SPATIAL VECTOR");
         if self.eat("DATABASE SCHEMA") {
             let name = if self.eat("DEFAULT CHARACTER CHARSET COLLATE") { self.database.into() } else { self.word() };
             ddl.names.push(Name::new(&name, ""));
         } else if self.eat("INDEX") && self.seek("ON") {
-            ddl = Ddl { action: "ALTER", names: vec![self.name()], changes_rows: has_primary, ..Ddl::default() };
+            let names = vec![self.name()];
+            let changes_index = action == "DROP" || is_unique;
+            ddl = Ddl { action: "ALTER", names, changes_rows: has_primary, changes_index, ..Ddl::default() };
         } else if action == "CREATE" && self.eat("TEMPORARY") && self.eat("TABLE") {
             return Statement::Temporary(self.name());
         } else if self.eat("TABLE TABLES") {
@@ -235,6 +240,8 @@ impl Parser<'_> {
             }
             ddl.has_boolean = self.has("BOOL BOOLEAN");
             ddl.changes_rows |= action == "ALTER" && self.alters_rows();
+            let drops_index = self.has_pair(|verb, object| is(verb, "DROP") && is(object, "INDEX KEY CONSTRAINT"));
+            ddl.changes_index = action == "ALTER" && (is_unique || drops_index);
             let is_list = action == "DROP" || renames;
             while self.seek(if is_list { ", TO" } else { "RENAME TABLE" }) {
                 if !self.eat("COLUMN INDEX KEY") {
@@ -250,30 +257,36 @@ impl Parser<'_> {
     }
 }
 
-fn clause_alters_rows(clause: &[Token<'_>]) -> bool {
-    let [verb, object, ..] = clause else { return false };
+/// The first words of the clauses and table options that change no row.
+const HARMLESS: &str = "ALTER ALGORITHM LOCK FORCE ENABLE DISABLE ORDER WITH WITHOUT ANALYZE CHECK OPTIMIZE REBUILD COALESCE \
+    PARTITION REMOVE ENGINE AUTO_INCREMENT COMMENT DEFAULT CHARACTER CHARSET COLLATE ROW_FORMAT KEY_BLOCK_SIZE COMPRESSION \
+    ENCRYPTION TABLESPACE STATS_PERSISTENT STATS_AUTO_RECALC STATS_SAMPLE_PAGES";
+
+/// Whether a clause of ALTER TABLE is known to keep the existing rows and their primary key.
+fn is_harmless(clause: &[Token<'_>]) -> bool {
+    // A single word is FORCE, or continues a list of names.
+    let [verb, object, ..] = clause else { return true };
     let has = |words| clause.iter().any(|token| is(token, words));
     // The names of indexes and engines can have quotes.
     let names = |words| clause.iter().any(|token| is(&(token.0.clone(), None), words));
     match &*verb.0.to_ascii_uppercase() {
         "WAIT" | "NOWAIT" => {
             let start = clause.iter().position(|it| !is(it, "WAIT NOWAIT .") && !it.0.starts_with(char::is_numeric));
-            start.is_some_and(|start| start > 0 && clause_alters_rows(&clause[start..]))
+            start.is_none_or(|start| start > 0 && is_harmless(&clause[start..]))
         }
         "ADD" | "DROP" | "RENAME" if is(object, "INDEX KEY UNIQUE FULLTEXT SPATIAL FOREIGN CHECK CONSTRAINT") => {
-            names("PRIMARY")
+            !names("PRIMARY")
         }
-        "ADD" if is(object, "PARTITION") => false,
+        "ADD" if is(object, "PARTITION") => true,
         // A new column is harmless if it is null. Without explicit_defaults_for_timestamp, a TIMESTAMP is NOT NULL.
         "ADD" => {
-            has("PRIMARY AS AUTO_INCREMENT SERIAL VERSIONING")
-                || (has("TIMESTAMP") && !has("NULL"))
-                || clause.windows(2).any(|pair| is(&pair[0], if is(&pair[1], "NULL") { "NOT" } else { "DEFAULT" }))
+            !has("PRIMARY AS AUTO_INCREMENT SERIAL VERSIONING")
+                && (!has("TIMESTAMP") || has("NULL"))
+                && !clause.windows(2).any(|pair| is(&pair[0], if is(&pair[1], "NULL") { "NOT" } else { "DEFAULT" }))
         }
-        "DROP" | "RENAME" | "MODIFY" | "CHANGE" | "CONVERT" | "TRUNCATE" | "EXCHANGE" | "DISCARD" | "IMPORT" => true,
         // The server drops the rows that no new list has.
-        "REORGANIZE" => has("IN"),
-        _ => has("UNION") || (has("ENGINE") && names("BLACKHOLE MERGE MRG_MYISAM FEDERATED")),
+        "REORGANIZE" => !has("IN"),
+        _ => is(verb, HARMLESS) && !has("UNION") && (!has("ENGINE") || names("InnoDB MyISAM Aria RocksDB")),
     }
 }
 

@@ -127,6 +127,9 @@ impl<'a> Stream<'a> {
     }
 
     async fn process(&mut self, mut transaction: Transaction) -> Result<()> {
+        // The view of a read can lack an XA commit that is before its position.
+        let is_seen = self.changes.backfill.view().is_some_and(|view| !self.is_invisible(&transaction, view));
+        self.changes.backfill.is_seen = is_seen && transaction.ending != Ending::XaCommit;
         let (capture, gtid) = (&mut *self.changes.capture, transaction.gtid.take());
         let offset = &mut capture.offset;
         let is_at_start = std::mem::take(&mut self.is_at_start);

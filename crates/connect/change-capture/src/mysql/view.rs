@@ -111,7 +111,7 @@ pub(super) async fn begin(server: &Server, wire: &mut Wire) -> Result<Option<Pos
 }
 
 /// Blocks commits on a new connection, if the user may and the lock comes in time.
-async fn lock(server: &Server, tables: &[Name]) -> Result<Option<Wire>> {
+pub(super) async fn lock(server: &Server, tables: &[Name]) -> Result<Option<Wire>> {
     let mut wire = server.connect().await?;
     let seconds = server.settings.config.count("snapshot.lock.timeout.ms").div_ceil(1000);
     wire.query(&format!("SET lock_wait_timeout = {}", seconds.max(1))).await?;

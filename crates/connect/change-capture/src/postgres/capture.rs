@@ -21,7 +21,7 @@ use crate::debezium::coverage::{self, Names, Unmatched};
 use crate::debezium::envelopes::{MAX_BATCH_BYTES, max_batch_records};
 use crate::debezium::topics::Topics;
 use crate::incremental::topic::Received;
-use crate::incremental::{self, Cause, Queue, Repairs};
+use crate::incremental::{self, Cause, Gap, Queue, Repairs};
 
 const NO_TABLES: &str =
     "no table matched the lists when the task started; `table.include.list` needs the schema, as in public.orders";
@@ -61,6 +61,10 @@ pub(super) struct Capture {
     /// See [`incarnation::COMMIT_KEY`].
     pub last_commit: Option<Lsn>,
     pub columns: KnownColumns,
+    /// The changes that the start has skipped, until they are reported.
+    pub gap: Option<Gap>,
+    /// With `auto.repair`, the end of the WAL when the task resumed. An earlier run may have written the changes before it.
+    pub repeats_until: Option<Lsn>,
     unmatched: Unmatched,
     queue: Queue,
     queue_text: Option<String>,
@@ -91,6 +95,8 @@ impl Capture {
             previous: None,
             details: SourceOffset::new(),
             last_commit: None,
+            gap: None,
+            repeats_until: None,
             unmatched: Unmatched::default(),
             columns: KnownColumns::default(),
             queue: Queue::default(),
@@ -158,12 +164,13 @@ impl Capture {
             .query("SELECT oid FROM pg_publication WHERE pubname = $1", &[&self.settings.publication()])
             .await?;
         let Some(oid) = rows.first().map(|row| get::<u32>(row, 0)).transpose()? else { return Ok(()) };
-        let stored = self.previous.as_ref().and_then(|offset| offset.get(PUBLICATION_KEY));
-        if self.catalog.version >= SILENT_PUBLICATION_VERSION && stored.is_some_and(|stored| *stored != oid) {
+        let stored = self.previous.as_ref().and_then(|offset| offset.get(PUBLICATION_KEY)?.as_u64());
+        if self.catalog.version >= SILENT_PUBLICATION_VERSION && stored.is_some_and(|stored| stored != u64::from(oid)) {
             let message = "the publication was replaced, and the stream lacks any changes from before it existed; take a snapshot";
-            self.settings.copy_differs("publication", "gap", None, message);
+            self.report_gap(Some(Gap { subject: "publication", message: message.to_owned(), starts_again: false }))
+                .await?;
         }
-        self.last_commit.take_if(|_| stored.is_none_or(|stored| *stored != oid));
+        self.last_commit.take_if(|_| stored != Some(oid.into()));
         self.details.insert(PUBLICATION_KEY.to_owned(), oid.into());
         Ok(())
     }
@@ -176,12 +183,14 @@ impl Capture {
         // The slot decodes with the catalog of its time, so the publication must be older than the slot.
         self.publish().await?;
         self.start_watching(None).await?;
+        let gap = self.gap.take();
+        let reads_again = self.report_gap(gap).await?;
         self.columns = KnownColumns::load(&self.catalog, &self.tables().await?, None).await?;
         slot::remove(&self.catalog, self.settings.slot()).await?;
         self.set_phase("creating the slot");
         let exported = slot::create(&self.settings).await?;
         let mut offset = Offset { resume: exported.lsn, time_us: now_us(), ..Offset::default() };
-        if self.settings.takes_snapshot() {
+        if self.settings.takes_snapshot() && !reads_again {
             let snapshot = Snapshot::open(self, Some(exported), Progress::default()).await?;
             self.set_phase("snapshot");
             offset = snapshot.run(self).await?;
@@ -194,6 +203,11 @@ impl Capture {
     async fn resume(&mut self, mut offset: Offset) -> Result<()> {
         self.publish().await?;
         self.start_watching(self.previous.clone()).await?;
+        let gap = self.gap.take();
+        self.report_gap(gap).await?;
+        if self.repairs.is_automatic() {
+            self.repeats_until = Some(slot::wal_end(&self.catalog).await?);
+        }
         self.columns = KnownColumns::load(&self.catalog, &self.tables().await?, self.previous.as_ref()).await?;
         offset.snapshot = offset.snapshot.filter(|_| self.settings.takes_snapshot());
         let last_commit = Some(offset.resume);
@@ -282,6 +296,19 @@ impl Capture {
     pub(super) fn report(&mut self, table: &str, cause: Cause) {
         self.mark_changed();
         self.repairs.report(&mut self.queue, table, cause);
+    }
+
+    /// Returns whether reads of all tables repair it.
+    async fn report_gap(&mut self, gap: Option<Gap>) -> Result<bool> {
+        let Some(gap) = gap else { return Ok(false) };
+        let captured = Vec::from_iter(self.tables().await?.iter().map(Listed::id));
+        self.mark_changed();
+        self.repairs.report_gap(&mut self.queue, &self.settings.selection, &captured, &gap)
+    }
+
+    pub(super) fn report_repeats(&mut self, table: &str) {
+        self.mark_changed();
+        self.repairs.report_repeats(&mut self.queue, table);
     }
 
     pub(super) fn report_gone(&mut self, table: &str, cause: &Cause) {

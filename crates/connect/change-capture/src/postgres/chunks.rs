@@ -86,7 +86,7 @@ async fn check_replacement(wire: &mut Wire, capture: &Capture, table: &Listed, j
         [hides_rows, _] if hides_rows == "t" => {
             Err(Error::data("row-level security may hide rows; give the user BYPASSRLS"))
         }
-        [_, bytes] if job.cause.is_some() => check_size(&capture.settings.config, bytes.parse().unwrap_or(0)),
+        [_, bytes] => check_size(&capture.settings.config, job, bytes.parse().unwrap_or(0)),
         _ => Ok(()),
     }
 }

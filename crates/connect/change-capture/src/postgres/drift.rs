@@ -297,7 +297,14 @@ impl Capture {
             }
         }
         if new.is_reported {
-            return Ok((!attached.is_empty()).then(|| Change::of_rows("a partition was attached")));
+            for part in attached {
+                // Only its first file shows that it has never been truncated.
+                let is_first = [0, *part].contains(&new.files[part]);
+                if !is_first || self.catalog.may_have_rows(&now.listed[part]).await {
+                    return Ok(Some(Change::of_rows("a partition was attached")));
+                }
+            }
+            return Ok(None);
         }
 
         if !self.repairs.is_automatic() || self.settings.config.get("transforms").is_some() {
@@ -315,7 +322,9 @@ impl Capture {
     async fn report_change(&mut self, table: &str, change: &Change, now: &Observation) {
         let Some(fingerprint) = now.fingerprints.tables.get(table).filter(|it| it.is_reported) else { return };
         let matters = change.effect > Effect::Followed || self.repairs.is_automatic();
-        if !matters || (change.needs_rows && !self.catalog.may_have_rows(&now.listed[&fingerprint.oid]).await) {
+        // The read of an empty table lets its copies take the column's new type.
+        let needs_rows = change.needs_rows && !(change.column.is_some() && self.repairs.is_automatic());
+        if !matters || (needs_rows && !self.catalog.may_have_rows(&now.listed[&fingerprint.oid]).await) {
             return;
         }
 

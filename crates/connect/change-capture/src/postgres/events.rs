@@ -67,7 +67,7 @@ pub(super) struct Events {
     message_body: Schema,
     database: Text,
     host: Arc<dyn TaskHost>,
-    is_transactional: bool,
+    pub is_transactional: bool,
     binary: Binary,
 }
 

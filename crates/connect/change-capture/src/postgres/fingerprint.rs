@@ -1,4 +1,4 @@
-//! The fingerprint of a table: all in the catalog that can change the meaning of its rows without a row event.
+//! The fingerprint of a table: all that the catalog says of it, apart from what is known to be harmless.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -17,6 +17,8 @@ use crate::incremental::Effect;
 ///
 /// A longer `varchar` changes no value. A column's version is the OID of its default if there is one, because VACUUM FULL
 /// changes `xmin` when it clears `atthasmissing`. The key is the one that events have.
+///
+/// `rest` has a hash of all other members of the rows in `pg_class` and `pg_attribute`, apart from those in `$4`.
 const FINGERPRINTS: &str = "
     WITH RECURSIVE enums (type, base) AS (
         SELECT oid, oid FROM pg_type WHERE typtype = 'e'
@@ -31,6 +33,11 @@ const FINGERPRINTS: &str = "
         'key', coalesce((SELECT (indkey::int2[])[0:indnkeyatts - 1] FROM pg_index JOIN pg_class c ON c.oid = indexrelid
             WHERE indrelid = root AND indisunique AND indisvalid AND indexprs IS NULL AND indpred IS NULL
             ORDER BY indisprimary DESC, indisreplident DESC, relname LIMIT 1), '{}'),
+        'rest', (SELECT json_object_agg(number, left(md5(facts::text), 6)) FROM (
+            SELECT 0, to_jsonb(c) - $4::text[] FROM pg_class c WHERE oid = root
+            UNION ALL SELECT attnum, to_jsonb(a) - $4::text[] || to_jsonb(ARRAY(SELECT (attnum, atttypid)::text
+                FROM pg_attribute JOIN pg_type t ON attrelid = typrelid WHERE t.oid = a.atttypid ORDER BY attnum))
+            FROM pg_attribute a WHERE attrelid = root AND attnum > 0 AND NOT attisdropped) r (number, facts)),
         'filled', ARRAY(SELECT DISTINCT attname FROM pg_attribute WHERE attrelid = ANY (parts) AND atthasmissing),
         'columns', coalesce((SELECT json_object_agg(attnum, json_build_array(
                 attname, format_type(atttypid, CASE WHEN atttypid <> 'varchar'::regtype THEN atttypmod END), atttypid::int8,
@@ -39,6 +46,13 @@ const FINGERPRINTS: &str = "
             LEFT JOIN labels ON type = atttypid WHERE attrelid = root AND attnum > 0 AND NOT attisdropped), '{}'))::text
     FROM (SELECT root, array_agg(part) AS parts FROM unnest($1::oid[], $2::oid[]) p (root, part) GROUP BY root) t
     WHERE EXISTS (SELECT FROM pg_class WHERE oid = root)";
+
+/// The members of `pg_class` and `pg_attribute` that change no row, or that the fingerprint has elsewhere.
+const HARMLESS: &str = "oid relname relnamespace reltype relfilenode reltoastrelid reltablespace relrewrite relnatts \
+    relpages reltuples relallvisible relallfrozen relfrozenxid relminmxid relhasindex relchecks relhasrules relhastriggers \
+    relhassubclass relispartition relpartbound relreplident relowner relacl reloptions relrowsecurity relforcerowsecurity \
+    attrelid attnum attname atttypid atttypmod attcacheoff attstattarget attstorage attcompression attoptions attacl \
+    attnotnull atthasdef atthasmissing attmissingval attidentity attislocal attinhcount";
 
 /// As many as a table can have columns, including dropped ones.
 const MAX_VACATED_NAMES: usize = 1_600;
@@ -88,6 +102,8 @@ pub(super) struct Fingerprint {
     filled: Vec<String>,
     /// By their numbers.
     columns: BTreeMap<i16, Column>,
+    /// See [`FINGERPRINTS`]. The table has the number 0. Earlier releases stored none.
+    rest: BTreeMap<i16, String>,
     /// Events have this name, and not that of its partitions or of its root.
     pub is_reported: bool,
     is_published: bool,
@@ -144,6 +160,9 @@ impl Fingerprint {
             changes.push(self.new_files(rewritten));
         }
 
+        if self.differs_in_rest(0, old) {
+            changes.push(Change::of_table(Effect::Followed, "a property of the table has changed"));
+        }
         if old.files.keys().any(|part| !self.files.contains_key(part)) {
             changes.push(Change::of_table(Effect::Differs, "a partition was detached or dropped"));
         }
@@ -192,11 +211,19 @@ impl Fingerprint {
         } else if is_rewritten && before.version != column.version {
             // VACUUM FULL, CLUSTER and TRUNCATE change only the files.
             Some((Effect::Differs, "ALTER COLUMN may have rewritten the column's values"))
-        } else if before.type_oid != column.type_oid && !(is_text(before) && is_text(column)) {
+        } else if (before.type_oid, &before.kind) != (column.type_oid, &column.kind)
+            && !(is_text(before) && is_text(column))
+        {
             Some((Effect::Followed, "the column has another type"))
+        } else if before.name != column.name {
+            Some((Effect::Followed, "the column was renamed"))
         } else {
-            (before.name != column.name).then_some((Effect::Followed, "the column was renamed"))
+            self.differs_in_rest(number, old).then_some((Effect::Followed, "a property of the column has changed"))
         }
+    }
+
+    fn differs_in_rest(&self, number: i16, old: &Fingerprint) -> bool {
+        old.rest.get(&number).is_some_and(|hash| self.rest.get(&number) != Some(hash))
     }
 
     /// New files that no change of a column explains. PostgreSQL does not stream the TRUNCATE of a partition as its root's.
@@ -282,7 +309,8 @@ impl Observation {
         let listed: HashMap<u32, Listed> = tables.into_iter().map(|table| (table.oid, table)).collect();
         let mut fingerprints =
             Fingerprints { max_oid: listed.keys().copied().max().unwrap_or(0), ..Default::default() };
-        for row in catalog.query(FINGERPRINTS, &[&roots, &parts, &settings.publication()]).await? {
+        let harmless = Vec::from_iter(HARMLESS.split(' '));
+        for row in catalog.query(FINGERPRINTS, &[&roots, &parts, &settings.publication(), &harmless]).await? {
             let table = &listed[&get::<u32>(&row, 0)?];
             let mut fingerprint: Fingerprint = serde_json::from_str(&get::<String>(&row, 1)?).map_err(Error::failed)?;
             fingerprint.is_reported = reported.contains(&table.oid);

@@ -19,18 +19,22 @@ pub(super) fn name(publication: &str) -> String {
     format!("vltava_guard_{}", hex(&Md5::digest(publication)[..4]))
 }
 
+pub(super) async fn is_wanted(catalog: &Catalog, settings: &Settings, is_new_publication: bool) -> Result<bool> {
+    let is_superuser: bool = catalog.value("SELECT current_setting('is_superuser')::bool").await?;
+    let has_all_tables = settings.config.text(super::publication::MODE) == "all_tables";
+    let mode = settings.config.text(KEY);
+    Ok(mode == "always" || mode == "auto" && is_new_publication && has_all_tables && is_superuser)
+}
+
 /// Creates or drops the trigger as configured. Call this before the publication is created.
 /// Returns the name of the trigger if it exists afterwards.
 pub(super) async fn apply(catalog: &Catalog, settings: &Settings, is_new_publication: bool) -> Result<Option<String>> {
     let name = name(settings.publication());
-    let is_superuser: bool = catalog.value("SELECT current_setting('is_superuser')::bool").await?;
     let exists = !catalog.query("SELECT FROM pg_event_trigger WHERE evtname = $1", &[&name]).await?.is_empty();
-    let mode = settings.config.text(KEY);
-    let has_all_tables = settings.config.text(super::publication::MODE) == "all_tables";
     let sql = match exists {
-        true if mode == "never" => format!("DROP SCHEMA {name} CASCADE"),
+        true if settings.config.text(KEY) == "never" => format!("DROP SCHEMA {name} CASCADE"),
         // The function runs as every user, so it must not go into an existing schema that someone else may own.
-        false if mode == "always" || mode == "auto" && is_new_publication && has_all_tables && is_superuser => format!(
+        false if is_wanted(catalog, settings, is_new_publication).await? => format!(
             "CREATE SCHEMA {name};
              CREATE FUNCTION {name}.keep_replica_identity() RETURNS event_trigger LANGUAGE plpgsql
                  SET search_path = pg_catalog, pg_temp SET standard_conforming_strings = on SET jit = off AS {};

@@ -7,6 +7,8 @@ use connect_api::{ConfigError, Result};
 use super::catalog::{Catalog, Listed, get};
 use super::config::Settings;
 use super::connection::identifier;
+use super::guard;
+use crate::incremental::AUTO_REPAIR;
 
 pub(super) const MODE: &str = "publication.autocreate.mode";
 /// The most tables that a message names.
@@ -196,9 +198,15 @@ pub(super) async fn add_new(catalog: &Catalog, settings: &Settings, tables: &[Li
 pub(super) async fn plan(catalog: &Catalog, settings: &Settings) -> Result<Result<Vec<String>, ConfigError>> {
     let (existing, mut tables) = (find(catalog, settings.publication()).await?, catalog.tables().await?);
     let (mut statements, mut altered) = (Vec::new(), Vec::new());
+    // The existing tables without a key get the identity that the guard gives to later ones.
+    let is_new = existing.is_none() && settings.config.text(MODE) == "all_tables";
+    let is_guarded = is_new && settings.config.flag(AUTO_REPAIR) && guard::is_wanted(catalog, settings, true).await?;
     for table in tables.iter_mut().filter(|table| !table.has_full_identity) {
         let selection = &settings.selection;
-        if selection.wants_full_identity(&table.id())? && selection.captures(&table.schema, &table.name)? {
+        let lacks_identity = table.is_logged && !table.is_partitioned && !table.has_identity;
+        if is_guarded && lacks_identity
+            || selection.wants_full_identity(&table.id())? && selection.captures(&table.schema, &table.name)?
+        {
             statements.push(format!("{LOCK_TIMEOUT}; ALTER TABLE {} REPLICA IDENTITY FULL", table.sql()));
             (table.has_identity, table.has_full_identity) = (true, true);
             altered.push(table.clone());

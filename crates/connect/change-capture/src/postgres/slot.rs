@@ -9,6 +9,7 @@ use super::config::Settings;
 use super::connection::identifier;
 use super::offset::{Lsn, Offset};
 use super::wire::{Purpose, Wire};
+use crate::incremental::{AUTO_REPAIR, Gap};
 
 const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -92,13 +93,14 @@ impl Slot {
 }
 
 /// Where to continue in `slot`, or `None` to start again with a new slot. It fails if changes would be missed.
-/// `divergence` says why the slot's WAL is not that of the stored offset.
+/// `divergence` says why the slot's WAL is not that of the stored offset. `gap` gets the changes that the settings skip.
 pub(super) fn continuation(
     slot: Option<Slot>,
     stored: Option<Offset>,
     wal_end: Lsn,
     divergence: Option<String>,
     settings: &Settings,
+    gap: &mut Option<Gap>,
 ) -> Result<Option<Offset>> {
     let name = settings.slot();
     if let Some(conflict) = slot.and_then(|slot| slot.conflict(name)) {
@@ -110,6 +112,8 @@ pub(super) fn continuation(
         return Ok(confirmed.map(|resume| Offset { resume, snapshot, ..Offset::default() }));
     };
     let trusts_slot = matches!(settings.config.text("offset.mismatch.strategy"), "trust_slot" | "trust_greater_lsn");
+    let may_start_again = matches!(settings.snapshot_mode(), "when_needed" | "always");
+    let repairs = settings.config.flag(AUTO_REPAIR);
     let (problem, end) = match confirmed {
         None if slot.is_none() => ("does not exist".to_owned(), wal_end),
         None => ("was invalidated, for example by `max_slot_wal_keep_size`".to_owned(), wal_end),
@@ -119,8 +123,8 @@ pub(super) fn continuation(
                  replaced",
                 stored.resume
             );
-            report_gap(&problem, settings);
-            return Err(Error::fatal(format!("{problem}; reset the connector's offsets to take a new snapshot")));
+            let remedy = "; reset the connector's offsets to take a new snapshot";
+            return start_again(&problem, remedy, may_start_again && repairs, settings, gap);
         }
         Some(_) if let Some(problem) = divergence => (problem, wal_end),
         Some(confirmed) if confirmed <= stored.resume => return Ok(Some(stored)),
@@ -133,26 +137,35 @@ pub(super) fn continuation(
         time.map(|time| format!(" (reached at {time})")).unwrap_or_default(),
     );
     if let Some(resume) = confirmed.filter(|_| trusts_slot) {
-        settings.copy_differs(
-            "slot",
-            "gap",
-            None,
-            format_args!("{missed}; `offset.mismatch.strategy` continues at the slot"),
-        );
+        let message = format!("{missed}; `offset.mismatch.strategy` continues at the slot");
+        *gap = Some(Gap { subject: "slot", message, starts_again: false });
         return Ok(Some(Offset { resume, partial: None, ..stored }));
     }
-    report_gap(&missed, settings);
-    if matches!(settings.snapshot_mode(), "when_needed" | "always") {
-        return Ok(None);
-    }
     let accept = if confirmed.is_some() { ", or set `offset.mismatch.strategy=trust_slot` to skip them" } else { "" };
-    Err(Error::fatal(format!("{missed}. Reset the connector's offsets to take a new snapshot{accept}")))
+    let remedy = format!(". Reset the connector's offsets to take a new snapshot{accept}");
+    start_again(&missed, &remedy, may_start_again, settings, gap)
 }
 
 /// A task that fails reports the gap too, because a reset of the offsets removes all other evidence of it.
-fn report_gap(problem: &str, settings: &Settings) {
-    let message = format_args!("{problem}; a new snapshot does not report the rows that were deleted");
+fn start_again(
+    problem: &str,
+    remedy: &str,
+    is_allowed: bool,
+    settings: &Settings,
+    gap: &mut Option<Gap>,
+) -> Result<Option<Offset>> {
+    let message = if settings.config.flag(AUTO_REPAIR) && is_allowed {
+        problem.to_owned()
+    } else {
+        format!("{problem}; a new snapshot does not report the rows that were deleted")
+    };
+    if is_allowed {
+        *gap = Some(Gap { subject: "slot", message, starts_again: true });
+        return Ok(None);
+    }
     settings.copy_differs("slot", "gap", None, message);
+    let repair = ". Set `snapshot.mode=when_needed`, so that `auto.repair` reads all tables again";
+    Err(Error::fatal(format!("{problem}{}", if settings.config.flag(AUTO_REPAIR) { repair } else { remedy })))
 }
 
 /// A snapshot of the database that other connections can import while this value lives.

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use connect_api::read::Part;
 use connect_api::{Error, Result};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -378,7 +379,12 @@ impl<'a> Stream<'a> {
             }
             _ => false,
         };
-        self.source.part = self.capture.queue().part_of(&table.id).filter(|_| !self.backfill.has_read(change.table));
+        let may_repeat = Some(self.commit) < self.capture.repeats_until && !self.capture.events.is_transactional;
+        if may_repeat && !table.is_keyed() && self.capture.queue().part_of(&table.id).is_none() {
+            self.capture.report_repeats(&table.id);
+        }
+        let has_read = self.backfill.has_read(change.table);
+        self.source.part = self.capture.queue().part_of(&table.id).map(|part| if has_read { Part::Due } else { part });
         let (events, source) = (&mut self.capture.events, &self.source);
         match (old, new) {
             (Some(old), Some(new)) if is_unread && table.changes_key(old, new)? => events.delete(table, old, source),

@@ -15,7 +15,7 @@ use super::drift::{self, Watcher};
 use super::incarnation::{self, Incarnation};
 use super::offset::{self, Lsn, Offset, Progress};
 use super::slot;
-use crate::incremental::{Queue, topic};
+use crate::incremental::{Gap, Queue, topic};
 
 /// The time between updates of the slot's details in the task's status.
 const MONITOR_INTERVAL: Duration = Duration::from_secs(2);
@@ -38,10 +38,11 @@ impl PostgresTask {
         settings.modes.server_money_digits = catalog.value("SELECT scale(1::money::numeric)").await?;
         let (settings, host) = (Arc::new(settings), context.host);
         let mut details = SourceOffset::new();
+        let mut gap = None;
         let start = if context.is_trial {
             Start::SnapshotOnly(Progress::default())
         } else {
-            plan(&settings, &catalog, &*host, &mut details).await?
+            plan(&settings, &catalog, &*host, &mut details, &mut gap).await?
         };
         let has_slot = matches!(start, Start::NewSlot | Start::Continue(_));
         let (stored, confirmed) = watch::channel(Lsn::default());
@@ -50,6 +51,7 @@ impl PostgresTask {
         let mut capture =
             Capture::new(settings.clone(), catalog.clone(), host.clone(), confirmed, sender, context.is_transactional)?;
         capture.details = details;
+        capture.gap = gap;
         if !context.is_trial {
             capture.previous = host.offset(&offset::partition(settings.prefix())).await?;
         }
@@ -87,6 +89,7 @@ async fn plan(
     catalog: &Catalog,
     host: &dyn TaskHost,
     details: &mut SourceOffset,
+    gap: &mut Option<Gap>,
 ) -> Result<Start> {
     let partition = offset::partition(settings.prefix());
     if !settings.streams() {
@@ -104,7 +107,7 @@ async fn plan(
         None => None,
     };
     let stored = stored.as_ref().map(Offset::read).transpose()?;
-    let offset = slot::continuation(slot, stored, slot::wal_end(catalog).await?, divergence, settings)?;
+    let offset = slot::continuation(slot, stored, slot::wal_end(catalog).await?, divergence, settings, gap)?;
     Ok(offset.map_or(Start::NewSlot, Start::Continue))
 }
 

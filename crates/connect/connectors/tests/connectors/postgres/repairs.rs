@@ -170,3 +170,75 @@ async fn column_with_the_name_of_a_long_dropped_one_causes_a_read() {
     fixture.start().await.unwrap();
     while fixture.take(1).await.iter().all(|record| end_of(record).is_none_or(|end| end.rows != 3)) {}
 }
+
+/// The tables of the reads up to the end of that of `last`.
+async fn reads_until(fixture: &mut Fixture, last: &str) -> BTreeSet<String> {
+    let mut tables = BTreeSet::new();
+    while !tables.contains(last) {
+        let ends = fixture.take(1).await.into_iter().filter(|record| end_of(record).is_some());
+        tables.extend(ends.map(|record| record.topic.trim_start_matches("p.public.").to_owned()));
+    }
+    tables
+}
+
+#[tokio::test]
+async fn routine_maintenance_causes_no_read_but_any_other_change_does() {
+    let sql = "CREATE TYPE pair AS (a int); CREATE TABLE calm (id int PRIMARY KEY, v text);
+        CREATE TABLE parted (id int PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE part PARTITION OF parted FOR VALUES IN (1);
+        CREATE TABLE digits (id int PRIMARY KEY, v timestamp(3)); CREATE TABLE nested (id int PRIMARY KEY, v pair);
+        CREATE TABLE stored (id int PRIMARY KEY, v int GENERATED ALWAYS AS (id) STORED);
+        CREATE TABLE without_rows (id int PRIMARY KEY, v int); INSERT INTO calm VALUES (1); INSERT INTO parted VALUES (1)";
+    let Some(mut fixture) = Fixture::new(sql, &[("auto.repair", "true"), ("publish.via.partition.root", "true")]).await
+    else {
+        return;
+    };
+    fixture.start().await.unwrap();
+    fixture.take(2).await;
+    fixture.drain().await;
+    fixture.crash().await;
+    for sql in [
+        "VACUUM (ANALYZE, FREEZE) calm",
+        "REINDEX TABLE calm; CREATE INDEX ON calm (v); GRANT SELECT (v) ON calm TO PUBLIC; COMMENT ON TABLE calm IS 'a'",
+        "ALTER TABLE calm SET (fillfactor = 80), ALTER v SET STATISTICS 5, ALTER v SET DEFAULT 'a', ADD CHECK (id > 0)",
+        "CREATE TABLE tomorrow (LIKE parted INCLUDING ALL); ALTER TABLE parted ATTACH PARTITION tomorrow FOR VALUES IN (2)",
+        "ALTER TABLE digits ALTER v TYPE timestamp(6); ALTER TYPE pair ADD ATTRIBUTE b int",
+        "ALTER TABLE stored ALTER v DROP EXPRESSION; ALTER TABLE without_rows ALTER v TYPE text",
+    ] {
+        fixture.db.execute(sql).await;
+    }
+    fixture.start().await.unwrap();
+    assert_eq!(
+        Vec::from_iter(reads_until(&mut fixture, "without_rows").await),
+        ["digits", "nested", "stored", "without_rows"]
+    );
+}
+
+const WITH_LOG: &str =
+    "CREATE TABLE keyed (id int PRIMARY KEY); CREATE TABLE log (n int); INSERT INTO keyed VALUES (1)";
+
+#[tokio::test]
+async fn lost_slot_causes_reads_in_place_of_the_snapshot() {
+    let config = [("auto.repair", "true"), ("auto.repair.max.bytes", "1"), ("snapshot.mode", "when_needed")];
+    let Some(mut fixture) = Fixture::new(WITH_LOG, &config).await else { return };
+    fixture.start().await.unwrap();
+    fixture.take(1).await;
+    fixture.drain().await;
+    fixture.crash().await;
+    fixture.db.execute(&format!("SELECT pg_drop_replication_slot('{}')", fixture.db.name)).await;
+    fixture.start().await.unwrap();
+    assert_eq!(Vec::from_iter(reads_until(&mut fixture, "log").await), ["keyed", "log"]);
+    assert_eq!(fixture.host.warnings().messages(), BTreeMap::new());
+}
+
+#[tokio::test]
+async fn rows_without_a_key_that_a_crash_may_have_repeated_cause_a_read() {
+    let Some(mut fixture) = Fixture::new(WITH_LOG, &[("auto.repair", "true")]).await else { return };
+    fixture.start().await.unwrap();
+    fixture.take(1).await;
+    fixture.drain().await;
+    // The table has got a replica identity, so PostgreSQL accepts the delete.
+    fixture.db.execute("DELETE FROM log; INSERT INTO keyed VALUES (2); INSERT INTO log VALUES (1)").await;
+    fixture.crash().await;
+    fixture.start().await.unwrap();
+    assert_eq!(Vec::from_iter(reads_until(&mut fixture, "log").await), ["log"]);
+}
