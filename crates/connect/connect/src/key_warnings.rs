@@ -50,12 +50,26 @@ impl Catalog {
 
         let mut advice = first_record::check(&self.plugins, direction, &given);
         advice.extend(connector.advice(&ConnectorContext::new(&name, config, self.files.clone())).await);
+        advice.extend(self.compatibility_advice(&given));
         // The client's overrides are used only after they have passed the check.
         let has_factor = given.keys().any(|key| key.ends_with(".replication.factor"));
         if has_factor && check_pipeline(&self.settings, &self.plugins, &*self.files, &*connector, &given).is_empty() {
             advice.extend(first_record::check_replicas(&self.settings, direction, &given).await);
         }
         advice
+    }
+
+    /// No compatibility level but NONE lets a registry accept every schema that a migration can cause.
+    fn compatibility_advice(&self, given: &Properties) -> Option<ConfigError> {
+        let uses_registry = |key: &&str| {
+            let class = given.get(*key).map_or_else(|| self.settings.converter(key), String::as_str).to_lowercase();
+            ["avro", "protobuf", "jsonschema", "json-schema"].iter().any(|format| class.contains(format))
+        };
+        given.get("auto.repair").filter(|value| value.trim().eq_ignore_ascii_case("true"))?;
+        ["key.converter", "value.converter"].into_iter().find(uses_registry)?;
+        let message = "the subjects of the captured tables need the compatibility level NONE in the Schema Registry; \
+            with any other, a migration such as a new NOT NULL column stops the capture";
+        Some(ConfigError::new("auto.repair", message))
     }
 
     /// The same without resolving placeholders. `scrub` removes the secrets from a message.

@@ -92,6 +92,9 @@ pub(crate) struct Progress {
     pub(crate) read: Option<Read>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) last_read: Option<ReadReport>,
+    /// The top-level columns in which no live row has had a value since that read.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) empty_columns: BTreeSet<i32>,
 }
 
 /// Why an upsert table may have rows of deleted keys, until it has been reconciled with the log.
@@ -159,6 +162,7 @@ impl Progress {
             unproven: None,
             read: None,
             last_read: None,
+            empty_columns: BTreeSet::new(),
         }
     }
 

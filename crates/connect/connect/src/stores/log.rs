@@ -302,15 +302,19 @@ async fn prepare(admin: &Admin, settings: &LogSettings) -> Result<i32> {
         return Err(Error::fatal(format!("{problem}; name another topic in `{key}.topic`")));
     }
     // A principal without DescribeConfigs cannot check the policy, and uses the topic as it is.
-    let described = admin.describe_configs([ConfigResource::topic(topic)], DescribeConfigs::default()).await;
-    let policy = described.into_values().flatten().flatten().find(|entry| entry.name == "cleanup.policy");
-    match policy.and_then(|entry| entry.value) {
+    match cleanup_policy(admin, topic).await {
         Some(policy) if policy.trim() != "compact" => Err(Error::fatal(format!(
             "the topic {topic} has cleanup.policy={policy}, so retention would delete the worker's state; set \
              cleanup.policy=compact, or name another topic in `{key}.topic`"
         ))),
         _ => Ok(count),
     }
+}
+
+/// `None` if the broker does not return it.
+pub(crate) async fn cleanup_policy(admin: &Admin, topic: &str) -> Option<String> {
+    let described = admin.describe_configs([ConfigResource::topic(topic)], DescribeConfigs::default()).await;
+    described.into_values().flatten().flatten().find(|entry| entry.name == "cleanup.policy")?.value
 }
 
 async fn follow(

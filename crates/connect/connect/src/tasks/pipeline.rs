@@ -282,7 +282,7 @@ impl Pipeline {
     /// Decodes the end of a read. Of the transforms, only those that rename its topic apply, because it is no row.
     #[cold]
     pub async fn decode_read_end(&mut self, origin: &ConsumerRecord) -> Result<Record, Failure> {
-        let mut record = self.decode(&ConsumerRecord { key: None, ..origin.clone() }).await?;
+        let mut record = self.decode(&ConsumerRecord { key: None, value: None, ..origin.clone() }).await?;
         for router in self.transformers.iter_mut().filter(|it| it.class.ends_with("RegexRouter")) {
             router.apply(&mut record)?;
         }
@@ -297,12 +297,13 @@ impl Pipeline {
             let value = self.header.bytes(encoded).map(Bytes::copy_from_slice);
             self.headers.push(RawHeader { key: key.clone().into_bytes(), value });
         }
-        let key = if ends_read(record) {
-            // The key is no row's, so its schema must not join the topic's subject. Not every converter can write a string.
-            Box::pin(self.key.encode(read::END_KEY, &record.key, &mut self.headers)).await.unwrap_or(Encoded::Null)
-        } else {
-            self.key.encode(&record.topic, &record.key, &mut self.headers).await?
-        };
+        if ends_read(record) {
+            // It is no row, so its schemas must not join the topic's subjects. Not every converter can write a string.
+            let key = Box::pin(self.key.encode(read::END_KEY, &record.key, &mut self.headers)).await;
+            let value = Box::pin(self.value.encode(read::END_KEY, &record.value, &mut self.headers)).await;
+            return Ok(EncodedRecord(key.unwrap_or(Encoded::Null), value.unwrap_or(Encoded::Null)));
+        }
+        let key = self.key.encode(&record.topic, &record.key, &mut self.headers).await?;
         let value = self.value.encode(&record.topic, &record.value, &mut self.headers).await?;
         Ok(EncodedRecord(key, value))
     }
@@ -335,9 +336,9 @@ impl Pipeline {
     }
 }
 
-/// Whether a record is the tombstone that ends a new read of a captured table.
+/// Whether a record ends a new read of a captured table.
 pub(crate) fn ends_read(record: &Record) -> bool {
-    record.value.value.is_null() && record.headers.iter().any(|header| *header.key == *read::END_HEADER)
+    record.key.value.as_str() == Some(read::END_KEY) && record.headers.iter().any(|it| *it.key == *read::END_HEADER)
 }
 
 /// A value as JSON for people to read. It needs no schema and cannot fail. Bytes are base64, and decimals are strings.

@@ -627,7 +627,7 @@ async fn convert(
     origin: &ConsumerRecord,
     takes_read_ends: bool,
 ) -> Result<Option<Record>, Failure> {
-    if origin.value.is_none() && origin.headers.iter().any(|header| header.key == read::END_HEADER) {
+    if origin.headers.iter().any(|header| header.key == read::END_HEADER) {
         return if takes_read_ends { Box::pin(pipeline.decode_read_end(origin)).await.map(Some) } else { Ok(None) };
     }
     let mut record = pipeline.decode(origin).await?;

@@ -18,7 +18,7 @@ use crate::progress::Progress;
 use crate::rows::{FormerTypes, Rows, Strays};
 use crate::topics::Topic;
 use crate::values::{Decoder, Value, debezium};
-use crate::writer::fetch_schema;
+use crate::writer::{end_of, fetch_schema};
 
 /// The newest schema is that of the last records: this many offsets of each partition, within this much memory.
 const TAIL_OFFSETS: i64 = 200;
@@ -185,7 +185,7 @@ async fn newest_records(shared: &Shared, topic: &Topic) -> Result<Vec<ConsumerRe
     let mut newest_ms: BTreeMap<i32, i64> = BTreeMap::new();
     let mut bytes = 0;
     while let Some(records) = reader.next().await? {
-        for record in records.iter().filter(|record| record.value.is_some()) {
+        for record in records.iter().filter(|record| record.value.is_some() && end_of(record).is_none()) {
             // Within a partition, the offsets decide.
             let time_ms = newest_ms.entry(record.partition.partition).or_default();
             *time_ms = record.timestamp_ms.max(*time_ms);

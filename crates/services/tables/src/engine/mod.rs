@@ -312,7 +312,10 @@ impl Engine {
 
 /// The condition for a difference. Its cause shows what repairs it.
 fn differs(topic: &str, cause: &str, url: &str) -> Condition {
-    let repair = if cause.contains("snapshot of the source")
+    let command = cause.split('`').find(|part| part.starts_with("vltava connect snapshot "));
+    let repair = if let Some(command) = command {
+        format!("read the source table again with `{command}`")
+    } else if cause.contains("snapshot of the source")
         || cause.contains("new snapshot")
         || cause.contains("of a snapshot")
     {

@@ -1,5 +1,6 @@
 //! Matches a declared type with the table's columns, and finds the changes of the schema that it needs.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use iceberg::{Field, Kind};
@@ -26,6 +27,8 @@ pub(super) struct Binding {
 pub(super) struct Terms {
     /// The record is older than the schema of a rebuilt table, so its values are converted to that schema's types.
     pub(super) is_replayed: bool,
+    /// The record belongs to a new read of its source or follows it, so each top-level field needs its exact type.
+    pub(super) is_in_read: bool,
     /// The value is JSON text, for which the shape only declares columns.
     pub(super) is_json: bool,
     /// The fields that have been renamed since the record was written.
@@ -37,6 +40,8 @@ pub(super) struct Terms {
 /// How a column can take the values of a type, from the best way to the worst.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Way {
+    Exact,
+    /// Its type may be a promotion of theirs.
     Same,
     /// After one of Iceberg's promotions.
     Promoted,
@@ -49,6 +54,8 @@ enum Way {
 pub(super) struct Binder<'a> {
     pub(super) layout: &'a Layout,
     pub(super) terms: &'a Terms,
+    /// See [`super::Rows::empty_columns`].
+    pub(super) empty_columns: &'a BTreeSet<i32>,
     /// The changes of the schema with which more of the shape would have columns.
     pub(super) changes: Vec<SchemaChange>,
 }
@@ -118,10 +125,18 @@ impl Binder<'_> {
             return None;
         }
 
-        let is_preferred =
-            |it: &&usize| is_chosen(it) || (self.terms.is_replayed && !self.terms.is_json && first == Some(**it));
+        // No earlier value stays in the field's columns, so none needs to share one with the new values.
+        let is_replaced = self.terms.is_in_read || columns.iter().all(|it| self.empty_columns.contains(&column(it).id));
+        let is_exact = is_replaced && parent.id == 0 && !self.terms.is_json;
+        let converts = self.terms.is_replayed && !self.terms.is_json && !is_exact;
+        let is_preferred = |it: &&usize| is_chosen(it) || (converts && first == Some(**it));
         let preferred = columns.iter().filter(is_preferred).map(|it| (*it, Way::Converted));
-        let ways = [Way::Same, Way::Promoted, Way::Contained].into_iter();
+        let ways = if is_exact {
+            &[Way::Exact, Way::Promoted][..]
+        } else {
+            &[Way::Exact, Way::Same, Way::Promoted, Way::Contained]
+        };
+        let ways = ways.iter().copied();
         let others = ways.flat_map(|way| columns.iter().map(move |it| (*it, way)));
         let found = preferred.chain(others).find(|(it, way)| self.fits(column(it), member, *way));
         if found.is_some() {
@@ -134,7 +149,8 @@ impl Binder<'_> {
         }
 
         // A value that not even a column of its own type can hold, such as an infinite timestamp, becomes text.
-        let is_beyond = columns.iter().any(|it| has_types(column(it), member, &|own, kind| own.kind.includes(kind)));
+        let has_type = |own: &Field, kind: Kind| if is_exact { own.kind == kind } else { own.kind.includes(kind) };
+        let is_beyond = columns.iter().any(|it| has_types(column(it), member, &has_type));
         let wanted = if is_beyond { as_text(member) } else { member.clone() };
         if let Some(text) = columns.iter().find(|it| is_beyond && self.fits(column(it), &wanted, Way::Same)) {
             return Some((*text, Way::Converted));
@@ -144,6 +160,7 @@ impl Binder<'_> {
             let Some(field) = field_for(shape) else { continue };
             let field = Field { name: member.name.clone(), ..field };
             self.changes.push(match first {
+                Some(first) if is_exact => SchemaChange::Retype(column(&first).id, field),
                 Some(first) => SchemaChange::Split(column(&first).id, field),
                 None => SchemaChange::Add(parent.id, field),
             });
@@ -156,11 +173,14 @@ impl Binder<'_> {
             // A promotion makes room for the value that the leaf could not hold.
             Way::Promoted if kind != leaf.kind && kind.includes(leaf.kind) => true,
             _ if self.terms.excluded.contains(&(leaf.id, leaf.kind)) => false,
+            Way::Exact => leaf.kind == kind,
+            // The other parts of a map may be wider already.
+            Way::Promoted => leaf.kind == kind || (column.kind == Kind::Map && leaf.kind.includes(kind)),
             _ if leaf.kind.includes(kind) => true,
             Way::Contained => contains(leaf.kind, kind),
             // A map's key cannot be null, so it must not fail.
             Way::Converted => !leaf.is_required,
-            Way::Same | Way::Promoted => false,
+            Way::Same => false,
         })
     }
 

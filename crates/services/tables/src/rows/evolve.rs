@@ -1,7 +1,5 @@
 //! Changes the schema under the buffered rows.
 
-use std::collections::BTreeSet;
-
 use iceberg::{Field, Kind, Schema};
 use types::SharedSort;
 
@@ -37,6 +35,10 @@ pub(super) enum SchemaChange {
     Add(i32, Field),
     /// Adds a further column for a field, in which the part with this id has this type.
     Split(i32, Field),
+    /// The same, also if the field has a column of a wider type.
+    Retype(i32, Field),
+    /// Removes the top-level column with this id.
+    Remove(i32),
     /// Promotes the leaf with this id. A long becomes a double only while it is in no file. Otherwise it is a split.
     Widen(i32, Kind),
 }
@@ -57,25 +59,6 @@ impl Rows {
     /// Applies the changes that the table allows. Returns false if there is none.
     pub(super) fn evolve(&mut self, changes: Vec<SchemaChange>) -> Result<bool, Full> {
         self.evolve_within(changes, MAX_COLUMNS)
-    }
-
-    /// Promotes each further column that is the only `used` one of its field, unless a user has chosen the first.
-    pub(crate) fn promote(&mut self, used: &BTreeSet<i32>) {
-        let root = self.schema.root();
-        let is_sole = |column: &&Field| {
-            let columns = Vec::from_iter(
-                sources::named(root, &sources::source_name(column)).into_iter().map(|it| root.children[it].id),
-            );
-            let is_alone = columns.iter().filter(|id| used.contains(id)).eq([&column.id]);
-            is_alone && columns[0] != column.id && !self.layout.is_chosen(columns[0])
-        };
-        let changes = self
-            .data_fields()
-            .filter(|it| sources::is_linked(it))
-            .filter(is_sole)
-            .map(|it| SchemaChange::Promote(it.id))
-            .collect();
-        self.evolve(changes).expect("it adds no column");
     }
 
     pub(super) fn evolve_within(&mut self, mut changes: Vec<SchemaChange>, max_columns: usize) -> Result<bool, Full> {
@@ -103,7 +86,9 @@ impl Rows {
                 SchemaChange::Link(id, field) => draft.link(id, &field),
                 SchemaChange::Promote(id) => draft.promote(id),
                 SchemaChange::Add(parent, field) => draft.add(parent, field)?,
-                SchemaChange::Split(id, field) => draft.split(id, field)?,
+                SchemaChange::Split(id, field) => draft.split(id, field, has_same_type)?,
+                SchemaChange::Retype(id, field) => draft.split(id, field, has_exact_type)?,
+                SchemaChange::Remove(id) => draft.root.children.retain(|column| column.id != id),
                 SchemaChange::Widen(id, kind) => draft.widen(id, kind)?,
             }
         }
@@ -149,13 +134,13 @@ impl Draft<'_> {
         if is_new_long && !self.rows.layout.is_chosen(id) && self.rows.batch.columns[leaf.columns.start].fits_double() {
             self.doubles.push(leaf.columns.start);
         } else if !kind.includes(leaf.kind) {
-            return self.split(id, Field::new("", kind));
+            return self.split(id, Field::new("", kind), has_same_type);
         }
         leaf.kind = kind;
         Ok(())
     }
 
-    fn split(&mut self, id: i32, new_part: Field) -> Result<(), Full> {
+    fn split(&mut self, id: i32, new_part: Field, suffices: fn(&Field, &Field) -> bool) -> Result<(), Full> {
         // A list has only one type of element, so the whole list gets a further column.
         let path = [vec![&self.root], sources::path_to(&self.root, id)].concat();
         let Some([parent, column]) = path.windows(2).rfind(|pair| pair[0].kind == Kind::Struct) else { return Ok(()) };
@@ -163,7 +148,7 @@ impl Draft<'_> {
         let mut field = with_part(column, id, &new_part);
         let siblings: Vec<&Field> =
             sources::named(parent, &source).into_iter().map(|it| &parent.children[it]).collect();
-        if siblings.iter().any(|sibling| has_same_type(sibling, &field)) {
+        if siblings.iter().any(|sibling| suffices(sibling, &field)) {
             return Ok(());
         }
 
@@ -321,6 +306,10 @@ fn with_part(column: &Field, id: i32, part: &Field) -> Field {
         return part.clone();
     }
     Field::nested("", column.kind, column.children.iter().map(|child| with_part(child, id, part)).collect())
+}
+
+fn has_exact_type(column: &Field, other: &Field) -> bool {
+    has_same_type(column, other) && has_same_type(other, column)
 }
 
 /// Any two structs are the same type, because a struct can get further members.

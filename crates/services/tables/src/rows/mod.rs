@@ -16,6 +16,7 @@ mod json;
 mod names;
 mod rebuild;
 mod renames;
+mod replaced;
 mod scalar;
 mod sources;
 mod strays;
@@ -167,6 +168,16 @@ pub(crate) struct Rows {
     pub(crate) errors: Errors,
     /// The next record is older than the schema with which the table is being rebuilt.
     pub(crate) is_replayed: bool,
+    /// The next record belongs to a new read of the source.
+    pub(crate) is_in_read: bool,
+    /// The top-level columns in which no live row has had a value since a read.
+    pub(crate) empty_columns: BTreeSet<i32>,
+    /// The schema has lost columns since the last commit.
+    pub(crate) has_removed_columns: bool,
+    /// The columns by which the table is partitioned or sorted.
+    source_ids: BTreeSet<i32>,
+    /// That of the last row, if its value had a schema.
+    last_binding: Option<Arc<Binding>>,
     /// The values are rows of a database, so one of another type is no stray value, even without a schema.
     pub(crate) has_valid_types: bool,
     pub(crate) former_types: FormerTypes,
@@ -280,6 +291,7 @@ impl Rows {
         let mut rows = Rows::new(schema, metadata.last_column_id, metadata.spec()?.clone())?;
         rows.partition_fields =
             metadata.partition_specs.iter().flat_map(|it| &it.fields).map(|it| it.name.clone()).collect();
+        rows.source_ids = metadata.source_ids().into_iter().collect();
         rows.last_adopted_id = last_adopted_id(table);
         rows.earlier_names = identity::earlier_names(table, &rows.schema);
         rows.follow_schema();
@@ -306,6 +318,11 @@ impl Rows {
             partitions: BTreeSet::new(),
             errors: Errors::default(),
             is_replayed: false,
+            is_in_read: false,
+            empty_columns: BTreeSet::new(),
+            has_removed_columns: false,
+            source_ids: BTreeSet::new(),
+            last_binding: None,
             has_valid_types: false,
             former_types: FormerTypes::default(),
             renames: Renames::default(),
@@ -333,6 +350,7 @@ impl Rows {
         if self.has_valid_types {
             self.note_fields();
         }
+        self.note_filled_columns();
         self.last_written_id = self.last_id;
         self.bytes = 0;
         self.partitions.clear();
@@ -386,6 +404,7 @@ impl Rows {
     }
 
     fn append_value(&mut self, value: &Value<'_>, present_names: PresentNames) -> Result<Outcome, Full> {
+        self.last_binding = None;
         let shape = match value {
             Value::Tombstone | Value::Bytes => return Ok(Outcome::NoColumns(None)),
             // A topic of plain text is no error, but one such record among objects is.
@@ -398,7 +417,13 @@ impl Rows {
             Value::Typed(_, shape) => Some(shape),
         };
         let is_json = matches!(value, Value::Json(..));
-        let mut terms = Terms { is_replayed: self.is_replayed, is_json, present_names, excluded: Vec::new() };
+        let mut terms = Terms {
+            is_replayed: self.is_replayed,
+            is_in_read: self.is_in_read,
+            is_json,
+            present_names,
+            excluded: Vec::new(),
+        };
         let mut rounds_left = MAX_SCHEMA_ROUNDS;
         loop {
             let binding = shape.map(|shape| self.binding(shape, &terms)).transpose()?;
@@ -422,8 +447,8 @@ impl Rows {
                 further: Vec::new(),
                 excluded: Vec::new(),
             };
-            let written = match (value, binding) {
-                (Value::Typed(datum, shape), Some(binding)) => row.typed_root(root, shape, &binding, datum),
+            let written = match (value, &binding) {
+                (Value::Typed(datum, shape), Some(binding)) => row.typed_root(root, shape, binding, datum),
                 (Value::Json(text, _), _) => row.json_root(root, text),
                 _ => Ok(()),
             };
@@ -438,6 +463,7 @@ impl Rows {
             }
             if (changes.is_empty() && excluded.is_empty()) || rounds_left == 0 {
                 self.bytes += ENTRY_BYTES * (entries + self.batch.columns.len());
+                self.last_binding = binding.filter(|_| !is_json);
                 let misfit = misfit.map(|misfit| self.describe_misfit(misfit, found, is_json));
                 return Ok(Outcome::Columns(misfit, keeps_raw));
             }
@@ -499,7 +525,8 @@ impl Rows {
 
         let mut rounds_left = MAX_BINDING_ROUNDS;
         let binding = loop {
-            let mut binder = Binder { layout: &self.layout, terms, changes: Vec::new() };
+            let mut binder =
+                Binder { layout: &self.layout, terms, empty_columns: &self.empty_columns, changes: Vec::new() };
             let binding = binder.bind_root(self.schema.root(), shape);
             let changes = binder.changes;
             if rounds_left == 0 || !self.evolve(changes)? {

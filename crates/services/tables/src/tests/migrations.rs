@@ -12,7 +12,7 @@ use crate::maintenance::merge_and_trim;
 use crate::progress::Progress;
 
 /// A type in Connect's JSON, a value of it, and that value as `to_json` reads it from a column of the same type.
-fn typed_values() -> Vec<(Value, Value, Value)> {
+pub(super) fn typed_values() -> Vec<(Value, Value, Value)> {
     let named = |kind: &str, name: &str| json!({"type": kind, "name": name});
     let decimal = |precision: &str, scale: &str| {
         let parameters = json!({"scale": scale, "connect.decimal.precision": precision});

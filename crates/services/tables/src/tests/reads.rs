@@ -7,6 +7,7 @@ use runtime::Random;
 use serde_json::{Value, json};
 use vltava_client::{ConsumerRecord, Header};
 
+use super::migrations::{envelope, typed_values};
 use super::{World, append, record, seeds};
 
 const UPSERT: &[(&str, &str)] = &[("mode", "upsert"), ("partition.by", "none")];
@@ -175,4 +176,69 @@ async fn read_of_an_empty_source_removes_all_rows() {
 async fn column_with_the_new_type_takes_the_plain_name() {
     let world = read(true, &[json!("a")], 1).await;
     assert_eq!(world.columns().await, "id: long, v: string, v_long: long");
+    world.commit_records(&[]).await;
+    assert_eq!(world.columns().await, "id: long, v: string");
+}
+
+#[tokio::test(start_paused = true)]
+async fn read_in_a_compacted_topic_removes_stale_rows_although_later_records_have_replaced_its_own() {
+    let world = World::new(1, UPSERT, None);
+    let mut topic = Topic { has_keys: true, ..Topic::default() };
+    (0..4).for_each(|id| topic.change(id, Some(json!(0)), None));
+    topic.end(1);
+    topic.records[4..].iter_mut().for_each(|end| end.value = end.key.clone());
+    topic.change(7, Some(json!(1)), None);
+    world.commit_records(&topic.records).await;
+    assert_eq!(sorted_rows(&world).await, [json!({"id": 7, "v": 1})]);
+    assert_eq!(world.progress().await.difference, None);
+}
+
+/// The columns and rows after these values of one key, each with its schema. A read has the second, unless that is `None`.
+async fn copy_of(old: Option<Vec<u8>>, read: Option<Vec<u8>>, later: Vec<u8>) -> (String, Vec<Value>) {
+    let world = World::new(1, UPSERT, None);
+    let mut topic = Topic { has_keys: true, ..Topic::default() };
+    let push = |topic: &mut Topic, value: Vec<u8>, headers: &[(&'static str, String)]| {
+        topic.push(0, Some("k".to_owned()), None, headers);
+        topic.records.last_mut().unwrap().value = Some(value.into());
+    };
+    if let Some(old) = old {
+        push(&mut topic, old, &[]);
+        let rows = usize::from(read.is_some());
+        read.into_iter().for_each(|value| push(&mut topic, value, &[(PART_HEADER, Part::Row(ID).to_string())]));
+        topic.end(rows);
+    }
+    push(&mut topic, later, &[]);
+    world.commit_records(&topic.records).await;
+    // A later commit removes the replaced columns.
+    world.commit_records(&[]).await;
+    (world.columns().await, sorted_rows(&world).await)
+}
+
+#[tokio::test(start_paused = true)]
+async fn column_has_its_new_type_after_a_read_with_values_with_nulls_or_without_rows() {
+    let mut types = typed_values();
+    // This value is beyond its type, so it has a column for text.
+    types.retain(|(.., shown)| shown != "25:00:00");
+    types.iter_mut().for_each(|(kind, ..)| kind["optional"] = true.into());
+    for (index, (new, value, _)) in types.iter().enumerate() {
+        let wanted = copy_of(None, None, envelope(new, value)).await;
+        for (turn, (old, earlier, _)) in (index..).zip(&types) {
+            let read = [Some(value), Some(&Value::Null), None][turn % 3].map(|value| envelope(new, value));
+            let found = copy_of(Some(envelope(old, earlier)), read, envelope(new, value)).await;
+            assert_eq!(found, wanted, "{old} to {new}, read {}", turn % 3);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn replaced_column_stays_for_the_rows_of_another_connector() {
+    let world = World::new(1, UPSERT, None);
+    let mut topic = Topic { has_keys: true, ..Topic::default() };
+    let other = [("__debezium.context.connectorLogicalName", "other".to_owned())];
+    topic.push(0, Some("1".to_owned()), Some(json!({"id": 1, "v": 5})), &other);
+    topic.push(0, Some("2".to_owned()), Some(json!({"id": 2, "v": "a"})), &[(PART_HEADER, Part::Row(ID).to_string())]);
+    topic.end(1);
+    world.commit_records(&topic.records).await;
+    world.commit_records(&[]).await;
+    assert_eq!(sorted_rows(&world).await, [json!({"id": 1, "v_long": 5}), json!({"id": 2, "v": "a"})]);
 }

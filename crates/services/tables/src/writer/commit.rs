@@ -41,6 +41,10 @@ impl Writer {
         if let Some(target) = &mut self.target {
             self.progress.errors = target.rows.errors.reports();
             self.progress.renames = target.rows.renames.clone();
+            self.progress.empty_columns = target.rows.empty_columns.clone();
+            if std::mem::take(&mut target.rows.has_removed_columns) {
+                self.progress.columns_commit = Some(self.progress.commit.clone());
+            }
         }
         let positions = &self.progress.positions;
         self.progress
@@ -76,6 +80,7 @@ impl Writer {
         let has_ended_read = self.has_ended_read();
         self.progress.read = stored.as_ref().and_then(|progress| progress.read.clone());
         self.progress.last_read = stored.as_ref().and_then(|progress| progress.last_read.clone());
+        self.progress.empty_columns = stored.as_ref().map(|it| it.empty_columns.clone()).unwrap_or_default();
         if let Some(report) = self.progress.last_read.as_ref().filter(|_| has_ended_read) {
             tracing::info!(topic = self.topic.name, result = %serde_json::json!(report), "applied a new read of the source");
         }
@@ -91,7 +96,11 @@ impl Writer {
         target.schema_id = table.metadata.current_schema_id;
         target.last_column_id = target.rows.last_id;
         // Another engine may have changed the schema since a commit whose response was lost.
-        if table.metadata.schema()? == target.rows.schema { Ok(()) } else { Err(Error::Superseded) }
+        if table.metadata.schema()? != target.rows.schema {
+            return Err(Error::Superseded);
+        }
+        self.remove_replaced_columns();
+        Ok(())
     }
 
     /// Fails unless the table has the progress and the schema that this writer started from.
@@ -160,7 +169,7 @@ impl Writer {
         if findings.is_undecided && findings.is_loss_likely {
             progress.difference.get_or_insert_with(|| UNDECIDED.to_owned());
         }
-        progress.count_read(&findings.read);
+        progress.count_read(&findings.read, &target.rows);
         let table = self.lake.commit(&table, change, Some(&progress)).await?;
         if findings.stale_rows > 0 {
             tracing::info!(topic = self.topic.name, rows = findings.stale_rows, "removed the rows of deleted keys");

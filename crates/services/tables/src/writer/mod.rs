@@ -39,7 +39,7 @@ pub(crate) use self::key_names::KeyNames;
 use self::key_types::KeyForm;
 pub(crate) use self::key_types::KeyTypes;
 use self::new_files::NewFiles;
-pub(crate) use self::reads::{Read, ReadReport};
+pub(crate) use self::reads::{Read, ReadReport, end_of};
 pub(crate) use self::reconcile::{LogKeys, LogScan};
 use self::unproven::Doubt;
 pub(crate) use self::unproven::{UNPROVEN, Unproven};
@@ -178,6 +178,7 @@ impl Writer {
             has_differed: false,
         };
         writer.observe(topic);
+        writer.remove_replaced_columns();
         Ok(writer)
     }
 
@@ -231,6 +232,7 @@ impl Writer {
             || now.read != before.read
             || now.topic_id != before.topic_id
             || target.has_rows()
+            || target.rows.has_removed_columns
             || target.rows.last_id != target.last_column_id
             || self.due_log_keys().is_some()
             || (target.mode != Mode::Append && self.topic.tombstone_retention_ms.is_some_and(is_outdated))
@@ -251,7 +253,7 @@ impl Writer {
         if self.has_ended_read() {
             return Err(Need::Commit);
         }
-        if let Some(end) = reads::end_of(record) {
+        if let Some(end) = end_of(record) {
             return self.end_read(record, end);
         }
         if self.topic.is_matched && self.topic.tombstone_retention_ms.is_some() && service_topics::has_state(record) {
@@ -273,6 +275,7 @@ impl Writer {
             Some(target) => {
                 let rebuilt_below = self.progress.rebuilt_below.get(&record.partition.partition);
                 target.rows.is_replayed = rebuilt_below.is_some_and(|below| record.offset < *below);
+                target.rows.is_in_read = self.progress.read.as_ref().is_some_and(|read| read.keeps(record, part));
                 let rows_before = target.rows.batch.rows;
                 let placeholders_before = target.upserts.unchanged.len();
                 let is_exact = target.append(record, value, &self.lake).map_err(|Full| Need::Flush)?;

@@ -12,7 +12,7 @@ use super::key_index::hash_of;
 use super::{Need, Target, Writer};
 use crate::options::Mode;
 use crate::progress::{Position, Progress};
-use crate::rows::Errors;
+use crate::rows::{Errors, Rows};
 use crate::values::debezium;
 
 /// The header with the number of partitions to which Connect has written a record, if there are several.
@@ -30,7 +30,7 @@ pub(crate) struct Read {
     rows: u64,
     pub(super) corrected: u64,
     pub(super) has_keyless_rows: bool,
-    /// The ids of the top-level columns in which its rows have values.
+    /// The ids of the top-level columns of its rows, and of the later ones.
     columns: BTreeSet<i32>,
     /// By partition, the offset of its end.
     pub(super) ends: BTreeMap<i32, i64>,
@@ -39,6 +39,12 @@ pub(crate) struct Read {
     /// The `topic.prefix` of the connector, from the end.
     #[serde(default)]
     pub(super) connector: Option<String>,
+    /// The arguments of `vltava connect snapshot` for its table, from the end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    snapshot: Option<String>,
+    /// Its topic is compacted. A later record replaces each row of the read that the table has not had.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    may_lack_rows: bool,
     /// A record after its start has made the table differ.
     is_spoiled: bool,
 }
@@ -60,8 +66,18 @@ impl Read {
         self.end.as_ref().is_some_and(|(partitions, ..)| self.ends.len() >= *partitions)
     }
 
-    /// Compaction, retention or a transform may have taken rows. Their old versions must then stay.
-    pub(super) fn is_whole(&self) -> bool {
+    /// Retention or a transform may have taken rows. Their old versions must then stay.
+    pub(super) fn replaces_rows(&self) -> bool {
+        self.may_lack_rows || self.is_whole()
+    }
+
+    /// Whether a record belongs to it or follows its end.
+    #[inline]
+    pub(super) fn keeps(&self, record: &ConsumerRecord, part: Option<Part>) -> bool {
+        part.and_then(Part::id) == Some(self.id) || self.ends.contains_key(&record.partition.partition)
+    }
+
+    fn is_whole(&self) -> bool {
         self.end.as_ref().is_some_and(|(_, rows, _)| self.rows >= *rows)
     }
 }
@@ -73,30 +89,40 @@ pub(super) struct Counts {
     pub(super) is_uncounted: bool,
     /// The rows that the read lacks, apart from those with an equal row in it.
     pub(super) stale: u64,
+    /// Whether rows stay that are neither the read's nor later ones, such as those of another connector.
+    pub(super) has_other_rows: bool,
 }
 
 impl Progress {
     /// Adds the findings of a commit, and closes the read if that commit applies its end.
-    pub(super) fn count_read(&mut self, counts: &Counts) {
+    pub(super) fn count_read(&mut self, counts: &Counts, columns: &Rows) {
         let Some(read) = &mut self.read else { return };
         read.corrected += counts.corrected;
         let Some(read) = self.read.take_if(|read| read.has_ended()) else { return };
-        let (is_whole, (_, rows, signal)) = (read.is_whole(), read.end.unwrap_or_default());
+        let (is_whole, replaces_rows) = (read.is_whole(), read.replaces_rows());
+        let (_, rows, signal) = read.end.unwrap_or_default();
+        // A placeholder keeps the value of the row that it replaces, which may be one from before the read.
+        let may_have_old_values = !is_whole && self.newest_placeholder_ms.is_some();
+        if replaces_rows && !counts.has_other_rows && !may_have_old_values {
+            self.empty_columns = columns.columns_except(&read.columns);
+        }
 
         // A read says nothing about another engine's rows, or about those of a lost log beyond its end.
         let has_foreign_rows = self.foreign_rows.is_some() && self.is_edited == Some(true);
         let has_lost_rows = self.lost_below.iter().any(|(partition, below)| read.ends.get(partition) < Some(below));
         if is_whole && !read.is_spoiled && !has_foreign_rows && !has_lost_rows && !self.predates_reset() {
             self.difference = None;
-        } else if !is_whole && counts.stale > 0 {
+        } else if !replaces_rows && counts.stale > 0 {
+            let arguments = read.snapshot.as_deref().unwrap_or("CONNECTOR TABLE");
             self.difference.get_or_insert(format!(
-                "it has had only {} of the {rows} rows of a snapshot, so it keeps {} rows that the source may lack",
+                "it has had only {} of the {rows} rows of a snapshot, so it keeps {} rows that the source may lack; \
+                 `vltava connect snapshot {arguments} --replace --wait` reads them again",
                 read.rows, counts.stale
             ));
         }
 
         let corrected = (!counts.is_uncounted).then_some(read.corrected);
-        let removed = if is_whole { counts.stale } else { 0 };
+        let removed = if replaces_rows { counts.stale } else { 0 };
         self.last_read = Some(ReadReport { id: read.id, signal, rows, corrected, removed });
     }
 }
@@ -112,8 +138,8 @@ pub(super) fn part_of(record: &ConsumerRecord) -> Option<Part> {
 }
 
 #[inline]
-pub(super) fn end_of(record: &ConsumerRecord) -> Option<End> {
-    End::parse(record.value.is_none().then(|| header(record, END_HEADER))??)
+pub(crate) fn end_of(record: &ConsumerRecord) -> Option<End> {
+    End::parse(header(record, END_HEADER)?)
 }
 
 impl Writer {
@@ -150,7 +176,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Takes the tombstone that ends a read in its partition. It is no row.
+    /// Takes the record that ends a read in its partition. It is no row.
     #[cold]
     pub(super) fn end_read(&mut self, record: &ConsumerRecord, mut end: End) -> Result<(), Need> {
         self.follow_read(Some(end.id))?;
@@ -159,9 +185,13 @@ impl Writer {
             let count = |text| debezium::parse_header(text).or_else(|| str::from_utf8(text).ok()?.parse().ok());
             let partitions = header(record, PARTITIONS_HEADER).and_then(count).unwrap_or(1);
             end.signal.truncate(end.signal.floor_char_boundary(MAX_SIGNAL_BYTES));
-            let connector =
-                end.source.into_iter().find(|(name, value)| name == "name" && value.len() <= MAX_SIGNAL_BYTES);
-            read.connector = connector.map(|(_, value)| value);
+            let member = |wanted: &str| {
+                let found = end.source.iter().find(|(name, value)| name == wanted && value.len() <= MAX_SIGNAL_BYTES);
+                found.map(|(_, value)| value.clone())
+            };
+            read.connector = member("name");
+            read.snapshot = member("snapshot");
+            read.may_lack_rows = record.value.is_some() && end.has_key && !self.progress.was_resumed;
             read.end = Some((partitions, end.rows, end.signal));
             // A restarted connector may write the end again.
             read.ends.entry(partition).or_insert(record.offset);
@@ -182,34 +212,41 @@ impl Writer {
         has_differed: bool,
     ) {
         let (Some(read), Some(target)) = (&mut self.progress.read, &mut self.target) else { return };
-        let is_later = part.and_then(Part::id) == Some(read.id) || read.ends.contains_key(&record.partition.partition);
+        let is_later = read.keeps(record, part);
         read.is_spoiled |= has_differed && is_later;
+        if is_later && is_row {
+            read.columns.extend(target.rows.columns_of_last_row());
+        }
 
         if part == Some(Part::Row(read.id)) && is_row {
             read.rows += 1;
             read.has_keyless_rows |= record.key.is_none();
-            read.columns.extend(target.filled_columns());
         } else if let Some(key) = &record.key {
             let entry = target.upserts.hasher.hash(target.mode, record.partition.partition, key);
             target.upserts.changed_keys.insert(hash_of(entry));
         }
     }
 
-    /// After a change of a field's type, a whole read has moved all values to a further column. That takes the plain name.
+    /// Renames columns in the commit that applies a read, so that readers never find the plain name without values.
     pub(super) fn promote_columns(&mut self) {
-        let read = self.progress.read.as_ref().filter(|read| read.has_ended() && read.is_whole());
-        if let (Some(read), Some(target)) = (read, &mut self.target) {
-            target.rows.promote(&read.columns);
+        let Some(Target { rows, .. }) = &mut self.target else { return };
+        match self.progress.read.as_ref().filter(|read| read.has_ended() && read.replaces_rows()) {
+            Some(read) => rows.promote(&rows.columns_except(&read.columns)),
+            None if self.progress.read.is_none() => rows.promote(&rows.empty_columns.clone()),
+            None => {}
         }
     }
-}
 
-impl Target {
-    /// The ids of the top-level columns in which the last row has a value.
-    fn filled_columns(&self) -> impl Iterator<Item = i32> {
-        let columns = &self.rows.batch.columns;
-        let has_value =
-            |field: &&iceberg::Field| columns[field.columns.clone()].iter().any(|it| !it.last_span().values.is_empty());
-        self.rows.data_fields().filter(has_value).map(|field| field.id)
+    /// Only the commit of a read shows that no other rows stay, so the next one removes the columns that it has emptied.
+    pub(super) fn remove_replaced_columns(&mut self) {
+        // Another engine may have written to them.
+        if self.progress.is_edited == Some(true) {
+            self.progress.empty_columns.clear();
+        }
+        let Some(Target { rows, .. }) = &mut self.target else { return };
+        rows.set_empty_columns(self.progress.empty_columns.clone());
+        if self.progress.read.is_none() && !rows.empty_columns.is_empty() {
+            rows.remove_replaced();
+        }
     }
 }

@@ -33,11 +33,12 @@ pub(super) struct Tally<'a> {
     new: Vec<u64>,
     stale: u64,
     is_uncounted: bool,
+    has_other_rows: bool,
 }
 
 impl<'a> Tally<'a> {
     pub(super) fn new(read: &'a Read, target: &'a Target) -> Tally<'a> {
-        Tally { read, target, old: Vec::new(), new: Vec::new(), stale: 0, is_uncounted: false }
+        Tally { read, target, old: Vec::new(), new: Vec::new(), stale: 0, is_uncounted: false, has_other_rows: false }
     }
 
     /// Whether files without a replaced row matter too.
@@ -70,16 +71,21 @@ impl<'a> Tally<'a> {
         let id_text = read.id.to_string();
 
         let (mut stale, mut fresh) = (Vec::new(), Vec::new());
+        let mut has_other_rows = false;
         let mut classify = |position: u32, batch: &Batch, spans: &[Span]| {
             let word = |column: usize| batch.columns[column].words()[spans[column].values.clone()].first().copied();
             let end = word(0).and_then(|partition| read.ends.get(&(partition as i32)));
-            if word(1).zip(end).is_none_or(|(offset, end)| offset > *end) || deleted.binary_search(&position).is_ok() {
+            let is_later = word(1).zip(end).map(|(offset, end)| offset > *end);
+            if is_later == Some(true) || deleted.binary_search(&position).is_ok() {
                 return;
             }
             let texts = |column: usize| spans[column].values.clone().map(move |it| batch.columns[column].bytes_at(it));
             // Another connector may write the same topic, such as that of another shard.
             let writer = texts(2).zip(texts(3)).find(|(key, _)| *key == CONNECTOR_HEADER);
-            if writer.zip(read.connector.as_ref()).is_some_and(|((_, value), own)| !read::has_text(value, own)) {
+            let is_foreign =
+                writer.zip(read.connector.as_ref()).is_some_and(|((_, value), own)| !read::has_text(value, own));
+            if is_foreign || is_later.is_none() {
+                has_other_rows = true;
                 return;
             }
 
@@ -94,6 +100,7 @@ impl<'a> Tally<'a> {
         };
         visit(self.target, file, &schema, None, &mut classify).await?;
 
+        self.has_other_rows |= has_other_rows;
         self.stale += stale.len() as u64;
         if read.has_keyless_rows {
             self.is_uncounted |= self.old.len() + self.new.len() + stale.len() + fresh.len() > MAX_KEYLESS_HASHES;
@@ -102,7 +109,7 @@ impl<'a> Tally<'a> {
                 hash_rows(self.target, file, &fresh, &mut self.new).await?;
             }
         }
-        Ok(if read.is_whole() { stale } else { Vec::new() })
+        Ok(if read.replaces_rows() { stale } else { Vec::new() })
     }
 
     pub(super) async fn finish(mut self) -> Result<Counts> {
@@ -120,7 +127,12 @@ impl<'a> Tally<'a> {
 
         let equal = if self.is_uncounted { 0 } else { count_common(&mut self.old, &mut self.new) };
         let stale = if self.read.has_keyless_rows { self.stale - equal } else { self.stale };
-        Ok(Counts { corrected: self.new.len() as u64 - equal, is_uncounted: self.is_uncounted, stale })
+        Ok(Counts {
+            corrected: self.new.len() as u64 - equal,
+            is_uncounted: self.is_uncounted,
+            stale,
+            has_other_rows: self.has_other_rows,
+        })
     }
 }
 

@@ -14,13 +14,16 @@ use crate::sql::dialect::Dialect;
 
 /// The placeholders of `table.name.format`.
 pub(super) const PLACEHOLDERS: [&str; 4] = ["${topic}", "${source.db}", "${source.schema}", "${source.table}"];
+pub(super) const NO_KEY: &str = "the source table has no key; give it one, or leave its topic out of this sink and copy it with another that has pk.mode=none";
 
+#[derive(Clone)]
 pub(super) struct Field<'a> {
     pub name: &'a str,
     pub schema: Option<&'a Schema>,
     pub value: Cow<'a, Value>,
 }
 
+#[derive(Clone)]
 pub(super) struct Change<'a> {
     pub table: TableName,
     pub action: Action,
@@ -34,6 +37,10 @@ pub(super) struct Change<'a> {
     /// Whether it comes from change capture, and the sink may alter its table.
     pub may_evolve: bool,
     pub part: Option<Part>,
+    /// Whether a new read replaces all rows of its table.
+    pub is_mirrored: bool,
+    /// Whether such a read is due or open, and the sink may change types for it.
+    pub is_repaired: bool,
     pub record: &'a Record,
 }
 
@@ -89,6 +96,8 @@ impl<'a> Change<'a> {
             is_complete,
             may_evolve,
             part,
+            is_mirrored: settings.follows_reads(record.origin.key.is_some()),
+            is_repaired: false,
             record: &record.record,
         }))
     }
@@ -117,9 +126,9 @@ pub(super) fn part_of(record: &SinkRecord) -> Option<Part> {
     Part::parse(raw_header(record, PART_HEADER)?)
 }
 
-/// The end of a read, if the record is that tombstone.
+/// The end of a read, if the record is one.
 pub(super) fn end_of(record: &SinkRecord) -> Option<End> {
-    End::parse(record.origin.value.is_none().then(|| raw_header(record, END_HEADER))??)
+    End::parse(raw_header(record, END_HEADER)?)
 }
 
 /// The `op` of a change event.
@@ -164,9 +173,7 @@ fn key_fields<'a>(record: &'a SinkRecord, row: &'a Value, settings: &'a Settings
             vec![Field { name, schema: key.schema.as_ref(), value: Cow::Borrowed(source) }]
         }
         (None, _) if source.is_null() && is_captured(&record.record) && place == "key" => {
-            return Err(Error::data(
-                "the source table has no key; leave its topic out of this sink, and copy it with another that has pk.mode=none",
-            ));
+            return Err(Error::data(NO_KEY));
         }
         (None, _) => {
             let found = source.type_name();

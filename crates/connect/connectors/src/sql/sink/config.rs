@@ -293,6 +293,11 @@ impl Settings {
         self.mirrors_source(has_key) && !self.has_other_router
     }
 
+    /// Whether the sink gives the columns of captured tables their sources' types.
+    pub(super) fn evolves_types(&self) -> bool {
+        self.creates_tables && self.adds_columns && self.dialect != Dialect::Sqlite
+    }
+
     fn check(&self) -> Result<(), ConfigError> {
         let (key, message) = match self.key_mode {
             KeyMode::None if self.action != Action::Insert => ("pk.mode", "upserts and updates need a primary key"),

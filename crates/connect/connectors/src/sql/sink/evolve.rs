@@ -1,41 +1,36 @@
 //! Alters the copy of a captured table when a migration has changed its source, if `auto.evolve` is set.
 //!
-//! A column loses NOT NULL when the records need that. Types and keys change only at the events of a table that the connector
-//! reads again or has reported, because only that read makes the earlier rows right. A type only becomes wider, so that late events from
-//! other partitions still fit. SQLite cannot alter columns or keys.
+//! A column loses NOT NULL when the records need that. Keys and [types](super::retype) change only for a table that the
+//! connector reads again or has reported, because only that read makes the earlier rows right. SQLite cannot alter either.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use connect_api::read::Part;
-use connect_api::{Decimal, Error, Result, Value};
+use connect_api::{Error, Result, Value};
 use connector_support::hex::hex;
 use md5::{Digest, Md5};
 
 use super::change::{Change, Field};
-use super::config::{Action, KeyMode, Settings, TimeUnit};
+use super::config::{Action, KeyMode, Settings};
 use super::convert::column_kind;
+use super::retype;
 use crate::sql::database::{Column, Database, Kind, TableName, all_rows, find_column, postgres_literal};
 use crate::sql::dialect::Dialect;
 
 /// The name of the unique index that stands for a new key, until a read has given all rows its columns.
 const INDEX_PREFIX: &str = "vltava_key_";
 const FORMER_NAMES: &str = "__vltava.former.names";
-/// MySQL's limit.
-const MAX_SCALE: i32 = 30;
 
 /// What a column needs.
 pub(super) enum Alteration<'a> {
     AllowNull(&'a Column),
-    Widen(&'a Column, Kind),
+    /// The type must hold the column's values.
+    Retype(&'a Column, Kind),
 }
 
 /// A short name for an object that belongs to this text.
 pub(super) fn digest(text: &str) -> String {
     hex(&Md5::digest(text)[..8])
-}
-
-fn is_repaired(change: &Change<'_>) -> bool {
-    change.may_evolve && matches!(change.part, Some(Part::Due | Part::Row(_) | Part::Change(_)))
 }
 
 /// Whether a captured column has had another name.
@@ -68,63 +63,7 @@ pub(super) fn alteration<'a>(
         return Some(Alteration::AllowNull(column));
     }
 
-    let widen = |field: &Field<'_>| {
-        let column = &columns[find_column(columns, field.name)?];
-        Some(Alteration::Widen(column, wider(&column.kind, field, settings)?))
-    };
-    (is_repaired(change) && settings.creates_tables).then(|| change.fields.iter().find_map(widen))?
-}
-
-/// A type for the values of both the column and the field, unless the column has one. Without a schema, a value says too
-/// little about its type.
-fn wider(column: &Kind, field: &Field<'_>, settings: &Settings) -> Option<Kind> {
-    use Kind::*;
-    let wanted = column_kind(Some(field.schema?), &field.value)?;
-    let is_postgres = settings.dialect == Dialect::Postgres;
-    // With this key, a user has chosen a time column for integers.
-    let has_time_unit = !matches!(settings.time_unit, TimeUnit::Unknown);
-    let is_text = |bytes: &[u8]| str::from_utf8(bytes).is_ok_and(|text| !text.contains('\0'));
-    let has_fewer_digits = |scale: i32, wanted: i32| scale < if is_postgres { wanted } else { wanted.min(MAX_SCALE) };
-
-    match (column, &wanted) {
-        (Integer(bits), Integer(more)) if more > bits => Some(wanted),
-        (Integer(_) | Float | Double, Decimal(_)) | (Float, Double) | (Date, Timestamp { .. }) => Some(wanted),
-        (Integer(..=32), Float | Double) | (Float, Integer(..=32)) => Some(Double),
-        (Integer(_), Float | Double) | (Float | Double, Integer(33..)) => Some(Decimal(None)),
-        (Decimal(Some((_, scale))), Decimal(Some((_, more)))) => has_fewer_digits(*scale, *more).then_some(wanted),
-        (Decimal(Some((_, scale))), Decimal(None) | Float | Double) => {
-            has_fewer_digits(*scale, i32::MAX).then_some(Decimal(None))
-        }
-        (Timestamp { has_zone: false, .. }, Timestamp { has_zone: true, .. }) => is_postgres.then_some(wanted),
-        (Boolean, Boolean | Integer(..=16)) => None,
-        (Boolean, _) | (Integer(_) | Float | Double, Text | Json | Uuid) | (Uuid, Integer(_)) => Some(Text),
-        // A user may have chosen such a column for a string.
-        (Decimal(_) | Date | Timestamp { .. } | Uuid, Text) => (!is_like(&field.value, column)).then_some(Text),
-        // Only text holds both a number and a time, or two kinds of time. MySQL has intervals as integers.
-        (Integer(_) | Float | Double | Decimal(_), Date | Time(_) | Timestamp { .. } | Array(_) | Bytes)
-        | (
-            Date | Timestamp { .. } | Time(_) | Interval,
-            Boolean | Float | Double | Decimal(_) | Array(_) | Uuid | Json,
-        )
-        | (Date | Timestamp { .. }, Time(_) | Interval)
-        | (Time(_) | Interval, Date | Timestamp { .. })
-        | (Array(_), Integer(_) | Float | Double | Decimal(_) | Boolean | Date | Time(_) | Timestamp { .. }) => {
-            Some(Text)
-        }
-        (Integer(_) | Float | Double | Decimal(_), Interval) => is_postgres.then_some(Text),
-        (Date | Timestamp { .. } | Time(_), Integer(_)) => (!has_time_unit).then_some(Text),
-        (Text, Bytes) => matches!(&*field.value, Value::Bytes(bytes) if !is_text(bytes)).then_some(wanted),
-        _ => None,
-    }
-}
-
-fn is_like(value: &Value, kind: &Kind) -> bool {
-    let Some(text) = value.as_str() else { return true };
-    match kind {
-        Kind::Decimal(_) => text.parse::<Decimal>().is_ok() || text.parse::<f64>().is_ok(),
-        Kind::Uuid => text.bytes().filter(u8::is_ascii_hexdigit).count() == 32,
-        _ => text.get(..10).is_some_and(|day| day.parse::<jiff::civil::Date>().is_ok()) || text.ends_with("infinity"),
-    }
+    change.is_repaired.then(|| retype::widening(columns, change, settings))?
 }
 
 impl Alteration<'_> {
@@ -134,7 +73,7 @@ impl Alteration<'_> {
         table: &TableName,
         dialect: Dialect,
     ) -> Result<String> {
-        let (Alteration::AllowNull(column) | Alteration::Widen(column, _)) = self;
+        let (Alteration::AllowNull(column) | Alteration::Retype(column, _)) = self;
         let (table, name) = (dialect.table(table), dialect.quote(&column.name));
         let action = match (self, dialect) {
             (Alteration::AllowNull(_), Dialect::Postgres) => format!("ALTER COLUMN {name} DROP NOT NULL"),
@@ -148,14 +87,19 @@ impl Alteration<'_> {
                 format!("MODIFY {name}{}", line[name.len()..].trim_end_matches(',').replacen(" NOT NULL", " NULL", 1))
             }
             // A cast would read backslashes as escapes.
-            (Alteration::Widen(_, Kind::Bytes), Dialect::Postgres) => {
-                format!("ALTER COLUMN {name} TYPE BYTEA USING convert_to({name}::text, 'UTF8')")
+            (Alteration::Retype(_, Kind::Bytes), Dialect::Postgres) => {
+                // Another task may have converted it already.
+                let bytes = format!(
+                    "CASE pg_typeof({name}) WHEN 'bytea'::regtype THEN {name}::text::bytea ELSE convert_to({name}::text, 'UTF8') END"
+                );
+                format!("ALTER COLUMN {name} TYPE BYTEA USING {bytes}")
             }
-            (Alteration::Widen(_, kind), Dialect::Postgres) => {
+            (Alteration::Retype(_, kind), Dialect::Postgres) => {
                 let kind = dialect.type_name(kind, column.is_key);
-                format!("ALTER COLUMN {name} TYPE {kind} USING {name}::{kind}")
+                // Not every pair of types has a cast, but text has one to each.
+                format!("ALTER COLUMN {name} TYPE {kind} USING {name}::text::{kind}")
             }
-            (Alteration::Widen(_, kind), _) => {
+            (Alteration::Retype(_, kind), _) => {
                 format!("MODIFY {}", dialect.column_definition(&Column { kind: kind.clone(), ..(*column).clone() }))
             }
         };
@@ -163,12 +107,16 @@ impl Alteration<'_> {
     }
 }
 
+/// Whether the table's key is that of its records, so that it can follow theirs.
+pub(super) fn has_own_key(settings: &Settings) -> bool {
+    settings.key_mode == KeyMode::RecordKey && settings.key_fields.is_empty()
+}
+
 /// Whether the change's key may be another one than its table's, so that [`follow_key`] must decide.
 pub(super) fn may_have_new_key(columns: &[Column], change: &Change<'_>, settings: &Settings) -> bool {
-    let is_own_key = settings.key_mode == KeyMode::RecordKey && settings.key_fields.is_empty();
     let is_key = |field: &Field<'_>| columns.iter().any(|it| it.is_key && it.name.eq_ignore_ascii_case(field.name));
     change.may_evolve
-        && is_own_key
+        && has_own_key(settings)
         && settings.action == Action::Upsert
         && settings.dialect != Dialect::Sqlite
         && change.key_count > 0
@@ -246,12 +194,9 @@ pub(super) async fn follow_key(
     let is_usable = indexes.values().any(is_wanted);
     let is_in_read = change.part.and_then(Part::id).is_some();
     // Without `auto.repair`, a condition requests the read. A task that stopped here would never reach it.
-    let is_reported = change.part == Some(Part::Reported) || key.iter().any(|field| is_renamed(change, field.name));
-    if !(is_repaired(change) || is_reported)
-        || (has_interim && !is_usable && !is_in_read)
-        || (is_usable && !has_interim)
-    {
-        return Ok(is_usable || !has_interim);
+    let is_announced = change.part.is_some() || key.iter().any(|field| is_renamed(change, field.name));
+    if !is_announced || (has_interim && !is_usable && !is_in_read) || (is_usable && !has_interim) {
+        return Ok(is_usable || !(has_interim || change.is_repaired));
     }
 
     // The new index comes first, so that a failure leaves the table with its old key. The earlier rows may lack its columns.

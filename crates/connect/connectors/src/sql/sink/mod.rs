@@ -5,7 +5,7 @@
 //! [`session`], or in several if it has [`moves`].
 //!
 //! Partitions do not keep the source's order between rows. [`conflicts`] and [`truncates`] restore it where it matters.
-//! After a migration of a captured table, [`evolve`] alters its copy, and [`reads`] and [`sweep`] remove the stale rows.
+//! After a migration of a captured table, [`evolve`] and [`retype`] alter its copy, and [`reads`] and [`sweep`] remove the stale rows.
 
 pub(crate) mod change;
 mod config;
@@ -16,6 +16,7 @@ mod identity;
 mod literals;
 mod moves;
 mod reads;
+mod retype;
 mod reuse;
 mod session;
 mod statement;

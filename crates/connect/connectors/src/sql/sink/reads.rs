@@ -18,7 +18,7 @@ use super::config::{Action, Settings};
 use super::evolve::{Alteration, digest};
 use super::session::Rejected;
 use super::statement::{self, OldRow, Operation, Table};
-use crate::sql::database::{Column, Database, TableName, find_column};
+use crate::sql::database::{Column, Database, TableName, available_rows, find_column};
 use crate::sql::dialect::Dialect;
 
 /// The table with the open reads of each table in its schema, and with the last one that has ended.
@@ -32,6 +32,18 @@ pub(super) const IS_ROW: &str = "vltava_is_row";
 pub(super) const STATE: &str = "vltava_state";
 pub(super) const OWN_COLUMNS: usize = 4;
 const MAX_SIDES: usize = 1000;
+
+/// The id in the log of a read that is due. The end of any read removes it.
+const DUE_ID: i64 = 0;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stage {
+    Steady,
+    /// A read is due or open, or has not been applied.
+    Repaired,
+    /// A read has ended, and the table has no rows.
+    Emptied,
+}
 
 /// The names for one read of one table. They are in the table's schema.
 pub(super) struct Names {
@@ -50,6 +62,29 @@ impl Names {
             side: beside(format!("vltava_read_{target}_{}", id.unsigned_abs())),
             target,
         }
+    }
+
+    /// With `is_announced`, it logs that a read is due, so that the other tasks know it.
+    pub(super) async fn stage(
+        database: &mut dyn Database,
+        table: &TableName,
+        is_announced: bool,
+        dialect: Dialect,
+    ) -> Result<Stage> {
+        let names = Names::new(table, DUE_ID, dialect);
+        if is_announced {
+            return names.log(database, DUE_ID, &[], dialect).await.map(|()| Stage::Repaired);
+        }
+        let sql = format!("SELECT end_offset FROM {} WHERE target = '{}'", dialect.table(&names.log), names.target);
+        let ends = available_rows(database, &sql).await?.concat();
+        if ends.is_empty() {
+            return Ok(Stage::Steady);
+        } else if ends.iter().any(Value::is_null) {
+            return Ok(Stage::Repaired);
+        }
+        let sql =
+            format!("SELECT 1 FROM (SELECT 1 AS one) q WHERE NOT EXISTS (SELECT 1 FROM {})", dialect.table(table));
+        Ok(if available_rows(database, &sql).await?.is_empty() { Stage::Steady } else { Stage::Emptied })
     }
 
     /// Adds the read to the log, unless it is there. `key` has the quoted names of the key's columns.
@@ -171,7 +206,7 @@ impl Sides {
         for column in columns.iter_mut().skip(OWN_COLUMNS).filter(|_| dialect != Dialect::Sqlite) {
             let own = find_column(&table.columns, &column.name).map(|position| &table.columns[position].kind);
             if let Some(kind) = own.filter(|kind| **kind != column.kind) {
-                let sql = Alteration::Widen(column, kind.clone()).statement(database, &names.side, dialect).await?;
+                let sql = Alteration::Retype(column, kind.clone()).statement(database, &names.side, dialect).await?;
                 database.execute(&sql, Vec::new()).await?;
                 column.kind = kind.clone();
             }

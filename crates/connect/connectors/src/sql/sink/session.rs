@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use connect_api::{ConnectorContext, Error, ErrorKind, Result, SinkRecord};
 
-use super::change::{Change, is_captured, is_uniform};
+use super::change::{Change, NO_KEY, is_captured, is_uniform};
 use super::config::{Action, Settings};
 use super::conflicts::Conflicts;
 use super::moves::{Moves, has_similar_keys, is_move};
@@ -159,6 +159,16 @@ impl Session {
                 }
                 Ok(None) => {
                     skipped.push(index);
+                    continue;
+                }
+                // A table often gets its key after its first rows. The read that follows brings them.
+                Err(error) if error.message == NO_KEY && settings.evolves_types() && settings.follows_reads(true) => {
+                    let message = format_args!("the sink has skipped rows, because {NO_KEY}");
+                    settings.warnings.copy_differs(
+                        &format!("{} (no key)", record.origin.partition.topic),
+                        None,
+                        message,
+                    );
                     continue;
                 }
                 Err(error) => Err(error),

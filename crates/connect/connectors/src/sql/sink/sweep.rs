@@ -9,15 +9,14 @@ use connect_api::{Error, Pattern, Result, SinkOffsets, SinkRecord, TopicPartitio
 use serde_json::json;
 
 use super::config::Settings;
-use super::evolve;
-use super::identity;
 use super::reads::{IS_ROW, Names, OFFSET, OWN_COLUMNS, PARTITION, STATE, create_index};
-use crate::sql::database::{Database, TableName, all_rows, available_rows};
+use super::{evolve, identity, retype};
+use crate::sql::database::{Column, Database, TableName, all_rows, available_rows, find_column};
 use crate::sql::dialect::Dialect;
 
 /// The kinds of the differences of a table, and of a topic, that a whole read ends.
 const TABLE_KINDS: [&str; 5] = ["read", "renamed", "created", "replaced", "incomplete"];
-const TOPIC_KINDS: [&str; 4] = ["read", "truncate", "key update", "gap"];
+const TOPIC_KINDS: [&str; 5] = ["read", "truncate", "key update", "gap", "no key"];
 
 /// One read of one table.
 pub(super) struct Sweep<'a> {
@@ -25,6 +24,17 @@ pub(super) struct Sweep<'a> {
     pub record: &'a SinkRecord,
     pub end: &'a End,
     pub table: TableName,
+}
+
+/// What a sweep has done.
+pub(super) struct Swept {
+    /// For the task's status.
+    pub report: serde_json::Value,
+    /// Whether the sink has had all rows of the read.
+    pub is_whole: bool,
+    /// The columns of the read's records, and the quoted names of their key.
+    columns: Vec<Column>,
+    key: Vec<String>,
 }
 
 /// The members of `source` for [`Naming::table`](super::config::Naming::table).
@@ -92,18 +102,26 @@ impl<'a> Sweep<'a> {
         refuse(self.settings, &self.table, self.end, reason);
     }
 
-    /// Runs the sweep's statements, and leaves their transaction open. Returns the result for the task's status, or
-    /// `None` without a transaction.
-    pub(super) async fn begin(&self, database: &mut dyn Database) -> Result<Option<serde_json::Value>> {
+    /// Like [`Sweep::refuse`], with the command for another read.
+    pub(super) fn request_read(&self, reason: &str) {
+        let arguments = self.end.source.iter().find(|(name, _)| name == "snapshot");
+        let arguments = arguments.map_or("CONNECTOR TABLE", |(_, arguments)| arguments);
+        self.refuse(&format!("{reason}; run `vltava connect snapshot {arguments} --replace --wait`"));
+    }
+
+    /// Runs the sweep's statements, and leaves their transaction open. Returns `None` without a transaction.
+    pub(super) async fn begin(&self, database: &mut dyn Database) -> Result<Option<Swept>> {
         let (End { id, rows, .. }, dialect) = (self.end, self.settings.dialect);
         let names = Names::new(&self.table, *id, dialect);
         let [table, side, log] = [&self.table, &names.side, &names.log].map(|name| dialect.table(name));
-        if database.table(&self.table).await?.is_none() {
-            if *rows > 0 {
-                self.refuse("the table does not exist");
+        // The end has a value in a compacted topic. There, a later record replaces each row that the sink has not had.
+        let may_lack_rows = self.record.origin.value.is_some() && self.end.has_key;
+        let Some(present) = database.table(&self.table).await? else {
+            if *rows > 0 && !may_lack_rows {
+                self.request_read("the table does not exist");
             }
             return Ok(None);
-        }
+        };
 
         names.log(database, *id, &[], dialect).await?;
         let entry = format!("target = '{}' AND read_id = {id}", names.target);
@@ -115,22 +133,24 @@ impl<'a> Sweep<'a> {
 
         // After its own restart the sink has dropped the side table already, and a restarted source repeats only a part.
         let ended_at = logged.get(1).and_then(|it| it.to_string().parse::<i64>().ok());
+        let written = Vec::from_iter(columns.iter().flatten().skip(OWN_COLUMNS).cloned());
         if ended_at.is_some_and(|offset| offset < self.record.origin.offset || columns.is_none()) {
             return Ok(None);
         }
         let noted =
             if columns.is_some() { count(database, &format!("{side} WHERE {IS_ROW} = 1")).await? } else { Some(0) };
-        if noted < Some(*rows) {
-            self.refuse(&format!(
-                "the sink has had only {} of its {rows} rows; take another snapshot",
-                noted.unwrap_or(0)
-            ));
+        let is_whole = noted >= Some(*rows);
+        if !is_whole && !may_lack_rows {
+            self.request_read(&format!("the sink has had only {} of its {rows} rows", noted.unwrap_or(0)));
             return Ok(None);
         }
 
-        let own = columns.iter().flat_map(|columns| columns.iter().skip(OWN_COLUMNS));
-        let own = Vec::from_iter(own.map(|column| dialect.quote(&column.name)));
-        let (corrected, removed, mut statements) = if own.is_empty() {
+        let own = Vec::from_iter(written.iter().map(|column| dialect.quote(&column.name)));
+        let has_replaced_column = written.iter().any(|column| find_column(&present, &column.name).is_none());
+        let (corrected, removed, mut statements) = if ended_at.is_some() && has_replaced_column {
+            // The task was killed after the sweep, while it replaced columns. Only that is left to do.
+            (None, None, Vec::new())
+        } else if own.is_empty() {
             (Some(0), count(database, &table).await?, vec![format!("DELETE FROM {table}")])
         } else if key.is_empty() {
             let list = own.join(", ");
@@ -164,7 +184,9 @@ impl<'a> Sweep<'a> {
                 |error| Error::failed(error).context(format_args!("cannot remove the stale rows of {}", self.table));
             database.execute(&sql, Vec::new()).await.map_err(failed)?;
         }
-        Ok(Some(json!({"id": id, "signal": self.end.signal, "rows": rows, "corrected": corrected, "removed": removed})))
+        let report =
+            json!({"id": id, "signal": self.end.signal, "rows": rows, "corrected": corrected, "removed": removed});
+        Ok(Some(Swept { report, is_whole, columns: written, key }))
     }
 
     /// Ends the differences that the committed sweep has repaired.
@@ -179,10 +201,11 @@ impl<'a> Sweep<'a> {
             .for_each(|kind| settings.warnings.resolve(&format!("{} ({kind})", record.origin.partition.topic)));
     }
 
-    /// Drops the side tables of this read and of earlier ones. With `has_swept`, a new key becomes the primary one.
-    pub(super) async fn clean_up(&self, database: &mut dyn Database, has_swept: bool) -> Result<()> {
+    /// Drops the side tables of this read and of earlier ones. After a sweep, the new types and the new key take effect.
+    pub(super) async fn clean_up(&self, database: &mut dyn Database, swept: Option<&Swept>) -> Result<()> {
         let (id, dialect) = (self.end.id, self.settings.dialect);
-        if has_swept {
+        if let Some(Swept { columns, key, .. }) = swept {
+            retype::promote(database, &self.table, columns, key, dialect).await?;
             evolve::finish_key(database, &self.table, dialect).await?;
         }
 

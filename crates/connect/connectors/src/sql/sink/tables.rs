@@ -11,8 +11,9 @@ use connector_support::hex::hex;
 use super::change::{Change, Field, is_uniform, shared_table};
 use super::config::{Action, Deletes, Settings};
 use super::convert::{Converter, column_kind};
-use super::evolve;
+use super::reads::{Names, Stage};
 use super::statement::{OldRow, Operation, Table};
+use super::{evolve, retype};
 use crate::sql::database::{
     Column, Database, Kind, TableName, all_rows, available_rows, find_column, postgres_literal,
 };
@@ -64,6 +65,8 @@ pub(super) struct Tables {
     checked: HashSet<TableName>,
     /// For each table whose primary key is not its records', their last key and the result of [`evolve::follow_key`].
     keys: HashMap<TableName, (Vec<String>, Option<Part>, bool)>,
+    /// Whether a read of each table is due or open.
+    repaired: HashMap<TableName, bool>,
     /// Set when [`Tables::prepare`] has created a table.
     pub has_created: bool,
 }
@@ -73,6 +76,7 @@ impl Tables {
     pub(super) fn forget(&mut self) {
         self.known.clear();
         self.keys.clear();
+        self.repaired.clear();
     }
 
     /// Returns false if the change has a key that its table no longer has.
@@ -93,10 +97,7 @@ impl Tables {
             return Ok(*fits);
         }
 
-        // `load` reports an invalid name.
-        let is_valid =
-            change.table.schema.iter().chain([&change.table.name]).all(|it| settings.dialect.check_name(it).is_ok());
-        let columns = if is_valid { database.table(&change.table).await? } else { None };
+        let columns = if has_valid_name(change, settings) { database.table(&change.table).await? } else { None };
         self.known.remove(&change.table);
         let Some(columns) = columns.filter(|columns| evolve::may_have_new_key(columns, change, settings)) else {
             return Ok(true);
@@ -111,6 +112,60 @@ impl Tables {
     ///
     /// Call this outside of a transaction, because MySQL commits before each change of a table.
     pub(super) async fn prepare(
+        &mut self,
+        database: &mut dyn Database,
+        change: &Change<'_>,
+        index: usize,
+        settings: &Settings,
+    ) -> Result<Option<Operation>> {
+        let is_marked = change.part.is_some_and(|part| part != Part::Reported);
+        let is_steady = || !is_marked && (!change.is_mirrored || self.repaired.get(&change.table) == Some(&false));
+        if !change.may_evolve || !settings.evolves_types() || is_steady() || !has_valid_name(change, settings) {
+            return self.prepare_fields(database, change, index, settings).await;
+        }
+        Box::pin(self.prepare_in_repair(database, change, is_marked, index, settings)).await
+    }
+
+    /// Partitions are read in any order, so a record from before a migration can follow those that announce a read.
+    async fn prepare_in_repair(
+        &mut self,
+        database: &mut dyn Database,
+        change: &Change<'_>,
+        is_marked: bool,
+        index: usize,
+        settings: &Settings,
+    ) -> Result<Option<Operation>> {
+        let mut change = Change { is_repaired: true, ..change.clone() };
+        if change.is_mirrored && self.repaired.get(&change.table) != Some(&true) {
+            let stage = Names::stage(database, &change.table, is_marked, settings.dialect).await?;
+            change.is_repaired = stage == Stage::Repaired;
+            if stage == Stage::Emptied {
+                retype::adapt_empty(database, &change, settings).await?;
+                // The key may be new too.
+                change.part = Some(Part::Row(0));
+            }
+            self.known.remove(&change.table);
+            // A delete shows only the key's types.
+            if stage != Stage::Emptied || change.action != Action::Delete {
+                self.repaired.insert(change.table.clone(), change.is_repaired);
+            }
+        }
+        if !change.is_repaired {
+            return self.prepare_fields(database, &change, index, settings).await;
+        }
+
+        let has_all = |table: &&Arc<Table>| missing_columns(&table.columns, &change, settings).next().is_none();
+        let names = match self.known.get(&change.table).filter(has_all) {
+            Some(table) => retype::further_names(&table.columns, &change, settings),
+            None => retype::further_names(&database.table(&change.table).await?.unwrap_or_default(), &change, settings),
+        };
+        for (field, name) in change.fields.iter_mut().zip(&names) {
+            field.name = name.as_deref().unwrap_or(field.name);
+        }
+        self.prepare_fields(database, &change, index, settings).await
+    }
+
+    async fn prepare_fields(
         &mut self,
         database: &mut dyn Database,
         change: &Change<'_>,
@@ -164,6 +219,11 @@ impl Tables {
         // A restart would forget the count, and skip further records.
         if *misfits >= MAX_MISFITS { Error::fatal(error) } else { error }
     }
+}
+
+/// [`load`] reports an invalid one.
+fn has_valid_name(change: &Change<'_>, settings: &Settings) -> bool {
+    change.table.schema.iter().chain([&change.table.name]).all(|it| settings.dialect.check_name(it).is_ok())
 }
 
 /// Warns if a foreign key passes this table's deletes on to other rows.

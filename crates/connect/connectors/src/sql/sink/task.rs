@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use connect_api::read::End;
+use connect_api::read::{End, Part};
 use connect_api::{
     CommittedOffset, Result, Retrying, SinkOffsets, SinkRecord, SinkTask, TaskContext, TopicPartition, async_trait,
 };
@@ -17,7 +17,7 @@ use super::moves;
 use super::reuse::Reuse;
 use super::session::{Rejected, Session, Topics};
 use super::statement::Operation;
-use super::sweep::Sweep;
+use super::sweep::{Sweep, Swept};
 use super::truncates::{NO_ROWS, SKIP_REMEDY, Step, Truncates};
 use crate::sql::dialect::Violation;
 
@@ -282,7 +282,12 @@ impl SqlSinkTask {
             for (index, error) in rejected.drain(..rejected.partition_point(|(index, _)| *index < end)) {
                 // Someone may have changed a column's type, so the next batch reads the tables again.
                 session.tables.forget();
-                self.context.host.reject(records[index], error).await?;
+                let record = records[index];
+                if part_of(record) == Some(Part::Due) && self.settings.follows_reads(record.origin.key.is_some()) {
+                    self.context.host.skip(record, "it does not fit, and the connector reads its table again");
+                } else {
+                    self.context.host.reject(record, error).await?;
+                }
             }
             session.commit().await?;
             self.set_conflicts(conflicts);
@@ -437,6 +442,8 @@ impl SqlSinkTask {
                     }
                     Step::Announce | Step::Continue => {}
                 }
+                // Another task may have replaced columns at the end of a read.
+                self.session.iter_mut().for_each(|session| session.tables.forget());
                 let no_rows = || (!self.topics.written.contains(&partition.topic)).then(|| NO_ROWS.to_owned());
                 let identity = self.identities.metadata(&partition.topic, &self.settings).or_else(no_rows);
                 committed[partition.partition as usize] =
@@ -458,11 +465,9 @@ impl SqlSinkTask {
         let host = &self.context.host;
         let mut result = None;
         if !self.settings.creates_tables {
-            sweep.refuse(
-                "the sink needs `auto.create=true` for its notes of the rows; set it, and take another snapshot",
-            );
+            sweep.request_read("the sink needs `auto.create=true` for its notes of the rows");
         } else if has_new_partitions {
-            sweep.refuse("the topic has got further partitions since; take another snapshot");
+            sweep.request_read("the topic has got further partitions since");
         } else if let Some(topic) = sweep.other_topic(&host.all_committed().await?) {
             sweep.refuse(&format!("the topic {topic} may go to the same table"));
         } else if let Some((group, topic)) = sweep.other_sink(&host.committed_by_other_sinks().await?) {
@@ -471,11 +476,13 @@ impl SqlSinkTask {
             result = sweep.begin(&mut *session.database).await?;
         }
 
-        if let Some(result) = &result {
+        if let Some(Swept { report: result, is_whole, .. }) = &result {
             // The rows are locked now, so this also stops a task that has lost its partitions.
             host.commit(self.truncates.mark_of(&record.origin.partition)).await?;
             session.commit().await?;
-            sweep.resolve();
+            if *is_whole {
+                sweep.resolve();
+            }
             tracing::info!(table = %sweep.table, %result, "applied a new read of the source");
 
             let oldest = self.last_reads.iter().min_by_key(|(_, it)| it["id"].as_i64()).map(|(topic, _)| topic.clone());
@@ -485,8 +492,7 @@ impl SqlSinkTask {
             self.last_reads.insert(record.origin.partition.topic.to_string(), result.clone());
             host.set_detail("last_reads", self.last_reads.clone().into());
         }
-        sweep.clean_up(&mut *session.database, result.is_some()).await?;
-        session.tables.forget();
+        sweep.clean_up(&mut *session.database, result.as_ref()).await?;
         self.session = Some(session);
         Ok(())
     }

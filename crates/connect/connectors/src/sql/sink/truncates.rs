@@ -109,6 +109,8 @@ impl Truncates {
                         refuse(settings, &partition.topic, &end, reason);
                     }
                     _ if !settings.mirrors_source(end.has_key) => {}
+                    // The sink has taken none of its rows.
+                    _ if !end.has_key && settings.key_mode == KeyMode::RecordKey => {}
                     Some(reason) => refuse(settings, &partition.topic, &end, reason),
                     None => {
                         reached.push(partition);

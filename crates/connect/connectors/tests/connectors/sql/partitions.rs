@@ -14,14 +14,14 @@ use connect_api::{
 
 use super::Database;
 use super::sink::{UPSERT, event};
-use crate::sinks::{self, plain, record};
+use crate::sinks::{self, plain, record, typed};
 
 const PARTITIONS: usize = 3;
 const TABLE: &str = "DROP TABLE IF EXISTS t; CREATE TABLE t (id INT PRIMARY KEY, code INT UNIQUE, big VARCHAR(40))";
 
-/// The offsets of one consumer group, and those of other sinks.
+/// The offsets of one consumer group, those of other sinks, and further keys of its own.
 #[derive(Default)]
-struct Group(Arc<TestHost>, Vec<(String, SinkOffsets)>);
+struct Group(Arc<TestHost>, Vec<(String, SinkOffsets)>, Vec<(&'static str, &'static str)>);
 
 #[async_trait]
 impl TaskHost for Group {
@@ -129,6 +129,10 @@ impl Topic {
             }
         }
 
+        self.end(id, rows);
+    }
+
+    fn end(&mut self, id: i64, rows: u64) {
         self.part = None;
         let end = End { id, rows, has_key: true, ..End::default() };
         let numbers = [(Record::BROADCAST_ID, id), (Record::BROADCAST_PARTITIONS, PARTITIONS as i64)];
@@ -177,6 +181,7 @@ impl Member {
             ("truncate.enabled", "true"),
             ("auto.create", "true"),
         ]);
+        let pairs = pairs.chain(group.2.iter().copied()).filter(|(key, _)| *key != "pk.fields" || group.2.is_empty());
         let properties = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
         let config = Config::parse(&connector.description().keys, &properties).unwrap();
         config.warnings().pass_to(group.0.warnings());
@@ -203,9 +208,8 @@ impl Member {
 }
 
 /// One task has the partitions 0 and 2, and the other has 1.
-async fn copy(database: &mut Database, topic: &Topic, below: &mut impl FnMut(usize) -> usize) {
+async fn consume(group: Arc<Group>, database: &Database, topic: &Topic, below: &mut impl FnMut(usize) -> usize) {
     const ASSIGNMENT: [&[usize]; 2] = [&[0, 2], &[1]];
-    let group = Arc::new(Group::default());
     let mut members =
         [Member::start(&group, database, ASSIGNMENT[0]).await, Member::start(&group, database, ASSIGNMENT[1]).await];
     let ends = Vec::from_iter(topic.logs.iter().map(|log| log.len() as i64));
@@ -227,6 +231,10 @@ async fn copy(database: &mut Database, topic: &Topic, below: &mut impl FnMut(usi
             tokio::time::resume();
         }
     }
+}
+
+async fn copy(database: &mut Database, topic: &Topic, below: &mut impl FnMut(usize) -> usize) {
+    consume(Arc::default(), database, topic, below).await;
     let expected = Vec::from_iter(topic.rows.iter().map(|(id, (code, big))| format!("{id}|{code}|{big}")));
     assert_eq!(database.rows("SELECT * FROM t ORDER BY id").await, expected);
 }
@@ -267,6 +275,100 @@ async fn new_reads_give_the_sources_rows_and_leave_no_side_table() {
     }
 }
 
+/// A type in Connect's JSON, and a value of it.
+const TYPES: [(&str, &str); 7] = [
+    (r#""type":"boolean""#, "true"),
+    (r#""type":"int16""#, "2"),
+    (r#""type":"int64""#, "5000000000"),
+    (r#""type":"string","name":"io.debezium.data.Uuid""#, r#""00000000-0000-4000-8000-000000000001""#),
+    (r#""type":"string""#, r#""a text that is longer than the 36 characters of a UUID""#),
+    (r#""type":"bytes""#, r#""AP+A""#),
+    (r#""type":"array","items":{"type":"int32"}"#, "[1]"),
+];
+
+impl Topic {
+    /// A captured row with each of the [`TYPES`], from the one at `shift` on. Its key is text if `shift` is odd.
+    fn set_typed(&mut self, id: usize, shift: usize, has_values: bool) {
+        let (key_type, key) =
+            if shift % 2 == 1 { ("string", format!(r#""k{id}""#)) } else { ("int32", id.to_string()) };
+        let mut fields = vec![format!(r#"{{"field":"id","type":"{key_type}"}}"#)];
+        let mut values = vec![format!(r#""id":{key}"#)];
+        let data = |fields: &[String], values: &[String]| {
+            typed(
+                &format!(r#"{{"type":"struct","fields":[{}]}}"#, fields.join(",")),
+                &format!("{{{}}}", values.join(",")),
+            )
+        };
+        let key = data(&fields, &values);
+        for (index, (kind, value)) in TYPES.iter().cycle().skip(shift).take(TYPES.len()).enumerate() {
+            fields.push(format!(r#"{{"field":"c{index}","optional":true,{kind}}}"#));
+            values.push(format!(r#""c{index}":{}"#, if has_values { value } else { "null" }));
+        }
+        let record = self.push(id % PARTITIONS, key, "null");
+        record.value = data(&fields, &values);
+        record.headers.push(Header { key: "__debezium.context.taskId".into(), data: Data::schemaless("0") });
+    }
+}
+
+/// The types and the rows that a new sink has after a topic.
+async fn typed_copy(database: &mut Database, topic: &Topic, seed: u64) -> Vec<String> {
+    database.execute("DROP TABLE IF EXISTS t; DROP TABLE IF EXISTS vltava_reads").await;
+    let group = Arc::new(Group(Arc::default(), Vec::new(), vec![("auto.evolve", "true")]));
+    consume(group.clone(), database, topic, &mut random(seed << 32)).await;
+    assert_eq!(group.0.warnings().messages(), BTreeMap::new());
+
+    let (kind, schema) = match database {
+        Database::Postgres(_) => ("udt_name", "'public'"),
+        _ => ("column_type", "database()"),
+    };
+    let types = format!(
+        "SELECT column_name, {kind} FROM information_schema.columns WHERE table_name = 't' AND table_schema = {schema} ORDER BY 1"
+    );
+    let cell = |index: usize| match database {
+        Database::Postgres(_) => format!("c{index}"),
+        _ => format!("hex(c{index})"),
+    };
+    let rows = format!("SELECT id, {} FROM t ORDER BY id", Vec::from_iter((0..TYPES.len()).map(cell)).join(", "));
+    [database.rows(&types).await, database.rows(&rows).await].concat()
+}
+
+#[tokio::test]
+async fn columns_have_their_new_types_after_a_read_with_values_with_nulls_or_without_rows() {
+    for mut database in [Database::postgres().await, Database::mariadb().await].into_iter().flatten() {
+        for shift in 1..TYPES.len() {
+            let (mut topic, mut fresh) = (Topic::default(), Topic::default());
+            let (rows, has_values) = [(5, true), (5, false), (0, false)][shift % 3];
+            (0..6).for_each(|id| topic.set_typed(id, 0, true));
+            topic.part = Some(Part::Due);
+            topic.set_typed(7, shift, true);
+            topic.set_typed(8, shift + 1, true);
+            topic.part = Some(Part::Row(1));
+            (0..rows).for_each(|id| topic.set_typed(id, shift, has_values));
+            topic.end(1, rows as u64);
+
+            (0..rows).for_each(|id| fresh.set_typed(id, shift, has_values));
+            for id in 9..12 {
+                topic.set_typed(id, shift, true);
+                fresh.set_typed(id, shift, true);
+            }
+            let wanted = typed_copy(&mut database, &fresh, 0).await;
+            assert_eq!(typed_copy(&mut database, &topic, shift as u64).await, wanted, "shift {shift}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn read_in_a_compacted_topic_removes_stale_rows_although_later_records_have_replaced_its_own() {
+    let (mut database, mut topic) = (Database::sqlite(), Topic::default());
+    database.execute(TABLE).await;
+    (0..6).for_each(|id| topic.set(id, id, Some("old".to_owned())));
+    topic.rows.clear();
+    topic.end(1, 1);
+    topic.logs.iter_mut().for_each(|log| log.last_mut().unwrap().origin.value = Some(END_KEY.into()));
+    topic.set(7, 7, Some("later".to_owned()));
+    copy(&mut database, &topic, &mut random(1)).await;
+}
+
 #[tokio::test]
 async fn read_removes_nothing_from_a_table_that_another_sink_writes() {
     let mut database = Database::sqlite();
@@ -276,7 +378,7 @@ async fn read_removes_nothing_from_a_table_that_another_sink_writes() {
     Member::start(&other, &database, &[0]).await.step(&other, &topic, 0, 1).await;
     let offsets = [(TopicPartition::new("other", 0), other.0.stored().committed[&partition(0)].clone())];
 
-    let group = Arc::new(Group(Arc::default(), vec![("connect-other".to_owned(), offsets.into())]));
+    let group = Arc::new(Group(Arc::default(), vec![("connect-other".to_owned(), offsets.into())], Vec::new()));
     let mut topic = Topic::default();
     topic.migrate_and_read(1, &mut |bound| bound - 1);
     let mut member = Member::start(&group, &database, &[0, 1, 2]).await;
