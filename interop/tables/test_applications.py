@@ -213,7 +213,7 @@ def test_copies_equal_their_source_after_real_migrations(kind, folder):
 TYPE_CHANGES = [
     ("int", "1700000000", "timestamptz", "to_timestamp({})", "2023-11-14"),
     ("int", "20260131", "date", "{}::text::date", "2026-01-31"),
-    ("int", "5", "int[]", "array[{}]", "[5]"),
+    ("int", "5", "int[]", "array[{}]", "{5}"),
     ("timestamptz", "'2023-11-14 22:13:20Z'", "bigint", "extract(epoch from {})", "1700000000"),
     ("time", "'10:00'", "timestamp", "date '2026-01-31' + {}", "2026-01-31"),
     ("text", "'00ff80'", "bytea", "decode({}, 'hex')", "\\x00ff80"),

@@ -1,0 +1,220 @@
+"""Generated migrations run under capture with `auto.repair`, beside writes and kills. Then the topics are compacted,
+a second SQL sink starts, and the Iceberg tables are rebuilt.
+
+The rule: each copy has the column names, types and values of the copy of a twin, which is a new table with the source's
+final definition and rows. It has no further column, and no condition remains. The test runs no remedy.
+"""
+
+import json
+import random
+import subprocess
+from collections import Counter
+from collections.abc import Iterable
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import psycopg
+import pymysql
+import pytest
+from pyiceberg.exceptions import NoSuchTableError
+
+from connect.crashes import QUICK_RECOVERY
+from connect.servers import Worker
+from harness.cluster import cluster
+from harness.environment import IS_LONG, VLTAVA
+from harness.ports import reserve_address
+from harness.waiting import wait_for
+from tables.engines import Engines
+from tables.expected import Record
+from tables.grammar import NAMES, TYPES, Table
+from tables.lake import SEED, Lake, Topic
+from tables.test_applications import SINK, OnMySql, OnPostgres, problems, restart
+from tables.writers import in_node
+
+PARTITIONS = 2
+STEPS = 120 if IS_LONG else 30
+# A compacted topic rejects records without a key.
+TOPICS = {"topic.creation.default.partitions": PARTITIONS, "topic.creation.default.replication.factor": 1,
+          "topic.creation.groups": "keyed", "topic.creation.keyed.include": r"shop\..*\.t_.*",
+          "topic.creation.keyed.cleanup.policy": "compact"}
+COMPACTION = ["segment.ms=500", "delete.retention.ms=100", "min.cleanable.dirty.ratio=0"]
+
+# The type of each column, and the rows.
+Copy = tuple[dict[str, str], list[dict[str, Any]]]
+
+
+class Copies:
+    def __init__(self, database: Any, lake: Lake) -> None:
+        self.database = database
+        self.lake = lake
+
+    def topic(self, table: str) -> str:
+        return f"shop.{self.database.schema}.{table}"
+
+    def run(self, statements: Iterable[str]) -> None:
+        with closing(self.database.connect("app")) as connection, connection.cursor() as cursor:
+            for statement in statements:
+                print(statement)
+                cursor.execute(statement)
+
+    def read(self, place: str, table: str) -> Copy:
+        """`place` is `lake` or the name of a database."""
+        if place == "lake":
+            found = self.lake.engines.table(self.topic(table)).scan().to_arrow().drop_columns("_kafka")
+            return {it.name: str(it.type) for it in found.schema}, found.to_pylist()
+        is_postgres = self.database.schema == "public"
+        with closing(self.database.connect(place)) as connection, connection.cursor() as cursor:
+            kind, schema = ("udt_name", "public") if is_postgres else ("column_type", place)
+            cursor.execute(f"SELECT column_name, {kind} FROM information_schema.columns "
+                           "WHERE table_schema = %s AND table_name = %s", [schema, table])
+            types = dict(cursor.fetchall())
+            cursor.execute(f"SELECT * FROM {table}")
+            names = [it[0] for it in cursor.description]
+            return types, [dict(zip(names, row, strict=True)) for row in cursor.fetchall()]
+
+    def difference(self, place: str, table: Table) -> object:
+        source_types, source_rows = self.read("app", table.name)
+        try:
+            types, rows = self.read(place, table.name)
+            wanted_types, wanted_rows = self.read(place, f"{table.name}_twin")
+        except (NoSuchTableError, psycopg.errors.UndefinedTable, pymysql.ProgrammingError) as error:
+            return error
+
+        def count(rows: list[dict[str, Any]], names: Iterable[str]) -> Counter[str]:
+            return Counter(repr([str(row[name]) for name in names]) for row in rows)
+
+        if set(wanted_types) != set(source_types) or count(wanted_rows, ["id", "n"]) != count(source_rows, ["id", "n"]):
+            return "the twin is incomplete"
+        if wrong := {name: (types.get(name), kind) for name, kind in wanted_types.items() if types.get(name) != kind}:
+            return wrong
+        # A copy keeps the columns that its source has dropped.
+        if further := [name for name in types if name not in table.all_names and "_dropped" not in name]:
+            return further
+        found, wanted = count(rows, source_types), count(wanted_rows, source_types)
+        return found != wanted and (list(source_types), list(wanted - found)[:1], list(found - wanted)[:1])
+
+    def await_rows(self, table: str, count: int) -> None:
+        wait_for(f"{count} rows of {table}", partial(self.lake.describe, self.topic(table)),
+                 until=lambda it: it.get("rows") == count, seconds=300)
+
+    def await_equal(self, place: str, tables: list[Table]) -> None:
+        for table in tables:
+            if table.is_keyed or place == "lake":
+                wait_for(f"{table.name} in {place} with SEED={SEED}", partial(self.difference, place, table),
+                         until=lambda it: not it, max_delay=1, seconds=300)
+
+    def compact(self, tables: list[Table]) -> None:
+        """Waits until the topics' present records have each key once, and no tombstone."""
+        def log(table: Table) -> list[Record]:
+            return self.lake.log(Topic(self.topic(table.name), PARTITIONS, is_upsert=True))
+
+        def is_compacted(table: Table) -> bool:
+            old = [it for it in log(table) if it.offset <= ends[table.name].get(it.partition, -1)]
+            return len({(it.partition, it.key) for it in old if it.value is not None}) == len(old)
+
+        def roll() -> list[str]:
+            """Only a write rolls a segment. The twin gets the same rows."""
+            left = [table for table in tables if not is_compacted(table)]
+            for table in left:
+                inserts = [table.insert() for _ in range(3)]
+                self.run([*inserts, *(it.replace(table.name, f"{table.name}_twin") for it in inserts)])
+            return [table.name for table in left]
+
+        ends = {table.name: {it.partition: it.offset for it in log(table)} for table in tables}
+        for table in tables:
+            self.lake.vltava(f"configs alter --topic {self.topic(table.name)} --set {' --set '.join(COMPACTION)}")
+        wait_for("the compaction", roll, until=lambda left: not left, max_delay=1)
+
+
+def pair_tables(kind: str, chance: random.Random) -> list[tuple[Table, dict[str, str]]]:
+    """Tables with a column of each type, and their next types. With `--long`, each type becomes each other one."""
+    types = list(TYPES[kind])
+    shifts = range(1, len(types)) if IS_LONG else [1, *chance.sample(range(2, len(types)), 2)]
+
+    def columns(shift: int) -> dict[str, str]:
+        return {f"c{index}": types[(index + shift) % len(types)] for index in range(len(types))}
+
+    return [(Table(kind, f"t_{shift}", columns(0), chance), columns(shift)) for shift in shifts]
+
+
+def migrate(copies: Copies, tables: list[Table], chance: random.Random, worker: Worker) -> None:
+    def stop() -> None:
+        worker.call("PUT", "/connectors/shop/stop")
+        worker.wait_for_states("shop", "STOPPED")
+
+    def resume() -> None:
+        worker.call("PUT", "/connectors/shop/resume")
+
+    def await_read() -> None:
+        before = worker.log.read_text().count("reading a table again")
+        copies.run([f"TRUNCATE {tables[0].name}"])
+        wait_for("a read", lambda: worker.log.read_text().count("reading a table again") > before, seconds=300)
+
+    faults = {5: stop, 9: resume, 14: await_read, 16: partial(restart, worker),
+              24: partial(restart, copies.lake.nodes.brokers[0])}
+    for step in range(STEPS):
+        faults.get(step % 30, lambda: None)()
+        copies.run(chance.choice(tables).migrate())
+        copies.run(chance.choice(tables).write() for _ in range(8))
+
+
+@pytest.mark.parametrize("kind", TYPES)
+def test_copies_equal_their_twins_after_generated_migrations(kind: str, folder: Path) -> None:
+    chance = random.Random(f"{SEED} {kind}")
+    database = (OnPostgres if kind == "postgres" else OnMySql)(folder)
+    address = reserve_address()
+    settings = in_node(address, folder, {"topics": SINK["topics.regex"]})
+    settings |= {"vltava.store.url": (folder / "bucket").as_uri(), "log.cleaner.backoff.ms": 200}
+    sink = SINK | database.sink | {"topics.regex": r"shop\..*\.t_.*", "tasks.max": 2}
+
+    pairs = pair_tables(kind, chance)
+    tables = [Table(kind, name, {it: chance.choice(list(TYPES[kind])) for it in NAMES[:2]}, chance,
+                    is_keyed=name != "log")
+              for name in ("t_a", "t_b", "t_c", "log")]
+    every = [*tables, *(table for table, _ in pairs)]
+    keyed = [table for table in every if table.is_keyed]
+    with (cluster(kind, folder, settings) as nodes, database.server,
+          Worker(folder, nodes.brokers[0], "workers", QUICK_RECOVERY) as worker,
+          Engines(f"http://{address}") as engines):
+        copies = Copies(database, Lake(nodes, f"http://{address}", engines))
+        source = database.prepare() | TOPICS | {"auto.repair": "true", "incremental.snapshot.chunk.size": 4}
+        copies.run(["CREATE DATABASE late", *(table.create() for table in every)])
+        copies.run(table.insert() for table in every for _ in range(6))
+        worker.create("shop", source)
+        worker.create("copy", sink)
+        for table in every:
+            copies.await_rows(table.name, 6)
+
+        # A third of these tables is empty during its read, and a third has only nulls.
+        for index, (table, types) in enumerate(pairs):
+            copies.run([f"DELETE FROM {table.name}"] * (index % 3 == 1))
+            copies.run(table.retype(types, has_values=index % 3 == 0))
+        migrate(copies, tables, chance, worker)
+
+        # The read of the last table follows all others. Later records replace some of the reads' rows in the topics.
+        copies.run(["CREATE TABLE zz (id int PRIMARY KEY)", "INSERT INTO zz VALUES (1)"])
+        copies.await_rows("zz", 1)
+        copies.run(["TRUNCATE zz"])
+        copies.await_rows("zz", 0)
+        copies.run(f"UPDATE {table.name} SET n = n + 100" for table in keyed[::2])
+        copies.run(table.insert() for table in every for _ in range(2))
+        for table in every:
+            like = f"(LIKE {table.name} INCLUDING ALL)" if kind == "postgres" else f"LIKE {table.name}"
+            copies.run([f"CREATE TABLE {table.name}_twin {like}",
+                        f"INSERT INTO {table.name}_twin SELECT * FROM {table.name}"])
+        copies.await_equal("copy", every)
+        copies.await_equal("lake", every)
+
+        copies.compact(keyed)
+        worker.create("late", sink | {"connection.url": database.sink["connection.url"].replace("/copy", "/late")})
+        for table in keyed:
+            flags = ["--undo-edits", "--discard-rows", "--url", copies.lake.url]
+            subprocess.run([VLTAVA, "tables", "rebuild", copies.topic(table.name), *flags], check=True)
+        copies.await_equal("late", keyed)
+        copies.await_equal("lake", keyed)
+        wait_for("the end of all conditions", partial(problems, copies.lake, worker), until=lambda it: not it,
+                 max_delay=1)
+        late = worker.call("GET", "/connectors/late/status")
+        assert not late["connector"].get("conditions"), json.dumps(late)
