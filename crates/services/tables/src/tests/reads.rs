@@ -211,7 +211,12 @@ async fn copy_of(old: Option<Vec<u8>>, read: Option<Vec<u8>>, later: Vec<u8>) ->
     world.commit_records(&topic.records).await;
     // A later commit removes the replaced columns.
     world.commit_records(&[]).await;
-    (world.columns().await, sorted_rows(&world).await)
+    (world.columns().await, values(&world).await)
+}
+
+/// The values of all rows. A file has its columns under the names that they had when it was written.
+async fn values(world: &World) -> Vec<Value> {
+    sorted_rows(world).await.iter().flat_map(|row| row.as_object().unwrap().values().cloned()).collect()
 }
 
 #[tokio::test(start_paused = true)]
@@ -235,10 +240,11 @@ async fn replaced_column_stays_for_the_rows_of_another_connector() {
     let world = World::new(1, UPSERT, None);
     let mut topic = Topic { has_keys: true, ..Topic::default() };
     let other = [("__debezium.context.connectorLogicalName", "other".to_owned())];
-    topic.push(0, Some("1".to_owned()), Some(json!({"id": 1, "v": 5})), &other);
-    topic.push(0, Some("2".to_owned()), Some(json!({"id": 2, "v": "a"})), &[(PART_HEADER, Part::Row(ID).to_string())]);
+    topic.push(0, Some("1".to_owned()), Some(json!({"op": "c", "source": {}, "after": {"id": 1, "v": 5}})), &other);
+    topic.change(2, Some(json!("a")), Some(Part::Row(ID)));
     topic.end(1);
     world.commit_records(&topic.records).await;
     world.commit_records(&[]).await;
-    assert_eq!(sorted_rows(&world).await, [json!({"id": 1, "v_long": 5}), json!({"id": 2, "v": "a"})]);
+    assert_eq!(world.columns().await, "id: long, v: string, v_long: long");
+    assert_eq!(values(&world).await, [json!(1), json!(5), json!(2), json!("a")]);
 }

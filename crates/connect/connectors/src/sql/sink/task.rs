@@ -34,6 +34,9 @@ const PAUSE_FACTOR: u32 = 3;
 const ROUTINE_WAIT: Duration = Duration::from_secs(12);
 /// The status has the results of this many reads.
 const MAX_LAST_READS: usize = 32;
+/// The end of PostgreSQL's error for an upsert by columns that have no unique index.
+const NO_SUCH_KEY: &str = "(SQLSTATE 42P10)";
+const MAX_KEY_ATTEMPTS: u32 = 4;
 
 pub(super) struct SqlSinkTask {
     context: TaskContext,
@@ -208,7 +211,16 @@ impl SqlSinkTask {
     /// Writes the records of each partition up to a truncate that the other partitions have too, and holds the rest.
     async fn accept(&mut self, records: &[SinkRecord], move_timeout: Duration) -> Result<()> {
         let [now, later] = self.truncates.split(records, &self.settings, &*self.context.host).await?;
-        self.write(&now, &later, move_timeout).await?;
+        for attempt in 1.. {
+            match self.write(&now, &later, move_timeout).await {
+                // Another task or a later record has replaced the table's key. A new session finds the present one.
+                Err(error) if error.message.ends_with(NO_SUCH_KEY) && attempt < MAX_KEY_ATTEMPTS => {}
+                outcome => {
+                    outcome?;
+                    break;
+                }
+            }
+        }
         for record in later.iter().filter(|it| is_truncate(&it.record) || end_of(it).is_some()) {
             self.session.iter_mut().for_each(|session| session.sides.forget());
             self.identities.expect_truncate(&record.origin.partition.topic);
