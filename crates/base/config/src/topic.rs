@@ -102,8 +102,8 @@ pub(crate) const KEYS: &[Key] = rows! { Topic;
         "When a diskless topic replicates directly and uploads afterwards: `never`, `always`, or `auto` for when that \
          is cheaper or the store is slow."
     "vltava.deletion.protection.enable" Bool = Is("false"), Any, Medium, PerResource, Yes;
-        "Whether the controller rejects the deletion of the topic, from any client. Retention and DeleteRecords still \
-         delete records."
+        "Whether the controller rejects the deletion of the topic, from any client. Only a request that names this \
+         key changes it. Retention and DeleteRecords still delete records."
     "vltava.table.enable" Bool = Is("false"), Any, Medium, PerResource, Yes;
         "Whether the topic is written to an Iceberg table. It needs `vltava.tables.listener` or `vltava tables serve`."
     "vltava.table.mode" Str = Is("auto"), OneOf(&["auto", "append", "upsert", "upsert-by-partition"]), Medium,

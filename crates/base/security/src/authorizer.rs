@@ -86,7 +86,21 @@ impl Authorizer {
         self.decide(principal, host, operation, resource).allowed
     }
 
-    /// The same for a connection, which remembers what it may do. The cache belongs to one principal who comes from one host.
+    /// Like [`Authorizer::allows`], but neither an ACL for the resource `*` nor the absence of ACLs is enough.
+    pub fn allows_by_name(
+        &self,
+        principal: &Principal,
+        host: IpAddr,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> bool {
+        let Authorizer::Standard(standard) = self else { return true };
+        let is_named =
+            standard.is_super(principal) || standard.acls.allows_by_name(principal, host, operation, resource);
+        is_named && self.allows(principal, host, operation, resource)
+    }
+
+    /// [`Authorizer::allows`] for a connection, which remembers what it may do. The cache belongs to one principal who comes from one host.
     pub fn allows_cached(
         &self,
         cache: &mut DecisionCache,

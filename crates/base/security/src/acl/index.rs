@@ -192,6 +192,24 @@ impl AclIndex {
         allowing
     }
 
+    /// Whether an ACL allows this with the resource's name or a prefix of it, and not only with the wildcard.
+    pub(crate) fn allows_by_name(
+        &self,
+        principal: &Principal,
+        host: IpAddr,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> bool {
+        let is_named = |acl: &Acl| acl.permission == Permission::Allow && acl.name != WILDCARD;
+        for names in self.names_of(principal, resource.kind) {
+            let mut rules = names.matching(resource.name).flat_map(|rules| rules.iter());
+            if rules.any(|rule| rule.fits(host, operation) && is_named(&rule.acl)) {
+                return true;
+            }
+        }
+        false
+    }
+
     /// Is there an ACL for this resource, for any principal?
     pub(crate) fn covers(&self, resource: Resource<'_>) -> bool {
         self.counts.0.get(&resource.kind).is_some_and(|names| names.matching(resource.name).next().is_some())

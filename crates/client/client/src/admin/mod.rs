@@ -166,6 +166,14 @@ impl Admin {
         Admin { shared: self.shared.clone(), timeout }
     }
 
+    /// Returns a client with the same credentials and its own connections. They name a service's caller, as JSON, for
+    /// Vltava's history of changes. Apache Kafka ignores that.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_caller(&self, caller: &str) -> Admin {
+        Admin::with_cluster(self.cluster().for_caller(caller), self.config().clone()).within(self.timeout)
+    }
+
     /// Completes with the cause when no bootstrap address accepts connections while calls are still retrying, so that a
     /// program can report it early. Completes with `None` when the client is dropped. It starts no connection itself.
     pub fn bootstrap_failure(&self) -> impl Future<Output = Option<RequestError>> + use<> {

@@ -122,7 +122,16 @@ struct Shared {
 impl Cluster {
     /// Creates a cluster handle with these bootstrap addresses. It connects on first use.
     pub(crate) fn new(config: &ClientConfig, bootstrap: &[String], kind: ServerKind, creates_topics: bool) -> Cluster {
-        let dialer = Dialer::new(Arc::new(config.clone()), kind);
+        Cluster::with_dialer(Dialer::new(Arc::new(config.clone()), kind), bootstrap, creates_topics)
+    }
+
+    /// The same cluster through new connections, which name a service's caller.
+    pub(crate) fn for_caller(&self, caller: &str) -> Cluster {
+        let shared = self.shared();
+        Cluster::with_dialer(shared.dialer.for_caller(caller), &shared.bootstrap, shared.creates_topics)
+    }
+
+    fn with_dialer(dialer: Dialer, bootstrap: &[String], creates_topics: bool) -> Cluster {
         Cluster(Arc::new_cyclic(|handle| {
             let shared = Arc::new(Shared {
                 handle: handle.clone(),

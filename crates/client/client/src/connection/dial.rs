@@ -4,7 +4,7 @@
 //! [token] ── address ──lookup──▶ IPs ──TCP──▶ stream ──[TLS]──▶ transport ──ApiVersions──▶ versions ──[SASL]──▶ Connection
 //! ```
 //!
-//! All steps after TCP work on any byte stream (`raw::Stream`). TLS wraps the stream before [`open`], which
+//! All steps after TCP work on any byte stream (`raw::Stream`). TLS wraps the stream before `open`, which
 //! authenticates before it returns the connection.
 
 use std::io;
@@ -17,12 +17,13 @@ use tls::rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsConnector;
+use wire::ApiVersionsRequest;
 
 use super::authenticate::{DirectTransport, authenticate};
 use super::error::{ConnectError, ConnectFailure, rounded};
 use super::exchange::{Exchange, host_of};
 use super::failover_watch::{FailoverCheck, LATE_AFTER, REPLACED};
-use super::handshake::{SOFTWARE_NAME, handshake};
+use super::handshake::{api_versions_request, handshake};
 use super::raw::{RawConnection, Stream};
 use super::renewal::Renewal;
 use super::versions::Versions;
@@ -47,7 +48,8 @@ pub(crate) struct Dialer {
     pub(crate) traffic: Arc<Traffic>,
     /// Loaded on the first connection attempt.
     security: Arc<OnceLock<Result<Security, String>>>,
-    software_name: &'static str,
+    /// The first request of each connection.
+    introduction: ApiVersionsRequest,
     failover: Option<Arc<dyn FailoverCheck>>,
     /// The timeout for detecting a half-open connection. It applies only to raw connections.
     pub(super) half_open_limit: Option<Duration>,
@@ -60,7 +62,7 @@ impl Dialer {
             config,
             kind,
             security: Arc::default(),
-            software_name: SOFTWARE_NAME,
+            introduction: api_versions_request(),
             failover: None,
             half_open_limit: None,
         }
@@ -72,8 +74,16 @@ impl Dialer {
     }
 
     /// Sets the client software name.
-    pub(super) fn with_software_name(self, software_name: &'static str) -> Dialer {
-        Dialer { software_name, ..self }
+    pub(super) fn with_software_name(mut self, software_name: &'static str) -> Dialer {
+        self.introduction.client_software_name = software_name.into();
+        self
+    }
+
+    /// A dialer with the same credentials, whose connections name a service's caller.
+    pub(crate) fn for_caller(&self, caller: &str) -> Dialer {
+        let mut introduction = api_versions_request();
+        introduction.set_caller(caller.to_owned());
+        Dialer { introduction, ..self.clone() }
     }
 
     fn security(&self) -> Result<&Security, ConnectFailure> {
@@ -110,7 +120,24 @@ impl Dialer {
             Some(network) => self.simulated(&*network, &peer.address, setup_timeout).await?,
             None => self.secure(self.tcp(&peer.address, setup_timeout).await?, &peer.address).await?,
         };
-        open(stream, peer, self.kind, &self.config, login, self.failover.clone(), self.traffic.clone()).await
+        self.open(stream, peer, login).await
+    }
+
+    /// Performs the handshake and the authentication on a stream, and starts the connection's task.
+    async fn open(
+        &self,
+        stream: Box<dyn Stream>,
+        peer: Peer,
+        login: Option<(Arc<Login>, Exchange)>,
+    ) -> Result<Connection, ConnectFailure> {
+        let config = &*self.config;
+        let (login, exchange) = login.unzip();
+        let raw = negotiate(stream, self.kind, config, &self.introduction, exchange).await?;
+        let versions = Versions::new(&raw.api_versions);
+        let renewal = login
+            .zip(raw.session_lifetime)
+            .map(|(login, lifetime)| Renewal::new(login, &peer.address, &versions, config, lifetime));
+        Ok(Connection::start(raw.stream, peer, versions, config, renewal, self.failover.clone(), self.traffic.clone()))
     }
 
     /// Connects and authenticates, and returns the stream to the caller.
@@ -121,7 +148,7 @@ impl Dialer {
             .map_or(Ok(()), |limit| runtime::socket::fail_when_half_open(&stream, limit))
             .and_then(|()| stream.set_zero_linger())
             .map_err(|error| ConnectFailure::Unreachable(error.to_string()))?;
-        negotiate(self.secure(stream, address).await?, self.kind, &self.config, self.software_name, exchange).await
+        negotiate(self.secure(stream, address).await?, self.kind, &self.config, &self.introduction, exchange).await
     }
 
     /// Fetches a token if the mechanism needs one. This happens before connecting, so that the server does not wait for
@@ -198,35 +225,16 @@ async fn connect_within<S>(
     }
 }
 
-/// Performs the handshake and the authentication on a stream, and starts the connection's task.
-pub(super) async fn open(
-    stream: Box<dyn Stream>,
-    peer: Peer,
-    kind: ServerKind,
-    config: &ClientConfig,
-    login: Option<(Arc<Login>, Exchange)>,
-    failover: Option<Arc<dyn FailoverCheck>>,
-    traffic: Arc<Traffic>,
-) -> Result<Connection, ConnectFailure> {
-    let (login, exchange) = login.unzip();
-    let raw = negotiate(stream, kind, config, SOFTWARE_NAME, exchange).await?;
-    let versions = Versions::new(&raw.api_versions);
-    let renewal = login
-        .zip(raw.session_lifetime)
-        .map(|(login, lifetime)| Renewal::new(login, &peer.address, &versions, config, lifetime));
-    Ok(Connection::start(raw.stream, peer, versions, config, renewal, failover, traffic))
-}
-
 /// Sends ApiVersions, checks the kind of the server, and authenticates.
 async fn negotiate(
     mut stream: Box<dyn Stream>,
     kind: ServerKind,
     config: &ClientConfig,
-    software_name: &'static str,
+    introduction: &ApiVersionsRequest,
     exchange: Option<Exchange>,
 ) -> Result<RawConnection, ConnectFailure> {
     let silent = |_| ConnectFailure::Silent(config.request_timeout);
-    let first = handshake(&mut stream, &config.client_id, software_name);
+    let first = handshake(&mut stream, &config.client_id, introduction);
     let api_versions = timeout(config.request_timeout, first).await.map_err(silent)??;
     let versions = Versions::new(&api_versions);
     let is_broker = versions.supported_range(wire::ApiKey::Metadata).is_some();

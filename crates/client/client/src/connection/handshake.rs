@@ -16,28 +16,29 @@ use super::dial::tls_failure;
 use super::error::ConnectFailure;
 
 /// The client software name (KIP-511).
-pub(super) const SOFTWARE_NAME: &str = "vltava-client";
+const SOFTWARE_NAME: &str = "vltava-client";
 /// Version 5 adds only fields that this client does not send, and would cost a round trip with older servers.
 const NEWEST_VERSION: i16 = 4;
+const FIRST_FLEXIBLE_VERSION: i16 = 3;
 /// A larger frame is not accepted as an ApiVersions response.
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
 /// The number of bytes from a non-Kafka peer that an error message shows.
 const SHOWN_BYTES: usize = 32;
 
-/// Requests the API versions that the server supports.
+/// Requests the API versions that the server supports. `request` is from [`api_versions_request`].
 pub(super) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     client_id: &str,
-    software_name: &'static str,
+    request: &ApiVersionsRequest,
 ) -> Result<ApiVersionsResponse, ConnectFailure> {
     let newest = NEWEST_VERSION;
-    let frame = request_versions(stream, client_id, software_name, newest, 0).await?;
+    let frame = request_versions(stream, client_id, request, newest, 0).await?;
     let version = if is_unsupported_version(&frame) { 0 } else { newest };
     let mut response = read(frame, version, 0)?;
     if response.error_code == ErrorCode::UnsupportedVersion.code() {
         let supported = response.api_keys.iter().find(|row| row.api_key == ApiKey::ApiVersions.code());
         let version = supported.map_or(0, |row| row.max_version.min(newest));
-        let frame = request_versions(stream, client_id, software_name, version, 1).await?;
+        let frame = request_versions(stream, client_id, request, version, 1).await?;
         response = read(frame, version, 1)?;
     }
     match ErrorCode::from_code(response.error_code) {
@@ -58,12 +59,14 @@ pub(crate) fn api_versions_request() -> ApiVersionsRequest {
 async fn request_versions<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     client_id: &str,
-    software_name: &'static str,
+    request: &ApiVersionsRequest,
     version: i16,
     correlation: i32,
 ) -> Result<Bytes, ConnectFailure> {
-    let request = ApiVersionsRequest { client_software_name: software_name.into(), ..api_versions_request() };
-    let encoded = request_frame(correlation, Some(client_id), version, &request).and_then(wire::Encoded::into_bytes);
+    // Older versions have no tagged fields.
+    let plain = ApiVersionsRequest::default();
+    let request = if version >= FIRST_FLEXIBLE_VERSION { request } else { &plain };
+    let encoded = request_frame(correlation, Some(client_id), version, request).and_then(wire::Encoded::into_bytes);
     let bytes = encoded.map_err(|error| ConnectFailure::Unreachable(error.to_string()))?;
     let failed = |error: io::Error| match error.kind() {
         io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => {
@@ -154,8 +157,9 @@ mod tests {
 
         let (versions, ()) = tokio::join!(
             async {
-                let versions =
-                    handshake(&mut ours, "test", SOFTWARE_NAME).await.map(|response| Versions::new(&response));
+                let mut request = api_versions_request();
+                request.set_caller("{}");
+                let versions = handshake(&mut ours, "test", &request).await.map(|response| Versions::new(&response));
                 drop(ours);
                 versions
             },

@@ -46,6 +46,7 @@ const NUMBERS: &[(u32, &str)] = &[
     (10_058, "MissingRecords"),
     (10_059, "ChangesReport"),
     (10_060, "Disconnect"),
+    (10_061, "Caller"),
     (10_070, "UploadBefore"),
     (10_075, "Passwords"),
     (10_100, "SegmentLeaderEpoch"),
