@@ -11,7 +11,7 @@ const GROUP: &str = "kafka_server_socket_server_metrics";
 
 pub(super) fn print(node: &Node, rates: &Rates, now: Duration, page: &mut Page) {
     let metrics = &node.metrics;
-    metrics.software.print(page);
+    metrics.software.print(node.connections.open_by_listener(), page);
     metrics.logins.print(page);
     for (name, count) in metrics.logins.named() {
         rates.print(&format!("{GROUP}_{name}_rate"), &[], now, count, page);

@@ -44,9 +44,17 @@ impl Software {
         Introduced { all: self.clone(), kind, name: name.into() }
     }
 
-    /// Prints how many connections there are of each kind.
-    pub fn print(&self, page: &mut Page) {
-        let kinds = self.0.lock().clone();
+    /// Prints how many connections there are of each kind. `open` has all connections of each listener. As in Kafka,
+    /// those whose client has not named its software are `unknown`.
+    pub fn print(&self, open: Vec<(Arc<str>, usize)>, page: &mut Page) {
+        let mut kinds = self.0.lock().clone();
+        for (listener, count) in open {
+            let named: usize = kinds.iter().filter(|(kind, _)| kind.listener == listener).map(|(_, count)| count).sum();
+            if count > named {
+                let unknown = Str::from_static("unknown");
+                *kinds.entry(Kind { listener, name: unknown.clone(), version: unknown }).or_default() += count - named;
+            }
+        }
         for (Kind { listener, name, version }, count) in &kinds {
             let labels = [
                 ("clientSoftwareName", name.as_str()),

@@ -172,6 +172,11 @@ impl Connections {
         self.0.open.lock().rejection.clone()
     }
 
+    /// The open connections of each listener.
+    pub fn open_by_listener(&self) -> Vec<(Arc<str>, usize)> {
+        self.0.open.lock().listeners.iter().map(|(listener, count)| (listener.clone(), count.open)).collect()
+    }
+
     /// Prints what is open and how fast connections come, under Kafka's names.
     pub fn print(&self, now: Duration, page: &mut Page) {
         const GROUP: &str = "kafka_server_socket_server_metrics";
