@@ -88,11 +88,23 @@ impl Rebalances {
 
     /// Adds a member's own reason to the rebalance that its LeaveGroup request started.
     pub(super) fn add_client_reason(&self, group_id: &str, member_id: &str, reason: &str) {
+        self.amend_leave(group_id, member_id, &mut |entry| entry.client_reason = Some(shortened(reason).into()));
+    }
+
+    /// Notes that the rebalance timeout of a member that has left may be something other than its poll interval. aiokafka
+    /// sends its session timeout, and Sarama has no poll interval.
+    pub fn forget_poll_interval(&self, group_id: &str, member_id: &str) {
+        self.amend_leave(group_id, member_id, &mut |entry| {
+            entry.client.iter_mut().for_each(|client| client.rebalance_timeout_ms = None);
+        });
+    }
+
+    fn amend_leave(&self, group_id: &str, member_id: &str, amend: &mut dyn FnMut(&mut Entry)) {
         let mut recent = self.0.lock();
         let latest = recent.iter_mut().find(|it| it.group_id == shortened(group_id));
         let is_own = |it: &&mut Entry| it.member_id.as_deref() == Some(shortened(member_id));
         if let Some(entry) = latest.filter(is_own).filter(|it| it.reason == RebalanceReason::Left) {
-            entry.client_reason = Some(shortened(reason).into());
+            amend(entry);
         }
     }
 

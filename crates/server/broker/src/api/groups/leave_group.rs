@@ -30,6 +30,8 @@ pub(crate) async fn handle(context: Context, request: LeaveGroupRequest) -> Leav
             for (member, reason) in answer.members.iter().zip(reasons).filter(|(member, _)| member.error.is_none()) {
                 if let Some(reason) = reason.filter(|reason| !reason.is_empty()) {
                     log.left(&group_id, &member.member_id, &reason, context.node.clock.monotonic());
+                } else if !context.session.is_librdkafka() && !context.session.is_own_client() {
+                    log.rebalances.forget_poll_interval(&group_id, &member.member_id);
                 }
             }
             told(answer, several)

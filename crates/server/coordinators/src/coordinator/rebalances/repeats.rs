@@ -164,7 +164,8 @@ fn explain(cause: Cause, entry: &Entry) -> (&'static str, String) {
             "restarts",
             format!(
                 "members such as {client} leave and join; unless they are being redeployed, keep each consumer open, \
-                 or set group.instance.id"
+                 or set group.instance.id{}",
+                if interval.is_empty() { "; this client may also leave when it polls too slowly" } else { "" }
             ),
         ),
         Cause::Subscription => {
@@ -242,6 +243,17 @@ mod tests {
             }
             assert_eq!(group.cause(6 * stay_s + (3 * stay_s).max(60) + 1), "");
         }
+    }
+
+    #[test]
+    fn a_client_whose_rebalance_timeout_is_no_poll_interval_is_not_blamed_for_it() {
+        let group = Group::default();
+        for round in 0..4 {
+            group.add(round * (INTERVAL_S + 5), Joined, round.to_string(), 1);
+            group.add((round + 1) * (INTERVAL_S + 5), Left, round.to_string(), 1);
+            group.0.forget_poll_interval("g", &round.to_string());
+        }
+        assert_eq!(group.cause(4 * (INTERVAL_S + 5)), "restarts");
     }
 
     #[test]
