@@ -63,7 +63,9 @@ pub(super) fn alter(draft: &mut Draft<'_>, command: AlterConfigs) -> Vec<AlterCo
         }
         if let Some(present) = draft.image().configs_of(resource) {
             let named: BTreeSet<&Str> = configs.iter().map(|(name, _)| name).collect();
-            changes.extend(present.keys().filter(|name| !named.contains(name)).map(|name| (name.clone(), None)));
+            // A tool that sets one key with this request does not mean to end the deletion protection.
+            let is_removed = |name: &&Str| !named.contains(name) && name.as_str() != super::PROTECTION;
+            changes.extend(present.keys().filter(is_removed).map(|name| (name.clone(), None)));
         }
         Ok(changes)
     })

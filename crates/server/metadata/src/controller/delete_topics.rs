@@ -11,7 +11,8 @@ use super::draft::Draft;
 use crate::Refusal;
 use crate::image::ConfigResource;
 
-const PROTECTION: &str = "vltava.deletion.protection.enable";
+/// The topic key with which the controller rejects a deletion. Only a request that names it changes it.
+pub const PROTECTION: &str = "vltava.deletion.protection.enable";
 
 /// Topics are deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -86,7 +86,7 @@ pub use create_topics::{
     CreateTopics, CreateTopicsResult, CreatedTopic, MAX_PARTITIONS_PER_REQUEST, NewTopic, ReplicaAssignment,
 };
 pub use delegation_tokens::{ChangeDelegationToken, CreateDelegationToken, MAX_DELEGATION_TOKENS, TokenTimes};
-pub use delete_topics::{DeleteTopics, DeleteTopicsResult, TopicSelector};
+pub use delete_topics::{DeleteTopics, DeleteTopicsResult, PROTECTION, TopicSelector};
 pub use elect_leaders::{ElectLeaders, ElectedPartition, ElectedTopic, ElectionType};
 pub use fencing::FenceBroker;
 pub use fitness::FitnessReports;
