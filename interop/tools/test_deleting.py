@@ -129,6 +129,8 @@ def test_a_terminal_shows_the_users_of_a_topic_and_a_script_deletes_it(site):
             assert "\x1b[2J" not in shown and "nothing was deleted" in shown, shown
         assert "used: would be deleted, and is in use" in site.terminal("topics delete ^use", "")
         assert site.script("topics delete ^use").startswith("used: would be deleted\nnothing")
+        shown = site.terminal("topics delete-records --all used", "n", 1)
+        assert "group 'billing' reads it" in shown and "Delete all records in 1 partition of used?" in shown, shown
         assert {"used", "other"} <= site.topics()
         assert site.script("topics delete used") == "used: deleted\n"
 
@@ -194,6 +196,22 @@ def test_apache_kafka_cannot_close_connections(kafka):
     kafka.add_team("ads")
     said = kafka.script("users delete ads --disconnect", 1)
     assert "user ads: deleted" in said and "broker 0 runs Apache Kafka, which cannot close them" in said
+
+
+def test_a_deleted_user_gets_a_list_of_what_it_leaves_behind(vltava):
+    vltava.add_team("ops")
+    vltava.script("quotas alter --user ops --set producer_byte_rate=1024")
+    vltava.script("groups reset-offsets ops.reader --topic ops.events --to-earliest --execute")
+    said = vltava.script("users delete ops")
+    for line in ["ACLs on: group ops.*, topic ops.*", "quotas: producer_byte_rate=1024", "topics: ops.events",
+                 "groups: ops.reader"]:
+        assert line in said, said
+
+
+def test_top_sorts_by_a_key_and_ends_with_q(vltava):
+    # The terminal has the keys before the command starts.
+    assert "sorted by traffic" in vltava.terminal("top", "q")
+    assert "sorted by lag" in vltava.terminal("top --sort lag", "q")
 
 
 def test_only_disconnect_stops_a_deleted_user_and_only_that_user(vltava):

@@ -294,7 +294,7 @@ fn connect_modules_import_from_lower_layers_only() {
 }
 
 const TERMINAL: Layers = &[
-    &["screen", "stop"],
+    &["keys", "screen", "stop"],
     &["output", "quick_build", "waiting"],
     &["conditions", "exit", "parse"],
     &["input"],

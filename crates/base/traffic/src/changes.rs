@@ -27,11 +27,26 @@ pub mod kind {
     pub const SCHEMA: &str = "schema";
     /// A connector.
     pub const CONNECTOR: &str = "connector";
+    /// A mirror.
+    pub const MIRROR: &str = "mirror";
+    /// The delegation tokens of the principal that the change names.
+    pub const TOKEN: &str = "token";
     /// No resource: changes are or may be missing here.
     pub const GAP: &str = "gap";
 
     /// All kinds.
-    pub const ALL: [&str; 10] = [TOPIC, GROUP, BROKER, CLUSTER, ACL, USER, QUOTA, SCHEMA, CONNECTOR, GAP];
+    pub const ALL: [&str; 12] =
+        [TOPIC, GROUP, BROKER, CLUSTER, ACL, USER, QUOTA, SCHEMA, CONNECTOR, MIRROR, TOKEN, GAP];
+}
+
+/// The actions that change nothing.
+pub mod action {
+    /// A user has logged in to the console.
+    pub const LOG_IN: &str = "log-in";
+    /// A user has looked at a topic's records in the console.
+    pub const READ_RECORDS: &str = "read-records";
+    /// The numbers of a user's entries that the history has omitted, by "ACTION KIND NAME" or "ACTION KIND".
+    pub const SUM_UP: &str = "sum-up";
 }
 
 /// What became of a request.
@@ -40,12 +55,14 @@ pub mod outcome {
     pub const DONE: &str = "done";
     /// The authorizer rejected it.
     pub const DENIED: &str = "denied";
-    /// The request timed out or its connection closed, so the change may have been made.
+    /// The request timed out, lost its connection or failed when it was repeated, so the change may have been made.
     pub const UNCONFIRMED: &str = "unconfirmed";
 }
 
 /// Stands for a secret value.
 pub const HIDDEN: &str = "[hidden]";
+/// The earlier value of a key that a request has removed, if the node knew none.
+pub const NOT_SET: &str = "[not set]";
 
 const MAX_NAME_CHARS: usize = 512;
 const MAX_VALUE_CHARS: usize = 2_048;
@@ -74,6 +91,9 @@ pub struct Change {
     /// The principal of the service that reported it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reported_by: Option<String>,
+    /// The user for whom the caller claims to act. Only a service's claim is trusted, and then replaces `user`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub claimed_user: Option<String>,
     /// A verb such as `create`, `alter` or `delete`. For a gap, its cause.
     pub action: String,
     /// One of [`kind`].
@@ -89,6 +109,48 @@ pub struct Change {
     pub before: Values,
     /// The values that it set, or tried to set.
     pub after: Values,
+    /// Whether it removes all keys that `after` does not have.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub replaces_all: bool,
+}
+
+/// For whom a service acts. It sends this as JSON when it opens a connection.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Caller {
+    /// The caller's principal. Empty if the connection has the caller's own credentials.
+    pub user: String,
+    /// The caller's address.
+    pub address: String,
+}
+
+impl Caller {
+    /// The text for `Admin::for_caller`.
+    pub fn to_json(&self) -> String {
+        serde_json::to_string(self).unwrap_or_default()
+    }
+
+    /// `None` if the text is no caller.
+    pub fn from_json(json: &str) -> Option<Caller> {
+        serde_json::from_str(json).ok()
+    }
+}
+
+/// An instance of a service says that it runs. If it falls silent instead of leaving, the brokers mark a gap.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Presence {
+    /// Differs for each process.
+    pub instance: u64,
+    /// It stops, and all its reports have been accepted.
+    pub is_leaving: bool,
+}
+
+impl Presence {
+    /// How often an instance sends it.
+    pub const INTERVAL_MS: TimestampMs = 20_000;
+    /// The silence after which a broker marks the gap.
+    pub const TIMEOUT_MS: TimestampMs = 90_000;
 }
 
 impl Change {
@@ -115,10 +177,16 @@ impl Change {
         }
     }
 
+    /// Adds a key that a request sets or removes, also without a difference: the node's metadata may be out of date.
+    pub fn set_requested(&mut self, key: &str, before: Option<String>, after: Option<String>) {
+        let before = before.or_else(|| after.is_none().then(|| NOT_SET.to_owned()));
+        self.before.extend(before.map(|value| (key.to_owned(), value)));
+        self.after.extend(after.map(|value| (key.to_owned(), value)));
+    }
+
     /// Adds a key whose value is a secret. The change shows only whether it had and has one.
     pub fn set_secret(&mut self, key: &str, had_value: bool, has_value: bool) {
-        self.before.extend(had_value.then(|| (key.to_owned(), HIDDEN.to_owned())));
-        self.after.extend(has_value.then(|| (key.to_owned(), HIDDEN.to_owned())));
+        self.set_requested(key, had_value.then(|| HIDDEN.to_owned()), has_value.then(|| HIDDEN.to_owned()));
     }
 
     /// Each key with its value before and after, in the order of the keys.
@@ -134,7 +202,7 @@ impl Change {
     /// Shortens what a client has chosen, and marks each cut, so that every change fits into a batch.
     pub fn shorten(&mut self) {
         let texts = [&mut self.user, &mut self.address, &mut self.client, &mut self.action, &mut self.name];
-        for text in texts.into_iter().chain(self.topic.as_mut()) {
+        for text in texts.into_iter().chain(self.topic.as_mut()).chain(self.claimed_user.as_mut()) {
             cut(text, MAX_NAME_CHARS);
         }
         shorten_values(&mut self.before);
@@ -167,7 +235,7 @@ fn shorten_values(values: &mut Values) {
     }
 }
 
-/// Selects changes. A gap passes every filter but the time, because it may hide a change that would match.
+/// Selects changes. A gap passes every filter but `since_ms`, because it may hide an earlier change that would match.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ChangeQuery {
@@ -181,6 +249,8 @@ pub struct ChangeQuery {
     pub only_denied: bool,
     /// Only changes from this time on.
     pub since_ms: Option<TimestampMs>,
+    /// Only changes before this time.
+    pub until_ms: Option<TimestampMs>,
     /// Only records below this offset.
     pub before_offset: Option<Offset>,
     /// The number of changes after which the broker stops. It lowers this to its own maximum.
@@ -198,10 +268,12 @@ impl ChangeQuery {
         };
         let has_resource = is_resource(&change.kind, &change.name)
             || change.topic.as_ref().is_some_and(|topic| is_resource(kind::TOPIC, topic));
-        let has_user = self.user.as_ref().is_none_or(|user| is_name(user, &change.user));
+        let mut users = std::iter::once(&change.user).chain(&change.claimed_user);
+        let has_user = self.user.as_ref().is_none_or(|wanted| users.any(|user| is_name(wanted, user)));
+        let has_time = self.until_ms.is_none_or(|until_ms| change.at_ms < until_ms);
         let has_outcome = !self.only_denied || change.outcome == outcome::DENIED;
 
-        change.is_gap() || (has_resource && has_user && has_outcome)
+        change.is_gap() || (has_resource && has_user && has_outcome && has_time)
     }
 }
 
@@ -251,5 +323,14 @@ mod tests {
         let offsets = Change { topic: Some("orders".into()), ..Change::new("set-offsets", kind::GROUP, "billing") };
         assert!(query.matches(&offsets) && query.matches(&Change::gap("a crash", 0)));
         assert!(!query.matches(&Change::new("delete", kind::GROUP, "orders")));
+    }
+
+    #[test]
+    fn a_gap_after_the_period_is_listed_because_it_marks_earlier_changes() {
+        let query = ChangeQuery { since_ms: Some(10), until_ms: Some(20), ..ChangeQuery::default() };
+        let times = [9, 10, 19, 20];
+        let change = |at_ms| Change { at_ms, ..Change::new("delete", kind::TOPIC, "orders") };
+        assert_eq!(times.map(|it| query.matches(&change(it))), [false, true, true, false]);
+        assert_eq!(times.map(|it| query.matches(&Change::gap("a crash", it))), [false, true, true, true]);
     }
 }

@@ -4,6 +4,7 @@
 //! clients that use it. The console and the command line send a [`Query`] to all brokers, as JSON in a tagged field of
 //! DescribeActivity, and combine their [`Report`]s. The brokers apply the caller's ACLs.
 
+pub mod backlog;
 pub mod changes;
 mod history;
 mod query;
@@ -12,11 +13,8 @@ pub mod usage;
 pub use history::{Axis, DAY_MS, History, Key, Values};
 pub use query::{Client, ClientQuery, ClientRate, GraphQuery, GroupLag, Query, Report, Selection, Subject};
 
-/// The console's client id. What it fetches does not count as consumed in DescribeActivity.
+/// The console's client id. What it fetches is left out of a topic's rates, but counts as a use of the topic.
 pub const CONSOLE_CLIENT_ID: &str = "vltava-console";
-
-/// The client id of the commands that fetch records only to find a group's lag.
-pub const LAG_CLIENT_ID: &str = "vltava-lag";
 
 /// The connector of a source task's producer. Apache Kafka's workers use the same client ids.
 pub fn source_connector(client_id: &str) -> Option<&str> {

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use types::TimestampMs;
+use types::{NodeId, TimestampMs};
 
-use crate::changes::{ChangePage, ChangeQuery};
-use crate::usage::{UsageQuery, UsageReport};
+use crate::backlog::{BacklogQuery, BacklogReport};
+use crate::changes::{ChangePage, ChangeQuery, Presence};
+use crate::usage::{Handover, UsageQuery, UsageReport};
 use crate::{Axis, Values};
 
 /// The sections that the caller wants.
@@ -27,6 +28,15 @@ pub struct Query {
     pub usage: Option<UsageQuery>,
     /// A page of the history of changes. Only the leader of its topic has one.
     pub changes: Option<ChangeQuery>,
+    /// The oldest unread records behind offsets.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub backlogs: Vec<BacklogQuery>,
+    /// From a service that may report changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub presence: Option<Presence>,
+    /// From a broker that stops. It needs ClusterAction.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub handover: Option<Handover>,
 }
 
 /// One subject on one axis.
@@ -82,6 +92,9 @@ pub struct Report {
     pub usage: Option<UsageReport>,
     /// See [`Query::changes`].
     pub changes: Option<ChangePage>,
+    /// See [`Query::backlogs`]. It has only the queries about which the broker knows something.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub backlogs: Vec<BacklogReport>,
     /// Whether a limit has left something out of this report or out of the history.
     pub is_truncated: bool,
 }
@@ -105,6 +118,8 @@ pub struct GroupLag {
     pub rate: f32,
     /// For how long the coordinator has seen offsets that are still unfinished.
     pub waited_ms: i64,
+    /// The lag in time, as in the metric `vltava_group_lag_seconds`.
+    pub age_ms: Option<i64>,
     /// Whether it is behind only by records that are older than the assignment of their partition, without a commit there.
     pub predates_assignment: bool,
 }
@@ -162,6 +177,12 @@ pub struct Client {
     pub software_version: String,
     /// Whether it is a node of this cluster.
     pub is_node: bool,
+    /// The listeners of its open connections.
+    pub listeners: BTreeSet<String>,
+    /// The brokers of its open connections.
+    pub brokers: BTreeSet<NodeId>,
+    /// When the oldest of them opened.
+    pub connected_at_ms: Option<TimestampMs>,
     /// The open connections.
     pub connections: i32,
     /// The requests on them.
@@ -193,6 +214,9 @@ impl Client {
             self.software_version = other.software_version;
         }
         self.is_node |= other.is_node;
+        self.listeners.extend(other.listeners);
+        self.brokers.extend(other.brokers);
+        self.connected_at_ms = self.connected_at_ms.into_iter().chain(other.connected_at_ms).min();
         self.connections += other.connections;
         self.requests += other.requests;
         self.throttled_ms += other.throttled_ms;

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 
-use activity::clients::{Client, oldest_versions, software};
+use activity::clients::{Client, is_own_node, oldest_versions, software};
 use clap::{Args, ValueEnum};
 use serde_json::{Map, Value, json};
 use terminal::connect::Connect;
@@ -19,12 +19,17 @@ use crate::usage::{bytes_cell, tell_unknown};
 /// The APIs and the topics that a row names. The JSON document has all.
 const SHOWN_VERSIONS: usize = 2;
 const SHOWN_TOPICS: usize = 3;
+const COLUMNS: [&str; 10] =
+    ["USER", "CLIENT ID", "ADDRESS", "SOFTWARE", "OLDEST APIS", "CONNS", "IN/S", "OUT/S", "THROTTLED", "TOPICS"];
+/// A terminal that is too narrow loses columns in this order, rather than parts of each cell.
+const EXPENDABLE: [&str; 7] = ["OLDEST APIS", "THROTTLED", "CONNS", "TOPICS", "SOFTWARE", "OUT/S", "IN/S"];
 
 /// List the clients: user, client id, address, software, API versions, rates and topics.
 #[derive(Debug, Args)]
 #[command(after_help = "A row is all connections with one user, client id and address. Rates are bytes per \
-second of the last 10 to 20 seconds. OLDEST APIS are the requests whose versions are furthest behind. Without \
-Describe on the cluster, you see only your own user's clients.
+second of the last 10 to 20 seconds. OLDEST APIS are the requests whose versions are furthest behind. A terminal \
+gets the columns that fit, and the one by which you sort. Without Describe on the cluster, \
+ you see only your own user's clients.
 
 Examples:
   vltava clients
@@ -106,27 +111,24 @@ impl Selection {
         all.shared_sort_by(|a, b| self.sort.compare(a, b));
         all.truncate(self.limit.map_or(usize::MAX, |limit| limit as usize));
 
-        let mut table = Table::new(&[
-            "USER",
-            "CLIENT ID",
-            "ADDRESS",
-            "SOFTWARE",
-            "OLDEST APIS",
-            "CONNS",
-            "IN/S",
-            "OUT/S",
-            "THROTTLED",
-            "TOPICS",
-        ]);
-        for client in &all {
-            table.row(row(client));
-        }
-
+        let rows: Vec<[String; 10]> = all.iter().map(row).collect();
         let mut report = Report::new();
-        report.table(&table, "no matching clients");
+        report.table(&fitted(&rows, self.needed_columns(), terminal::width()), "no matching clients");
         report.set("clients", all.iter().map(document).collect::<Vec<_>>());
         tell_unknown(&mut report, notes);
         Ok(report)
+    }
+
+    /// The columns that the flags ask about.
+    fn needed_columns(&self) -> &'static [&'static str] {
+        match self.sort {
+            _ if self.throttled => &["THROTTLED"],
+            Order::Throttled => &["THROTTLED"],
+            Order::Versions => &["SOFTWARE", "OLDEST APIS"],
+            Order::Connections => &["CONNS"],
+            Order::Traffic | Order::Produced | Order::Fetched => &["IN/S", "OUT/S"],
+            Order::User | Order::ClientId => &[],
+        }
     }
 
     fn matches(&self, client: &Client) -> bool {
@@ -134,7 +136,7 @@ impl Selection {
             let texts = [&client.principal, &client.client_id, &client.host, &software(client)];
             texts.iter().any(|text| text.to_lowercase().contains(&search.to_lowercase()))
         };
-        (self.nodes || !client.is_node)
+        (self.nodes || !is_own_node(client))
             && (!self.throttled || client.throttled_ms > 0)
             && self.user.as_ref().is_none_or(|user| is_name(user, &client.principal))
             && self.topic.as_ref().is_none_or(|topic| client.writes.contains(topic) || client.reads.contains(topic))
@@ -142,10 +144,36 @@ impl Selection {
     }
 }
 
+/// The table with as many columns as fit into the width. Without a width, it has all.
+fn fitted(rows: &[[String; 10]], needed: &[&str], width: Option<usize>) -> Table {
+    let mut shown: Vec<usize> = (0..COLUMNS.len()).collect();
+    let mut expendable = EXPENDABLE.into_iter().filter(|column| !needed.contains(column));
+    let widths = COLUMNS.map(str::len);
+    let widest = |column: usize| rows.iter().map(|row| row[column].chars().count()).fold(widths[column], usize::max);
+    // A list of topics may be cut off.
+    let needs =
+        |column: &usize| 2 + if COLUMNS[*column] == "TOPICS" { widest(*column).min(24) } else { widest(*column) };
+
+    while width.is_some_and(|width| shown.iter().map(needs).sum::<usize>() > width + 2) {
+        let Some(dropped) = expendable.next() else { break };
+        shown.retain(|column| COLUMNS[*column] != dropped);
+    }
+
+    let mut table = Table::new(&Vec::from_iter(shown.iter().map(|column| COLUMNS[*column])));
+    for row in rows {
+        table.row(shown.iter().map(|column| row[*column].as_str()));
+    }
+    table
+}
+
 fn row(client: &Client) -> [String; 10] {
     let versions = oldest_versions(client);
-    let versions: Vec<String> =
-        versions.iter().take(SHOWN_VERSIONS).map(|it| format!("{} v{}", it.api, it.version)).collect();
+    let versions: Vec<String> = versions
+        .iter()
+        .filter(|it| it.behind > 0)
+        .take(SHOWN_VERSIONS)
+        .map(|it| format!("{} v{}", it.api, it.version))
+        .collect();
     let throttled = if client.throttled_ms > 0 { format!("{} ms", client.throttled_ms) } else { String::new() };
 
     let cells = [
@@ -194,4 +222,25 @@ pub(crate) fn document(client: &Client) -> Value {
         "throttled_ms": client.throttled_ms, "throttled_at_ms": client.throttled_at_ms,
         "writes": client.writes, "reads": client.reads,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_narrow_terminal_loses_whole_columns_but_not_the_sorted_one() {
+        let cells = ["User:billing", "invoice-writer-7", "10.244.13.201", "confluent-kafka-python 2.16.1", "Fetch v11"];
+        let rates = ["12", "228.0 KiB", "11.0 KiB", "40 ms", "writes invoices, payments; reads orders, refunds"];
+        let rows = [std::array::from_fn(|index| cells.iter().chain(&rates).nth(index).unwrap().to_string())];
+        let text = |needed: &[&str], width| fitted(&rows, needed, Some(width)).text(Some(width));
+
+        for needed in [&["IN/S", "OUT/S"][..], &["SOFTWARE", "OLDEST APIS"], &["THROTTLED"]] {
+            let text = text(needed, 80);
+            assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
+            assert!(needed.iter().all(|column| text.contains(column)), "{text}");
+        }
+        assert!(!text(&["IN/S", "OUT/S"], 80).contains('…') && text(&["IN/S", "OUT/S"], 130).contains("2.16.1"));
+        assert!(fitted(&rows, &[], None).text(None).contains("OLDEST APIS"));
+    }
 }

@@ -5,15 +5,17 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use activity::Reports;
-use activity::clients::Client;
+use activity::clients::{Client, is_own_node};
 use activity::topics::{TopicUsage, span};
-use clap::Args;
+use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 use terminal::connect::{Connect, block_on};
 use terminal::exit::Failure;
+use terminal::keys::Keys;
 use terminal::output::{Report, Table, explain, time};
+use terminal::stop::Stop;
 use traffic::usage::UsageQuery;
-use traffic::{ClientQuery, GroupLag, Query, Selection};
+use traffic::{ClientQuery, GroupLag, Query, Selection, Values};
 use types::SharedSort;
 use vltava_client::{Admin, AdminError};
 
@@ -21,21 +23,24 @@ use crate::usage::bytes_cell;
 
 /// The rows of each list without a terminal.
 const DEFAULT_ROWS: usize = 10;
-/// The lines of a screen that are no rows: the headline, the headers, the gaps, and a note.
-const OTHER_LINES: usize = 10;
+/// The lines of a screen that are no rows: the headline, the headers, the gaps, a note, and the keys.
+const OTHER_LINES: usize = 11;
 /// Each broker sends more clients than are shown, because their sums over the brokers decide the order.
 const MIN_CLIENTS_PER_BROKER: usize = 200;
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
 /// Show the busiest topics, clients and groups, live.
 #[derive(Debug, Args)]
-#[command(after_help = "Rates are per second of the last 10 to 20 seconds. Ctrl-C ends it. Into a pipe, or \
-with --json, it prints once.
+#[command(after_help = "Rates are per second of the last 10 to 20 seconds. The key q ends it, and t, i, o, r \
+and l change the order. Into a pipe, or with --json, it prints once.
 
 Examples:
   vltava top
-  vltava top --rows 30 --once")]
+  vltava top --sort lag --rows 30 --once")]
 pub struct Top {
+    /// The order of the lists. Groups are ordered by their records, unless it is lag.
+    #[arg(long, value_enum, default_value = "traffic")]
+    sort: Order,
     /// The rows of each list [default: as many as fit].
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     rows: Option<u16>,
@@ -49,6 +54,35 @@ pub struct Top {
     connect: Connect,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Order {
+    Traffic,
+    In,
+    Out,
+    Records,
+    Lag,
+}
+
+impl Order {
+    /// Each order's key is its first letter.
+    fn of_key(key: u8) -> Option<Order> {
+        Order::value_variants().iter().copied().find(|order| order.name().as_bytes()[0] == key)
+    }
+
+    fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+
+    fn weight(self, [bytes_in, bytes_out, records]: Values) -> f32 {
+        match self {
+            Order::Traffic | Order::Lag => bytes_in + bytes_out,
+            Order::In => bytes_in,
+            Order::Out => bytes_out,
+            Order::Records => records,
+        }
+    }
+}
+
 impl Top {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
@@ -58,22 +92,47 @@ impl Top {
         block_on(async {
             let admin = self.connect.admin()?;
             crate::cluster::require_brokers(&admin)?;
-            let mut report = screen(&admin, self.rows()).await?;
+            let report = screen(&admin, self.sort, self.rows()).await?;
             if self.once || self.connect.json || !terminal::is_displayed() {
                 return Ok(report.print(self.connect.json)?);
             }
 
-            loop {
-                terminal::print(CLEAR_SCREEN)?;
-                report.print(false)?;
-                tokio::time::sleep(Duration::from_secs(self.interval.into())).await;
-                report = screen(&admin, self.rows()).await.unwrap_or_else(|error| {
-                    let mut report = Report::new();
-                    report.line(format!("{}; trying again", explain(&error)));
-                    report
-                });
+            // A signal must not end the process before the terminal has its mode back.
+            let mut stop = Stop::new()?;
+            tokio::select! {
+                result = self.refresh(&admin, report) => result?,
+                () = stop.asked() => {}
             }
+            Ok(ExitCode::SUCCESS)
         })
+    }
+
+    /// Shows one screen after the other, until the key q.
+    async fn refresh(&self, admin: &Admin, mut report: Report) -> Result<(), Failure> {
+        let mut keys = Keys::listen();
+        let mut order = self.sort;
+        loop {
+            terminal::print(CLEAR_SCREEN)?;
+            report.line(format!("sorted by {}; t traffic, i in, o out, r records, l lag, q quit", order.name()));
+            report.print(false)?;
+
+            let mut pause = Duration::from_secs(self.interval.into());
+            report = loop {
+                let next = async {
+                    tokio::time::sleep(pause).await;
+                    screen(admin, order, self.rows()).await
+                };
+                let key = tokio::select! {
+                    next = next => break next.unwrap_or_else(|error| failed(&error)),
+                    key = keys.next() => key.to_ascii_lowercase(),
+                };
+                if key == b'q' {
+                    return Ok(());
+                }
+                order = Order::of_key(key).unwrap_or(order);
+                pause = Duration::ZERO;
+            };
+        }
     }
 
     fn rows(&self) -> usize {
@@ -82,7 +141,13 @@ impl Top {
     }
 }
 
-async fn screen(admin: &Admin, rows: usize) -> Result<Report, AdminError> {
+fn failed(error: &AdminError) -> Report {
+    let mut report = Report::new();
+    report.line(format!("{}; trying again", explain(error)));
+    report
+}
+
+async fn screen(admin: &Admin, order: Order, rows: usize) -> Result<Report, AdminError> {
     let query = Query {
         usage: Some(UsageQuery { only_busy: true, ..UsageQuery::default() }),
         client_list: Some(ClientQuery { limit: MIN_CLIENTS_PER_BROKER.max(2 * rows) }),
@@ -100,9 +165,9 @@ async fn screen(admin: &Admin, rows: usize) -> Result<Report, AdminError> {
     }
     report.set("unknown", notes);
 
-    tell_topics(&mut report, topics, rows);
-    tell_clients(&mut report, activity::clients::combine(&mut reports).all, rows);
-    tell_groups(&mut report, reports, rows);
+    tell_topics(&mut report, topics, order, rows);
+    tell_clients(&mut report, activity::clients::combine(&mut reports).all, order, rows);
+    tell_groups(&mut report, reports, order, rows);
     Ok(report)
 }
 
@@ -116,8 +181,8 @@ fn headline(reports: &Reports, topics: &[(String, TopicUsage)]) -> String {
     format!("{}  in {bytes_in}/s, {} records/s  out {bytes_out}/s", time::format(reports.now_ms), records as u64)
 }
 
-fn tell_topics(report: &mut Report, mut topics: Vec<(String, TopicUsage)>, rows: usize) {
-    topics.shared_sort_by(|(_, a), (_, b)| (b.rates[0] + b.rates[1]).total_cmp(&(a.rates[0] + a.rates[1])));
+fn tell_topics(report: &mut Report, mut topics: Vec<(String, TopicUsage)>, order: Order, rows: usize) {
+    topics.shared_sort_by(|(_, a), (_, b)| order.weight(b.rates).total_cmp(&order.weight(a.rates)));
 
     let mut table = Table::new(&["TOPIC", "IN/S", "OUT/S", "RECORDS/S"]);
     let mut documents = Vec::new();
@@ -135,8 +200,9 @@ fn tell_topics(report: &mut Report, mut topics: Vec<(String, TopicUsage)>, rows:
     report.set("topics", documents);
 }
 
-fn tell_clients(report: &mut Report, mut clients: Vec<Client>, rows: usize) {
-    clients.retain(|client| !client.is_node && client.bytes_per_second() > 0.0);
+fn tell_clients(report: &mut Report, mut clients: Vec<Client>, order: Order, rows: usize) {
+    clients.retain(|client| !is_own_node(client) && client.bytes_per_second() > 0.0);
+    clients.shared_sort_by(|a, b| order.weight(b.rates).total_cmp(&order.weight(a.rates)));
     clients.truncate(rows);
 
     let mut table = Table::new(&["CLIENT ID", "USER", "ADDRESS", "IN/S", "OUT/S", "TOPICS"]);
@@ -157,23 +223,26 @@ fn tell_clients(report: &mut Report, mut clients: Vec<Client>, rows: usize) {
     report.set("clients", clients.iter().map(crate::clients::document).collect::<Vec<_>>());
 }
 
-fn tell_groups(report: &mut Report, reports: Reports, rows: usize) {
+fn tell_groups(report: &mut Report, reports: Reports, order: Order, rows: usize) {
     let mut by_id: BTreeMap<String, GroupLag> = BTreeMap::new();
     for in_topic in reports.of_brokers.into_values().flat_map(|report| report.lags) {
         let group = by_id.entry(in_topic.group).or_default();
         group.members = in_topic.members;
         group.rate += in_topic.rate;
         group.offsets += in_topic.offsets;
-        group.waited_ms = group.waited_ms.max(in_topic.waited_ms);
+        group.age_ms = group.age_ms.max(in_topic.age_ms);
     }
     let mut groups = Vec::from_iter(by_id);
-    groups.shared_sort_by(|(_, a), (_, b)| b.rate.total_cmp(&a.rate).then(b.offsets.cmp(&a.offsets)));
+    groups.shared_sort_by(|(_, a), (_, b)| match order {
+        Order::Lag => b.offsets.cmp(&a.offsets),
+        _ => b.rate.total_cmp(&a.rate).then(b.offsets.cmp(&a.offsets)),
+    });
 
     let mut table = Table::new(&["GROUP", "MEMBERS", "RECORDS/S", "LAG", "BEHIND FOR"]);
     let mut documents: Vec<Value> = Vec::new();
-    for (id, GroupLag { members, rate, offsets, waited_ms, .. }) in groups.into_iter().take(rows) {
+    for (id, GroupLag { members, rate, offsets, age_ms, .. }) in groups.into_iter().take(rows) {
         documents.push(json!({ "group": id, "members": members, "records_per_sec": rate, "lag": offsets }));
-        let behind = if waited_ms >= GroupLag::BEHIND_MS { span(waited_ms) } else { "-".to_owned() };
+        let behind = age_ms.filter(|ms| *ms >= GroupLag::BEHIND_MS).map_or_else(|| "-".to_owned(), span);
         table.row([id, members.to_string(), format!("{rate:.1}"), offsets.to_string(), behind]);
     }
     report.line("");

@@ -44,6 +44,7 @@ pub(crate) fn tell_users(report: &mut Report, document: &mut Value, usage: &Usag
     add_to_document(document, topic);
     document["users"] = topic.users.iter().map(user_document).collect();
     document["omits_users"] = topic.omits_users.into();
+    document["dependents"] = serde_json::to_value(&topic.dependents).unwrap_or_default();
 
     let mut table = Table::new(&["USER", "CLIENT ID", "ADDRESS", "LAST WRITE", "LAST READ"]);
     for User { principal, client_id, host, last } in &topic.users {

@@ -1,6 +1,7 @@
 //! `vltava users list|set|delete`: who can log in with a password (SCRAM).
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
@@ -10,6 +11,9 @@ use terminal::output::{Report, Table, counted};
 use terminal::password::Password;
 use types::ErrorCode;
 use vltava_client::{Admin, AdminError, ScramChange, ScramMechanism};
+
+/// For each kind of thing that a deleted user leaves behind.
+const LEFTOVERS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Manage SCRAM users and their credentials.
 #[derive(Debug, Args)]
@@ -61,7 +65,7 @@ struct Set {
     iterations: Option<u32>,
 }
 
-/// Delete a user's credentials.
+/// Delete a user's credentials, and list what the user leaves behind.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava users delete alice
@@ -163,7 +167,27 @@ impl Delete {
         } else {
             terminal::note("the user's open connections stay open");
         }
+        if self.mechanism.is_empty() {
+            self.list_leftovers(admin, &mut report).await;
+        }
         Ok(report)
+    }
+
+    /// Lists what the user leaves behind on standard error, and in the document.
+    async fn list_leftovers(&self, admin: &Admin, report: &mut Report) {
+        let leftovers = activity::leftovers::of_user(&admin.within(LEFTOVERS_TIMEOUT), &self.user).await;
+        let mut document = json!({});
+        if !leftovers.found.is_empty() {
+            terminal::note("the user leaves behind:");
+        }
+        for leftover in &leftovers.found {
+            let line = format!("  {}: {} (see `vltava {}`)", leftover.title, leftover.some_names(), leftover.kind);
+            terminal::note(&terminal::visible(&line));
+            document[leftover.kind] = leftover.names.clone().into();
+        }
+        leftovers.notes.iter().for_each(|note| terminal::note(&terminal::visible(note)));
+        report.set("leftovers", document);
+        report.set("unknown", leftovers.notes);
     }
 
     /// A user that was deleted before can still have connections. A name that has none either is probably mistyped.

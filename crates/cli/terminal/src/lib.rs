@@ -6,6 +6,7 @@ pub mod connect;
 pub mod exit;
 pub mod input;
 pub mod java_options;
+pub mod keys;
 pub mod login_file;
 pub mod meta_properties;
 pub mod output;

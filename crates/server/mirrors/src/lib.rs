@@ -86,6 +86,7 @@ pub use offsets::epoch_to_commit;
 pub use rejoin::is_rehearsal;
 pub use rewind::rewind;
 use settings::MirrorSettings;
+pub use settings::shown as shown_setting;
 pub use share_groups::prepare_share_reset;
 use source::Source;
 use view::View;

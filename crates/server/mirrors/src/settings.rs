@@ -204,7 +204,7 @@ pub(super) fn without_state(stored: &Configs) -> Configs {
 }
 
 /// A value as responses show it.
-pub(super) fn shown(name: &str, value: &str) -> String {
+pub fn shown(name: &str, value: &str) -> String {
     if is_client_key(name) && !PUBLIC.contains(&name) { MASK.to_owned() } else { Masker::default().mask(name, value) }
 }
 

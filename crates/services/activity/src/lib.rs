@@ -8,6 +8,7 @@ pub mod clients;
 pub mod deletion;
 pub mod disconnect;
 pub mod history;
+pub mod leftovers;
 pub mod owners;
 mod readers;
 pub mod rebalances;

@@ -1,17 +1,19 @@
 //! Reports a service's changes to the brokers, which add them to the history.
 //!
 //! A change never waits for its report. Reports wait in memory, and a gap stands for those that exceed a limit.
+//! A crash loses them, so each instance tells all brokers that it runs. They mark a gap if it falls silent.
 
 mod queue;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use runtime::Clock;
 use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
-use traffic::changes::{Change, outcome};
+use traffic::Query;
+use traffic::changes::{Change, Presence, outcome};
 use types::{Backoff, CHANGE_HISTORY, ErrorCode};
 use vltava_client::{Admin, AdminConfig, AdminError, ClientConfig};
 use wire::DescribeActivityRequest;
@@ -21,16 +23,22 @@ use self::queue::Queue;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a stopping service tries to send its last reports.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long it tries to leave. A broker that misses that marks a gap.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
 
 /// Sends changes in the background. Dropping it discards those that still wait, as a crash would.
 pub struct Reporter {
     shared: Arc<Shared>,
     _task: AbortOnDropHandle<()>,
+    presence: AbortOnDropHandle<()>,
 }
 
 struct Shared {
     service: &'static str,
+    instance: u64,
+    client: ClientConfig,
+    admin: OnceLock<Result<Admin, AdminError>>,
     queue: Mutex<Queue>,
     queued: Notify,
     /// Locked while a batch is under way, so that a flush does not send it again.
@@ -38,13 +46,21 @@ struct Shared {
 }
 
 impl Reporter {
-    /// Connects with `client` when there is something to report. `service` names the reporter in gaps and in the log.
+    /// Connects with `client`. `service` names the reporter in gaps and in the log.
     pub fn start(service: &'static str, client: ClientConfig) -> Reporter {
-        let queue = Queue::new(service, u64::from_be_bytes(runtime::random_bytes()));
-        let sender = Sender { client, admin: None, has_warned: false };
-        let shared = Arc::new(Shared { service, queue: queue.into(), queued: Notify::new(), sender: sender.into() });
-        let task = tokio::spawn(shared.clone().keep_sending());
-        Reporter { shared, _task: AbortOnDropHandle::new(task) }
+        let instance = u64::from_be_bytes(runtime::random_bytes());
+        let shared = Arc::new(Shared {
+            service,
+            instance,
+            client,
+            admin: OnceLock::new(),
+            queue: Queue::new(service, instance).into(),
+            queued: Notify::new(),
+            sender: Sender::default().into(),
+        });
+        let task = AbortOnDropHandle::new(tokio::spawn(shared.clone().keep_sending()));
+        let presence = AbortOnDropHandle::new(tokio::spawn(shared.clone().keep_present()));
+        Reporter { shared, _task: task, presence }
     }
 
     /// Reports a change that was made.
@@ -64,7 +80,13 @@ impl Reporter {
 
     /// Tries briefly to send what waits. Call it when the service stops.
     pub async fn flush(&self) {
-        let _ = tokio::time::timeout(FLUSH_TIMEOUT, self.shared.send_all()).await;
+        self.presence.abort();
+        let send = async {
+            if self.shared.send_all().await {
+                let _ = tokio::time::timeout(LEAVE_TIMEOUT, self.shared.send_presence(true)).await;
+            }
+        };
+        let _ = tokio::time::timeout(FLUSH_TIMEOUT, send).await;
 
         let changes = self.shared.queue.lock().len();
         if changes > 0 {
@@ -111,7 +133,36 @@ impl Drop for Pending<'_> {
     }
 }
 
+/// Reports one of the caller's own logins or reads, which needs no permission. Tries briefly, and ignores a failure.
+pub async fn report_access(admin: &Admin, change: &Change) {
+    let json = serde_json::to_vec(&[change]).unwrap_or_default();
+    let _ = send(&admin.within(REQUEST_TIMEOUT), json).await;
+}
+
 impl Shared {
+    fn admin(&self) -> Result<&Admin, AdminError> {
+        let connect = || match Admin::new(AdminConfig::new(self.client.clone())) {
+            Ok(admin) => Ok(admin.within(REQUEST_TIMEOUT)),
+            Err(error) => Err(AdminError::Invalid(error.to_string())),
+        };
+        self.admin.get_or_init(connect).as_ref().map_err(Clone::clone)
+    }
+
+    async fn keep_present(self: Arc<Shared>) {
+        loop {
+            self.send_presence(false).await;
+            tokio::time::sleep(Duration::from_millis(Presence::INTERVAL_MS as u64)).await;
+        }
+    }
+
+    /// A broker that misses it at worst marks a gap where nothing is missing.
+    async fn send_presence(&self, is_leaving: bool) {
+        let query = Query { presence: Some(Presence { instance: self.instance, is_leaving }), ..Query::default() };
+        if let Ok(admin) = self.admin() {
+            let _ = crate::ask_all(admin, &query, |_| true).await;
+        }
+    }
+
     async fn keep_sending(self: Arc<Shared>) {
         loop {
             self.queued.notified().await;
@@ -127,8 +178,9 @@ impl Shared {
         let mut sender = self.sender.lock().await;
         loop {
             let Some((count, json)) = self.queue.lock().batch() else { return true };
-            if let Err(error) = sender.send(json).await {
-                sender.warn_once(self.service, &error).await;
+            let Ok(admin) = self.admin() else { return false };
+            if let Err(error) = send(admin, json).await {
+                sender.warn_once(admin, self.service, &error).await;
                 return false;
             }
             self.queue.lock().remove(count);
@@ -136,53 +188,42 @@ impl Shared {
     }
 }
 
+/// Tries one broker after the other. It also succeeds if all run Apache Kafka, which has no history.
+async fn send(admin: &Admin, json: Vec<u8>) -> Result<(), AdminError> {
+    let mut request = DescribeActivityRequest::default();
+    request.set_changes_report(json);
+    let is_unsupported = |error: &AdminError| error.code() == Some(ErrorCode::UnsupportedVersion);
+
+    let brokers = match admin.describe_cluster(false).await {
+        Ok(cluster) if cluster.nodes.is_empty() => return Err(AdminError::Unanswered("report_changes")),
+        Ok(cluster) => cluster.nodes,
+        Err(error) if is_unsupported(&error) => return Ok(()),
+        Err(error) => return Err(error),
+    };
+    let mut result = Ok(());
+    for id in brokers.iter().map(|it| it.node.id) {
+        match admin.describe_activity(&[id], &request).await.remove(&id) {
+            Some(Ok(_)) => return Ok(()),
+            Some(Err(error)) if is_denied(&error) => return Err(error),
+            Some(Err(error)) if !is_unsupported(&error) => result = Err(error),
+            Some(Err(_)) | None => {}
+        }
+    }
+    result
+}
+
+#[derive(Default)]
 struct Sender {
-    client: ClientConfig,
-    admin: Option<Admin>,
     has_warned: bool,
 }
 
 impl Sender {
-    /// Tries one broker after the other. It also succeeds if all run Apache Kafka, which has no history.
-    async fn send(&mut self, json: Vec<u8>) -> Result<(), AdminError> {
-        let admin = self.admin()?;
-        let mut request = DescribeActivityRequest::default();
-        request.set_changes_report(json);
-        let is_unsupported = |error: &AdminError| error.code() == Some(ErrorCode::UnsupportedVersion);
-
-        let brokers = match admin.describe_cluster(false).await {
-            Ok(cluster) if cluster.nodes.is_empty() => return Err(AdminError::Unanswered("report_changes")),
-            Ok(cluster) => cluster.nodes,
-            Err(error) if is_unsupported(&error) => return Ok(()),
-            Err(error) => return Err(error),
-        };
-        let mut result = Ok(());
-        for id in brokers.iter().map(|it| it.node.id) {
-            match admin.describe_activity(&[id], &request).await.remove(&id) {
-                Some(Ok(_)) => return Ok(()),
-                Some(Err(error)) if is_denied(&error) => return Err(error),
-                Some(Err(error)) if !is_unsupported(&error) => result = Err(error),
-                Some(Err(_)) | None => {}
-            }
-        }
-        result
-    }
-
-    fn admin(&mut self) -> Result<Admin, AdminError> {
-        if let Some(admin) = &self.admin {
-            return Ok(admin.clone());
-        }
-        let admin = Admin::new(AdminConfig::new(self.client.clone()));
-        let admin = admin.map_err(|error| AdminError::Invalid(error.to_string()))?;
-        Ok(self.admin.insert(admin.within(REQUEST_TIMEOUT)).clone())
-    }
-
     /// The service itself logs that the cluster is unavailable.
-    async fn warn_once(&mut self, service: &str, error: &AdminError) {
+    async fn warn_once(&mut self, admin: &Admin, service: &str, error: &AdminError) {
         if !is_denied(error) || self.has_warned {
             return;
         }
-        let principal = self.principal().await.unwrap_or_else(|| "User:NAME".to_owned());
+        let principal = Sender::principal(admin).await.unwrap_or_else(|| "User:NAME".to_owned());
         self.has_warned = true;
         tracing::warn!(
             service,
@@ -192,8 +233,7 @@ impl Sender {
     }
 
     /// The service's principal, as a broker derives it from a password, a token or a certificate.
-    async fn principal(&self) -> Option<String> {
-        let admin = self.admin.as_ref()?;
+    async fn principal(admin: &Admin) -> Option<String> {
         let brokers = Vec::from_iter(admin.describe_cluster(false).await.ok()?.nodes.iter().map(|it| it.node.id));
         let mut request = DescribeActivityRequest::default();
         request.set_wants_principal(true);

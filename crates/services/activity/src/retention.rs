@@ -14,6 +14,7 @@ use vltava_client::{
 use wire::DescribeActivityRequest;
 
 use crate::readers;
+use crate::topics::{self, Dependent};
 
 /// A topic key, its dynamic broker key, and its default.
 type Key = [&'static str; 3];
@@ -114,12 +115,23 @@ pub async fn preview(admin: &Admin, resources: &[ConfigResource], changes: &[Con
     let names: Vec<String> = preview.topics.keys().cloned().collect();
     let readers = readers::of_topics(admin, &names).await;
     preview.notes.extend(readers.note);
+    preview.notes.extend(hidden_groups(admin, &names).await);
     for (name, groups) in readers.of_topics {
         let Some((loss, deleted)) = preview.topics.get_mut(&name).zip(deleted.get(&name)) else { continue };
         let counts = groups.into_iter().map(|(id, group)| (id, unread(deleted, &group.offsets)));
         loss.unread = counts.filter(|(_, count)| *count > 0).collect();
     }
     preview
+}
+
+/// A note for each topic with a group that the caller cannot see. Apache Kafka does not report that.
+async fn hidden_groups(admin: &Admin, names: &[String]) -> Vec<String> {
+    let mut usage = topics::with_users(admin, names).await.unwrap_or_default();
+    let is_hidden_group = |it: &Dependent| it.kind == Dependent::GROUP && it.name.is_none();
+    usage.topics.retain(|name, topic| names.contains(name) && topic.dependents.iter().any(is_hidden_group));
+
+    let note = |name| format!("a group that you may not describe reads {name}, and may not have read these records");
+    usage.topics.keys().map(note).collect()
 }
 
 /// A group has read nothing of a partition in which it has no offset.

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-pub use traffic::usage::{LastUse, User};
+pub use traffic::usage::{Dependent, LastUse, User};
 use traffic::usage::{TopicUse, UsageQuery, UsageReport, known_since};
 use traffic::{Query, Values};
 use types::{NodeId, SharedSort, TimestampMs};
 use vltava_client::{Admin, AdminError};
 
-use crate::Reports;
+use crate::{Reports, readers};
 
 /// A topic that was written or read within this time is in use.
 pub const IN_USE_MS: TimestampMs = 7 * traffic::DAY_MS;
@@ -16,6 +16,8 @@ pub const IN_USE_MS: TimestampMs = 7 * traffic::DAY_MS;
 const MAX_NAMES: usize = 1_000;
 /// The users that [`TopicUsage::summary`] names for each direction.
 const SUMMARY_USERS: usize = 3;
+/// The dependents that it names.
+const SUMMARY_DEPENDENTS: usize = 3;
 
 /// The use of a cluster's topics.
 #[derive(Debug, Default)]
@@ -41,6 +43,10 @@ pub struct TopicUsage {
     pub users: Vec<User>,
     /// Whether a limit has displaced some of them.
     pub omits_users: bool,
+    /// What needs the topic even without traffic. Groups without members come last.
+    pub dependents: Vec<Dependent>,
+    /// Whether a broker could not list all of them.
+    pub lacks_dependents: bool,
     /// Bytes produced, bytes fetched and records produced, per second.
     pub rates: Values,
     /// The size of one replica on the brokers' disks.
@@ -52,24 +58,39 @@ pub struct TopicUsage {
 /// Whether a topic was used during some time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Use {
-    /// A client wrote or read it.
+    /// A client wrote or read it, or something depends on it now.
     Used,
-    /// The brokers know all of that time, and no client did.
+    /// The brokers know all of that time and all dependents, and found no use.
     Unused,
-    /// No use is known, but the history is shorter than that time.
+    /// No use is known, but the brokers or the caller cannot see everything.
     Unknown,
 }
 
 impl TopicUsage {
-    /// Whether the topic was used from this time on.
+    /// Whether the topic was used from this time on. Every command and page takes its verdict from here.
     pub fn use_since(&self, start_ms: TimestampMs) -> Use {
-        if self.last.latest_ms() >= Some(start_ms) {
+        let knows_whole_time = self.known_since_ms <= start_ms;
+        // A group without members may have read the topic before the brokers' history starts.
+        let mut dependents = self.dependents.iter().filter(|it| !it.is_idle() || !knows_whole_time).peekable();
+        let has_dependents = dependents.peek().is_some();
+
+        if self.last.latest_ms() >= Some(start_ms) || dependents.any(|it| it.name.is_some()) {
             Use::Used
-        } else if self.known_since_ms <= start_ms {
-            Use::Unused
-        } else {
+        } else if has_dependents || self.lacks_dependents || !knows_whole_time {
             Use::Unknown
+        } else {
+            Use::Unused
         }
+    }
+
+    /// Whether the caller may not describe something that needs the topic.
+    pub fn has_hidden_dependents(&self) -> bool {
+        self.dependents.iter().any(|it| it.name.is_none())
+    }
+
+    /// A clause for each dependent. Clients have chosen the names.
+    pub fn dependent_lines(&self) -> Vec<String> {
+        self.dependents.iter().map(dependent_line).collect()
     }
 
     /// One line such as "written 3 min ago by User:shop (checkout); no read in the last 12 days". It needs the users.
@@ -77,7 +98,14 @@ impl TopicUsage {
     pub fn summary(&self, now_ms: TimestampMs) -> String {
         let written = self.direction(["written", "write"], |last| last.written_ms, now_ms);
         let read = self.direction(["read", "read"], |last| last.read_ms, now_ms);
-        format!("{written}; {read}")
+        let needing = self.dependents.iter().filter(|it| !it.is_idle()).take(SUMMARY_DEPENDENTS);
+        let clauses: Vec<String> = [written, read].into_iter().chain(needing.map(dependent_line)).collect();
+        clauses.join("; ")
+    }
+
+    /// The same after the verdict for the last [`IN_USE_MS`]: "in use: written 3 min ago…".
+    pub fn verdict(&self, now_ms: TimestampMs) -> String {
+        format!("{}: {}", self.use_since(now_ms - IN_USE_MS).text(), self.summary(now_ms))
     }
 
     fn direction(
@@ -106,6 +134,7 @@ impl TopicUsage {
         self.last.add(part.last);
         self.known_since_ms = self.known_since_ms.min(part.first_seen_ms);
         self.omits_users |= part.omits_users;
+        self.dependents.extend(part.dependents);
         self.bytes += part.bytes;
         self.growth_per_day = self.growth_per_day.zip(part.growth_per_day).map(|(sum, growth)| sum + growth);
         for (sum, rate) in self.rates.iter_mut().zip(part.rates) {
@@ -118,6 +147,35 @@ impl TopicUsage {
                 None => self.users.push(user),
             }
         }
+    }
+}
+
+impl Use {
+    /// The verdict in words.
+    pub fn text(self) -> &'static str {
+        match self {
+            Use::Used => "in use",
+            Use::Unused => "unused",
+            Use::Unknown => "may be in use",
+        }
+    }
+}
+
+fn dependent_line(dependent: &Dependent) -> String {
+    let Dependent { kind, name, members } = dependent;
+    let subject = match name {
+        Some(name) => format!("{kind} '{name}'"),
+        None => format!("a {kind} that you may not describe"),
+    };
+    match (kind.as_str(), members) {
+        (Dependent::GROUP, 0) => format!("{subject} has offsets in it, and no members"),
+        (Dependent::GROUP, _) if name.is_none() => format!("{subject} reads it"),
+        (Dependent::GROUP, 1) => format!("{subject} reads it with 1 member"),
+        (Dependent::GROUP, _) => format!("{subject} reads it with {members} members"),
+        (Dependent::TABLE, _) => "it is written to an Iceberg table".to_owned(),
+        (Dependent::MIRROR, _) => format!("{subject} writes it"),
+        (Dependent::STATE, _) => "it seems to hold the state of a service or an application".to_owned(),
+        _ => format!("{subject} uses it"),
     }
 }
 
@@ -134,7 +192,41 @@ pub fn span(ms: TimestampMs) -> String {
 /// The use of these topics, with their writers and readers.
 pub async fn with_users(admin: &Admin, topics: &[String]) -> Result<Usage, AdminError> {
     let named = (topics.len() <= MAX_NAMES).then(|| topics.to_vec());
-    read(admin, UsageQuery { topics: named, with_users: true, only_busy: false }).await
+    read(admin, UsageQuery { topics: named, with_users: true, ..UsageQuery::default() }).await
+}
+
+/// The same before a change that cannot be undone. It never fails, has an entry for each topic, and asks with Kafka's
+/// requests for the groups that the brokers have not reported.
+pub async fn before_loss(admin: &Admin, topics: &[String]) -> Usage {
+    let mut usage = with_users(admin, topics).await.unwrap_or_else(|error| Usage {
+        notes: vec![format!("the writers and readers are unknown ({error})")],
+        ..Usage::default()
+    });
+    for name in topics {
+        let unknown = TopicUsage { known_since_ms: usage.now_ms, lacks_dependents: true, ..TopicUsage::default() };
+        usage.topics.entry(name.clone()).or_insert(unknown);
+    }
+    if usage.topics.values().all(|topic| !topic.lacks_dependents) {
+        return usage;
+    }
+
+    let readers = readers::of_topics(admin, topics).await;
+    usage.notes.extend(readers.note);
+    for (name, groups) in readers.of_topics {
+        let Some(topic) = usage.topics.get_mut(&name) else { continue };
+        for (id, group) in groups {
+            topic.dependents.push(Dependent { kind: Dependent::GROUP.into(), name: Some(id), members: group.members });
+        }
+        order(&mut topic.dependents);
+    }
+    usage
+}
+
+/// Several brokers report the same dependent.
+fn order(dependents: &mut Vec<Dependent>) {
+    dependents.shared_sort_by(|a, b| (&a.kind, &a.name, b.members).cmp(&(&b.kind, &b.name, a.members)));
+    dependents.dedup_by(|next, kept| next.kind == kept.kind && next.name == kept.name);
+    dependents.shared_sort_by_key(Dependent::is_idle);
 }
 
 /// The use of all topics, without their writers and readers.
@@ -143,7 +235,7 @@ pub async fn of_all(admin: &Admin) -> Result<Usage, AdminError> {
 }
 
 async fn read(admin: &Admin, query: UsageQuery) -> Result<Usage, AdminError> {
-    let query = Query { usage: Some(query), ..Query::default() };
+    let query = Query { usage: Some(UsageQuery { with_dependents: true, ..query }), ..Query::default() };
     let mut reports = crate::ask_all(admin, &query, |report| report.usage.is_some()).await?;
     Ok(combine(&mut reports))
 }
@@ -165,10 +257,12 @@ pub fn combine(reports: &mut Reports) -> Usage {
     // The others may not have noticed a silent broker yet.
     let is_complete = reports.silent.is_empty();
     let since_ms = known_since(&parts).filter(|_| is_complete).unwrap_or(usage.now_ms);
+    let lacks_dependents = !is_complete || parts.values().any(|part| !part.has_dependents);
 
     for part in parts.into_values().flat_map(|part| part.topics) {
         let empty = || TopicUsage {
             known_since_ms: TimestampMs::MAX,
+            lacks_dependents,
             growth_per_day: is_complete.then_some(0),
             ..TopicUsage::default()
         };
@@ -177,6 +271,7 @@ pub fn combine(reports: &mut Reports) -> Usage {
     for topic in usage.topics.values_mut() {
         topic.predates_history = topic.known_since_ms <= since_ms;
         topic.known_since_ms = topic.known_since_ms.max(since_ms);
+        order(&mut topic.dependents);
         topic.users.shared_sort_by(|a, b| b.last.latest_ms().cmp(&a.last.latest_ms()));
     }
     usage
@@ -197,7 +292,7 @@ mod tests {
             let user = User { principal: "User:shop".into(), client_id: "checkout".into(), last, ..User::default() };
             let users = written_ms.map(|_| user).into_iter().collect();
             let topics = vec![TopicUse { topic: "t".into(), first_seen_ms, last, users, ..TopicUse::default() }];
-            let usage = Some(UsageReport { topics, ..UsageReport::default() });
+            let usage = Some(UsageReport { topics, has_dependents: true, ..UsageReport::default() });
             reports.of_brokers.insert(id, Report { usage, ..Report::default() });
         }
         reports
@@ -215,6 +310,25 @@ mod tests {
 
         let mixed = Reports { silent: [(3, "runs Apache Kafka".to_owned())].into(), ..reports(0, [None, None]) };
         assert_eq!(use_in_last_week(mixed), Use::Unknown);
+    }
+
+    #[test]
+    fn a_dependent_makes_a_quiet_topic_used_and_a_hidden_one_unknown() {
+        let verdict = |first_seen_ms, kind: &str, name: Option<&str>, members| {
+            let mut reports = reports(first_seen_ms, [None, None]);
+            let usage = reports.of_brokers.get_mut(&2).and_then(|it| it.usage.as_mut()).unwrap();
+            usage.topics[0].dependents.push(Dependent { kind: kind.into(), name: name.map(Into::into), members });
+            use_in_last_week(reports)
+        };
+        for (kind, members) in [(Dependent::GROUP, 1), (Dependent::CONNECTOR, 0), ("of a later version", 0)] {
+            assert_eq!([Some("a"), None].map(|name| verdict(0, kind, name, members)), [Use::Used, Use::Unknown]);
+        }
+        assert_eq!([Some("a"), None].map(|name| verdict(0, Dependent::GROUP, name, 0)), [Use::Unused; 2]);
+        assert_eq!(verdict(NOW_MS - DAY_MS, Dependent::GROUP, Some("a"), 0), Use::Used);
+
+        let mut loading = reports(0, [None, None]);
+        loading.of_brokers.get_mut(&1).and_then(|it| it.usage.as_mut()).unwrap().has_dependents = false;
+        assert_eq!(use_in_last_week(loading), Use::Unknown);
     }
 
     #[test]

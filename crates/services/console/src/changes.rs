@@ -1,9 +1,12 @@
 //! The history of administrative changes, of the whole cluster or of one topic.
 
-use activity::history::{self, Change, ChangeQuery, kind, outcome};
+use activity::history::{self, Change, ChangeQuery, export, kind, outcome};
 use askama::Template;
+use axum::http::header;
+use axum::response::IntoResponse;
 use serde::Serialize;
 use traffic::changes::HIDDEN;
+use types::SharedSort;
 
 use crate::findings::capitalized;
 use crate::frame::{Context, Error, Link, Outcome, Route, fmt};
@@ -11,6 +14,8 @@ use crate::frame::{Context, Error, Link, Outcome, Route, fmt};
 const PAGE_SIZE: usize = 50;
 /// The keys of a change that are visible at once.
 const SHOWN_KEYS: usize = 3;
+/// The entries of an export. `vltava cluster history --csv` has no limit.
+const MAX_EXPORTED: usize = 20_000;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![Route::get("/history", list)]
@@ -21,7 +26,7 @@ pub(crate) fn routes() -> Vec<Route> {
 struct Page {
     /// The topic whose tab this is.
     topic: Option<String>,
-    /// The newest first.
+    /// The newest first. The page has one for each operation, and its JSON has each entry.
     changes: Vec<Change>,
     /// What is not recorded.
     notes: Vec<String>,
@@ -34,6 +39,9 @@ struct Page {
     link: Link,
     #[serde(skip)]
     query: ChangeQuery,
+    /// The first and the last day, as they were entered.
+    #[serde(skip)]
+    days: [String; 2],
 }
 
 /// One key of a change.
@@ -45,11 +53,20 @@ struct Difference<'a> {
     after: Option<&'a str>,
 }
 
-/// The parameters are `kind`, `name`, `user`, `denied`, and `before` for an older page.
+/// The parameters are `kind`, `name`, `user`, `denied`, the days `from` and `to`, and `before` for an older page.
+/// `format=csv` downloads all pages.
 pub(crate) async fn list(context: Context) -> Outcome {
     let topic = crate::topics::scope(&context).await?;
     let query = query(&context, topic.as_deref())?;
-    let history = history::read(&context.admin(), &query, &|_| {}).await?;
+    if context.query("format") == "csv" {
+        return download(&context, query).await;
+    }
+    let history = if context.wants_json() {
+        history::read(&context.admin(), &query, &|_| {}).await?
+    } else {
+        let entries = history::read_operations(&context.admin(), &query, &|_| {}).await?;
+        history::History { changes: history::operations(&entries.changes), ..entries }
+    };
 
     let link = context.link().with("before", "");
     let page = Page {
@@ -61,8 +78,39 @@ pub(crate) async fn list(context: Context) -> Outcome {
         newest: query.before_offset.map(|_| link.clone()),
         link,
         query,
+        days: ["from", "to"].map(|name| context.query(name).to_owned()),
     };
     context.page("History", &page)
+}
+
+async fn download(context: &Context, query: ChangeQuery) -> Outcome {
+    let query = ChangeQuery { before_offset: None, limit: MAX_EXPORTED, ..query };
+    let mut history = history::read(&context.admin(), &query, &|_| {}).await?;
+    history.changes.reverse();
+    history.changes.shared_sort_by_key(|it| it.at_ms);
+
+    // The file must say what it lacks.
+    let too_many = || format!("the export has only the newest {MAX_EXPORTED} entries; choose fewer days");
+    let causes = history.notes.into_iter().chain(history.failure.or(history.next_offset.map(|_| too_many())));
+    history.changes.extend(causes.map(|cause| Change::gap(&cause, context.now_ms())));
+
+    let mut csv = export::COLUMNS.join(",") + "\n";
+    for change in &history.changes {
+        let time = jiff::Timestamp::from_millisecond(change.at_ms).map(|time| format!("{time:.3}"));
+        let cells = export::row(change, time.unwrap_or_default()).map(|text| selection::csv::cell(&text).0);
+        csv += &(cells.join(",") + "\n");
+    }
+    let disposition = "attachment; filename=\"history.csv\"";
+    Ok(([(header::CONTENT_TYPE, "text/csv; charset=utf-8"), (header::CONTENT_DISPOSITION, disposition)], csv)
+        .into_response())
+}
+
+/// The start of the day in a parameter, in UTC.
+fn day_ms(context: &Context, name: &str) -> Result<Option<i64>, Error> {
+    let Some(text) = Some(context.query(name)).filter(|it| !it.is_empty()) else { return Ok(None) };
+    let start = format!("{text}T00:00:00Z").parse::<jiff::Timestamp>();
+    let start = start.map_err(|_| Error::invalid("Enter a day such as 2026-01-31."))?;
+    Ok(Some(start.as_millisecond()))
 }
 
 fn query(context: &Context, topic: Option<&str>) -> Result<ChangeQuery, Error> {
@@ -77,14 +125,15 @@ fn query(context: &Context, topic: Option<&str>) -> Result<ChangeQuery, Error> {
         only_denied: context.query("denied") == "true",
         before_offset: before_offset.map_err(no_page)?,
         limit: PAGE_SIZE,
-        since_ms: None,
+        since_ms: day_ms(context, "from")?,
+        until_ms: day_ms(context, "to")?.map(|start_ms| start_ms + traffic::DAY_MS),
     })
 }
 
 impl Page {
     fn is_filtered(&self) -> bool {
-        let ChangeQuery { kind, name, user, only_denied, .. } = &self.query;
-        *only_denied || kind.is_some() || name.is_some() || user.is_some()
+        let ChangeQuery { kind, name, user, only_denied, since_ms, until_ms, .. } = &self.query;
+        *only_denied || kind.is_some() || name.is_some() || user.is_some() || since_ms.or(*until_ms).is_some()
     }
 
     /// Each kind of resource, and whether it is selected.

@@ -3,7 +3,10 @@
 //!
 //! The *oldest unread record* is the first one from the committed offset on that the log still has, apart from
 //! transaction markers and aborted records. In a partition that has an owner and no committed offset, it is the log's
-//! first. The lag in records counts the offsets from there to the high watermark, and the lag in time is that record's age.
+//! first. The lag in records counts the offsets from there to the high watermark, and the lag in time is how long that
+//! record has waited. Vltava's brokers find both. With Apache Kafka the record is fetched, and the time is its age.
+
+pub mod brokers;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,7 +67,7 @@ struct Unread {
     timestamp_ms: Option<TimestampMs>,
 }
 
-/// Fetches the oldest unread records, at most `max_searches`. Each group gets an equal part of those, for its partitions
+/// Finds the oldest unread records, at most `max_searches`. Each group gets an equal part of those, for its partitions
 /// with the largest lag. The number of requests does not depend on the number of groups.
 pub async fn measure(
     admin: &Admin,
@@ -72,9 +75,10 @@ pub async fn measure(
     max_searches: usize,
     now_ms: TimestampMs,
 ) -> Result<(), Denied> {
-    let [first, second, third] = plan(&groups, max_searches);
+    let mut searches = plan(&groups, max_searches);
+    let mut known = ask_brokers(admin, &mut searches).await;
+    let [first, second, third] = searches;
     let results = tokio::join!(search(admin, first), search(admin, second), search(admin, third));
-    let mut known: BTreeMap<TopicPartition, BTreeMap<Offset, Unread>> = BTreeMap::new();
     let mut outcome = Ok(());
     for (partition, from, result) in [results.0, results.1, results.2].into_iter().flatten() {
         match result {
@@ -87,6 +91,24 @@ pub async fn measure(
         known.get(partition).into_iter().for_each(|known| complete(lag, known, now_ms));
     }
     outcome
+}
+
+/// Removes the searches that the brokers have done, and returns their results by partition and offset.
+async fn ask_brokers(
+    admin: &Admin,
+    searches: &mut [BTreeMap<TopicPartition, Range<Offset>>],
+) -> BTreeMap<TopicPartition, BTreeMap<Offset, Unread>> {
+    let wanted = Vec::from_iter(searches.iter().flatten().map(|(key, offsets)| (key.clone(), offsets.start)));
+    let mut known: BTreeMap<TopicPartition, BTreeMap<Offset, Unread>> = BTreeMap::new();
+    for (index, backlog) in brokers::backlogs(admin, &wanted, 0).await {
+        let (key, from) = wanted[index].clone();
+        known.entry(key).or_default().insert(from, Unread { offset: backlog.unread, timestamp_ms: backlog.since_ms });
+    }
+
+    for search in searches {
+        search.retain(|key, offsets| !known.get(key).is_some_and(|known| known.contains_key(&offsets.start)));
+    }
+    known
 }
 
 /// The offsets that each search covers. They include the lowest and the highest wanted offset of each partition.

@@ -104,5 +104,8 @@ impl Proxy {
         self.shared.tasks.close();
         // After the timeout, the groups notice the missing members by themselves.
         let _ = tokio::time::timeout(STOP_TIMEOUT, self.shared.tasks.wait()).await;
+        if let Some(reporter) = self.shared.reporter.get() {
+            reporter.flush().await;
+        }
     }
 }

@@ -1,7 +1,8 @@
 //! What all requests and tasks of a proxy share.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use activity::reporter::Reporter;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -22,6 +23,8 @@ pub(crate) struct Shared {
     pub(crate) monitor: Arc<Monitor>,
     pub(crate) budget: Arc<Budget>,
     pub(crate) callers: Callers,
+    /// Reports the changes that the proxy denies. It starts with the first.
+    pub(crate) reporter: OnceLock<Reporter>,
     pub(crate) peers: Peers,
     pub(crate) instances: Instances,
     pub(crate) queues: Queues,
@@ -46,6 +49,7 @@ impl Shared {
             budget: Arc::new(Budget::new(config.memory_bytes, monitor.clone())),
             monitor,
             callers: Callers::default(),
+            reporter: OnceLock::new(),
             peers: Peers::new(url, &config),
             instances: Instances::default(),
             queues: Queues::default(),

@@ -3,19 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use activity::history::{Change, ChangeQuery, outcome};
+use activity::deletion::PROTECTION_KEY;
+use activity::history::{Caller, Change, ChangeQuery, action, kind, outcome};
 use runtime::Random;
 use security::{Operation, ResourceType};
 use testkit::{Client, TestBroker, TestCluster, eventually_eq, produce_request, wait_until};
 use types::{CHANGE_HISTORY, ErrorCode};
 use vltava_client::{
-    AclFilter, Admin, AdminConfig, ClientConfig, CommittedOffset, ConfigChange, ConfigResource, Execution, NewTopic,
-    QuotaEntity, QuotaEntityKind, SecurityProtocol,
+    AclFilter, Admin, AdminConfig, ClientConfig, CommittedOffset, ConfigChange, ConfigResource, Execution,
+    NewDelegationToken, NewPartitions, NewTopic, QuotaEntity, QuotaEntityKind, SecurityProtocol,
 };
 use wire::{
-    AlterUserScramCredentialsRequest, ApiVersionsRequest, CreateTopicsRequest, FindCoordinatorRequest,
-    IncrementalAlterConfigsRequest, OffsetCommitRequest, alter_user_scram_credentials_request, create_topics_request,
-    incremental_alter_configs_request, offset_commit_request,
+    AlterConfigsRequest, AlterUserScramCredentialsRequest, ApiVersionsRequest, CreateTopicsRequest,
+    DescribeActivityRequest, FindCoordinatorRequest, IncrementalAlterConfigsRequest, MirrorRequest,
+    OffsetCommitRequest, alter_configs_request, alter_user_scram_credentials_request, create_topics_request,
+    incremental_alter_configs_request, mirror_request, offset_commit_request,
 };
 
 use crate::cluster::support::*;
@@ -23,16 +25,20 @@ use crate::cluster::support::*;
 const ON: (&str, &str) = ("vltava.history.enable", "true");
 
 pub(crate) fn admin_of(broker: &TestBroker, user: &str) -> Admin {
+    Admin::new(AdminConfig::new(client_of(broker, user))).expect("a valid configuration")
+}
+
+pub(crate) fn client_of(broker: &TestBroker, user: &str) -> ClientConfig {
     let mut client = ClientConfig::new(&broker.sasl_address().to_string());
     client.security_protocol = SecurityProtocol::SaslPlaintext;
     client.sasl_mechanism = "PLAIN".to_owned();
     client.sasl_username = Some(user.to_owned());
     client.sasl_password = Some(format!("{user}-secret").into());
-    Admin::new(AdminConfig::new(client)).expect("a valid configuration")
+    client
 }
 
 /// The whole history in pages of 7, the oldest change first.
-async fn history(admin: &Admin) -> Vec<Change> {
+pub(crate) async fn history(admin: &Admin) -> Vec<Change> {
     let mut query = ChangeQuery { limit: 7, ..ChangeQuery::default() };
     let (mut changes, mut ids) = (Vec::new(), BTreeSet::new());
     while let Ok(page) = activity::history::read(admin, &query, &|_| {}).await {
@@ -52,7 +58,7 @@ fn line(change: &Change) -> String {
 }
 
 /// The lines of the history, as soon as the last one has this text.
-async fn lines_until(admin: &Admin, last: &str) -> Vec<String> {
+pub(crate) async fn lines_until(admin: &Admin, last: &str) -> Vec<String> {
     let read = async || history(admin).await.iter().map(line).collect::<Vec<_>>();
     wait_until(last, read, |lines| lines.last().is_some_and(|line| line.contains(last))).await
 }
@@ -247,6 +253,11 @@ async fn a_time_without_the_history_and_its_deletion_leave_gaps() {
     let admin = admin(&cluster);
     assert_eq!(lines_until(&admin, "ran without the history").await.len(), 2);
 
+    let protected = admin.delete_topics([CHANGE_HISTORY]).await[CHANGE_HISTORY].clone();
+    assert_eq!(protected.unwrap_err().code(), Some(ErrorCode::PolicyViolation));
+    let unprotect = vec![ConfigChange::delete(PROTECTION_KEY)];
+    admin.alter_configs([(ConfigResource::topic(CHANGE_HISTORY), unprotect)], Execution::Apply).await;
+    lines_until(&admin, "done alter topic __vltava_history").await;
     admin.delete_topics([CHANGE_HISTORY]).await;
     assert_eq!(lines_until(&admin, "the earlier history was deleted").await.len(), 2);
 }
@@ -270,4 +281,107 @@ async fn a_client_with_the_software_name_of_a_node_is_recorded() {
     lines_until(&admin_of(&broker, "admin"), "create topic t").await;
     let forged = client.ask(PRODUCE, &produce_request(CHANGE_HISTORY, 0, &["{}"])).await;
     assert_eq!(forged.responses[0].partition_responses[0].error_code, ErrorCode::InvalidTopicException.code());
+}
+
+#[tokio::test(start_paused = true)]
+async fn permissions_on_all_topics_neither_erase_nor_forge_the_history() {
+    testkit::simulate();
+    let broker = TestBroker::secured_with(&[ON]).await;
+    let (root, alice, bob) = (admin_of(&broker, "admin"), admin_of(&broker, "alice"), admin_of(&broker, "bob"));
+    for operation in [Operation::Read, Operation::Write, Operation::Delete, Operation::Alter, Operation::AlterConfigs] {
+        broker.allow("alice", operation, ResourceType::Topic, "*").await;
+    }
+    broker.allow("bob", Operation::Write, ResourceType::Topic, "*").await;
+    lines_until(&root, "create acl User:bob").await;
+
+    let resource = ConfigResource::topic(CHANGE_HISTORY);
+    let more = BTreeMap::from([(CHANGE_HISTORY.to_owned(), NewPartitions { total: 2, assignments: None })]);
+    let shorter = vec![ConfigChange::set("retention.ms", "1")];
+    let errors = [
+        alice.alter_configs([(resource.clone(), shorter)], Execution::Apply).await[&resource].clone().err(),
+        alice.create_partitions(more, Execution::Apply).await[CHANGE_HISTORY].clone().err(),
+        alice.delete_topics([CHANGE_HISTORY]).await[CHANGE_HISTORY].clone().err(),
+    ];
+    assert_eq!(errors.map(|it| it?.code()), [Some(ErrorCode::TopicAuthorizationFailed); 3]);
+
+    let report = async |admin: &Admin, action: &str, name: &str| {
+        let change = Change::new(action, kind::CONNECTOR, name);
+        let change = Change { user: "User:ceo".into(), outcome: outcome::DONE.into(), at_ms: 1, ..change };
+        let mut request = DescribeActivityRequest::default();
+        request.set_changes_report(serde_json::to_vec(&[change]).unwrap());
+        admin.describe_activity(&[1], &request).await[&1].is_ok()
+    };
+    assert!(!report(&bob, "delete", "by-producer").await);
+    assert!(report(&alice, "delete", "by-wildcard").await && report(&bob, action::LOG_IN, "User:ceo").await);
+    broker.allow("bob", Operation::Write, ResourceType::Topic, CHANGE_HISTORY).await;
+    assert!(report(&bob, "delete", "by-service").await);
+
+    lines_until(&root, "by-service").await;
+    let mut reported = history(&root).await;
+    reported.retain(|it| it.kind == kind::CONNECTOR || it.action == action::LOG_IN);
+    let found =
+        Vec::from_iter(reported.iter().map(|it| (&*it.name, &*it.user, it.claimed_user.as_deref(), it.at_ms == 1)));
+    let expected = [
+        ("by-wildcard", "User:alice", Some("User:ceo"), false),
+        ("User:bob", "User:bob", None, false),
+        ("by-service", "User:ceo", None, true),
+    ];
+    assert_eq!(found, expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_service_is_believed_when_it_names_its_caller() {
+    testkit::simulate();
+    let broker = TestBroker::secured_with(&[ON]).await;
+    let (root, bob) = (admin_of(&broker, "admin"), admin_of(&broker, "bob"));
+    let caller = Caller { user: "User:carol".into(), address: "10.0.0.9".into() }.to_json();
+    root.for_caller(&caller).create_topics([NewTopic::with_defaults("t")], Execution::Apply).await;
+    bob.for_caller(&caller).delete_topics(["t"]).await;
+
+    let lines = lines_until(&root, "denied").await;
+    assert_eq!(lines[0], "User:carol done create topic t {} {partitions: 1, replication factor: 1}");
+    let [created, denied] = &history(&root).await[..] else { panic!("{lines:?}") };
+    assert_eq!((created.reported_by.as_deref(), &*created.address), (Some("User:admin"), "10.0.0.9 via 127.0.0.1"));
+    assert_eq!((&*denied.user, denied.claimed_user.as_deref()), ("User:bob", Some("User:carol")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn tokens_and_mirrors_are_recorded_without_their_secrets() {
+    testkit::simulate();
+    let broker = TestBroker::secured_with(&[ON, ("delegation.token.secret.key", "hunter2")]).await;
+    let (root, bob) = (admin_of(&broker, "admin"), admin_of(&broker, "bob"));
+    let token = bob.create_delegation_token(NewDelegationToken::default()).await.unwrap();
+    bob.expire_delegation_token(&token.hmac, None).await.unwrap();
+
+    let password =
+        mirror_request::Setting { name: "sasl.password".into(), value: "hunter2".into(), ..Default::default() };
+    let mut request = DescribeActivityRequest::default();
+    for (action, dry_run) in [("describe", false), ("delete", true), ("create", false)] {
+        let (action, name, settings) = (action.into(), "dr".into(), vec![password.clone()]);
+        request.set_mirror_request(&MirrorRequest { action, name, settings, dry_run, ..Default::default() });
+        bob.describe_activity(&[1], &request).await;
+    }
+
+    let lines = lines_until(&root, "mirror").await;
+    assert!(lines[0].starts_with("User:bob done create token User:bob") && lines[0].contains(&token.id), "{lines:?}");
+    assert!(lines[1].starts_with("User:bob done expire token User:bob") && lines[1].contains(&token.id), "{lines:?}");
+    assert_eq!(lines[2..], ["User:bob denied create mirror dr {} {sasl.password: [hidden]}"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_request_that_names_the_key_ends_the_deletion_protection() {
+    testkit::simulate();
+    let cluster = brokers(1).start().await;
+    create(&cluster, "t", &[1], &[(PROTECTION_KEY, "true")]).await;
+
+    for (key, value, is_deleted) in [("retention.ms", "5000000", false), (PROTECTION_KEY, "false", true)] {
+        let config =
+            alter_configs_request::Config { name: key.into(), value: Some(value.into()), ..Default::default() };
+        let (resource_name, configs) = ("t".into(), vec![config]);
+        let resource =
+            alter_configs_request::Resource { resource_type: 2, resource_name, configs, ..Default::default() };
+        let request = AlterConfigsRequest { resources: vec![resource], ..Default::default() };
+        assert_eq!(Client::connect(cluster.address(1)).await.ask(2, &request).await.responses[0].error_code, 0);
+        assert_eq!(admin(&cluster).delete_topics(["t"]).await["t"].is_ok(), is_deleted, "{key}");
+    }
 }

@@ -22,6 +22,7 @@ mod quorum;
 mod racks;
 mod reasons;
 mod removed_replicas;
+mod replayed_history;
 mod replication;
 pub(crate) mod secured;
 mod silent_brokers;

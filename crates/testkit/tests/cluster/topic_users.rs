@@ -5,7 +5,7 @@ use std::time::Duration;
 use activity::topics::{TopicUsage, Use};
 use security::{Operation, ResourceType};
 use testkit::{Client, TestBroker, TestCluster, now_ms, produce_request, wait_until};
-use vltava_client::{Consumer, Execution, NewTopic};
+use vltava_client::{CommittedOffset, Consumer, Execution, NewTopic, Producer, ProducerConfig, ProducerRecord};
 
 use crate::cluster::changes::admin_of;
 use crate::cluster::support::*;
@@ -39,9 +39,10 @@ async fn users_outlast_a_change_of_leader_a_restart_and_a_crash() {
     create(&cluster, "orders", &[1, 2], &[]).await;
     write(&cluster, 1, "orders", &["a"]).await;
     poll(&mut reader(&cluster, "spark", "orders"), 1).await;
+    tokio::time::sleep(Duration::from_millis(5)).await;
     poll(&mut reader(&cluster, "vltava-console", "orders"), 1).await;
     let before = usage(&cluster, "orders").await;
-    assert_eq!(users(&before), (1, vec!["spark"]));
+    assert_eq!(users(&before), (1, vec!["vltava-console", "spark"]));
 
     cluster.stop(1).await;
     wait_for_successor(&cluster, "orders", 1).await;
@@ -51,7 +52,7 @@ async fn users_outlast_a_change_of_leader_a_restart_and_a_crash() {
     cluster.start(&[1, 2]).await;
 
     let orders = usage(&cluster, "orders").await;
-    assert_eq!(users(&orders), (1, vec!["flink", "spark"]));
+    assert_eq!(users(&orders), (1, vec!["flink", "vltava-console", "spark"]));
     assert_eq!(orders.known_since_ms, before.known_since_ms);
 }
 
@@ -72,7 +73,7 @@ async fn a_topic_is_unused_only_while_nobody_polls_it_and_no_history_is_missing(
     assert_eq!(usage(&cluster, "forgotten").await.use_since(minute_ago), Use::Unused);
     assert_eq!(usage(&cluster, "forgotten").await.use_since(hour_ago), Use::Unknown);
 
-    cluster.stop(2).await;
+    cluster.kill(2).await;
     assert_eq!(usage(&cluster, "forgotten").await.use_since(minute_ago), Use::Unknown);
     assert!(
         activity::deletion::preview(&admin(&cluster), &["forgotten".to_owned()]).await.topics["forgotten"].is_uncertain
@@ -124,4 +125,73 @@ async fn a_caller_sees_only_its_topics_and_its_own_clients() {
     let bytes = async |user: &str| broker.metric(&format!("vltava_user_produced_bytes_total{{user=\"{user}\"}}"));
     let of_bob = wait_until("the metric has bob", async || bytes("bob").await, Option::is_some).await;
     assert!(of_bob > Some(0.0) && of_bob == bytes("admin").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broker_that_was_stopped_and_removed_leaves_its_uses_with_the_others() {
+    testkit::simulate();
+    let mut cluster = brokers(2).start().await;
+    create(&cluster, "moved", &[2], &[]).await;
+    create(&cluster, "forgotten", &[1], &[]).await;
+    tokio::time::sleep(Duration::from_secs(100)).await;
+    write(&cluster, 2, "moved", &["a"]).await;
+    reassign(&cluster, "moved", &[1]).await;
+
+    cluster.stop(2).await;
+    admin(&cluster).unregister_broker(2).await.unwrap();
+    let minute_ago = now_ms() - 60_000;
+    assert_eq!(usage(&cluster, "moved").await.use_since(minute_ago), Use::Used);
+    assert_eq!(usage(&cluster, "forgotten").await.use_since(minute_ago), Use::Unused);
+}
+
+#[tokio::test(start_paused = true)]
+async fn whatever_depends_on_a_quiet_topic_keeps_it_from_being_unused() {
+    testkit::simulate();
+    let quick = [("group.initial.rebalance.delay.ms", "0"), ("offsets.topic.num.partitions", "1")];
+    let broker = TestBroker::secured_with(&quick).await;
+    let (root, bob) = (admin_of(&broker, "admin"), admin_of(&broker, "bob"));
+    let names = ["paused", "sourced", "rejected", "of-deleted-connector", "with-old-offsets", "app-changelog"];
+    let others = [
+        NewTopic::new("table", 1, 1).config("vltava.table.enable", "true"),
+        NewTopic::new("connect-status", 1, 1).config("cleanup.policy", "compact"),
+    ];
+    root.create_topics(names.map(|name| NewTopic::new(name, 1, 1)).into_iter().chain(others), Execution::Apply).await;
+    broker.allow("bob", Operation::Describe, ResourceType::Topic, "*").await;
+    root.alter_group_offsets("old", [(partition("with-old-offsets"), CommittedOffset::new(0))]).await.unwrap();
+
+    let client = crate::cluster::changes::client_of(&broker, "admin");
+    let producer = Producer::new(ProducerConfig::new(client.clone())).unwrap();
+    for (topic, exists) in [("sourced", true), ("of-deleted-connector", true), ("of-deleted-connector", false)] {
+        let key = format!("status-topic-{topic}:connector-cdc");
+        let record = ProducerRecord::to("connect-status").key(&key);
+        producer.send(if exists { record.value("{}") } else { record }).await.unwrap().await.unwrap();
+    }
+    let mut config = vltava_client::ConsumerConfig::new(client);
+    config.group_id = Some("archiver".to_owned());
+    let mut member = Consumer::new(config).unwrap();
+    member.subscribe(["paused"]).unwrap();
+    for _ in 0..100 {
+        member.poll(Duration::from_secs(1)).await.unwrap();
+        member.pause(&Vec::from_iter(member.assignment())).unwrap();
+    }
+    let mut empty = produce_request("rejected", 0, &["x"]);
+    empty.topic_data[0].partition_data[0].records = None;
+    let response = Client::login(broker.sasl_address(), "admin").await.ask(PRODUCE, &empty).await;
+    assert_ne!(response.responses[0].partition_responses[0].error_code, 0);
+
+    let (of_root, of_bob) =
+        (activity::topics::of_all(&root).await.unwrap(), activity::topics::of_all(&bob).await.unwrap());
+    for (topic, expected) in [
+        ("paused", [Use::Used, Use::Unknown]),
+        ("sourced", [Use::Used, Use::Unknown]),
+        ("rejected", [Use::Used; 2]),
+        ("table", [Use::Used; 2]),
+        ("app-changelog", [Use::Used; 2]),
+        ("of-deleted-connector", [Use::Unused; 2]),
+        ("with-old-offsets", [Use::Unused; 2]),
+    ] {
+        assert_eq!([&of_root, &of_bob].map(|it| it.topics[topic].use_since(now_ms() - 60_000)), expected, "{topic}");
+    }
+    let seen = format!("{of_bob:?}");
+    assert!(!seen.contains("archiver") && !seen.contains("cdc"), "{seen}");
 }

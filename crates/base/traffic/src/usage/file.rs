@@ -54,6 +54,9 @@ impl Ledger {
         }
         if is_whole {
             ledger.since_ms = since_ms.min(now_ms);
+        } else {
+            // A corrupt line may have had a use that another broker has handed over.
+            ledger.brokers.values_mut().for_each(|span| span.now.handed_over = None);
         }
         ledger
     }
@@ -65,7 +68,7 @@ impl Ledger {
             Line::Header(..) => return None,
             Line::Run(id) => self.note_run(id.parse().ok()?),
             Line::Broker(id, span) => {
-                let now = Span { first_ms: checked(span.first_ms)?, last_ms: checked(span.last_ms)? };
+                let now = Span { first_ms: checked(span.first_ms)?, last_ms: checked(span.last_ms)?, ..span };
                 self.brokers.insert(id, Stored { now, saved: None });
             }
             Line::Topic(id, first_seen_ms, last, omitted_ms) => {
@@ -118,7 +121,9 @@ impl Ledger {
 
     fn write_lines(&mut self, writes_all: bool, content: &mut Vec<u8>) {
         for (id, span) in &mut self.brokers {
-            if writes_all || span.saved.is_none_or(|saved| span.now.last_ms - saved.last_ms > PRECISION_MS) {
+            let is_behind =
+                |saved: Span| span.now.last_ms - saved.last_ms > PRECISION_MS || span.now.epoch != saved.epoch;
+            if writes_all || span.saved.is_none_or(is_behind) {
                 span.saved = Some(span.now);
                 write_line(&Line::Broker(*id, span.now), content);
             }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use types::{NodeId, SharedSort, TimestampMs, Uuid};
 
-use super::{LastUse, Span, TopicUse, UsageReport, User};
+use super::{HandedOver, Handover, LastUse, Span, TopicUse, UsageReport, User};
 use crate::DAY_MS;
 
 /// A user stays listed for this long after its last use.
@@ -21,6 +21,9 @@ const USER_BYTES: usize = 160;
 const SIZES_INTERVAL_MS: TimestampMs = DAY_MS / 4;
 /// A shorter time says nothing about a day.
 const MIN_GROWTH_WINDOW_MS: TimestampMs = 600_000;
+
+/// The topics in one request of a handover, which must fit into a query.
+const HANDOVER_TOPICS: usize = 10_000;
 
 /// The processes that the ledger remembers. Those that fail before they register add up.
 const MAX_RUNS: usize = 100;
@@ -99,11 +102,49 @@ impl Ledger {
         self.file_bytes = None;
     }
 
-    /// Notes that another broker is active.
-    pub fn note_broker(&mut self, id: NodeId, now_ms: TimestampMs) {
-        let first = || Stored { now: Span { first_ms: now_ms, last_ms: now_ms }, saved: None };
-        let span = &mut self.brokers.entry(id).or_insert_with(first).now;
-        span.last_ms = span.last_ms.max(now_ms);
+    /// Notes that another broker is active with this epoch.
+    pub fn note_broker(&mut self, id: NodeId, epoch: i64, now_ms: TimestampMs) {
+        self.add_span(id, Span { first_ms: now_ms, last_ms: now_ms, epoch, handed_over: None });
+    }
+
+    fn add_span(&mut self, id: NodeId, span: Span) {
+        self.brokers.entry(id).or_insert(Stored { now: span, saved: None }).now.add(span);
+    }
+
+    /// The requests that give another broker the last use of each topic. `broker` and `epoch` are this broker's.
+    pub fn hand_over(&self, broker: NodeId, epoch: i64) -> Vec<Handover> {
+        let used = self.topics.iter().filter(|(_, topic)| topic.last.now.latest_ms().is_some());
+        let mut topics: Vec<(String, LastUse)> = used.map(|(id, topic)| (id.to_string(), topic.last.now)).collect();
+
+        let mut requests = Vec::new();
+        while topics.len() > HANDOVER_TOPICS {
+            let part = topics.split_off(topics.len() - HANDOVER_TOPICS);
+            requests.push(Handover { broker, topics: part, ..Handover::default() });
+        }
+        let complete = Some(HandedOver { epoch, since_ms: self.since_ms });
+        requests.push(Handover { broker, topics, brokers: self.report().brokers, complete });
+        requests
+    }
+
+    /// Adds what another broker has handed over to the broker `own_id`. Returns false if the ledger lacks one of the
+    /// topics, whose use is then lost; the other broker must not send the rest.
+    pub fn take_over(&mut self, own_id: NodeId, handover: &Handover, now_ms: TimestampMs) -> bool {
+        // The next save writes the uses together with the claim to have them.
+        self.file_bytes = None;
+        let mut knows_all_topics = true;
+        for (id, last) in &handover.topics {
+            let topic = id.parse().ok().and_then(|id| self.topics.get_mut(&id));
+            knows_all_topics &= topic.is_some();
+            topic.into_iter().for_each(|topic| topic.last.now.add(*last));
+        }
+
+        let Some(complete) = handover.complete.filter(|_| knows_all_topics) else { return knows_all_topics };
+        for (id, span) in handover.brokers.iter().filter(|(id, _)| **id != own_id) {
+            self.add_span(*id, *span);
+        }
+        let span = Span { first_ms: now_ms, last_ms: now_ms, epoch: complete.epoch, handed_over: Some(complete) };
+        self.add_span(handover.broker, span);
+        true
     }
 
     /// Adds the cluster's new topics, and forgets the deleted ones.

@@ -1,7 +1,8 @@
 //! Who has written and read each topic, and when.
 //!
 //! Each broker keeps a [`Ledger`] of what it has served, and stores it in a file. A caller asks all brokers, so a former
-//! leader still reports the clients that it had. [`known_since`] says from when their reports together are complete.
+//! leader still reports the clients that it had. A broker that stops gives the others a [`Handover`].
+//! [`known_since`] says from when their reports together are complete.
 
 mod file;
 mod ledger;
@@ -31,6 +32,8 @@ pub struct UsageQuery {
     pub only_busy: bool,
     /// Whether to list each topic's users.
     pub with_users: bool,
+    /// Whether to list each topic's dependents.
+    pub with_dependents: bool,
 }
 
 /// One broker's part.
@@ -45,6 +48,61 @@ pub struct UsageReport {
     pub topics: Vec<TopicUse>,
     /// Whether the caller lacks Describe on the cluster, and so gets only the users with its own principal.
     pub hides_users: bool,
+    /// Whether the topics have all dependents that this broker is responsible for.
+    pub has_dependents: bool,
+}
+
+/// What a broker that stops knows about the use of topics. It can take several requests.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Handover {
+    /// The broker.
+    pub broker: NodeId,
+    /// The last uses, by topic id.
+    pub topics: Vec<(String, LastUse)>,
+    /// When it has seen each other broker serve.
+    pub brokers: BTreeMap<NodeId, Span>,
+    /// Only in the last request.
+    pub complete: Option<HandedOver>,
+}
+
+/// A ledger has all last uses of another broker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct HandedOver {
+    /// The epoch with which that broker stopped.
+    pub epoch: i64,
+    /// When that broker had started its ledger.
+    pub since_ms: TimestampMs,
+}
+
+/// Something that needs a topic even while it has no traffic.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Dependent {
+    /// One of the constants. It is text, so that a kind of a later version counts too.
+    pub kind: String,
+    /// Absent if the caller may not describe it.
+    pub name: Option<String>,
+    /// The members of a group.
+    pub members: usize,
+}
+
+impl Dependent {
+    /// A group with offsets or assigned partitions in the topic.
+    pub const GROUP: &str = "group";
+    /// A connector that has written or read the topic, and still exists.
+    pub const CONNECTOR: &str = "connector";
+    /// The topic's Iceberg table.
+    pub const TABLE: &str = "table";
+    /// The mirror that writes the topic.
+    pub const MIRROR: &str = "mirror";
+    /// A service or an application that reads the topic when it starts, as its name or configuration suggests.
+    pub const STATE: &str = "state";
+
+    /// Whether it is a group without members.
+    pub fn is_idle(&self) -> bool {
+        self.kind == Dependent::GROUP && self.members == 0
+    }
 }
 
 /// The first and the last time at which a broker was active.
@@ -54,13 +112,29 @@ pub struct Span {
     pub first_ms: TimestampMs,
     /// The last time.
     pub last_ms: TimestampMs,
+    /// The broker's epoch at the last time.
+    #[serde(default)]
+    pub epoch: i64,
+    /// What the broker handed over when it last stopped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub handed_over: Option<HandedOver>,
+}
+
+impl Span {
+    /// Adds what another ledger knows about the same broker.
+    pub fn add(&mut self, other: Span) {
+        self.first_ms = self.first_ms.min(other.first_ms);
+        self.last_ms = self.last_ms.max(other.last_ms);
+        self.epoch = self.epoch.max(other.epoch);
+        self.handed_over = self.handed_over.max(other.handed_over);
+    }
 }
 
 /// The last write and the last read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LastUse {
-    /// The last Produce request that appended records.
+    /// The last Produce request, even one that was rejected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub written_ms: Option<TimestampMs>,
     /// The last fetch of a consumer, even one that found no records.
@@ -118,6 +192,9 @@ pub struct TopicUse {
     /// Whether a limit has displaced users of that time.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub omits_users: bool,
+    /// The groups that this broker coordinates, and what else it knows to need the topic.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub dependents: Vec<Dependent>,
     /// Bytes produced, bytes fetched and records produced, per second of the last 10 to 20 seconds.
     pub rates: Values,
     /// The size of the partitions that the broker leads.
@@ -129,16 +206,21 @@ pub struct TopicUse {
 
 /// The time from which these reports contain every use of every topic. `None` without a report.
 ///
-/// A broker without a report may have served clients until the others last saw it. One whose ledger is younger than the
-/// others' memory of it has lost its disk, or has run another version.
+/// A broker without a report may have served clients until the others last saw it, unless it has handed over its uses.
+/// One whose ledger is younger than the others' memory of it has lost its disk, or has run another version.
 pub fn known_since(reports: &BTreeMap<NodeId, UsageReport>) -> Option<TimestampMs> {
-    let mut since_ms = reports.values().map(|report| report.since_ms).min()?;
+    let mut spans: BTreeMap<NodeId, Span> = BTreeMap::new();
     for (broker, span) in reports.values().flat_map(|report| &report.brokers) {
-        match reports.get(broker) {
+        spans.entry(*broker).or_insert(*span).add(*span);
+    }
+
+    let mut since_ms = reports.values().map(|report| report.since_ms).min()?;
+    for (broker, span) in spans {
+        let handed_over = span.handed_over.filter(|it| it.epoch >= span.epoch);
+        let ledger_since_ms = reports.get(&broker).map(|it| it.since_ms).or(handed_over.map(|it| it.since_ms));
+        match ledger_since_ms {
             None => since_ms = since_ms.max(span.last_ms),
-            Some(report) if report.since_ms > span.first_ms + START_SLACK_MS => {
-                since_ms = since_ms.max(report.since_ms)
-            }
+            Some(start_ms) if start_ms > span.first_ms + START_SLACK_MS => since_ms = since_ms.max(start_ms),
             Some(_) => {}
         }
     }

@@ -43,6 +43,7 @@ struct Broker {
     /// Absent while the broker is down.
     ledger: Option<Ledger>,
     file: Vec<u8>,
+    epoch: i64,
 }
 
 #[test]
@@ -64,8 +65,10 @@ fn reports_contain_every_use_since_they_claim_to_be_complete() {
             // Broker 0 keeps its disk. A use is lost unnoticed only together with all brokers that saw its broker.
             let chosen = 1 + below(3);
             let broker = &mut brokers[chosen];
+            let mut handover = Vec::new();
             match (below(24), &mut broker.ledger) {
                 (0, Some(ledger)) => {
+                    handover = ledger.hand_over(chosen as NodeId, broker.epoch);
                     write(Some(ledger.save_all()), &mut broker.file);
                     broker.ledger = None;
                 }
@@ -75,7 +78,10 @@ fn reports_contain_every_use_since_they_claim_to_be_complete() {
                 }
                 (2, None) => broker.file.clear(),
                 (3, None) if broker.file.len() > 200 => broker.file[100..110].fill(0),
-                (4..=16, None) => broker.ledger = Some(Ledger::load(&broker.file, now_ms)),
+                (4..=16, None) => {
+                    broker.ledger = Some(Ledger::load(&broker.file, now_ms));
+                    broker.epoch += 1;
+                }
                 _ => {}
             }
             brokers[0].ledger.get_or_insert_with(|| Ledger::new(now_ms));
@@ -83,10 +89,17 @@ fn reports_contain_every_use_since_they_claim_to_be_complete() {
             let running: Vec<usize> = (0..brokers.len()).filter(|id| brokers[*id].ledger.is_some()).collect();
             let (server, used) = (running[below(running.len())], below(TOPICS));
             last_uses[used] = Some(now_ms);
+            let epochs: Vec<i64> = brokers.iter().map(|it| it.epoch).collect();
             for &id in &running {
-                let Broker { ledger: Some(ledger), file } = &mut brokers[id] else { unreachable!() };
+                let Broker { ledger: Some(ledger), file, .. } = &mut brokers[id] else { unreachable!() };
                 ledger.set_topics(&mut (0..TOPICS).map(topic), now_ms);
-                running.iter().filter(|it| **it != id).for_each(|it| ledger.note_broker(*it as NodeId, now_ms));
+                // A handover reaches only some brokers.
+                for request in handover.iter().filter(|_| below(3) > 0) {
+                    ledger.take_over(id as NodeId, request, now_ms);
+                }
+                for &other in running.iter().filter(|it| **it != id) {
+                    ledger.note_broker(other as NodeId, epochs[other], now_ms);
+                }
                 if id == server {
                     ledger.note_user(topic(used), ["User:a", "app", "10.0.0.1"], written(now_ms));
                 }
@@ -109,14 +122,20 @@ fn reports_contain_every_use_since_they_claim_to_be_complete() {
 }
 
 #[test]
-fn a_new_broker_shortens_no_history_and_a_removed_one_does() {
+fn a_new_broker_shortens_no_history_and_a_removed_one_does_unless_it_has_handed_over() {
     let (mut old, mut new) = (Ledger::new(START_MS), Ledger::new(START_MS + DAY_MS));
     for at_ms in [START_MS + DAY_MS, START_MS + 3 * DAY_MS] {
-        old.note_broker(2, at_ms);
-        new.note_broker(1, at_ms);
+        old.note_broker(2, 7, at_ms);
+        new.note_broker(1, 5, at_ms);
     }
     assert_eq!(known_since(&[(1, old.report()), (2, new.report())].into()), Some(START_MS));
     assert_eq!(known_since(&[(1, old.report())].into()), Some(START_MS + 3 * DAY_MS));
+
+    assert!(new.hand_over(2, 7).iter().all(|request| old.take_over(1, request, START_MS + 3 * DAY_MS)));
+    assert_eq!(known_since(&[(1, old.report())].into()), Some(START_MS));
+    // It has run again since.
+    old.note_broker(2, 8, START_MS + 4 * DAY_MS);
+    assert_eq!(known_since(&[(1, old.report())].into()), Some(START_MS + 4 * DAY_MS));
 }
 
 #[test]

@@ -47,7 +47,6 @@ async fn topics_sort_by_size_and_a_short_history_lists_none_as_unused() {
     user.run("topics create _vltava_owners connect-offsets").succeeded();
     user.run("groups reset-offsets old --topic a-small --to-earliest --execute").succeeded();
     user.run("groups describe old").succeeded();
-    assert!(!user.run("topics describe a-small --long").succeeded().out.contains("vltava-lag"));
     assert!(user.run("topics describe a-small --long --json").succeeded().out.contains(r#""last_read_ms": null"#));
 
     let names = user.run("topics list --unused 30d").succeeded();
@@ -70,6 +69,26 @@ async fn a_client_id_commands_no_terminal() {
         let text = testkit::wait_until(line, show, |text| text.contains("evil")).await;
         assert!(!text.contains("\x1b[2J"), "{line}: {text:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_history_combines_an_operation_and_exports_each_entry_of_a_period() {
+    let user = User::with_orders(&[("vltava.history.enable", "true")]).await;
+    for rate in [1_000, 2_000] {
+        user.run(&format!("configs alter --broker 1 --set leader.replication.throttled.rate={rate}")).succeeded();
+    }
+    user.run("topics create guarded --config vltava.deletion.protection.enable=true").succeeded();
+    user.run("topics create copy --like guarded").succeeded();
+    user.run("topics delete copy").succeeded();
+
+    let history = async || user.run("cluster history").succeeded().out;
+    let text = testkit::wait_until("all is recorded", history, |text| text.contains("delete topic copy")).await;
+    assert!(text.contains("throttle cluster replicas") && text.contains("(entries): 2"), "{text}");
+
+    let csv = user.run("cluster history --kind broker --since 1h --csv").succeeded().out;
+    assert!(csv.starts_with("time,user,") && csv.matches(r#""alter","broker","1""#).count() == 2, "{csv}");
+    assert_eq!(user.run("cluster history --until 1h --csv").succeeded().out.lines().count(), 1);
+    assert!(user.run("cluster history --since 1h --until 2h").err.contains("--since must be before --until"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

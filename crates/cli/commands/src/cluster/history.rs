@@ -1,23 +1,30 @@
 //! `vltava cluster history`: who changed what, and who tried to.
 
-use activity::history::{Change, ChangeQuery, kind, outcome};
+use activity::history::{self, Change, ChangeQuery, export, kind, outcome};
 use clap::Args;
 use terminal::exit::Failure;
 use terminal::output::{Report, time};
+use traffic::changes::HIDDEN;
 use types::{CHANGE_HISTORY, SharedSort};
 use vltava_client::Admin;
 
 use super::snapshot::require_brokers;
 
+const DEFAULT_LIMIT: usize = 50;
+/// The keys of one operation that the text shows.
+const MAX_SHOWN_KEYS: usize = 20;
+
 /// Show the latest administrative changes and denied attempts, with their users.
 #[derive(Debug, Args)]
 #[command(after_help = "The brokers record changes while vltava.history.enable is true. You see those of the \
-resources that you may describe. A line with GAP stands where changes may be missing.
+resources that you may describe. A line with GAP stands where changes may be missing. The text combines \
+the entries of one operation, and --csv and --json have each entry.
 
 Examples:
   vltava cluster history
   vltava cluster history --topic orders
   vltava cluster history --user alice --since 7d
+  vltava cluster history --since 2026-01-01 --until 2026-04-01 --csv > q1.csv
   vltava cluster history --kind acl --name billing --json")]
 pub(super) struct History {
     /// Only this topic, and the offsets of groups in it.
@@ -41,31 +48,51 @@ pub(super) struct History {
     /// Only from this time on: a date, a time, or an age such as 7d.
     #[arg(long, value_name = "TIME", value_parser = terminal::parse::timestamp)]
     since: Option<i64>,
-    /// The number of changes.
-    #[arg(long, default_value = "50", value_parser = clap::value_parser!(u32).range(1..))]
-    limit: u32,
+    /// Only before this time. Later gaps are still listed, because a gap stands after what it marks.
+    #[arg(long, value_name = "TIME", value_parser = terminal::parse::timestamp)]
+    until: Option<i64>,
+    /// The number of changes [default: 50, and all with --csv].
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    limit: Option<u32>,
+    /// Print CSV, with one row for each entry.
+    #[arg(long, conflicts_with = "json")]
+    csv: bool,
 }
 
 impl History {
-    pub(super) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+    pub(super) async fn run(self, admin: &Admin, as_json: bool) -> Result<Report, Failure> {
         require_brokers(admin)?;
+        if self.since.zip(self.until).is_some_and(|(since, until)| since >= until) {
+            return Err(Failure::usage("--since must be before --until"));
+        }
+        let as_csv = self.csv;
+        let query = self.query();
+
         let show_progress = |left| terminal::progress(&format!("searching the history, now at offset {left}"));
-        let mut history = activity::history::read(admin, &self.query(), &show_progress).await?;
+        let mut history = match as_csv || as_json {
+            true => history::read(admin, &query, &show_progress).await?,
+            false => history::read_operations(admin, &query, &show_progress).await?,
+        };
         terminal::end_progress();
+        let operations = if as_csv || as_json { Vec::new() } else { history::operations(&history.changes) };
         // Each node writes its own changes, so the order of the topic is not quite that of time.
         history.changes.reverse();
         history.changes.shared_sort_by(|a, b| a.at_ms.cmp(&b.at_ms));
 
         let mut report = Report::new();
-        if history.next_offset.is_some() && history.failure.is_none() {
+        let has_more = history.next_offset.is_some() && history.failure.is_none();
+        if as_csv {
+            history.notes.extend(has_more.then(|| "--limit has left out older changes".to_owned()));
+            print_csv(&mut report, &history.changes, &history.notes);
+        } else if has_more {
             report.line("(a higher --limit shows older changes)");
         }
-        for change in &history.changes {
-            print(&mut report, change);
+        for operation in operations.iter().rev() {
+            print(&mut report, operation);
         }
         match history.failure {
             Some(failure) => report.refuse("topic", CHANGE_HISTORY, failure),
-            None if history.changes.is_empty() => report.line("no matching changes"),
+            None if history.changes.is_empty() && !as_csv => report.line("no matching changes"),
             None => {}
         }
 
@@ -81,16 +108,29 @@ impl History {
             (_, Some(group)) => (Some(kind::GROUP.to_owned()), Some(group)),
             _ => (self.kind, self.name),
         };
-        let limit = self.limit as usize;
+        let limit = self.limit.map_or(if self.csv { usize::MAX } else { DEFAULT_LIMIT }, |limit| limit as usize);
         ChangeQuery {
             kind,
             name,
             user: self.user,
             only_denied: self.denied,
             since_ms: self.since,
+            until_ms: self.until,
             before_offset: None,
             limit,
         }
+    }
+}
+
+/// A file outlives the warnings on standard error, so each note becomes a gap.
+fn print_csv(report: &mut Report, changes: &[Change], notes: &[String]) {
+    let now_ms = runtime::Clock::system().now_ms();
+    let gaps: Vec<Change> = notes.iter().map(|note| Change::gap(note, now_ms)).collect();
+
+    report.data(export::COLUMNS.join(","));
+    for change in changes.iter().chain(&gaps) {
+        let cells = export::row(change, time::format(change.at_ms)).map(|text| selection::csv::cell(&text).0);
+        report.data(terminal::data(&cells.join(",")));
     }
 }
 
@@ -115,16 +155,23 @@ fn print(report: &mut Report, change: &Change) {
     if !change.client.is_empty() {
         line += &format!(" ({})", change.client);
     }
-    if let Some(service) = &change.reported_by {
+    if let Some(user) = &change.claimed_user {
+        line += &format!(", which claims to act for {user}");
+    }
+    if let Some(service) = change.reported_by.as_ref().filter(|service| **service != change.user) {
         line += &format!(", reported by {service}");
     }
     report.line(line);
 
-    for (key, before, after) in change.differences() {
+    for (key, before, after) in change.differences().take(MAX_SHOWN_KEYS) {
         report.line(match (before, after) {
+            (Some(before), Some(after)) if before == after && !after.contains(HIDDEN) => format!("    {key}: {after}"),
             (Some(before), Some(after)) => format!("    {key}: {before} -> {after}"),
             (Some(before), None) => format!("  - {key}: {before}"),
             (None, after) => format!("  + {key}: {}", after.unwrap_or_default()),
         });
+    }
+    if let more @ 1.. = change.differences().count().saturating_sub(MAX_SHOWN_KEYS) {
+        report.line(format!("    and {more} more, which --csv and --json have"));
     }
 }

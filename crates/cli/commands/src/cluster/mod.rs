@@ -81,19 +81,19 @@ impl Cluster {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let Cluster { connect, verb } = self;
-        let outcome = block_on(async { verb.run(&connect.admin()?).await });
+        let outcome = block_on(async { verb.run(&connect.admin()?, connect.json).await });
         terminal::end_progress();
         Ok(outcome?.print(connect.json)?)
     }
 }
 
 impl Verb {
-    async fn run(self, admin: &Admin) -> Result<Outcome, Failure> {
+    async fn run(self, admin: &Admin, as_json: bool) -> Result<Outcome, Failure> {
         match self {
             Verb::Describe(verb) => verb.run(admin).await.map(Outcome::success),
             Verb::Health(verb) => verb.run(admin).await,
             Verb::Conditions(verb) => verb.run(admin).await.map(Outcome::success),
-            Verb::History(verb) => verb.run(admin).await.map(Outcome::success),
+            Verb::History(verb) => verb.run(admin, as_json).await.map(Outcome::success),
             Verb::SafeToStop(verb) => verb.run(admin).await,
             Verb::Rebalance(verb) => verb.run(admin).await,
             Verb::Drain(verb) => verb.run(admin).await,

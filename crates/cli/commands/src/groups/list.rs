@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use activity::rebalances::{self, Repeats};
 use clap::{Args, ValueEnum};
 use futures_util::{StreamExt, stream};
 use serde_json::{Value, json};
@@ -106,7 +107,11 @@ impl List {
                 "id": group.group_id, "kind": kind, "protocol_type": group.protocol_type, "state": group.state,
             });
             if timeout.is_some() {
-                let Progress { members, lag, .. } = progress.remove(&group.group_id).unwrap_or_default();
+                let Progress { members, lag, repeats, .. } = progress.remove(&group.group_id).unwrap_or_default();
+                if repeats.is_some() {
+                    cells[3] += " (keeps rebalancing)";
+                }
+                document["keeps_rebalancing"] = repeats.map(|it| it.to_json()).into();
                 let lag = lag.as_ref();
                 let text = lag.map(|it| format!("{}{}", if it.is_partial() { "≥" } else { "" }, it.records));
                 let seconds = lag.and_then(|it| it.seconds);
@@ -132,6 +137,7 @@ impl List {
 struct Progress {
     members: Option<usize>,
     lag: Option<Total>,
+    repeats: Option<Repeats>,
     /// The brokers have responded, if only with a denial.
     is_read: bool,
 }
@@ -157,6 +163,10 @@ async fn read_progress(admin: &Admin, ids: Vec<String>) -> BTreeMap<String, Prog
         if all.len() == before {
             break;
         }
+    }
+
+    for (id, repeats) in rebalances::repeating(admin, &Vec::from_iter(&described)).await {
+        all.entry(id).or_default().repeats = Some(repeats);
     }
 
     let reads = described.into_iter().map(|group| async move { (lag::total(admin, &group).await, group.group_id) });

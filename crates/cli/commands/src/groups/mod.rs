@@ -43,10 +43,6 @@ impl Groups {
     pub fn run(self) -> Result<ExitCode, Failure> {
         let Groups { mut connect, verb } = self;
         connect.is_destructive = matches!(verb, Verb::Delete(_) | Verb::ResetOffsets(_) | Verb::DeleteOffsets(_));
-        if matches!(verb, Verb::List(_) | Verb::Describe(_)) {
-            // With this id, a look at the lag does not count as a use of the topic.
-            connect.setting.insert(0, ("client.id".to_owned(), traffic::LAG_CLIENT_ID.to_owned()));
-        }
         match verb {
             Verb::List(verb) => connect.run(async |admin| verb.run(&admin, connect.json).await),
             Verb::Describe(verb) => connect.run(async |admin| verb.run(&admin).await),

@@ -33,7 +33,7 @@ pub(super) async fn plan(admin: &Admin, plan: &Plan, as_json: bool) -> Result<Re
     for (id, step) in
         plan.steps.iter().filter(|(_, it)| is_valid_or_only_risky(it) && (it.differs() || !it.remarks().is_empty()))
     {
-        let used = usage.topics.get(&id.name).filter(|_| is_risky(id, step)).map(|it| it.summary(usage.now_ms));
+        let used = usage.topics.get(&id.name).filter(|_| is_risky(id, step)).map(|it| it.verdict(usage.now_ms));
         match as_json {
             true => objects.push(object(id, step, used)),
             false => add_step(&mut text, id, step, used),

@@ -123,7 +123,7 @@ async fn list(admin: &Admin, names: &[String]) -> Report {
     report
 }
 
-async fn read_users(admin: &Admin, names: &[String]) -> deletion::Preview {
+pub(super) async fn read_users(admin: &Admin, names: &[String]) -> deletion::Preview {
     terminal::progress("looking for the topics' clients and groups");
     let preview = deletion::preview(admin, names).await;
     terminal::end_progress();
@@ -132,28 +132,31 @@ async fn read_users(admin: &Admin, names: &[String]) -> deletion::Preview {
 
 /// Asks if a topic is or may be in use.
 async fn confirm(admin: &Admin, names: &[String]) -> Result<(), Failure> {
-    let preview = read_users(admin, names).await;
-    let is_at_risk = |topic: &Doomed| !topic.is_protected && (topic.is_in_use || topic.is_uncertain);
-    if !preview.topics.values().any(is_at_risk) {
-        return Ok(());
-    }
+    let mut preview = read_users(admin, names).await;
+    preview.topics.retain(|_, topic| !topic.is_protected);
+    let Some(subject) = show_users(&preview) else { return Ok(()) };
+    question::confirm(&format!("Delete {subject} with all records?"), "nothing was deleted")
+}
 
-    for (name, topic) in preview.topics.iter().filter(|(_, topic)| is_at_risk(topic)) {
+/// Shows the users of the topics, if one is or may be in use. Returns what a question then calls the topics.
+pub(super) fn show_users(preview: &deletion::Preview) -> Option<String> {
+    let is_at_risk = |topic: &Doomed| topic.is_in_use || topic.is_uncertain;
+    let (at_risk, others): (Vec<_>, Vec<_>) = preview.topics.iter().partition(|(_, topic)| is_at_risk(topic));
+    let (first, _) = at_risk.first()?;
+
+    for (name, topic) in &at_risk {
         let state = if topic.is_in_use { "is in use" } else { "may be in use" };
         question::show(&question::section(format!("{name} {state}"), &topic.users));
     }
     question::show(&preview.notes);
-
-    let doomed: Vec<(&String, &Doomed)> = preview.topics.iter().filter(|(_, topic)| !topic.is_protected).collect();
-    let others: Vec<&str> = doomed.iter().filter(|(_, it)| !is_at_risk(it)).map(|(name, _)| name.as_str()).collect();
     if !others.is_empty() {
+        let others: Vec<&str> = others.iter().map(|(name, _)| name.as_str()).collect();
         question::show(&[format!("no recent use is known of {}", others.join(", "))]);
     }
-    let subject = match doomed[..] {
-        [(name, _)] => terminal::visible(name),
-        _ => format!("{} topics", doomed.len()),
-    };
-    question::confirm(&format!("Delete {subject} with all records?"), "nothing was deleted")
+    Some(match preview.topics.len() {
+        1 => terminal::visible(first),
+        count => format!("{count} topics"),
+    })
 }
 
 /// Rejects a pattern such as `^p*`, which looks like a prefix and matches every name.

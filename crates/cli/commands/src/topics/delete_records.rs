@@ -5,18 +5,25 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::{Value, json};
 use terminal::exit::Failure;
-use terminal::output::{Report, Table};
+use terminal::output::{Report, Table, counted};
 use terminal::{input, parse};
 use types::TopicPartition;
 use vltava_client::Admin;
 
+use super::delete::{read_users, show_users};
+use super::question;
+
 /// Delete the records of partitions before an offset.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:
+#[command(
+    after_help = "On a terminal, the command shows the clients and groups of a topic that is in use, and asks first.
+
+Examples:
   vltava topics delete-records orders:0=1000 orders:1=1200
   vltava topics delete-records orders:0=-1                    all records of a partition
   vltava topics delete-records --all orders                   all records of a topic
-  vltava topics delete-records --file offsets.json            same format as kafka-delete-records")]
+  vltava topics delete-records --file offsets.json            same format as kafka-delete-records"
+)]
 pub(crate) struct DeleteRecords {
     /// Partitions, each with the first offset to keep (-1 deletes all records).
     #[arg(value_name = "TOPIC:PARTITION=OFFSET", value_parser = parse::partition_and_offset, required_unless_present_any = ["file", "all"])]
@@ -27,6 +34,9 @@ pub(crate) struct DeleteRecords {
     /// Delete all records of this topic, in each of its partitions.
     #[arg(long, value_name = "TOPIC", conflicts_with_all = ["partitions", "file"])]
     all: Option<String>,
+    /// Do not ask on a terminal, even if a topic is in use.
+    #[arg(short, long)]
+    yes: bool,
 }
 
 impl DeleteRecords {
@@ -43,6 +53,10 @@ impl DeleteRecords {
         if let Some((key, _)) = before.iter().find(|(key, _)| !seen.insert(key.clone())) {
             return Err(Failure::usage(format!("{key} is listed twice")));
         }
+        if !self.yes && question::can_ask() {
+            confirm(admin, &before).await?;
+        }
+
         let mut report = Report::new();
         let mut table = Table::new(&["TOPIC", "PARTITION", "FIRST OFFSET"]);
         let mut rows = Vec::new();
@@ -59,6 +73,16 @@ impl DeleteRecords {
         report.set("partitions", Value::Array(rows));
         Ok(report)
     }
+}
+
+/// Asks if a topic is or may be in use. Deletion protection does not keep records.
+async fn confirm(admin: &Admin, before: &[(TopicPartition, i64)]) -> Result<(), Failure> {
+    let names: Vec<String> = before.iter().map(|(key, _)| key.topic.to_string()).collect();
+    let Some(subject) = show_users(&read_users(admin, &names).await) else { return Ok(()) };
+
+    let amount = if before.iter().all(|(_, offset)| *offset == -1) { "all" } else { "the oldest" };
+    let partitions = counted(before.len(), "partition");
+    question::confirm(&format!("Delete {amount} records in {partitions} of {subject}?"), "nothing was deleted")
 }
 
 /// Partitions and offsets in the form that Kafka's tool reads; each partition once.

@@ -66,6 +66,7 @@ fn is_passed_on(key: &str, value: &str) -> bool {
     let is_own_table = key == TABLE_NAME && !value.contains("{topic}");
     !is_own_table
         && (key, value) != super::DEMO_MARK
+        && key != activity::deletion::PROTECTION_KEY
         && !key.ends_with(".throttled.replicas")
         && !key.ends_with(".dismissed.ms")
 }

@@ -17,8 +17,7 @@ use crate::usage::{add_to_document, ago, bytes_cell, tell_unknown};
 #[derive(Debug, Args)]
 #[command(after_help = "A pipe gets only the names, unless --long is given. RECORDS counts offsets, so it \
 includes transaction markers and compacted records. SIZE is that of one replica on the brokers' disks, and \
-GROWTH/DAY its change in about the last day. LAST USE is the last write or read by a client other than the \
-console.
+GROWTH/DAY its change in about the last day. LAST USE is the last write or read by any client.
 
 Examples:
   vltava topics list
@@ -32,8 +31,8 @@ pub(crate) struct List {
     /// The order: the largest first, or by name.
     #[arg(long, value_enum, default_value = "name")]
     sort: Order,
-    /// Only topics that no client has written or read for this long, such as 30d. If the brokers' history of a topic is
-    /// shorter, its use is unknown, and the list of names leaves it out.
+    /// Only topics that no client has written or read for this long, such as 30d, and that no group, connector, table or
+    /// mirror needs. The list of names leaves out a topic whose use is unknown.
     #[arg(long, value_name = "DURATION", value_parser = unused_for)]
     unused: Option<i64>,
     #[command(flatten)]
@@ -109,9 +108,6 @@ impl List {
         let has_internal = !self.exclude_internal && self.unused.is_none();
         let mut topics = Vec::new();
         for topic in admin.list_topics().await?.into_iter().filter(|it| has_internal || !it.is_internal) {
-            if self.unused.is_some() && holds_state(&topic.name) {
-                continue;
-            }
             let document = json!({ "name": topic.name, "id": topic.id.to_string(), "internal": topic.is_internal });
             topics.push(Listed { name: topic.name, document, used: None });
         }
@@ -168,19 +164,20 @@ impl Order {
     }
 }
 
-/// Services and Streams applications read such a topic only when they start, and cannot start without it.
-fn holds_state(name: &str) -> bool {
-    name.starts_with('_') || metadata::state::StateTopic::named(name).is_some()
-}
-
-/// Removes the topics in use, and returns a note on those whose use is unknown. A script could delete what it gets, so
+/// Removes the topics in use, and returns notes on those whose use is unknown. A script could delete what it gets, so
 /// only the table keeps these.
-fn keep_unused(topics: &mut Vec<Listed>, usage: &Usage, duration_ms: i64, keeps_unknown: bool) -> Option<String> {
-    let mut unknown = 0;
+fn keep_unused(topics: &mut Vec<Listed>, usage: &Usage, duration_ms: i64, keeps_unknown: bool) -> Vec<String> {
+    let mut unknown: BTreeMap<String, usize> = BTreeMap::new();
     topics.retain_mut(|topic| {
         let known = usage.topics.get(&topic.name);
         let used = known.map_or(Use::Unknown, |it| it.use_since(usage.now_ms - duration_ms));
-        unknown += usize::from(used == Use::Unknown);
+        if used == Use::Unknown {
+            let reason = match known.and_then(hidden_reason) {
+                Some(reason) => reason.to_owned(),
+                None => format!("the history is shorter than {}", span(duration_ms)),
+            };
+            *unknown.entry(reason).or_default() += 1;
+        }
 
         topic.used = Some(used);
         topic.document["use"] = if used == Use::Unused { "unused" } else { "unknown" }.into();
@@ -188,16 +185,26 @@ fn keep_unused(topics: &mut Vec<Listed>, usage: &Usage, duration_ms: i64, keeps_
     });
 
     let remedy = if keeps_unknown { "" } else { "; --long lists them" };
-    let topics = counted(unknown, "topic");
-    (unknown > 0)
-        .then(|| format!("the use of {topics} is unknown: the history is shorter than {}{remedy}", span(duration_ms)))
+    let note = |(reason, count)| format!("the use of {} is unknown: {reason}{remedy}", counted(count, "topic"));
+    unknown.into_iter().map(note).collect()
+}
+
+/// Why a topic's use is unknown, apart from a short history.
+fn hidden_reason(topic: &TopicUsage) -> Option<&'static str> {
+    if topic.dependents.iter().any(|it| it.name.is_none() && !it.is_idle()) {
+        return Some("a dependent is hidden from you");
+    }
+    topic.lacks_dependents.then_some("not all groups and connectors are known")
 }
 
 fn last_use(topic: Option<&TopicUsage>, used: Option<Use>, now_ms: i64) -> String {
     let Some(topic) = topic else { return "unknown".to_owned() };
     let quiet_ms = now_ms - topic.known_since_ms;
     match topic.last.latest_ms() {
-        _ if used == Some(Use::Unknown) => format!("unknown (history of {})", span(quiet_ms)),
+        _ if used == Some(Use::Unknown) => match hidden_reason(topic) {
+            Some(reason) => format!("unknown ({reason})"),
+            None => format!("unknown (history of {})", span(quiet_ms)),
+        },
         Some(at_ms) => ago(Some(at_ms), now_ms),
         None if used == Some(Use::Unused) => format!("none in {}", span(quiet_ms)),
         None => "unknown".to_owned(),

@@ -103,8 +103,11 @@ impl KnownLog {
     /// Producers choose timestamps. A record has not waited since before it was appended, and it waits from now on at
     /// the latest.
     fn waiting_since(&self, offset: Offset, timestamp: TimestampMs) -> TimestampMs {
-        let absent_at = self.earlier_ends.iter().rev().find(|(_, end)| *end <= offset).map(|(time, _)| *time);
-        timestamp.max(absent_at.unwrap_or(timestamp)).min(self.measured_ms)
+        timestamp.max(self.absent_at(offset).unwrap_or(timestamp)).min(self.measured_ms)
+    }
+
+    fn absent_at(&self, offset: Offset) -> Option<TimestampMs> {
+        self.earlier_ends.iter().rev().find(|(_, end)| *end <= offset).map(|(time, _)| *time)
     }
 }
 
@@ -194,6 +197,17 @@ impl Backlogs {
             };
         }
         log.entries = entries;
+    }
+
+    /// The oldest unread record behind an offset and since when it has waited, if a group was there in the last sample.
+    pub fn waiting(&self, id: PartitionId, from: Offset) -> Option<(Offset, TimestampMs)> {
+        let unread = self.logs.get(&id)?.entries.get(&from)?.unread;
+        Some((unread.offset, unread.timestamp?))
+    }
+
+    /// The last sample's time at which the log did not have this offset yet.
+    pub fn absent_at(&self, id: PartitionId, offset: Offset) -> Option<TimestampMs> {
+        self.logs.get(&id)?.absent_at(offset)
     }
 
     /// The backlog behind an offset of this sample; `None` if the partition's leader has never responded.

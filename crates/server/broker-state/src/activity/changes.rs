@@ -1,24 +1,25 @@
 //! The administrative changes that this node has yet to write to the history's topic.
 //!
-//! A request only adds to this queue, so it never waits for the topic. What exceeds a limit is replaced by one gap.
+//! A request only adds to this queue, so it never waits for the topic. What exceeds a limit is marked by a gap, and
+//! summed up for its user (`budgets.rs`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
+use runtime::Clock;
 use tokio::sync::Notify;
-use traffic::DAY_MS;
-use traffic::changes::{Change, outcome};
+use traffic::changes::{Change, Presence};
 use types::{NodeId, TimestampMs, Uuid};
 
+use super::budgets::Budgets;
+
 const MAX_QUEUED_BYTES: usize = 16 << 20;
-/// Anyone can be denied, and any consumer can set its offsets. Neither must push the other changes out of the topic's
-/// retention, so each user has this budget a day for each of the two.
-const USER_BYTES_PER_DAY: usize = 1 << 20;
-/// The same for the changes that a service reports.
-const SERVICE_BYTES_PER_DAY: usize = 16 << 20;
-/// Further users share one budget.
-const MAX_BUDGETS: usize = 64;
+/// The instances of services whose silence this node notices, and those with one principal.
+const MAX_INSTANCES: usize = 4_096;
+const MAX_INSTANCES_PER_SERVICE: usize = 256;
+/// Every reader sees a gap, so it names no user.
+const SUMMED_UP: &str = "has summed up some entries of a user, in place of writing each";
 
 #[derive(Debug)]
 pub struct Changes {
@@ -39,9 +40,15 @@ struct State {
     last_number: u64,
     /// The last entry is the gap for a full queue.
     is_dropping: bool,
-    day: TimestampMs,
-    /// The bytes of that day, by the kind of budget and its user.
-    spent: BTreeMap<(&'static str, String), usize>,
+    budgets: Budgets,
+    /// The running instances of services, by the id of the gap that each would leave.
+    instances: BTreeMap<String, Instance>,
+}
+
+#[derive(Debug)]
+struct Instance {
+    service: String,
+    heard_ms: TimestampMs,
 }
 
 impl Changes {
@@ -49,9 +56,12 @@ impl Changes {
         Changes { node, incarnation, state: Mutex::default(), added: Notify::new(), owns_file: AtomicBool::new(false) }
     }
 
-    pub fn add(&self, change: Change, now_ms: TimestampMs) {
+    /// Adds a user's change, within that user's budget.
+    pub fn add(&self, mut change: Change, is_administrator: bool, now_ms: TimestampMs) {
         let mut state = self.state.lock();
+        change.shorten();
         if state.bytes >= MAX_QUEUED_BYTES {
+            state.budgets.omit(&change, now_ms);
             if !state.is_dropping {
                 self.push_gap(&mut state, "could not write the history, and has dropped changes", now_ms);
                 state.is_dropping = true;
@@ -59,15 +69,22 @@ impl Changes {
             return;
         }
 
-        let budget = budget_of(&change);
-        let json = self.encode(&mut state, change);
-        let Some((subject, limit)) = budget else { return self.push(&mut state, json) };
-        let (subject, spent_before) = state.spend(subject, json.len(), now_ms);
-        if spent_before + json.len() <= limit {
+        let json = self.encode(&mut state, change.clone());
+        if state.budgets.spend(&change, json.len(), is_administrator, now_ms) {
             self.push(&mut state, json);
-        } else if spent_before <= limit {
-            self.push_gap(&mut state, &format!("omits the further {subject} of this day (UTC)"), now_ms);
+        } else if state.budgets.omit(&change, now_ms) {
+            self.push_gap(&mut state, SUMMED_UP, now_ms);
+        } else {
+            // The writer may be waiting without knowing of the sum.
+            self.added.notify_one();
         }
+    }
+
+    /// Adds a change that the node's previous process has accepted, or the gap that it has left.
+    pub fn restore(&self, change: Change) {
+        let mut state = self.state.lock();
+        let json = self.encode(&mut state, change);
+        self.push(&mut state, json);
     }
 
     fn encode(&self, state: &mut State, mut change: Change) -> Vec<u8> {
@@ -101,10 +118,64 @@ impl Changes {
         self.state.lock().queue.is_empty()
     }
 
-    /// Returns when the queue has a change.
-    pub async fn wait(&self) {
-        while self.is_empty() {
-            self.added.notified().await;
+    /// Returns when the queue has a change. Meanwhile it adds the sums and the gaps that become due.
+    pub async fn wait(&self, clock: &Clock) {
+        loop {
+            let now_ms = clock.now_ms();
+            let next_ms = self.add_due(now_ms, now_ms);
+            if !self.is_empty() {
+                return;
+            }
+            match next_ms {
+                Some(next_ms) => _ = tasks::timeout(tasks::millis(next_ms - now_ms), self.added.notified()).await,
+                None => self.added.notified().await,
+            }
+        }
+    }
+
+    /// Adds all sums, before the node stops.
+    pub fn add_sums(&self, now_ms: TimestampMs) {
+        self.add_due(TimestampMs::MAX, now_ms);
+    }
+
+    /// Adds the sums that are due by `due_ms`, and the gaps of silent services. Returns when the next may be due.
+    fn add_due(&self, due_ms: TimestampMs, now_ms: TimestampMs) -> Option<TimestampMs> {
+        let mut state = self.state.lock();
+        // While the queue is full, the sums grow instead of the queue.
+        if state.bytes >= MAX_QUEUED_BYTES && due_ms != TimestampMs::MAX {
+            return None;
+        }
+
+        let mut due = state.budgets.take_sums(due_ms, now_ms);
+        if !due.is_empty() {
+            due.insert(0, Change::gap(&format!("node {} {SUMMED_UP}", self.node), now_ms));
+        }
+        for (id, instance) in state.instances.extract_if(.., |_, it| now_ms - it.heard_ms >= Presence::TIMEOUT_MS) {
+            // Each broker writes this gap, and readers skip the repeated id.
+            let cause = "a service crashed or lost its connection, so its changes before this time may be missing";
+            due.push(Change { id, reported_by: Some(instance.service), ..Change::gap(cause, now_ms) });
+        }
+        for change in due {
+            let json = self.encode(&mut state, change);
+            self.push(&mut state, json);
+        }
+
+        let silent_ms = state.instances.values().map(|it| it.heard_ms + Presence::TIMEOUT_MS);
+        silent_ms.chain(state.budgets.next_due_ms()).min()
+    }
+
+    /// Notes that an instance of a service runs or stops. `id` identifies the instance on all brokers.
+    pub fn note_presence(&self, id: String, service: String, is_leaving: bool, now_ms: TimestampMs) {
+        let instances = &mut self.state.lock().instances;
+        if is_leaving {
+            instances.remove(&id);
+        } else if let Some(instance) = instances.get_mut(&id) {
+            instance.heard_ms = now_ms;
+        } else if instances.len() < MAX_INSTANCES
+            && instances.values().filter(|it| it.service == service).count() < MAX_INSTANCES_PER_SERVICE
+        {
+            instances.insert(id, Instance { service, heard_ms: now_ms });
+            self.added.notify_one();
         }
     }
 
@@ -130,39 +201,12 @@ impl Changes {
     }
 }
 
-/// Whose budget a change counts towards, and its size. `None` for what needs an administrator's rights.
-fn budget_of(change: &Change) -> Option<((&'static str, String), usize)> {
-    match &change.reported_by {
-        _ if change.outcome == outcome::DENIED => Some((("denied attempts", change.user.clone()), USER_BYTES_PER_DAY)),
-        Some(service) => Some((("reports", service.clone()), SERVICE_BYTES_PER_DAY)),
-        None if change.topic.is_some() => Some((("changes of offsets", change.user.clone()), USER_BYTES_PER_DAY)),
-        None => None,
-    }
-}
-
-impl State {
-    /// Adds to a budget. Returns its description for a gap, and the bytes that it had before.
-    fn spend(&mut self, (what, user): (&'static str, String), bytes: usize, now_ms: TimestampMs) -> (String, usize) {
-        if self.day != now_ms / DAY_MS {
-            self.day = now_ms / DAY_MS;
-            self.spent.clear();
-        }
-        let mut key = (what, user);
-        if self.spent.len() >= MAX_BUDGETS && !self.spent.contains_key(&key) {
-            key.1.clear();
-        }
-
-        // Every reader sees a gap, so it names no user.
-        let description = format!("{what} of {}", if key.1.is_empty() { "some users" } else { "one user" });
-        let spent = self.spent.entry(key).or_default();
-        let before = *spent;
-        *spent += bytes;
-        (description, before)
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use traffic::DAY_MS;
+    use traffic::changes::{action, outcome};
+
+    use super::super::budgets::USER_BYTES_PER_DAY;
     use super::*;
 
     fn take(changes: &Changes, max_bytes: usize) -> Vec<Change> {
@@ -178,7 +222,7 @@ mod tests {
         for number in 0..12_000 {
             let mut change = Change::new("alter", "topic", &number.to_string());
             change.set("key", None, Some("x".repeat(2_000)));
-            changes.add(change, 0);
+            changes.add(change, true, 0);
             assert!(changes.state.lock().bytes < MAX_QUEUED_BYTES + 4_000);
             if number % 1_000 == 0 {
                 written.extend(take(&changes, 100_000));
@@ -192,23 +236,56 @@ mod tests {
         }
     }
 
+    /// The rule: each entry is written or counted in a sum of its user, and a user within its budgets loses none.
     #[test]
-    fn a_flood_leaves_one_gap_and_displaces_nothing_else() {
+    fn a_flood_of_any_kind_is_summed_up_and_displaces_nothing_else() {
+        let random = runtime::Random::seeded(96);
         let changes = Changes::new(1, Uuid::ZERO);
-        let by = |user: &str, outcome: &str| {
-            let mut change = Change::new("set-offsets", "group", "g");
-            change.set("key", None, Some("\u{1}".repeat(2_000)));
-            Change { user: user.to_owned(), outcome: outcome.to_owned(), topic: Some("t".to_owned()), ..change }
-        };
-        for outcome in [outcome::DENIED, outcome::DONE] {
-            (0..1_000).for_each(|_| changes.add(by("noisy", outcome), 0));
-        }
-        assert!(changes.state.lock().bytes < 2 * USER_BYTES_PER_DAY + 1_000);
-        assert_eq!(take(&changes, usize::MAX).iter().filter(|it| it.is_gap()).count(), 2);
+        let mut sent: BTreeMap<String, u64> = BTreeMap::new();
+        let mut written = Vec::new();
 
-        changes.add(by("quiet", outcome::DENIED), 0);
-        changes.add(Change { topic: None, ..by("noisy", outcome::DONE) }, 0);
-        changes.add(by("noisy", outcome::DENIED), DAY_MS);
-        assert_eq!(take(&changes, usize::MAX).iter().filter(|it| !it.is_gap()).count(), 3);
+        for now_ms in (0..DAY_MS).step_by(5_000) {
+            let user = if random.next_u64().is_multiple_of(200) { "quiet" } else { "noisy" };
+            let action = ["alter", "delete", "set-offsets", action::READ_RECORDS][random.next_u64() as usize % 4];
+            let outcome = [outcome::DONE, outcome::DONE, outcome::DENIED][random.next_u64() as usize % 3];
+            let mut change = Change::new(action, "topic", &(random.next_u64() % 100).to_string());
+            change.set("key", None, Some("x".repeat(2_000)));
+            change.topic = (action == "set-offsets").then(|| "t".to_owned());
+
+            *sent.entry(user.to_owned()).or_default() += 1;
+            changes.add(Change { user: user.to_owned(), outcome: outcome.to_owned(), ..change }, false, now_ms);
+            changes.add_due(now_ms, now_ms);
+            written.extend(take(&changes, usize::MAX));
+        }
+        changes.add_sums(DAY_MS - 1);
+        written.extend(take(&changes, usize::MAX));
+
+        let mut found: BTreeMap<String, u64> = BTreeMap::new();
+        for (index, entry) in written.iter().enumerate().filter(|(_, it)| !it.is_gap()) {
+            let is_sum = entry.action == action::SUM_UP;
+            assert!(!is_sum || (entry.user == "noisy" && written[index - 1].is_gap()));
+            let count = if is_sum { entry.after.values().map(|it| it.parse::<u64>().unwrap()).sum() } else { 1 };
+            *found.entry(entry.user.clone()).or_default() += count;
+        }
+        assert_eq!(found, sent);
+        let bytes: usize = written.iter().map(|it| serde_json::to_vec(it).unwrap().len()).sum();
+        assert!((5 * USER_BYTES_PER_DAY..6 * USER_BYTES_PER_DAY).contains(&bytes), "{bytes}");
+
+        changes.add(Change { user: "noisy".to_owned(), ..Change::new("alter", "topic", "t") }, false, DAY_MS);
+        assert_eq!(take(&changes, usize::MAX)[0].name, "t");
+    }
+
+    #[test]
+    fn only_a_service_that_falls_silent_leaves_a_gap() {
+        let changes = Changes::new(1, Uuid::ZERO);
+        let note = |id: &str, is_leaving, now_ms| changes.note_presence(id.into(), "User:a".into(), is_leaving, now_ms);
+        ["silent", "running", "stopped"].into_iter().for_each(|id| note(id, false, 0));
+        note("running", false, Presence::INTERVAL_MS);
+        note("stopped", true, Presence::INTERVAL_MS);
+
+        let next_ms = changes.add_due(Presence::TIMEOUT_MS, Presence::TIMEOUT_MS);
+        assert_eq!(next_ms, Some(Presence::INTERVAL_MS + Presence::TIMEOUT_MS));
+        let gaps = take(&changes, usize::MAX);
+        assert!(gaps.len() == 1 && gaps[0].is_gap() && gaps[0].id == "silent", "{gaps:?}");
     }
 }

@@ -3,7 +3,7 @@
 //! A connection adds to its own [`Meter`], and joins the broker's list with its first records of each sample interval. So
 //! a sample visits no idle connection, and misses none that has closed since.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -57,13 +57,13 @@ impl Counts {
 pub struct Meter {
     identity: Identity,
     topics: Mutex<Vec<(Uuid, Counts)>>,
-    /// The number of the last interval in which the connection has fetched.
-    fetch_interval: AtomicU64,
+    /// The sum of the interval's number and the topics' fingerprint at the connection's last fetch.
+    last_fetch: AtomicU64,
 }
 
 impl Meter {
     pub fn new(identity: Identity) -> Arc<Meter> {
-        Arc::new(Meter { identity, topics: Mutex::default(), fetch_interval: AtomicU64::new(0) })
+        Arc::new(Meter { identity, topics: Mutex::default(), last_fetch: AtomicU64::new(0) })
     }
 }
 
@@ -109,12 +109,14 @@ pub struct ClientRates {
     sample: Mutex<Sample>,
     /// The number of the present interval, from 1.
     interval: AtomicU64,
+    /// The topics that were fetched beyond a limit.
+    uncounted_reads: Mutex<BTreeSet<Uuid>>,
 }
 
 impl ClientRates {
     pub(super) fn new(now_ms: TimestampMs) -> ClientRates {
         let sample = Mutex::new(Sample { end_ms: now_ms, ..Sample::default() });
-        ClientRates { used: Mutex::default(), sample, interval: AtomicU64::new(1) }
+        ClientRates { used: Mutex::default(), sample, interval: AtomicU64::new(1), uncounted_reads: Mutex::default() }
     }
 
     #[inline]
@@ -122,24 +124,38 @@ impl ClientRates {
         let mut topics = meter.topics.lock();
         match topics.binary_search_by_key(&topic, |(id, _)| *id) {
             Ok(index) => topics[index].1.add(counts),
-            Err(_) if topics.len() >= MAX_TOPICS_PER_METER => {}
+            Err(_) if topics.len() >= MAX_TOPICS_PER_METER => self.note_uncounted(topic, counts),
             Err(index) => {
                 let mut used = self.used.lock();
                 if used.meters.len() < MAX_METERS && used.counts < MAX_COUNTS {
                     used.counts += 1;
                     used.meters.extend(topics.is_empty().then(|| meter.clone()));
                     topics.insert(index, (topic, counts));
+                } else {
+                    self.note_uncounted(topic, counts);
                 }
             }
         }
     }
 
-    /// True once in each interval for each connection.
+    /// An empty fetch shows in no other counter.
     #[inline]
-    pub fn is_first_fetch(&self, meter: &Meter) -> bool {
-        let interval = self.interval.load(Ordering::Relaxed);
-        let is_first = meter.fetch_interval.load(Ordering::Relaxed) != interval;
-        meter.fetch_interval.store(interval, Ordering::Relaxed);
+    fn note_uncounted(&self, topic: Uuid, counts: Counts) {
+        if counts.has_fetched {
+            self.uncounted_reads.lock().insert(topic);
+        }
+    }
+
+    pub(super) fn take_uncounted_reads(&self) -> BTreeSet<Uuid> {
+        std::mem::take(&mut *self.uncounted_reads.lock())
+    }
+
+    /// True unless the connection's last fetch was in this interval, and its topics had the same fingerprint.
+    #[inline]
+    pub fn is_first_fetch(&self, meter: &Meter, topics: u64) -> bool {
+        let fetch = self.interval.load(Ordering::Relaxed).wrapping_add(topics);
+        let is_first = meter.last_fetch.load(Ordering::Relaxed) != fetch;
+        meter.last_fetch.store(fetch, Ordering::Relaxed);
         is_first
     }
 

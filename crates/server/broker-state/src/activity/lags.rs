@@ -111,6 +111,8 @@ pub struct LagSample {
 pub struct Lags {
     last: Mutex<Arc<LagSample>>,
     pub history: Mutex<History>,
+    /// A large sample holds the lock for long, so only blocking work takes it.
+    pub backlogs: Mutex<super::Backlogs>,
     requested_ms: Mutex<TimestampMs>,
     /// Wakes the sampler.
     pub requested: Notify,
@@ -119,8 +121,15 @@ pub struct Lags {
 
 impl Lags {
     pub(super) fn new() -> Lags {
-        let (last, requested_ms, requested, recorded) = Default::default();
-        Lags { last, history: Mutex::new(History::of_gauges(HISTORY_BYTES)), requested_ms, requested, recorded }
+        let (last, backlogs, requested_ms, requested, recorded) = Default::default();
+        Lags {
+            last,
+            history: Mutex::new(History::of_gauges(HISTORY_BYTES)),
+            backlogs,
+            requested_ms,
+            requested,
+            recorded,
+        }
     }
 
     pub fn last(&self) -> Arc<LagSample> {

@@ -6,10 +6,12 @@
 //! `coordinator/rebalances.rs`.
 
 mod backlogs;
+mod budgets;
 mod census;
 mod changes;
 mod client_rates;
 mod clients;
+mod connector_topics;
 mod denials;
 mod lags;
 mod rates;
@@ -21,6 +23,7 @@ pub use census::{LastCensus, is_under_replicated};
 pub use changes::Changes;
 pub use client_rates::{ClientRates, Counts, Identity, Meter};
 pub use clients::{ClientUsage, Clients, Connected, Registration};
+pub use connector_topics::{ConnectorTopics, is_status_topic};
 pub use denials::Denials;
 pub use lags::{Lags, Progress};
 pub use rates::{Rates, SAMPLE_INTERVAL_MS};
@@ -59,6 +62,7 @@ pub struct RecentActivity {
     pub denials: Denials,
     pub census: LastCensus,
     pub topic_users: TopicUsers,
+    pub connector_topics: ConnectorTopics,
     pub user_bytes: Mutex<UserBytes>,
     pub changes: Changes,
     clock: Clock,
@@ -78,6 +82,7 @@ impl RecentActivity {
             denials: Denials::default(),
             census: LastCensus::default(),
             topic_users: TopicUsers::open(node, directory, clock.now_ms()),
+            connector_topics: ConnectorTopics::default(),
             user_bytes: Mutex::default(),
             changes: Changes::new(node, incarnation),
             clock: clock.clone(),
@@ -117,6 +122,7 @@ impl RecentActivity {
             note_user(&mut ledger, client, topic, counts, self.now());
             user_bytes.add(&client.principal, [counts.produced_bytes, counts.fetched_bytes], now_ms);
         });
+        self.note_uncounted_reads(&mut ledger, now_ms);
         // The topics' own counters also have the traffic that exceeds the limits on clients.
         if is_at_limit {
             for (topic, [bytes_in, bytes_out, _]) in &interval.topics {
@@ -146,20 +152,24 @@ impl RecentActivity {
         self.client_rates.for_each_unsampled(&mut |client, topic, counts| {
             note_user(&mut ledger, client, topic, counts, self.now());
         });
+        self.note_uncounted_reads(&mut ledger, now_ms);
         ledger
+    }
+
+    fn note_uncounted_reads(&self, ledger: &mut Ledger, now_ms: TimestampMs) {
+        for topic in self.client_rates.take_uncounted_reads() {
+            ledger.note_use(topic, LastUse { written_ms: None, read_ms: Some(now_ms) });
+        }
     }
 }
 
 fn note_user(ledger: &mut Ledger, client: &Identity, topic: Uuid, counts: Counts, now: Now) {
-    // Someone who looks at a topic or at its lag does not depend on it.
-    let only_looks = [traffic::CONSOLE_CLIENT_ID, traffic::LAG_CLIENT_ID].contains(&client.client_id.as_str());
     let at_ms = now.ms - now.monotonic.saturating_sub(counts.last_at).as_millis() as TimestampMs;
 
-    let written_ms = (counts.produced_bytes > 0).then_some(at_ms);
-    let read_ms = (counts.has_fetched && !only_looks).then_some(at_ms);
-    if written_ms.or(read_ms).is_some() {
-        ledger.note_user(topic, [&client.principal, &client.client_id, &client.host], LastUse { written_ms, read_ms });
-    }
+    // Only a rejected Produce request leaves counts without bytes and without a fetch.
+    let written_ms = (counts.produced_bytes > 0 || !counts.has_fetched).then_some(at_ms);
+    let read_ms = counts.has_fetched.then_some(at_ms);
+    ledger.note_user(topic, [&client.principal, &client.client_id, &client.host], LastUse { written_ms, read_ms });
 }
 
 /// One moment on both clocks.

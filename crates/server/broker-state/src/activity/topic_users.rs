@@ -91,7 +91,7 @@ impl TopicUsers {
             *followed = Arc::downgrade(&image);
         }
         for broker in image.brokers().values().filter(|broker| !broker.fenced && broker.id != self.node) {
-            ledger.note_broker(broker.id, now_ms);
+            ledger.note_broker(broker.id, broker.epoch, now_ms);
         }
         ledger
     }

@@ -18,7 +18,7 @@ use super::{Kind, Queries, get_partition};
 
 /// The batches without records that one search and one query may skip. The next sample continues from there.
 const MAX_SKIPPED_PER_SEARCH: usize = 5_000;
-const MAX_SKIPPED_PER_QUERY: usize = 100_000;
+pub(crate) const MAX_SKIPPED_PER_QUERY: usize = 100_000;
 
 /// A leader's result for one partition.
 pub(crate) struct Measured {
@@ -83,13 +83,17 @@ fn decode(id: PartitionId, offsets: &[Offset], results: &mut Bytes) -> Option<Me
     Some(Measured { id, bounds, unread })
 }
 
+/// The partition, if this broker leads it and knows its high watermark.
+pub(crate) fn led(node: &Node, (topic, number): PartitionId) -> Option<Arc<Partition>> {
+    let partition = node.broker().partitions.topic_by_id(topic)?.partition(number)?;
+    (partition.check_leader(NO_EPOCH).is_ok() && partition.knows_high_watermark()).then_some(partition)
+}
+
 pub(super) fn evaluate(node: &Node, mut query: Bytes) -> Option<Vec<u8>> {
     let mut results = Vec::new();
     let mut max_skipped = MAX_SKIPPED_PER_QUERY;
     while query.has_remaining() {
-        let (topic, number) = get_partition(&mut query)?;
-        let partition = node.broker().partitions.topic_by_id(topic).and_then(|topic| topic.partition(number));
-        let led = partition.filter(|it| it.check_leader(NO_EPOCH).is_ok() && it.knows_high_watermark());
+        let led = led(node, get_partition(&mut query)?);
         results.put_u8(u8::from(led.is_some()));
         if let Some(partition) = &led {
             // In this order, each is at most the next one.
@@ -111,7 +115,7 @@ pub(super) fn evaluate(node: &Node, mut query: Bytes) -> Option<Vec<u8>> {
 }
 
 /// `None` if the log or the catalog of remote segments cannot be read. Fetches and the background scan report that.
-fn search(
+pub(crate) fn search(
     node: &Node,
     partition: &Partition,
     mut from: Offset,

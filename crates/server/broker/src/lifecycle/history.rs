@@ -33,6 +33,14 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_
 /// How long a broker that stops tries to write the rest. It may never start again.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Leaves the gap for a crash before the node takes its first request.
+pub(super) async fn prepare(node: &Arc<Node>, group: &Group) {
+    if is_enabled(node) {
+        let worker = node.clone();
+        let _ = group.blocking(move || take_over_file(&worker)).await;
+    }
+}
+
 pub(super) async fn write(node: Arc<Node>, group: Group) {
     let changes = &node.activity.changes;
     if !is_enabled(&node) {
@@ -40,7 +48,11 @@ pub(super) async fn write(node: Arc<Node>, group: Group) {
             let worker = node.clone();
             let _ = group.blocking(move || leave_gap(&worker)).await;
         }
-        changes.wait().await;
+        tokio::select! {
+            biased;
+            () = changes.wait(&node.clock) => {}
+            _ = node.cluster.wait_for(|_| is_enabled(&node)) => {}
+        }
     }
     let worker = node.clone();
     let _ = group.blocking(move || take_over_file(&worker)).await;
@@ -48,7 +60,7 @@ pub(super) async fn write(node: Arc<Node>, group: Group) {
     let brokers = BrokerClient::new(node.peers.clone(), node.cluster.clone(), &node.settings);
     let mut retry = node.conditions.retry(BACKOFF);
     loop {
-        changes.wait().await;
+        changes.wait(&node.clock).await;
         let oldest = changes.oldest(BATCH_BYTES);
         let appended = tasks::timeout(TIMEOUT, append(&node, &brokers, &oldest)).await;
 
@@ -101,8 +113,15 @@ async fn append(node: &Node, brokers: &BrokerClient, changes: &[Vec<u8>]) -> Res
 }
 
 async fn create_topic(node: &Node) -> Result<(), String> {
-    let topic = auto_create::topic(&node.settings, CHANGE_HISTORY);
-    let (code, reason) = auto_create::create_internal(node, topic).await.unwrap_or_else(|code| (code, None));
+    let mut topic = auto_create::topic(&node.settings, CHANGE_HISTORY);
+    let mut created = auto_create::create_internal(node, topic.clone()).await;
+    // A controller that runs Apache Kafka does not know the key.
+    if matches!(created, Ok((ErrorCode::InvalidConfig, _))) {
+        topic.configs.retain(|config| config.name != metadata::controller::PROTECTION);
+        created = auto_create::create_internal(node, topic).await;
+    }
+
+    let (code, reason) = created.unwrap_or_else(|code| (code, None));
     if !matches!(code, ErrorCode::None | ErrorCode::TopicAlreadyExists) {
         return Err(format!("cannot create {CHANGE_HISTORY}: {}", reason.as_deref().unwrap_or(code.name())));
     }
@@ -145,6 +164,9 @@ fn file(node: &Node) -> (&Disk, PathBuf) {
 
 /// Queues what the previous process has left, and leaves a gap in its place.
 fn take_over_file(node: &Node) {
+    if node.activity.changes.owns_file.load(Ordering::Relaxed) {
+        return;
+    }
     let (disk, path) = file(node);
     let now_ms = node.clock.now_ms();
     let crash =
@@ -154,7 +176,7 @@ fn take_over_file(node: &Node) {
     if let Ok(content) = disk.read_bounded(&path, MAX_FILE_BYTES) {
         for line in content.split(|byte| *byte == b'\n') {
             let change = serde_json::from_slice(line).unwrap_or_else(|_| Change::gap(&crash, now_ms));
-            node.activity.changes.add(change, now_ms);
+            node.activity.changes.restore(change);
         }
     }
     node.activity.changes.owns_file.store(true, Ordering::Relaxed);
@@ -178,6 +200,7 @@ fn leave_gap(node: &Node) {
 
 /// Gives the queue a moment to empty.
 pub(super) async fn flush(node: &Node) {
+    node.activity.changes.add_sums(node.clock.now_ms());
     let deadline = tasks::now() + FLUSH_TIMEOUT;
     while !node.activity.changes.is_empty() && tasks::now() < deadline {
         tasks::sleep(Duration::from_millis(10)).await;
@@ -191,6 +214,7 @@ pub(super) fn close(node: &Node) {
         return;
     }
     let (disk, path) = file(node);
+    changes.add_sums(node.clock.now_ms());
     let rest = changes.oldest(usize::MAX);
     let closed = if rest.is_empty() { disk.remove_file(&path) } else { disk.write_durably(&path, &rest.join(&b'\n')) };
     if let Err(error) = closed {

@@ -44,24 +44,17 @@ struct Position {
 /// For each group and partition without a committed offset: the earliest time at which it may have been assigned.
 type Assignments = BTreeMap<(Key, i32), TimestampMs>;
 
-/// What one sample keeps for the next.
-#[derive(Default)]
-struct Known {
-    backlogs: Backlogs,
-    assignments: Assignments,
-}
-
 pub(super) async fn run(node: Arc<Node>, group: Group) {
-    let known = Arc::new(Mutex::new(Known::default()));
+    let assigned = Arc::new(Mutex::new(Assignments::new()));
     loop {
         let due = tasks::until_multiple(node.clock.now_ms(), INTERVAL);
         tasks::timeout(due, node.activity.lags.requested.notified()).await;
         // `None` means that blocking work panicked; the next round tries again.
-        let _ = sample(&node, &group, &known).await;
+        let _ = sample(&node, &group, &assigned).await;
     }
 }
 
-async fn sample(node: &Arc<Node>, group: &Group, kept: &Arc<Mutex<Known>>) -> Option<()> {
+async fn sample(node: &Arc<Node>, group: &Group, kept: &Arc<Mutex<Assignments>>) -> Option<()> {
     let started_ms = node.clock.now_ms();
     let own = node.clone();
     let (mut readers, skipped_groups) = group.blocking(move || read_groups(&own)).await.ok()?;
@@ -72,20 +65,22 @@ async fn sample(node: &Arc<Node>, group: &Group, kept: &Arc<Mutex<Known>>) -> Op
     let partitions = group.blocking(move || partitions_of(&all)).await.ok()?;
     let measured = logs::query(node, group, partitions).await;
 
-    let (all, known) = (readers.clone(), kept.clone());
+    let (own, all, assigned) = (node.clone(), readers.clone(), kept.clone());
     let plan = move || {
-        let mut known = known.lock();
-        known.assignments = assignments(&all, &known.assignments, started_ms);
-        known.backlogs.plan(measured.iter().map(|it| (it.id, it.bounds)), offsets(&all), started_ms)
+        let mut assigned = assigned.lock();
+        *assigned = assignments(&all, &assigned, started_ms);
+        own.activity.lags.backlogs.lock().plan(measured.iter().map(|it| (it.id, it.bounds)), offsets(&all), started_ms)
     };
     let searches = group.blocking(plan).await.ok()?;
     let searched = logs::query(node, group, searches.into_iter().collect()).await;
 
-    let (node, known) = (node.clone(), kept.clone());
+    let (node, assigned) = (node.clone(), kept.clone());
     let record = move || {
-        let mut known = known.lock();
-        searched.iter().for_each(|it| known.backlogs.learn(it.id, &it.unread));
-        node.activity.lags.record(sums(&readers, &known), skipped_groups, node.clock.now_ms());
+        let mut backlogs = node.activity.lags.backlogs.lock();
+        searched.iter().for_each(|it| backlogs.learn(it.id, &it.unread));
+        let sums = sums(&readers, &backlogs, &assigned.lock());
+        drop(backlogs);
+        node.activity.lags.record(sums, skipped_groups, node.clock.now_ms());
     };
     group.blocking(record).await.ok()
 }
@@ -186,11 +181,11 @@ fn assignments(readers: &[Reader], earlier: &Assignments, now_ms: TimestampMs) -
     uncommitted.map(|key| (key.clone(), earlier.get(&key).copied().unwrap_or(new_ms))).collect()
 }
 
-fn sums(readers: &[Reader], known: &Known) -> BTreeMap<Key, Progress> {
-    readers.iter().map(|reader| (reader.key.clone(), sum(reader, known))).collect()
+fn sums(readers: &[Reader], backlogs: &Backlogs, assignments: &Assignments) -> BTreeMap<Key, Progress> {
+    readers.iter().map(|reader| (reader.key.clone(), sum(reader, backlogs, assignments))).collect()
 }
 
-fn sum(reader: &Reader, Known { backlogs, assignments }: &Known) -> Progress {
+fn sum(reader: &Reader, backlogs: &Backlogs, assignments: &Assignments) -> Progress {
     // The age in the partitions where a consumer cannot have started after the last record.
     let mut certain_age_ms = 0;
     let mut sum = Progress { is_share: reader.is_share, members: reader.members, ..Progress::default() };

@@ -34,6 +34,7 @@ mod self_check;
 mod shared_groups;
 mod sockets;
 mod start;
+mod usage_handover;
 mod voter_list;
 
 pub use preview::{DirectoryPreview, Preview, preview, preview_beside};

@@ -13,7 +13,7 @@ use tasks::{BoxFuture, Group};
 use tokio::sync::oneshot;
 
 use super::assemble::Assembled;
-use super::{StartError, background, history, membership, quorum_wait, run_record, voter_list};
+use super::{StartError, background, history, membership, quorum_wait, run_record, usage_handover, voter_list};
 
 /// Before a handover, followers get this long to fetch the leader's last records.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(50);
@@ -108,6 +108,7 @@ impl Process {
                 .wait_for(|image| image.broker(node.id).is_some_and(|it| it.epoch == epoch && !it.fenced))
                 .await;
         }
+        history::prepare(node, &self.background).await;
         Ok(())
     }
 
@@ -155,6 +156,7 @@ impl Process {
             }
         }
         listeners.close(Role::Broker).await;
+        usage_handover::send(node).await;
     }
 
     async fn stop_background(&self) {

@@ -10,6 +10,7 @@ pub mod report_tag;
 pub use local::{ActiveController, Decided, LocalQuorum};
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use metadata::{Answer, Command};
@@ -112,7 +113,18 @@ impl ControllerLink {
         request: &R,
         is_not_controller: fn(&R::Response) -> bool,
     ) -> Result<Routed<R::Response>, ErrorCode> {
+        self.send_counting(request, is_not_controller, &AtomicUsize::new(0)).await
+    }
+
+    /// The same, and counts the attempts. One that has failed may still have taken effect.
+    pub async fn send_counting<R: Request>(
+        &self,
+        request: &R,
+        is_not_controller: fn(&R::Response) -> bool,
+        attempts: &AtomicUsize,
+    ) -> Result<Routed<R::Response>, ErrorCode> {
         let attempt = |address: Address| -> Attempt<'_, R::Response> {
+            attempts.fetch_add(1, Ordering::Relaxed);
             Box::pin(async move {
                 Ok(Some(self.forwarding.ask(&address, request).await?).filter(|it| !is_not_controller(it)))
             })

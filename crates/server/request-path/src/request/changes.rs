@@ -3,14 +3,16 @@
 //! The node that the client is connected to records a change. It knows the client, whichever software the controller runs.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use broker_state::node::Node;
 use config::key;
+use security::{Operation, Resource};
 use traffic::changes::{Change, kind, outcome};
 use types::{CHANGE_HISTORY, ErrorCode};
 
-use super::Context;
+use super::{Context, Session};
 
 /// The changes of one request. A gap stands for further ones.
 const MAX_CHANGES: usize = 20_000;
@@ -20,8 +22,12 @@ const MAX_CHANGES: usize = 20_000;
 /// Dropping it records the rest as unconfirmed: a client that disconnects does not take its request back.
 pub struct PendingChanges {
     node: Arc<Node>,
+    session: Arc<Session>,
     /// The caller and the time.
     caller: Change,
+    is_administrator: bool,
+    /// [`Session::repeated_requests`] when the request arrived.
+    repeated_before: usize,
     was_enabled: bool,
     changes: BTreeMap<String, Change>,
     is_truncated: bool,
@@ -33,6 +39,42 @@ impl Context {
         self.node.is_on(key!("vltava.history.enable"))
     }
 
+    /// Whether the caller may alter the cluster, and so could grant itself any permission.
+    pub fn is_administrator(&self) -> bool {
+        self.would_allow(Operation::Alter, Resource::CLUSTER)
+    }
+
+    /// Whether the history believes the caller when it names another user. An ACL for all topics is not enough.
+    pub fn is_service(&self) -> bool {
+        let Some(principal) = self.principal() else { return false };
+        let authorizer = self.node.authorization.now();
+        let topic = Resource::topic(CHANGE_HISTORY);
+        self.is_administrator() || authorizer.allows_by_name(principal, self.host(), Operation::Write, topic)
+    }
+
+    /// False for the history's topic, unless the caller is an administrator or a node. Permissions on topics are not
+    /// enough to create, alter or delete it.
+    pub fn may_administer_topic(&self, name: &str) -> bool {
+        name != CHANGE_HISTORY
+            || self.would_allow(Operation::ClusterAction, Resource::CLUSTER)
+            || self.allows(Operation::Alter, Resource::CLUSTER)
+    }
+
+    /// Fills in the connection's own user and address. Those that `change` has are then shown as claims.
+    pub fn attribute(&self, change: &mut Change) {
+        let user = self.principal().map(ToString::to_string).unwrap_or_default();
+        let claimed = std::mem::replace(&mut change.user, user);
+        change.claimed_user = Some(claimed).filter(|claimed| !claimed.is_empty() && *claimed != change.user);
+        change.at_ms = self.node.clock.now_ms();
+
+        let host = self.host().to_canonical();
+        let claimed = change.address.parse::<IpAddr>().map(|it| it.to_canonical());
+        change.address = match claimed {
+            Ok(claimed) if claimed != host => format!("{claimed} via {host}"),
+            _ => host.to_string(),
+        };
+    }
+
     /// Starts to record a request. `None` if another node does that, or the cluster sends the request itself.
     ///
     /// The changes count if the history is on before or after the request, so turning it on or off is recorded.
@@ -40,17 +82,22 @@ impl Context {
         if self.is_forwarded() || (self.session.is_for_controllers() && self.is_from_node()) {
             return None;
         }
-        let caller = Change {
-            at_ms: self.node.clock.now_ms(),
-            user: self.principal()?.to_string(),
-            address: self.host().to_canonical().to_string(),
-            client: broker_state::activity::shortened(self.client_id()).to_owned(),
-            ..Change::default()
-        };
+        self.principal()?;
+        let claim = self.session.caller().cloned().unwrap_or_default();
+        let client = broker_state::activity::shortened(self.client_id()).to_owned();
+        let mut caller = Change { user: claim.user, address: claim.address, client, ..Change::default() };
+        self.attribute(&mut caller);
+        if let Some(user) = caller.claimed_user.take_if(|_| self.is_service()) {
+            caller.reported_by = Some(std::mem::replace(&mut caller.user, user));
+        }
+
         let was_enabled = self.keeps_history();
         Some(PendingChanges {
             node: self.node.clone(),
+            session: self.session.clone(),
+            is_administrator: self.is_administrator() && caller.reported_by.is_none(),
             caller,
+            repeated_before: self.session.repeated_requests(),
             was_enabled,
             changes: BTreeMap::new(),
             is_truncated: false,
@@ -72,6 +119,20 @@ impl PendingChanges {
         }
         let name = broker_state::activity::shortened(name);
         Some(self.changes.entry(key.to_owned()).or_insert_with(|| Change::new(action, kind, name)))
+    }
+
+    /// The change under this key, if there is one.
+    pub fn get(&mut self, key: &str) -> Option<&mut Change> {
+        self.changes.get_mut(key)
+    }
+
+    pub fn node(&self) -> &Node {
+        &self.node
+    }
+
+    /// Whether an attempt before the last may have reached a controller. The response says nothing about that one.
+    pub fn is_repeated(&self) -> bool {
+        self.session.repeated_requests() != self.repeated_before
     }
 
     /// Records the change under this key, unless the error code says that it was not made for an ordinary reason.
@@ -111,15 +172,21 @@ impl PendingChanges {
 
     /// Records a change at once.
     pub fn record(&self, change: Change, code: i16) {
-        let Some(outcome) = outcome_of(ErrorCode::from_code(code)) else { return };
+        let outcome = if code != 0 && self.is_repeated() {
+            Some(outcome::UNCONFIRMED)
+        } else {
+            outcome_of(ErrorCode::from_code(code))
+        };
+        let Some(outcome) = outcome else { return };
         let is_empty = change.action == "alter" && change.before.is_empty() && change.after.is_empty();
-        if outcome == outcome::DONE && is_empty {
+        if outcome == outcome::DONE && is_empty && !change.replaces_all {
             return;
         }
 
-        let Change { at_ms, user, address, client, .. } = self.caller.clone();
+        let Change { at_ms, user, address, client, reported_by, claimed_user, .. } = self.caller.clone();
         let gap = gap_of(&change).filter(|_| outcome != outcome::DENIED);
-        self.add(Change { at_ms, user, address, client, outcome: outcome.to_owned(), ..change });
+        let outcome = outcome.to_owned();
+        self.add(Change { at_ms, user, address, client, reported_by, claimed_user, outcome, ..change });
         if let Some(cause) = gap {
             self.add(Change::gap(cause, at_ms));
         }
@@ -127,7 +194,7 @@ impl PendingChanges {
 
     fn add(&self, change: Change) {
         if self.was_enabled || self.node.is_on(key!("vltava.history.enable")) {
-            self.node.activity.changes.add(change, self.node.clock.now_ms());
+            self.node.activity.changes.add(change, self.is_administrator, self.node.clock.now_ms());
         }
     }
 }
@@ -149,24 +216,77 @@ fn gap_of(change: &Change) -> Option<&'static str> {
         _ if change.kind == kind::TOPIC && change.name == CHANGE_HISTORY && change.action == "delete" => {
             Some("the earlier history was deleted")
         }
-        Some(value) if value == "true" => Some("the history may have been off before this time"),
+        _ if change.kind == kind::BROKER && change.action == "unregister" => {
+            Some("a node was removed; if it had crashed, its last changes may be missing")
+        }
+        _ if change.kind != kind::BROKER && change.kind != kind::CLUSTER => None,
+        Some(value) if value == "true" => (!was_on).then_some("the history may have been off before this time"),
         Some(_) => Some("the history was turned off"),
         None => was_on.then_some("the history may be off from this time on"),
     }
 }
 
+/// `None` only for the errors that are known to come before any change.
 fn outcome_of(code: ErrorCode) -> Option<&'static str> {
+    use ErrorCode as E;
     match code {
-        ErrorCode::None => Some(outcome::DONE),
-        ErrorCode::TopicAuthorizationFailed
-        | ErrorCode::GroupAuthorizationFailed
-        | ErrorCode::ClusterAuthorizationFailed
-        | ErrorCode::PolicyViolation => Some(outcome::DENIED),
-        // A controller or coordinator that loses its role may have appended the change before.
-        ErrorCode::RequestTimedOut
-        | ErrorCode::NotController
-        | ErrorCode::CoordinatorNotAvailable
-        | ErrorCode::UnknownServerError => Some(outcome::UNCONFIRMED),
-        _ => None,
+        E::None => Some(outcome::DONE),
+        E::TopicAuthorizationFailed
+        | E::GroupAuthorizationFailed
+        | E::ClusterAuthorizationFailed
+        | E::DelegationTokenAuthorizationFailed
+        | E::DelegationTokenOwnerMismatch
+        | E::DelegationTokenRequestNotAllowed
+        | E::PolicyViolation => Some(outcome::DENIED),
+
+        // The request is invalid.
+        E::InvalidRequest
+        | E::InvalidConfig
+        | E::InvalidTopicException
+        | E::InvalidPartitions
+        | E::InvalidReplicationFactor
+        | E::InvalidReplicaAssignment
+        | E::InvalidGroupId
+        | E::InvalidPrincipalType
+        | E::InvalidUpdateVersion
+        | E::InvalidCommitOffsetSize
+        | E::OffsetMetadataTooLarge
+        | E::OffsetOutOfRange
+        | E::UnacceptableCredential
+        | E::UnsupportedVersion
+        // Its resource does not exist, or does already.
+        | E::UnknownTopicOrPartition
+        | E::UnknownTopicId
+        | E::GroupIdNotFound
+        | E::ResourceNotFound
+        | E::LogDirNotFound
+        | E::BrokerIdNotRegistered
+        | E::UnknownControllerId
+        | E::VoterNotFound
+        | E::DelegationTokenNotFound
+        | E::DelegationTokenExpired
+        | E::TopicAlreadyExists
+        | E::DuplicateResource
+        | E::DuplicateVoter
+        // The cluster's state does not allow it.
+        | E::SecurityDisabled
+        | E::TopicDeletionDisabled
+        | E::DelegationTokenAuthDisabled
+        | E::ThrottlingQuotaExceeded
+        | E::CoordinatorLoadInProgress
+        | E::NonEmptyGroup
+        | E::GroupSubscribedToTopic
+        | E::UnknownMemberId
+        | E::IllegalGeneration
+        | E::StaleMemberEpoch
+        | E::RebalanceInProgress
+        | E::ReplicaNotAvailable
+        | E::ElectionNotNeeded
+        | E::PreferredLeaderNotAvailable
+        | E::EligibleLeadersNotAvailable
+        | E::NoReassignmentInProgress => None,
+
+        // For example, a controller, a coordinator or a leader that loses its role may have appended the change before.
+        _ => Some(outcome::UNCONFIRMED),
     }
 }

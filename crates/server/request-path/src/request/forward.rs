@@ -2,7 +2,7 @@
 //! handles it as the client's.
 
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -112,9 +112,13 @@ impl Context {
         let _memory = self.node.memory.controller.acquire(self.memory).await;
         let envelope = self.envelope(inner).map_err(|_| ErrorCode::InvalidRequest)?;
         let is_not_controller = |response: &EnvelopeResponse| response.error_code == ErrorCode::NotController.code();
-        let Routed::Response(response) = self.node.controller.send(&envelope, is_not_controller).await? else {
-            return Ok(None);
-        };
+        let attempts = AtomicUsize::new(0);
+        let routed = self.node.controller.send_counting(&envelope, is_not_controller, &attempts).await;
+        if attempts.into_inner() > usize::from(matches!(routed, Ok(Routed::Response(_)))) {
+            self.session.note_repeated_request();
+        }
+
+        let Routed::Response(response) = routed? else { return Ok(None) };
         let code = ErrorCode::from_code(response.error_code);
         let metadata_offset = response.metadata_offset();
         let Some(inner) = response.response_data.filter(|_| code.is_none()) else {

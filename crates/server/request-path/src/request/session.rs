@@ -19,6 +19,7 @@ use security::{DecisionCache, Principal};
 use tasks::Alarm;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
+use traffic::changes::Caller;
 use wire::describe_activity_response::Client;
 
 use super::cache::ConnectionCache;
@@ -28,6 +29,8 @@ use super::rejected_batches::RejectedBatches;
 
 /// About how much memory a group takes beside its name.
 const GROUP_BYTES: usize = 64;
+/// A connection names its caller before it authenticates.
+const MAX_CALLER_BYTES: usize = 2_048;
 
 /// What the node remembers of a connection.
 #[derive(Debug)]
@@ -45,6 +48,10 @@ pub struct Session {
     cache: Mutex<ConnectionCache>,
     /// What the client says it is, from its ApiVersions request.
     software: OnceLock<Introduced>,
+    /// For whom a service says that it has opened the connection, from the same request.
+    caller: OnceLock<Box<Caller>>,
+    /// The requests that may have reached a controller more than once.
+    repeated_requests: AtomicUsize,
     /// [`Session::flush_appends`] writes them.
     pending_writes: Mutex<PendingWrites>,
     /// The nanoseconds that writing them took, if a request quota exists. The next response is charged with them.
@@ -104,6 +111,8 @@ impl Session {
             decisions: Mutex::default(),
             cache: Mutex::default(),
             software: OnceLock::new(),
+            caller: OnceLock::new(),
+            repeated_requests: AtomicUsize::new(0),
             pending_writes: Mutex::default(),
             write_time: AtomicU64::new(0),
             readers: Precedence::default(),
@@ -213,6 +222,26 @@ impl Session {
     /// Records the client's software name and version. Only the first call counts.
     pub fn introduce(&self, clients: &Software, name: &str, version: &str) {
         self.software.get_or_init(|| clients.introduce(&self.info.listener, name, version));
+    }
+
+    /// Records for whom a service has opened the connection. Only the first valid call counts.
+    pub fn set_caller(&self, json: &str) {
+        if let Some(caller) = Some(json).filter(|json| json.len() <= MAX_CALLER_BYTES).and_then(Caller::from_json) {
+            self.caller.get_or_init(|| Box::new(caller));
+        }
+    }
+
+    /// A claim of the client, which nothing has verified.
+    pub(super) fn caller(&self) -> Option<&Caller> {
+        self.caller.get().map(Box::as_ref)
+    }
+
+    pub(super) fn note_repeated_request(&self) {
+        self.repeated_requests.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn repeated_requests(&self) -> usize {
+        self.repeated_requests.load(Ordering::Relaxed)
     }
 
     /// What the client is, if it has said so (ApiVersions 3 and later).

@@ -3,30 +3,42 @@
 use std::sync::Arc;
 
 use broker_state::activity::{Connected, Counts, Identity, Meter};
-use replicas::partition::Topic;
+use replicas::partition::{Partition, Topic};
+use types::Uuid;
 
 use super::Context;
 
 impl Context {
     pub(crate) fn count_produced(&self, topic: &Topic, bytes: u64, records: u64) {
-        self.count(topic, Counts { produced_bytes: bytes, produced_records: records, ..Counts::default() });
+        self.count(topic.id(), Counts { produced_bytes: bytes, produced_records: records, ..Counts::default() });
+    }
+
+    /// A producer whose records are rejected still depends on the topic.
+    #[cold]
+    pub(crate) fn count_rejected(&self, partition: &Partition) {
+        self.count(partition.topic_id(), Counts::default());
+    }
+
+    pub(crate) fn count_empty_fetch(&self, topic: Uuid) {
+        self.count(topic, Counts { has_fetched: true, ..Counts::default() });
     }
 
     pub(crate) fn count_fetched(&self, topic: &Topic, bytes: u64) {
         if bytes > 0 && self.client_id() == traffic::CONSOLE_CLIENT_ID {
             topic.counts().console_bytes_out.add(bytes);
         }
-        self.count(topic, Counts { fetched_bytes: bytes, has_fetched: true, ..Counts::default() });
+        self.count(topic.id(), Counts { fetched_bytes: bytes, has_fetched: true, ..Counts::default() });
     }
 
-    /// True for a connection's first fetch of each sample interval. Only that one counts the topics without new records,
-    /// whose readers would otherwise seem to have gone.
-    pub(crate) fn is_first_fetch(&self) -> bool {
-        self.node.activity.client_rates.is_first_fetch(self.meter())
+    /// True for a connection's first fetch of each sample interval, and when the fingerprint of its topics changes. Only
+    /// such a fetch counts the topics without new records, whose readers would otherwise seem to have gone.
+    pub(crate) fn is_first_fetch(&self, topics: u64) -> bool {
+        self.node.activity.client_rates.is_first_fetch(self.meter(), topics)
     }
 
-    fn count(&self, topic: &Topic, counts: Counts) {
-        self.node.activity.client_rates.add(self.meter(), topic.id(), Counts { last_at: self.started, ..counts });
+    #[inline(always)]
+    fn count(&self, topic: Uuid, counts: Counts) {
+        self.node.activity.client_rates.add(self.meter(), topic, Counts { last_at: self.started, ..counts });
     }
 
     fn meter(&self) -> &Arc<Meter> {

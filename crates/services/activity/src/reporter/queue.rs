@@ -1,6 +1,6 @@
 //! The changes that wait for a broker, and the limits on them.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use traffic::changes::{Change, outcome};
 use types::TimestampMs;
@@ -8,7 +8,10 @@ use types::TimestampMs;
 const MAX_QUEUED_BYTES: usize = 8 << 20;
 /// The brokers' limit on one report.
 const MAX_BATCH_BYTES: usize = 1 << 20;
+/// For each user.
 const MAX_DENIED_PER_MINUTE: usize = 60;
+/// Further users of a minute share one limit.
+const MAX_DENIED_USERS: usize = 1_000;
 const MINUTE_MS: TimestampMs = 60_000;
 
 pub(super) struct Queue {
@@ -21,9 +24,9 @@ pub(super) struct Queue {
     bytes: usize,
     /// Whether the last entry is the gap that stands for the changes which do not fit.
     ends_with_overflow: bool,
-    /// The start of the minute in which denied attempts are counted, and their number.
+    /// The start of the minute in which denied attempts are counted, and their number for each user.
     minute_start_ms: TimestampMs,
-    denied: usize,
+    denied: BTreeMap<String, usize>,
 }
 
 impl Queue {
@@ -36,7 +39,7 @@ impl Queue {
             bytes: 0,
             ends_with_overflow: false,
             minute_start_ms: 0,
-            denied: 0,
+            denied: BTreeMap::new(),
         }
     }
 
@@ -52,13 +55,17 @@ impl Queue {
 
         if !(self.minute_start_ms..self.minute_start_ms + MINUTE_MS).contains(&change.at_ms) {
             self.minute_start_ms = change.at_ms;
-            self.denied = 0;
+            self.denied.clear();
         }
-        self.denied += 1;
+        let user = if self.denied.len() < MAX_DENIED_USERS { change.user.clone() } else { String::new() };
+        let count = self.denied.entry(user).or_default();
+        *count += 1;
+        let denied = *count;
+
         // Anyone can cause denials, so they leave half of the queue to the changes that were made.
-        if self.denied <= MAX_DENIED_PER_MINUTE {
+        if denied <= MAX_DENIED_PER_MINUTE {
             self.push_within(change, MAX_QUEUED_BYTES / 2);
-        } else if self.denied == MAX_DENIED_PER_MINUTE + 1 {
+        } else if denied == MAX_DENIED_PER_MINUTE + 1 {
             let cause = format!("{} denied more than {MAX_DENIED_PER_MINUTE} attempts in a minute", self.service);
             self.push_within(Change::gap(&cause, change.at_ms), MAX_QUEUED_BYTES / 2);
         }

@@ -186,7 +186,6 @@ async fn choose_topics(
     named: Vec<&str>,
 ) -> Result<BTreeMap<String, Topic>, crate::frame::Error> {
     let mut clients: Vec<&ClientRate> = ranked.iter().flat_map(|it| &it.clients).collect();
-    clients.retain(|it| it.produced_at_ms.is_some() || it.client_id != traffic::CONSOLE_CLIENT_ID);
     clients.shared_sort_by(|a, b| (b.rates[0] + b.rates[1]).total_cmp(&(a.rates[0] + a.rates[1])));
     let lists =
         [clients.iter().map(|it| &*it.topic).collect(), ranked.lags().iter().map(|it| &*it.topic).collect(), named];

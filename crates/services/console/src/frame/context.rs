@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use activity::history::Caller;
 use askama::Template;
 use axum::http::StatusCode;
 use axum::response::sse::{Event, KeepAlive, Sse};
@@ -21,7 +22,7 @@ use vltava_http::{Body, json_response};
 use super::config::ConsoleConfig;
 use super::request::{CONNECT_SCOPE, Visit};
 use super::session::Session;
-use super::{Connect, Error, Form, Link, Outcome, RestClient, layout, services};
+use super::{Connect, Error, Form, Link, Outcome, RestClient, access, layout, services};
 
 /// The time limit of a call that changes the cluster.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -33,6 +34,7 @@ const MAX_NOTICES: usize = 8;
 pub(crate) struct Context {
     visit: Visit,
     session: Arc<Session>,
+    changing_admin: Option<Admin>,
     names: Vec<(String, String)>,
     body: Body,
     missing: Mutex<Vec<String>>,
@@ -49,7 +51,14 @@ struct Appended {
 /// The request.
 impl Context {
     pub(super) fn new(visit: Visit, session: Arc<Session>, names: Vec<(String, String)>, body: Body) -> Context {
-        Context { visit, session, names, body, missing: Mutex::default(), appended: Mutex::default() }
+        let (missing, appended) = Default::default();
+        Context { visit, session, changing_admin: None, names, body, missing, appended }
+    }
+
+    /// The same for a request that changes something.
+    pub(super) fn for_change(self) -> Context {
+        let caller = Caller { user: String::new(), address: self.visit.address.to_string() };
+        Context { changing_admin: Some(self.session.admin.for_caller(&caller.to_json())), ..self }
     }
 
     /// The decoded value of a `{parameter}` of the route's path.
@@ -118,8 +127,14 @@ impl Context {
     }
 
     /// The session's admin client. Calls of a GET request time out early, so that a page appears while nodes are down.
+    /// A request that changes something gets its own connections, which tell the history the browser's address.
     pub(crate) fn admin(&self) -> Admin {
-        self.session.admin.within(self.admin_timeout())
+        self.changing_admin.as_ref().unwrap_or(&self.session.admin).within(self.admin_timeout())
+    }
+
+    /// Adds to the history that the user looks at a topic's records.
+    pub(crate) fn report_read(&self, topic: &str) {
+        access::report_read(&self.session, self.visit.address, topic, self.now_ms());
     }
 
     /// The same with its own connections, for a slow request that must not delay the others.

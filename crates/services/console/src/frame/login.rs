@@ -115,7 +115,7 @@ async fn log_in(visit: &Visit, mechanisms: &[Mechanism], form: &Form) -> Result<
         if let Some(user) = verify(user).await? {
             shared.attempts.succeed(visit.address, &name);
             tracing::info!(user = ?user.name, client = %visit.address, "a user logged in to the console");
-            return shared.sessions.open(user, None);
+            return shared.sessions.open(user, visit.address, None);
         }
     }
     tracing::info!(user = ?name, client = %visit.address, "a login to the console failed");

@@ -1,5 +1,6 @@
 //! What all pages share: routing, sessions, the layout, and helpers for forms and lists.
 
+mod access;
 mod assets;
 mod attempts;
 mod audit;

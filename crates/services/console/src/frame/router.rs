@@ -218,7 +218,7 @@ async fn dispatch(
     let entry = audit::Entry::new(visit, context.principal().or(context.user()).unwrap_or_default(), &context.form());
     let outcome = match config.is_read_only {
         true => Err(Error::forbidden("This console is read-only (vltava.console.read.only). Nothing was changed.")),
-        false => handler(context).await,
+        false => handler(context.for_change()).await,
     };
     entry.finish(&outcome);
     outcome

@@ -2,6 +2,7 @@
 
 use std::any::{Any, TypeId};
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use vltava_client::{Admin, AdminConfig, ClientConfig};
 
 use super::oidc::Renewal;
-use super::{Error, credentials};
+use super::{Error, access, credentials};
 
 const MAX_SESSIONS: usize = 256;
 /// A further login of the same user ends that user's least recently used session.
@@ -78,7 +79,7 @@ impl Sessions {
     }
 
     /// Starts a session and returns its id.
-    pub(super) fn open(&self, user: User, mut renewal: Option<Renewal>) -> Result<String, Error> {
+    pub(super) fn open(&self, user: User, address: IpAddr, mut renewal: Option<Renewal>) -> Result<String, Error> {
         let mut session = self.session(user.client.clone(), Some(&user))?;
         let mut table = self.by_id.lock();
         let own = || table.iter().filter(|(_, other)| other.user == session.user);
@@ -95,6 +96,7 @@ impl Sessions {
         }
         let id = URL_SAFE_NO_PAD.encode(runtime::random_bytes::<32>());
         table.insert(id.clone(), session.clone());
+        access::report_login(&session, address);
         let (table, key, clock, idle_timeout) = (self.by_id.clone(), id.clone(), self.clock.clone(), self.idle_timeout);
         tokio::spawn(async move {
             let (mut lifetime, end) = (user.lifetime, tokio::time::Instant::now() + MAX_LIFETIME);

@@ -65,7 +65,7 @@ pub(crate) async fn find(context: &Context) -> Vec<Behind> {
     for (candidate, positions) in candidates.iter().zip(positions) {
         let mut lag = Lag::of(&positions);
         // Without Read on the topic there are no timestamps.
-        lag.ms = lag.ms.or(Some(candidate.waited_ms).filter(|_| lag.lag_records > Some(0)));
+        lag.ms = lag.ms.or(candidate.age_ms.filter(|_| lag.lag_records > Some(0)));
         let unread = positions.iter().filter(|(_, position)| position.lag_records != Some(0));
         let topics = Vec::from_iter(BTreeSet::from_iter(unread.map(|(partition, _)| &*partition.topic)));
         let topics = health::finding::some_of(&topics);

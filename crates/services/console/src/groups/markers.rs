@@ -1,11 +1,12 @@
 //! Finds the offsets of a lag that hold nothing to read: transaction markers, aborted and compacted records.
 //!
-//! Only the log shows where they are, so the console fetches the unread records, within limits. An offset that it has
-//! not seen counts as a record, and marks the count as an upper bound.
+//! Only the log shows where they are, so the leaders search it, within limits. From Apache Kafka, the console fetches
+//! the unread records. An offset that it has not seen counts as a record, and marks the count as an upper bound.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use health::lag::brokers::{self, Backlog};
 use vltava_client::{Admin, FetchedRecords, IsolationLevel, TopicPartition};
 
 use super::lag::Positions;
@@ -58,6 +59,14 @@ impl Search {
         self.skip_to(records.next_offset());
     }
 
+    fn add(&mut self, offset: i64, backlog: Backlog) {
+        if offset != self.position {
+            self.seen_from = offset;
+        }
+        self.gaps.extend(backlog.gaps);
+        self.position = backlog.gaps_end.max(offset);
+    }
+
     fn skip_to(&mut self, offset: i64) {
         if self.position < offset {
             self.gaps.push(self.position..offset);
@@ -76,8 +85,16 @@ pub(super) async fn subtract(admin: &Admin, groups: &mut [Positions]) {
     }
     for round in 0..MAX_ROUNDS {
         let offsets = searches.iter().filter_map(|(key, search)| Some((key.clone(), search.next_offset(round)?)));
-        let offsets: Vec<_> = offsets.take(MAX_PARTITIONS).collect();
+        let mut offsets: Vec<_> = offsets.take(MAX_PARTITIONS).collect();
         let Some(bytes) = ROUND_BYTES.checked_div(offsets.len()).map(|it| it.min(MAX_PARTITION_BYTES)) else { break };
+        for (index, backlog) in brokers::backlogs(admin, &offsets, bytes).await.into_iter().rev() {
+            let (partition, offset) = offsets.swap_remove(index);
+            searches.entry(partition).and_modify(|search| search.add(offset, backlog));
+        }
+        if offsets.is_empty() {
+            continue;
+        }
+
         let mut fetched = admin.fetch_records(&offsets, bytes, IsolationLevel::ReadCommitted).await;
         for (partition, offset) in offsets {
             let Some(search) = searches.get_mut(&partition) else { continue };

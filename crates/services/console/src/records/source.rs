@@ -77,6 +77,7 @@ impl Failures {
 impl Source {
     /// The topic of a view.
     pub(super) fn of(context: &Context, isolation: IsolationLevel, view: Arc<View>) -> Result<Source, Error> {
+        context.report_read(&view.topic);
         let registry = context.registry()?.map(|client| Registry { client, runtime: Handle::current() });
         Ok(Source {
             admin: context.admin(),

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use activity::leftovers::Leftover;
 use askama::Template;
 use security::sasl::{DEFAULT_ITERATIONS, MAX_ITERATIONS, MIN_ITERATIONS};
 use serde::Serialize;
 use vltava_client::{ErrorCode, ScramChange, ScramMechanism};
 
 use super::succeeded;
+use crate::findings::capitalized;
 use crate::frame::{Context, Error, Form, Link, Listing, Outcome, fmt, url};
 
 #[derive(Serialize)]
@@ -47,6 +49,14 @@ impl User {
         Link::to("security/acls").with("q", format!("User:{}", self.name))
     }
 
+    fn clients_link(&self) -> Link {
+        Link::to("clients").with("q", format!("User:{}", self.name))
+    }
+
+    fn history_link(&self) -> Link {
+        Link::to("history").with("user", format!("User:{}", self.name))
+    }
+
     fn delete_acls_link(&self) -> Link {
         super::acls::delete_all_link(&format!("User:{}", self.name))
     }
@@ -67,12 +77,26 @@ pub(super) async fn list(context: Context) -> Outcome {
     context.page("Users", &List { users: listing.page_of(users), listing })
 }
 
-#[derive(Serialize, Template)]
+#[derive(Default, Serialize, Template)]
 #[template(path = "security/user.html")]
 struct Page {
     /// `None` for a new user.
     user: Option<User>,
     form: Form,
+    /// What stays when the user is deleted.
+    belongings: Vec<Belonging>,
+    /// What is unknown about that.
+    notes: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Belonging {
+    kind: &'static str,
+    names: Vec<String>,
+    #[serde(skip)]
+    title: String,
+    #[serde(skip)]
+    shown: String,
 }
 
 impl Page {
@@ -81,7 +105,7 @@ impl Page {
         let mechanisms = user.as_ref().map_or(ScramMechanism::ALL.to_vec(), User::mechanisms);
         let iterations = user.as_ref().and_then(|user| user.credentials.values().max().copied());
         let form = mechanisms.into_iter().fold(form, |form, mechanism| form.or(mechanism.name(), true));
-        Page { user, form: form.or("iterations", iterations.unwrap_or(DEFAULT_ITERATIONS)) }
+        Page { user, form: form.or("iterations", iterations.unwrap_or(DEFAULT_ITERATIONS)), ..Page::default() }
     }
 
     fn action(&self) -> String {
@@ -131,7 +155,7 @@ pub(super) async fn show_new(context: Context) -> Outcome {
 }
 
 pub(super) async fn create(context: Context) -> Outcome {
-    let mut page = Page { user: None, form: context.form() };
+    let mut page = Page { form: context.form(), ..Page::default() };
     let name = page.form.required("name");
     if name.starts_with("User:") {
         page.form.reject("name", "Enter the name without User:, which only ACLs use.");
@@ -146,12 +170,26 @@ pub(super) async fn create(context: Context) -> Outcome {
 }
 
 pub(super) async fn show(context: Context) -> Outcome {
-    Page::with_defaults(Some(User::named(&context).await?), Form::default()).respond(&context)
+    let user = User::named(&context).await?;
+    let leftovers = activity::leftovers::of_user(&context.admin(), &user.name).await;
+    let list = |it: Leftover| Belonging {
+        kind: it.kind,
+        title: capitalized(it.title),
+        shown: it.some_names(),
+        names: it.names,
+    };
+
+    let mut page = Page::with_defaults(Some(user), Form::default());
+    page.belongings = leftovers.found.into_iter().map(list).collect();
+    page.notes = leftovers.notes;
+    page.respond(&context)
 }
 
 pub(super) async fn change_password(context: Context) -> Outcome {
-    let (mut page, name) =
-        (Page { user: Some(User::named(&context).await?), form: context.form() }, context.name("user"));
+    let (mut page, name) = (
+        Page { user: Some(User::named(&context).await?), form: context.form(), ..Page::default() },
+        context.name("user"),
+    );
     match page.set_password(&context, name).await? {
         true => context.redirect("security", &format!("Changed the password of {name}.")),
         false => page.respond(&context),

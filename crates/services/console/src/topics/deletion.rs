@@ -15,6 +15,7 @@ pub(super) struct Doomed {
     pub(super) name: String,
     pub(super) is_protected: bool,
     pub(super) is_in_use: bool,
+    pub(super) is_uncertain: bool,
     pub(super) users: Vec<String>,
 }
 
@@ -25,6 +26,7 @@ pub(super) async fn preview(context: &Context, names: &[String]) -> (Vec<Doomed>
         name,
         is_protected: topic.is_protected,
         is_in_use: topic.is_in_use,
+        is_uncertain: topic.is_uncertain,
         users: topic.users,
     };
     (preview.topics.into_iter().map(doomed).collect(), preview.notes)

@@ -10,6 +10,9 @@ use traffic::usage::UsageQuery;
 use crate::findings::capitalized;
 use crate::frame::Context;
 
+/// The dependents that a list names for one topic.
+const MAX_DEPENDENTS: usize = 5;
+
 /// What the brokers know of the use of topics.
 #[derive(Default)]
 pub(crate) struct Uses {
@@ -26,8 +29,11 @@ pub(crate) struct LastUse {
     pub(crate) used_at_ms: Option<i64>,
     /// For how long the brokers have seen every use. `None` while one of them does not report.
     pub(crate) known_for_ms: Option<i64>,
-    /// Whether the brokers know that no client has used it for a week.
+    /// Whether the brokers know that no client has used it for a week, and that nothing depends on it.
     pub(crate) is_unused: bool,
+    /// What needs it even without traffic.
+    pub(crate) dependents: Vec<String>,
+    pub(crate) is_in_use: bool,
     pub(crate) growth_per_day: Option<i64>,
 }
 
@@ -43,7 +49,7 @@ impl Uses {
 
     /// The page's notice names each broker that does not report.
     async fn read(context: &Context, query: UsageQuery) -> Uses {
-        let query = Query { usage: Some(query), ..Query::default() };
+        let query = Query { usage: Some(UsageQuery { with_dependents: true, ..query }), ..Query::default() };
         let reports = activity::ask_all(&context.admin(), &query, |report| report.usage.is_some()).await;
         let Some(mut reports) = context.partial("The writers and readers", reports) else { return Uses::default() };
         for note in reports.notes("its writers and readers are unknown") {
@@ -57,10 +63,13 @@ impl Uses {
 
     pub(crate) fn last_use(&self, topic: &str) -> LastUse {
         let Some(usage) = self.topics.get(topic) else { return LastUse::default() };
+        let used = usage.use_since(self.now_ms - IN_USE_MS);
         LastUse {
             used_at_ms: usage.last.latest_ms(),
             known_for_ms: Some(self.now_ms - usage.known_since_ms).filter(|ms| *ms > 0),
-            is_unused: usage.use_since(self.now_ms - IN_USE_MS) == Use::Unused,
+            is_unused: used == Use::Unused,
+            dependents: usage.dependent_lines().into_iter().take(MAX_DEPENDENTS).collect(),
+            is_in_use: used == Use::Used,
             growth_per_day: usage.growth_per_day,
         }
     }
@@ -71,6 +80,7 @@ impl LastUse {
     pub(crate) fn absence(&self) -> String {
         match self.known_for_ms.filter(|_| self.is_unused) {
             Some(ms) => format!("unused for {}", span(ms)),
+            None if self.is_in_use => "in use".to_owned(),
             None => "unknown".to_owned(),
         }
     }

@@ -21,6 +21,7 @@ struct Page {
     listing: Listing,
     shows_internal: bool,
     only_unhealthy: bool,
+    only_unused: bool,
 }
 
 #[derive(Serialize)]
@@ -31,6 +32,7 @@ struct Row {
     last_use: LastUse,
     cleanup_policy: Option<String>,
     retention: Option<String>,
+    is_protected: bool,
     /// The partitions that have a leader, and still accept no writes with `acks=all`.
     without_writes: usize,
 }
@@ -43,12 +45,13 @@ pub(super) async fn show(context: Context) -> Outcome {
         only_unhealthy_topics: only_unhealthy,
         ..if shows_internal { DescribeActivityRequest::default() } else { without_internal(&context) }
     };
-    let topics = match listing.sort == "name" && !listing.is_descending {
+    let only_unused = context.query("unused") == "true";
+    let topics = match listing.sort == "name" && !listing.is_descending && !only_unused {
         true => paged_by_brokers(&context, &mut listing, selection).await?,
-        false => sorted_here(&context, &mut listing, selection).await?,
+        false => sorted_here(&context, &mut listing, selection, only_unused).await?,
     };
     let topics = rows(&context, topics).await;
-    context.page("Topics", &Page { topics, listing, shows_internal, only_unhealthy })
+    context.page("Topics", &Page { topics, listing, shows_internal, only_unhealthy, only_unused })
 }
 
 /// Adds the configuration and the last use, and reads the partitions of the topics that may have a problem.
@@ -71,7 +74,9 @@ async fn rows(context: &Context, topics: Vec<Usage>) -> Vec<Row> {
         });
         let cleanup_policy = writes::value(&config, "cleanup.policy").map(str::to_owned);
         let last_use = uses.last_use(&usage.name);
-        Row { without_writes: without_writes.count(), last_use, cleanup_policy, retention: retention(&config), usage }
+        let is_protected = activity::deletion::is_protected(&config);
+        let retention = retention(&config);
+        Row { without_writes: without_writes.count(), last_use, cleanup_policy, retention, is_protected, usage }
     });
     rows.collect()
 }
@@ -125,6 +130,7 @@ async fn sorted_here(
     context: &Context,
     listing: &mut Listing,
     selection: DescribeActivityRequest,
+    only_unused: bool,
 ) -> Result<Vec<Usage>, Error> {
     let (mut topics, total) =
         usage::gather(context, DescribeActivityRequest { limit: MAX_SORTED, ..selection }).await?;
@@ -133,8 +139,9 @@ async fn sorted_here(
         context.missing(format!("This order covers the first {sorted} of {total} topics by name. Narrow the search."));
     }
 
-    let needs_uses = matches!(listing.sort.as_str(), "growth" | "used");
+    let needs_uses = only_unused || matches!(listing.sort.as_str(), "growth" | "used");
     let uses = if needs_uses { Uses::of(context, None).await } else { Uses::default() };
+    topics.retain(|topic| !only_unused || uses.last_use(&topic.name).is_unused);
     let key = |topic: &Usage| match listing.sort.as_str() {
         "partitions" => topic.partitions.into(),
         "records" => topic.records as f64,

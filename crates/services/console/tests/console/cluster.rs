@@ -121,7 +121,7 @@ async fn open_and_hanging_transactions_are_told_apart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_and_denials_are_shown_only_with_describe_on_the_cluster() {
+async fn other_users_clients_and_denials_are_shown_only_with_describe_on_the_cluster() {
     let broker = TestBroker::secured_with(&[]).await;
     let console = support::secured(&broker, &[]).await;
     let (admin, bob) = (console.login("admin").await, console.login("bob").await);
@@ -137,9 +137,12 @@ async fn clients_and_denials_are_shown_only_with_describe_on_the_cluster() {
 
     let operations =
         ["", "/reassignments", "/transactions", "/safe-to-stop", "/health"].map(|it| format!("/operations{it}"));
-    for path in operations.iter().map(String::as_str).chain(["/clients", "/clients/denials"]) {
+    for path in operations.iter().map(String::as_str).chain(["/clients/denials"]) {
         assert_eq!(bob.get(path).await.status, 403, "{path}");
     }
+    let own = bob.json("/clients").await;
+    let principals = column(&own["clients"], "principal");
+    assert!(!principals.is_empty() && principals.iter().all(|it| *it == "User:bob"), "{principals:?}");
     let overview = bob.json("/").await;
     assert_eq!((&overview["health"]["tone"], &overview["graphs"]), (&json!("info"), &Value::Null));
 }

@@ -108,6 +108,23 @@ async fn pages_and_metrics_have_the_same_lag_at_every_offset_of_a_generated_log(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_record_with_an_old_timestamp_has_waited_only_since_it_was_appended() {
+    let (broker, browser) = support::open().await;
+    let admin = admin(&broker);
+    create_topic(&admin, "backfill", 1).await;
+    commit(&admin, "loader", "backfill", 0, 0).await;
+    let sampled = async || {
+        browser.json("/").await;
+        broker.metric("vltava_group_lag_records{group=\"loader\",topic=\"backfill\",type=\"consumer\"}")
+    };
+    eventually_eq("the coordinator has seen the empty log", sampled, Some(0.0)).await;
+
+    produce(broker.address().to_string(), "backfill", 0, 1).await;
+    let lag = browser.json("/groups/loader").await["lag"].take();
+    assert!(lag["lag_records"] == 1 && lag["ms"].as_i64().is_some_and(|ms| ms < HOUR_MS), "{lag}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_overview_the_graphs_and_the_flow_follow_the_acls_and_leave_out_the_consoles_reads() {
     let broker = TestBroker::secured_with(&[("offsets.topic.num.partitions", "1")]).await;
     let client = support::client_of(&broker, "admin").client_id(MARKUP);

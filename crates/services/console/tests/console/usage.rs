@@ -51,7 +51,6 @@ async fn a_topic_shows_its_writers_and_its_readers_with_and_without_a_group() {
         create_topic(&admin, topic, 1).await;
     }
     write(client("checkout"), "orders", 10).await.close().await;
-    root.html("/records/orders").await;
     let _spark = read(client(MARKUP), None).await;
 
     let alone = wait_until(
@@ -69,7 +68,7 @@ async fn a_topic_shows_its_writers_and_its_readers_with_and_without_a_group() {
         readers
     };
     let both = vec![(json!(MARKUP), json!([])), (json!("biller"), json!(["billing"]))];
-    eventually_eq("both readers are listed, and the console is not", readers, both).await;
+    eventually_eq("both readers are listed", readers, both).await;
     let page = root.json("/topics/orders/clients").await;
     assert_eq!(column(&page["writers"]["clients"], "client_id"), ["checkout"]);
     let consumers = root.json("/topics/orders/groups").await;
@@ -91,7 +90,16 @@ async fn a_topic_shows_its_writers_and_its_readers_with_and_without_a_group() {
     assert_eq!(column(&list["topics"], "name"), ["orders", "quiet"]);
     assert_eq!(column(&list["topics"], "is_unused"), [false, false]);
     let quiet = root.html("/topics?q=quiet&sort=-growth").await;
-    assert!(quiet.contains(">unknown<") && !quiet.contains("unused"), "{quiet}");
+    assert!(quiet.contains(">unknown<") && !quiet.contains("unused for"), "{quiet}");
+    assert_eq!(root.json("/topics?unused=true").await["topics"], json!([]));
+
+    // A look at the lag is no read, and a look at the records is one.
+    let offsets = [(TopicPartition::new("orders", 0), vltava_client::CommittedOffset::new(0))];
+    admin.alter_group_offsets("stalled", offsets).await.unwrap();
+    assert_eq!(root.json("/groups/stalled").await["lag"]["records"], 1);
+    assert_eq!(readers().await.len(), 2);
+    root.html("/records/orders").await;
+    assert!(readers().await.contains(&(json!("vltava-console"), json!([]))));
 
     broker.allow("bob", Operation::Describe, ResourceType::Topic, "orders").await;
     for path in ["/topics/orders/clients", "/topics/orders/groups"] {
@@ -176,6 +184,20 @@ async fn the_history_is_filtered_and_paged_and_follows_the_acls() {
     let html = root.html("/topics/t1/history").await;
     assert!(html.contains("onerror") && html.contains(">denied<") && !html.contains("<img"), "{html}");
     assert_eq!(root.get("/history?before=yesterday").await.status, 404);
+
+    assert_eq!(names(&root, "/history?name=t1&from=2020-01-01&to=2020-12-31").await, [""; 0]);
+    assert_eq!(root.get("/history?from=yesterday").await.status, 400);
+    let export = root.get("/history?kind=topic&user=admin&from=2020-01-01&format=csv").await;
+    assert!(
+        export.text.starts_with("time,user,address,") && export.text.lines().count() == 1 + TOPICS,
+        "{}",
+        export.text
+    );
+
+    root.html("/records/t3").await;
+    let actions = async |query: &str| column(&root.json(&format!("/history?{query}")).await["changes"], "action");
+    eventually_eq("the read is recorded", async || actions("name=t3").await, ["read-records", "create"]).await;
+    assert_eq!(actions("kind=user&user=bob").await, ["log-in"]);
 
     broker.allow("bob", Operation::Describe, ResourceType::Topic, "t2").await;
     assert_eq!(names(&bob, "/history").await, ["t2"]);

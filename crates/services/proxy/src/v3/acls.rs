@@ -1,5 +1,6 @@
 //! ACLs in API v3.
 
+use activity::history::{Change, kind};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -145,8 +146,9 @@ impl Cluster {
     }
 
     async fn create_acls(&self, acls: Vec<Acl>) -> Result<()> {
-        self.call.who.require(Operation::Alter, Resource::CLUSTER)?;
-        Ok(self.admin.create_acls(acls).await.into_values().collect::<Result<(), _>>()?)
+        let principal = acls.first().map_or("", |acl| acl.principal.as_str());
+        self.require_change(Operation::Alter, Resource::CLUSTER, Change::new("create", kind::ACL, principal))?;
+        Ok(self.changing_admin().create_acls(acls).await.into_values().collect::<Result<(), _>>()?)
     }
 }
 
@@ -173,8 +175,9 @@ pub(crate) async fn create_batch(cluster: Cluster) -> Result<Response> {
 
 /// The filter must name its types, so that a forgotten parameter does not delete every ACL.
 pub(crate) async fn delete(cluster: Cluster) -> Result<Response> {
-    cluster.call.who.require(Operation::Alter, Resource::CLUSTER)?;
+    let attempt = Change::new("delete", kind::ACL, cluster.call.query.get("principal").unwrap_or("any"));
+    cluster.require_change(Operation::Alter, Resource::CLUSTER, attempt)?;
     let filter = filter(FIELDS.map(|field| cluster.call.query.get(field)), "")?;
-    let deleted = only(cluster.admin.delete_acls([filter]).await)?;
+    let deleted = only(cluster.changing_admin().delete_acls([filter]).await)?;
     cluster.call.ok(&json!({"data": cluster.acls_json(deleted)}))
 }

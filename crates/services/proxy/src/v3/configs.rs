@@ -1,5 +1,6 @@
 //! The configurations of topics, of brokers and of the whole cluster in API v3. The route's name says which.
 
+use activity::history;
 use axum::http::StatusCode;
 use axum::response::Response;
 use serde::Deserialize;
@@ -157,7 +158,12 @@ impl Cluster {
 
     /// Rejects a key that the resource does not have. The cluster's configuration lists only the keys that are set.
     async fn check_changes(&self, resource: &ConfigResource, changes: Vec<Change>) -> Result<Vec<ConfigChange>> {
-        self.call.who.require(Operation::AlterConfigs, acl_resource(resource))?;
+        let attempt = match resource.kind {
+            ConfigResourceKind::Topic => history::Change::new("alter", history::kind::TOPIC, &resource.name),
+            _ if resource.name.is_empty() => history::Change::new("alter", history::kind::CLUSTER, "broker defaults"),
+            _ => history::Change::new("alter", history::kind::BROKER, &resource.name),
+        };
+        self.require_change(Operation::AlterConfigs, acl_resource(resource), attempt)?;
         if !is_cluster_wide(resource) {
             let entries = describe_configs(&self.call, &self.admin, resource).await?;
             if let Some(unknown) = changes.iter().find(|change| entries.iter().all(|entry| entry.name != change.name)) {
@@ -170,7 +176,7 @@ impl Cluster {
     async fn alter(&self, changes: Vec<Change>, execution: Execution) -> Result<Response> {
         let resource = self.config_resource()?;
         let changes = self.check_changes(&resource, changes).await?;
-        only(self.admin.alter_configs([(resource, changes)], execution).await)?;
+        only(self.changing_admin().alter_configs([(resource, changes)], execution).await)?;
         no_content()
     }
 }
@@ -227,11 +233,12 @@ pub(crate) async fn alter_topics(cluster: Cluster) -> Result<Response> {
         let checked = cluster.check_changes(&resource, topic.configs).await?;
         changes.entry(resource).or_default().extend(checked);
     }
-    let failures =
-        cluster.admin.alter_configs(changes, execution).await.into_iter().filter_map(|(resource, result)| {
+    let failures = cluster.changing_admin().alter_configs(changes, execution).await.into_iter().filter_map(
+        |(resource, result)| {
             let error = Error::from(result.err()?);
             Some(json!({"topic_name": resource.name, "error_code": error.code, "message": &*error.message}))
-        });
+        },
+    );
     match Vec::from_iter(failures) {
         failures if failures.is_empty() => no_content(),
         failures => Ok(cluster.call.respond(StatusCode::MULTI_STATUS, &json!({"failures": failures}))),

@@ -1,6 +1,7 @@
 //! The resources of API v3. Each has a `kind`, its own URL, a resource name, and the URLs of related resources.
 
 pub(crate) mod acls;
+mod changes;
 pub(crate) mod configs;
 pub(crate) mod groups;
 pub(crate) mod partitions;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use activity::history::{Change, kind};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
 use serde::Deserialize;
@@ -85,7 +86,7 @@ pub(crate) async fn create(cluster: Cluster) -> Result<Response> {
     let name = creation.topic_name.ok_or_else(|| Code::BadRequest.with("the request needs topic_name"))?;
     check_topic(&name).map_err(|error| Code::InvalidPayload.with(error.message))?;
     if !cluster.call.who.may_create(&name) {
-        cluster.call.who.require(Operation::Create, Resource::topic(&name))?;
+        cluster.require_change(Operation::Create, Resource::topic(&name), Change::new("create", kind::TOPIC, &name))?;
     }
     let mut topic = NewTopic::assigned(&name, creation.replicas_assignments.unwrap_or_default());
     if topic.assignments.is_empty() {
@@ -97,7 +98,7 @@ pub(crate) async fn create(cluster: Cluster) -> Result<Response> {
         Some(true) => (Execution::ValidateOnly, StatusCode::OK),
         _ => (Execution::Apply, StatusCode::CREATED),
     };
-    let created = only(cluster.admin.create_topics([topic], execution).await)?;
+    let created = only(cluster.changing_admin().create_topics([topic], execution).await)?;
     let replication_factor = created.replication_factor.unwrap_or(0).max(0) as usize;
     let topic = cluster.topic_json(&name, false, replication_factor, created.partitions.unwrap_or(0).max(0) as usize);
     let mut response = cluster.call.respond(status, &topic);
@@ -114,16 +115,17 @@ pub(super) fn set_location(response: &mut Response, resource: &Value) {
 pub(crate) async fn add_partitions(cluster: Cluster) -> Result<Response> {
     let total = cluster.call.json::<Growth>()?.partitions_count.0;
     let topic = cluster.topic().await?;
-    cluster.call.who.require(Operation::Alter, Resource::topic(&topic.name))?;
+    let attempt = Change::new("add-partitions", kind::TOPIC, &topic.name);
+    cluster.require_change(Operation::Alter, Resource::topic(&topic.name), attempt)?;
     let change = BTreeMap::from([(topic.name.clone(), NewPartitions { total, assignments: None })]);
-    only(cluster.admin.create_partitions(change, Execution::Apply).await)?;
+    only(cluster.changing_admin().create_partitions(change, Execution::Apply).await)?;
     // A broker may not know the new partitions yet.
     cluster.call.ok(&cluster.described_json(&topic, total as usize))
 }
 
 pub(crate) async fn delete(cluster: Cluster) -> Result<Response> {
     let name = cluster.call.parameter(1);
-    cluster.call.who.require(Operation::Delete, Resource::topic(name))?;
-    only(cluster.admin.delete_topics([name]).await)?;
+    cluster.require_change(Operation::Delete, Resource::topic(name), Change::new("delete", kind::TOPIC, name))?;
+    only(cluster.changing_admin().delete_topics([name]).await)?;
     no_content()
 }

@@ -413,3 +413,28 @@ async fn instance_belongs_to_the_groups_of_its_token() {
         api.user("alice").fails(request, "", 40403).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn history_names_the_caller_with_a_certificate_in_changes_and_denials() {
+    let broker = TestBroker::secured_with(&[&BROKER_KEYS[..], &[("vltava.history.enable", "true")]].concat()).await;
+    let (_proxy, [alice, bob]) = with_certificates(&broker, &Authority::default(), ["alice", "bob"]).await;
+    broker.allow("alice", Operation::Create, ResourceType::Topic, "hers").await;
+    let cluster = alice.get("/v3/clusters").await["data"][0]["cluster_id"].take();
+    let topics = format!("/v3/clusters/{}/topics", cluster.as_str().unwrap());
+
+    let create = async || alice.call(&format!("POST {topics}"), r#"{"topic_name": "hers"}"#).await.status;
+    eventually_eq("the ACL takes effect", create, 201).await;
+    assert_eq!(bob.call(&format!("DELETE {topics}/hers"), "").await.status, 403);
+
+    let mut client = vltava_client::ClientConfig::new(&broker.sasl_address().to_string());
+    client.security_protocol = vltava_client::SecurityProtocol::SaslPlaintext;
+    client.sasl_mechanism = "PLAIN".to_owned();
+    (client.sasl_username, client.sasl_password) = (Some("admin".to_owned()), Some("admin-secret".into()));
+    let admin = Admin::new(AdminConfig::new(client)).unwrap();
+    let query = activity::history::ChangeQuery { name: Some("hers".to_owned()), limit: 2, ..Default::default() };
+    let newest = async || {
+        let changes = activity::history::read(&admin, &query, &|_| {}).await.unwrap().changes;
+        Vec::from_iter(changes.iter().map(|it| format!("{} {} {}", it.user, it.outcome, it.action)))
+    };
+    eventually_eq("both are recorded", newest, ["User:bob denied delete", "User:alice done create"]).await;
+}

@@ -15,7 +15,7 @@ impl Administrative for UpdateFeaturesRequest {
         for update in self.feature_updates.iter().filter(|_| !self.validate_only) {
             let Some(change) = pending.change(&update.feature, "alter", kind::CLUSTER, "features") else { return };
             let before = image.feature_level(&update.feature).to_string();
-            change.set(&update.feature, Some(before), Some(update.max_version_level.to_string()));
+            change.set_requested(&update.feature, Some(before), Some(update.max_version_level.to_string()));
         }
     }
 

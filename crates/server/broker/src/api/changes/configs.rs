@@ -16,12 +16,22 @@ use super::Administrative;
 pub(super) fn set_config(change: &mut Change, key: &str, before: Option<&str>, after: Option<&str>) {
     if config::is_sensitive(key) {
         change.set_secret(key, before.is_some(), after.is_some());
-    } else if before != after {
-        // The real values decide, so that a new password in a URL shows as a change.
-        let masked = |value: &str| (key.to_owned(), config::secrets::Masker::default().mask(key, value));
-        change.before.extend(before.map(masked));
-        change.after.extend(after.map(masked));
+    } else {
+        let masked = |value: &str| config::secrets::Masker::default().mask(key, value);
+        change.set_requested(key, before.map(masked), after.map(masked));
     }
+}
+
+/// The result of appending or subtracting depends on the value before, which may be out of date. The operand does not.
+fn set_operand(change: &mut Change, key: &str, operation: ConfigOperation, operand: Option<&str>) {
+    let verb = match operation {
+        ConfigOperation::Append => "append",
+        ConfigOperation::Subtract => "subtract",
+        ConfigOperation::Set | ConfigOperation::Delete => return,
+    };
+    let mut shown = Change::default();
+    set_config(&mut shown, key, None, operand);
+    change.after.extend(shown.after.into_values().map(|value| (format!("{key} ({verb})"), value)));
 }
 
 fn key_of(resource_type: i8, name: &str) -> String {
@@ -63,6 +73,7 @@ impl Administrative for IncrementalAlterConfigsRequest {
                     change.set(&config.name, levels.get(config.name.as_str()).map(|it| it.name().to_owned()), after);
                 } else {
                     set_config(change, &config.name, before, after.as_deref());
+                    set_operand(change, &config.name, operation, config.value.as_deref());
                 }
             }
         }
@@ -75,7 +86,7 @@ impl Administrative for IncrementalAlterConfigsRequest {
     }
 }
 
-/// This request removes the keys that it does not name.
+/// This request removes the keys that it does not name, except the deletion protection.
 impl Administrative for AlterConfigsRequest {
     const MAY_ENABLE: bool = true;
 
@@ -90,6 +101,8 @@ impl Administrative for AlterConfigsRequest {
             for key in image.configs_of(&resource).into_iter().flat_map(|configs| configs.keys()) {
                 wanted.insert(key, None);
             }
+            wanted.remove(metadata::controller::PROTECTION);
+            change.replaces_all = true;
             for config in &asked.configs {
                 wanted.insert(&config.name, config.value.as_deref());
             }
@@ -103,5 +116,34 @@ impl Administrative for AlterConfigsRequest {
         for result in &response.responses {
             pending.settle(&key_of(result.resource_type, &result.resource_name), result.error_code);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_value_of_a_change_shows_a_secret() {
+        let url = |password: &str| format!("https://me:{password}@store.example/bucket?sig={password}");
+        let mut change = Change::default();
+        set_config(&mut change, "vltava.store.url", Some(&url("hunter1")), Some(&url("hunter2")));
+        set_config(&mut change, "ssl.key.password", Some("hunter1"), None);
+        set_config(&mut change, "unknown.key", None, Some("hunter2"));
+        set_config(&mut change, "retention.ms", Some("5"), Some("6"));
+        set_operand(&mut change, "vltava.store.url", ConfigOperation::Append, Some(&url("hunter3")));
+        set_operand(&mut change, "ssl.key.password", ConfigOperation::Subtract, Some("hunter3"));
+
+        let masked = Some("https://me:[hidden]@store.example/bucket?sig=[hidden]");
+        let expected = [
+            ("retention.ms", Some("5"), Some("6")),
+            ("ssl.key.password", Some("[hidden]"), None),
+            ("ssl.key.password (subtract)", None, Some("[hidden]")),
+            ("unknown.key", None, Some("[hidden]")),
+            // A new password alone is still a change.
+            ("vltava.store.url", masked, masked),
+            ("vltava.store.url (append)", None, masked),
+        ];
+        assert_eq!(Vec::from_iter(change.differences()), expected);
     }
 }

@@ -1,15 +1,17 @@
 //! What each administrative request changes, for the history.
 //!
 //! The values before a change are those in this node's metadata when the request arrives, and the values after it are
-//! the request's. So a denied attempt shows what it wanted.
+//! the request's. So a denied attempt shows what it wanted. The metadata may be out of date, so a value is recorded even
+//! if it looks unchanged.
 
 mod cluster;
 mod configs;
 mod groups;
 mod security;
+mod tokens;
 mod topics;
 
-pub(crate) use topics::begin_auto_creation;
+pub(crate) use topics::{begin_auto_creation, settle_creation};
 
 use request_path::request::{Context, Outcome, PendingChanges};
 

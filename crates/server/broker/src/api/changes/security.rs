@@ -120,7 +120,7 @@ impl Administrative for AlterClientQuotasRequest {
             let present = image.client_quotas().get(&entity);
             for operation in &entry.ops {
                 let before = present.and_then(|quotas| quotas.get(&operation.key)).map(f64::to_string);
-                change.set(&operation.key, before, (!operation.remove).then(|| operation.value.to_string()));
+                change.set_requested(&operation.key, before, (!operation.remove).then(|| operation.value.to_string()));
             }
         }
     }

@@ -15,6 +15,7 @@ use super::{Administrative, list};
 
 const PARTITIONS: &str = "partitions";
 const REPLICATION_FACTOR: &str = "replication factor";
+const DEFAULT: &str = "default";
 const UNCLEAN_ELECTION: i8 = 1;
 
 /// A topic that a client's request has created as a side effect.
@@ -24,8 +25,23 @@ pub(crate) fn begin_auto_creation(context: &Context, topic: &NewTopic) -> Option
     Some(pending)
 }
 
+/// Replaces the defaults with the numbers that the controller has chosen, if this node's metadata has them.
+pub(crate) fn settle_creation(pending: &mut PendingChanges, name: &str, code: i16) {
+    let image = pending.node().cluster.image();
+    if let Some((topic, change)) = image.topic(name).filter(|_| code == 0).zip(pending.get(name)) {
+        for (key, count) in [(PARTITIONS, topic.partitions.len()), (REPLICATION_FACTOR, topic.replication_factor())] {
+            change.after.entry(key.to_owned()).and_modify(|value| {
+                if value == DEFAULT {
+                    *value = count.to_string();
+                }
+            });
+        }
+    }
+    pending.settle(name, code);
+}
+
 fn describe_creation(change: &mut Change, topic: &NewTopic) {
-    let chosen = |count: i32| if count < 0 { "default".to_owned() } else { count.to_string() };
+    let chosen = |count: i32| if count < 0 { DEFAULT.to_owned() } else { count.to_string() };
     let (partitions, replicas) = match topic.assignments.first() {
         Some(first) => (topic.assignments.len() as i32, first.broker_ids.len() as i32),
         None => (topic.num_partitions, i32::from(topic.replication_factor)),
@@ -48,7 +64,7 @@ impl Administrative for CreateTopicsRequest {
 
     fn settle(response: &Self::Response, pending: &mut PendingChanges) {
         for topic in &response.topics {
-            pending.settle(&topic.name, topic.error_code);
+            settle_creation(pending, &topic.name, topic.error_code);
         }
     }
 }
@@ -101,7 +117,7 @@ impl Administrative for CreatePartitionsRequest {
         for topic in self.topics.iter().filter(|_| !self.validate_only) {
             let Some(change) = pending.change(&topic.name, "add-partitions", kind::TOPIC, &topic.name) else { return };
             let before = image.topic(&topic.name).map(|it| it.partitions.len().to_string());
-            change.set(PARTITIONS, before, Some(topic.count.to_string()));
+            change.set_requested(PARTITIONS, before, Some(topic.count.to_string()));
         }
     }
 
@@ -132,7 +148,7 @@ impl Administrative for DeleteRecordsRequest {
                     Some(partition) if asked.offset == -1 => partition.high_watermark(),
                     _ => before.map_or(asked.offset, |before| before.max(asked.offset)),
                 };
-                change.set(
+                change.set_requested(
                     &partition_key(asked.partition_index),
                     before.map(|it| it.to_string()),
                     Some(after.to_string()),
@@ -143,6 +159,14 @@ impl Administrative for DeleteRecordsRequest {
 
     fn settle(response: &Self::Response, pending: &mut PendingChanges) {
         for topic in &response.topics {
+            let Some(change) = pending.get(&topic.name) else { continue };
+            // Only the leader succeeds, and it knows both values.
+            for partition in topic.partitions.iter().filter(|it| it.error_code == 0) {
+                let key = partition_key(partition.partition_index);
+                let before = change.before.remove(&key);
+                change.after.remove(&key);
+                change.set(&key, before, Some(partition.low_watermark.to_string()));
+            }
             let mut codes = topic.partitions.iter().map(|it| (it.partition_index, it.error_code));
             pending.settle_partitions(&topic.name, &mut codes);
         }
@@ -157,7 +181,7 @@ impl Administrative for AlterPartitionReassignmentsRequest {
             for asked in &topic.partitions {
                 let before = image.partition(&topic.name, asked.partition_index).map(|it| list(&it.replicas));
                 let after = asked.replicas.as_deref().map_or_else(|| "cancelled".to_owned(), list);
-                change.set(&partition_key(asked.partition_index), before, Some(after));
+                change.set_requested(&partition_key(asked.partition_index), before, Some(after));
             }
         }
     }
@@ -188,7 +212,7 @@ impl Administrative for AlterReplicaLogDirsRequest {
                     let present = partition.and_then(|it| node.directories.at(it.directory()));
                     let before = present.map(|it| it.path().display().to_string());
                     let after = broker_state::activity::shortened(&directory.path).to_owned();
-                    change.set(&partition_key(number), before, Some(after));
+                    change.set_requested(&partition_key(number), before, Some(after));
                 }
             }
         }
@@ -219,8 +243,9 @@ impl Administrative for ElectLeadersRequest {
             change.set(&topic.topic, None, (!elected.is_empty()).then(|| list(&elected)));
         }
         if code == 0 && change.after.is_empty() {
-            let first = response.replica_election_results.iter().flat_map(|topic| &topic.partition_result).next();
-            code = first.map_or(types::ErrorCode::ElectionNotNeeded.code(), |it| it.error_code);
+            let not_needed = types::ErrorCode::ElectionNotNeeded.code();
+            let results = response.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
+            code = results.map(|it| it.error_code).find(|code| *code != not_needed).unwrap_or(not_needed);
         }
         pending.settle_all(code);
     }

@@ -32,6 +32,7 @@ pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> Api
     if version >= 3 {
         let clients = &context.node.metrics.software;
         context.session.introduce(clients, &request.client_software_name, &request.client_software_version);
+        request.caller().into_iter().for_each(|json| context.session.set_caller(json));
     }
     let finalized = context.node.cluster.finalized_features().into_iter();
     let supported = context.node.cluster.supported_features();

@@ -27,7 +27,9 @@ pub(super) fn authorize(
         }
         _ => return Err((ErrorCode::InvalidRequest, "unknown config resource type".into())),
     };
-    if context.allows(operation, resource) { Ok(()) } else { Err((code, Str::EMPTY)) }
+    let alters_topic = kind == ResourceType::TOPIC && operation == Operation::AlterConfigs;
+    let is_allowed = context.allows(operation, resource) && (!alters_topic || context.may_administer_topic(name));
+    if is_allowed { Ok(()) } else { Err((code, Str::EMPTY)) }
 }
 
 /// Who talks to a broker changes that broker's own settings, or those of all. A controller takes those of any.

@@ -54,6 +54,7 @@ pub(crate) async fn create(context: &Context, topic: Topic) -> Result<(ErrorCode
         return create_internal(&context.node, topic).await;
     }
     let pending = changes::begin_auto_creation(context, &topic);
+    let name = topic.name.clone();
     let request = request_for(topic);
 
     let created = match context.forward_version(*Api::CreateTopics.stable_versions().end(), &request).await {
@@ -61,7 +62,8 @@ pub(crate) async fn create(context: &Context, topic: Topic) -> Result<(ErrorCode
         Err(code) => Err(code),
     };
     if let Some(mut pending) = pending {
-        pending.settle_all(created.as_ref().map_or_else(|code| *code, |(code, _)| *code).code());
+        let code = created.as_ref().map_or_else(|code| *code, |(code, _)| *code);
+        changes::settle_creation(&mut pending, &name, code.code());
     }
     created
 }
@@ -148,9 +150,11 @@ pub(crate) fn topic(settings: &Settings, name: &str) -> Topic {
                 ("cleanup.policy", "delete".to_owned()),
                 ("compression.type", "producer".to_owned()),
                 ("max.message.bytes", "1048588".to_owned()),
-                ("retention.bytes", (256 << 20).to_string()),
+                // A limit on the size would let one user push out the others' entries. Each user has a budget instead.
+                ("retention.bytes", "-1".to_owned()),
                 ("retention.ms", (400 * traffic::DAY_MS).to_string()),
                 ("segment.bytes", (16 << 20).to_string()),
+                (metadata::controller::PROTECTION, "true".to_owned()),
             ],
         ),
         // A broker's own defaults count where they are set; otherwise the controller's do.

@@ -43,7 +43,9 @@ pub(crate) async fn handle(context: Context, request: CreatePartitionsRequest) -
                     "the partition count of an internal topic cannot change, because it determines which partition \
                      holds each key",
                 ))
-            } else if !context.allows(Operation::Alter, Resource::topic(&topic.name)) {
+            } else if !context.allows(Operation::Alter, Resource::topic(&topic.name))
+                || !context.may_administer_topic(&topic.name)
+            {
                 Some((ErrorCode::TopicAuthorizationFailed, "not authorized to alter the topic"))
             } else {
                 mutations.take(additional).err()

@@ -29,6 +29,8 @@ pub(crate) async fn handle(context: Context, request: CreateTopicsRequest) -> Ou
             Some((ErrorCode::InvalidRequest, "the topic appears more than once in the request"))
         } else if !cluster_allows && !context.allows(Operation::Create, Resource::topic(&topic.name)) {
             Some((ErrorCode::TopicAuthorizationFailed, "not authorized to create the topic"))
+        } else if !context.may_administer_topic(&topic.name) {
+            Some((ErrorCode::TopicAuthorizationFailed, "creating the history's topic needs Alter on the cluster"))
         } else if topic.name == types::CLUSTER_METADATA {
             Some((ErrorCode::TopicAuthorizationFailed, "the name is reserved for the metadata log"))
         } else {

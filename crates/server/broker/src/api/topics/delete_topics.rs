@@ -94,7 +94,7 @@ fn refusal(context: &Context, selector: &TopicSelector, may_delete_all: bool) ->
         None => &image.topic_by_id(selector.topic_id)?.name,
     };
     let is_allowed = may_delete_all || context.allows(Operation::Delete, Resource::topic(name));
-    if !is_allowed {
+    if !is_allowed || !context.may_administer_topic(name) {
         return Some((ErrorCode::TopicAuthorizationFailed, None));
     }
     let reason = (name == CATALOG_TOPIC).then(|| catalog_topic::why_needed(&image, context.client_id())).flatten()?;

@@ -135,6 +135,11 @@ fn begin(context: &Context, mut request: ShareFetchRequest) -> Result<(Fetch, Ap
             Err(code) => drop(results.insert(id, Err(code))),
         }
     }
+    // The response omits the partitions without records.
+    for partitions in sources.chunk_by(|(one, _), (next, _)| one.0 == next.0) {
+        let ((topic, _), _) = partitions[0];
+        context.count_empty_fetch(topic);
+    }
     let limits = FetchLimits {
         max_records: request.max_records.into(),
         batch_size: request.batch_size.into(),

@@ -135,7 +135,7 @@ async fn open_session(visit: &Visit, provider: Arc<Provider>, pending: &Pending)
     provider.check(&tokens, &pending.nonce, shared.clock.now_ms()).await?;
     let user = provider.user(&tokens, &shared.config.client, shared.clock.now_ms()).await?;
     tracing::info!(user = ?user.name, client = %visit.address, "a user logged in to the console");
-    shared.sessions.open(user, tokens.refresh_token.map(|token| Renewal { provider, token }))
+    shared.sessions.open(user, visit.address, tokens.refresh_token.map(|token| Renewal { provider, token }))
 }
 
 /// A session's refresh token.

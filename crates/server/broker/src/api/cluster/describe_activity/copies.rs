@@ -10,9 +10,10 @@ use std::sync::Arc;
 
 use broker_state::node::Node;
 use metadata::Refusal;
-use request_path::request::Context;
+use request_path::request::{Context, partition_key};
 use security::{Operation, Resource};
 use storage::{CopyPosition, LogDirectory, SavedCopy};
+use traffic::changes::kind;
 use types::ErrorCode;
 use wire::copy_report::Item;
 use wire::{CopyReport, CopyRequest, DescribeActivityRequest, DescribeActivityResponse};
@@ -53,7 +54,18 @@ async fn respond(context: &Context, request: &DescribeActivityRequest) -> Result
         let message = format!("this needs {operation:?} on the topic {}", copy.partition.topic);
         return Err(Refusal::new(ErrorCode::TopicAuthorizationFailed, message));
     }
-    on_disk(move || apply(&directory, &copy, &request)).await
+    let mut pending = (operation == Operation::Delete).then(|| context.begin_changes()).flatten();
+    if let Some(change) =
+        pending.as_mut().and_then(|it| it.change("", "delete-copy", kind::TOPIC, &copy.partition.topic))
+    {
+        change.set(&partition_key(copy.partition.partition), Some(copy.path.display().to_string()), None);
+    }
+
+    let result = on_disk(move || apply(&directory, &copy, &request)).await;
+    if let Some(mut pending) = pending {
+        pending.settle_all(result.as_ref().map_or_else(|error| error.code.code(), |_| 0));
+    }
+    result
 }
 
 async fn on_disk<T: Send + 'static>(work: impl FnOnce() -> Result<T, Refusal> + Send + 'static) -> Result<T, Refusal> {

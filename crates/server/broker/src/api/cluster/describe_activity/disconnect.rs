@@ -25,7 +25,7 @@ const MECHANISMS: [i8; 2] = [1, 2];
 
 pub(super) async fn handle(context: &Context, principal: &str) -> DescribeActivityResponse {
     let user = principal.strip_prefix("User:");
-    let mut change = Change::new("disconnect", kind::USER, shortened(user.unwrap_or(principal)));
+    let mut change = Change::new("disconnect", kind::USER, shortened(principal));
     let history = context.begin_changes();
     if !context.allows(Operation::Alter, Resource::CLUSTER) {
         let code = ErrorCode::ClusterAuthorizationFailed;

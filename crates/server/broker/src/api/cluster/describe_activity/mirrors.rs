@@ -4,11 +4,16 @@
 //! them, and ClusterAction for a task. Topics without Describe are omitted, and that is all a failback's query needs.
 //! Write on a topic shows which mirror makes it read-only, as a Produce request does.
 
+use broker_state::activity::shortened;
 use metadata::Refusal;
-use request_path::request::Context;
+use metadata::image::mirror::settings_resource;
+use request_path::request::{Context, PendingChanges};
 use security::{Operation, Resource};
+use traffic::changes::kind;
 use types::ErrorCode;
-use wire::{DecodeError, DescribeActivityRequest, DescribeActivityResponse, MirrorReport, MirrorResponse};
+use wire::{
+    DecodeError, DescribeActivityRequest, DescribeActivityResponse, MirrorReport, MirrorRequest, MirrorResponse,
+};
 
 pub(super) async fn handle(context: &Context, request: &DescribeActivityRequest) -> DescribeActivityResponse {
     let mut response = DescribeActivityResponse::default();
@@ -64,6 +69,43 @@ async fn administer(context: &Context, request: &DescribeActivityRequest) -> Res
     if request.action == "owner" {
         return owner(context, &request.name);
     }
+    let version = || context.node.cluster.image().mirror_version(&request.name);
+    let version_before = version();
+    let pending = begin_change(context, &request);
+
+    let result = perform(context, &request).await;
+    if let Some(mut pending) = pending {
+        let code = match &result {
+            Ok(response) if response.blockers.is_empty() => ErrorCode::None,
+            Err(error) if error.code == ErrorCode::ClusterAuthorizationFailed => error.code,
+            Err(error) if version() == version_before => error.code,
+            // An action has several steps, and the first ones may have taken effect.
+            _ => ErrorCode::RequestTimedOut,
+        };
+        pending.settle_all(code.code());
+    }
+    result
+}
+
+/// `None` if the history does not take the request.
+fn begin_change(context: &Context, request: &MirrorRequest) -> Option<PendingChanges> {
+    let only_reads = request.dry_run || matches!(request.action.as_str(), "describe" | "origins");
+    let mut pending = (context.keeps_history() && !only_reads).then(|| context.begin_changes())??;
+    let change = pending.change("", shortened(&request.action), kind::MIRROR, &request.name)?;
+
+    let image = context.node.cluster.image();
+    let stored = image.configs_of(&settings_resource(&request.name));
+    for setting in &request.settings {
+        let shown = |value: &str| mirrors::shown_setting(&setting.name, value);
+        let before = stored.and_then(|it| it.get(setting.name.as_str())).map(|value| shown(value));
+        change.set_requested(&setting.name, before, (!setting.value.is_empty()).then(|| shown(&setting.value)));
+    }
+    change.set("only topics", None, (!request.topics.is_empty()).then(|| request.topics.to_string()));
+    change.set("truncate", None, request.truncate.then(|| "true".to_owned()));
+    Some(pending)
+}
+
+async fn perform(context: &Context, request: &MirrorRequest) -> Result<MirrorResponse, Refusal> {
     let operation = if request.action == "describe" { Operation::Describe } else { Operation::Alter };
     if request.action != "origins" && !context.allows(operation, Resource::CLUSTER) {
         return Err(Refusal::new(
@@ -71,7 +113,7 @@ async fn administer(context: &Context, request: &DescribeActivityRequest) -> Res
             format!("this needs {operation:?} on the cluster"),
         ));
     }
-    let mut response = context.node.broker().mirrors.handle(&request).await?;
+    let mut response = context.node.broker().mirrors.handle(request).await?;
     // A principal that may alter the cluster can grant itself any right, and must see all that a switch loses.
     if request.action == "origins" || !context.would_allow(Operation::Alter, Resource::CLUSTER) {
         for mirror in &mut response.mirrors {

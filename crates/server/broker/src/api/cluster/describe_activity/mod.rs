@@ -10,6 +10,7 @@
 //! | History | 24 hours | The cluster |
 //! | Graphs of topics and source connectors | 24 hours, in 16 MiB | Each topic, and the group `connect-NAME` |
 //! | Lag of groups | 24 hours, in 16 MiB | Each group and topic |
+//! | Oldest unread records | | Read on each topic instead |
 //! | Rates of clients in their topics | One hour | The cluster, and each topic |
 //! | Clients | | The cluster, or else only the caller's own |
 //! | Users of topics (`traffic/usage/`) | 30 days, in a file | Each topic; the cluster for other principals |
@@ -24,10 +25,12 @@
 //! broker role does not serve it, so the denials of forwarded requests appear only in its log.
 
 mod alerts;
+mod backlogs;
 mod client_list;
 mod client_metrics;
 mod conditions;
 mod copies;
+mod dependents;
 mod disconnect;
 mod groups;
 mod history;
@@ -92,6 +95,10 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
         }
     }
     let traffic = traffic_report::query(&request);
+    if let Some(handover) = traffic.as_ref().and_then(|query| query.handover.as_ref()) {
+        response.error_code = usage::take_over(&context, handover).err().unwrap_or(ErrorCode::None).code();
+        return response;
+    }
     if request.include_history {
         if traffic.as_ref().is_some_and(|query| query.samples_of_day) {
             response.samples = node.activity.rates.earlier_history();

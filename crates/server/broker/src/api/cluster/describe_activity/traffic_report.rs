@@ -13,7 +13,7 @@ use traffic::{ClientRate, GraphQuery, GroupLag, Query, Report, Selection, Subjec
 use types::{SharedSort, Str, Uuid};
 use wire::DescribeActivityRequest;
 
-use super::{client_list, history, usage};
+use super::{backlogs, client_list, dependents, history, usage};
 
 const MAX_QUERY_BYTES: usize = 2 << 20;
 /// The points of all graphs in one report.
@@ -29,10 +29,17 @@ pub(super) fn response_bytes(node: &Node, request: &DescribeActivityRequest) -> 
     let Some(query) = query(request) else { return 0 };
     let clients = query.client_list.map_or(0, |_| node.activity.clients.connection_count());
     let all_topics = node.cluster.image().topic_count();
+    let dependents = if query.usage.as_ref().is_some_and(|it| it.with_dependents) { dependents::MAX_BYTES } else { 0 };
+    let backlogs = if query.backlogs.is_empty() { 0 } else { backlogs::MAX_BYTES };
     let topics = query.usage.map_or(0, |usage| usage.topics.map_or(all_topics, |names| names.len().min(all_topics)));
     let changes = query.changes.map_or(0, |_| 4 * history::PAGE_BYTES);
 
-    4 * MAX_NAME_BYTES + clients * client_list::CLIENT_BYTES + topics * usage::TOPIC_BYTES + changes
+    4 * MAX_NAME_BYTES
+        + clients * client_list::CLIENT_BYTES
+        + topics * usage::TOPIC_BYTES
+        + changes
+        + dependents
+        + backlogs
 }
 
 pub(super) fn query(request: &DescribeActivityRequest) -> Option<Query> {
@@ -48,6 +55,13 @@ pub(super) async fn report(context: &Context, query: &Query) -> Report {
         Some(changes) => Some(history::page(context, changes).await),
         None => None,
     };
+    let backlogs = backlogs::report(context, &query.backlogs).await;
+    let dependents = match query.usage.as_ref().filter(|it| it.with_dependents) {
+        Some(usage) => dependents::find(context, usage).await,
+        None => dependents::Found::default(),
+    };
+    query.presence.iter().for_each(|presence| history::note_presence(context, presence));
+
     let image = context.node.cluster.image();
     let mut builder = Builder { context, image: &image, summed_points: 0, is_truncated: false };
     let mut points: usize = 0;
@@ -60,10 +74,10 @@ pub(super) async fn report(context: &Context, query: &Query) -> Report {
     let clients = query.clients.as_ref().filter(|_| context.would_allow(Operation::Describe, Resource::CLUSTER));
     let clients = clients.map(|it| builder.clients(it)).unwrap_or_default();
     let (client_list, omits_clients) = query.client_list.as_ref().map(|it| client_list::list(context, it)).unzip();
-    let usage = query.usage.as_ref().map(|it| usage::report(context, it));
+    let usage = query.usage.as_ref().map(|it| usage::report(context, it, dependents));
 
     let is_truncated = builder.is_truncated || lines.len() < query.graphs.len() || omits_clients == Some(true);
-    Report { is_truncated, lines, lags, clients, client_list, usage, changes }
+    Report { is_truncated, lines, lags, clients, client_list, usage, changes, backlogs }
 }
 
 struct Builder<'a> {
@@ -135,6 +149,7 @@ impl<'a> Builder<'a> {
                 offsets: row.progress.lag,
                 rate: row.rate,
                 waited_ms: row.waited_ms,
+                age_ms: row.age_ms(),
                 predates_assignment: row.progress.predates_assignment,
             })
         });

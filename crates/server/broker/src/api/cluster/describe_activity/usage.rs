@@ -11,14 +11,16 @@ use metadata::image::Topic;
 use request_path::request::Context;
 use security::{Operation, Resource};
 use traffic::Values;
-use traffic::usage::{Ledger, TopicUse, UsageQuery, UsageReport, User};
+use traffic::usage::{Handover, Ledger, TopicUse, UsageQuery, UsageReport, User};
+use types::ErrorCode;
 
 use super::client_list::only_principal;
+use super::dependents::{self, Found};
 
 /// About the memory of one topic while it is listed.
 pub(super) const TOPIC_BYTES: usize = 512;
 
-pub(super) fn report(context: &Context, query: &UsageQuery) -> UsageReport {
+pub(super) fn report(context: &Context, query: &UsageQuery, mut dependents: Found) -> UsageReport {
     let node = &*context.node;
     let image = node.cluster.image();
     let mut topics: Vec<&Arc<Topic>> = match &query.topics {
@@ -34,9 +36,14 @@ pub(super) fn report(context: &Context, query: &UsageQuery) -> UsageReport {
 
     let mut report = ledger.report();
     report.hides_users = query.with_users && only_principal.is_some();
+    report.has_dependents = dependents.is_complete;
     for topic in topics {
         let Some(mut used) = ledger.topic(topic.id, &is_listed) else { continue };
         add_local_state(context, &ledger, topic, &mut used);
+        if query.with_dependents {
+            let found = dependents.of_topics.remove(topic.name.as_str()).unwrap_or_default();
+            used.dependents = dependents::visible(context, &image, &topic.name, found);
+        }
         // A mirror writes through its fetchers, which are no clients.
         if image.read_only_topic(&topic.name).is_some() {
             used.last.written_ms = Some(now_ms);
@@ -47,6 +54,19 @@ pub(super) fn report(context: &Context, query: &UsageQuery) -> UsageReport {
         }
     }
     report
+}
+
+/// Takes the uses that a broker hands over when it stops. That needs ClusterAction.
+pub(super) fn take_over(context: &Context, handover: &Handover) -> Result<(), ErrorCode> {
+    context.require_cluster_action()?;
+    let node = &*context.node;
+    if !context.is_from_node() {
+        return Err(ErrorCode::ClusterAuthorizationFailed);
+    }
+
+    let now_ms = node.clock.now_ms();
+    let is_taken = node.activity.current_users(&node.cluster, now_ms).take_over(node.id, handover, now_ms);
+    if is_taken { Ok(()) } else { Err(ErrorCode::UnknownTopicId) }
 }
 
 fn add_local_state(context: &Context, ledger: &Ledger, topic: &Topic, used: &mut TopicUse) {

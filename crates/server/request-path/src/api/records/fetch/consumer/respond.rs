@@ -102,14 +102,17 @@ fn idle_response(fetch: &ConsumerFetch<'_>, partition_index: i32, offsets: Offse
 
 fn record_metrics(fetch: &ConsumerFetch<'_>, partitions: &ConsumerPartitions, pass: &Pass) {
     let unknown_topics = fetch.context.node.broker().partitions.elsewhere();
-    let is_first_fetch = fetch.context.is_first_fetch();
+    // Squared addresses, so that the sums of different topics differ.
+    let addresses = partitions.topics.values().map(|topic| topic.local.as_ptr().addr() as u64);
+    let fingerprint = addresses.fold(0_u64, |sum, address| sum.wrapping_add(address.wrapping_mul(address)));
+    let is_first_fetch = fetch.context.is_first_fetch(fingerprint);
 
     for topic in partitions.topics.values() {
         let local = topic.local.upgrade();
         let counts = local.as_ref().map_or(unknown_topics, |local| local.counts());
         counts.fetch_requests.add(topic.partitions as u64);
         if is_first_fetch && let (Some(local), Access::Allowed) = (&local, &topic.access) {
-            fetch.context.count_fetched(local, 0);
+            fetch.context.count_empty_fetch(local.id());
         }
     }
 

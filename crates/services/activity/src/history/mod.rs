@@ -1,14 +1,21 @@
 //! Reads the history of changes through the leader of its topic, which applies the caller's ACLs.
 
+pub mod export;
+mod operations;
+
 use std::collections::BTreeSet;
 
 use traffic::Query;
 use traffic::changes::ChangePage;
-pub use traffic::changes::{Change, ChangeQuery, kind, outcome};
+pub use traffic::changes::{Caller, Change, ChangeQuery, action, kind, outcome};
 use types::{CHANGE_HISTORY, NodeId, Offset};
 use vltava_client::{Admin, AdminError};
 
+pub use self::operations::operations;
 use crate::Reports;
+
+/// The entries that are read to find a number of operations.
+const MAX_STEPS: usize = 100_000;
 
 /// A part of the history.
 #[derive(Debug, Default)]
@@ -29,9 +36,30 @@ pub async fn read(
     query: &ChangeQuery,
     on_page: &(dyn Fn(Offset) + Sync),
 ) -> Result<History, AdminError> {
+    read_until(admin, query, on_page, |changes| changes.len()).await
+}
+
+/// The same, but the limit counts [`operations`], of which each can have many entries.
+pub async fn read_operations(
+    admin: &Admin,
+    query: &ChangeQuery,
+    on_page: &(dyn Fn(Offset) + Sync),
+) -> Result<History, AdminError> {
+    let count = |changes: &[Change]| if changes.len() < MAX_STEPS { operations(changes).len() } else { usize::MAX };
+    read_until(admin, query, on_page, count).await
+}
+
+async fn read_until(
+    admin: &Admin,
+    query: &ChangeQuery,
+    on_page: &(dyn Fn(Offset) + Sync),
+    count: fn(&[Change]) -> usize,
+) -> Result<History, AdminError> {
+    let limit = query.limit;
     let mut query = query.clone();
     let mut reports = crate::ask_all(admin, &as_query(&query), |report| report.changes.is_some()).await?;
     let mut history = History { notes: notes(&reports), ..History::default() };
+    history.notes.extend(fenced_note(admin).await);
     let exists = pages(&reports).any(|(_, page)| page.exists);
     let mut seen = BTreeSet::new();
 
@@ -46,22 +74,30 @@ pub async fn read(
             return Ok(history);
         };
 
-        for change in page.changes.into_iter().filter(|change| seen.insert(change.id.clone())) {
-            history.changes.push(change);
-            query.limit = query.limit.saturating_sub(1);
-        }
+        history.changes.extend(page.changes.into_iter().filter(|change| seen.insert(change.id.clone())));
+        let found = count(&history.changes);
         history.failure = page.error;
         history.next_offset = page.next_offset;
         if page.has_expired && page.next_offset.is_none() {
             history.notes.push("retention has deleted older changes".to_owned());
         }
 
-        let is_over = query.limit == 0 || history.failure.is_some();
+        let is_over = found >= limit || history.failure.is_some();
         let Some(offset) = page.next_offset.filter(|_| !is_over) else { return Ok(history) };
         on_page(offset);
         query.before_offset = Some(offset);
+        // The pages grow within a long operation.
+        query.limit = (limit - found).saturating_add((history.changes.len() - found) / 2);
         reports = crate::brokers::ask(admin, &[leader], &as_query(&query), |report| report.changes.is_some()).await;
     }
+}
+
+/// A broker marks the gap of its crash only when it starts again.
+async fn fenced_note(admin: &Admin) -> Option<String> {
+    let cluster = admin.describe_cluster(true).await.ok()?;
+    let fenced: Vec<String> = cluster.nodes.iter().filter(|it| it.is_fenced).map(|it| it.node.id.to_string()).collect();
+    let note = format!("broker {} is down, so the last changes that it received may be missing", fenced.join(", "));
+    (!fenced.is_empty()).then_some(note)
 }
 
 fn as_query(changes: &ChangeQuery) -> Query {

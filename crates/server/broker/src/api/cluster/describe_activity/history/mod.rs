@@ -1,67 +1,27 @@
-//! The history of changes: a page of it for a reader, and the changes that services report.
+//! A page of the history of changes. `reports.rs` takes the entries that services report.
 //!
 //! Authorization: a change needs Describe on its topic or group, and otherwise on the cluster. Its values need
-//! DescribeConfigs. Who made it needs Describe on the cluster, unless the caller did. A report needs Write on the
-//! history's topic.
+//! DescribeConfigs. Who made it needs Describe on the cluster, unless the caller did.
 
+mod reports;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use batch::{BatchView, Records};
 use replicas::partition::Partition;
 use request_path::request::Context;
 use security::{Operation, Resource};
-use traffic::changes::{Change, ChangePage, ChangeQuery, HIDDEN, kind};
-use types::{CHANGE_HISTORY, ErrorCode, Offset, TimestampMs};
-use wire::DescribeActivityRequest;
+use traffic::changes::{Change, ChangePage, ChangeQuery, HIDDEN, Values, action, kind};
+use types::{CHANGE_HISTORY, Offset, TimestampMs};
 
+pub(super) use self::reports::{accept, note_presence};
 use super::client_list::only_principal;
 
 /// The records that one request searches. The caller then asks for the next page.
 pub(super) const PAGE_BYTES: usize = 1 << 20;
-const MAX_REPORT_BYTES: usize = 1 << 20;
-const MAX_ID_BYTES: usize = 128;
 /// The clocks of the nodes that write the history differ by less than this.
 const MAX_CLOCK_SKEW_MS: TimestampMs = 3_600_000;
-
-/// Queues the changes that a service reports. `None` if the request has none.
-pub(super) fn accept(context: &Context, request: &DescribeActivityRequest) -> Option<ErrorCode> {
-    let json = request.changes_report()?;
-    Some(add_reported(context, json).err().unwrap_or(ErrorCode::None))
-}
-
-fn add_reported(context: &Context, json: &str) -> Result<(), ErrorCode> {
-    if !context.keeps_history() {
-        return Ok(());
-    }
-    if !context.allows(Operation::Write, Resource::topic(CHANGE_HISTORY)) {
-        return Err(ErrorCode::TopicAuthorizationFailed);
-    }
-    let queue = &context.node.activity.changes;
-    if !queue.has_room() {
-        return Err(ErrorCode::ThrottlingQuotaExceeded);
-    }
-
-    let parsed = (json.len() <= MAX_REPORT_BYTES).then(|| serde_json::from_str::<Vec<Change>>(json));
-    let changes = parsed.and_then(Result::ok).ok_or(ErrorCode::InvalidRequest)?;
-    let is_valid = |change: &Change| {
-        matches!(change.kind.as_str(), kind::SCHEMA | kind::CONNECTOR | kind::GAP)
-            && change.id.len() + change.outcome.len() <= MAX_ID_BYTES
-    };
-    if !changes.iter().all(is_valid) {
-        return Err(ErrorCode::InvalidRequest);
-    }
-
-    let service = context.principal().map(|it| broker_state::activity::shortened(&it.to_string()).to_owned());
-    for mut change in changes {
-        // Readers skip a repeated id, so a service must not be able to choose that of a node's change.
-        if !change.id.is_empty() {
-            change.id.insert_str(0, "service ");
-        }
-        change.reported_by.clone_from(&service);
-        queue.add(change, context.node.clock.now_ms());
-    }
-    Ok(())
-}
 
 pub(super) async fn page(context: &Context, query: &ChangeQuery) -> ChangePage {
     let exists = context.node.cluster.image().topic(CHANGE_HISTORY).is_some();
@@ -155,6 +115,7 @@ fn read_batch(
 fn visible_part(context: &Context, mut change: Change, only_principal: Option<&str>) -> Option<Change> {
     let connector_group = format!("connect-{}", change.name);
     let resource = match change.kind.as_str() {
+        kind::GAP if only_principal.is_some() => return Some(Change { reported_by: None, ..change }),
         kind::GAP => return Some(change),
         kind::TOPIC => Resource::topic(&change.name),
         kind::GROUP => Resource::group(&change.name),
@@ -175,6 +136,8 @@ fn visible_part(context: &Context, mut change: Change, only_principal: Option<&s
         change.topic.is_some() || matches!(change.kind.as_str(), kind::ACL | kind::USER | kind::SCHEMA);
     if is_group_deletion {
         change.before.retain(|key, _| may_describe_topic(key.split(':').next().unwrap_or_default()));
+    } else if change.action == action::SUM_UP {
+        change.after = visible_sums(context, change.after);
     } else if change.kind == kind::CLUSTER && change.action.starts_with("elect") {
         change.after.retain(|topic, _| may_describe_topic(topic));
     } else if !needs_only_describe && !context.would_allow(Operation::DescribeConfigs, resource) {
@@ -187,6 +150,23 @@ fn visible_part(context: &Context, mut change: Change, only_principal: Option<&s
         change.address.clear();
         change.client.clear();
         change.reported_by = None;
+        change.claimed_user = None;
     }
     Some(change)
+}
+
+/// The numbers of a sum, without the names of the resources that the caller may not describe.
+fn visible_sums(context: &Context, sums: Values) -> Values {
+    let mut counts: BTreeMap<String, u64> = BTreeMap::new();
+    for (key, count) in sums {
+        let visible = match key.splitn(3, ' ').collect::<Vec<_>>()[..] {
+            [action, kind, name] if visible_part(context, Change::new("", kind, name), None).is_none() => {
+                format!("{action} {kind}")
+            }
+            _ => key.clone(),
+        };
+        let sum = counts.entry(visible).or_default();
+        *sum = sum.saturating_add(count.parse().unwrap_or(0));
+    }
+    counts.into_iter().map(|(key, count)| (key, count.to_string())).collect()
 }

@@ -1,0 +1,77 @@
+//! Changes of delegation tokens. Each names the token's owner, and has the token's id but never its HMAC.
+
+use request_path::request::{Context, PendingChanges};
+use traffic::changes::kind;
+use types::{ErrorCode, TimestampMs};
+use wire::{CreateDelegationTokenRequest, ExpireDelegationTokenRequest, RenewDelegationTokenRequest};
+
+use super::Administrative;
+
+const ID: &str = "token id";
+const EXPIRY: &str = "expiry (ms)";
+
+impl Administrative for CreateDelegationTokenRequest {
+    fn describe(&self, context: &Context, pending: &mut PendingChanges) {
+        let owner = match self.owner_principal_name.as_deref().filter(|name| !name.is_empty()) {
+            Some(name) => format!("{}:{name}", self.owner_principal_type.as_deref().unwrap_or_default()),
+            None => context.principal().map(ToString::to_string).unwrap_or_default(),
+        };
+        let Some(change) = pending.change("", "create", kind::TOKEN, &owner) else { return };
+
+        let renewers = self.renewers.iter().map(|it| format!("{}:{}", it.principal_type, it.principal_name));
+        change.set("renewers", None, Some(Vec::from_iter(renewers).join(", ")).filter(|it| !it.is_empty()));
+    }
+
+    fn settle(response: &Self::Response, pending: &mut PendingChanges) {
+        if response.error_code == 0 {
+            // Each attempt creates a token of its own.
+            if let Some(earlier) = pending.get("").cloned().filter(|_| pending.is_repeated()) {
+                pending.record(earlier, ErrorCode::RequestTimedOut.code());
+            }
+            pending.get("").into_iter().for_each(|change| change.set(ID, None, Some(response.token_id.to_string())));
+        }
+        settle_with_expiry(pending, response.error_code, response.expiry_timestamp_ms);
+    }
+}
+
+impl Administrative for RenewDelegationTokenRequest {
+    fn describe(&self, context: &Context, pending: &mut PendingChanges) {
+        describe_existing(context, pending, "renew", &self.hmac);
+    }
+
+    fn settle(response: &Self::Response, pending: &mut PendingChanges) {
+        settle_with_expiry(pending, response.error_code, response.expiry_timestamp_ms);
+    }
+}
+
+impl Administrative for ExpireDelegationTokenRequest {
+    fn describe(&self, context: &Context, pending: &mut PendingChanges) {
+        describe_existing(context, pending, "expire", &self.hmac);
+    }
+
+    fn settle(response: &Self::Response, pending: &mut PendingChanges) {
+        settle_with_expiry(pending, response.error_code, response.expiry_timestamp_ms);
+    }
+}
+
+/// The name stays empty if this node does not know the token yet.
+fn describe_existing(context: &Context, pending: &mut PendingChanges, action: &str, hmac: &[u8]) {
+    let image = context.node.cluster.image();
+    let token = context.node.tokens.find(hmac).and_then(|id| image.delegation_tokens().get(&id));
+    let owner = token.map_or("", |token| token.0.owner.as_str());
+    let Some((change, token)) = pending.change("", action, kind::TOKEN, owner).zip(token) else { return };
+
+    let id = token.0.token_id.to_string();
+    change.set_requested(ID, Some(id.clone()), Some(id));
+    change.before.insert(EXPIRY.to_owned(), token.0.expiration_timestamp.to_string());
+}
+
+fn settle_with_expiry(pending: &mut PendingChanges, code: i16, expiry_ms: TimestampMs) {
+    if let Some(change) = pending.get("") {
+        let before = change.before.remove(EXPIRY);
+        if code == 0 {
+            change.set_requested(EXPIRY, before, Some(expiry_ms.to_string()));
+        }
+    }
+    pending.settle_all(code);
+}

@@ -1,0 +1,119 @@
+//! What lies behind the offsets of groups, for the lag in the console and on the command line.
+//!
+//! The leader searches as it does for the lag metrics, and a coordinator adds since when those metrics count the record.
+//!
+//! Authorization: Read on each topic. Other queries get no report.
+
+use std::ops::Range;
+
+use batch::{BatchView, Batches, Records};
+use broker_state::node::Node;
+use bytes::Bytes;
+use replicas::partition::{Isolation, Partition};
+use request_path::request::Context;
+use security::{Operation, Resource};
+use traffic::backlog::{BacklogQuery, BacklogReport, MAX_QUERIES};
+use types::{Offset, Uuid};
+
+use crate::lag::logs;
+
+/// About the memory of the largest report, and of the work on it.
+pub(super) const MAX_BYTES: usize = 6 << 20;
+/// The bytes in which one request looks for gaps, and those of one query.
+const MAX_GAP_BYTES: usize = 4 << 20;
+const MAX_GAP_BYTES_PER_QUERY: usize = 256 << 10;
+/// The gaps in one response.
+const MAX_GAPS: usize = 50_000;
+
+/// What is left for the other queries of a request.
+struct Budget {
+    skipped_batches: usize,
+    bytes: usize,
+    gaps: usize,
+}
+
+pub(super) async fn report(context: &Context, queries: &[BacklogQuery]) -> Vec<BacklogReport> {
+    let image = context.node.cluster.image();
+    let mut allowed: Vec<(usize, Uuid, BacklogQuery)> = Vec::new();
+    for (index, query) in queries.iter().enumerate().take(MAX_QUERIES) {
+        let topic =
+            image.topic(&query.topic).filter(|it| context.would_allow(Operation::Read, Resource::topic(&it.name)));
+        allowed.extend(topic.map(|topic| (index, topic.id, query.clone())));
+    }
+    if allowed.is_empty() {
+        return Vec::new();
+    }
+
+    let node = context.node.clone();
+    let search = move || {
+        let mut budget = Budget { skipped_batches: logs::MAX_SKIPPED_PER_QUERY, bytes: MAX_GAP_BYTES, gaps: MAX_GAPS };
+        let reports = allowed.iter().map(|(index, topic, query)| evaluate(&node, *index, *topic, query, &mut budget));
+        reports.filter(|it| it.unread.is_some() || it.waiting.is_some() || it.absent_ms.is_some()).collect()
+    };
+    tasks::blocking(search).await.unwrap_or_default()
+}
+
+fn evaluate(node: &Node, index: usize, topic: Uuid, query: &BacklogQuery, budget: &mut Budget) -> BacklogReport {
+    let id = (topic, query.partition);
+    let mut report = BacklogReport { index, gaps_end: query.from, ..BacklogReport::default() };
+    {
+        let backlogs = node.activity.lags.backlogs.lock();
+        report.waiting = backlogs.waiting(id, query.from);
+        report.absent_ms = backlogs.absent_at(id, query.from);
+    }
+
+    let Some(partition) = logs::led(node, id) else { return report };
+    let Some((unread, timestamp_ms)) = logs::search(node, &partition, query.from, &mut budget.skipped_batches) else {
+        return report;
+    };
+    report.unread = Some(unread);
+    report.timestamp_ms = timestamp_ms;
+
+    let bytes = query.gap_bytes.min(MAX_GAP_BYTES_PER_QUERY).min(budget.bytes);
+    if bytes > 0 && query.from >= partition.local_start() {
+        find_gaps(&partition, bytes, &mut report, budget);
+    }
+    report
+}
+
+/// Advances `gaps_end` as far as the bytes allow, and not into an open transaction.
+fn find_gaps(partition: &Partition, max_bytes: usize, report: &mut BacklogReport, budget: &mut Budget) -> Option<()> {
+    let stable = partition.readable_end(Isolation::Committed);
+    let slice = partition.read_own(report.gaps_end, max_bytes as u32).ok()??;
+    let bytes = slice.read().ok()?;
+    budget.bytes = budget.bytes.saturating_sub(bytes.len());
+
+    // The last batch of a read can be incomplete.
+    for batch in Batches::stored(&bytes).map_while(Result::ok).take_while(|it| it.header().base_offset() < stable) {
+        let end = batch.header().next_offset();
+        for records in readable_offsets(partition, &bytes, &batch)?.into_iter().chain(std::iter::once(end..end)) {
+            if records.start > report.gaps_end {
+                budget.gaps = budget.gaps.checked_sub(1)?;
+                report.gaps.push(report.gaps_end..records.start);
+            }
+            report.gaps_end = report.gaps_end.max(records.end);
+        }
+    }
+    Some(())
+}
+
+/// The offsets of a batch that a consumer gets, in order. `None` if they cannot be read within the limits.
+fn readable_offsets(partition: &Partition, bytes: &Bytes, batch: &BatchView<'_>) -> Option<Vec<Range<Offset>>> {
+    let header = Some(batch.header()).filter(|it| !it.is_legacy())?;
+    let offsets = header.base_offset()..header.next_offset();
+    if header.is_control() || header.count() == 0 {
+        return Some(Vec::new());
+    }
+    // A search that may skip no batch finds no timestamp in an aborted one.
+    let first = offsets.start.max(partition.log_start());
+    if header.is_transactional() && partition.log().first_unread(first, &mut 0).ok()?.1.is_none() {
+        return Some(Vec::new());
+    }
+    if i64::from(header.count()) == offsets.end - offsets.start {
+        return Some(Vec::from([offsets]));
+    }
+
+    // Compaction has removed some records.
+    let records = Records::new(&bytes.slice_ref(batch.bytes())).ok()?;
+    records.map(|record| record.ok().map(|it| it.offset..it.offset + 1)).collect()
+}

@@ -1,0 +1,58 @@
+//! Gives the other brokers the last use of each topic when this one stops. They can then tell that a topic is unused,
+//! also if this broker never starts again.
+
+use std::time::Duration;
+
+use broker_state::node::Node;
+use replicas::peers::{Address, PeerError, Pool, Role};
+use traffic::Query;
+use types::NodeId;
+use wire::DescribeActivityRequest;
+
+/// Without the handover, the use of topics is only unknown for a while, so it must not delay a restart.
+const TIMEOUT: Duration = Duration::from_millis(500);
+/// One is enough, unless it is down later.
+const MAX_RECEIVERS: usize = 3;
+
+/// Call it after the last client has been disconnected.
+pub(super) async fn send(node: &Node) {
+    let epoch = node.cluster.broker_epoch();
+    let image = node.cluster.image();
+    let others = image.brokers().values().filter(|it| it.id != node.id && it.is_active());
+    let receivers: Vec<NodeId> = others.map(|it| it.id).take(MAX_RECEIVERS).collect();
+    if epoch < 0 || receivers.is_empty() {
+        return;
+    }
+
+    let parts = node.activity.current_users(&node.cluster, node.clock.now_ms()).hand_over(node.id, epoch);
+    let mut requests = Vec::new();
+    for part in parts {
+        let query = Query { handover: Some(part), ..Query::default() };
+        let mut request = DescribeActivityRequest::default();
+        request.set_traffic_query(serde_json::to_vec(&query).unwrap_or_default());
+        requests.push(request);
+    }
+
+    let sent: Vec<_> = receivers.into_iter().map(|id| send_to(node, id, &requests)).collect();
+    let results = tasks::timeout(TIMEOUT, tasks::join_all(sent)).await.unwrap_or_default();
+    for error in results.into_iter().filter_map(Result::err) {
+        tracing::debug!(%error, "cannot hand over the use of topics");
+    }
+}
+
+async fn send_to(node: &Node, id: NodeId, requests: &[DescribeActivityRequest]) -> Result<(), PeerError> {
+    let address = Address::of_broker(&node.cluster.image(), id, &node.settings.listeners().inter_broker_name)?;
+    let pool = Pool::new(node.peers.clone(), Role::Broker, 1);
+    let mut lease = pool.lease(&address).await?;
+    if !lease.connection.is_vltava() {
+        return Ok(());
+    }
+
+    // The last request claims that all earlier ones were taken.
+    for request in requests {
+        if lease.connection.ask_version(0, request).await?.error_code != 0 {
+            break;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,46 @@
+//! Reports logins and reads of records to the cluster's history, with the user's own credentials.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use activity::history::{Change, action, kind};
+use parking_lot::Mutex;
+
+use super::session::Session;
+
+/// Paging through a topic is one read.
+const READ_INTERVAL_MS: i64 = 600_000;
+/// The reads that a session remembers. Further ones are reported each time.
+const MAX_READS: usize = 1_000;
+
+/// When a session last reported each topic. The users of a cluster without authentication share one session.
+#[derive(Default)]
+struct Reads(Mutex<BTreeMap<(IpAddr, String), i64>>);
+
+pub(super) fn report_login(session: &Session, address: IpAddr) {
+    report(session, address, Change::new(action::LOG_IN, kind::USER, ""));
+}
+
+pub(super) fn report_read(session: &Session, address: IpAddr, topic: &str, now_ms: i64) {
+    if types::validate_topic_name(topic).is_err() {
+        return;
+    }
+    let reads = session.state.get::<Reads>();
+    let mut reads = reads.0.lock();
+    reads.retain(|_, at_ms| now_ms - *at_ms < READ_INTERVAL_MS);
+
+    let key = (address, topic.to_owned());
+    if !reads.contains_key(&key) {
+        if reads.len() < MAX_READS {
+            reads.insert(key, now_ms);
+        }
+        report(session, address, Change::new(action::READ_RECORDS, kind::TOPIC, topic));
+    }
+}
+
+/// No page waits for the history.
+fn report(session: &Session, address: IpAddr, change: Change) {
+    let admin = session.admin.clone();
+    let change = Change { address: address.to_string(), ..change };
+    tokio::spawn(async move { activity::reporter::report_access(&admin, &change).await });
+}
