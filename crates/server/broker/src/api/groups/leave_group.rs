@@ -27,6 +27,8 @@ pub(crate) async fn handle(context: Context, request: LeaveGroupRequest) -> Leav
     match ask::ask(&context, &group_id, command).await {
         Ok(Answer::Leave(answer)) => {
             let log = &context.node.broker().groups.counted().decisions.log;
+            // Before version 3, the request has no list of members.
+            let reasons = reasons.into_iter().chain([None]);
             for (member, reason) in answer.members.iter().zip(reasons).filter(|(member, _)| member.error.is_none()) {
                 if let Some(reason) = reason.filter(|reason| !reason.is_empty()) {
                     log.left(&group_id, &member.member_id, &reason, context.node.clock.monotonic());
