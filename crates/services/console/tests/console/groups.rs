@@ -73,14 +73,14 @@ async fn lag_is_shown_in_records_and_in_time() {
     let (broker, browser) = with_orders().await;
     assert!(browser.html("/groups").await.contains("No consumer groups"));
     let admin = admin(&broker);
+    // Once the group exists, a new record waits from its append on, whatever its timestamp.
+    produce(broker.address().to_string(), vec![now_ms() - HOUR_MS], 300_000).await;
     commit(&admin, "billing", 0, 4).await;
     commit(&admin, "billing", 1, 0).await;
     let page = browser.json("/groups").await;
     let group = &page["groups"][0];
-    assert_eq!((&group["lag"]["records"], hours(&group["lag"]["ms"]), &page["missing"]), (&json!(6), 6, &json!([])));
+    assert_eq!((&group["lag"]["records"], hours(&group["lag"]["ms"]), &page["missing"]), (&json!(7), 6, &json!([])));
 
-    // The second batch is larger than the first two fetches for a timestamp.
-    produce(broker.address().to_string(), vec![now_ms() - HOUR_MS], 300_000).await;
     let page = browser.json("/groups/billing").await;
     assert_eq!(
         (&page["lag"]["records"], &page["trend"]["direction"]),
