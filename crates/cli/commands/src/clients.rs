@@ -160,7 +160,15 @@ fn fitted(rows: &[[String; 10]], needed: &[&str], width: Option<usize>) -> Table
     }
 
     let mut table = Table::new(&Vec::from_iter(shown.iter().map(|column| COLUMNS[*column])));
+    // The table would cut its widest columns, so the topics are cut here to what the others leave.
+    let last = COLUMNS.len() - 1;
+    let others: usize = shown.iter().filter(|column| **column != last).map(needs).sum();
+    let left = width.map_or(usize::MAX, |width| width.saturating_sub(others).max(1));
     for row in rows {
+        let mut row = row.clone();
+        if row[last].chars().count() > left {
+            row[last] = row[last].chars().take(left - 1).chain(['…']).collect();
+        }
         table.row(shown.iter().map(|column| row[*column].as_str()));
     }
     table
