@@ -20,9 +20,10 @@ const LEVELS: &[(u8, &[&str])] = &[
     (11, &["request-path"]),
     (12, &["broker"]),
     (13, &["simulation", "terminal"]),
-    (14, &["testkit", "commands", "node"]),
-    (15, &["kafka-tools"]),
-    (16, &["cli"]),
+    (14, &["testkit", "log-commands", "node"]),
+    (15, &["commands"]),
+    (16, &["kafka-tools"]),
+    (17, &["cli"]),
 ];
 
 /// The folders under `crates`, from the lowest up. A crate depends on no crate of a later folder.
@@ -154,7 +155,7 @@ fn every_folder_depends_on_lower_folders_only() {
 /// They would wait for the longest chain of crates in the build.
 #[test]
 fn client_commands_depend_on_no_crate_of_a_node() {
-    for name in ["terminal", "commands"] {
+    for name in ["terminal", "log-commands", "commands"] {
         let found = dependencies(&crates()[name].join("Cargo.toml"));
         assert!(!found.iter().any(|it| NODE_CRATES.contains(&it.as_str())), "{name}: {found:?}");
     }
@@ -309,7 +310,7 @@ const TERMINAL: Layers = &[
 const COMMANDS: Layers = &[
     &["conditions", "csv", "ownership", "schemas", "usage"],
     &["groups", "quorum", "topics"],
-    &["acls", "api_versions", "bench", "certs", "cluster", "completion", "configs", "demo", "features", "log",
+    &["acls", "api_versions", "bench", "certs", "cluster", "completion", "configs", "demo", "features",
       "logdirs", "manifests", "mirrors", "partitions", "profile", "quotas", "stdio", "tokens", "transactions", "users"],
     &["clients"],
     &["top"],

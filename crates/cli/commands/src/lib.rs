@@ -17,7 +17,6 @@ mod csv;
 pub mod demo;
 pub mod features;
 pub mod groups;
-pub mod log;
 pub mod logdirs;
 pub mod manifests;
 pub mod mirrors;
@@ -35,3 +34,5 @@ pub mod topics;
 pub mod transactions;
 mod usage;
 pub mod users;
+
+pub use log_commands as log;

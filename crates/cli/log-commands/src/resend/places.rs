@@ -14,7 +14,7 @@ use vltava_client::Admin;
 use wire::{CopyReport, CopyRequest, DescribeActivityRequest};
 
 use super::saved::{Listed, Source, corrupt};
-use crate::log::files;
+use crate::files;
 
 /// The copies that were found, and the brokers that may have further ones.
 #[derive(Default)]
