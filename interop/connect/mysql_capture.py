@@ -8,7 +8,7 @@ from collections.abc import Callable
 from contextlib import closing
 from typing import Any
 
-from connect import mysql_ddl, mysql_edges, mysql_failures, mysql_history, mysql_pipelines
+from connect import mysql_ddl, mysql_edges, mysql_failures, mysql_history, mysql_pipelines, mysql_repairs
 from connect.crashes import QUICK_RECOVERY
 from connect.mysql_failures import TABLE
 from connect.mysql_servers import Pipeline, Session, manual, numbers
@@ -303,7 +303,8 @@ def merged_keys(it: Pipeline) -> None:
 SHORT: list[Callable[[Pipeline], None]] = [shop, types, rollbacks, behind, identity, settings, mysql_failures.purged,
                                            mysql_edges.swapped, truncated, mysql_history.history,
                                            mysql_pipelines.copied, mysql_pipelines.coverage,
+                                           mysql_repairs.repaired, mysql_repairs.indexes,
                                            mysql_failures.reset_while_running]
 ALL = [*SHORT, unreadable, warnings, formats, signals, busy, modes, merged_keys, *mysql_edges.SCENARIOS,
        *mysql_ddl.SCENARIOS, *mysql_history.SCENARIOS, *mysql_pipelines.SCENARIOS, types_without_names,
-       *mysql_failures.SCENARIOS]
+       *mysql_repairs.SCENARIOS, *mysql_failures.SCENARIOS]

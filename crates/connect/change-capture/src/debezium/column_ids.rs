@@ -23,6 +23,8 @@ pub(crate) const OFFSET_KEY: &str = "vltava_columns";
 const MAX_STORED_BYTES: usize = 64 << 10;
 /// A table with more renamed or dropped names starts a new lineage.
 const MAX_NAMES: usize = 4096;
+/// A copy has no more columns.
+const MAX_ABSENT_FIELDS: usize = 1000;
 
 pub(crate) type ColumnId = (String, i64);
 
@@ -56,6 +58,21 @@ impl ColumnIds {
     /// Whether a column has given up this name. A new column may have taken it since.
     pub(crate) fn is_vacated(&self, name: &str) -> bool {
         self.by_name.get(name).is_some_and(|(first_name, number)| first_name == name && *number != 0)
+    }
+
+    /// The names under which this column's values may have been before. They include those that [`ColumnIds::replace`]
+    /// has taken together with its own.
+    pub(crate) fn earlier_names(&self, name: &str) -> Vec<&str> {
+        let mut names = Vec::new();
+        for (present, former) in &self.former_names {
+            // The stream can be behind the ids, and have one of the former names.
+            let count = if present == name { Some(former.len()) } else { former.iter().position(|it| it == name) };
+            names.extend(former[..count.unwrap_or(0)].iter().map(String::as_str));
+        }
+        if let Some((_, number)) = self.by_name.get(name).filter(|(_, number)| *number != 0) {
+            names.extend(self.by_name.values().filter(|id| id.1 == *number).map(|id| id.0.as_str()));
+        }
+        names
     }
 
     /// Gives these names to new columns. That is safe where nobody can tell which columns they are, because no value then
@@ -132,6 +149,19 @@ impl ColumnIds {
     }
 }
 
+/// The fields that a table's events may have had, and that `row` lacks, as a JSON array. `columns` has the table's present
+/// columns, and any earlier ones beyond those in `ids`.
+pub(crate) fn absent_fields<'a>(
+    ids: Option<&'a ColumnIds>,
+    columns: impl Iterator<Item = &'a String>,
+    row: &Schema,
+    config: &Config,
+) -> String {
+    let names = ids.into_iter().flat_map(|ids| ids.by_name.keys()).chain(columns);
+    let absent = names.map(|name| field_name(config, name)).filter(|field| row.field_index(field).is_none());
+    json!(BTreeSet::from_iter(absent.take(MAX_ABSENT_FIELDS))).to_string()
+}
+
 /// The value for [`OFFSET_KEY`]. `None` if it is too large.
 pub(crate) fn encode(tables: &impl Serialize) -> Option<String> {
     packed::compress(tables, MAX_STORED_BYTES)
@@ -165,6 +195,18 @@ mod tests {
 
         alter(&mut ids, &[("b", None), ("c", Some("a"))]);
         assert_eq!(json!(ids.former_names), json!({"a": ["b", "c"]}));
+    }
+
+    #[test]
+    fn earlier_names_cover_renames_and_replaced_tables() {
+        let mut ids = ColumnIds::new(7);
+        alter(&mut ids, &[("a", Some("b"))]);
+        alter(&mut ids, &[("b", Some("c"))]);
+        ids.replace(&["x".to_owned(), "y".to_owned()]);
+        for (name, earlier) in [("c", "a"), ("c", "b"), ("b", "a"), ("y", "x")] {
+            assert!(ids.earlier_names(name).contains(&earlier), "{earlier} before {name}");
+        }
+        assert!(ids.earlier_names("other").is_empty());
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use connect_api::{Config, Pattern, Result, SourceOffset};
 
-use super::selection::Patterns;
+use super::selection::{Patterns, Selection};
 use crate::incremental::{Cause, Effect, Queue, Repairs};
 
 /// The key of the source offset for the include and exclude lists, as JSON text.
@@ -15,13 +15,21 @@ const SNAPSHOT_LIST: &str = "snapshot.include.collection.list";
 const KEY_COLUMNS: &str = "message.key.columns";
 
 /// The names of a captured table: its schema or database, `SCHEMA.TABLE`, and each `SCHEMA.TABLE.COLUMN`.
-pub(crate) struct Names([Vec<String>; 3]);
+pub(crate) struct Names(pub(super) [Vec<String>; 3]);
 
 impl Names {
     pub(crate) fn new<'a>(schema: &str, table: &str, columns: impl Iterator<Item = &'a String>) -> Names {
         let columns = columns.map(|column| format!("{schema}.{table}.{column}")).collect();
         Names([vec![schema.to_owned()], vec![format!("{schema}.{table}")], columns])
     }
+}
+
+/// Shows the selection the columns that it hides, so that it can warn of others with their names.
+pub(crate) fn note_hidden(selection: &Selection, tables: &[Names]) -> Result<()> {
+    for Names([_, table, columns]) in tables {
+        columns.iter().try_for_each(|column| selection.note_column(&table[0], &column[table[0].len() + 1..]))?;
+    }
+    Ok(())
 }
 
 /// The include and the exclude list for each part of [`Names`]. `namespace` is `schema` or `database`.

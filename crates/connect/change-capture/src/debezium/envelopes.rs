@@ -7,6 +7,7 @@ use connect_api::{Config, Data, Error, Field, Header, Record, Result, Schema, St
 use connector_support::hex::escape_unicode;
 
 use super::values::{data, enum_schema, optional, required, sort_as_java_hash_map, structure, uuid};
+use crate::incremental::AUTO_REPAIR;
 
 /// The version of Debezium whose format the records have.
 pub(crate) const VERSION: Text = Text::from_static("3.7.1.Final");
@@ -111,13 +112,15 @@ pub(crate) fn read_header(part: Part) -> Header {
     text_header(read::PART_HEADER, part.to_string())
 }
 
-/// The tombstone that ends a new read, for every partition.
+/// The record that ends a new read, for every partition. A compacted topic keeps the rows that the read lacks, so it must
+/// keep the end too. A tombstone would expire.
 pub(crate) fn read_end(topic: String, end: &End) -> Record {
+    let text = Data::new(Schema::of(Type::String), read::END_KEY);
     Record {
-        key: Data::new(Schema::of(Type::String), read::END_KEY),
+        key: text.clone(),
         headers: vec![text_header(read::END_HEADER, end.to_string())],
         partition: Some(Record::ALL_PARTITIONS),
-        ..Record::new(Text::from(topic), Data::NULL)
+        ..Record::new(Text::from(topic), text)
     }
 }
 
@@ -150,6 +153,8 @@ pub(crate) struct Envelopes {
     heartbeat_topic: Text,
     skipped: Vec<String>,
     has_tombstones: bool,
+    /// With `auto.repair`, the header of the events without a key. A read follows if their table gets one.
+    keyless_header: Option<Header>,
     /// Only with transaction metadata, and within a transaction.
     counts: Option<Counts>,
 }
@@ -196,6 +201,7 @@ impl Envelopes {
             headers: if config.flag("extended.headers.enabled") { context.map(header).into() } else { Vec::new() },
             skipped: config.list("skipped.operations").into_iter().map(str::to_owned).collect(),
             has_tombstones: config.flag("tombstones.on.delete"),
+            keyless_header: config.flag(AUTO_REPAIR).then(|| text_header("__vltava.auto.repair", "true".to_owned())),
             skips_unchanged: config.flag("skip.messages.without.change"),
             counts: None,
             run_id,
@@ -244,7 +250,8 @@ impl Envelopes {
             Value::Int64(now),
             Value::Int64(now * 1000),
         ];
-        let headers = own_headers.into_iter().flatten().chain(self.headers.iter().cloned()).collect();
+        let keyless = self.keyless_header.iter().filter(|_| key.value.is_null());
+        let headers = own_headers.into_iter().flatten().chain(self.headers.iter().chain(keyless).cloned()).collect();
         // A truncate has no key, and concerns the rows of every partition.
         let partition = (op == "t").then_some(Record::ALL_PARTITIONS);
         let record = Record { key, headers, partition, ..Record::new(topic.clone(), data(envelope, values)) };

@@ -3,6 +3,7 @@
 pub(crate) mod column_ids;
 pub(crate) mod coverage;
 pub(crate) mod envelopes;
+pub(crate) mod formats;
 pub(crate) mod keys;
 pub(crate) mod packed;
 pub(crate) mod selection;

@@ -1,14 +1,17 @@
 //! Which tables and columns are captured, which columns form the key, and which are masked.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 
 use aws_lc_rs::digest;
 use connect_api::{Config, ConfigError, Pattern, Result, Schema, Type, Value, Warnings};
 use connector_support::hex::hex;
 
+use super::column_ids::ColumnIds;
+
 const MAX_MASK_CHARS: usize = 1 << 20;
 const MAX_LOGGED_TABLES: usize = 1024;
+const MAX_HIDDEN_NAMES: usize = 4096;
 
 /// Whether a tool fills a table with this name while it rebuilds another one. Applications use a leading `_` too.
 pub(crate) fn is_work_table(schema: &str, table: &str) -> bool {
@@ -24,19 +27,6 @@ pub(crate) fn is_work_table(schema: &str, table: &str) -> bool {
         }
         _ => false,
     }
-}
-
-/// A pattern without the escapes of its dots.
-fn unescaped(pattern: &str) -> String {
-    pattern.replace(r"\.", ".").replace("[.]", ".")
-}
-
-/// The part of a pattern for `SCHEMA.TABLE.COLUMN` that matches the column, unless it matches every one.
-fn column_part(pattern: &str) -> Option<Pattern> {
-    let text = unescaped(pattern);
-    let (dot, _) = text.rmatch_indices('.').find(|(dot, _)| !text[dot + 1..].starts_with(['*', '+', '?', '{']))?;
-    let part = Pattern::new(&format!("(?i){}", &text[dot + 1..])).ok()?;
-    (part.matches("?") == Ok(false)).then_some(part)
 }
 
 /// Patterns that match whole names and ignore case.
@@ -97,6 +87,12 @@ impl Filter {
     pub(crate) fn allows(&self, name: &str) -> Result<bool> {
         Ok(self.include.includes(name)? && !self.exclude.matches(name)?)
     }
+
+    /// Whether the include list has this very name, and not only a pattern for it.
+    fn names_exactly(&self, name: &str) -> bool {
+        let unescaped = |pattern: &str| pattern.trim_matches(['^', '$']).replace(r"\.", ".").replace("[.]", ".");
+        self.include.0.iter().any(|(text, _)| unescaped(text).eq_ignore_ascii_case(name))
+    }
 }
 
 pub(crate) struct Selection {
@@ -110,8 +106,8 @@ pub(crate) struct Selection {
     /// For each column of `message.key.columns`, the patterns of its table and of itself.
     keys: Vec<(Patterns, Patterns)>,
     masks: Vec<(Patterns, Mask)>,
-    /// The patterns of the excluded and masked columns, each with its [`column_part`].
-    protected: Vec<(String, Pattern)>,
+    /// By its name in lower case, the first column that a captured table has had excluded or masked.
+    hidden: Mutex<BTreeMap<String, String>>,
     /// The work tables that the log has named.
     skipped: Mutex<BTreeSet<String>>,
 }
@@ -125,17 +121,14 @@ impl Selection {
                 masks.push((Patterns::of(config, key)?, mask));
             }
         }
-        let columns = Filter::new(config, "column")?;
-        let masked = masks.iter().filter(|(_, mask)| !matches!(mask, Mask::Truncate(_))).flat_map(|(it, _)| &it.0);
-        let protected = columns.exclude.0.iter().chain(masked);
         Ok(Selection {
-            protected: protected.filter_map(|(text, _)| Some((text.clone(), column_part(text)?))).collect(),
+            hidden: Mutex::default(),
             skipped: Mutex::default(),
             schemas: Filter::new(config, namespace)?,
             // PostGIS installs this table in the user's schema.
             builtin: (namespace == "schema").then_some("spatial_ref_sys"),
             tables: Filter::new(config, "table")?,
-            columns,
+            columns: Filter::new(config, "column")?,
             messages: Filter::new(config, "message.prefix")?,
             snapshots: Patterns::of(config, "snapshot.include.collection.list")?,
             full_identities: identity_patterns(config)?,
@@ -149,7 +142,7 @@ impl Selection {
         let id = format!("{schema}.{table}");
         if self.builtin == Some(table) || !self.schemas.allows(schema)? || !self.tables.allows(&id)? {
             return Ok(false);
-        } else if !is_work_table(schema, table) || self.names(&id) {
+        } else if !is_work_table(schema, table) || self.tables.names_exactly(&id) {
             return Ok(true);
         }
 
@@ -158,15 +151,6 @@ impl Selection {
             tracing::info!(table = id, "skipping a tool's work table; to capture it, name it in `table.include.list`");
         }
         Ok(false)
-    }
-
-    /// Whether `table.include.list` has this very name.
-    fn names(&self, table: &str) -> bool {
-        self.tables
-            .include
-            .0
-            .iter()
-            .any(|(text, _)| unescaped(text).trim_matches(['^', '$']).eq_ignore_ascii_case(table))
     }
 
     pub(crate) fn snapshots(&self, table: &str) -> Result<bool> {
@@ -198,28 +182,62 @@ impl Selection {
         Ok((key, is_complete))
     }
 
+    /// Whether a pattern excludes, masks or truncates this `SCHEMA.TABLE.COLUMN`.
+    fn has_rule(&self, column: &str) -> Result<bool> {
+        Ok(self.columns.exclude.matches(column)? || self.mask(column)?.is_some())
+    }
+
+    /// Remembers the name of a column of a captured `SCHEMA.TABLE` if its values are hidden.
+    pub(super) fn note_column(&self, table: &str, column: &str) -> Result<()> {
+        let own = format!("{table}.{column}");
+        let is_masked = self.mask(&own)?.is_some_and(|mask| !matches!(mask, Mask::Truncate(_)));
+        // A rule for any column of the table says nothing about this name.
+        if (is_masked || !self.columns.allows(&own)?) && !self.has_rule(&format!("{table}.?"))? {
+            let mut hidden = self.hidden.lock().unwrap_or_else(PoisonError::into_inner);
+            if hidden.len() < MAX_HIDDEN_NAMES {
+                hidden.entry(column.to_lowercase()).or_insert(own);
+            }
+        }
+        Ok(())
+    }
+
     /// The `SCHEMA.TABLE.COLUMN` whose lists and masks apply to a column.
     ///
-    /// A work table such as `_users_new` gets the rules of `users`. Any other table keeps its own rules, and gets a warning
-    /// if it looks like a copy: by its name, such as `users_backup`, or by that of the column.
-    pub(crate) fn rule_name(&self, schema: &str, table: &str, column: &str, warnings: &Warnings) -> Result<String> {
-        let own = format!("{schema}.{table}.{column}");
-        let is_hidden =
-            |name: &str| -> Result<bool> { Ok(self.columns.exclude.matches(name)? || self.mask(name)?.is_some()) };
-        if (self.columns.exclude.0.is_empty() && self.masks.is_empty())
-            || !self.columns.allows(&own)?
-            || is_hidden(&own)?
-        {
+    /// A renamed column keeps its rules, and a work table such as `_users_new` gets those of `users`. Any other table gets a
+    /// warning if it looks like a copy: by its name, such as `users_backup`, or by that of the column.
+    pub(crate) fn rule_name(
+        &self,
+        schema: &str,
+        table: &str,
+        column: &str,
+        ids: Option<&ColumnIds>,
+        warnings: &Warnings,
+    ) -> Result<String> {
+        let id = format!("{schema}.{table}");
+        let own = format!("{id}.{column}");
+        self.note_column(&id, column)?;
+        if !self.columns.allows(&own)? || self.has_rule(&own)? {
             return Ok(own);
+        }
+
+        let earlier = ids.into_iter().flat_map(|ids| ids.earlier_names(column));
+        if let Some(name) = earlier.map(|it| format!("{id}.{it}")).find(|name| self.has_rule(name) != Ok(false)) {
+            let message = format_args!(
+                "this column may have been {name}, so it stays excluded or masked until the offsets are reset; put its new \
+                 name into that key, or remove the old name to capture it"
+            );
+            warnings.warn(&format!("{own} (renamed)"), message);
+            return Ok(name);
         }
 
         let words = Vec::from_iter(table.split('_'));
         let originals = (1..words.len()).rev().flat_map(|count| words.windows(count));
         let mut names = originals.map(|original| format!("{schema}.{}.{column}", original.join("_")));
-        let hidden = match names.find(|name| is_hidden(name) != Ok(false)) {
+        let is_named = self.tables.names_exactly(&id) || self.columns.names_exactly(&own);
+        let hidden = match names.find(|name| self.has_rule(name) != Ok(false)) {
             Some(name) if is_work_table(schema, table) => return Ok(name),
-            None if !self.names(&format!("{schema}.{table}")) => {
-                self.protected.iter().find(|(_, part)| part.matches(column) != Ok(false)).map(|(text, _)| text.clone())
+            None if !is_named => {
+                self.hidden.lock().unwrap_or_else(PoisonError::into_inner).get(&column.to_lowercase()).cloned()
             }
             found => found,
         };

@@ -9,7 +9,7 @@ use runtime::Clock;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::repairs::Cause;
+use super::repairs::{Cause, Effect};
 use super::routes::{Route, route};
 use super::signal::{Action, Request, Signal};
 use super::topic::Position;
@@ -37,6 +37,7 @@ const MAX_KEYLESS_STARTS: u32 = 8;
 pub(crate) const GONE: &str = "the table was dropped or renamed, or is no longer captured";
 const UNFINISHED: &str =
     "a new read of this table without a key has not ended, so copies can have rows twice or lack new ones";
+const UNAPPLIED: &str = "a new read of this table has not ended, so copies can keep deleted rows, and values of a new type in a further column";
 
 /// A table to read.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
@@ -296,12 +297,16 @@ impl Queue {
     /// The header for a change of this table.
     #[inline]
     pub(crate) fn part_of(&self, table: &str) -> Option<Part> {
-        match (self.jobs.iter().position(|job| job.replaces && job.table == table), &self.read) {
-            (Some(0), Some(read)) => Some(Part::Change(read.id)),
-            (Some(_), _) => Some(Part::Due),
-            _ if self.due.contains_key(table) => Some(Part::Due),
-            _ => self.rekeyed.contains(table).then_some(Part::Reported),
+        if let Some(read) = self.read.as_ref().filter(|_| self.current().is_some_and(|job| job.table == table)) {
+            return Some(Part::Change(read.id));
         }
+        // Copies rely on a read that events announce. That of a table that was only rewritten can be dropped silently.
+        let is_announced = |cause: &Cause| cause.effect > Effect::Rewritten;
+        let is_due = |job: &Job| job.replaces && job.table == table && job.cause.as_ref().is_none_or(is_announced);
+        if self.jobs.iter().any(is_due) || self.due.get(table).is_some_and(is_announced) {
+            return Some(Part::Due);
+        }
+        self.rekeyed.contains(table).then_some(Part::Reported)
     }
 
     /// Starts the marks of the current job, or continues them. The table starts again with another id if its definition
@@ -336,7 +341,7 @@ impl Queue {
     /// drop records, they could take a read for whole that is not.
     pub(crate) fn resume(offset: &SourceOffset, config: &Config) -> Result<Queue> {
         let mut queue = Queue::read(offset)?;
-        if config.text("errors.tolerance").trim().eq_ignore_ascii_case("all") {
+        if may_drop_records(config) {
             queue.abandon_read();
         }
         Ok(queue)
@@ -360,7 +365,7 @@ impl Queue {
     }
 
     /// Ends the current table, whose rows have all been read. Returns the record that ends its marks. `source` has the
-    /// members that name the table in its events.
+    /// members that name the table in its events, and its `absent` fields.
     pub(crate) fn complete(&mut self, config: &Config, source: &[(&str, &str)]) -> Option<Record> {
         let job = self.current()?.clone();
         let read = self.read.clone();
@@ -385,7 +390,9 @@ impl Queue {
         }
         // A copy that has missed rows of the read prints these arguments of `vltava connect snapshot`.
         let arguments = [config.text("name"), &job.table].map(shell_word).join(" ");
-        let connector = [("name", config.text("topic.prefix")), ("snapshot", &arguments)];
+        // Only if the topic has got all rows can a copy put a short count down to compaction.
+        let count = if may_drop_records(config) { "upper bound" } else { "exact" };
+        let connector = [("name", config.text("topic.prefix")), ("snapshot", &arguments), ("count", count)];
         let source =
             source.iter().chain(&connector).map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         Some(read_end(topic, &End { id, rows, signal: job.signal, has_key, source }))
@@ -411,9 +418,16 @@ impl Queue {
             (Some(error), Some(cause)) => cause.raise(config, &job.table, Some(error)),
             _ => {}
         }
-        if error.is_some_and(|error| error != GONE) && read.is_some_and(|read| !read.has_key) {
-            config.warnings().copy_differs(&format!("{} (repeated)", job.table), Some(&job.table), UNFINISHED);
+        if !job.replaces || error.is_none_or(|error| error == GONE) {
+            return;
         }
+        let (kind, message) = match (read, job.cause.map(|cause| cause.effect)) {
+            (Some(read), _) if !read.has_key => ("repeated", UNFINISHED),
+            // Events have announced the read, and no cause has raised a condition.
+            (Some(_), Some(Effect::Rewritten)) | (_, None) => ("unfinished", UNAPPLIED),
+            _ => return,
+        };
+        config.warnings().copy_differs(&format!("{} ({kind})", job.table), Some(&job.table), message);
     }
 
     /// Adds to a signal's outcome, which keeps its first error.
@@ -449,6 +463,10 @@ impl Queue {
             (None, None) => Value::Null,
         }
     }
+}
+
+fn may_drop_records(config: &Config) -> bool {
+    config.text("errors.tolerance").trim().eq_ignore_ascii_case("all")
 }
 
 fn shell_word(text: &str) -> String {

@@ -27,7 +27,7 @@ const READ_INTERVAL: Duration = Duration::from_secs(600);
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Effect {
-    /// Copies are probably equal, as after VACUUM FULL or a restart. Only `auto.repair` acts, if the table is small enough.
+    /// Copies are probably equal, as after pg_repack. Only `auto.repair` acts, if the table is small enough.
     Rewritten,
     /// A copy that follows column ids and types is equal. Only `auto.repair` acts, for the sake of other copies.
     Followed,
@@ -77,8 +77,22 @@ pub(crate) struct Gap {
     /// The subject in the key of its difference.
     pub subject: &'static str,
     pub message: String,
-    /// `snapshot.mode` requests a new snapshot.
+    /// The stream does not continue at its offset, but after a new snapshot.
     pub starts_again: bool,
+}
+
+impl Gap {
+    fn key(&self) -> String {
+        format!("{} (gap)", self.subject)
+    }
+
+    /// Stores it as a difference. `obstacle` says why `auto.repair` does not read the tables.
+    pub(crate) fn raise(&self, config: &Config, obstacle: Option<&str>) {
+        let loss = if self.starts_again { "; a new snapshot lacks the rows that were deleted" } else { "" };
+        let obstacle = obstacle.map(|why| format!("; `{AUTO_REPAIR}` has not read the tables, because {why}"));
+        let message = format_args!("{}{loss}{}", self.message, obstacle.unwrap_or_default());
+        config.warnings().copy_differs(&self.key(), None, message);
+    }
 }
 
 /// When the due tables are read. A restarted task begins with no history.
@@ -123,10 +137,11 @@ impl Repairs {
         }
     }
 
-    /// Reports a table without a key whose records a restart may repeat. Its copies would have those rows twice.
+    /// Reports a table without a key whose records may be repeated. Its copies would have those rows twice.
     pub(crate) fn report_repeats(&mut self, queue: &mut Queue, table: &str) {
-        let message = "the task has restarted, and may have repeated rows of this table without a key";
-        self.report(queue, table, Cause::new(Effect::Rewritten, table, "repeated", message));
+        let message =
+            "a restart of the task, or a snapshot without a lock, may have repeated rows of this table without a key";
+        self.report(queue, table, Cause::new(Effect::Unsure, table, "repeated", message));
     }
 
     /// Reports that the log lacks changes of any `captured` table. Returns whether reads of them all repair that.
@@ -137,19 +152,22 @@ impl Repairs {
         captured: &[String],
         gap: &Gap,
     ) -> Result<bool> {
-        let (config, key) = (self.config.clone(), format!("{} (gap)", gap.subject));
-        let routes = Routes::new(&config, captured);
-        let mut is_possible = self.is_automatic() && captured.len() <= MAX_DUE_TABLES;
-        for table in captured {
-            is_possible &= routes.obstacle(table).is_none() && selection.snapshots(table)?;
+        if !self.is_automatic() {
+            gap.raise(&self.config, None);
+            return Ok(false);
         }
-        if !is_possible {
-            config.warnings().copy_differs(&key, None, &gap.message);
+        let routes = Routes::new(&self.config, captured);
+        let mut obstacle = (captured.len() > MAX_DUE_TABLES).then(|| format!("there are over {MAX_DUE_TABLES}"));
+        for table in captured {
+            obstacle = obstacle.or(find_obstacle(&routes, selection, table)?.map(|why| format!("for {table}, {why}")));
+        }
+        if obstacle.is_some() {
+            gap.raise(&self.config, obstacle.as_deref());
             return Ok(false);
         }
 
         // A task that has failed at this gap has reported it. A read that fails reports its own table.
-        config.warnings().resolve(&key);
+        self.config.warnings().resolve(&gap.key());
         queue.abandon_read();
         for table in captured {
             let cause = Cause::new(Effect::Differs, table, "gap", &gap.message);
@@ -198,10 +216,9 @@ impl Repairs {
 
         let routes = Routes::new(&self.config, captured);
         for (table, cause) in std::mem::take(&mut queue.due) {
-            let obstacle = match routes.obstacle(&table) {
-                _ if !self.is_automatic() => Some("it has been turned off"),
-                None if !selection.snapshots(&table)? => Some("`snapshot.include.collection.list` leaves it out"),
-                obstacle => obstacle,
+            let obstacle = match self.is_automatic() {
+                true => find_obstacle(&routes, selection, &table)?,
+                false => Some("it has been turned off"),
             };
             let rested_at = self.rested_at.get(&table).copied().unwrap_or(now);
 
@@ -218,6 +235,12 @@ impl Repairs {
         }
         Ok(())
     }
+}
+
+/// Why a table's read needs a person.
+fn find_obstacle(routes: &Routes<'_>, selection: &Selection, table: &str) -> Result<Option<&'static str>> {
+    let is_left_out = !selection.snapshots(table)?;
+    Ok(routes.obstacle(table).or(is_left_out.then_some("`snapshot.include.collection.list` leaves it out")))
 }
 
 /// Fails if a table is too large for a read that no user has requested.
@@ -310,6 +333,43 @@ mod tests {
             connector.repairs.report_new(&mut connector.queue, table);
         }
         assert_eq!(Vec::from_iter(connector.queue.due.keys()), ["s.a", "s.b"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn announced_read_is_never_dropped_without_a_condition() {
+        for effect in [Effect::Rewritten, Effect::Followed, Effect::Unsure, Effect::Differs] {
+            for has_begun in [false, true] {
+                let Connector { config, mut repairs, mut queue } = Connector::new(&[(AUTO_REPAIR, "true")]);
+                repairs.report(&mut queue, "s.a", Cause::new(effect, "s.a", "DDL", "changed"));
+                let is_announced = queue.part_of("s.a").is_some();
+                assert_eq!(is_announced, effect > Effect::Rewritten);
+
+                repairs.schedule(&mut queue, &Selection::new(&config, "schema").unwrap(), &["s.a".to_owned()]).unwrap();
+                assert_eq!(queue.part_of("s.a").is_some(), is_announced);
+                if has_begun {
+                    queue.begin_read("", true).unwrap();
+                }
+                queue.finish(Some("it is too large"), &config);
+                assert_eq!(config.warnings().messages().len(), usize::from(is_announced || has_begun), "{effect:?}");
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn repeats_and_gaps_that_no_read_repairs_name_the_obstacle() {
+        let mut connector = Connector::new(&[(AUTO_REPAIR, "true"), ("snapshot.include.collection.list", "s.b")]);
+        connector.repairs.report_repeats(&mut connector.queue, "s.a");
+        assert_eq!(connector.run(10).await, [""; 0]);
+
+        let selection = Selection::new(&connector.config, "schema").unwrap();
+        let gap = Gap { subject: "slot", message: "lost".to_owned(), starts_again: true };
+        assert_eq!(
+            connector.repairs.report_gap(&mut connector.queue, &selection, &["s.a".to_owned()], &gap),
+            Ok(false)
+        );
+        let messages = connector.config.warnings().messages();
+        assert!(["s.a (repeated)", "slot (gap)"].iter().all(|key| messages[*key].ends_with("leaves it out")));
+        assert!(messages["slot (gap)"].contains("lacks the rows that were deleted"));
     }
 
     #[tokio::test(start_paused = true)]

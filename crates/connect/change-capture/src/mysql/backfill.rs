@@ -4,7 +4,7 @@
 //!
 //! A table without a key is read by one query, in one view. The position of that view lies between the ends of the binlog
 //! before and after its start. So the read starts again if the table has a change in between, which the view may or may not
-//! have. If that keeps happening, a short lock keeps commits out of that time.
+//! have. If that keeps happening, a short lock of the table keeps its commits out of that time.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -25,6 +25,7 @@ use super::server::gtids;
 use super::table::Table;
 use super::view::{self, WAITS_MS};
 use super::wire::{Wire, code, identifier};
+use crate::debezium::column_ids::absent_fields;
 use crate::debezium::envelopes::INCREMENTAL;
 use crate::incremental::{CHUNK_SIZE, DELAY_DETAIL, GONE, Job, Progress, Queue, RowKey, Signal, Window, check_size};
 
@@ -51,7 +52,7 @@ struct Reader {
     key: Vec<usize>,
     /// The query for such a table, once it runs.
     scan: Option<Select>,
-    /// What that query sees for certain.
+    /// The end of the binlog before that query's view began. The view has all earlier transactions.
     view: Option<Offset>,
     filter: String,
     built: BuildTimes,
@@ -87,7 +88,7 @@ impl Backfill {
         }
     }
 
-    /// What the open read of a table without a key sees for certain.
+    /// The position up to which the open read of a table without a key has all transactions.
     pub(super) fn view(&self) -> Option<&Offset> {
         self.reader.as_ref()?.view.as_ref()
     }
@@ -200,7 +201,8 @@ impl Backfill {
         let Some(job) = capture.queue.current().cloned() else { return Ok(()) };
         if self.restarts > MAX_RESTARTS {
             return Err(Error::data(
-                "the table changes too often to be read without a key; give it a unique NOT NULL key",
+                "the table changes too often to be read without a key; give it a unique NOT NULL key, or give the user \
+                 the privilege LOCK TABLES with a `snapshot.locking.mode` other than `none`",
             ));
         }
         capture.flush().await?;
@@ -216,7 +218,7 @@ impl Backfill {
         let mut lock = None;
         if reader.key.is_empty() && may_lock && self.restarts > MAX_RESTARTS_WITHOUT_LOCK {
             // The lock ends with its connection.
-            lock = view::lock(&server, std::slice::from_ref(&reader.table.definition.name)).await?;
+            lock = view::lock(&server, std::slice::from_ref(&reader.table.definition.name), false).await?;
         }
         for wait in WAITS_MS {
             if reader.key.is_empty() {
@@ -257,7 +259,11 @@ impl Backfill {
         }
         capture.queue.progress = progress;
         if capture.queue.progress.is_at_end {
-            let source = [("db", &*table.database), ("table", &*table.name)];
+            let name = &table.definition.name;
+            let ids = capture.columns.get(&capture.server.stored_name(name.clone()));
+            let known = capture.known.get(name).into_iter().flatten().map(|column| &column.name);
+            let absent = absent_fields(ids, known, table.row_schema(), &capture.settings.config);
+            let source = [("db", &*table.database), ("table", &*table.name), ("absent", &*absent)];
             capture.events.envelopes.records.extend(capture.queue.complete(&capture.settings.config, &source));
             self.reader = None;
             self.restarts = 0;

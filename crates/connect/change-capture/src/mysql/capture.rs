@@ -20,8 +20,9 @@ use super::table::Table;
 use super::view::{Locking, View};
 use super::wire::Wire;
 use super::{coverage, partition, schema_changes, snapshot};
-use crate::debezium::coverage::{Names, OFFSET_KEY as LISTS_KEY, Unmatched, lists};
+use crate::debezium::coverage::{Names, OFFSET_KEY as LISTS_KEY, Unmatched, lists, note_hidden};
 use crate::debezium::envelopes::{MAX_BATCH_BYTES, max_batch_records, now_us};
+use crate::debezium::formats;
 use crate::debezium::topics::Topics;
 use crate::debezium::waiting::{LOCK_TIMEOUT, is_blocked};
 use crate::incremental::topic::Received;
@@ -60,6 +61,7 @@ pub(super) struct Capture {
     pub lock: Option<Wire>,
     unmatched: Unmatched,
     lists: String,
+    formats: Option<String>,
     topics: Topics,
     max_records: usize,
     is_exactly_once: bool,
@@ -96,6 +98,7 @@ impl Capture {
             lock: None,
             unmatched: Unmatched::default(),
             lists: lists(&settings.config, "database"),
+            formats: formats::encode(&settings.config)?,
             topics: Topics::default(),
             flushed: Default::default(),
             server,
@@ -136,16 +139,14 @@ impl Capture {
             if gap.kind != ErrorKind::Fatal {
                 return Err(gap);
             }
-            let message = format!("{gap}. A new snapshot lacks the rows deleted in between");
+            let lost = Gap { subject: "binlog", message: gap.message.clone(), starts_again: true };
             if !matches!(mode, "when_needed" | "always") {
                 // A reset of the offsets removes all other evidence of the gap.
-                settings.copy_differs("binlog", "gap", None, message);
+                lost.raise(&settings.config, None);
                 return Err(Error { message: format!("{gap}. {NEW_SNAPSHOT}"), ..gap });
             }
-            let message = if self.repairs.is_automatic() { gap.message } else { message };
             let captured = Vec::from_iter(tables.iter().map(|(name, _)| name.to_string()));
-            let gap = Gap { subject: "binlog", message, starts_again: true };
-            reads_again = self.repairs.report_gap(&mut self.queue, &settings.selection, &captured, &gap)?;
+            reads_again = self.repairs.report_gap(&mut self.queue, &settings.selection, &captured, &lost)?;
             stored = None;
         }
         if stored.is_some() && self.repairs.is_automatic() && !self.is_exactly_once {
@@ -154,6 +155,10 @@ impl Capture {
         let previous = previous.filter(|_| stored.is_some());
         if let Some(previous) = previous.as_ref().filter(|_| stored.as_ref().is_some_and(|it| it.snapshot.is_none())) {
             coverage::report_added(self, previous, &tables).await?;
+        }
+        if let Some(previous) = &previous {
+            let names = tables.iter().map(|(_, names)| names);
+            formats::report_changed(previous, &settings.config, names, &mut self.repairs, &mut self.queue)?;
         }
         self.history = History::load(&server, &*self.host, previous.as_ref()).await?;
         self.columns = AlteredColumns::load(previous.as_ref());
@@ -204,6 +209,7 @@ impl Capture {
             settings.config.warnings().warn(incremental::SIGNAL_TABLE, super::signals::missing_table(name));
         }
         self.unmatched = Unmatched::find(&settings.config, "database", &names)?;
+        note_hidden(&settings.selection, &names)?;
         coverage::report_hidden(&mut self.catalog, &settings, &self.unmatched).await?;
         Ok(tables.into_iter().zip(names).collect())
     }
@@ -375,6 +381,7 @@ impl Capture {
         let mut written = self.offset.write();
         written.extend(self.queue.write().map(|text| (incremental::OFFSET_KEY.to_owned(), text.into())));
         written.insert(LISTS_KEY.to_owned(), self.lists.as_str().into());
+        written.extend(self.formats.as_deref().map(|text| (formats::OFFSET_KEY.to_owned(), text.into())));
         self.columns.write(&mut written, &self.settings.config);
         let mut offsets = self.history.take_changes(&mut written, &self.settings.config);
         offsets.push((self.partition.clone(), Some(written)));

@@ -27,6 +27,8 @@ use crate::incremental::{Cause, Effect};
 const PARTIAL_UPDATE_ROWS: u8 = 39;
 const USE_ROWS: &str = "give all sessions binlog_format = ROW";
 const CHANGED_ROWS: &str = "DDL may have changed or removed rows without records";
+const UNSURE_KEY: &str = "an index of this table without a primary key has changed, which is harmless unless the events \
+    now have another key; then take a snapshot with --replace";
 const EXCLUDED: &str = "`gtid.source.includes` or `.excludes` leaves it out";
 
 /// A table whose rows the stream reads.
@@ -316,7 +318,7 @@ impl<'a> Changes<'a> {
     async fn report_ddl(&mut self, name: &Name, kind: &str, problem: &str, sql: &str, effect: Effect) -> Result<()> {
         let (settings, position) = (self.capture.settings.clone(), format!("{}:{}", self.source.file, self.source.pos));
         let (accepted, line) = (&settings.accepted_ddl, Vec::from_iter(sql.split_whitespace()).join(" "));
-        let is_strict = connector_support::inexact::is_strict(&settings.config);
+        let is_strict = effect != Effect::Unsure && connector_support::inexact::is_strict(&settings.config);
         if is_strict && !accepted.matches(&position)? && accepted.matches(&line) != Ok(true) {
             self.capture.flush().await?;
             return Err(Error::fatal(format!("{name}: {problem}. To continue, add `{position}` to `{ACCEPTED_DDL}`")));
@@ -385,23 +387,39 @@ impl<'a> Changes<'a> {
         Ok(())
     }
 
+    /// Whether DDL on its indexes has given a table's events another key. `None` if the stream has not shown the old one.
+    async fn changes_key(&mut self, name: &Name) -> Result<Option<bool>> {
+        let Capture { server, settings, catalog, history, .. } = &mut *self.capture;
+        if !settings.captures(name)? || settings.selection.has_key_columns(&name.to_string())? {
+            return Ok(Some(false));
+        }
+        let current = catalog.describe(name).await?;
+        let Some(current) = current.filter(|it| !it.ddl.contains("\n  PRIMARY KEY ")) else { return Ok(Some(false)) };
+
+        let key_of = |table: &Definition| Vec::from_iter(table.key.iter().map(|it| table.columns[*it].name.clone()));
+        let mut tables = self.maps.values().filter_map(|(_, mapped)| mapped.as_ref()?.table.as_ref().ok());
+        let mapped = tables.find(|it| server.stored_name(it.definition.name.clone()) == *name);
+        let old = mapped.map(|it| key_of(&it.definition)).or_else(|| Some(history.known(name)?.key));
+        Ok(old.map(|old| old != key_of(&current)))
+    }
+
     async fn ddl(&mut self, ddl: &Ddl, sql: &Text) -> Result<()> {
         let (server, settings) = (self.capture.server.clone(), self.capture.settings.clone());
         let has_ids = server.variable("binlog_alter_two_phase") != "ON";
         let is_followed = has_ids && Parsed::new(sql, server.is_mariadb).only_renames_columns();
         let first = ddl.names.first().filter(|_| ddl.action == "ALTER");
-        let changes_key = match first.filter(|_| ddl.changes_index && !ddl.changes_rows) {
-            Some(name) if settings.captures(name)? && !settings.selection.has_key_columns(&name.to_string())? => {
-                let current = self.capture.catalog.describe(name).await?;
-                current.is_some_and(|it| !it.ddl.contains("\n  PRIMARY KEY "))
+        let mut changes_rows =
+            ddl.changes_rows || first.is_some_and(|name| self.capture.columns.reuses_name(name, sql));
+        if let Some(name) = first.filter(|_| ddl.changes_index && !changes_rows) {
+            match self.changes_key(name).await? {
+                Some(true) if !self.capture.repairs.is_automatic() => {
+                    self.capture.queue.note_new_key(&name.to_string());
+                    changes_rows = true;
+                }
+                Some(changes_key) => changes_rows = changes_key,
+                None => self.report_ddl(name, "key", UNSURE_KEY, sql, Effect::Unsure).await?,
             }
-            _ => false,
-        };
-        if let Some(name) = first.filter(|_| changes_key && !self.capture.repairs.is_automatic()) {
-            self.capture.queue.note_new_key(&name.to_string());
         }
-        let changes_rows =
-            ddl.changes_rows || changes_key || first.is_some_and(|name| self.capture.columns.reuses_name(name, sql));
         for name in ddl.names.iter().filter(|_| changes_rows) {
             let has_copies = match name.table.is_empty() {
                 true => settings.captures_database(name)? && settings.may_list_tables_of(&name.database),
@@ -446,7 +464,8 @@ impl<'a> Changes<'a> {
             }
             self.backfill.invalidate(&mut capture.queue, name, ddl.renames);
             capture.repairs.note_ddl();
-            if ddl.action == "CREATE" {
+            // A dropped database stays remembered, because each of its tables can return later.
+            if ddl.action == "CREATE" && !name.table.is_empty() {
                 capture.repairs.report_new(&mut capture.queue, &name.to_string());
             }
             capture.server.check_cascades(name, sql)?;

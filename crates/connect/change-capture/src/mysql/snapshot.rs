@@ -17,7 +17,6 @@ use super::wire::{Wire, code, if_available};
 use crate::debezium::envelopes::set_marker;
 use crate::debezium::keys::snapshot_query;
 use crate::debezium::waiting::{self, Reread};
-use crate::incremental::{Cause, Effect};
 
 /// A query that sorts or filters a large table can be silent for long.
 const READ_TIMEOUT: Duration = Duration::from_secs(86_400);
@@ -162,9 +161,7 @@ async fn read(
         );
     }
     if may_repeat && !table.has_key() && capture.repairs.is_automatic() {
-        let cause =
-            Cause::new(Effect::Differs, &table.id, "repeated", "the snapshot may have repeated rows without a key");
-        capture.repairs.report(&mut capture.queue, &table.id, cause);
+        capture.repairs.report_repeats(&mut capture.queue, &table.id);
     } else if may_repeat && !table.has_key() {
         let message = "the snapshot was interrupted or has no lock, so a copy of this table without a key can get rows \
             twice; give it a key, or delete the topics and reset the offsets";

@@ -65,7 +65,7 @@ impl Table {
             (definition.name.to_string(), topic(&definition.name.database, &definition.name.table, config));
         let names: Vec<String> = columns.iter().map(|column| format!("{id}.{}", column.name)).collect();
         let rule = |column: &Column| {
-            selection.rule_name(&definition.name.database, &definition.name.table, &column.name, config.warnings())
+            selection.rule_name(&definition.name.database, &definition.name.table, &column.name, ids, config.warnings())
         };
         let rules = columns.iter().map(rule).collect::<Result<Vec<_>>>()?;
         let fields = |indexes: &[usize], is_key: bool| -> Result<Fields> {
@@ -129,6 +129,10 @@ impl Table {
             row,
             definition,
         })
+    }
+
+    pub(super) fn row_schema(&self) -> &Schema {
+        &self.row.schema
     }
 
     /// Whether a key or value contains the column at `index`.

@@ -42,6 +42,7 @@ fn statements_name_their_tables() {
         ("ALTER TABLE t RENAME INDEX a TO b, ADD c int", "ALTER d.t false"),
         ("ALTER TABLE t DROP a, ADD a int", "ALTER d.t true"),
         ("ALTER TABLE t ENGINE = InnoDB, ALGORITHM = INPLACE, DISABLE KEYS", "ALTER d.t false"),
+        ("ALTER TABLE t MAX_ROWS = 9, PACK_KEYS = 1", "ALTER d.t false"),
         ("ALTER TABLE t ENGINE = CSV", "ALTER d.t true"),
         ("ALTER TABLE t REPAIR PARTITION p", "ALTER d.t true"),
         ("DROP INDEX `PRIMARY` ON t", "ALTER d.t true"),

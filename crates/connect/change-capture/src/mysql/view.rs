@@ -55,7 +55,7 @@ impl View {
         let avoids_lock = wants_lock
             && locking == Locking::IfUnavoidable
             && (server.has_gtids || commits_have_ended(server, &mut wire).await.is_ok());
-        let mut lock = if wants_lock && !avoids_lock { lock(server, &before).await? } else { None };
+        let mut lock = if wants_lock && !avoids_lock { lock(server, &before, true).await? } else { None };
         if wants_lock && !avoids_lock && lock.is_none() {
             let message = "the snapshot started without a lock, so the stream may repeat some of its changes; it needs \
                 the privilege RELOAD or LOCK TABLES, and no long statement in progress";
@@ -110,13 +110,14 @@ pub(super) async fn begin(server: &Server, wire: &mut Wire) -> Result<Option<Pos
     }
 }
 
-/// Blocks commits on a new connection, if the user may and the lock comes in time.
-pub(super) async fn lock(server: &Server, tables: &[Name]) -> Result<Option<Wire>> {
+/// Blocks commits to `tables` on a new connection, if the user may and the lock comes in time. With `may_flush`, it
+/// prefers to block all commits on the server.
+pub(super) async fn lock(server: &Server, tables: &[Name], may_flush: bool) -> Result<Option<Wire>> {
     let mut wire = server.connect().await?;
     let seconds = server.settings.config.count("snapshot.lock.timeout.ms").div_ceil(1000);
     wire.query(&format!("SET lock_wait_timeout = {}", seconds.max(1))).await?;
     // A flush behind a long statement blocks that table until the statement ends, even after the flush has timed out.
-    let is_calm = rows_vanish(&mut wire, "SHOW OPEN TABLES WHERE in_use > 0").await?;
+    let is_calm = may_flush && rows_vanish(&mut wire, "SHOW OPEN TABLES WHERE in_use > 0").await?;
     let list = Vec::from_iter(tables.iter().map(|name| name.sql() + " READ")).join(", ");
     for sql in
         ["FLUSH TABLES WITH READ LOCK".to_owned(), format!("LOCK TABLES {list}")].iter().skip(usize::from(!is_calm))

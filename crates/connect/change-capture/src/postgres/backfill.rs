@@ -15,6 +15,7 @@ use super::pgoutput::{Cell, Change};
 use super::publication;
 use super::table::Table;
 use super::visibility::Streamed;
+use crate::debezium::column_ids::absent_fields;
 use crate::incremental::{DELAY_DETAIL, Job, Progress, RowKey, Signal};
 
 /// The stream pauses for these times until its last transactions are visible.
@@ -149,8 +150,15 @@ impl Backfill {
         let is_complete = queue.progress.is_at_end && queue.progress.moved.is_empty();
         if let Some(Reader { table, .. }) = self.reader.take_if(|_| is_complete) {
             let settings = capture.settings.clone();
-            let source =
-                [("db", &*settings.endpoint.database), ("schema", &*table.schema_name), ("table", &*table.name)];
+            let columns = table.definition.columns.iter().map(|column| &column.name);
+            let absent =
+                absent_fields(capture.columns.ids(&table.definition), columns, table.row_schema(), &settings.config);
+            let source = [
+                ("db", &*settings.endpoint.database),
+                ("schema", &*table.schema_name),
+                ("table", &*table.name),
+                ("absent", &*absent),
+            ];
             let end = capture.queue_mut().complete(&settings.config, &source);
             capture.events.records.extend(end);
         }

@@ -19,6 +19,7 @@ use super::table::Table;
 use super::{guard, incarnation, publication, signals, slot};
 use crate::debezium::coverage::{self, Names, Unmatched};
 use crate::debezium::envelopes::{MAX_BATCH_BYTES, max_batch_records};
+use crate::debezium::formats;
 use crate::debezium::topics::Topics;
 use crate::incremental::topic::Received;
 use crate::incremental::{self, Cause, Gap, Queue, Repairs};
@@ -36,8 +37,9 @@ pub(super) enum Start {
     SnapshotOnly(Progress),
     /// Nothing is left to do.
     Finished,
-    NewSlot,
-    Continue(Offset),
+    /// These two have the changes that the start skips.
+    NewSlot(Option<Gap>),
+    Continue(Offset, Option<Gap>),
 }
 
 pub(super) struct Capture {
@@ -61,8 +63,6 @@ pub(super) struct Capture {
     /// See [`incarnation::COMMIT_KEY`].
     pub last_commit: Option<Lsn>,
     pub columns: KnownColumns,
-    /// The changes that the start has skipped, until they are reported.
-    pub gap: Option<Gap>,
     /// With `auto.repair`, the end of the WAL when the task resumed. An earlier run may have written the changes before it.
     pub repeats_until: Option<Lsn>,
     unmatched: Unmatched,
@@ -95,7 +95,6 @@ impl Capture {
             previous: None,
             details: SourceOffset::new(),
             last_commit: None,
-            gap: None,
             repeats_until: None,
             unmatched: Unmatched::default(),
             columns: KnownColumns::default(),
@@ -118,8 +117,8 @@ impl Capture {
             _ if checked.is_err() => checked,
             Start::SnapshotOnly(progress) => self.snapshot_only(progress).await,
             Start::Finished => Ok(()),
-            Start::NewSlot => self.start_new().await,
-            Start::Continue(offset) => self.resume(offset).await,
+            Start::NewSlot(gap) => self.start_new(gap).await,
+            Start::Continue(offset, gap) => self.resume(offset, gap).await,
         };
         match outcome {
             // The task may be gone.
@@ -134,13 +133,21 @@ impl Capture {
         let captured = publication::captured(&self.catalog.tables().await?, settings)?;
         let columns = self.catalog.column_names(&captured).await?;
         let names = |it: &Listed| Names::new(&it.schema, &it.name, columns.get(&it.oid).into_iter().flatten());
-        self.unmatched = Unmatched::find(config, "schema", &Vec::from_iter(captured.iter().map(names)))?;
+        let all = Vec::from_iter(captured.iter().map(names));
+        self.unmatched = Unmatched::find(config, "schema", &all)?;
+        coverage::note_hidden(&settings.selection, &all)?;
         self.details.insert(coverage::OFFSET_KEY.to_owned(), coverage::lists(config, "schema").into());
+        self.details.extend(formats::encode(config)?.map(|text| (formats::OFFSET_KEY.to_owned(), text.into())));
+        if let Some(previous) = self.previous.as_ref().filter(|_| self.repairs.is_automatic()) {
+            let streamed = Vec::from_iter(self.tables().await?.iter().map(names));
+            formats::report_changed(previous, config, streamed.iter(), &mut self.repairs, &mut self.queue)?;
+            self.has_queue_changed = true;
+        }
         let progress = match start {
-            Start::Continue(offset) => offset.snapshot.as_ref(),
+            Start::Continue(offset, _) => offset.snapshot.as_ref(),
             Start::SnapshotOnly(progress) => Some(progress),
             Start::Finished => None,
-            Start::NewSlot => return Ok(()),
+            Start::NewSlot(_) => return Ok(()),
         };
         let keeps_snapshot = settings.takes_snapshot() && settings.snapshot_mode() != "always";
         let Some(previous) = self.previous.as_ref().filter(|_| keeps_snapshot) else { return Ok(()) };
@@ -179,11 +186,10 @@ impl Capture {
         Snapshot::open(self, None, progress).await?.run(self).await.map(drop)
     }
 
-    async fn start_new(&mut self) -> Result<()> {
+    async fn start_new(&mut self, gap: Option<Gap>) -> Result<()> {
         // The slot decodes with the catalog of its time, so the publication must be older than the slot.
         self.publish().await?;
         self.start_watching(None).await?;
-        let gap = self.gap.take();
         let reads_again = self.report_gap(gap).await?;
         self.columns = KnownColumns::load(&self.catalog, &self.tables().await?, None).await?;
         slot::remove(&self.catalog, self.settings.slot()).await?;
@@ -200,10 +206,9 @@ impl Capture {
         self.stream(offset, None).await
     }
 
-    async fn resume(&mut self, mut offset: Offset) -> Result<()> {
+    async fn resume(&mut self, mut offset: Offset, gap: Option<Gap>) -> Result<()> {
         self.publish().await?;
         self.start_watching(self.previous.clone()).await?;
-        let gap = self.gap.take();
         self.report_gap(gap).await?;
         if self.repairs.is_automatic() {
             self.repeats_until = Some(slot::wal_end(&self.catalog).await?);
@@ -298,7 +303,7 @@ impl Capture {
         self.repairs.report(&mut self.queue, table, cause);
     }
 
-    /// Returns whether reads of all tables repair it.
+    /// Returns whether `auto.repair` reads all tables, which replaces a new snapshot.
     async fn report_gap(&mut self, gap: Option<Gap>) -> Result<bool> {
         let Some(gap) = gap else { return Ok(false) };
         let captured = Vec::from_iter(self.tables().await?.iter().map(Listed::id));
@@ -306,7 +311,7 @@ impl Capture {
         self.repairs.report_gap(&mut self.queue, &self.settings.selection, &captured, &gap)
     }
 
-    pub(super) fn report_repeats(&mut self, table: &str) {
+    pub(super) fn report_keyless_repeats(&mut self, table: &str) {
         self.mark_changed();
         self.repairs.report_repeats(&mut self.queue, table);
     }
@@ -334,7 +339,8 @@ impl Capture {
         self.topics.add(Some(definition.oid), &definition.schema, &definition.name, &self.settings.config)?;
         let names = Names::new(&definition.schema, &definition.name, definition.columns.iter().map(|it| &it.name));
         self.unmatched.note(&names, &self.settings.config);
-        Table::new(definition, &self.settings, &self.events)
+        let ids = self.columns.ids(&definition);
+        Table::new(definition, ids, &self.settings, &self.events)
     }
 
     pub(super) fn is_full(&self) -> bool {

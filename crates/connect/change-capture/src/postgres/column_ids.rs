@@ -90,6 +90,10 @@ impl KnownColumns {
         known
     }
 
+    pub(super) fn ids(&self, table: &Definition) -> Option<&ColumnIds> {
+        self.tables.get(&format!("{}.{}", table.schema, table.name)).map(|known| &known.ids)
+    }
+
     /// The ids as they are, for a message that the catalog cannot explain.
     pub(super) fn unchanged(&mut self, definition: &Definition, streamed: Streamed) -> ColumnIds {
         self.known(definition, streamed.position, streamed.time_us).ids.clone()

@@ -180,6 +180,10 @@ pub(crate) async fn tcp(host: &str, port: u16) -> io::Result<TcpStream> {
 /// The server's message with its SQLSTATE, or the driver's message with its cause.
 pub fn describe(error: &tokio_postgres::Error) -> String {
     match (error.as_db_error(), error.source()) {
+        // These details name the objects that depend on a column. Others can have the values of a row.
+        (Some(error), _) if let ("0A000" | "2BP01", Some(detail)) = (error.code().code(), error.detail()) => {
+            format!("{}: {detail} (SQLSTATE {})", error.message(), error.code().code())
+        }
         (Some(error), _) => format!("{} (SQLSTATE {})", error.message(), error.code().code()),
         (None, Some(cause)) => format!("{error}: {cause}"),
         (None, None) => error.to_string(),

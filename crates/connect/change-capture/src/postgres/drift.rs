@@ -344,9 +344,10 @@ impl Capture {
         let differs = Vec::from_iter(stored.split(':').zip(current.split(':')).skip(1).map(|(old, new)| old != new));
         let change = match differs[..] {
             [true, ..] => "the captured tables, their columns or partitions changed while the task was stopped",
-            [_, true, true] => {
+            [_, true, true, ..] => {
                 "ALTER COLUMN may have rewritten the values of a captured table while the task was stopped"
             }
+            [_, _, _, true] if self.repairs.is_automatic() => "a captured table changed while the task was stopped",
             _ => return,
         };
 

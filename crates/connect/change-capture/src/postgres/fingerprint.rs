@@ -18,26 +18,35 @@ use crate::incremental::Effect;
 /// A longer `varchar` changes no value. A column's version is the OID of its default if there is one, because VACUUM FULL
 /// changes `xmin` when it clears `atthasmissing`. The key is the one that events have.
 ///
-/// `rest` has a hash of all other members of the rows in `pg_class` and `pg_attribute`, apart from those in `$4`.
+/// `rest` has a hash of the table's row in `pg_class` and of each row in `pg_attribute`, without the catalog's columns in
+/// `$4`. It includes the attributes of the composite types within a column's type.
 const FINGERPRINTS: &str = "
     WITH RECURSIVE enums (type, base) AS (
         SELECT oid, oid FROM pg_type WHERE typtype = 'e'
         UNION SELECT t.oid, base FROM pg_type t JOIN enums ON type = CASE t.typelem WHEN 0 THEN t.typbasetype ELSE t.typelem END),
     labels AS (
-        SELECT type, json_object_agg(e.oid::text, enumlabel) AS labels FROM enums JOIN pg_enum e ON enumtypid = base GROUP BY type)
+        SELECT type, json_object_agg(e.oid::text, enumlabel) AS labels FROM enums JOIN pg_enum e ON enumtypid = base GROUP BY type),
+    inner_types (type, part) AS (
+        SELECT DISTINCT atttypid, atttypid FROM pg_attribute WHERE attrelid = ANY ($1::oid[]) AND atttypid >= 16384
+        UNION SELECT type, coalesce(atttypid, nullif(typelem, 0), typbasetype) FROM inner_types
+            JOIN pg_type t ON t.oid = part LEFT JOIN pg_attribute ON attrelid = typrelid),
+    composites AS (
+        SELECT type, jsonb_agg((attnum, atttypid)::text ORDER BY attrelid, attnum) AS attributes FROM inner_types
+        JOIN pg_type t ON t.oid = part JOIN pg_attribute ON attrelid = typrelid GROUP BY type)
     SELECT root, json_build_object(
         'oid', root::int8,
         'files', (SELECT json_object_agg(oid::text, relfilenode::int8) FROM pg_class WHERE oid = ANY (parts)),
         'listing', (SELECT sum(r.oid::int8)::int8 FROM pg_publication_rel r JOIN pg_publication p ON p.oid = prpubid
             WHERE pubname = $3 AND prrelid = root),
+        'toast', (SELECT reltoastrelid::int8 FROM pg_class c, pg_publication WHERE c.oid = root AND pubname = $3 AND pubtruncate),
         'key', coalesce((SELECT (indkey::int2[])[0:indnkeyatts - 1] FROM pg_index JOIN pg_class c ON c.oid = indexrelid
             WHERE indrelid = root AND indisunique AND indisvalid AND indexprs IS NULL AND indpred IS NULL
             ORDER BY indisprimary DESC, indisreplident DESC, relname LIMIT 1), '{}'),
         'rest', (SELECT json_object_agg(number, left(md5(facts::text), 6)) FROM (
             SELECT 0, to_jsonb(c) - $4::text[] FROM pg_class c WHERE oid = root
-            UNION ALL SELECT attnum, to_jsonb(a) - $4::text[] || to_jsonb(ARRAY(SELECT (attnum, atttypid)::text
-                FROM pg_attribute JOIN pg_type t ON attrelid = typrelid WHERE t.oid = a.atttypid ORDER BY attnum))
-            FROM pg_attribute a WHERE attrelid = root AND attnum > 0 AND NOT attisdropped) r (number, facts)),
+            UNION ALL SELECT attnum, to_jsonb(a) - $4::text[] || coalesce(attributes, '[]')
+            FROM pg_attribute a LEFT JOIN composites ON type = atttypid
+            WHERE attrelid = root AND attnum > 0 AND NOT attisdropped) r (number, facts)),
         'filled', ARRAY(SELECT DISTINCT attname FROM pg_attribute WHERE attrelid = ANY (parts) AND atthasmissing),
         'columns', coalesce((SELECT json_object_agg(attnum, json_build_array(
                 attname, format_type(atttypid, CASE WHEN atttypid <> 'varchar'::regtype THEN atttypmod END), atttypid::int8,
@@ -47,7 +56,7 @@ const FINGERPRINTS: &str = "
     FROM (SELECT root, array_agg(part) AS parts FROM unnest($1::oid[], $2::oid[]) p (root, part) GROUP BY root) t
     WHERE EXISTS (SELECT FROM pg_class WHERE oid = root)";
 
-/// The members of `pg_class` and `pg_attribute` that change no row, or that the fingerprint has elsewhere.
+/// The columns of `pg_class` and `pg_attribute` that change no row, or that the fingerprint has elsewhere.
 const HARMLESS: &str = "oid relname relnamespace reltype relfilenode reltoastrelid reltablespace relrewrite relnatts \
     relpages reltuples relallvisible relallfrozen relfrozenxid relminmxid relhasindex relchecks relhasrules relhastriggers \
     relhassubclass relispartition relpartbound relreplident relowner relacl reloptions relrowsecurity relforcerowsecurity \
@@ -97,6 +106,8 @@ pub(super) struct Fingerprint {
     pub files: BTreeMap<u32, u32>,
     /// Identifies the table's entry in the publication, with its row filter and its column list.
     listing: Option<i64>,
+    /// The OID of its TOAST table, or 0. It is `None` unless the publication has truncates.
+    toast: Option<u32>,
     key: Vec<i16>,
     /// The columns whose default stands for the value of older rows.
     filled: Vec<String>,
@@ -156,7 +167,7 @@ impl Fingerprint {
                 changes.push(Change { effect, column: Some(column.name.clone()), ..Change::of_rows(message) });
             }
         }
-        if rewritten > 0 && changes.iter().all(|it| it.effect == Effect::Followed) {
+        if rewritten > 0 && !self.was_streamed_since(old) && changes.iter().all(|it| it.effect == Effect::Followed) {
             changes.push(self.new_files(rewritten));
         }
 
@@ -224,6 +235,15 @@ impl Fingerprint {
 
     fn differs_in_rest(&self, number: i16, old: &Fingerprint) -> bool {
         old.rest.get(&number).is_some_and(|hash| self.rest.get(&number) != Some(hash))
+    }
+
+    /// Whether the table cannot have been unlogged, and the stream has its truncates. Its new file is then harmless. A
+    /// table that a publication lists cannot become unlogged. SET UNLOGGED replaces the TOAST table, unlike VACUUM FULL.
+    fn was_streamed_since(&self, old: &Fingerprint) -> bool {
+        let is_listed = self.listing.is_some() && self.listing == old.listing;
+        let has_same_toast = self.toast == old.toast && self.toast > Some(0);
+        let is_partitioned = self.files.get(&self.oid) == Some(&0);
+        !is_partitioned && self.toast.and(old.toast).is_some() && (is_listed || has_same_toast)
     }
 
     /// New files that no change of a column explains. PostgreSQL does not stream the TRUNCATE of a partition as its root's.
@@ -321,10 +341,10 @@ impl Observation {
         Ok(Observation { began, fingerprints, listed })
     }
 
-    /// Three hashes over all captured tables up to `max_oid`: of their definitions, their columns' versions and their
-    /// files. Offsets store the result, so a change of a fact's format causes a false condition after an upgrade.
+    /// Four hashes over all captured tables up to `max_oid`: of their definitions, their columns' versions, their files
+    /// and the rest. Offsets store the result, so a change of a fact's format causes a false condition after an upgrade.
     pub(super) fn summary(&self, max_oid: u32) -> String {
-        let mut hashes = [0_u64; 3];
+        let mut hashes = [0_u64; 4];
         for table in self.fingerprints.tables.values().filter(|table| table.oid <= max_oid) {
             let mut add = |index: usize, fact: String| {
                 let digest = Md5::digest(format!("{} {fact}", table.oid));
@@ -333,6 +353,7 @@ impl Observation {
             for part in table.files.keys().filter_map(|oid| self.listed.get(oid)) {
                 add(0, format!("{} {}", part.oid, part.id()));
             }
+            add(3, format!("{:?} {:?}", table.key, table.rest));
             let files: i64 = table.files.values().map(|file| i64::from(*file)).sum();
             for (number, column) in &table.columns {
                 add(0, format!("{number} {} {}", column.name, column.kind));
@@ -340,6 +361,6 @@ impl Observation {
                 add(2, format!("{number} {files}"));
             }
         }
-        format!("{max_oid}:{:x}:{:x}:{:x}", hashes[0], hashes[1], hashes[2])
+        format!("{max_oid}:{:x}:{:x}:{:x}:{:x}", hashes[0], hashes[1], hashes[2], hashes[3])
     }
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use connect_api::{Error, Result};
 
+use super::capture::Start;
 use super::catalog::{Catalog, get};
 use super::config::Settings;
 use super::connection::identifier;
@@ -92,16 +93,15 @@ impl Slot {
     }
 }
 
-/// Where to continue in `slot`, or `None` to start again with a new slot. It fails if changes would be missed.
-/// `divergence` says why the slot's WAL is not that of the stored offset. `gap` gets the changes that the settings skip.
+/// Where to continue in `slot`, or whether to start again with a new one. It fails if changes would be missed, unless the
+/// settings allow that. `divergence` says why the slot's WAL is not that of the stored offset.
 pub(super) fn continuation(
     slot: Option<Slot>,
     stored: Option<Offset>,
     wal_end: Lsn,
     divergence: Option<String>,
     settings: &Settings,
-    gap: &mut Option<Gap>,
-) -> Result<Option<Offset>> {
+) -> Result<Start> {
     let name = settings.slot();
     if let Some(conflict) = slot.and_then(|slot| slot.conflict(name)) {
         return Err(Error::fatal(conflict));
@@ -109,7 +109,8 @@ pub(super) fn continuation(
     let confirmed = slot.filter(|slot| !slot.is_invalidated).and_then(|slot| slot.confirmed);
     let Some(stored) = stored else {
         let snapshot = settings.takes_snapshot().then(Default::default);
-        return Ok(confirmed.map(|resume| Offset { resume, snapshot, ..Offset::default() }));
+        let offset = confirmed.map(|resume| Offset { resume, snapshot, ..Offset::default() });
+        return Ok(offset.map_or(Start::NewSlot(None), |offset| Start::Continue(offset, None)));
     };
     let trusts_slot = matches!(settings.config.text("offset.mismatch.strategy"), "trust_slot" | "trust_greater_lsn");
     let may_start_again = matches!(settings.snapshot_mode(), "when_needed" | "always");
@@ -124,10 +125,10 @@ pub(super) fn continuation(
                 stored.resume
             );
             let remedy = "; reset the connector's offsets to take a new snapshot";
-            return start_again(&problem, remedy, may_start_again && repairs, settings, gap);
+            return start_again(problem, remedy, may_start_again && repairs, settings);
         }
         Some(_) if let Some(problem) = divergence => (problem, wal_end),
-        Some(confirmed) if confirmed <= stored.resume => return Ok(Some(stored)),
+        Some(confirmed) if confirmed <= stored.resume => return Ok(Start::Continue(stored, None)),
         Some(confirmed) => (format!("is at {confirmed}, ahead of the stored offset"), confirmed),
     };
     let time = jiff::Timestamp::from_microsecond(stored.time_us).ok().filter(|_| stored.time_us > 0);
@@ -138,34 +139,23 @@ pub(super) fn continuation(
     );
     if let Some(resume) = confirmed.filter(|_| trusts_slot) {
         let message = format!("{missed}; `offset.mismatch.strategy` continues at the slot");
-        *gap = Some(Gap { subject: "slot", message, starts_again: false });
-        return Ok(Some(Offset { resume, partial: None, ..stored }));
+        let gap = Gap { subject: "slot", message, starts_again: false };
+        return Ok(Start::Continue(Offset { resume, partial: None, ..stored }, Some(gap)));
     }
     let accept = if confirmed.is_some() { ", or set `offset.mismatch.strategy=trust_slot` to skip them" } else { "" };
     let remedy = format!(". Reset the connector's offsets to take a new snapshot{accept}");
-    start_again(&missed, &remedy, may_start_again, settings, gap)
+    start_again(missed, &remedy, may_start_again, settings)
 }
 
 /// A task that fails reports the gap too, because a reset of the offsets removes all other evidence of it.
-fn start_again(
-    problem: &str,
-    remedy: &str,
-    is_allowed: bool,
-    settings: &Settings,
-    gap: &mut Option<Gap>,
-) -> Result<Option<Offset>> {
-    let message = if settings.config.flag(AUTO_REPAIR) && is_allowed {
-        problem.to_owned()
-    } else {
-        format!("{problem}; a new snapshot does not report the rows that were deleted")
-    };
+fn start_again(message: String, remedy: &str, is_allowed: bool, settings: &Settings) -> Result<Start> {
+    let gap = Gap { subject: "slot", message, starts_again: true };
     if is_allowed {
-        *gap = Some(Gap { subject: "slot", message, starts_again: true });
-        return Ok(None);
+        return Ok(Start::NewSlot(Some(gap)));
     }
-    settings.copy_differs("slot", "gap", None, message);
+    gap.raise(&settings.config, None);
     let repair = ". Set `snapshot.mode=when_needed`, so that `auto.repair` reads all tables again";
-    Err(Error::fatal(format!("{problem}{}", if settings.config.flag(AUTO_REPAIR) { repair } else { remedy })))
+    Err(Error::fatal(gap.message + if settings.config.flag(AUTO_REPAIR) { repair } else { remedy }))
 }
 
 /// A snapshot of the database that other connections can import while this value lives.

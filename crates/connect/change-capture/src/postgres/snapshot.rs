@@ -141,7 +141,7 @@ impl Snapshot {
         let (settings, key) = (capture.settings.clone(), order(capture, listed).await?);
         let scan = Scan::new(capture, listed, subset, self.omitted, key, settings.snapshot_query(&listed.id())).await?;
         if capture.repeats_until.is_some() && !scan.table.is_keyed() {
-            capture.report_repeats(&scan.table.id);
+            capture.report_keyless_repeats(&scan.table.id);
         }
         self.start(&scan).await?;
         let first_marker = match &self.progress {

@@ -381,7 +381,7 @@ impl<'a> Stream<'a> {
         };
         let may_repeat = Some(self.commit) < self.capture.repeats_until && !self.capture.events.is_transactional;
         if may_repeat && !table.is_keyed() && self.capture.queue().part_of(&table.id).is_none() {
-            self.capture.report_repeats(&table.id);
+            self.capture.report_keyless_repeats(&table.id);
         }
         let has_read = self.backfill.has_read(change.table);
         self.source.part = self.capture.queue().part_of(&table.id).map(|part| if has_read { Part::Due } else { part });

@@ -69,7 +69,12 @@ pub(super) struct Table {
 }
 
 impl Table {
-    pub(super) fn new(definition: Definition, settings: &Arc<Settings>, schemas: &Envelopes) -> Result<Table> {
+    pub(super) fn new(
+        definition: Definition,
+        ids: Option<&ColumnIds>,
+        settings: &Arc<Settings>,
+        schemas: &Envelopes,
+    ) -> Result<Table> {
         let (config, selection) = (&settings.config, &settings.selection);
         let id = format!("{}.{}", definition.schema, definition.name);
         let topic = topic(&definition.schema, &definition.name, config);
@@ -79,7 +84,8 @@ impl Table {
             |index: usize, mask| Conversion::new(index, &names[index], &definition.columns[index], mask, settings);
         let mut row = Vec::new();
         for (index, column) in definition.columns.iter().enumerate() {
-            let name = selection.rule_name(&definition.schema, &definition.name, &column.name, config.warnings())?;
+            let name =
+                selection.rule_name(&definition.schema, &definition.name, &column.name, ids, config.warnings())?;
             if selection.columns.allows(&name)? {
                 row.extend(convert(index, selection.mask(&name)?));
             }
@@ -122,6 +128,10 @@ impl Table {
 
     pub(super) fn set_ids(&mut self, ids: &ColumnIds) {
         self.column_headers = ids.headers(&self.row.schema, &self.settings.config);
+    }
+
+    pub(super) fn row_schema(&self) -> &Schema {
+        &self.row.schema
     }
 
     /// Whether a key or value contains the column at `index`.

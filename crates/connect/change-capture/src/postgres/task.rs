@@ -15,7 +15,7 @@ use super::drift::{self, Watcher};
 use super::incarnation::{self, Incarnation};
 use super::offset::{self, Lsn, Offset, Progress};
 use super::slot;
-use crate::incremental::{Gap, Queue, topic};
+use crate::incremental::{Queue, topic};
 
 /// The time between updates of the slot's details in the task's status.
 const MONITOR_INTERVAL: Duration = Duration::from_secs(2);
@@ -38,20 +38,18 @@ impl PostgresTask {
         settings.modes.server_money_digits = catalog.value("SELECT scale(1::money::numeric)").await?;
         let (settings, host) = (Arc::new(settings), context.host);
         let mut details = SourceOffset::new();
-        let mut gap = None;
         let start = if context.is_trial {
             Start::SnapshotOnly(Progress::default())
         } else {
-            plan(&settings, &catalog, &*host, &mut details, &mut gap).await?
+            plan(&settings, &catalog, &*host, &mut details).await?
         };
-        let has_slot = matches!(start, Start::NewSlot | Start::Continue(_));
+        let has_slot = matches!(start, Start::NewSlot(_) | Start::Continue(..));
         let (stored, confirmed) = watch::channel(Lsn::default());
         let (sender, batches) = mpsc::channel(1);
         let mut background = JoinSet::new();
         let mut capture =
             Capture::new(settings.clone(), catalog.clone(), host.clone(), confirmed, sender, context.is_transactional)?;
         capture.details = details;
-        capture.gap = gap;
         if !context.is_trial {
             capture.previous = host.offset(&offset::partition(settings.prefix())).await?;
         }
@@ -60,7 +58,7 @@ impl PostgresTask {
             if let Some(previous) = capture.previous.clone() {
                 *capture.queue_mut() = Queue::resume(&previous, &settings.config)?;
             }
-            if let (Some(previous), Start::Continue(_)) = (&capture.previous, &start) {
+            if let (Some(previous), Start::Continue(..)) = (&capture.previous, &start) {
                 capture.last_commit =
                     previous.get(incarnation::COMMIT_KEY).and_then(serde_json::Value::as_u64).map(Lsn);
                 // The capture may add tables to the publication. Without fingerprints, it cannot tell that they were missing.
@@ -89,7 +87,6 @@ async fn plan(
     catalog: &Catalog,
     host: &dyn TaskHost,
     details: &mut SourceOffset,
-    gap: &mut Option<Gap>,
 ) -> Result<Start> {
     let partition = offset::partition(settings.prefix());
     if !settings.streams() {
@@ -107,8 +104,7 @@ async fn plan(
         None => None,
     };
     let stored = stored.as_ref().map(Offset::read).transpose()?;
-    let offset = slot::continuation(slot, stored, slot::wal_end(catalog).await?, divergence, settings, gap)?;
-    Ok(offset.map_or(Start::NewSlot, Start::Continue))
+    slot::continuation(slot, stored, slot::wal_end(catalog).await?, divergence, settings)
 }
 
 /// Shows the WAL that the slot retains, also while the task is paused.

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use connect_api::{
-    Config, ConfigError, ConsumerRecord, Converter, Data, Encoded, Error, Header, Key, KeyType, Predicate, Properties,
-    RawHeader, Record, Role, Step, Text, Transform, Value, Verdict, read,
+    Config, ConfigError, ConsumerRecord, Converter, Data, Encoded, Error, ErrorKind, Header, Key, KeyType, Predicate,
+    Properties, RawHeader, Record, Role, Step, Text, Transform, Value, Verdict, read,
 };
 
 use super::TaskSettings;
@@ -154,6 +154,21 @@ impl Codec {
         }
     }
 
+    /// The end of a read is no row, so its schemas must not join the topic's subjects. If the converter cannot write a
+    /// string, the text goes as it is: a compacted topic rejects a null key, and removes a null value.
+    #[cold]
+    async fn encode_read_end<'a>(
+        &mut self,
+        data: &'a Data,
+        headers: &mut Vec<RawHeader>,
+    ) -> Result<Encoded<'a>, Failure> {
+        match self.encode(read::END_KEY, data, headers).await {
+            Err(failure) if failure.error.kind == ErrorKind::Retriable => Err(failure),
+            Err(_) | Ok(Encoded::Null) => Ok(Encoded::Borrowed(read::END_KEY.as_bytes())),
+            encoded => encoded,
+        }
+    }
+
     async fn decode(&mut self, record: &ConsumerRecord, bytes: Option<&Bytes>) -> Result<Data, Failure> {
         let mut fetches = 0;
         loop {
@@ -298,10 +313,9 @@ impl Pipeline {
             self.headers.push(RawHeader { key: key.clone().into_bytes(), value });
         }
         if ends_read(record) {
-            // It is no row, so its schemas must not join the topic's subjects. Not every converter can write a string.
-            let key = Box::pin(self.key.encode(read::END_KEY, &record.key, &mut self.headers)).await;
-            let value = Box::pin(self.value.encode(read::END_KEY, &record.value, &mut self.headers)).await;
-            return Ok(EncodedRecord(key.unwrap_or(Encoded::Null), value.unwrap_or(Encoded::Null)));
+            let key = Box::pin(self.key.encode_read_end(&record.key, &mut self.headers)).await?;
+            let value = Box::pin(self.value.encode_read_end(&record.value, &mut self.headers)).await?;
+            return Ok(EncodedRecord(key, value));
         }
         let key = self.key.encode(&record.topic, &record.key, &mut self.headers).await?;
         let value = self.value.encode(&record.topic, &record.value, &mut self.headers).await?;

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use connect_api::{Error, ErrorKind, Properties, Record, Result, SourceBatch, Verdict};
+use connect_api::{Error, ErrorKind, Record, Result, SourceBatch, Verdict};
 use runtime::Clock;
-use vltava_client::{Admin, Delivery, ErrorCode, Producer, ProducerConfig, ProducerRecord, SendError};
+use vltava_client::{Delivery, ErrorCode, Producer, ProducerConfig, ProducerRecord, SendError};
 
-use super::TaskEnvironment;
 use super::control::Control;
 use super::errors::{Attempts, BadRecord, ErrorHandler, Remedy};
 use super::host::Start;
@@ -14,7 +13,7 @@ use super::keys::check_topic;
 use super::pipeline::{Failure, Pipeline, Stage, ends_read};
 use super::topics::{ActiveTopics, TopicCreator};
 use crate::offsets::Change;
-use crate::stores::log::{cleanup_policy, send_error};
+use crate::stores::log::send_error;
 
 /// The source partitions that a message about a batch names.
 const MAX_LOGGED_OFFSETS: usize = 4;
@@ -52,10 +51,6 @@ pub(super) struct Sender {
     control: Arc<Control>,
     active: ActiveTopics,
     creator: Option<TopicCreator>,
-    environment: Arc<TaskEnvironment>,
-    /// The connector's, for the overrides of `admin`. Few tasks need that client.
-    properties: Properties,
-    admin: Option<Admin>,
     is_transactional: bool,
     routes_by_content: bool,
     /// The bytes that the current batch has had so far.
@@ -74,9 +69,6 @@ impl Sender {
             control: start.control.clone(),
             active: ActiveTopics::new(start.control.owner.clone()),
             creator: TopicCreator::new(start)?,
-            environment: start.environment.clone(),
-            properties: start.spec.properties.clone(),
-            admin: None,
             is_transactional: start.environment.settings.exactly_once,
             routes_by_content: start.context.config.routes_by_content(),
             bytes: 0,
@@ -153,10 +145,6 @@ impl Sender {
         }
         let count = self.producer.partitions_for(&record.topic).await.map_err(|error| send_failure(&error))?;
         let mut copy = record.clone();
-        // A compacted topic keeps the rows that a read lacks, so it must keep the read's end too. A tombstone would expire.
-        if ends_read(record) && self.may_be_compacted(&record.topic).await? {
-            copy.value = record.key.clone();
-        }
         if count > 1 {
             self.broadcast_id = now_ms.max(self.broadcast_id + 1);
             let numbers = [(Record::BROADCAST_ID, self.broadcast_id), (Record::BROADCAST_PARTITIONS, count as i64)];
@@ -174,15 +162,6 @@ impl Sender {
             delivery.await.map_err(|error| send_failure(&error))?;
         }
         Ok(last)
-    }
-
-    /// A principal without DescribeConfigs cannot tell.
-    async fn may_be_compacted(&mut self, topic: &str) -> Result<bool, Failure> {
-        let admin = match &mut self.admin {
-            Some(admin) => admin,
-            none => none.insert(self.environment.settings.admin(&self.properties).map_err(produce_failure)?),
-        };
-        Ok(cleanup_policy(admin, topic).await.is_none_or(|policy| policy.contains("compact")))
     }
 
     async fn produce(&mut self, record: &mut Record, now_ms: i64) -> Result<Option<Delivery>, Failure> {

@@ -41,7 +41,8 @@ async fn table_that_had_rows_before_it_was_published_is_reported() {
 
 #[tokio::test]
 async fn work_tables_are_skipped_and_other_tables_with_a_protected_name_get_a_warning() {
-    let own = [("column.exclude.list", r"public\.a\.(ssn|pin_.*)"), ("column.mask.with.4.chars", "public[.]b[.].*")];
+    let own =
+        [("column.exclude.list", r"public\.(a\.ssn|cards\.pan)"), ("column.mask.with.4.chars", "public[.]b[.].*")];
     let Some(mut fixture) = Fixture::new(TABLES, &own).await else { return };
     fixture.start().await.unwrap();
     fixture.take(2).await;
@@ -53,6 +54,27 @@ async fn work_tables_are_skipped_and_other_tables_with_a_protected_name_get_a_wa
     assert_eq!(Vec::from_iter(records.iter().map(|record| &*record.topic)), ["p.public.export"]);
     let exposed = warnings(&fixture).into_iter().filter(|key| key.ends_with("(exposed)"));
     assert_eq!(Vec::from_iter(exposed), ["public.export.ssn (exposed)"]);
+}
+
+#[tokio::test]
+async fn renamed_column_stays_excluded_also_in_a_new_read() {
+    for is_stopped in [false, true] {
+        let own = [("column.exclude.list", "public.a.ssn"), ("auto.repair", "true")];
+        let Some(mut fixture) = Fixture::new(TABLES, &own).await else { return };
+        fixture.start().await.unwrap();
+        fixture.take(2).await;
+        fixture.drain().await;
+        if is_stopped {
+            fixture.crash().await;
+        }
+        fixture.db.execute("ALTER TABLE a RENAME ssn TO tax_id; INSERT INTO a VALUES (2, 'secret')").await;
+        if is_stopped {
+            fixture.start().await.unwrap();
+        }
+        // The insert, and the two rows of the read.
+        assert!(fixture.take(3).await.iter().all(|record| !at(record, "after").contains("secret")));
+        assert!(warnings(&fixture).contains(&"public.a.tax_id (renamed)".to_owned()));
+    }
 }
 
 #[tokio::test]

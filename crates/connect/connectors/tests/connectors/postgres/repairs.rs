@@ -186,6 +186,8 @@ async fn routine_maintenance_causes_no_read_but_any_other_change_does() {
     let sql = "CREATE TYPE pair AS (a int); CREATE TABLE calm (id int PRIMARY KEY, v text);
         CREATE TABLE parted (id int PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE part PARTITION OF parted FOR VALUES IN (1);
         CREATE TABLE digits (id int PRIMARY KEY, v timestamp(3)); CREATE TABLE nested (id int PRIMARY KEY, v pair);
+        CREATE TYPE wrapper AS (pairs pair[]); CREATE TABLE deep (id int PRIMARY KEY, v wrapper);
+        CREATE TABLE compact (id int PRIMARY KEY, v text); CREATE TABLE unlogged (id int PRIMARY KEY, v text);
         CREATE TABLE stored (id int PRIMARY KEY, v int GENERATED ALWAYS AS (id) STORED);
         CREATE TABLE without_rows (id int PRIMARY KEY, v int); INSERT INTO calm VALUES (1); INSERT INTO parted VALUES (1)";
     let Some(mut fixture) = Fixture::new(sql, &[("auto.repair", "true"), ("publish.via.partition.root", "true")]).await
@@ -198,6 +200,8 @@ async fn routine_maintenance_causes_no_read_but_any_other_change_does() {
     fixture.crash().await;
     for sql in [
         "VACUUM (ANALYZE, FREEZE) calm",
+        "VACUUM FULL compact",
+        "ALTER TABLE unlogged SET UNLOGGED; ALTER TABLE unlogged SET LOGGED",
         "REINDEX TABLE calm; CREATE INDEX ON calm (v); GRANT SELECT (v) ON calm TO PUBLIC; COMMENT ON TABLE calm IS 'a'",
         "ALTER TABLE calm SET (fillfactor = 80), ALTER v SET STATISTICS 5, ALTER v SET DEFAULT 'a', ADD CHECK (id > 0)",
         "CREATE TABLE tomorrow (LIKE parted INCLUDING ALL); ALTER TABLE parted ATTACH PARTITION tomorrow FOR VALUES IN (2)",
@@ -209,12 +213,30 @@ async fn routine_maintenance_causes_no_read_but_any_other_change_does() {
     fixture.start().await.unwrap();
     assert_eq!(
         Vec::from_iter(reads_until(&mut fixture, "without_rows").await),
-        ["digits", "nested", "stored", "without_rows"]
+        ["deep", "digits", "nested", "stored", "unlogged", "without_rows"]
     );
 }
 
 const WITH_LOG: &str =
     "CREATE TABLE keyed (id int PRIMARY KEY); CREATE TABLE log (n int); INSERT INTO keyed VALUES (1)";
+
+#[tokio::test]
+async fn key_that_changes_values_causes_reads_of_its_tables() {
+    let sql = "CREATE TABLE a (id int PRIMARY KEY, old int); CREATE TABLE b (id int PRIMARY KEY, ssn text); INSERT INTO b VALUES (1)";
+    let Some(mut fixture) = Fixture::new(sql, &[("auto.repair", "true")]).await else { return };
+    fixture.start().await.unwrap();
+    fixture.take(1).await;
+    fixture.drain().await;
+    fixture.set(&[("column.exclude.list", "public.b.ssn")]);
+    fixture.start().await.unwrap();
+    let records = fixture.take(2).await;
+    assert!(end_of(&records[1]).unwrap().source.contains(&("absent".to_owned(), r#"["ssn"]"#.to_owned())));
+
+    fixture.drain().await;
+    fixture.set(&[("decimal.handling.mode", "string")]);
+    fixture.start().await.unwrap();
+    assert_eq!(Vec::from_iter(reads_until(&mut fixture, "b").await), ["a", "b"]);
+}
 
 #[tokio::test]
 async fn lost_slot_causes_reads_in_place_of_the_snapshot() {

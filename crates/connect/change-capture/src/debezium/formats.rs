@@ -1,0 +1,75 @@
+//! Finds the tables whose values a new configuration writes in another form, so that `auto.repair` reads them again.
+
+use connect_api::{Config, Result, SourceOffset};
+use serde::{Deserialize, Serialize};
+
+use super::coverage::Names;
+use super::selection::Patterns;
+use crate::incremental::{AUTO_REPAIR, Cause, Effect, Queue, Repairs};
+
+/// The key of the source offset for the [`Formats`], as JSON text. Only a connector with `auto.repair` stores them.
+pub(crate) const OFFSET_KEY: &str = "vltava_formats";
+
+/// The keys that can change the keys or values of any table.
+const KEYS: &str = "bigint.unsigned.handling.mode binary.handling.mode converters decimal.handling.mode enable.time.adjuster \
+    field.name.adjustment.mode hstore.handling.mode include.unknown.datatypes interval.handling.mode \
+    json.string.formatting.mode message.key.columns money.fraction.digits time.precision.mode tinyint.handling.mode";
+
+/// It has checksums in place of the keys, because that of a mask can contain a salt.
+#[derive(Deserialize, Serialize)]
+struct Formats {
+    general: u32,
+    /// For each key that excludes, masks or truncates columns: its checksum and its patterns.
+    rules: Vec<(u32, String)>,
+}
+
+fn checksum(text: &str) -> u32 {
+    let mut crc = flate2::Crc::new();
+    crc.update(text.as_bytes());
+    crc.sum()
+}
+
+impl Formats {
+    fn of(config: &Config) -> Result<Formats> {
+        let mut general = Vec::from_iter(KEYS.split_whitespace().map(|key| (key, config.text(key))));
+        general.retain(|(_, value)| !value.is_empty());
+        let mut rules = Vec::new();
+        for (key, value) in config.properties() {
+            if ["column.mask.", "column.truncate.", "column.exclude.list"].iter().any(|it| key.starts_with(it)) {
+                rules.extend(Patterns::of(config, key)?.0.into_iter().map(|(text, _)| (checksum(key), text)));
+            } else if key.split_once('.').is_some_and(|(alias, _)| config.list("converters").contains(&alias)) {
+                general.push((key, value));
+            }
+        }
+        Ok(Formats { general: checksum(&serde_json::json!(general).to_string()), rules })
+    }
+}
+
+/// The value for [`OFFSET_KEY`].
+pub(crate) fn encode(config: &Config) -> Result<Option<String>> {
+    let formats = config.flag(AUTO_REPAIR).then(|| Formats::of(config)).transpose()?;
+    Ok(formats.map(|formats| serde_json::json!(formats).to_string()))
+}
+
+/// Reports the tables whose form differs from that when `offset` was stored.
+pub(crate) fn report_changed<'a>(
+    offset: &SourceOffset,
+    config: &Config,
+    tables: impl Iterator<Item = &'a Names>,
+    repairs: &mut Repairs,
+    queue: &mut Queue,
+) -> Result<()> {
+    let stored = offset.get(OFFSET_KEY).and_then(|value| serde_json::from_str::<Formats>(value.as_str()?).ok());
+    let Some(old) = stored.filter(|_| repairs.is_automatic()) else { return Ok(()) };
+    let new = Formats::of(config)?;
+    let changed = old.rules.iter().chain(&new.rules).filter(|it| old.rules.contains(it) != new.rules.contains(it));
+    let patterns = Patterns::parse(OFFSET_KEY, &Vec::from_iter(changed.map(|(_, text)| text.as_str())).join(","))?;
+
+    for Names([_, table, columns]) in tables {
+        if old.general != new.general || columns.iter().any(|column| patterns.matches(column) != Ok(false)) {
+            let message = "the connector's configuration gives the table's values another form";
+            repairs.report(queue, &table[0], Cause::new(Effect::Followed, &table[0], "configuration", message));
+        }
+    }
+    Ok(())
+}
