@@ -176,7 +176,7 @@ pub(crate) struct Rows {
     pub(crate) has_removed_columns: bool,
     /// The columns by which the table is partitioned or sorted.
     source_ids: BTreeSet<i32>,
-    /// That of the last row, if its value had a schema.
+    /// The binding of the last row, if that row's value had a schema.
     last_binding: Option<Arc<Binding>>,
     /// The values are rows of a database, so one of another type is no stray value, even without a schema.
     pub(crate) has_valid_types: bool,

@@ -19,6 +19,7 @@ const ID: i64 = 1_800_000_000_000_007;
 struct Topic {
     records: Vec<ConsumerRecord>,
     has_keys: bool,
+    may_drop_rows: bool,
 }
 
 impl Topic {
@@ -40,11 +41,12 @@ impl Topic {
     }
 
     fn end(&mut self, rows: usize) {
-        let source = vec![("name".to_owned(), "own".to_owned())];
+        let count = if self.may_drop_rows { "upper bound" } else { "exact" };
+        let source = vec![("name".to_owned(), "own".to_owned()), ("count".to_owned(), count.to_owned())];
         let end = End { id: ID, rows: rows as u64, has_key: self.has_keys, source, ..End::default() };
         let headers = [(END_HEADER, end.to_string()), ("__vltava.broadcast.partitions", PARTITIONS.to_string())];
         for partition in 0..PARTITIONS {
-            self.push(partition, Some(END_KEY.to_owned()), None, &headers);
+            self.push(partition, Some(END_KEY.to_owned()), Some(json!(END_KEY)), &headers);
         }
     }
 }
@@ -181,16 +183,41 @@ async fn column_with_the_new_type_takes_the_plain_name() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn read_in_a_compacted_topic_removes_stale_rows_although_later_records_have_replaced_its_own() {
+async fn short_read_removes_rows_only_if_nothing_but_compaction_can_have_taken_its_own() {
+    for (is_compacted, may_drop_rows) in [(true, false), (true, true), (false, false)] {
+        let mut world = World::new(1, UPSERT, None);
+        world.topic.tombstone_retention_ms = is_compacted.then_some(86_400_000);
+        let mut topic = Topic { has_keys: true, may_drop_rows, ..Topic::default() };
+        (0..4).for_each(|id| topic.change(id, Some(json!(0)), None));
+        topic.end(1);
+        topic.change(7, Some(json!(1)), None);
+        world.commit_records(&topic.records).await;
+
+        let is_swept = is_compacted && !may_drop_rows;
+        assert_eq!(sorted_rows(&world).await.len(), if is_swept { 1 } else { 5 });
+        assert_eq!(world.progress().await.difference.is_none(), is_swept);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn replaced_column_stays_for_the_rows_of_a_lost_log() {
     let world = World::new(1, UPSERT, None);
+    let mut lost = Topic { has_keys: true, ..Topic::default() };
+    (0..4).for_each(|index| lost.change(index * PARTITIONS, Some(json!(5)), None));
+    world.commit_records(&lost.records).await;
+
     let mut topic = Topic { has_keys: true, ..Topic::default() };
-    (0..4).for_each(|id| topic.change(id, Some(json!(0)), None));
+    topic.change(1, Some(json!("a")), Some(Part::Row(ID)));
     topic.end(1);
-    topic.records[4..].iter_mut().for_each(|end| end.value = end.key.clone());
-    topic.change(7, Some(json!(1)), None);
-    world.commit_records(&topic.records).await;
-    assert_eq!(sorted_rows(&world).await, [json!({"id": 7, "v": 1})]);
-    assert_eq!(world.progress().await.difference, None);
+    let mut writer = world.open(&world.process()).await.unwrap();
+    writer.progress.keep_rows_below(0, 4);
+    writer.progress.positions[0] = Default::default();
+    for record in &topic.records {
+        append(&mut writer, record).await.unwrap();
+    }
+    writer.commit().await.unwrap();
+    world.commit_records(&[]).await;
+    assert_eq!(world.columns().await, "id: long, v: string, v_long: long");
 }
 
 /// The columns and rows after these values of one key, each with its schema. A read has the second, unless that is `None`.

@@ -275,7 +275,8 @@ impl Writer {
             Some(target) => {
                 let rebuilt_below = self.progress.rebuilt_below.get(&record.partition.partition);
                 target.rows.is_replayed = rebuilt_below.is_some_and(|below| record.offset < *below);
-                target.rows.is_in_read = self.progress.read.as_ref().is_some_and(|read| read.keeps(record, part));
+                target.rows.is_in_read =
+                    self.progress.read.as_ref().is_some_and(|read| read.includes_or_precedes(record, part));
                 let rows_before = target.rows.batch.rows;
                 let placeholders_before = target.upserts.unchanged.len();
                 let is_exact = target.append(record, value, &self.lake).map_err(|Full| Need::Flush)?;

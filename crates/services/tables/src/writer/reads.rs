@@ -32,6 +32,9 @@ pub(crate) struct Read {
     pub(super) has_keyless_rows: bool,
     /// The ids of the top-level columns of its rows, and of the later ones.
     columns: BTreeSet<i32>,
+    /// Earlier releases did not note the columns of the later rows.
+    #[serde(default)]
+    has_all_columns: bool,
     /// By partition, the offset of its end.
     pub(super) ends: BTreeMap<i32, i64>,
     /// What the end says: the number of partitions that have it, the number of rows, and the signal.
@@ -42,7 +45,7 @@ pub(crate) struct Read {
     /// The arguments of `vltava connect snapshot` for its table, from the end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     snapshot: Option<String>,
-    /// Its topic is compacted. A later record replaces each row of the read that the table has not had.
+    /// Only compaction can have taken its rows, so a later record replaces each one that the table has not had.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     may_lack_rows: bool,
     /// A record after its start has made the table differ.
@@ -73,7 +76,7 @@ impl Read {
 
     /// Whether a record belongs to it or follows its end.
     #[inline]
-    pub(super) fn keeps(&self, record: &ConsumerRecord, part: Option<Part>) -> bool {
+    pub(super) fn includes_or_precedes(&self, record: &ConsumerRecord, part: Option<Part>) -> bool {
         part.and_then(Part::id) == Some(self.id) || self.ends.contains_key(&record.partition.partition)
     }
 
@@ -101,15 +104,17 @@ impl Progress {
         let Some(read) = self.read.take_if(|read| read.has_ended()) else { return };
         let (is_whole, replaces_rows) = (read.is_whole(), read.replaces_rows());
         let (_, rows, signal) = read.end.unwrap_or_default();
-        // A placeholder keeps the value of the row that it replaces, which may be one from before the read.
-        let may_have_old_values = !is_whole && self.newest_placeholder_ms.is_some();
-        if replaces_rows && !counts.has_other_rows && !may_have_old_values {
-            self.empty_columns = columns.columns_except(&read.columns);
-        }
 
         // A read says nothing about another engine's rows, or about those of a lost log beyond its end.
         let has_foreign_rows = self.foreign_rows.is_some() && self.is_edited == Some(true);
         let has_lost_rows = self.lost_below.iter().any(|(partition, below)| read.ends.get(partition) < Some(below));
+        // A placeholder keeps the value of the row that it replaces, which may be one from before the read.
+        let may_have_old_values = !is_whole && self.newest_placeholder_ms.is_some();
+        let keeps_old_values = counts.has_other_rows || has_foreign_rows || has_lost_rows || may_have_old_values;
+        if replaces_rows && read.has_all_columns && !keeps_old_values {
+            self.empty_columns = columns.columns_except(&read.columns);
+        }
+
         if is_whole && !read.is_spoiled && !has_foreign_rows && !has_lost_rows && !self.predates_reset() {
             self.difference = None;
         } else if !replaces_rows && counts.stale > 0 {
@@ -170,7 +175,7 @@ impl Writer {
         if target.has_rows() {
             return Err(Need::Commit);
         }
-        *read = Some(Read { id, began_ms: self.lake.clock.now_ms(), ..Read::default() });
+        *read = Some(Read { id, began_ms: self.lake.clock.now_ms(), has_all_columns: true, ..Read::default() });
         // The read writes the rows with errors again.
         target.rows.errors = Errors::new(&[], target.rows.schema.root());
         Ok(())
@@ -191,7 +196,11 @@ impl Writer {
             };
             read.connector = member("name");
             read.snapshot = member("snapshot");
-            read.may_lack_rows = record.value.is_some() && end.has_key && !self.progress.was_resumed;
+            // Records that retention has taken stop the table until it is resumed.
+            let has_skipped = self.progress.was_resumed || !self.progress.lost_below.is_empty();
+            let is_compacted = self.topic.tombstone_retention_ms.is_some();
+            let is_exact = member("count").is_some_and(|count| count == "exact");
+            read.may_lack_rows = is_compacted && is_exact && end.has_key && !has_skipped;
             read.end = Some((partitions, end.rows, end.signal));
             // A restarted connector may write the end again.
             read.ends.entry(partition).or_insert(record.offset);
@@ -212,7 +221,7 @@ impl Writer {
         has_differed: bool,
     ) {
         let (Some(read), Some(target)) = (&mut self.progress.read, &mut self.target) else { return };
-        let is_later = read.keeps(record, part);
+        let is_later = read.includes_or_precedes(record, part);
         read.is_spoiled |= has_differed && is_later;
         if is_later && is_row {
             read.columns.extend(target.rows.columns_of_last_row());
