@@ -156,6 +156,16 @@ pub trait TaskHost: Send + Sync {
         Ok(Vec::new())
     }
 
+    /// For a sink: whether a topic is compacted. It is false if the host cannot tell.
+    async fn is_compacted(&self, _topic: &str) -> bool {
+        false
+    }
+
+    /// For a sink: whether a topic has lost its oldest records, as to retention. Compaction does not count.
+    async fn is_trimmed(&self, _topic: &str) -> Result<bool> {
+        Ok(false)
+    }
+
     /// Sets a detail in the task's status, such as the progress of a snapshot. Null removes it.
     fn set_detail(&self, name: &str, value: serde_json::Value);
 }

@@ -51,7 +51,7 @@ pub trait SinkTask: Send {
         Vec::new()
     }
 
-    /// Whether the task gets the tombstones that [end a new read](crate::read) of a captured table. The worker skips them
+    /// Whether the task gets the records that [end a new read](crate::read) of a captured table. The worker skips them
     /// for other tasks, because their key does not identify a row.
     fn takes_read_ends(&self) -> bool {
         false

@@ -10,6 +10,7 @@ use connect_api::{
     TaskContext, TaskHost,
 };
 use tokio::sync::{mpsc, oneshot, watch};
+use vltava_client::{IsolationLevel, OffsetSpec};
 
 use super::control::Control;
 use super::errors::{BadRecord, ErrorHandler};
@@ -166,6 +167,24 @@ impl TaskHost for Host {
             others.extend(offsets_of(admin, &name).await.ok().map(|offsets| (name, offsets)));
         }
         Ok(others)
+    }
+
+    async fn is_compacted(&self, topic: &str) -> bool {
+        let Services::Sink { admin, .. } = &self.services else { return false };
+        crate::stores::log::cleanup_policy(admin, topic).await.is_some_and(|policy| policy.contains("compact"))
+    }
+
+    async fn is_trimmed(&self, topic: &str) -> Result<bool> {
+        let Services::Sink { admin, .. } = &self.services else { return Ok(false) };
+        let count = crate::stores::log::partition_count(admin, topic).await?.unwrap_or(0);
+        let earliest = (0..count).map(|number| (connect_api::TopicPartition::new(topic, number), OffsetSpec::Earliest));
+        let failed = |error| Error::retriable(error).context("cannot read the log start offsets");
+        for start in admin.list_offsets(earliest, IsolationLevel::ReadUncommitted).await.into_values() {
+            if start.map_err(failed)?.offset > Some(0) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn set_detail(&self, name: &str, value: serde_json::Value) {

@@ -62,11 +62,21 @@ pub(super) struct Column {
     pub is_key: bool,
     /// Whether the database fills it in a row that lacks it. Only a sink's table in PostgreSQL or MySQL shows that.
     pub has_default: bool,
+    /// MariaDB's JSON is text with a check. Only a sink's table shows that.
+    pub has_json_check: bool,
 }
 
 impl Column {
     pub(super) fn new(name: &str, kind: Kind) -> Column {
-        Column { name: name.to_owned(), kind, limit: None, nullable: true, is_key: false, has_default: false }
+        Column {
+            name: name.to_owned(),
+            kind,
+            limit: None,
+            nullable: true,
+            is_key: false,
+            has_default: false,
+            has_json_check: false,
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use mysql_async::{Conn, DriverError, OptsBuilder, SslOpts};
 use tokio::sync::mpsc;
 
 use super::address::{Address, URL_TLS_KEY, invalid};
-use super::database::{Access, Column, Database, Kind, Row, TableName, Version};
+use super::database::{Access, Column, Database, Kind, Row, TableName, Version, available_rows};
 use super::dialect::Dialect;
 use super::limit::Limit;
 
@@ -22,6 +22,7 @@ const BYTES_PER_CHARACTER: usize = 4;
 /// The scale of a float column that has none.
 const NO_SCALE: u8 = 31;
 const NO_SUCH_TABLE: u16 = 1146;
+const FIRST_MARIADB_MAJOR: u16 = 10;
 
 /// Strict mode rejects values that the server would otherwise truncate. The timeout lets a source wait for Kafka.
 const SESSION: &str = "SET NAMES utf8mb4, time_zone = '+00:00', net_write_timeout = 86400,
@@ -192,10 +193,20 @@ impl Database for MySql {
     }
 
     async fn table(&mut self, name: &TableName) -> Result<Option<Vec<Column>>> {
-        match self.columns(&format!("SELECT * FROM {}", Dialect::MySql.table(name))).await {
-            Err(mysql_async::Error::Server(error)) if error.code == NO_SUCH_TABLE => Ok(None),
-            outcome => outcome.map(Some).map_err(|error| classify(error, self.access)),
+        let table = Dialect::MySql.table(name);
+        let mut columns = match self.columns(&format!("SELECT * FROM {table}")).await {
+            Err(mysql_async::Error::Server(error)) if error.code == NO_SUCH_TABLE => return Ok(None),
+            outcome => outcome.map_err(|error| classify(error, self.access))?,
+        };
+        let is_mariadb = self.connection.server_version().0 >= FIRST_MARIADB_MAJOR;
+        if is_mariadb && columns.iter().any(|it| matches!(it.limit, Some(Limit::TextBytes(_)))) {
+            let cells = available_rows(self, &format!("SHOW CREATE TABLE {table}")).await?.concat();
+            for column in &mut columns {
+                let check = format!("CHECK (json_valid({}))", Dialect::MySql.quote(&column.name));
+                column.has_json_check = cells.iter().filter_map(Value::as_str).any(|text| text.contains(&check));
+            }
         }
+        Ok(Some(columns))
     }
 }
 

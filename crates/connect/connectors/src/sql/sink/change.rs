@@ -9,12 +9,14 @@ use connect_api::{ConfigError, Error, Record, Result, Schema, SinkRecord, Value}
 use md5::{Digest, Md5};
 
 use super::config::{Action, Deletes, KeyMode, Naming, Settings};
+use super::reads::Logged;
 use crate::sql::database::TableName;
 use crate::sql::dialect::Dialect;
 
 /// The placeholders of `table.name.format`.
 pub(super) const PLACEHOLDERS: [&str; 4] = ["${topic}", "${source.db}", "${source.schema}", "${source.table}"];
-pub(super) const NO_KEY: &str = "the source table has no key; give it one, or leave its topic out of this sink and copy it with another that has pk.mode=none";
+pub(super) const NO_KEY: &str = "the source table has no key; give it one, or leave its topic out of this sink and copy it \
+    with another that has pk.mode=none";
 
 #[derive(Clone)]
 pub(super) struct Field<'a> {
@@ -39,8 +41,8 @@ pub(super) struct Change<'a> {
     pub part: Option<Part>,
     /// Whether a new read replaces all rows of its table.
     pub is_mirrored: bool,
-    /// Whether such a read is due or open, and the sink may change types for it.
-    pub is_repaired: bool,
+    /// How far the table is in such a read. The sink changes types only for one.
+    pub logged: Logged,
     pub record: &'a Record,
 }
 
@@ -97,9 +99,13 @@ impl<'a> Change<'a> {
             may_evolve,
             part,
             is_mirrored: settings.follows_reads(record.origin.key.is_some()),
-            is_repaired: false,
+            logged: Logged::default(),
             record: &record.record,
         }))
+    }
+
+    pub(super) fn has_whole_row(&self) -> bool {
+        self.is_complete && !matches!(self.action, Action::Delete | Action::Truncate)
     }
 }
 
@@ -124,6 +130,13 @@ fn raw_header<'a>(record: &'a SinkRecord, name: &str) -> Option<&'a [u8]> {
 /// How a record relates to a new read of its source table.
 pub(super) fn part_of(record: &SinkRecord) -> Option<Part> {
     Part::parse(raw_header(record, PART_HEADER)?)
+}
+
+/// Whether the record lacks the key that the sink needs, and `auto.repair` reads its table again once that has one.
+pub(super) fn awaits_key(record: &SinkRecord, settings: &Settings) -> bool {
+    let follows_key =
+        settings.key_mode == KeyMode::RecordKey && settings.evolves_types() && settings.follows_reads(true);
+    follows_key && record.record.key.value.is_null() && raw_header(record, "__vltava.auto.repair").is_some()
 }
 
 /// The end of a read, if the record is one.

@@ -183,6 +183,8 @@ pub(super) struct Settings {
     pub routers: Vec<(Pattern, String)>,
     /// Whether another transform may rename topics.
     pub has_other_router: bool,
+    /// Whether the worker or a transform may drop a row before it reaches the task.
+    pub may_drop_rows: bool,
     /// A hash of the connection's URL, without its parameters.
     pub database: String,
     pub warnings: Warnings,
@@ -262,6 +264,9 @@ impl Settings {
             routers: transforms().filter(|(_, class)| class.ends_with("RegexRouter")).filter_map(router).collect(),
             has_other_router: transforms()
                 .any(|(_, class)| class.contains("Router") && !class.ends_with("RegexRouter")),
+            may_drop_rows: config.text("errors.tolerance").trim().eq_ignore_ascii_case("all")
+                || !transforms()
+                    .all(|(_, class)| ["RegexRouter", "ExtractNewRecordState"].iter().any(|it| class.ends_with(it))),
             database: digest(config.text("connection.url").split('?').next().unwrap_or_default()),
             warnings: config.warnings().clone(),
         };

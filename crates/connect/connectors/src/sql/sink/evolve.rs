@@ -13,9 +13,11 @@ use md5::{Digest, Md5};
 use super::change::{Change, Field};
 use super::config::{Action, KeyMode, Settings};
 use super::convert::column_kind;
+use super::reads::Stage;
 use super::retype;
 use crate::sql::database::{Column, Database, Kind, TableName, all_rows, find_column, postgres_literal};
 use crate::sql::dialect::Dialect;
+use crate::sql::limit::Limit;
 
 /// The name of the unique index that stands for a new key, until a read has given all rows its columns.
 const INDEX_PREFIX: &str = "vltava_key_";
@@ -63,7 +65,7 @@ pub(super) fn alteration<'a>(
         return Some(Alteration::AllowNull(column));
     }
 
-    change.is_repaired.then(|| retype::widening(columns, change, settings))?
+    (change.logged.stage == Stage::Pending).then(|| retype::widening(columns, change, settings))?
 }
 
 impl Alteration<'_> {
@@ -79,12 +81,11 @@ impl Alteration<'_> {
             (Alteration::AllowNull(_), Dialect::Postgres) => format!("ALTER COLUMN {name} DROP NOT NULL"),
             // MySQL needs the whole definition again.
             (Alteration::AllowNull(_), _) => {
-                let definition = all_rows(database, &format!("SHOW CREATE TABLE {table}")).await?.concat();
-                let lines = definition.iter().filter_map(Value::as_str).flat_map(str::lines);
-                let line = lines.map(str::trim).find(|line| line.starts_with(&format!("{name} ")));
+                let lines = definitions(database, &table).await?;
+                let line = lines.iter().find(|line| line.starts_with(&format!("{name} ")));
                 let line =
                     line.ok_or_else(|| Error::failed(format!("cannot find the definition of the column {name}")))?;
-                format!("MODIFY {name}{}", line[name.len()..].trim_end_matches(',').replacen(" NOT NULL", " NULL", 1))
+                format!("MODIFY {name}{}", line[name.len()..].replacen(" NOT NULL", " NULL", 1))
             }
             // A cast would read backslashes as escapes.
             (Alteration::Retype(_, Kind::Bytes), Dialect::Postgres) => {
@@ -105,6 +106,13 @@ impl Alteration<'_> {
         };
         Ok(format!("ALTER TABLE {table} {action}"))
     }
+}
+
+/// The definitions of the columns and indexes of a table in MySQL.
+pub(super) async fn definitions(database: &mut dyn Database, quoted_name: &str) -> Result<Vec<String>> {
+    let cells = all_rows(database, &format!("SHOW CREATE TABLE {quoted_name}")).await?.concat();
+    let lines = cells.iter().filter_map(Value::as_str).flat_map(str::lines);
+    Ok(lines.map(|line| line.trim().trim_end_matches(',').to_owned()).collect())
 }
 
 /// Whether the table's key is that of its records, so that it can follow theirs.
@@ -141,7 +149,7 @@ async fn unique_indexes(
         Dialect::Postgres => format!(
             "SELECT relname, indisprimary::int, attname FROM pg_catalog.pg_index JOIN pg_catalog.pg_class c ON c.oid = indexrelid
              JOIN pg_catalog.pg_attribute ON attrelid = indrelid AND attnum = ANY ((indkey::int2[])[0:indnkeyatts - 1])
-             WHERE indrelid = to_regclass({}) AND indisunique",
+             WHERE indrelid = to_regclass({}) AND indisunique ORDER BY array_position(indkey::int2[], attnum)",
             postgres_literal(&dialect.table(table))
         ),
         Dialect::MySql => format!(
@@ -192,11 +200,11 @@ pub(super) async fn follow_key(
     let indexes = unique_indexes(database, &change.table, dialect).await?;
     let has_interim = indexes.iter().any(|(name, index)| is_interim(name, index));
     let is_usable = indexes.values().any(is_wanted);
-    let is_in_read = change.part.and_then(Part::id).is_some();
+    let is_in_read = change.part.and_then(Part::id).is_some() || change.logged.stage == Stage::Emptied;
     // Without `auto.repair`, a condition requests the read. A task that stopped here would never reach it.
-    let is_announced = change.part.is_some() || key.iter().any(|field| is_renamed(change, field.name));
+    let is_announced = is_in_read || change.part.is_some() || key.iter().any(|field| is_renamed(change, field.name));
     if !is_announced || (has_interim && !is_usable && !is_in_read) || (is_usable && !has_interim) {
-        return Ok(is_usable || !(has_interim || change.is_repaired));
+        return Ok(is_usable || !(has_interim || change.logged.stage == Stage::Pending));
     }
 
     // The new index comes first, so that a failure leaves the table with its old key. The earlier rows may lack its columns.
@@ -205,7 +213,14 @@ pub(super) async fn follow_key(
     let mut names = Vec::new();
     for field in key {
         let name = match find_column(columns, field.name) {
-            Some(position) => dialect.quote(&columns[position].name),
+            Some(position) => {
+                // MySQL cannot index a whole LONGTEXT.
+                if matches!(columns[position].limit, Some(Limit::TextBytes(_))) {
+                    let definition = dialect.column_definition(&Column { is_key: true, ..columns[position].clone() });
+                    statements.push(format!("ALTER TABLE {table} MODIFY {definition}"));
+                }
+                dialect.quote(&columns[position].name)
+            }
             None => {
                 let name = dialect.quote(&settings.naming.fold_case(field.name));
                 let kind = column_kind(field.schema, &field.value).unwrap_or(Kind::Text);
@@ -234,6 +249,23 @@ pub(super) async fn follow_key(
         tracing::info!(sql, "changed the key of a table");
     }
     Ok(true)
+}
+
+/// For PostgreSQL, the statement that creates the index of a new key again once the column `new` has replaced `old`.
+pub(super) async fn key_after_rename(
+    database: &mut dyn Database,
+    table: &TableName,
+    old: &str,
+    new: &str,
+) -> Result<Option<String>> {
+    let dialect = Dialect::Postgres;
+    let mut indexes = unique_indexes(database, table, dialect).await?.into_iter();
+    let found =
+        indexes.find(|(name, index)| name.starts_with(INDEX_PREFIX) && index.columns.iter().any(|it| it == old));
+    Ok(found.map(|(name, index)| {
+        let columns = Vec::from_iter(index.columns.iter().map(|it| dialect.quote(if it == old { new } else { it })));
+        format!("CREATE UNIQUE INDEX {name} ON {} ({})", dialect.table(table), columns.join(", "))
+    }))
 }
 
 /// Makes the new key the primary one, once a read has removed the rows that lack it.

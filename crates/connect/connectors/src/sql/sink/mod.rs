@@ -5,7 +5,8 @@
 //! [`session`], or in several if it has [`moves`].
 //!
 //! Partitions do not keep the source's order between rows. [`conflicts`] and [`truncates`] restore it where it matters.
-//! After a migration of a captured table, [`evolve`] and [`retype`] alter its copy, and [`reads`] and [`sweep`] remove the stale rows.
+//! After a migration of a captured table, [`evolve`] and [`retype`] alter its copy, and [`reads`] and [`sweep`]
+//! remove the stale rows.
 
 pub(crate) mod change;
 mod config;

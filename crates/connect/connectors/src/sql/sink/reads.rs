@@ -33,16 +33,52 @@ pub(super) const STATE: &str = "vltava_state";
 pub(super) const OWN_COLUMNS: usize = 4;
 const MAX_SIDES: usize = 1000;
 
-/// The id in the log of a read that is due. The end of any read removes it.
-const DUE_ID: i64 = 0;
+/// The id in the log of a read that is due. The end of any read removes it. A negative id is a user's
+/// [choice](super::retype::choice) of a type.
+pub(super) const DUE_ID: i64 = 0;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Stage {
+    #[default]
     Steady,
     /// A read is due or open, or has not been applied.
-    Repaired,
-    /// A read has ended, and the table has no rows.
+    Pending,
+    /// A read has ended without showing the types and the key, and the table still has no rows.
     Emptied,
+}
+
+/// What the log has about a table.
+#[derive(Clone, Default)]
+pub(super) struct Logged {
+    pub stage: Stage,
+    pub choices: Vec<i64>,
+    /// Whether the session has looked for a choice in all columns.
+    pub has_seen_row: bool,
+}
+
+impl Logged {
+    pub(super) async fn load(database: &mut dyn Database, table: &TableName, dialect: Dialect) -> Result<Logged> {
+        let Names { log, target, .. } = Names::new(table, DUE_ID, dialect);
+        let sql =
+            format!("SELECT read_id, key_columns, end_offset FROM {} WHERE target = '{target}'", dialect.table(&log));
+        let mut logged = Logged::default();
+        let mut has_shown_nothing = false;
+        for row in available_rows(database, &sql).await? {
+            let [id, key, end] = &row[..] else { continue };
+            match id.to_string().parse() {
+                Ok(id @ ..DUE_ID) => logged.choices.push(id),
+                _ if end.is_null() => logged.stage = Stage::Pending,
+                _ => has_shown_nothing = key.as_str() == Some("[]"),
+            }
+        }
+
+        let sql =
+            format!("SELECT 1 FROM (SELECT 1 AS one) q WHERE NOT EXISTS (SELECT 1 FROM {})", dialect.table(table));
+        if logged.stage == Stage::Steady && has_shown_nothing && !available_rows(database, &sql).await?.is_empty() {
+            logged.stage = Stage::Emptied;
+        }
+        Ok(logged)
+    }
 }
 
 /// The names for one read of one table. They are in the table's schema.
@@ -62,29 +98,6 @@ impl Names {
             side: beside(format!("vltava_read_{target}_{}", id.unsigned_abs())),
             target,
         }
-    }
-
-    /// With `is_announced`, it logs that a read is due, so that the other tasks know it.
-    pub(super) async fn stage(
-        database: &mut dyn Database,
-        table: &TableName,
-        is_announced: bool,
-        dialect: Dialect,
-    ) -> Result<Stage> {
-        let names = Names::new(table, DUE_ID, dialect);
-        if is_announced {
-            return names.log(database, DUE_ID, &[], dialect).await.map(|()| Stage::Repaired);
-        }
-        let sql = format!("SELECT end_offset FROM {} WHERE target = '{}'", dialect.table(&names.log), names.target);
-        let ends = available_rows(database, &sql).await?.concat();
-        if ends.is_empty() {
-            return Ok(Stage::Steady);
-        } else if ends.iter().any(Value::is_null) {
-            return Ok(Stage::Repaired);
-        }
-        let sql =
-            format!("SELECT 1 FROM (SELECT 1 AS one) q WHERE NOT EXISTS (SELECT 1 FROM {})", dialect.table(table));
-        Ok(if available_rows(database, &sql).await?.is_empty() { Stage::Steady } else { Stage::Emptied })
     }
 
     /// Adds the read to the log, unless it is there. `key` has the quoted names of the key's columns.

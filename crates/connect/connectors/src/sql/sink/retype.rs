@@ -2,21 +2,25 @@
 //!
 //! From the first record that announces the read, a field of another type goes to a further column. That replaces the
 //! field's column at the read's end, when all rows have been written again. So no old value needs a conversion.
+//! A column keeps a type that a user has chosen, for as long as its field keeps its own.
 //!
 //! A sink that keeps a history or deleted rows never has such an end. Its column gets a type for the old and the new values.
 
-use connect_api::{Error, Result};
+use connect_api::{Error, ErrorKind, Result};
 
 use super::change::{Change, Field};
 use super::config::{Settings, TimeUnit};
 use super::convert::column_kind;
-use super::evolve::{Alteration, digest, has_own_key};
+use super::evolve::{Alteration, definitions, digest, has_own_key, key_after_rename};
 use crate::sql::database::{Column, Database, Kind, TableName, find_column};
 use crate::sql::dialect::Dialect;
 use crate::sql::limit::Limit;
 
 /// It leaves space for the suffix of a further column within PostgreSQL's 63 bytes.
 const MAX_STEM_BYTES: usize = 40;
+
+pub(super) const DEPENDENT_REMEDY: &str =
+    "if a view, an index or a constraint in the copy uses the column, drop that until the column has its new type";
 
 /// What the names of a column's further columns start with.
 fn prefix(column: &str) -> String {
@@ -35,6 +39,7 @@ fn has_type(column: &Column, wanted: &Kind, settings: &Settings) -> bool {
             true
         }
         (Decimal(Some(_)), Decimal(_)) if dialect == Dialect::Postgres => contains(&column.kind, wanted),
+        (Text, _) if column.has_json_check => dialect.type_name(wanted, false) == dialect.type_name(&Json, false),
         // MySQL's CHAR(36).
         (Text, _) if column.limit == Some(Limit::Trimmed(36)) => *wanted == Uuid,
         (own, _) => dialect.type_name(own, false) == dialect.type_name(wanted, false),
@@ -48,6 +53,37 @@ fn mismatch<'a>(columns: &'a [Column], field: &Field<'_>, settings: &Settings) -
     // MySQL's spatial columns look like binary ones.
     let is_spatial = column.kind == Kind::Bytes && field.schema?.field_index("wkb").is_some();
     (!is_spatial && !has_type(column, &wanted, settings)).then_some((column, wanted))
+}
+
+/// Whether the field has a column of its type.
+pub(super) fn fits(columns: &[Column], field: &Field<'_>, settings: &Settings) -> bool {
+    find_column(columns, field.name).is_some() && mismatch(columns, field, settings).is_none()
+}
+
+/// The id in the log for a column of another type than its field, if a user may have chosen that type: one that holds the
+/// field's values, or a special one for strings, flags, arrays or times.
+pub(super) fn choice(columns: &[Column], field: &Field<'_>, settings: &Settings) -> Option<i64> {
+    use Kind::*;
+    let (column, wanted) = mismatch(columns, field, settings)?;
+    let is_possible = match (&column.kind, &wanted) {
+        (Integer(_) | Float | Double | Boolean, Text) => false,
+        (_, Text) | (Boolean, Integer(..=16)) | (Json, Array(_)) | (Uuid, Bytes) | (Interval, Time(_)) => true,
+        (own, _) => contains(own, &wanted),
+    };
+    let [own, wanted] = [&column.kind, &wanted].map(|kind| settings.dialect.type_name(kind, false));
+    let hash = i64::from_str_radix(&digest(&format!("{own};{wanted};{}", column.name))[..15], 16).expect("it is hex");
+    is_possible.then_some(-1 - hash)
+}
+
+/// Like [`mismatch`], unless a user has chosen the column's type.
+fn new_type<'a>(
+    columns: &'a [Column],
+    field: &Field<'_>,
+    change: &Change<'_>,
+    settings: &Settings,
+) -> Option<(&'a Column, Kind)> {
+    let is_chosen = || choice(columns, field, settings).is_some_and(|id| change.logged.choices.contains(&id));
+    mismatch(columns, field, settings).filter(|_| !is_chosen())
 }
 
 /// Whether one type has all values of another.
@@ -67,7 +103,7 @@ fn contains(wide: &Kind, narrow: &Kind) -> bool {
 }
 
 /// Whether the field at this position keeps its column. A wider integer does, because readers need not wait for it.
-fn stays(change: &Change<'_>, position: usize, own: &Kind, wanted: &Kind, settings: &Settings) -> bool {
+fn keeps_column(change: &Change<'_>, position: usize, own: &Kind, wanted: &Kind, settings: &Settings) -> bool {
     let is_wider = matches!((own, wanted), (Kind::Integer(bits), Kind::Integer(more)) if more > bits);
     is_wider || !change.is_mirrored || (position < change.key_count && !has_own_key(settings))
 }
@@ -75,22 +111,22 @@ fn stays(change: &Change<'_>, position: usize, own: &Kind, wanted: &Kind, settin
 /// The first column that keeps its values and needs a wider type.
 pub(super) fn widening<'a>(columns: &'a [Column], change: &Change<'_>, settings: &Settings) -> Option<Alteration<'a>> {
     change.fields.iter().enumerate().find_map(|(position, field)| {
-        let (column, wanted) = mismatch(columns, field, settings)?;
+        let (column, wanted) = new_type(columns, field, change, settings)?;
         let own = &column.kind;
         let candidates = [own.clone(), wanted.clone(), Kind::Decimal(None), Kind::Text, Kind::Bytes];
         let holds = |kind: &Kind, other: &Kind| kind == other || contains(kind, other);
         let common = candidates.into_iter().find(|kind| holds(kind, own) && holds(kind, &wanted))?;
         let is_new = common != *own && !has_type(column, &common, settings);
-        (is_new && stays(change, position, own, &wanted, settings)).then_some(Alteration::Retype(column, common))
+        (is_new && keeps_column(change, position, own, &wanted, settings)).then_some(Alteration::Retype(column, common))
     })
 }
 
 /// For each field, the name of its further column if it needs one.
 pub(super) fn further_names(columns: &[Column], change: &Change<'_>, settings: &Settings) -> Vec<Option<String>> {
     let name = |(position, field): (usize, &Field<'_>)| {
-        let (column, wanted) = mismatch(columns, field, settings)?;
+        let (column, wanted) = new_type(columns, field, change, settings)?;
         let suffix = digest(&settings.dialect.type_name(&wanted, false));
-        (!stays(change, position, &column.kind, &wanted, settings)).then(|| prefix(&column.name) + &suffix[..6])
+        (!keeps_column(change, position, &column.kind, &wanted, settings)).then(|| prefix(&column.name) + &suffix[..6])
     };
     change.fields.iter().enumerate().map(name).collect()
 }
@@ -98,57 +134,86 @@ pub(super) fn further_names(columns: &[Column], change: &Change<'_>, settings: &
 /// Gives an empty table the change's types. A read without rows has not shown them.
 pub(super) async fn adapt_empty(database: &mut dyn Database, change: &Change<'_>, settings: &Settings) -> Result<()> {
     let columns = database.table(&change.table).await?.unwrap_or_default();
-    for (column, wanted) in change.fields.iter().filter_map(|field| mismatch(&columns, field, settings)) {
+    for (column, wanted) in change.fields.iter().filter_map(|field| new_type(&columns, field, change, settings)) {
         let sql = Alteration::Retype(column, wanted).statement(database, &change.table, settings.dialect).await?;
-        run(database, &sql, &column.name).await?;
+        run(database, &sql, &change.table, &column.name).await?;
     }
     Ok(())
 }
 
+pub(super) fn further_columns<'a>(columns: &'a [Column], column: &Column) -> Vec<&'a Column> {
+    let prefix = prefix(&column.name);
+    columns.iter().filter(|it| it.name.starts_with(&prefix)).collect()
+}
+
 /// Replaces each column by the further one that a read has filled, and drops the others. `written` has the columns of
-/// the read's records, and `key` the quoted names of their key. Each step is atomic, and can be repeated.
+/// the read's records. Each step is atomic, and can be repeated. Returns false if a field's values are in several columns.
 pub(super) async fn promote(
     database: &mut dyn Database,
     table: &TableName,
     written: &[Column],
-    key: &[String],
     dialect: Dialect,
-) -> Result<()> {
+) -> Result<bool> {
     let columns = database.table(table).await?.unwrap_or_default();
     let is_written = |column: &Column| written.iter().any(|it| it.name == column.name);
-    let alter = format!("ALTER TABLE {}", dialect.table(table));
+    let mut is_complete = true;
     for column in &columns {
-        let prefix = prefix(&column.name);
-        let further = columns.iter().filter(|it| it.name.starts_with(&prefix));
-        let (filled, unused): (Vec<_>, Vec<_>) = further.partition(|it| is_written(it));
+        let (filled, unused): (Vec<_>, Vec<_>) =
+            further_columns(&columns, column).into_iter().partition(|it| is_written(it));
         for Column { name, .. } in unused {
-            run(database, &format!("{alter} DROP COLUMN {}", dialect.quote(name)), &column.name).await?;
+            let sql = format!("ALTER TABLE {} DROP COLUMN {}", dialect.table(table), dialect.quote(name));
+            run(database, &sql, table, &column.name).await?;
         }
-
-        // If the type has changed during the read, another read follows.
-        let ([new], false) = (&filled[..], is_written(column)) else { continue };
-        let (name, source) = (dialect.quote(&column.name), dialect.quote(&new.name));
-        let sql = match dialect {
-            // This keeps the column's position, indexes and privileges. A key has its index on the further column.
-            Dialect::Postgres if !key.contains(&source) => format!(
-                "{alter} ALTER {name} DROP DEFAULT, ALTER {name} DROP NOT NULL, ALTER {name} TYPE {} USING {source};
-                 {alter} DROP COLUMN {source}",
-                dialect.type_name(&new.kind, false)
-            ),
-            Dialect::Postgres => format!("{alter} DROP COLUMN {name}; {alter} RENAME COLUMN {source} TO {name}"),
-            _ => format!("{alter} DROP COLUMN {name}, RENAME COLUMN {source} TO {name}"),
-        };
-        run(database, &sql, &column.name).await?;
+        match filled[..] {
+            [] => {}
+            [new] if !is_written(column) => {
+                let sql = replacement(database, table, column, new, dialect).await?;
+                run(database, &sql, table, &column.name).await?;
+            }
+            _ => is_complete = false,
+        }
     }
-    Ok(())
+    Ok(is_complete)
 }
 
-async fn run(database: &mut dyn Database, sql: &str, column: &str) -> Result<()> {
+/// The statements that give a column the type and the values of another, and drop that one. They keep all indexes.
+async fn replacement(
+    database: &mut dyn Database,
+    table: &TableName,
+    old: &Column,
+    new: &Column,
+    dialect: Dialect,
+) -> Result<String> {
+    let alter = format!("ALTER TABLE {}", dialect.table(table));
+    let (name, source) = (dialect.quote(&old.name), dialect.quote(&new.name));
+    if dialect == Dialect::Postgres {
+        let key = key_after_rename(database, table, &new.name, &old.name).await?.unwrap_or_default();
+        return Ok(format!(
+            "{alter} ALTER {name} DROP DEFAULT, ALTER {name} DROP NOT NULL, ALTER {name} TYPE {} USING {source};
+             {alter} DROP COLUMN {source}; {key}",
+            dialect.type_name(&new.kind, false)
+        ));
+    }
+
+    // MySQL would remove the column from each index, and so make a unique one stricter.
+    let mut sql = format!("{alter} DROP COLUMN {name}, RENAME COLUMN {source} TO {name}");
+    for line in definitions(database, &dialect.table(table)).await? {
+        let Some((head, parts)) = line.split_once(" (").filter(|_| !line.starts_with(['`', 'C', ')'])) else {
+            continue;
+        };
+        if let Some((_, index)) = head.split_once("KEY").filter(|_| parts.contains(&name)) {
+            sql += &format!(", DROP INDEX {}, ADD {line}", if index.is_empty() { "`PRIMARY`" } else { index });
+        }
+    }
+    Ok(sql)
+}
+
+async fn run(database: &mut dyn Database, sql: &str, table: &TableName, column: &str) -> Result<()> {
     tracing::info!(sql, "following a change of a captured table");
-    let failed = |error| {
-        Error::failed(format!(
-            "cannot give the column {column} its source's type: {error}; drop what depends on it in the copy"
-        ))
-    };
-    database.execute(sql, Vec::new()).await.map(drop).map_err(failed)
+    match database.execute(sql, Vec::new()).await {
+        Err(error) if error.kind != ErrorKind::Retriable => Err(Error::failed(format!(
+            "cannot give the column {column} of {table} its source's type: {error}; {DEPENDENT_REMEDY}"
+        ))),
+        outcome => outcome.map(drop),
+    }
 }

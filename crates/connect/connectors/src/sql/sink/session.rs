@@ -3,9 +3,9 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use connect_api::{ConnectorContext, Error, ErrorKind, Result, SinkRecord};
+use connect_api::{ConnectorContext, Error, ErrorKind, Result, SinkRecord, TaskHost};
 
-use super::change::{Change, NO_KEY, is_captured, is_uniform};
+use super::change::{Change, NO_KEY, awaits_key, is_captured, is_uniform};
 use super::config::{Action, Settings};
 use super::conflicts::Conflicts;
 use super::moves::{Moves, has_similar_keys, is_move};
@@ -25,12 +25,19 @@ pub(super) struct Topics {
     owners: Owners,
     /// The topics of which the connector has written records.
     pub written: HashSet<Arc<str>>,
+    /// The topics with a committed offset that the sink has not marked as its own, so that it may have skipped records.
+    pub moved: HashSet<Arc<str>>,
 }
 
 pub(super) struct Session {
     pub database: Box<dyn Database>,
     pub tables: Tables,
     pub sides: Sides,
+}
+
+/// A retry would find the table, and no longer check this. So a failed check counts as a loss.
+async fn is_trimmed(host: &dyn TaskHost, topic: &str) -> bool {
+    host.is_trimmed(topic).await.unwrap_or(true)
 }
 
 /// Replaces the `deletes` of a key update by the old key in its create, which then moves the row.
@@ -116,6 +123,7 @@ impl Session {
         records: &[&SinkRecord],
         moves: &Moves,
         settings: &Settings,
+        host: &dyn TaskHost,
         topics: &mut Topics,
         rejected: &mut Rejected,
     ) -> Result<(Vec<Operation>, Vec<usize>)> {
@@ -144,14 +152,24 @@ impl Session {
                 }
                 Ok(Some(change)) => {
                     let prepared = self.tables.prepare(&mut *self.database, &change, index, settings).await;
-                    if std::mem::take(&mut self.tables.has_created)
-                        && topics.written.contains(&record.origin.partition.topic)
-                        && settings.naming.is_only_table(record, &change.table)
-                    {
+                    let topic = &record.origin.partition.topic;
+                    let is_new = std::mem::take(&mut self.tables.has_created)
+                        && settings.naming.is_only_table(record, &change.table);
+                    if is_new && topics.written.contains(topic) {
                         let message = format_args!(
                             "the table was missing and has been created, so it lacks the records before offset {} of {}; \
                              reset the sink's offsets, or take a snapshot of its source",
                             record.origin.offset, record.origin.partition
+                        );
+                        settings.warnings.copy_differs(&format!("{} (created)", change.table), None, message);
+                    } else if is_new
+                        && change.is_mirrored
+                        && is_captured(change.record)
+                        && is_trimmed(host, topic).await
+                    {
+                        let message = format_args!(
+                            "the oldest records of {topic} may have been deleted before the sink created this table, so it may lack \
+                             rows; run `vltava connect snapshot CONNECTOR TABLE --replace --wait` for its source"
                         );
                         settings.warnings.copy_differs(&format!("{} (created)", change.table), None, message);
                     }
@@ -162,13 +180,14 @@ impl Session {
                     continue;
                 }
                 // A table often gets its key after its first rows. The read that follows brings them.
-                Err(error) if error.message == NO_KEY && settings.evolves_types() && settings.follows_reads(true) => {
+                Err(_) if awaits_key(record, settings) => {
                     let message = format_args!("the sink has skipped rows, because {NO_KEY}");
                     settings.warnings.copy_differs(
                         &format!("{} (no key)", record.origin.partition.topic),
                         None,
                         message,
                     );
+                    skipped.push(index);
                     continue;
                 }
                 Err(error) => Err(error),

@@ -5,7 +5,7 @@
 use std::fmt::Display;
 
 use connect_api::read::End;
-use connect_api::{Error, Pattern, Result, SinkOffsets, SinkRecord, TopicPartition, Value};
+use connect_api::{Error, ErrorKind, Pattern, Result, SinkOffsets, SinkRecord, TaskHost, TopicPartition, Value};
 use serde_json::json;
 
 use super::config::Settings;
@@ -16,7 +16,9 @@ use crate::sql::dialect::Dialect;
 
 /// The kinds of the differences of a table, and of a topic, that a whole read ends.
 const TABLE_KINDS: [&str; 5] = ["read", "renamed", "created", "replaced", "incomplete"];
-const TOPIC_KINDS: [&str; 5] = ["read", "truncate", "key update", "gap", "no key"];
+const TOPIC_KINDS: [&str; 4] = ["read", "truncate", "key update", "gap"];
+/// Those of the records that the sink has skipped for the sake of a read.
+const SKIPPED_KINDS: [&str; 2] = ["skipped", "no key"];
 
 /// One read of one table.
 pub(super) struct Sweep<'a> {
@@ -32,9 +34,8 @@ pub(super) struct Swept {
     pub report: serde_json::Value,
     /// Whether the sink has had all rows of the read.
     pub is_whole: bool,
-    /// The columns of the read's records, and the quoted names of their key.
+    /// The columns of the read's records.
     columns: Vec<Column>,
-    key: Vec<String>,
 }
 
 /// The members of `source` for [`Naming::table`](super::config::Naming::table).
@@ -64,8 +65,7 @@ impl<'a> Sweep<'a> {
             // Change capture names a topic after its table. PostgreSQL's name lacks the database.
             let mut parts = topic.rsplit('.');
             let (table, namespace) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
-            let has_schema = self.end.source.iter().any(|(name, _)| name == "schema");
-            let own_db = self.end.source.iter().find(|(name, _)| has_schema && name == "db").map(|(_, db)| db.as_str());
+            let own_db = self.member("schema").and(self.member("db"));
             let source =
                 source_of([("table", table), ("schema", namespace), ("db", own_db.unwrap_or(namespace))].into_iter());
 
@@ -98,27 +98,54 @@ impl<'a> Sweep<'a> {
         partition.topic == self.record.origin.partition.topic
     }
 
-    pub(super) fn refuse(&self, reason: &str) {
-        refuse(self.settings, &self.table, self.end, reason);
+    /// Reports that the read has not been applied, and names the columns that it has left.
+    pub(super) async fn refuse(&self, database: &mut dyn Database, reason: &str) -> Result<()> {
+        let columns = database.table(&self.table).await?.unwrap_or_default();
+        let mut reason = reason.to_owned();
+        for column in &columns {
+            for Column { name, .. } in retype::further_columns(&columns, column) {
+                reason += &format!(
+                    ". The new values of {} go to the column {name}, until a read is applied, or you give the first \
+                     column that type and drop the second",
+                    column.name
+                );
+            }
+        }
+        refuse(self.settings, &self.table, self.end, &reason);
+        Ok(())
     }
 
     /// Like [`Sweep::refuse`], with the command for another read.
-    pub(super) fn request_read(&self, reason: &str) {
-        let arguments = self.end.source.iter().find(|(name, _)| name == "snapshot");
-        let arguments = arguments.map_or("CONNECTOR TABLE", |(_, arguments)| arguments);
-        self.refuse(&format!("{reason}; run `vltava connect snapshot {arguments} --replace --wait`"));
+    pub(super) async fn request_read(&self, database: &mut dyn Database, reason: &str) -> Result<()> {
+        let arguments = self.member("snapshot").unwrap_or("CONNECTOR TABLE");
+        self.refuse(database, &format!("{reason}; run `vltava connect snapshot {arguments} --replace --wait`")).await
+    }
+
+    fn member(&self, name: &str) -> Option<&str> {
+        self.end.source.iter().find(|(own, _)| own == name).map(|(_, value)| value.as_str())
+    }
+
+    /// Whether only compaction can have taken rows of the read. A later record then replaces each of those.
+    async fn may_lack_rows(&self, host: &dyn TaskHost) -> Result<bool> {
+        let is_exact = self.end.has_key && self.member("count") == Some("exact") && !self.settings.may_drop_rows;
+        let topic = &self.record.origin.partition.topic;
+        Ok(is_exact && host.is_compacted(topic).await && !host.is_trimmed(topic).await?)
     }
 
     /// Runs the sweep's statements, and leaves their transaction open. Returns `None` without a transaction.
-    pub(super) async fn begin(&self, database: &mut dyn Database) -> Result<Option<Swept>> {
+    /// `is_moved` says that someone may have moved the sink's offsets.
+    pub(super) async fn begin(
+        &self,
+        database: &mut dyn Database,
+        host: &dyn TaskHost,
+        is_moved: bool,
+    ) -> Result<Option<Swept>> {
         let (End { id, rows, .. }, dialect) = (self.end, self.settings.dialect);
         let names = Names::new(&self.table, *id, dialect);
         let [table, side, log] = [&self.table, &names.side, &names.log].map(|name| dialect.table(name));
-        // The end has a value in a compacted topic. There, a later record replaces each row that the sink has not had.
-        let may_lack_rows = self.record.origin.value.is_some() && self.end.has_key;
         let Some(present) = database.table(&self.table).await? else {
-            if *rows > 0 && !may_lack_rows {
-                self.request_read("the table does not exist");
+            if *rows > 0 && !self.may_lack_rows(host).await? {
+                self.request_read(database, "the table does not exist").await?;
             }
             return Ok(None);
         };
@@ -140,8 +167,9 @@ impl<'a> Sweep<'a> {
         let noted =
             if columns.is_some() { count(database, &format!("{side} WHERE {IS_ROW} = 1")).await? } else { Some(0) };
         let is_whole = noted >= Some(*rows);
-        if !is_whole && !may_lack_rows {
-            self.request_read(&format!("the sink has had only {} of its {rows} rows", noted.unwrap_or(0)));
+        if !is_whole && (is_moved || noted.is_none() || !self.may_lack_rows(host).await?) {
+            let reason = format!("the sink has had only {} of its {rows} rows", noted.unwrap_or(0));
+            self.request_read(database, &reason).await?;
             return Ok(None);
         }
 
@@ -186,38 +214,76 @@ impl<'a> Sweep<'a> {
         }
         let report =
             json!({"id": id, "signal": self.end.signal, "rows": rows, "corrected": corrected, "removed": removed});
-        Ok(Some(Swept { report, is_whole, columns: written, key }))
+        Ok(Some(Swept { report, is_whole, columns: written }))
     }
 
     /// Ends the differences that the committed sweep has repaired.
-    pub(super) fn resolve(&self) {
+    pub(super) fn resolve(&self, is_whole: bool) {
         let Sweep { settings, table, record, .. } = self;
+        let resolve_topic =
+            |kind: &&str| settings.warnings.resolve(&format!("{} ({kind})", record.origin.partition.topic));
+        SKIPPED_KINDS.iter().for_each(resolve_topic);
+        if !is_whole {
+            return;
+        }
         // The keys have three spellings of the table.
         for subject in [table.to_string(), table.name.clone(), settings.dialect.table(table)] {
             TABLE_KINDS.iter().for_each(|kind| settings.warnings.resolve(&format!("{subject} ({kind})")));
         }
-        TOPIC_KINDS
-            .iter()
-            .for_each(|kind| settings.warnings.resolve(&format!("{} ({kind})", record.origin.partition.topic)));
+        TOPIC_KINDS.iter().for_each(resolve_topic);
+    }
+
+    /// Sets the columns to NULL that the source has dropped, renamed or excluded. Other columns may be an application's.
+    async fn clear_absent(&self, database: &mut dyn Database, written: &[Column]) -> Result<()> {
+        let dialect = self.settings.dialect;
+        let names = self.member("absent").filter(|_| self.settings.adds_columns);
+        let names: Vec<String> = names.and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default();
+        if names.is_empty() {
+            return Ok(());
+        }
+
+        let columns = database.table(&self.table).await?.unwrap_or_default();
+        let present = names.iter().filter_map(|name| Some(&columns[find_column(&columns, name)?]));
+        // In MySQL, each nullable column has a default.
+        let is_plain = |column: &&Column| column.nullable && (!column.has_default || dialect == Dialect::MySql);
+        // A column can have been added again during the read.
+        let is_written = |column: &Column| find_column(written, &column.name).is_some();
+        for Column { name, .. } in present.filter(is_plain).filter(|it| !is_written(it)) {
+            let (table, quoted) = (dialect.table(&self.table), dialect.quote(name));
+            let sql = format!("UPDATE {table} SET {quoted} = NULL WHERE {quoted} IS NOT NULL");
+            match database.execute(&sql, Vec::new()).await {
+                Err(error) if error.kind != ErrorKind::Retriable => self.settings.warnings.warn(
+                    &format!("{}.{name} (absent)", self.table),
+                    format_args!("the source no longer has this column, but the copy keeps its values: {error}"),
+                ),
+                outcome => drop(outcome?),
+            }
+        }
+        Ok(())
     }
 
     /// Drops the side tables of this read and of earlier ones. After a sweep, the new types and the new key take effect.
     pub(super) async fn clean_up(&self, database: &mut dyn Database, swept: Option<&Swept>) -> Result<()> {
         let (id, dialect) = (self.end.id, self.settings.dialect);
-        if let Some(Swept { columns, key, .. }) = swept {
-            retype::promote(database, &self.table, columns, key, dialect).await?;
-            evolve::finish_key(database, &self.table, dialect).await?;
+        if let Some(Swept { columns, .. }) = swept {
+            self.clear_absent(database, columns).await?;
+            if retype::promote(database, &self.table, columns, dialect).await? {
+                evolve::finish_key(database, &self.table, dialect).await?;
+            } else {
+                self.request_read(database, "it has had two types for a column").await?;
+            }
         }
 
         let names = Names::new(&self.table, id, dialect);
         let entries = format!("{} WHERE target = '{}' AND read_id", dialect.table(&names.log), names.target);
-        let ids = available_rows(database, &format!("SELECT read_id FROM {entries} <= {id}")).await?.concat();
+        let ids =
+            available_rows(database, &format!("SELECT read_id FROM {entries} BETWEEN 0 AND {id}")).await?.concat();
         for earlier in ids.iter().filter_map(|it| it.to_string().parse().ok()) {
             let side = dialect.table(&Names::new(&self.table, earlier, dialect).side);
             database.execute(&format!("DROP TABLE IF EXISTS {side}"), Vec::new()).await?;
         }
         if !ids.is_empty() {
-            database.execute(&format!("DELETE FROM {entries} < {id}"), Vec::new()).await?;
+            database.execute(&format!("DELETE FROM {entries} BETWEEN 0 AND {id} - 1"), Vec::new()).await?;
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use connector_support::hex::hex;
 use super::change::{Change, Field, is_uniform, shared_table};
 use super::config::{Action, Deletes, Settings};
 use super::convert::{Converter, column_kind};
-use super::reads::{Names, Stage};
+use super::reads::{DUE_ID, Logged, Names, Stage};
 use super::statement::{OldRow, Operation, Table};
 use super::{evolve, retype};
 use crate::sql::database::{
@@ -65,8 +65,7 @@ pub(super) struct Tables {
     checked: HashSet<TableName>,
     /// For each table whose primary key is not its records', their last key and the result of [`evolve::follow_key`].
     keys: HashMap<TableName, (Vec<String>, Option<Part>, bool)>,
-    /// Whether a read of each table is due or open.
-    repaired: HashMap<TableName, bool>,
+    logged: HashMap<TableName, Logged>,
     /// Set when [`Tables::prepare`] has created a table.
     pub has_created: bool,
 }
@@ -76,7 +75,7 @@ impl Tables {
     pub(super) fn forget(&mut self) {
         self.known.clear();
         self.keys.clear();
-        self.repaired.clear();
+        self.logged.clear();
     }
 
     /// Returns false if the change has a key that its table no longer has.
@@ -104,6 +103,10 @@ impl Tables {
         };
         report_rename(&columns, change, settings);
         let fits = evolve::follow_key(database, &columns, change, settings).await?;
+        // No sweep follows that could make the new key the primary one.
+        if change.logged.stage == Stage::Emptied {
+            evolve::finish_key(database, &change.table, settings.dialect).await?;
+        }
         self.keys.insert(change.table.clone(), (key, part, fits));
         Ok(fits)
     }
@@ -119,15 +122,54 @@ impl Tables {
         settings: &Settings,
     ) -> Result<Option<Operation>> {
         let is_marked = change.part.is_some_and(|part| part != Part::Reported);
-        let is_steady = || !is_marked && (!change.is_mirrored || self.repaired.get(&change.table) == Some(&false));
+        let is_settled = |it: &Logged| it.stage == Stage::Steady && (it.has_seen_row || !change.has_whole_row());
+        let is_steady = || !is_marked && self.logged.get(&change.table).is_some_and(is_settled);
         if !change.may_evolve || !settings.evolves_types() || is_steady() || !has_valid_name(change, settings) {
             return self.prepare_fields(database, change, index, settings).await;
         }
-        Box::pin(self.prepare_in_repair(database, change, is_marked, index, settings)).await
+        Box::pin(self.prepare_with_types(database, change, is_marked, index, settings)).await
+    }
+
+    /// Reads the log. It adds the types that a user has chosen, and that a read is due, so that the other tasks know both.
+    async fn examine(
+        &mut self,
+        database: &mut dyn Database,
+        change: &Change<'_>,
+        is_marked: bool,
+        settings: &Settings,
+    ) -> Result<Logged> {
+        let dialect = settings.dialect;
+        let names = Names::new(&change.table, DUE_ID, dialect);
+        let mut logged = Logged::load(database, &change.table, dialect).await?;
+        let cached = self.known.remove(&change.table);
+
+        if logged.stage == Stage::Steady {
+            let columns = database.table(&change.table).await?.unwrap_or_default();
+            // A field of a marked record has kept its type if that is the one with which the session knew its column.
+            let has_old_type = |field: &&Field<'_>| {
+                !is_marked || cached.as_ref().is_some_and(|table| retype::fits(&table.columns, field, settings))
+            };
+            for field in change.fields.iter().filter(has_old_type) {
+                let id = retype::choice(&columns, field, settings).filter(|id| !logged.choices.contains(id));
+                let Some(id) = id else { continue };
+                match names.log(database, id, &[field.name], dialect).await {
+                    // A user who may not create the log gets no read applied either.
+                    Err(error) if error.kind != ErrorKind::Retriable => tracing::debug!(%error, "cannot log a type"),
+                    outcome => outcome?,
+                }
+                logged.choices.push(id);
+            }
+        }
+
+        if is_marked && change.is_mirrored {
+            names.log(database, DUE_ID, &[], dialect).await?;
+        }
+        logged.stage = if is_marked { Stage::Pending } else { logged.stage };
+        Ok(logged)
     }
 
     /// Partitions are read in any order, so a record from before a migration can follow those that announce a read.
-    async fn prepare_in_repair(
+    async fn prepare_with_types(
         &mut self,
         database: &mut dyn Database,
         change: &Change<'_>,
@@ -135,22 +177,25 @@ impl Tables {
         index: usize,
         settings: &Settings,
     ) -> Result<Option<Operation>> {
-        let mut change = Change { is_repaired: true, ..change.clone() };
-        if change.is_mirrored && self.repaired.get(&change.table) != Some(&true) {
-            let stage = Names::stage(database, &change.table, is_marked, settings.dialect).await?;
-            change.is_repaired = stage == Stage::Repaired;
-            if stage == Stage::Emptied {
-                retype::adapt_empty(database, &change, settings).await?;
-                // The key may be new too.
-                change.part = Some(Part::Row(0));
+        let mut change = change.clone();
+        change.logged = match self.logged.get(&change.table).filter(|it| it.stage == Stage::Pending) {
+            Some(logged) => logged.clone(),
+            None => {
+                let logged = self.examine(database, &change, is_marked, settings).await?;
+                // A delete shows only the key's types, so the next whole row looks again.
+                let stage = if logged.stage == Stage::Pending { Stage::Pending } else { Stage::Steady };
+                let known = Logged { stage, has_seen_row: change.has_whole_row(), ..logged.clone() };
+                self.logged.insert(change.table.clone(), known);
+                logged
             }
-            self.known.remove(&change.table);
-            // A delete shows only the key's types.
-            if stage != Stage::Emptied || change.action != Action::Delete {
-                self.repaired.insert(change.table.clone(), change.is_repaired);
-            }
+        };
+        if !change.is_mirrored && !is_marked {
+            change.logged.stage = Stage::Steady;
         }
-        if !change.is_repaired {
+        if change.logged.stage == Stage::Emptied {
+            retype::adapt_empty(database, &change, settings).await?;
+        }
+        if change.logged.stage != Stage::Pending {
             return self.prepare_fields(database, &change, index, settings).await;
         }
 
@@ -339,6 +384,8 @@ async fn load(
         // A failure does not matter if another task has changed the table at the same time.
         if columns == before {
             let error = outcome.err().unwrap_or_else(|| Error::data("the database has changed a name"));
+            let is_in_use = error.message.ends_with("(SQLSTATE 0A000)");
+            let error = if is_in_use { Error::failed(format!("{error}; {}", retype::DEPENDENT_REMEDY)) } else { error };
             return Err(error.context("cannot create or alter the table"));
         }
     }
@@ -422,7 +469,9 @@ fn bind(table: Arc<Table>, change: &Change<'_>, index: usize, settings: &Setting
         }
         // MySQL's upsert matches rows by the table's keys, whatever the record's key is.
         if settings.dialect == Dialect::MySql && change.action != Action::Insert && expected < change.key_count {
-            if change.action == Action::Upsert && !table.columns[position].is_key {
+            // A new key has a unique index until its read has ended.
+            let may_be_new = change.logged.stage != Stage::Steady || (change.may_evolve && change.part.is_some());
+            if change.action == Action::Upsert && !table.columns[position].is_key && !may_be_new {
                 warn("key", "the table's primary key lacks this field of the record's key; check that they match");
             } else if field.value.as_str().is_some_and(|text| text.ends_with(' ')) {
                 warn("key", "a key ends in a space, which only a NO PAD collation distinguishes");

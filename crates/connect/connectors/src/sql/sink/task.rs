@@ -9,7 +9,7 @@ use connect_api::{
 };
 use tokio::time::Instant;
 
-use super::change::{end_of, is_truncate, part_of};
+use super::change::{awaits_key, end_of, is_truncate, part_of};
 use super::config::{Action, Deletes, Settings};
 use super::conflicts::Conflicts;
 use super::identity::Identities;
@@ -73,6 +73,8 @@ impl SinkTask for SqlSinkTask {
             }
             self.truncates.open(partition, committed);
             self.identities.open(partition, committed);
+            let is_moved = committed.offset > 0 && committed.metadata.is_empty();
+            self.topics.moved.extend(is_moved.then(|| partition.topic.clone()));
             let has_rows = committed.offset > 0 && !committed.metadata.ends_with(NO_ROWS);
             self.topics.written.extend(has_rows.then(|| partition.topic.clone()));
         }
@@ -252,8 +254,9 @@ impl SqlSinkTask {
         });
         let mut session = self.take_session().await?;
         let mut rejected = Rejected::new();
-        let (mut operations, skipped) =
-            session.prepare(&records, &moves, &self.settings, &mut self.topics, &mut rejected).await?;
+        let (mut operations, skipped) = session
+            .prepare(&records, &moves, &self.settings, &*self.context.host, &mut self.topics, &mut rejected)
+            .await?;
         if records.iter().any(|record| part_of(record).is_some()) {
             let Session { database, sides, .. } = &mut session;
             Box::pin(sides.note(&mut **database, &mut operations, &records, &self.settings, &mut rejected)).await?;
@@ -297,6 +300,13 @@ impl SqlSinkTask {
                 let record = records[index];
                 if part_of(record) == Some(Part::Due) && self.settings.follows_reads(record.origin.key.is_some()) {
                     self.context.host.skip(record, "it does not fit, and the connector reads its table again");
+                    let message = "the sink has skipped a change that does not fit. The read of its table that the \
+                        connector has announced replaces it";
+                    self.settings.warnings.copy_differs(
+                        &format!("{} (skipped)", record.origin.partition.topic),
+                        None,
+                        message,
+                    );
                 } else {
                     self.context.host.reject(record, error).await?;
                 }
@@ -475,26 +485,28 @@ impl SqlSinkTask {
         };
 
         let host = &self.context.host;
+        let database = &mut *session.database;
         let mut result = None;
         if !self.settings.creates_tables {
-            sweep.request_read("the sink needs `auto.create=true` for its notes of the rows");
+            sweep.request_read(database, "the sink needs `auto.create=true` for its notes of the rows").await?;
         } else if has_new_partitions {
-            sweep.request_read("the topic has got further partitions since");
+            sweep.request_read(database, "the topic has got further partitions since").await?;
         } else if let Some(topic) = sweep.other_topic(&host.all_committed().await?) {
-            sweep.refuse(&format!("the topic {topic} may go to the same table"));
+            sweep.refuse(database, &format!("the topic {topic} may go to the same table")).await?;
         } else if let Some((group, topic)) = sweep.other_sink(&host.committed_by_other_sinks().await?) {
-            sweep.refuse(&format!("the group {group} has written the topic {topic} to the same table"));
+            sweep
+                .refuse(database, &format!("the group {group} has written the topic {topic} to the same table"))
+                .await?;
         } else {
-            result = sweep.begin(&mut *session.database).await?;
+            let is_moved = self.topics.moved.contains(&record.origin.partition.topic);
+            result = sweep.begin(database, &**host, is_moved).await?;
         }
 
         if let Some(Swept { report: result, is_whole, .. }) = &result {
             // The rows are locked now, so this also stops a task that has lost its partitions.
             host.commit(self.truncates.mark_of(&record.origin.partition)).await?;
             session.commit().await?;
-            if *is_whole {
-                sweep.resolve();
-            }
+            sweep.resolve(*is_whole);
             tracing::info!(table = %sweep.table, %result, "applied a new read of the source");
 
             let oldest = self.last_reads.iter().min_by_key(|(_, it)| it["id"].as_i64()).map(|(topic, _)| topic.clone());
@@ -532,7 +544,9 @@ impl SqlSinkTask {
                 settings.warnings.copy_differs(&format!("{} (truncate)", record.origin.partition.topic), None, message);
             }
             // Such a tombstone only repeats the delete event before it.
-            if !(record.record.value.value.is_null() && settings.deletes == Deletes::Apply) {
+            if awaits_key(record, settings) {
+                context.host.skip(record, "its table has no key");
+            } else if !(record.record.value.value.is_null() && settings.deletes == Deletes::Apply) {
                 context.host.skip(record, "it is a message, or `delete.enabled` or `truncate.enabled` is false");
             }
         }

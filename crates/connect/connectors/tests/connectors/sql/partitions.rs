@@ -19,9 +19,23 @@ use crate::sinks::{self, plain, record, typed};
 const PARTITIONS: usize = 3;
 const TABLE: &str = "DROP TABLE IF EXISTS t; CREATE TABLE t (id INT PRIMARY KEY, code INT UNIQUE, big VARCHAR(40))";
 
-/// The offsets of one consumer group, those of other sinks, and further keys of its own.
+/// The host of one sink's tasks.
 #[derive(Default)]
-struct Group(Arc<TestHost>, Vec<(String, SinkOffsets)>, Vec<(&'static str, &'static str)>);
+struct Group {
+    host: Arc<TestHost>,
+    /// The offsets of other sinks.
+    others: Vec<(String, SinkOffsets)>,
+    /// Further keys of the sink's configuration.
+    keys: Vec<(&'static str, &'static str)>,
+    is_compacted: bool,
+    is_trimmed: bool,
+}
+
+impl Group {
+    fn evolving() -> Arc<Group> {
+        Arc::new(Group { keys: vec![("auto.evolve", "true")], ..Group::default() })
+    }
+}
 
 #[async_trait]
 impl TaskHost for Group {
@@ -32,19 +46,27 @@ impl TaskHost for Group {
     async fn interrupted(&self) {}
 
     async fn reject(&self, _: &SinkRecord, error: Error) -> Result<()> {
-        panic!("{error}")
+        Err(error)
     }
 
     async fn commit(&self, offsets: SinkOffsets) -> Result<()> {
-        self.0.commit(offsets).await
+        self.host.commit(offsets).await
     }
 
     async fn committed(&self, _: &str) -> Result<Vec<Option<CommittedOffset>>> {
-        Ok((0..PARTITIONS).map(|index| self.0.stored().committed.get(&partition(index)).cloned()).collect())
+        Ok((0..PARTITIONS).map(|index| self.host.stored().committed.get(&partition(index)).cloned()).collect())
     }
 
     async fn committed_by_other_sinks(&self) -> Result<Vec<(String, SinkOffsets)>> {
-        Ok(self.1.clone())
+        Ok(self.others.clone())
+    }
+
+    async fn is_compacted(&self, _: &str) -> bool {
+        self.is_compacted
+    }
+
+    async fn is_trimmed(&self, _: &str) -> Result<bool> {
+        Ok(self.is_trimmed)
     }
 
     fn set_detail(&self, _: &str, _: serde_json::Value) {}
@@ -73,6 +95,7 @@ struct Topic {
     truncates: i64,
     /// The header of the next records.
     part: Option<Part>,
+    may_drop_rows: bool,
 }
 
 impl Topic {
@@ -134,7 +157,11 @@ impl Topic {
 
     fn end(&mut self, id: i64, rows: u64) {
         self.part = None;
-        let end = End { id, rows, has_key: true, ..End::default() };
+        let count = if self.may_drop_rows { "upper bound" } else { "exact" };
+        let source = [("count", count), ("absent", r#"["gone"]"#)]
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .into();
+        let end = End { id, rows, has_key: true, source, ..End::default() };
         let numbers = [(Record::BROADCAST_ID, id), (Record::BROADCAST_PARTITIONS, PARTITIONS as i64)];
         for index in 0..PARTITIONS {
             let headers = numbers.map(|(key, number)| Header { key: key.into(), data: Data::schemaless(number) });
@@ -181,11 +208,12 @@ impl Member {
             ("truncate.enabled", "true"),
             ("auto.create", "true"),
         ]);
-        let pairs = pairs.chain(group.2.iter().copied()).filter(|(key, _)| *key != "pk.fields" || group.2.is_empty());
+        let pairs = pairs.chain(group.keys.iter().copied());
+        let pairs = pairs.filter(|(key, _)| *key != "pk.fields" || !group.keys.contains(&("auto.evolve", "true")));
         let properties = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
         let config = Config::parse(&connector.description().keys, &properties).unwrap();
-        config.warnings().pass_to(group.0.warnings());
-        let context = TaskContext::new(ConnectorContext::new("c", config, group.0.clone()), 0, group.clone());
+        config.warnings().pass_to(group.host.warnings());
+        let context = TaskContext::new(ConnectorContext::new("c", config, group.host.clone()), 0, group.clone());
         let (mut task, committed) =
             (sinks::sink(connector.start(context).await.unwrap()), group.committed("t").await.unwrap());
         task.open(&Vec::from_iter(own.iter().map(|index| (partition(*index), committed[*index].clone()))))
@@ -197,13 +225,17 @@ impl Member {
 
     /// Passes up to `count` records of a partition, and commits.
     async fn step(&mut self, group: &Group, topic: &Topic, index: usize, count: usize) {
+        self.try_step(group, topic, index, count).await.unwrap();
+    }
+
+    async fn try_step(&mut self, group: &Group, topic: &Topic, index: usize, count: usize) -> Result<()> {
         let rest = &topic.logs[index][self.positions[&index]..];
         let batch = &rest[..if self.task.paused().contains(&partition(index)) { 0 } else { count.min(rest.len()) }];
-        self.task.put(batch).await.unwrap();
+        self.task.put(batch).await?;
         *self.positions.get_mut(&index).unwrap() += batch.len();
         let consumed =
             self.positions.iter().map(|(index, next)| (partition(*index), CommittedOffset::new(*next as i64)));
-        group.commit(self.task.flush(consumed.collect()).await.unwrap()).await.unwrap();
+        group.commit(self.task.flush(consumed.collect()).await?).await
     }
 }
 
@@ -313,10 +345,17 @@ impl Topic {
 /// The types and the rows that a new sink has after a topic.
 async fn typed_copy(database: &mut Database, topic: &Topic, seed: u64) -> Vec<String> {
     database.execute("DROP TABLE IF EXISTS t; DROP TABLE IF EXISTS vltava_reads").await;
-    let group = Arc::new(Group(Arc::default(), Vec::new(), vec![("auto.evolve", "true")]));
+    let group = Group::evolving();
     consume(group.clone(), database, topic, &mut random(seed << 32)).await;
-    assert_eq!(group.0.warnings().messages(), BTreeMap::new());
+    // A change that the sink skips before the read is a difference until its end, which another task may apply.
+    let mut warnings = group.host.warnings().messages();
+    warnings.remove("t (skipped)");
+    assert_eq!(warnings, BTreeMap::new());
+    contents(database).await
+}
 
+/// The types, the primary key and the rows of a table with the [`TYPES`].
+async fn contents(database: &mut Database) -> Vec<String> {
     let (kind, schema) = match database {
         Database::Postgres(_) => ("udt_name", "'public'"),
         _ => ("column_type", "database()"),
@@ -329,7 +368,11 @@ async fn typed_copy(database: &mut Database, topic: &Topic, seed: u64) -> Vec<St
         _ => format!("hex(c{index})"),
     };
     let rows = format!("SELECT id, {} FROM t ORDER BY id", Vec::from_iter((0..TYPES.len()).map(cell)).join(", "));
-    [database.rows(&types).await, database.rows(&rows).await].concat()
+    let key = format!(
+        "SELECT constraint_type FROM information_schema.table_constraints WHERE table_name = 't' AND table_schema = {schema}
+         AND constraint_type = 'PRIMARY KEY'"
+    );
+    [database.rows(&types).await, database.rows(&key).await, database.rows(&rows).await].concat()
 }
 
 #[tokio::test]
@@ -358,15 +401,183 @@ async fn columns_have_their_new_types_after_a_read_with_values_with_nulls_or_wit
 }
 
 #[tokio::test]
-async fn read_in_a_compacted_topic_removes_stale_rows_although_later_records_have_replaced_its_own() {
-    let (mut database, mut topic) = (Database::sqlite(), Topic::default());
-    database.execute(TABLE).await;
-    (0..6).for_each(|id| topic.set(id, id, Some("old".to_owned())));
-    topic.rows.clear();
-    topic.end(1, 1);
-    topic.logs.iter_mut().for_each(|log| log.last_mut().unwrap().origin.value = Some(END_KEY.into()));
-    topic.set(7, 7, Some("later".to_owned()));
-    copy(&mut database, &topic, &mut random(1)).await;
+async fn replacement_of_columns_continues_after_a_failure_between_two() {
+    let Some(mut database) = Database::postgres().await else { return };
+    let (mut topic, mut fresh) = (Topic::default(), Topic::default());
+    (0..3).for_each(|id| fresh.set_typed(id, 1, true));
+    let wanted = typed_copy(&mut database, &fresh, 0).await;
+
+    database.execute("DROP TABLE t").await;
+    let group = Group::evolving();
+    (0..6).for_each(|id| topic.set_typed(id, 0, true));
+    consume(group.clone(), &database, &topic, &mut random(1)).await;
+    database.execute("CREATE VIEW v AS SELECT c4 FROM t; CREATE INDEX own ON t (c0, id)").await;
+    topic.part = Some(Part::Row(1));
+    (0..3).for_each(|id| topic.set_typed(id, 1, true));
+    topic.end(1, 3);
+
+    let mut member = Member::start(&group, &database, &[0, 1, 2]).await;
+    let mut outcome = Ok(());
+    for round in 0..4 * PARTITIONS {
+        if outcome.is_ok() {
+            outcome = member.try_step(&group, &topic, round % PARTITIONS, 9).await;
+        }
+    }
+    let message = outcome.unwrap_err().message;
+    assert!(message.contains("the column c4 of t") && message.contains("view v depends"), "{message}");
+    database.execute("DROP VIEW v").await;
+    consume(group, &database, &topic, &mut random(2)).await;
+    assert_eq!(contents(&mut database).await, wanted);
+    assert_eq!(database.rows("SELECT 1 FROM pg_indexes WHERE indexname = 'own'").await, ["1"]);
+}
+
+impl Topic {
+    /// A captured row with the key `id`, and with these fields' types and values.
+    fn set_fields(&mut self, id: usize, fields: &[(&str, &str, &str)]) {
+        let number = id.to_string();
+        let data = |fields: &[(&str, &str, &str)]| {
+            let types = fields.iter().map(|(name, kind, _)| format!(r#"{{"field":"{name}","type":"{kind}"}}"#));
+            let values = fields.iter().map(|(name, _, value)| format!(r#""{name}":{value}"#));
+            let schema = format!(r#"{{"type":"struct","fields":[{}]}}"#, Vec::from_iter(types).join(","));
+            typed(&schema, &format!("{{{}}}", Vec::from_iter(values).join(",")))
+        };
+        let all = [&[("id", "int32", &*number)], fields].concat();
+        let record = self.push(id % PARTITIONS, data(&all[..1]), "null");
+        record.value = data(&all);
+        record.headers.push(Header { key: "__debezium.context.taskId".into(), data: Data::schemaless("0") });
+    }
+}
+
+#[tokio::test]
+async fn read_keeps_chosen_types_and_indexes_and_changes_only_the_column_of_a_changed_field() {
+    for mut database in [Database::postgres().await, Database::mariadb().await].into_iter().flatten() {
+        database
+            .execute(
+                "CREATE TABLE t (id INT PRIMARY KEY, day DATE, wide BIGINT DEFAULT 7, a INT, b INT, UNIQUE (a, b))",
+            )
+            .await;
+        let (group, mut topic) = (Group::evolving(), Topic::default());
+        let set = |topic: &mut Topic, id: usize, kind: &str| {
+            let (day, number) = (r#""2026-01-31""#, id.to_string());
+            topic.set_fields(
+                id,
+                &[("day", "string", day), ("wide", "int32", "1"), ("a", kind, &number), ("b", "int32", "0")],
+            );
+        };
+        (0..3).for_each(|id| set(&mut topic, id, "int32"));
+        consume(group.clone(), &database, &topic, &mut random(1)).await;
+        topic.part = Some(Part::Row(1));
+        (1..3).for_each(|id| set(&mut topic, id, "double"));
+        topic.end(1, 2);
+        set(&mut topic, 3, "double");
+        consume(group.clone(), &database, &topic, &mut random(2)).await;
+
+        assert_eq!(database.rows("SELECT id, a, b FROM t ORDER BY id").await, ["1|1|0", "2|2|0", "3|3|0"]);
+        let schema = if matches!(database, Database::Postgres(_)) { "'public'" } else { "database()" };
+        let own = format!("table_name = 't' AND table_schema = {schema}");
+        let types = format!(
+            "SELECT left(data_type, 6) FROM information_schema.columns WHERE {own} AND column_name NOT IN ('id', 'b') ORDER BY column_name"
+        );
+        assert_eq!(database.rows(&types).await, ["double", "date", "bigint"]);
+        let keys = format!("SELECT column_name FROM information_schema.key_column_usage WHERE {own} ORDER BY 1");
+        assert_eq!(database.rows(&keys).await, ["a", "b", "id"]);
+        assert_eq!(group.host.warnings().messages(), BTreeMap::new());
+    }
+}
+
+#[tokio::test]
+async fn read_clears_a_column_that_the_source_has_lost_but_not_that_of_an_application() {
+    for mut database in Database::each().await {
+        database
+            .execute("CREATE TABLE t (id INT PRIMARY KEY, gone INT, own INT); INSERT INTO t VALUES (0, 1, 2)")
+            .await;
+        let mut topic = Topic { part: Some(Part::Row(1)), ..Topic::default() };
+        topic.set_fields(0, &[]);
+        topic.end(1, 1);
+        consume(Group::evolving(), &database, &topic, &mut random(1)).await;
+        assert_eq!(database.rows("SELECT * FROM t").await, ["0||2"]);
+    }
+}
+
+#[tokio::test]
+async fn table_that_is_created_from_a_trimmed_topic_is_a_difference() {
+    let group = Arc::new(Group { keys: vec![("auto.evolve", "true")], is_trimmed: true, ..Group::default() });
+    let mut topic = Topic::default();
+    topic.set_fields(0, &[]);
+    consume(group.clone(), &Database::sqlite(), &topic, &mut random(1)).await;
+    assert!(group.host.warnings().messages()["t (created)"].contains("--replace"));
+}
+
+#[tokio::test]
+async fn rows_without_a_key_are_skipped_only_if_the_connector_repairs() {
+    let Some(database) = Database::postgres().await else { return };
+    let (group, mut topic) = (Group::evolving(), Topic::default());
+    topic.push(0, Data::NULL, &event("c", r#"{"id":1}"#));
+    let mut member = Member::start(&group, &database, &[0]).await;
+    assert!(member.task.put(&topic.logs[0]).await.unwrap_err().message.contains("has no key"));
+
+    topic.logs[0][0].origin.headers.push(raw_header("__vltava.auto.repair", &true));
+    member.step(&group, &topic, 0, 1).await;
+    assert_eq!(Vec::from_iter(group.host.warnings().messages().into_keys()), ["t (no key)"]);
+}
+
+#[tokio::test]
+async fn read_that_is_not_applied_names_the_further_column() {
+    let Some(database) = Database::postgres().await else { return };
+    let (group, mut topic) = (Group::evolving(), Topic::default());
+    topic.set_fields(0, &[("v", "int32", "1")]);
+    consume(group.clone(), &database, &topic, &mut random(1)).await;
+    topic.part = Some(Part::Row(1));
+    topic.set_fields(0, &[("v", "boolean", "true")]);
+    topic.end(1, 2);
+    consume(group.clone(), &database, &topic, &mut random(1)).await;
+    assert!(group.host.warnings().messages()["t (read)"].contains("values of v go to the column v_vltava_"));
+}
+
+#[tokio::test]
+async fn change_that_is_skipped_before_a_read_is_a_difference() {
+    let (mut database, group, mut topic) = (Database::sqlite(), Arc::<Group>::default(), Topic::default());
+    database.execute("CREATE TABLE t (id INT PRIMARY KEY, code INT CHECK (code < 5), big TEXT)").await;
+    topic.part = Some(Part::Due);
+    topic.set(0, 5, Some("due".to_owned()));
+    consume(group.clone(), &database, &topic, &mut random(1)).await;
+    assert_eq!(Vec::from_iter(group.host.warnings().messages().into_keys()), ["t (skipped)"]);
+}
+
+#[tokio::test]
+async fn short_read_removes_rows_only_if_nothing_but_compaction_can_have_taken_its_own() {
+    for cause in ["compaction", "no compaction", "retention", "the source", "tolerance", "a transform", "moved offsets"]
+    {
+        let mut database = Database::sqlite();
+        database.execute(&format!("{TABLE}; INSERT INTO t VALUES (9, 9, 'old')")).await;
+        let mut topic = Topic { may_drop_rows: cause == "the source", ..Topic::default() };
+        topic.set(0, 0, Some("old".to_owned()));
+        topic.end(1, 1);
+        topic.set(7, 7, Some("later".to_owned()));
+
+        let keys = match cause {
+            "tolerance" => vec![("errors.tolerance", "all")],
+            "a transform" => vec![("transforms", "f"), ("transforms.f.type", "Filter")],
+            _ => Vec::new(),
+        };
+        let group = Arc::new(Group {
+            keys,
+            is_compacted: cause != "no compaction",
+            is_trimmed: cause == "retention",
+            ..Group::default()
+        });
+        if cause == "moved offsets" {
+            group.commit([(partition(0), CommittedOffset::new(1))].into()).await.unwrap();
+        }
+        let mut member = Member::start(&group, &database, &[0, 1, 2]).await;
+        for round in 0..4 * PARTITIONS {
+            member.step(&group, &topic, round % PARTITIONS, 9).await;
+        }
+
+        let expected: &[&str] = if cause == "compaction" { &["7"] } else { &["7", "9"] };
+        assert_eq!(database.rows("SELECT id FROM t WHERE id > 0 ORDER BY id").await, expected, "{cause}");
+        assert_eq!(group.host.warnings().messages().contains_key("t (read)"), cause != "compaction", "{cause}");
+    }
 }
 
 #[tokio::test]
@@ -376,9 +587,9 @@ async fn read_removes_nothing_from_a_table_that_another_sink_writes() {
     let (other, mut topic) = (Arc::<Group>::default(), Topic::default());
     topic.set(21, 21, Some("of another shard".to_owned()));
     Member::start(&other, &database, &[0]).await.step(&other, &topic, 0, 1).await;
-    let offsets = [(TopicPartition::new("other", 0), other.0.stored().committed[&partition(0)].clone())];
+    let offsets = [(TopicPartition::new("other", 0), other.host.stored().committed[&partition(0)].clone())];
 
-    let group = Arc::new(Group(Arc::default(), vec![("connect-other".to_owned(), offsets.into())], Vec::new()));
+    let group = Arc::new(Group { others: vec![("connect-other".to_owned(), offsets.into())], ..Group::default() });
     let mut topic = Topic::default();
     topic.migrate_and_read(1, &mut |bound| bound - 1);
     let mut member = Member::start(&group, &database, &[0, 1, 2]).await;
@@ -386,7 +597,7 @@ async fn read_removes_nothing_from_a_table_that_another_sink_writes() {
         member.step(&group, &topic, round % PARTITIONS, 2).await;
     }
     assert_eq!(database.rows("SELECT id FROM t").await, ["21"]);
-    assert!(group.0.warnings().messages()["t (read)"].contains("connect-other"));
+    assert!(group.host.warnings().messages()["t (read)"].contains("connect-other"));
 }
 
 #[tokio::test]
@@ -403,7 +614,7 @@ async fn first_row_after_the_read_of_an_empty_table_is_no_sign_of_a_lost_table()
         topic.set(0, 0, Some("first".to_owned()));
     }
     assert_eq!(database.rows("SELECT big FROM t").await, ["m1"]);
-    assert_eq!(group.0.warnings().messages(), BTreeMap::new());
+    assert_eq!(group.host.warnings().messages(), BTreeMap::new());
 }
 
 #[tokio::test]
