@@ -105,7 +105,13 @@ class Table:
             place = f"ON {self.name}"
             return [f"CREATE INDEX {name} {place} (n)", f"DROP INDEX {name} {'' if is_postgres else place}"]
 
+        def require(is_required: bool) -> str:
+            if is_postgres:
+                return self.alter(f"ALTER n {'SET' if is_required else 'DROP'} NOT NULL")
+            return self.alter(f"MODIFY n int{' NOT NULL' * is_required}")
+
         yield reindex
+        yield lambda: [require(is_required=True), *[require(is_required=False)] * (not self.is_keyed)]
         yield lambda: [f"VACUUM FULL {self.name}" if is_postgres else self.alter("FORCE")]
         yield lambda: [f"TRUNCATE {self.name}"]
         if free:

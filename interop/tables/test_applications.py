@@ -224,8 +224,13 @@ def test_sql_sink_follows_types_that_are_no_wider(folder):
     database = OnPostgres(folder)
     with (cluster("types", folder, {"auto.create.topics.enable": "true"}) as nodes, database.server,
           Worker(folder, nodes.brokers[0], "workers") as worker):
-        worker.create("shop", database.prepare() | {"auto.repair": "true"})
+        config = database.prepare() | {"auto.repair": "true"}
+        worker.create("shop", config)
         worker.create("copy", SINK | database.sink)
+        avro = {"value.converter": "io.confluent.connect.avro.AvroConverter", "name": "avro"}
+        report = worker.call("PUT", "/connector-plugins/postgres/config/validate", config | avro)
+        assert "compatibility level NONE" in report["warnings"]["auto.repair"]
+
         source, copy = database.connect("app"), database.connect("copy")
         columns = ", ".join(f"c{index} {old} DEFAULT {value}" for index, (old, value, *_) in enumerate(TYPE_CHANGES))
         source.execute(f"CREATE TABLE t (id int PRIMARY KEY, {columns}); INSERT INTO t VALUES (1)")

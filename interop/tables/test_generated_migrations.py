@@ -1,10 +1,13 @@
-"""Generated migrations run under capture with `auto.repair`, beside writes and kills. Then the topics are compacted,
+"""Generated migrations run under capture with `auto.repair`, beside writes and kills. Then the topics become compacted,
 a second SQL sink starts, and the Iceberg tables are rebuilt.
 
 The rule: each copy has the column names, types and values of the copy of a twin, which is a new table with the source's
-final definition and rows. It has no further column, and no condition remains. The test runs no remedy.
+final definition and rows, and whose copy has the source's values. It has no further column, and no condition
+remains. The test runs no remedy.
 """
 
+import datetime
+import decimal
 import json
 import random
 import subprocess
@@ -35,14 +38,32 @@ from tables.writers import in_node
 
 PARTITIONS = 2
 STEPS = 120 if IS_LONG else 30
-# A compacted topic rejects records without a key.
+# A compacted topic rejects records without a key. The other keyed topics become compacted after their reads.
 TOPICS = {"topic.creation.default.partitions": PARTITIONS, "topic.creation.default.replication.factor": 1,
-          "topic.creation.groups": "keyed", "topic.creation.keyed.include": r"shop\..*\.t_.*",
+          "topic.creation.groups": "keyed", "topic.creation.keyed.include": r"shop\..*\.t_[a-z].*",
           "topic.creation.keyed.cleanup.policy": "compact"}
-COMPACTION = ["segment.ms=500", "delete.retention.ms=100", "min.cleanable.dirty.ratio=0"]
+COMPACTION = ["cleanup.policy=compact", "segment.ms=500", "delete.retention.ms=100", "min.cleanable.dirty.ratio=0"]
+KEYLESS = {"topics.regex": r"shop\..*\.log.*", "insert.mode": "insert", "pk.mode": "none", "delete.enabled": "false"}
 
 # The type of each column, and the rows.
 Copy = tuple[dict[str, str], list[dict[str, Any]]]
+
+
+def meaning(value: object) -> str:
+    """The same text for a value as the source, the SQL sink and the lake return it."""
+    match value:
+        case str() if value.startswith(("{", "[")):
+            return meaning(json.loads(value))
+        case datetime.datetime():
+            return str(value.astimezone(datetime.UTC) if value.tzinfo else value.replace(tzinfo=datetime.UTC))
+        case datetime.timedelta():
+            return str((datetime.datetime.min + value).time())
+        # A float of 32 bits has other digits as one of 64.
+        case float():
+            return f"{value:.7g}"
+        case decimal.Decimal():
+            return str(value.normalize())
+    return str(value)
 
 
 class Copies:
@@ -85,8 +106,12 @@ class Copies:
         def count(rows: list[dict[str, Any]], names: Iterable[str]) -> Counter[str]:
             return Counter(repr([str(row[name]) for name in names]) for row in rows)
 
-        if set(wanted_types) != set(source_types) or count(wanted_rows, ["id", "n"]) != count(source_rows, ["id", "n"]):
+        if set(wanted_types) != set(source_types):
             return "the twin is incomplete"
+        source, twin = (Counter(repr({name: meaning(row[name]) for name in source_types}) for row in it)
+                        for it in (source_rows, wanted_rows))
+        if source != twin:
+            return "the twin differs", list(source - twin)[:1], list(twin - source)[:1]
         if wrong := {name: (types.get(name), kind) for name, kind in wanted_types.items() if types.get(name) != kind}:
             return wrong
         # A copy keeps the columns that its source has dropped.
@@ -101,9 +126,8 @@ class Copies:
 
     def await_equal(self, place: str, tables: list[Table]) -> None:
         for table in tables:
-            if table.is_keyed or place == "lake":
-                wait_for(f"{table.name} in {place} with SEED={SEED}", partial(self.difference, place, table),
-                         until=lambda it: not it, max_delay=1, seconds=300)
+            wait_for(f"{table.name} in {place} with SEED={SEED}", partial(self.difference, place, table),
+                     until=lambda it: not it, max_delay=1, seconds=300)
 
     def compact(self, tables: list[Table]) -> None:
         """Waits until the topics' present records have each key once, and no tombstone."""
@@ -152,7 +176,7 @@ def migrate(copies: Copies, tables: list[Table], chance: random.Random, worker: 
         copies.run([f"TRUNCATE {tables[0].name}"])
         wait_for("a read", lambda: worker.log.read_text().count("reading a table again") > before, seconds=300)
 
-    faults = {5: stop, 9: resume, 14: await_read, 16: partial(restart, worker),
+    faults = {5: stop, 9: resume, 14: await_read, chance.randint(15, 22): partial(restart, worker),
               24: partial(restart, copies.lake.nodes.brokers[0])}
     for step in range(STEPS):
         faults.get(step % 30, lambda: None)()
@@ -184,6 +208,7 @@ def test_copies_equal_their_twins_after_generated_migrations(kind: str, folder: 
         copies.run(table.insert() for table in every for _ in range(6))
         worker.create("shop", source)
         worker.create("copy", sink)
+        worker.create("keyless", sink | KEYLESS)
         for table in every:
             copies.await_rows(table.name, 6)
 
@@ -216,5 +241,6 @@ def test_copies_equal_their_twins_after_generated_migrations(kind: str, folder: 
         copies.await_equal("lake", keyed)
         wait_for("the end of all conditions", partial(problems, copies.lake, worker), until=lambda it: not it,
                  max_delay=1)
-        late = worker.call("GET", "/connectors/late/status")
-        assert not late["connector"].get("conditions"), json.dumps(late)
+        for name in ("late", "keyless"):
+            status = worker.call("GET", f"/connectors/{name}/status")
+            assert not status["connector"].get("conditions"), json.dumps(status)
