@@ -7,12 +7,13 @@ use clap::error::{ContextKind, ContextValue};
 use commands::topics::{copy_through_file, copy_to_other_cluster};
 
 /// Words of other programs, and the command that does the same.
-const SYNONYMS: [(&[&str], &str); 9] = [
+const SYNONYMS: [(&[&str], &str); 10] = [
     (&["start", "run", "up", "server", "broker"], "serve"),
     (&["status", "check", "doctor"], "cluster health"),
     (&["info", "brokers", "nodes"], "cluster describe"),
     (&["send", "write", "publish", "pub", "load", "import", "producer"], "produce"),
-    (&["read", "tail", "cat", "subscribe", "sub", "search", "consumer"], "consume"),
+    (&["read", "tail", "cat", "subscribe", "sub", "search", "consumer", "export", "dump"], "consume"),
+    (&["clone", "duplicate"], "topics copy"),
     (&["lag", "consumers", "consumer-groups"], "groups describe"),
     (&["list", "ls"], "topics list"),
     (&["subjects"], "schemas list"),
@@ -20,7 +21,7 @@ const SYNONYMS: [(&[&str], &str); 9] = [
 ];
 
 /// A command, the starts of flags that it lacks, and the way to do that.
-fn flag_tips() -> [(&'static str, &'static [&'static str], String); 11] {
+fn flag_tips() -> [(&'static str, &'static [&'static str], String); 16] {
     let through_file = copy_through_file("SOURCE", "TARGET");
     let repartition = format!("a copy keeps each record's partition; create the target, and run {through_file}");
     let filter = format!("a copy has all records; to select some, run {through_file}, the first with --filter");
@@ -34,7 +35,20 @@ fn flag_tips() -> [(&'static str, &'static [&'static str], String); 11] {
         ("consume", &["--latest", "--compact", "--state"], "--current prints the newest record of each key".into()),
         ("produce", &["--na"], "--null names the text of a missing value".into()),
         ("consume", &["--output"], "--csv, --json, --fields and --format choose the output".into()),
-        ("consume", &["--where", "--limit"], "--filter selects records, and --count limits their number".into()),
+        ("produce", &["--avro", "--proto"], "--schema FILE or --subject NAME encodes the values".into()),
+        ("consume", &["--avro", "--proto"], "--registry URL decodes the records".into()),
+        ("produce", &["--tombstone"], "send KEY:NULL with `--key-separator : --null NULL`".into()),
+        (
+            "produce",
+            &["--no-header"],
+            "CSV needs a header: `(echo id,name; cat FILE) | vltava produce TOPIC --csv`".into(),
+        ),
+        ("consume", &["--since", "--until"], "--from and --to take a time, or an age such as 15m".into()),
+        (
+            "consume",
+            &["--where", "--limit", "--max-messages"],
+            "--filter selects records, and --count limits their number".into(),
+        ),
         ("consume", &["--tail"], "--last N prints the last records, and --follow the new ones".into()),
     ]
 }
@@ -73,7 +87,7 @@ fn meant_command(root: &Command, word: &str, is_first: bool) -> Option<String> {
     let synonym = SYNONYMS.iter().find(|(words, _)| words.contains(&word)).map(|(_, command)| (*command).to_owned());
     let paths: Vec<String> = match synonym {
         // Behind a noun, other words are more likely misspelt subcommands of its own.
-        Some(command) if is_first || ["produce", "consume"].contains(&&*command) => vec![command],
+        Some(command) if is_first || ["produce", "consume", "topics copy"].contains(&&*command) => vec![command],
         _ if is_first => {
             let nouns = root.get_subcommands().filter(|noun| noun.find_subcommand(word).is_some());
             nouns.map(|noun| format!("{} {word}", noun.get_name())).collect()

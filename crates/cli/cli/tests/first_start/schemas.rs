@@ -40,7 +40,9 @@ impl Shop {
         self.write("input", input);
         let mut command = Command::new(VLTAVA);
         command.args(line.split(' ')).args(["-b", &format!("localhost:{}", self.port)]).current_dir(&self.directory);
-        command.env("VLTAVA_SCHEMA_REGISTRY_URL", &self.url);
+        command
+            .env("VLTAVA_SCHEMA_REGISTRY_URL", &self.url)
+            .env("VLTAVA_CONFIG_DIR", self.directory.path().join("config"));
         let input = File::open(self.directory.path().join("input")).expect("written");
         let output = command.stdin(input).output().expect("the program runs");
         let [out, error] = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());

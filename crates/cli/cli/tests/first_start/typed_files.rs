@@ -162,11 +162,14 @@ fn json_and_fully_quoted_rows_follow_the_rules_of_cells() {
     assert_eq!(shop.ok("consume seconds"), shop.ok("consume t"));
 
     let quoted = |note: &str, price: &str| format!("\"1\",{note},{price},\"t\",\"2026-03-04T12:30:00Z\",\"{{a}}\"\n");
-    let rows = format!("id,note,price,paid,at,tags\n{}{}", quoted("\"\"", "\"2\""), quoted("\"\"", ""));
+    let body = quoted("\"\"", "\"2\"") + &quoted("\"\"", "");
+    let rows = format!("\"id\",\"note\",\"price\",\"paid\",\"at\",\"tags\"\n{body}");
     assert!(shop.run(0, "produce all --csv --schema row.avsc", &rows).1.contains("is sent as null"));
     shop.run(0, "produce all --csv --schema row.avsc --null=", &rows);
+    // PostgreSQL's FORCE_QUOTE leaves the header and null without quotes.
+    shop.run(0, "produce all --csv --schema row.avsc", &format!("id,note,price,paid,at,tags\n{body}"));
     let notes = shop.ok("consume all --fields value.note").replace("{\"value.note\":", "");
-    assert_eq!(notes, "null}\nnull}\n\"\"}\n\"\"}\n");
+    assert_eq!(notes, "null}\n".repeat(2) + &"\"\"}\n".repeat(4));
 }
 
 #[test]
@@ -178,4 +181,110 @@ fn a_forgotten_and_a_corrected_schema_get_their_remedies() {
     assert!(shop.run(1, corrected, "id,note\n1,a\n").1.contains("`vltava schemas delete t-value`"));
     shop.ok("schemas delete t-value");
     shop.run(0, corrected, "id,note\n1,a\n");
+}
+
+#[test]
+fn keys_and_values_are_compared_with_the_subjects_in_each_form_of_input() {
+    let shop = Shop::start();
+    shop.run(0, "produce t --key-column id --key-schema order.avsc --schema note.avsc", r#"{"id":1,"note":"abc"}"#);
+    for (flags, input) in [
+        ("--csv --key-column id --subject t-value", "id,note\n1,a\n"),
+        ("--key-column id --subject t-value", r#"{"id":1,"note":"a"}"#),
+        ("--key-separator : --null NULL", "1:NULL"),
+        ("--json-lines", r#"{"key":"1"}"#),
+    ] {
+        assert!(shop.run(1, &format!("produce t {flags}"), input).1.contains("--key-subject t-key"), "{flags}");
+        shop.run(0, &format!("produce t {flags} --raw --dry-run"), input);
+    }
+    for (flags, input) in [("", "{}"), (" --json-values", "[{}]"), (" --json-lines", r#"{"value":{}}"#)] {
+        assert!(shop.run(0, &format!("produce t --dry-run{flags}"), input).1.contains("--subject t-value"), "{flags}");
+    }
+
+    let export = shop.ok("consume t --json --raw");
+    assert!(!shop.run(0, "produce same --json-lines", &export).1.contains("schema"));
+    // To this registry, the records of `other` are like those of another cluster.
+    shop.ok("schemas register other-value order.avsc");
+    let foreign = export.replace(r#""topic":"t""#, r#""topic":"other""#);
+    assert!(shop.run(1, "produce other --json-lines", &foreign).1.contains("is not in other-value"));
+    shop.run(0, "produce other --json-lines --raw", &foreign);
+}
+
+fn record_of(fields: Value) -> String {
+    json!({"type": "record", "name": "Row", "fields": fields}).to_string()
+}
+
+#[test]
+fn an_export_of_unusual_values_is_read_back_equal() {
+    let shop = Shop::start();
+    let avro = |kind: Value| ("avro", record_of(json!([{"name": "x", "type": kind}])));
+    let inner = json!({"type": "record", "name": "I", "fields": [{"name": "a", "type": "string"}]});
+    let untyped = json!({"type": "object", "properties": {"x": {}}}).to_string();
+    let cases = [
+        (avro(json!([inner, "string"])), json!([{"string": "[1]"}, {"a": "b"}])),
+        (avro(json!(["long", "string"])), json!([{"string": "{\"long\":5}"}, 5, "5"])),
+        (avro(json!({"type": "long", "logicalType": "timestamp-millis"})), json!([i64::MAX])),
+        (avro(json!(["null", "string"])), json!([null, "a", "", null])),
+        (("json", untyped), json!([5, "5", true, {"z": 1}, ""])),
+    ];
+    for (number, ((kind, schema), values)) in cases.into_iter().enumerate() {
+        shop.write("schema", &schema);
+        let lines: String = values.as_array().unwrap().iter().map(|it| format!("{}\n", json!({"x": it}))).collect();
+        shop.run(0, &format!("produce t{number} --schema schema --schema-type {kind}"), &lines);
+        let export = shop.ok(&format!("consume t{number} --csv --fields value.*"));
+        shop.run(0, &format!("produce u{number} --csv --subject t{number}-value"), &export);
+        assert_eq!(shop.ok(&format!("consume u{number}")), shop.ok(&format!("consume t{number}")), "{export}");
+        assert_eq!(shop.ok(&format!("schemas get u{number}-value")), shop.ok(&format!("schemas get t{number}-value")));
+    }
+}
+
+#[test]
+fn a_reload_gives_an_old_record_the_defaults_of_later_fields() {
+    let shop = Shop::start();
+    let id = json!({"name": "id", "type": "long"});
+    shop.write("1.avsc", &record_of(json!([id])));
+    let later = |name: &str, kind: Value, default: Value| json!({"name": name, "type": kind, "default": default});
+    let text = later("a", json!("string"), json!("EUR"));
+    let nullable = later("c", json!(["string", "null"]), json!("x"));
+    shop.write("2.avsc", &record_of(json!([id, text, later("b", json!("int"), json!(7)), nullable])));
+    let new = "{\"id\":2,\"a\":\"\",\"b\":1,\"c\":null}\n";
+    shop.run(0, "produce t --schema 1.avsc", "{\"id\":1}");
+    shop.run(0, "produce t --schema 2.avsc", new);
+    shop.run(0, "produce u --csv --subject t-value", &shop.ok("consume t --csv --fields value.*"));
+    assert_eq!(shop.ok("consume u"), format!("{{\"id\":1,\"a\":\"EUR\",\"b\":7,\"c\":\"x\"}}\n{new}"));
+}
+
+#[test]
+fn json_has_the_keys_bytes_and_uuids_of_csv() {
+    let shop = Shop::start();
+    let uuid = json!({"name": "u", "type": ["null", {"type": "string", "logicalType": "uuid"}]});
+    let field = |name: &str, kind: &str| json!({"name": name, "type": kind});
+    shop.write("s.avsc", &record_of(json!([field("id", "long"), field("b", "bytes"), field("ok", "boolean"), uuid])));
+    shop.write("s.proto", "syntax = 'proto3'; message R { int64 id = 1; bytes b = 2; bool ok = 3; }");
+    for file in ["s.avsc", "s.proto"] {
+        let flags = format!("--schema {file} --key-column id");
+        shop.run(0, &format!("produce c{file} --csv {flags}"), "id,b,ok\n2004.0,\\xdeadbeef,1\n");
+        shop.run(0, &format!("produce j{file} {flags}"), r#"{"id":2004.0,"b":"\\xdeadbeef","ok":1}"#);
+        let stored = |topic: &str| shop.ok(&format!("consume {topic}{file} --fields key,value"));
+        assert_eq!(stored("j"), stored("c"));
+    }
+    let invalid = r#"{"id":1,"b":"","ok":true,"u":"nope"}"#;
+    assert!(shop.run(1, "produce t --schema s.avsc", invalid).1.contains("is not a UUID"));
+}
+
+#[test]
+fn a_file_continues_with_the_schema_that_it_began_with() {
+    let shop = Shop::start();
+    shop.ok("topics create t --config max.message.bytes=20000");
+    shop.ok("schemas register t-value note.avsc");
+    shop.ok("schemas config t-value --compatibility none");
+    // The check does not know the size of a compressed batch, and the last record hardly shrinks.
+    let random = Random::seeded(1);
+    let noise: String = (0..5_000).map(|_| format!("{:016x}", random.next_u64())).collect();
+    shop.write("rows", &format!("id,note\n1,first\n2,{noise}\n"));
+    let line = "produce t --csv rows --subject t-value --compression lz4 --set batch.size=1";
+    shop.run(1, line, "");
+    shop.ok("schemas register t-value order.avsc");
+    shop.ok("configs alter --topic t --set max.message.bytes=1000000");
+    shop.ok(line);
+    assert_eq!(shop.ok("consume t --csv --fields value.id"), "\"value.id\"\n\"1\"\n\"2\"\n");
 }

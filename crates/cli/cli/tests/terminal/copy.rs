@@ -182,4 +182,5 @@ async fn a_compacted_copy_fails_only_if_it_has_missed_a_tombstone() {
     let (export, file) = commands[0].split_once(" > ").unwrap();
     user.write(file, user.run(export).succeeded().out);
     assert_eq!(user.run(commands[1]).succeeded().out, "wider: 3 records written\n");
+    assert!(!copy("wider").failed_with("vltava topics delete wider").err.contains("vltava produce"));
 }

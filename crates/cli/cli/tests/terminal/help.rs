@@ -105,6 +105,10 @@ fn a_guess_gets_the_command_that_was_meant() {
         ("topics copy a b --partitions 6", "--ignore-partitions"),
         ("topics copy a b --to-cluster c", "vltava mirrors create"),
         ("topics copy a prod:9092/a", "vltava mirrors create"),
+        ("topics export orders", "'vltava consume'"),
+        ("topics clone a b", "'vltava topics copy'"),
+        ("consume orders --since 1h", "--from"),
+        ("produce orders --tombstone", "--null NULL"),
         ("produce orders --file f", "vltava produce TOPIC FILE"),
         ("consume orders --filter cents>3", "value.cents"),
     ] {

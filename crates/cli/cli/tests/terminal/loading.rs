@@ -182,3 +182,21 @@ async fn an_export_has_the_members_of_all_records_and_warns_of_what_misleads() {
     // Without a first pass, a later member has no column.
     user.run("consume orders --csv --fields value.* --follow --from earliest").failed_with("has value.phone");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_correction_goes_to_the_partition_that_has_its_key() {
+    // What zlib's CRC32 of the keys `0` to `11` leaves when it is divided by 3.
+    const PARTITIONS: [u8; 12] = [2, 2, 1, 1, 1, 1, 1, 0, 2, 0, 0, 0];
+    let user = User::with_orders(&[]).await;
+    user.run("topics create t --partitions 3 --config cleanup.policy=compact").succeeded();
+    let rows: String = PARTITIONS.iter().enumerate().map(|(key, partition)| format!("{key},{partition},a\n")).collect();
+    user.write("rows", format!("key,partition,n\n{rows}"));
+    user.run("produce t --csv rows --key-column key --partition-column partition").succeeded();
+    assert!(user.run("produce t --csv rows --key-column key").succeeded().err.contains("CRC32"));
+    piped(&user, "produce t --key-separator : --null NULL", "0:NULL\n").succeeded();
+    let places = user.run(r"consume t --format %k,%p,a\n").succeeded().out;
+    assert!(places.lines().count() == 25 && places.lines().all(|it| rows.lines().any(|row| row == it)), "{places}");
+
+    user.run("topics alter t --partitions 4").succeeded();
+    assert!(user.run("produce t --csv rows --key-column key").succeeded().err.contains("--partition-column"));
+}

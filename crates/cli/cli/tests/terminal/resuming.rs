@@ -69,6 +69,9 @@ async fn a_file_that_is_killed_at_generated_points_is_written_exactly_once() {
         }
         if is_unfinished {
             user.run(&format!("{line} --header a=1")).failed_with("it had other arguments");
+            user.write("lines", lines(RECORDS + 1, 0, 0));
+            user.run(line).failed_with("the file has changed");
+            user.write("lines", lines(RECORDS, 0, 0));
             assert!(user.run(line).succeeded().err.starts_with("continuing after"), "seed {seed}");
         }
         assert!(sorted_values(&user) == Vec::from_iter(1..=RECORDS), "seed {seed}");
@@ -149,4 +152,51 @@ async fn a_signal_ends_a_pipe_without_an_error_and_names_where_to_continue() {
         let errors = String::from_utf8_lossy(&output.stderr);
         assert_eq!((output.status.code(), continuation(&errors)), (Some(0), "2"), "{name}");
     }
+}
+
+/// Starts a command that a quota slows down, and returns when it has written a record.
+async fn throttled(user: &User, line: &str, topic: &str, input: Stdio) -> Child {
+    user.run("quotas alter --client-id slow --set producer_byte_rate=30000").succeeded();
+    let mut command = user.command(&format!("{line} -X client.id=slow"));
+    let child = command.stdin(input).stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("the program runs");
+    let has_record = async || !user.run(&format!("consume {topic} -n 1")).out.is_empty();
+    testkit::eventually_eq("a record is written", has_record, true).await;
+    child
+}
+
+fn long_lines() -> String {
+    (1..=9_000).map(|number| format!("{number}:{number}{}\n", " ".repeat(300))).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_before_the_first_checkpoint_are_not_forgotten_with_other_flags() {
+    let user = User::with_orders(&[]).await;
+    user.write("lines", long_lines());
+    let mut child = throttled(&user, "produce orders lines", "orders", Stdio::null()).await;
+    signal(&child, "KILL");
+    child.wait().unwrap();
+    user.run("produce orders lines --key-separator :").failed_with("run it again as it was");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_signal_fails_a_file_on_standard_input() {
+    let user = User::with_orders(&[]).await;
+    user.write("lines", lines(10 * RECORDS, 0, 0));
+    let input = std::fs::File::open(user.path("lines")).unwrap();
+    let mut child = throttled(&user, "produce orders", "orders", input.into()).await;
+    user.run("quotas alter --client-id slow --delete producer_byte_rate").succeeded();
+    signal(&child, "TERM");
+    assert_eq!(child.wait().unwrap().code(), Some(1));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_throttled_copy_leaves_no_request_behind() {
+    let user = User::with_orders(&[]).await;
+    user.write("lines", long_lines());
+    user.run("produce orders lines --key-separator :").succeeded();
+    let mut child = throttled(&user, "topics copy orders copy -X compression.type=none", "copy", Stdio::null()).await;
+    signal(&child, "KILL");
+    child.wait().unwrap();
+    user.run("topics copy orders copy").succeeded();
+    assert_eq!(user.run("consume copy").succeeded().out.lines().count(), 9_000);
 }

@@ -4,7 +4,7 @@ use clap::Args;
 use config::text::excerpt;
 use serde_json::value::RawValue;
 
-use super::cells::{Absence, Field, NOT_AVAILABLE, Notation, Notes, Table, Type, is_number, quoted, times};
+use super::cells::{Absence, Field, NOT_AVAILABLE, Notation, Notes, Null, Table, Type, is_number, quoted, times};
 use super::json;
 use super::line_format::Outgoing;
 use crate::csv::Cell;
@@ -26,6 +26,10 @@ pub(super) struct ColumnFlags {
     /// `timestamp`.
     #[arg(long, value_name = "NAME", alias = "timestamp-field", conflicts_with_all = ["json_lines", "whole_files"])]
     timestamp_column: Option<String>,
+    /// Take the partition from this column. It also stays in the value, unless the schema lacks it or it is named
+    /// `partition`.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["json_lines", "whole_files"])]
+    partition_column: Option<String>,
     /// Take the whole value from this column of CSV. An empty cell without quotes is a tombstone.
     #[arg(long, value_name = "NAME", requires = "csv")]
     value_column: Option<String>,
@@ -50,7 +54,8 @@ impl ColumnFlags {
     }
 
     fn named(&self) -> impl Iterator<Item = &String> {
-        self.key_column.iter().chain(&self.timestamp_column).chain(&self.value_column).chain(&self.skip_column)
+        let sources = [&self.key_column, &self.timestamp_column, &self.partition_column, &self.value_column];
+        sources.into_iter().flatten().chain(&self.skip_column)
     }
 }
 
@@ -67,6 +72,9 @@ pub(super) struct Columns {
     mapping: Mapping,
     columns: Vec<Column>,
     quoting: Quoting,
+    has_quoted_header: bool,
+    /// The markers of null that were warned of. Their remedy is the same for all columns.
+    warned_nulls: Vec<&'static str>,
 }
 
 /// What the quotes of a file mean, as far as its header and its rows have shown that.
@@ -85,6 +93,7 @@ struct Column {
     name: String,
     is_key: bool,
     is_timestamp: bool,
+    is_partition: bool,
     role: Role,
     notes: Notes,
 }
@@ -117,7 +126,11 @@ impl Mapping {
             return Some(field);
         }
 
-        let sources = [(&flags.key_column, "key"), (&flags.timestamp_column, "timestamp")];
+        let sources = [
+            (&flags.key_column, "key"),
+            (&flags.timestamp_column, "timestamp"),
+            (&flags.partition_column, "partition"),
+        ];
         let Some((_, usual)) = sources.iter().find(|(column, _)| column.as_deref() == Some(name)) else {
             return Some(name);
         };
@@ -149,6 +162,7 @@ impl Mapping {
                 _ if json == "null" => None,
                 Some(table) if table.declared(name).is_some() => Some(format!("{{{}:{json}}}", quoted(name)).into()),
                 Some(_) => Some(json.into()),
+                None if let Some(typed) = self.typed_key(name, json) => Some(typed.into()),
                 None => json::to_bytes(serde_json::from_str(json).map_err(|error| error.to_string())?)?,
             };
         }
@@ -156,6 +170,9 @@ impl Mapping {
             let json = required(name)?;
             let text = serde_json::from_str::<Option<String>>(json).map_or(json.to_owned(), Option::unwrap_or_default);
             record.timestamp_ms = self.timestamp_ms(&text, notes).map_err(|why| format!("{name}: {why}"))?;
+        }
+        if let Some(name) = &self.flags.partition_column {
+            record.partition = partition(required(name)?.trim_matches('"')).map_err(|why| format!("{name}: {why}"))?;
         }
 
         let names: Vec<_> = members.iter().map(|it| self.member_name(&it.0, &|name| member(name).is_some())).collect();
@@ -165,6 +182,18 @@ impl Mapping {
             record.value = Some(format!("{{{}}}", kept.collect::<Vec<_>>().join(",")).into());
         }
         Ok(())
+    }
+
+    /// A key must agree with its member of the value, which has `130` for `130.0`.
+    fn typed_key(&self, name: &str, json: &str) -> Option<String> {
+        let field = self
+            .value
+            .as_ref()?
+            .declared(name)
+            .filter(|it| matches!(it.types[..], [Type::Integer(_) | Type::Boolean]))?;
+        let cell = Cell { text: json.into(), is_quoted: false };
+        let notation = Notation { decimal_point: true, ..Notation::default() };
+        field.json(&cell, &notation, &mut Notes::default()).ok().flatten().map(String::from)
     }
 
     fn timestamp_ms(&self, text: &str, notes: &mut Notes) -> Result<Option<i64>, String> {
@@ -205,6 +234,13 @@ impl Mapping {
             Some(field) => format!("{{{}:{json}}}", quoted(&field.name)).into_bytes(),
             None => json.into_owned().into_bytes(),
         }))
+    }
+
+    /// The field for a property that has no type in its JSON Schema, if the file or a flag tells text from other values.
+    fn inferred(&self, field: &Field) -> Option<Field> {
+        let has_types = self.flags.notation.quotes_text || self.flags.infer_types;
+        let null = if field.absence == Absence::Invalid { Null::Allowed } else { Null::Omitted };
+        (has_types && self.value.is_some() && field.null == Null::Marked).then(|| Field { null, ..Field::inferred() })
     }
 
     fn role(&self, name: &str, is_index: bool, names: &[&str]) -> Result<Role, String> {
@@ -249,11 +285,12 @@ impl Mapping {
 impl Columns {
     /// Checks the header against the flags and the schema. The error has every mistake in it.
     pub(super) fn new(
-        mapping: Mapping,
+        mut mapping: Mapping,
         header: &[&str],
         is_quoted: bool,
         warn: &dyn Fn(&str),
     ) -> Result<Columns, Vec<String>> {
+        mapping.flags.notation.quotes_text = is_quoted;
         let index =
             INDEX_NAMES.into_iter().find(|name| header.len() > 1 && header[0].is_empty() && !header.contains(name));
         let has_index = index.is_some();
@@ -289,6 +326,7 @@ impl Columns {
                 name: if name.is_empty() { (at + 1).to_string() } else { name.to_owned() },
                 is_key: flags.key_column.as_deref() == Some(name),
                 is_timestamp: flags.timestamp_column.as_deref() == Some(name),
+                is_partition: flags.partition_column.as_deref() == Some(name),
                 role: role.map_err(|error| errors.push(error)).unwrap_or(Role::Skipped),
                 notes: Notes::default(),
             });
@@ -323,7 +361,7 @@ impl Columns {
             true => Quoting::Header,
             false => Quoting::Unknown,
         };
-        let columns = Columns { mapping, columns, quoting };
+        let columns = Columns { mapping, columns, quoting, has_quoted_header: is_quoted, warned_nulls: Vec::new() };
         columns.warn_of_unused_flags(warn);
         Ok(columns)
     }
@@ -352,6 +390,14 @@ impl Columns {
         self.columns.len()
     }
 
+    /// Whether an empty line is a row. An export writes one for null in its only column, if a schema makes that text.
+    pub(super) fn takes_empty_line(&self) -> bool {
+        let is_nullable_text = |field: &Field| field.text_type().is_some() && field.is_optional();
+        self.mapping.flags.notation.quotes_text
+            && self.mapping.value.is_some()
+            && matches!(&self.columns[..], [Column { role: Role::Member(_, field), .. }] if is_nullable_text(field))
+    }
+
     fn learn_quoting(&mut self, cells: &[Cell<'_>], warn: &dyn Fn(&str)) {
         let Mapping { flags, value, .. } = &self.mapping;
         let has_number = |is_meant: &dyn Fn(&Field, &Cell<'_>) -> bool| {
@@ -366,6 +412,7 @@ impl Columns {
             && has_number(&|field, _| field.text_type().is_none())
         {
             self.quoting = Quoting::All;
+            self.mapping.flags.notation.quotes_text = false;
         } else if self.quoting == Quoting::Header
             && value.is_none()
             && !flags.infer_types
@@ -385,11 +432,17 @@ impl Columns {
         let mut object = String::with_capacity(cells.iter().map(|cell| cell.text.len() + 16).sum());
         let mut errors = Vec::new();
         for (column, cell) in self.columns.iter_mut().zip(cells) {
-            let unquoted = (self.quoting == Quoting::All).then(|| column.unquoted(mapping, cell)).flatten();
+            let unquoted = (self.quoting == Quoting::All)
+                .then(|| column.unquoted(mapping, cell, self.has_quoted_header))
+                .flatten();
             if let Err(why) = column.read(mapping, unquoted.as_ref().unwrap_or(cell), &mut record, &mut object) {
                 errors.push(format!("column {}: {why}", column.name));
             }
             for note in column.notes.take_new() {
+                if self.warned_nulls.contains(note) {
+                    continue;
+                }
+                self.warned_nulls.extend(note.contains("--null").then_some(*note));
                 warn(&format!("column {}: {note}", column.name));
             }
         }
@@ -415,15 +468,14 @@ impl Columns {
 
 impl Column {
     /// The cell of a file that quotes everything. `None` if its quotes count all the same.
-    fn unquoted<'c>(&mut self, mapping: &Mapping, cell: &'c Cell<'_>) -> Option<Cell<'c>> {
+    fn unquoted<'c>(&mut self, mapping: &Mapping, cell: &'c Cell<'_>, has_quoted_header: bool) -> Option<Cell<'c>> {
         if cell.is_quoted && cell.text.is_empty() {
-            let null = mapping.flags.notation.null.as_deref();
-            if null == Some("") {
+            let notation = &mapping.flags.notation;
+            // PostgreSQL's FORCE_QUOTE leaves the header and null without quotes.
+            if !has_quoted_header || notation.null.as_deref() == Some("") || notation.marks_every_null() {
                 return None;
             }
-            if null.is_none()
-                && matches!(&self.role, Role::Member(_, it) if it.text_type().is_some() && it.is_optional())
-            {
+            if matches!(&self.role, Role::Member(_, it) if it.text_type().is_some() && it.is_optional()) {
                 self.notes.add("the file quotes its numbers, so \"\" is sent as null; --null '' keeps it empty text");
             }
         }
@@ -445,6 +497,10 @@ impl Column {
             record.timestamp_ms = mapping.timestamp_ms(&cell.text, &mut self.notes)?;
         }
 
+        if self.is_partition {
+            record.partition = partition(cell.text.trim())?;
+        }
+
         match &self.role {
             Role::Index(..) | Role::Dropped | Role::Unnamed if is_blank => {}
             Role::Member(name, field) | Role::Index(name, field) => {
@@ -452,7 +508,10 @@ impl Column {
                     self.notes
                         .add("the first column has no name in the file; --skip-column with this name leaves it out");
                 }
-                if let Some(json) = field.json(cell, &mapping.flags.notation, &mut self.notes)? {
+                let inferred = mapping.inferred(field);
+                if let Some(json) =
+                    inferred.as_ref().unwrap_or(field).json(cell, &mapping.flags.notation, &mut self.notes)?
+                {
                     object.extend([if object.is_empty() { "{" } else { "," }, name, ":", &json]);
                 }
             }
@@ -462,5 +521,14 @@ impl Column {
             Role::Unnamed => return Err("it has a value; give it a name in the header".to_owned()),
         }
         Ok(())
+    }
+}
+
+/// Without a number, the producer chooses the partition.
+fn partition(text: &str) -> Result<Option<i32>, String> {
+    match text.parse::<i32>() {
+        Ok(number @ 0..) => Ok(Some(number)),
+        _ if ["", "null"].contains(&text) => Ok(None),
+        _ => Err(format!("'{}' is not the number of a partition", excerpt(text))),
     }
 }

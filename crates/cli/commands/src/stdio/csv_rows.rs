@@ -9,8 +9,10 @@ use std::io::{self, BufRead};
 use config::text::excerpt;
 use terminal::output::counted;
 
+use super::cells::{Escape, Notation};
 use super::charset::Charset;
 use super::columns::{Columns, Mapping};
+use super::escapes;
 use super::line_format::Outgoing;
 use super::lines::{Warn, invalid};
 use crate::csv::{self, Cell, Splitter, UNCLOSED_QUOTE};
@@ -30,6 +32,7 @@ type Row = (u64, Result<Outgoing, String>);
 pub(super) struct CsvRows<'a> {
     lines: PhysicalLines<'a>,
     delimiter: char,
+    notation: Notation,
     /// True if the header has a space after each delimiter, as in a file that was typed.
     trims: bool,
     /// True for a file of `consume --csv`, which has apostrophes before formulas.
@@ -55,6 +58,7 @@ impl<'a> CsvRows<'a> {
         let mut rows = CsvRows {
             lines,
             delimiter: ',',
+            notation: mapping.flags.notation.clone(),
             trims: false,
             is_guarded: false,
             has_quoted_header: false,
@@ -184,15 +188,26 @@ impl<'a> CsvRows<'a> {
     /// The next row that has any content. An error ends the file.
     pub(super) fn next_row(&mut self) -> io::Result<Option<Row>> {
         while let Some((line, mut text)) = self.lines.next()? {
-            let cells = loop {
+            let mut cells = loop {
+                if matches!(self.notation.escape, Some(Escape::Backslash | Escape::None)) {
+                    match escapes::split(&text, self.delimiter, &self.notation) {
+                        Some(cells) => break cells,
+                        None => self.add_escaped_lines(line, &mut text)?,
+                    }
+                    continue;
+                }
                 match split(&text, self.delimiter, self.trims) {
                     Err(UNCLOSED_QUOTE) => self.add_lines_up_to_quote(line, &mut text)?,
+                    Err(reason) if self.may_be_dump() => {
+                        return Ok(Some((line, Err(format!("{reason}; {}", escapes::REMEDY)))));
+                    }
                     Err(reason) => return Ok(Some((line, Err(reason.to_owned())))),
                     Ok(cells) => break self.unguarded(line, cells),
                 }
             };
             // Spreadsheets write empty rows without quotes.
-            if cells.iter().all(|cell| !cell.is_quoted && cell.text.trim().is_empty()) {
+            let is_null = cells.len() == 1 && self.columns.as_ref().is_some_and(Columns::takes_empty_line);
+            if !is_null && cells.iter().all(|cell| !cell.is_quoted && cell.text.trim().is_empty()) {
                 if cells.len() > 1 {
                     (self.lines.warn)(line, "rows without any value are skipped");
                 } else if self.columns.as_ref().is_some_and(|columns| columns.len() == 1) {
@@ -201,9 +216,55 @@ impl<'a> CsvRows<'a> {
                 continue;
             }
             self.warn_of_layout(line, &cells);
+            if let Err(reason) = self.check_signs_of_dump(line, &cells) {
+                return Ok(Some((line, Err(reason))));
+            }
+            if self.notation.marks_every_null() {
+                cells.iter_mut().for_each(|cell| cell.is_quoted |= cell.text.is_empty());
+            }
             return Ok(Some((line, self.record(line, &cells))));
         }
         Ok(None)
+    }
+
+    fn may_be_dump(&self) -> bool {
+        self.delimiter == '\t' && !self.has_quoted_header && self.notation.escape.is_none()
+    }
+
+    /// Fails for a row that is probably not CSV, and warns of one that may not be.
+    fn check_signs_of_dump(&self, line: u64, cells: &[Cell<'_>]) -> Result<(), String> {
+        for cell in cells.iter().filter(|_| self.may_be_dump()) {
+            let text = &*cell.text;
+            let has_rows = text.contains('\n') && text.matches('\t').count() + 1 >= cells.len();
+            let has_needless_quotes = !text.is_empty() && !text.contains(['\t', '\n', '\r', '"', ',']);
+            let (sign, is_strong) = match cell.is_quoted {
+                true if has_rows => ("a quote at the start of a cell takes in the next rows", true),
+                true if has_needless_quotes => ("the quotes around a cell are removed", false),
+                false if escapes::seems_escaped(text) => {
+                    ("a cell has escapes such as \\n, which CSV keeps as text", self.notation.marks_every_null())
+                }
+                _ => continue,
+            };
+            let message = format!("{sign}; {}", escapes::REMEDY);
+            if is_strong {
+                return Err(message);
+            }
+            (self.lines.warn)(line, &message);
+        }
+        Ok(())
+    }
+
+    /// Appends lines up to one that does not end with a backslash.
+    fn add_escaped_lines(&mut self, first_line: u64, text: &mut String) -> io::Result<()> {
+        loop {
+            let more = self.lines.next()?.filter(|_| text.len() <= self.lines.limit);
+            let (_, more) =
+                more.ok_or_else(|| invalid(first_line, "the row has no end after an escaped line break"))?;
+            text.push_str(&more);
+            if !more.ends_with("\\\n") || more.ends_with("\\\\\n") {
+                return Ok(());
+            }
+        }
     }
 
     fn record(&mut self, line: u64, cells: &[Cell<'_>]) -> Result<Outgoing, String> {
@@ -217,6 +278,9 @@ impl<'a> CsvRows<'a> {
                      quote a cell that contains '{delimiter}'"
                 ),
                 true => format!("quote a cell that contains '{delimiter}'"),
+                false if cells[0].text.ends_with(" rows)") || cells[0].text == "(1 row)" => {
+                    "remove this footer of psql, or export with `psql --csv`".to_owned()
+                }
                 false => format!("end it with a '{delimiter}' for each empty cell, or remove it"),
             };
             return Err(format!(
@@ -270,7 +334,10 @@ impl<'a> CsvRows<'a> {
     /// Appends lines until one may close the open quote. Splitting the row after each line would take quadratic time.
     fn add_lines_up_to_quote(&mut self, first_line: u64, text: &mut String) -> io::Result<()> {
         loop {
-            let (_, more) = self.lines.next()?.ok_or_else(|| invalid(first_line, UNCLOSED_QUOTE))?;
+            let advice =
+                if self.may_be_dump() { "; if the file has no quoting, add --escape none or backslash" } else { "" };
+            let (_, more) =
+                self.lines.next()?.ok_or_else(|| invalid(first_line, format!("{UNCLOSED_QUOTE}{advice}")))?;
             text.push_str(&more);
             if text.len() > self.lines.limit {
                 return Err(invalid(first_line, format!("{UNCLOSED_QUOTE} within {} bytes", self.lines.limit)));
@@ -352,11 +419,17 @@ mod tests {
 
     /// The values or the first error, and the warnings.
     fn read_with(text: &str, capacity: usize) -> (Result<Vec<String>, String>, String) {
+        read_as(text, capacity, &Notation::default())
+    }
+
+    fn read_as(text: &str, capacity: usize, notation: &Notation) -> (Result<Vec<String>, String>, String) {
+        let mut mapping = Mapping::default();
+        mapping.flags.notation = notation.clone();
         let warnings = RefCell::new(String::new());
         let warn = |line: u64, message: &str| *warnings.borrow_mut() += &format!("line {line}: {message}\n");
         let values = || {
             let input = Box::new(io::BufReader::with_capacity(capacity, text.as_bytes()));
-            let mut rows = CsvRows::open(input, (Charset::Unknown, false), 1_000, Mapping::default(), &warn)?;
+            let mut rows = CsvRows::open(input, (Charset::Unknown, false), 1_000, mapping.clone(), &warn)?;
             let mut values = Vec::new();
             while let Some((line, record)) = rows.next_row()? {
                 values.push(String::from_utf8(record.map_err(|why| invalid(line, why))?.value.unwrap()).unwrap());
@@ -408,6 +481,40 @@ mod tests {
             }
             assert_eq!(read_with(&text, 1 + below(9)).0, Ok(expected), "seed {seed}: {text:?}");
         }
+    }
+
+    #[test]
+    fn generated_dumps_keep_every_cell() {
+        const PIECES: [&str; 9] = ["\\", "N", "n", "\t", "\n", "\"", "NULL", "é", " "];
+        let notation = Notation { escape: Some(Escape::Backslash), null: Some("\\N".into()), ..Notation::default() };
+        for seed in 0..2_000 {
+            let random = Random::seeded(seed);
+            let below = |count: usize| random.next_u64() as usize % count;
+            let cell = || (below(5) > 0).then(|| (0..below(4)).map(|_| PIECES[below(9)]).collect::<String>());
+            let cells = [cell(), cell()];
+            // MySQL's INTO OUTFILE puts a backslash before the character itself.
+            let [tab, line_break] = [["\\t", "\\n"], ["\\\t", "\\\n"]][below(2)];
+            let escaped = |text: String| text.replace('\\', "\\\\").replace('\t', tab).replace('\n', line_break);
+            let row = cells.clone().map(|cell| cell.map_or("\\N".to_owned(), escaped)).join("\t");
+            let [a, b] = cells.map(Value::from);
+            let read = read_as(&format!("a\tb\n{row}\n"), 5, &notation).0;
+            assert_eq!(read, Ok(vec![format!(r#"{{"a":{a},"b":{b}}}"#)]), "seed {seed}: {row:?}");
+        }
+    }
+
+    #[test]
+    fn a_dump_is_not_read_as_csv_silently() {
+        let marked = Notation { null: Some("NULL".into()), ..Notation::default() };
+        let literal = Notation { escape: Some(Escape::None), ..marked.clone() };
+        for row in ["1\tC:\\\\temp\n", "1\t\"open\n2\t5 in\"\n", "1\t\"Big\" Joe\n", "1\t\"open\n"] {
+            let text = format!("id\tname\n{row}");
+            assert!(read_as(&text, 8, &marked).0.unwrap_err().contains("--escape"), "{row}");
+            assert_eq!(read_as(&text, 8, &literal).0.unwrap().len(), row.lines().count(), "{row}");
+        }
+        assert!(read_with("a\tb\n1\t\"Quoted\"\n", 8).1.contains("the quotes around a cell are removed"));
+        assert!(read_with("a\tb\n1\tx\\ny\n", 8).1.contains("a cell has escapes"));
+        assert_eq!(read_with("a\tb\nNULL\tNULL\n", 8).1.matches("--null NULL").count(), 1);
+        assert_eq!(read_as("a\tb\n\tNULL\n", 8, &marked).0.unwrap(), [r#"{"a":"","b":null}"#]);
     }
 
     #[test]

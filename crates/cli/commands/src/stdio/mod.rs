@@ -4,9 +4,10 @@
 //! | question | file |
 //! |---|---|
 //! | How does a line become a record? | `line_format.rs` |
-//! | How do JSON values and CSV rows become records? | `json_values.rs`, `csv_rows.rs`, `columns.rs` |
+//! | How do JSON values and CSV rows become records? | `json_values.rs`, `csv_rows.rs`, `escapes.rs`, `columns.rs` |
 //! | Which value does a cell have? | `cells/` |
 //! | What is checked before a file is sent? | `produce/check.rs`, `produce/limits.rs` |
+//! | Which partition does a key get? | `produce/placement.rs` |
 //! | How does a file continue after a kill? | `produce/progress.rs`, `produce/resume.rs` |
 //! | Which records are printed, and how? | `consume/selector.rs`, `consume/output.rs` |
 //! | How is a record written as JSON, and read from it? | `json.rs` |
@@ -22,6 +23,7 @@ mod charset;
 mod columns;
 pub mod consume;
 mod csv_rows;
+mod escapes;
 mod json;
 mod json_values;
 mod last;

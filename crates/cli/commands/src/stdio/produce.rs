@@ -3,18 +3,20 @@
 mod arrivals;
 mod check;
 mod limits;
+mod placement;
 mod progress;
 mod records;
 mod resume;
 mod run;
 
 use std::io::IsTerminal;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
 use config::text::Content;
+use futures_util::FutureExt;
 use terminal::connect::settings::{self, Settings};
 use terminal::connect::{Connect, DEFAULT_TIMEOUT_MS, block_on_workers};
 use terminal::exit::Failure;
@@ -31,6 +33,7 @@ pub(super) use self::records::Origin;
 use self::records::Records;
 use self::resume::Resumption;
 use self::run::Run;
+use super::cells::{DUMPED_NULL, Escape};
 use super::charset::Charset;
 use super::columns::{ColumnFlags, Mapping};
 use super::lines::{Framing, Reader, STANDARD_INPUT, Source};
@@ -57,6 +60,8 @@ Examples:
   vltava produce orders --csv orders.csv --schema order.avsc --dry-run
   vltava produce orders --schema order.avsc orders.jsonl   JSON values become Avro
   vltava produce orders --json-values orders.json         an array of values, or values on several lines
+  vltava produce orders --csv dump.tsv --escape backslash   a dump of PostgreSQL or MySQL
+  echo customer-7:NULL | vltava produce orders --key-separator : --null NULL   a tombstone
   vltava produce orders --key-separator : < keys-and-values.txt
   vltava produce orders --key customer-7 --header trace=7f3a --partition 2 message.txt
   vltava produce orders --json-lines records.jsonl        lines such as {\"key\": \"k\", \"value\": \"v\", \"headers\": {\"a\": \"1\"}}
@@ -148,6 +153,7 @@ struct Outcome {
     has_progress: bool,
     /// True if it stopped before the end of its input.
     is_unfinished: bool,
+    is_interrupted: bool,
 }
 
 impl Produce {
@@ -164,6 +170,12 @@ impl Produce {
         if let Some(key) = self.key.as_ref().filter(|_| self.csv) {
             terminal::warn(&format!(
                 "every row gets the key '{key}', because --key is a text and not a column; --key-column names one"
+            ));
+        }
+        if self.files.is_empty() && self.topic.contains('.') && Path::new(&self.topic).is_file() {
+            terminal::warn(&format!(
+                "{0} is the topic, and standard input is read; for the file, run `vltava produce TOPIC {0}`",
+                self.topic
             ));
         }
 
@@ -225,11 +237,19 @@ impl Produce {
     async fn check_and_send(&self) -> Result<Outcome, Failure> {
         let settings = self.registry.settings(&self.connect, &self.set)?;
         let config = self.config(&settings)?;
-        let mut encoding = self.schemas.encoding(&settings, &self.topic).await?;
-        if self.csv || (self.json_values && !self.json_lines) {
-            self.schemas.warn_of_unused_subject(&settings, &self.topic).await;
-        }
         let mut sending = Sending::new(config.clone(), self.topic.clone(), settings.is_patient)?;
+        // Without acknowledgements, no record is known to be written.
+        let can_resume = !self.has_stream() && config.acks != Acks::None;
+        let brokers = &config.client.bootstrap_servers;
+        let mut progress = can_resume.then(|| Progress::open(brokers, &self.topic, &self.files)).flatten();
+        let mut schemas = None;
+        if let Some(progress) = &progress {
+            schemas = resume::earlier_schemas(self, &sending.admin(), progress).await;
+        }
+        if progress.take_if(|_| self.dry_run).is_some_and(|it| it.is_saved()) {
+            terminal::note("an earlier run with these files did not finish; its command continues it");
+        }
+        let mut encoding = self.schemas.encoding(&settings, &self.topic, schemas.unwrap_or_default()).await?;
         let reader = self.reader(&encoding, config.max_request_size);
 
         let mut outcome = Outcome { skipped: self.skip_records.clone().unwrap_or_default(), ..Outcome::default() };
@@ -251,11 +271,8 @@ impl Produce {
         let Some(mut stop) = stop else { return encoding.register(&self.topic, true).await.map(|()| outcome) };
         stop.finish(encoding.register(&self.topic, false)).await.unwrap_or_else(|| Err(interrupted()))?;
 
-        // Without acknowledgements, no record is known to be written.
-        let can_resume = !self.has_stream() && config.acks != Acks::None;
-        let brokers = &config.client.bootstrap_servers;
-        let mut progress = can_resume.then(|| Progress::open(brokers, &self.topic, &self.files)).flatten();
         if let Some(progress) = &mut progress {
+            progress.checkpoint.schemas = encoding.ids();
             progress.checkpoint.skipped.clone_from(&outcome.skipped);
             progress.checkpoint.done.clone_from(&outcome.skipped);
             let resumption = Resumption {
@@ -285,12 +302,18 @@ impl Produce {
                 progress.checkpoint.done.add_all(&written.positions);
                 progress.checkpoint.unlisted_from.clear();
                 progress.save();
+            } else if has_begun {
+                progress.checkpoint.acknowledged.clone_from(&progress.checkpoint.done);
+                progress.checkpoint.acknowledged.add_all(&written.positions);
+                progress.save();
             }
             outcome.has_progress = has_begun && progress.is_saved();
         }
         outcome.written = written;
         // Ctrl-C is the usual end of a pipe, but it leaves a file incomplete.
-        let has_file = self.files.iter().any(|path| !check::is_stream(path));
+        let is_redirected = self.files.is_empty() && Path::new("/dev/stdin").is_file();
+        let has_file = is_redirected || self.files.iter().any(|path| path.is_file());
+        outcome.is_interrupted = stop.asked().now_or_never().is_some() || matches!(sent, Ok(false));
         let interruption = matches!(sent, Ok(false) if has_file).then(interrupted);
         outcome.failure = sent.err().or(settled.err()).or(interruption);
         Ok(outcome)
@@ -331,7 +354,8 @@ impl Produce {
     fn mapping(&self, encoding: &Encoding) -> Mapping {
         let [key, value] = encoding.tables();
         let mut flags = self.columns.clone();
-        flags.notation.null.clone_from(&self.null);
+        let has_escapes = flags.notation.escape == Some(Escape::Backslash);
+        flags.notation.null = self.null.clone().or_else(|| has_escapes.then(|| DUMPED_NULL.to_owned()));
         Mapping { flags, key, value }
     }
 

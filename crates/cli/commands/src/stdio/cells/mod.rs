@@ -13,7 +13,7 @@ use std::borrow::Cow;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use config::text::excerpt;
 use serde_json::value::RawValue;
 
@@ -24,6 +24,9 @@ use crate::csv::Cell;
 
 /// What R writes for a missing value.
 pub(super) const NOT_AVAILABLE: &str = "NA";
+/// What PostgreSQL's and MySQL's dumps write for null.
+pub(super) const DUMPED_NULL: &str = "\\N";
+const SQL_NULL: &str = "NULL";
 const OTHER_NULLS: [&str; 8] = ["null", "none", "n/a", "#n/a", "\\n", "<na>", "nan", "nat"];
 const NO_STRUCTURE: &str = "is not an array or an object in JSON; export it with to_json() or json.dumps()";
 
@@ -40,11 +43,31 @@ pub(crate) struct Notation {
     /// be repeated.
     #[arg(long, value_name = "FORMAT", value_parser = times::format)]
     pub(super) date_format: Vec<String>,
+    /// How the CSV protects special characters in a cell [default: quotes].
+    #[arg(long, value_name = "STYLE", requires = "csv")]
+    pub(super) escape: Option<Escape>,
     #[arg(skip)]
     pub(super) null: Option<String>,
     /// Spreadsheets save semicolons where the comma is the decimal mark.
     #[arg(skip)]
     pub(super) has_semicolons: bool,
+    /// True if all text has quotes and nothing else does, as in the files of `consume --csv` and R.
+    #[arg(skip)]
+    pub(super) quotes_text: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
+pub(crate) enum Escape {
+    Quotes,
+    Backslash,
+    None,
+}
+
+impl Notation {
+    /// Whether null has the marker of a database. An empty cell is then empty text.
+    pub(super) fn marks_every_null(&self) -> bool {
+        matches!(self.null.as_deref(), Some(DUMPED_NULL | SQL_NULL))
+    }
 }
 
 /// The types of a key or a value, and of its fields.
@@ -64,6 +87,8 @@ pub(crate) struct Field {
     pub(super) types: Vec<Type>,
     pub(super) null: Null,
     pub(super) absence: Absence,
+    /// The JSON of [`Absence::Default`].
+    pub(super) default: Option<String>,
 }
 
 /// What becomes of a cell without a value.
@@ -131,10 +156,14 @@ impl Notes {
 
     /// For a cell that is sent as text.
     pub(super) fn add_if_not_available(&mut self, cell: &Cell<'_>, notation: &Notation) {
-        if cell.text == NOT_AVAILABLE && !cell.is_quoted && notation.null.is_none() {
-            self.add("NA is sent as text; if it stands for a missing value, add --null NA");
-        } else if cell.text == "\\N" && !cell.is_quoted {
-            self.add("\\N and other escapes are sent as text; export with FORMAT csv, or add --null '\\N'");
+        match (&*cell.text, &notation.null) {
+            _ if cell.is_quoted => {}
+            (NOT_AVAILABLE, None) => self.add("NA is sent as text; if it stands for a missing value, add --null NA"),
+            (SQL_NULL, None) => self.add("NULL is sent as text; if it stands for a missing value, add --null NULL"),
+            (DUMPED_NULL, _) if notation.escape != Some(Escape::Backslash) => {
+                self.add("\\N is sent as text; add --null '\\N', or for a tab-separated dump --escape backslash");
+            }
+            _ => {}
         }
     }
 
@@ -163,7 +192,7 @@ impl Table {
 
 impl Field {
     pub(super) fn new(name: &str, types: Vec<Type>, null: Null, absence: Absence) -> Field {
-        Field { name: name.to_owned(), alias: None, types, null, absence }
+        Field { name: name.to_owned(), alias: None, types, null, absence, default: None }
     }
 
     /// A field without a schema.
@@ -197,6 +226,12 @@ impl Field {
         notes: &mut Notes,
     ) -> Result<Option<Cow<'c, str>>, String> {
         let text_type = self.text_type();
+        // An export has such a cell for a record that is older than the field.
+        let is_missing = notation.quotes_text && !cell.is_quoted && cell.text.is_empty();
+        if is_missing && self.absence == Absence::Default && !self.is_optional() {
+            notes.add("an empty cell without quotes gets the field's default");
+            return Ok(None);
+        }
         if self.is_null(cell, text_type.is_some(), notation) {
             return match self.null {
                 Null::Allowed | Null::Marked => Ok(Some("null".into())),
@@ -285,6 +320,10 @@ impl Type {
                 Ok(if number.is_json { text.into() } else { number.to_json().into() })
             }
             Type::TimeText(kind) if kind.is_rfc_3339(text) => Ok(quoted(text).into()),
+            // They stand for never and always, and have no date.
+            Type::Time(kind) if kind.digits().is_some() && matches!(text.parse(), Ok(i64::MIN | i64::MAX)) => {
+                Ok(text.into())
+            }
             Type::Time(kind) | Type::TimeText(kind) => {
                 Ok(format!("\"{}\"", kind.to_iso(text, notation, notes)?).into())
             }
@@ -339,7 +378,7 @@ fn list(item: &Field, text: &str, notation: &Notation, notes: &mut Notes) -> Res
     Ok(format!("[{}]", items.join(",")))
 }
 
-fn is_uuid(text: &str) -> bool {
+pub(super) fn is_uuid(text: &str) -> bool {
     let mut digits = text.bytes().filter(|byte| *byte != b'-');
     digits.clone().count() == 32 && digits.all(|byte| byte.is_ascii_hexdigit())
 }

@@ -7,7 +7,7 @@ use terminal::exit::Failure;
 use vltava_client::ConsumerRecord;
 
 use super::unseen::Unseen;
-use crate::stdio::cells::{Table, Type};
+use crate::stdio::cells::{Field, Table, Type, quoted};
 use crate::stdio::json;
 
 /// More members than this are data, such as the keys of a map, and no columns.
@@ -22,8 +22,8 @@ pub(super) struct Chosen {
     /// The typed columns with each spread replaced by its members.
     columns: Vec<Column>,
     unseen: Unseen,
-    /// For each time in the schema of the values, the digits of its fraction. pandas needs one width for a column.
-    time_digits: BTreeMap<String, usize>,
+    /// The fields in the schemas of the values, by the sources of their columns.
+    declared: BTreeMap<String, Field>,
     has_header: bool,
     /// Programs rely on the quotes around the JSON numbers of plain fields. With `*`, `as` or `integer`, only text has
     /// quotes, so that `produce` can tell the two apart.
@@ -50,7 +50,7 @@ impl Chosen {
                 .iter()
                 .all(|it| !it.is_spread() && it.name() == it.source() && !it.source().starts_with("integer(")),
             typed,
-            time_digits: BTreeMap::new(),
+            declared: BTreeMap::new(),
             has_header: false,
             is_file: terminal::output_is_file(),
             warned: BTreeSet::new(),
@@ -75,9 +75,7 @@ impl Chosen {
             if !self.has_header && known.len() < MAX_MEMBERS && !known.contains(&field.name) {
                 known.push(field.name.clone());
             }
-            if let [Type::Time(kind)] = &field.types[..] {
-                self.time_digits.extend(kind.digits().map(|digits| (format!("value.{}", field.name), digits)));
-            }
+            self.declared.insert(format!("value.{}", field.name), field.clone());
         }
         self.expand();
     }
@@ -157,10 +155,17 @@ impl Chosen {
         let row = self.header();
         let columns = std::mem::take(&mut self.columns);
         let cells: Vec<String> =
-            columns.iter().map(|column| self.cell(record, column, fields.typed_cell(column))).collect();
+            columns.iter().map(|column| self.cell(record, column, self.unambiguous(column, fields))).collect();
         self.columns = columns;
         if cells != [""] {
             return Ok(row + &cells.join(",") + "\n");
+        }
+        // `""` would be loaded as empty text. PostgreSQL also writes an empty line.
+        if self.declared.get(self.columns[0].source()).is_some_and(|it| it.text_type().is_some() && it.is_optional()) {
+            self.warn("nulls", &self.columns[0].clone(), record, &|| {
+                "has null, which is an empty line that many programs skip; add a field such as offset".to_owned()
+            });
+            return Ok(row + "\n");
         }
         // Readers skip an empty line.
         self.warn("nulls", &self.columns[0].clone(), record, &|| {
@@ -169,14 +174,45 @@ impl Chosen {
         Ok(row + "\"\"\n")
     }
 
+    /// The cell of a column, in a form that `produce` does not take for another value of its field.
+    fn unambiguous<'f>(&self, column: &Column, fields: &'f Fields<'_>) -> Cell<'f> {
+        let cell = fields.typed_cell(column);
+        let Some(field) = self.declared.get(column.source()) else { return cell };
+        let is_union =
+            field.types.iter().any(|it| matches!(it, Type::Branch(all) if all.iter().any(|it| it == "string")));
+        let is_string = || {
+            let object = fields.json(std::slice::from_ref(column));
+            selection::members(object.as_bytes()).is_some_and(|all| all.iter().all(|(_, json)| json.starts_with(b"\"")))
+        };
+        let has_members = || self.typed.iter().any(|it| it.source() == "value.*" && fields.member_names(it).is_some());
+        match (cell, &field.default) {
+            // An empty cell would be null, and readers get the default for a record that is older than the field.
+            (Cell::Missing, Some(default)) if field.is_optional() && has_members() => {
+                match serde_json::from_str::<String>(default) {
+                    Ok(text) => Cell::Text(text.into()),
+                    Err(_) if default.starts_with(['{', '[']) => Cell::Text(default.clone().into()),
+                    Err(_) => Cell::Literal(default.clone().into()),
+                }
+            }
+            (Cell::Text(text), _) if is_union && text.trim_start().starts_with(['{', '[']) && is_string() => {
+                Cell::Text(format!(r#"{{"string":{}}}"#, quoted(&text)).into())
+            }
+            (cell, _) => cell,
+        }
+    }
+
+    /// The digits of a time's fraction. pandas needs one width for a column.
+    fn time_digits(&self, column: &Column) -> Option<usize> {
+        let [Type::Time(kind)] = &self.declared.get(column.source())?.types[..] else { return None };
+        kind.digits()
+    }
+
     fn cell(&mut self, record: &ConsumerRecord, column: &Column, cell: Cell<'_>) -> String {
         let is_whole = ["key", "value"].contains(&column.source());
         let (written, text, is_changed) = match cell {
             Cell::Missing | Cell::Null => return String::new(),
             Cell::Binary(bytes) => return csv::quoted(&content::as_base64(bytes).to_string()),
-            Cell::Text(text)
-                if let Some(time) = self.time_digits.get(column.source()).and_then(|it| padded(&text, *it)) =>
-            {
+            Cell::Text(text) if let Some(time) = self.time_digits(column).and_then(|it| padded(&text, it)) => {
                 return csv::quoted(&time);
             }
             // `produce` would decode it.

@@ -27,6 +27,8 @@ pub(super) struct Arrivals {
     count: usize,
     last_position: u64,
     found: Positions,
+    /// The number of the topic's records that were seen.
+    pub(super) seen: u64,
     last_of_lane: BTreeMap<u64, u64>,
 }
 
@@ -45,6 +47,7 @@ impl Arrivals {
 
     /// Takes a record of the topic, which another producer may have written.
     pub(super) fn see(&mut self, record: &ConsumerRecord) {
+        self.seen += 1;
         let headers = record.headers.iter().map(|header| (&*header.key, header.value.as_deref()));
         let content = content_hash(record.key.as_deref(), record.value.as_deref(), headers);
         let Some(equal) = self.missing.get_mut(&content) else { return };

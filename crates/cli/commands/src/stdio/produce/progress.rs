@@ -2,15 +2,15 @@
 //!
 //! A checkpoint lists the acknowledged records, and for each partition the offset after the last of them. Records that
 //! were written later have no lower offset, so the next run finds them by reading the topic from there (`arrivals.rs`).
-#![expect(clippy::disallowed_methods, reason = "runtime::Disk has no private files, and no modification times")]
+#![expect(clippy::disallowed_methods, reason = "runtime::Disk has no private files, and no locks on them")]
 
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::hash::{Hash, Hasher};
-use std::io::{BufRead, BufReader};
+use std::io::{self, BufRead, BufReader, Seek};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 use siphasher::sip::SipHasher13;
@@ -26,14 +26,18 @@ pub(super) type Offsets = BTreeMap<i32, Offset>;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Checkpoint {
     pub(super) topic_id: String,
-    /// A hash of the files' sizes and modification times.
+    /// A hash of the files' content.
     pub(super) version: u64,
     /// A hash of the command's arguments, without `--skip-records`.
     pub(super) command: u64,
+    /// The schema ids of the key and the value.
+    pub(super) schemas: [Option<i32>; 2],
     /// The value of `--skip-records`.
     pub(super) skipped: Positions,
     /// The skipped and the acknowledged records.
     pub(super) done: Positions,
+    /// The same at the end of a run that has left records unacknowledged. It counts if they cannot be looked up.
+    pub(super) acknowledged: Positions,
     /// The end offsets before the first record of the files.
     pub(super) starts: Offsets,
     /// Where records that `done` lacks may be. It is empty if there are none.
@@ -45,6 +49,7 @@ impl Checkpoint {
         let fields = json!({
             "topic_id": self.topic_id, "version": self.version, "command": self.command, "done": self.done.to_string(),
             "skipped": self.skipped.to_string(), "starts": self.starts, "unlisted_from": self.unlisted_from,
+            "schemas": self.schemas, "acknowledged": self.acknowledged.to_string(),
         });
         format!("{fields}\n")
     }
@@ -57,6 +62,8 @@ impl Checkpoint {
             command: fields["command"].as_u64()?,
             skipped: Positions::parse(fields["skipped"].as_str()?).ok()?,
             done: Positions::parse(fields["done"].as_str()?).ok()?,
+            schemas: serde_json::from_value(fields["schemas"].take()).unwrap_or_default(),
+            acknowledged: fields["acknowledged"].as_str().and_then(|it| Positions::parse(it).ok()).unwrap_or_default(),
             starts: serde_json::from_value(fields["starts"].take()).ok()?,
             unlisted_from: serde_json::from_value(fields["unlisted_from"].take()).ok()?,
         })
@@ -77,9 +84,8 @@ impl Progress {
         let mut version = SipHasher13::new();
         (brokers, topic).hash(&mut name);
         for path in files {
-            let metadata = path.metadata().ok()?;
             path.canonicalize().ok()?.as_os_str().as_bytes().hash(&mut name);
-            (metadata.len(), metadata.mtime(), metadata.mtime_nsec()).hash(&mut version);
+            hash_content(path, &mut version).ok()?;
         }
         let mut command = SipHasher13::new();
         let mut words = std::env::args_os().skip(1);
@@ -103,6 +109,7 @@ impl Progress {
     pub(super) fn earlier(&self) -> Option<Checkpoint> {
         // Another run may have finished between the opening and the locking.
         self.is_saved().then_some(())?;
+        (&self.file).rewind().ok()?;
         Checkpoint::decode(&BufReader::new(&self.file).lines().next()?.ok()?)
     }
 
@@ -131,6 +138,20 @@ impl Drop for Progress {
         if !self.is_saved() {
             self.delete();
         }
+    }
+}
+
+fn hash_content(path: &Path, hasher: &mut SipHasher13) -> io::Result<()> {
+    let mut file = BufReader::with_capacity(1 << 16, File::open(path)?);
+    loop {
+        let bytes = file.fill_buf()?;
+        let length = bytes.len();
+        if length == 0 {
+            hasher.write_u64(file.stream_position()?);
+            return Ok(());
+        }
+        hasher.write(bytes);
+        file.consume(length);
     }
 }
 

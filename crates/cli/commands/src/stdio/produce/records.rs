@@ -179,6 +179,8 @@ impl<'a> Records<'a> {
         let message = if is_open {
             "this looks like JSON that spans lines, but each line is a record; --json-values sends each value, and \
              --whole-files each file"
+        } else if !flags.json_lines && is_export(&first.bytes) {
+            "this looks like the output of `consume --json`, and each line is sent as a value; --json-lines restores the records"
         } else if !has_separator && flags.files.get(first.file).and_then(|file| file.extension()).is_some_and(is_csv) {
             "each line is a record, also a header; --csv sends the rows as JSON"
         } else {
@@ -186,4 +188,9 @@ impl<'a> Records<'a> {
         };
         warn_once(&flags.name_of(first.file), 1, message);
     }
+}
+
+fn is_export(line: &[u8]) -> bool {
+    let members = selection::members(line).unwrap_or_default();
+    ["offset", "timestamp_type", "value"].iter().all(|name| members.iter().any(|it| *it.0 == *name.as_bytes()))
 }

@@ -38,8 +38,8 @@ impl Resumption<'_> {
         let topic = &flags.topic;
         let Some(earlier) = progress.earlier() else { return Ok(()) };
         let is_same_command = earlier.command == progress.checkpoint.command;
-        // A run with `--skip-records` is continued only if that is the flag that it had.
-        if flags.skip_records.as_ref().is_some_and(|it| !is_same_command || it.count() == 0 || *it != earlier.skipped) {
+        let is_same_file = earlier.version == progress.checkpoint.version;
+        if is_overridden(flags, &earlier, &progress.checkpoint) {
             return Ok(());
         }
         let Some((id, log_starts)) = progress::offsets(&self.admin, topic, OffsetSpec::Earliest).await else {
@@ -53,42 +53,48 @@ impl Resumption<'_> {
         if id != earlier.topic_id {
             return Ok(());
         }
-        if earlier.version != progress.checkpoint.version {
-            terminal::warn(&format!(
-                "an earlier run did not finish, and its records stay in {topic}; the file has changed since, so this \
-                 run does not continue it"
-            ));
-            return Ok(());
-        }
 
-        let done = self.written(&earlier).await;
+        let (done, unidentified) = self.written(&earlier).await;
+        let has_same_schemas = earlier.schemas == progress.checkpoint.schemas;
+        // Only the same records can be recognized. The others of the topic are then those of other producers.
+        let unidentified = if is_same_command && is_same_file && has_same_schemas { 0 } else { unidentified };
         let is_deleted = |(partition, start): (&i32, &i64)| log_starts.get(partition).is_some_and(|it| it > start);
         let doubt = match () {
-            () if done.count() == 0 => return Ok(()),
+            () if done.count() == 0 && unidentified == 0 => return Ok(()),
+            () if !is_same_file => "the file has changed since",
             () if earlier.starts.iter().any(is_deleted) => "some of them have been deleted",
             () if !is_same_command => "it had other arguments",
+            () if !has_same_schemas => "it had another schema",
             () => {
                 terminal::note(&format!(
                     "continuing after the {} that an earlier run has written; --skip-records 0 sends all",
                     counted(done.count(), "record")
                 ));
-                progress.checkpoint = Checkpoint { done, ..earlier };
+                progress.checkpoint = Checkpoint { done, acknowledged: Positions::default(), ..earlier };
                 return Ok(());
             }
         };
+        let skipped = flag_value(&done);
+        let continuation = match unidentified {
+            0 => format!("to continue, add --skip-records {skipped}"),
+            _ => format!(
+                "to continue without duplicates, run it again as it was. Up to {} would be written twice with \
+                 --skip-records {skipped}",
+                counted(unidentified, "record")
+            ),
+        };
         Err(Failure::new(format!(
             "an earlier run has written at least {} of this input to {topic}, but {doubt}. To send all, add \
-             --skip-records 0; to continue, add --skip-records {}",
+             --skip-records 0; {continuation}",
             counted(done.count(), "record"),
-            flag_value(&done)
         )))
     }
 
-    /// The records of the checkpoint, and the later ones that the topic has.
-    async fn written(&mut self, earlier: &Checkpoint) -> Positions {
+    /// The records that are known to be written, and the number of the topic's later records that are none of them.
+    async fn written(&mut self, earlier: &Checkpoint) -> (Positions, u64) {
         let mut done = earlier.done.clone();
         if earlier.unlisted_from.is_empty() {
-            return done;
+            return (done, 0);
         }
         let mut arrivals = self.candidates(&done);
         tokio::time::sleep(SETTLE_TIME).await;
@@ -99,8 +105,15 @@ impl Resumption<'_> {
         if let Some(cause) = doubt {
             terminal::warn(&format!("the last records of an earlier run may be written twice: {cause}"));
         }
+
+        let total = done.count() + arrivals.seen;
         done.add_all(&arrivals.finish(self.is_compacted));
-        done
+        // The two can name different ones of equal records, so their union could have too many.
+        if earlier.acknowledged.count() > done.count() {
+            done.clone_from(&earlier.acknowledged);
+        }
+        let unidentified = total.saturating_sub(done.count());
+        (done, unidentified)
     }
 
     fn candidates(&mut self, done: &Positions) -> Arrivals {
@@ -131,6 +144,25 @@ impl Resumption<'_> {
     }
 }
 
+/// A run with `--skip-records` continues an earlier one only if that had the same flag.
+fn is_overridden(flags: &Produce, earlier: &Checkpoint, own: &Checkpoint) -> bool {
+    let is_same_run = earlier.command == own.command && earlier.version == own.version;
+    flags.skip_records.as_ref().is_some_and(|it| !is_same_run || it.count() == 0 || *it != earlier.skipped)
+}
+
+/// The schema ids of an earlier run that this one continues. With a newer version of a subject, its last records would
+/// not be recognized.
+pub(super) async fn earlier_schemas(flags: &Produce, admin: &Admin, progress: &Progress) -> Option<[Option<i32>; 2]> {
+    let own = &progress.checkpoint;
+    let earlier = progress.earlier().filter(|it| it.command == own.command && it.version == own.version)?;
+    let has_written = earlier.done != earlier.skipped || !earlier.unlisted_from.is_empty();
+    if !has_written || earlier.schemas == [None; 2] || is_overridden(flags, &earlier, own) {
+        return None;
+    }
+    let (id, _) = progress::offsets(admin, &flags.topic, OffsetSpec::Earliest).await?;
+    (id == earlier.topic_id).then_some(earlier.schemas)
+}
+
 /// The advice after a run that did not finish. It ends with the value of `--skip-records`.
 pub(super) fn advice(flags: &Produce, outcome: &Outcome, done: &Positions) -> String {
     let mut lines = Vec::new();
@@ -145,7 +177,7 @@ pub(super) fn advice(flags: &Produce, outcome: &Outcome, done: &Positions) -> St
              it to a file first.",
         );
     }
-    if done.ranges().len() > 1 {
+    if done.ranges().len() > 1 && !outcome.is_interrupted {
         lines.push(
             "Records behind a missing one were written, and it will follow them. Correct it in place, and do not add or \
              remove records.",

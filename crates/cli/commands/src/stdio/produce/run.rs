@@ -8,6 +8,7 @@ use terminal::stop::Stop;
 use vltava_client::{Acks, OffsetSpec, ProducerConfig};
 
 use super::limits::Limits;
+use super::placement::Placement;
 use super::progress::{self, Progress};
 use super::records::Records;
 use super::{PROGRESS, Produce};
@@ -45,6 +46,7 @@ impl Run<'_> {
         let is_unchecked = self.flags.has_stream();
         let old_times = 0..Clock::system().now_ms() - RECENT_MS;
         let mut count = 0_u64;
+        let mut placement = None;
         loop {
             let line = tokio::select! {
                 biased;
@@ -53,7 +55,7 @@ impl Run<'_> {
                 failure = self.sending.failure() => return Err(failure),
             };
             let Some(line) = line else { break };
-            let Some((record, place)) = records.next(line.map_err(Failure::new)?).map_err(Failure::new)? else {
+            let Some((mut record, place)) = records.next(line.map_err(Failure::new)?).map_err(Failure::new)? else {
                 continue;
             };
             // A single recent record needs no lookup, and with `acks=0` the user has waived the broker's errors.
@@ -63,6 +65,12 @@ impl Run<'_> {
             }
             if count == 0 && stop.finish(self.begin()).await.transpose()?.is_none() {
                 return Err(super::interrupted());
+            }
+            if let Some(key) = record.key.as_ref().filter(|_| record.partition.is_none()) {
+                if placement.is_none() {
+                    placement = Some(stop.finish(self.placement()).await.ok_or_else(super::interrupted)?);
+                }
+                record.partition = placement.and_then(|it| it.partition(key, self.sending.partitions));
             }
             count += 1;
             self.sending.position = records.position;
@@ -86,6 +94,20 @@ impl Run<'_> {
         }
         self.limits = stop.finish(Limits::of(&self.sending.admin(), &self.flags.topic, self.config)).await;
         self.limits.as_ref().map_or(Ok(()), |limits| limits.check(record))
+    }
+
+    async fn placement(&self) -> Placement {
+        let (admin, topic, partitions) = (self.sending.admin(), &self.flags.topic, self.sending.partitions);
+        let is_compacted = match &self.limits {
+            _ if partitions < 2 => return Placement::Murmur2,
+            Some(limits) => limits.is_compacted,
+            None => Limits::of(&admin, topic, self.config).await.is_compacted,
+        };
+        if is_compacted {
+            Placement::of(&admin, &self.config.client, topic, partitions).await
+        } else {
+            Placement::Murmur2
+        }
     }
 
     /// Finds or creates the topic, and saves its end offsets before the first record.

@@ -37,12 +37,12 @@ impl Registry {
 pub(super) struct SchemaFlags {
     #[arg(long, hide = true, aliases = ["subject", "message", "key-schema", "key-subject", "key-message", "schema-type"])]
     schema: Vec<String>,
+    #[arg(long = "raw", hide = true)]
+    _raw: bool,
 }
 
 impl SchemaFlags {
-    pub(super) async fn warn_of_unused_subject(&self, _: &Settings, _topic: &str) {}
-
-    pub(super) async fn encoding(&self, _: &Settings, _topic: &str) -> Result<Encoding, Failure> {
+    pub(super) async fn encoding(&self, _: &Settings, _topic: &str, _: [Option<i32>; 2]) -> Result<Encoding, Failure> {
         match self.schema.is_empty() {
             true => Ok(Encoding::default()),
             false => Err(Failure::missing_feature("encoding records with a schema", FEATURE)),
@@ -59,6 +59,10 @@ impl Encoding {
     }
 
     pub(super) fn tables(&self) -> [Option<Table>; 2] {
+        [None, None]
+    }
+
+    pub(super) fn ids(&self) -> [Option<i32>; 2] {
         [None, None]
     }
 

@@ -6,21 +6,30 @@ use serde_json::value::RawValue;
 use types::SharedSort;
 
 use crate::csv::Cell;
-use crate::stdio::cells::{Absence, Field, Notation, Notes, Type};
+use crate::stdio::cells::{Absence, Field, Notation, Notes, Type, is_uuid};
+
+/// The start of a `bytea` in the JSON of PostgreSQL.
+pub(super) const POSTGRES_BYTES: &str = r#""\\x"#;
 
 /// Whether a value of this field can be doubtful at all.
 pub(super) fn are_possible(field: &Field) -> bool {
     matches!(field.absence, Absence::Zero | Absence::Default)
         || field.types.iter().any(|kind| match kind {
-            Type::Time(_) | Type::TimeText(_) => true,
+            Type::Time(_) | Type::TimeText(_) | Type::Uuid => true,
             Type::Record(fields) => fields.iter().any(are_possible),
             Type::Array(item) | Type::Map(item) => are_possible(item),
             _ => false,
         })
 }
 
-/// Reports each doubt with a text that is the same for all values of its field, and with the details.
-pub(super) fn report(whole: &Field, json: &[u8], warn: &mut dyn FnMut(&str, &dyn Fn() -> String)) {
+/// Reports each doubt with a text that is the same for all values of its field, and with the details. It fails
+/// for a value that the encoder takes and a cell could not have.
+pub(super) fn report(
+    whole: &Field,
+    json: &[u8],
+    warn: &mut dyn FnMut(&str, &dyn Fn() -> String),
+) -> Result<(), String> {
+    let mut result = Ok(());
     visit(whole, Some(json), &mut |field, value| match (value, &field.types[..]) {
         (None, _) if field.absence == Absence::Zero => {
             warn(&field.name, &|| format!("{} is missing, and will be read as 0, false or empty", field.name));
@@ -41,11 +50,17 @@ pub(super) fn report(whole: &Field, json: &[u8], warn: &mut dyn FnMut(&str, &dyn
                 warn(&field.name, &|| format!("{} is {number}, which {doubt}", field.name));
             }
         }
+        (Some(value), [Type::Uuid]) => {
+            if let Some(text) = serde_json::from_slice::<String>(value).ok().filter(|text| !is_uuid(text)) {
+                result = Err(format!("at {}: '{}' is not a UUID", field.name, excerpt(&text)));
+            }
+        }
         _ => {}
     });
+    result
 }
 
-/// Rewrites the integers and the times of rejected JSON by the rules for cells, as `517.0` and a time without a zone.
+/// Rewrites the integers, booleans, bytes and times of JSON by the rules for cells, as `517.0` and a time without a zone.
 /// The second result is the error of the first time that has no meaning.
 pub(super) fn respell(whole: &Field, json: &str, notation: &Notation, notes: &mut Notes) -> (String, Option<String>) {
     let notation =
@@ -62,9 +77,14 @@ pub(super) fn respell(whole: &Field, json: &str, notation: &Notation, notes: &mu
                 value.to_owned()
             }
             [Type::Time(_)] if !notation.date_format.is_empty() && value != "null" => value.to_owned(),
+            [Type::Boolean] if ["0", "1"].contains(&value) => value.to_owned(),
+            [Type::Bytes { .. }] if value.starts_with(POSTGRES_BYTES) => {
+                notes.add("text that is \\x and hexadecimal digits is read as the bytes of PostgreSQL; \\u005c keeps a backslash");
+                serde_json::from_str(value).unwrap_or_default()
+            }
             _ => return,
         };
-        let cell = Cell { text: text.into(), is_quoted: true };
+        let cell = Cell { text: text.into(), is_quoted: false };
         match field.json(&cell, &notation, notes) {
             // Each value is a part of `json`.
             Ok(Some(new)) if new != "null" => {
@@ -102,7 +122,11 @@ fn visit(field: &Field, json: Option<&[u8]>, see: &mut dyn FnMut(&Field, Option<
             }
         }
         [Type::Array(item) | Type::Map(item)]
-            if are_possible(item) || matches!(item.types[..], [Type::Integer(_) | Type::Record(_)]) =>
+            if are_possible(item)
+                || matches!(
+                    item.types[..],
+                    [Type::Integer(_) | Type::Record(_) | Type::Boolean | Type::Bytes { .. }]
+                ) =>
         {
             let items: Vec<&RawValue> = serde_json::from_slice(json).unwrap_or_default();
             items.iter().for_each(|it| visit(item, Some(it.get().as_bytes()), see));

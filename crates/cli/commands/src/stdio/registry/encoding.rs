@@ -4,7 +4,6 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Once;
-use std::time::Duration;
 
 use clap::Args;
 use config::text::excerpt;
@@ -19,6 +18,7 @@ use terminal::exit::Failure;
 use terminal::waiting;
 
 use super::decoding::{ID_HEADERS, PARTS};
+use super::subjects::{self, Subjects};
 use super::{doubts, types};
 use crate::schemas::imports::Imports;
 use crate::schemas::{connection, file};
@@ -28,8 +28,6 @@ use crate::stdio::line_format::Outgoing;
 use crate::stdio::produce::Origin;
 
 const INCOMPATIBLE: u16 = 409;
-/// A lookup that only decides about a warning may delay the records this long.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The flags that select schemas.
 #[derive(Debug, Args)]
@@ -57,17 +55,26 @@ pub(crate) struct SchemaFlags {
     /// The type of the schema files: avro, protobuf or json [default: from the extension or the content].
     #[arg(long, value_name = "TYPE")]
     schema_type: Option<SchemaType>,
+    /// Do not compare keys, values and their schema ids with the topic's subjects.
+    #[arg(long)]
+    raw: bool,
 }
 
 /// The schemas of the key and the value.
 #[derive(Default)]
-pub(crate) struct Encoding([Option<Part>; 2]);
+pub(crate) struct Encoding {
+    parts: [Option<Part>; 2],
+    /// It checks the parts that have no schema here.
+    subjects: Option<Subjects>,
+}
 
 struct Part {
     writer: Writer,
     table: Table,
     /// A schema file is registered only when the records have passed their check.
     file: Option<SchemaFile>,
+    /// The subject of the flag, if it is named after another topic.
+    foreign: Option<(Client, String)>,
     /// The fields in which a value of JSON, and a row of CSV, can be doubtful.
     doubtful: [Option<Field>; 2],
     /// The changes, the doubtful fields and the assumptions that were warned of.
@@ -83,8 +90,13 @@ struct SchemaFile {
 }
 
 impl SchemaFlags {
-    /// Reads or fetches the schemas. It changes nothing in the registry.
-    pub(crate) async fn encoding(&self, settings: &Settings, topic: &str) -> Result<Encoding, Failure> {
+    /// Reads or fetches the schemas. It changes nothing in the registry. `ids` replace the latest versions of subjects.
+    pub(crate) async fn encoding(
+        &self,
+        settings: &Settings,
+        topic: &str,
+        ids: [Option<i32>; 2],
+    ) -> Result<Encoding, Failure> {
         let flags =
             [(&self.key_subject, &self.key_schema, &self.key_message), (&self.subject, &self.schema, &self.message)];
         let mut parts = [None, None];
@@ -98,33 +110,29 @@ impl SchemaFlags {
             let mut options = EncoderOptions::default();
             options.is_key = index == 0;
             options.subject = subject.clone().map_or(SubjectStrategy::Topic, SubjectStrategy::Fixed);
-            options.selection = if path.is_some() { Selection::AutoRegister } else { Selection::Latest };
+            let stored = ids[index].map_or(Selection::Latest, Selection::Id);
+            options.selection = if path.is_some() { Selection::AutoRegister } else { stored };
             options.message.clone_from(message);
             let encoder = Encoder::new(client.clone(), options);
             parts[index] = Some(match path {
                 Some(path) => {
                     self.load(path, message.as_deref(), client, encoder).map_err(|it| it.about(path.display()))?
                 }
-                None => Part::new(waiting::explained(connection::WAITING, encoder.fetch(topic, None)).await?, None),
+                None => {
+                    let writer = waiting::explained(connection::WAITING, encoder.fetch(topic, None)).await?;
+                    let is_foreign = |subject: &String| {
+                        let name = subject.strip_suffix(PARTS[index]).and_then(|it| it.strip_suffix('-'));
+                        name.is_some_and(|name| name != topic && !name.starts_with(':'))
+                    };
+                    Part {
+                        foreign: subject.clone().filter(is_foreign).map(|it| (client, it)),
+                        ..Part::new(writer, None)
+                    }
+                }
             });
         }
-        Ok(Encoding(parts))
-    }
-
-    /// Warns if the topic's values have a schema that the flags do not name.
-    pub(crate) async fn warn_of_unused_subject(&self, settings: &Settings, topic: &str) {
-        if self.schema.is_some() || self.subject.is_some() {
-            return;
-        }
-        let Some(client) = connection::named(settings).ok().flatten().or_else(|| connection::unnamed(settings)) else {
-            return;
-        };
-        let subject = format!("{topic}-value");
-        if let Ok(Ok(_)) = tokio::time::timeout(LOOKUP_TIMEOUT, client.versions(&subject, false)).await {
-            terminal::warn(&format!(
-                "the values are sent as plain JSON, although the topic has a schema; --subject {subject} encodes them"
-            ));
-        }
+        let subjects = (!self.raw).then(|| Subjects::new(settings, topic, self.subject.as_deref())).flatten();
+        Ok(Encoding { parts, subjects })
     }
 
     fn load(&self, path: &Path, message: Option<&str>, client: Client, encoder: Encoder) -> Result<Part, Failure> {
@@ -191,18 +199,28 @@ impl Part {
         let nested = Type::Record(table.fields().iter().filter(is_nested).map(present).collect());
         let of_row = Field { types: vec![nested], ..Field::untyped() };
         let doubtful = [table.whole.clone(), of_row].map(|field| Some(field).filter(doubts::are_possible));
-        Part { writer, table, file, doubtful, warned: RefCell::default() }
+        Part { writer, table, file, foreign: None, doubtful, warned: RefCell::default() }
     }
 
     fn encode(&self, json: &[u8], origin: Origin, notation: &Notation, warn: &dyn Fn(&str)) -> Result<Vec<u8>, String> {
         let text = str::from_utf8(json).map_err(|_| "it is not UTF-8")?;
-        let mut encoded = Vec::with_capacity(json.len());
-        // With a format, a number of JSON input may be valid and still mean another time.
-        if origin == Origin::Json && !notation.date_format.is_empty() {
-            let respelt = doubts::respell(&self.table.whole, text, notation, &mut self.warned.borrow_mut().2).0;
-            self.warned.borrow_mut().2.take_new().iter().for_each(|note| warn(note));
-            return self.encode(respelt.as_bytes(), origin, &Notation::default(), warn);
+        // JSON input may be valid and still mean something else: a number with a format, or PostgreSQL's bytes.
+        if origin != Origin::Json || (notation.date_format.is_empty() && !text.contains(doubts::POSTGRES_BYTES)) {
+            return self.encode_text(text, origin, notation, warn);
         }
+        let respelt = doubts::respell(&self.table.whole, text, notation, &mut self.warned.borrow_mut().2).0;
+        self.warned.borrow_mut().2.take_new().iter().for_each(|note| warn(note));
+        self.encode_text(&respelt, origin, &Notation::default(), warn)
+    }
+
+    fn encode_text(
+        &self,
+        text: &str,
+        origin: Origin,
+        notation: &Notation,
+        warn: &dyn Fn(&str),
+    ) -> Result<Vec<u8>, String> {
+        let mut encoded = Vec::with_capacity(text.len());
         let (result, mut losses) = Losses::of(|| self.writer.encode_json(text, &mut encoded));
         let (known_losses, known_doubts, notes) = &mut *self.warned.borrow_mut();
         if result.is_err() {
@@ -218,12 +236,12 @@ impl Part {
         if let Some(field) =
             self.doubtful[usize::from(origin == Origin::Row)].as_ref().filter(|_| origin != Origin::Copy)
         {
-            doubts::report(field, json, &mut |name, message| {
+            doubts::report(field, text.as_bytes(), &mut |name, message| {
                 if !known_doubts.contains(name) {
                     known_doubts.insert(name.to_owned());
                     warn(&message());
                 }
-            });
+            })?;
         }
         Ok(encoded)
     }
@@ -237,12 +255,25 @@ impl Encoding {
 
     /// The types of the key and the value.
     pub(crate) fn tables(&self) -> [Option<Table>; 2] {
-        self.0.each_ref().map(|part| part.as_ref().map(|part| part.table.clone()))
+        self.parts.each_ref().map(|part| part.as_ref().map(|part| part.table.clone()))
+    }
+
+    /// The schema ids of the key and the value, once they are registered.
+    pub(crate) fn ids(&self) -> [Option<i32>; 2] {
+        self.parts.each_ref().map(|part| match part.as_ref()?.writer.id() {
+            SchemaId::Id(id) => Some(id),
+            SchemaId::Guid(_) => None,
+        })
     }
 
     /// Registers the schema files, or in a dry run asks whether the registry would accept them.
     pub(crate) async fn register(&mut self, topic: &str, is_dry_run: bool) -> Result<(), Failure> {
-        for part in self.0.iter_mut().flatten() {
+        for (part, name) in self.parts.iter_mut().zip(PARTS) {
+            let Some(part) = part else { continue };
+            if let Some((client, from)) = part.foreign.as_ref().filter(|_| !is_dry_run) {
+                let to = format!("{topic}-{name}");
+                waiting::explained(connection::WAITING, subjects::share(client, from, part.writer.id(), &to)).await;
+            }
             match part.file.take() {
                 Some(file) if is_dry_run => waiting::explained(connection::WAITING, file.check(topic)).await?,
                 Some(file) => part.writer = waiting::explained(connection::WAITING, file.register(topic)).await?,
@@ -253,7 +284,7 @@ impl Encoding {
     }
 
     fn part(&self, part: &str) -> Option<&Part> {
-        self.0[PARTS.iter().position(|name| *name == part)?].as_ref()
+        self.parts[PARTS.iter().position(|name| *name == part)?].as_ref()
     }
 
     fn writer(&self, part: &str) -> Option<&Writer> {
@@ -263,7 +294,13 @@ impl Encoding {
     /// The key or the value of a JSON line. With a schema it stays JSON text, which must keep its meaning.
     pub(crate) fn to_part(&self, fields: &Fields<'_>, part: &str, value: &RawValue) -> Result<Option<Vec<u8>>, String> {
         static OTHER_SCHEMA: Once = Once::new();
-        let Some(writer) = self.writer(part) else { return to_bytes(value) };
+        let Some(writer) = self.writer(part) else {
+            let bytes = to_bytes(value)?;
+            if let (Some(subjects), Some(bytes @ [0, ..])) = (&self.subjects, bytes.as_deref()) {
+                subjects.check_copied(bytes, usize::from(part != "key"), text_of(fields, "topic").as_deref())?;
+            }
+            return Ok(bytes);
+        };
         let (error, message, id, flag) = match part {
             "key" => ("key_error", "key_message", "key_schema_id", "--key-message"),
             _ => ("value_error", "value_message", "value_schema_id", "--message"),
@@ -301,11 +338,19 @@ impl Encoding {
         notation: &Notation,
         warn: &dyn Fn(&str),
     ) -> Result<Outgoing, String> {
+        if let Some(subjects) = &self.subjects {
+            let has_valid_value = self.encodes("value") || record.value.is_none();
+            for index in (0..PARTS.len()).filter(|index| self.parts[*index].is_none()) {
+                subjects.check_plain(&record, index, has_valid_value)?;
+            }
+        }
         for (index, bytes) in [&mut record.key, &mut record.value].into_iter().enumerate() {
-            let (Some(part), Some(bytes)) = (&self.0[index], bytes) else { continue };
+            let (Some(part), Some(bytes)) = (&self.parts[index], bytes) else { continue };
             let name = PARTS[index];
             let encoded = part.encode(bytes, origin, notation, &|message| warn(&format!("in the {name}, {message}")));
-            *bytes = encoded.map_err(|why| format!("{name}: {why}"))?;
+            let is_word = bytes.first().is_some_and(u8::is_ascii_alphabetic) && part.table.whole.text_type().is_some();
+            let advice = if is_word { "; it is read as JSON, so text needs double quotes" } else { "" };
+            *bytes = encoded.map_err(|why| format!("{name}: {why}{advice}"))?;
             // Consumers would prefer the header of a copied record to the new prefix.
             record.headers.retain(|(name, _)| name != ID_HEADERS[index]);
         }

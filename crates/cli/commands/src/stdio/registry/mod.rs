@@ -4,6 +4,7 @@
 mod decoding;
 mod doubts;
 mod encoding;
+mod subjects;
 mod types;
 
 pub(super) use self::decoding::{Decoded, Decoding};

@@ -87,8 +87,12 @@ impl Builder {
             (_, avro::Kind::Record(record)) if self.enters(depth, record.fields.len()) => {
                 let field = |declared: &avro::Field| {
                     let field = self.avro(schema, &declared.name, declared.node, depth + 1);
-                    let has_default = declared.default_json().is_some_and(|default| default != "null");
-                    Field { absence: if has_default { Absence::Default } else { field.absence }, ..field }
+                    let default = declared.default_json().filter(|default| default != "null");
+                    Field {
+                        absence: if default.is_some() { Absence::Default } else { field.absence },
+                        default,
+                        ..field
+                    }
                 };
                 Type::Record(record.fields.iter().map(field).collect())
             }

@@ -39,7 +39,8 @@ use super::layout::Layout;
 
 /// Brokers accept requests of 100 MiB by default. The target's `max.message.bytes` limits a record.
 const MAX_REQUEST_BYTES: usize = 64 << 20;
-const BATCH_BYTES: usize = 64 << 10;
+const MIN_BATCH_BYTES: usize = 64 << 10;
+const MAX_BATCH_BYTES: usize = 320 << 10;
 
 /// The commands that copy what `topics copy` cannot. With a file between them, the second can continue after a failure.
 pub fn copy_through_file(source: &str, target: &str) -> String {
@@ -51,8 +52,10 @@ pub fn copy_through_file(source: &str, target: &str) -> String {
 
 /// How to copy a topic to another cluster.
 pub fn copy_to_other_cluster() -> String {
-    let commands = copy_through_file("SOURCE", "TARGET");
-    format!("for another cluster, use `vltava mirrors create`, or run {commands}, each with its own --profile")
+    "for another cluster, use `vltava mirrors create`, or run `vltava consume SOURCE --committed --json --raw > \
+     records.jsonl` and `vltava produce TARGET records.jsonl --json-lines`, each with its own --profile. Schema ids differ \
+     between registries, so for records with a schema, replace --raw with --registry, and load them with --subject"
+        .to_owned()
 }
 
 /// Copy a topic's configuration, records and schemas to a new topic.
@@ -64,6 +67,7 @@ it again: it continues without duplicates. Nothing else may write to the target 
 
 For another partition count, a filter or another cluster, create the target and use a file, as in
 the last example; each side takes its own --profile. `vltava mirrors` also keeps the offsets.
+For another registry, export with --registry instead of --raw, and load with --subject.
 
 Examples:
   vltava topics copy orders orders-test
@@ -127,7 +131,7 @@ impl CopyTopic {
         let client = config.client.clone();
         let started_ms = Clock::system().now_ms();
         let transfer =
-            Transfer { source: &self.source, target: &target, progress: &progress, config: in_order(config) };
+            Transfer { source: &self.source, target: &target, progress: &progress, config: in_order(config, &target) };
         let Copied { count: copied, has_schemas, has_skipped } = transfer.run(resumed).await?;
         if tombstones::may_be_missed(&source, started_ms, is_resumed || has_skipped) {
             tombstones::compare(&client, [&self.source, &self.target], &source).await?;
@@ -151,12 +155,14 @@ impl CopyTopic {
 }
 
 /// A producer that writes each record once and in order, whatever a profile sets for other commands.
-fn in_order(given: ProducerConfig) -> ProducerConfig {
+fn in_order(given: ProducerConfig, target: &Target) -> ProducerConfig {
     ProducerConfig {
         acks: Acks::All,
         idempotence: true,
         compression: given.compression,
-        batch_size: BATCH_BYTES,
+        // A request behind a throttled one would be written long after a kill, when the next run has looked for it.
+        max_in_flight: 1,
+        batch_size: (target.max_message_bytes / 2).clamp(MIN_BATCH_BYTES, MAX_BATCH_BYTES),
         max_request_size: MAX_REQUEST_BYTES,
         buffer_memory: 2 * MAX_REQUEST_BYTES,
         ..ProducerConfig::new(given.client)

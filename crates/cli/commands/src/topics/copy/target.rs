@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use terminal::exit::Failure;
-use types::{ErrorCode, Uuid};
-use vltava_client::{Admin, ConfigChange, ConfigResource, Execution};
+use types::{ErrorCode, TopicPartition, Uuid};
+use vltava_client::{Admin, ConfigChange, ConfigResource, Execution, IsolationLevel, OffsetSpec};
 
 use crate::topics::layout::Layout;
 
@@ -47,6 +47,13 @@ impl Target {
         }
 
         let own = await_layout(admin, name).await?;
+        if own.partitions != source.partitions && has_records(admin, name, own.partitions).await {
+            return Err(Failure::new(format!(
+                "{name} has records in {} partitions, and the source has {}, so no copy to it can start or continue; \
+                 choose another name, or run `vltava topics delete {name}` and copy again",
+                own.partitions, source.partitions
+            )));
+        }
         if own.partitions != source.partitions {
             return Err(Failure::new(format!(
                 "{name} exists with {} partitions, and the source has {}. A copy keeps each record's partition; to \
@@ -109,6 +116,13 @@ impl Target {
         let outcomes = admin.alter_configs([(ConfigResource::topic(&self.name), changes)], Execution::Apply).await;
         outcomes.into_values().try_for_each(|outcome| outcome.map_err(|error| Failure::from(error).about(&self.name)))
     }
+}
+
+/// A partition that does not respond may have some.
+async fn has_records(admin: &Admin, name: &str, partitions: i32) -> bool {
+    let specs = (0..partitions).map(|number| (TopicPartition::new(name, number), OffsetSpec::Latest));
+    let ends = admin.list_offsets(specs, IsolationLevel::ReadUncommitted).await;
+    !ends.into_values().all(|end| end.is_ok_and(|end| end.offset == Some(0)))
 }
 
 /// The broker that is asked may not know a new topic yet.

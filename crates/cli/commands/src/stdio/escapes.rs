@@ -1,0 +1,61 @@
+//! Rows without quotes, as the tab-separated dumps of PostgreSQL and MySQL have them, and the signs of such a dump.
+
+use super::cells::{DUMPED_NULL, Escape, Notation};
+use crate::csv::Cell;
+
+/// The letters of escapes, and their characters. Any other escaped character stands for itself.
+const ESCAPES: [(char, char); 8] =
+    [('n', '\n'), ('t', '\t'), ('r', '\r'), ('\\', '\\'), ('0', '\0'), ('b', '\x08'), ('f', '\x0c'), ('v', '\x0b')];
+
+pub(super) const REMEDY: &str = "add --escape backslash for a dump of PostgreSQL or MySQL, --escape none to keep every \
+                                 character, or --escape quotes for CSV";
+
+/// The cells of a row. `None` if its line break is escaped, so that it continues on the next line.
+pub(super) fn split(row: &str, delimiter: char, notation: &Notation) -> Option<Vec<Cell<'static>>> {
+    let has_escapes = notation.escape == Some(Escape::Backslash);
+    let mut cells = Vec::new();
+    let mut text = String::new();
+    let mut start = 0;
+    let mut characters = row.char_indices();
+    loop {
+        let (at, character) = characters.next().unwrap_or((row.len(), '\n'));
+        if character == '\\' && has_escapes {
+            let letter = characters.next().map_or('\\', |(_, letter)| letter);
+            if letter == '\n' && characters.as_str().is_empty() {
+                return None;
+            }
+            text.push(ESCAPES.iter().find(|it| it.0 == letter).map_or(letter, |it| it.1));
+            continue;
+        }
+        if character != delimiter && !matches!(character, '\n' | '\r') {
+            text.push(character);
+            continue;
+        }
+
+        cells.push(cell(&row[start..at], std::mem::take(&mut text), notation));
+        if character != delimiter {
+            return Some(cells);
+        }
+        start = at + delimiter.len_utf8();
+    }
+}
+
+/// Text that would be taken for null counts as quoted.
+fn cell(written: &str, text: String, notation: &Notation) -> Cell<'static> {
+    let Some(null) = &notation.null else { return Cell { text: text.into(), is_quoted: false } };
+    if written == null || (written == DUMPED_NULL && notation.escape == Some(Escape::Backslash)) {
+        return Cell { text: null.clone().into(), is_quoted: false };
+    }
+    Cell { is_quoted: text.is_empty() || text == *null, text: text.into() }
+}
+
+/// Whether a text has backslashes, and each of them starts a usual escape.
+pub(super) fn seems_escaped(text: &str) -> bool {
+    let mut characters = text.chars();
+    while let Some(character) = characters.next() {
+        if character == '\\' && !matches!(characters.next(), Some('n' | 't' | 'r' | '\\')) {
+            return false;
+        }
+    }
+    text.contains('\\')
+}
