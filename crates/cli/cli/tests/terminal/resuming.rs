@@ -188,15 +188,3 @@ async fn a_signal_fails_a_file_on_standard_input() {
     signal(&child, "TERM");
     assert_eq!(child.wait().unwrap().code(), Some(1));
 }
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_throttled_copy_leaves_no_request_behind() {
-    let user = User::with_orders(&[]).await;
-    user.write("lines", long_lines());
-    user.run("produce orders lines --key-separator :").succeeded();
-    let mut child = throttled(&user, "topics copy orders copy -X compression.type=none", "copy", Stdio::null()).await;
-    signal(&child, "KILL");
-    child.wait().unwrap();
-    user.run("topics copy orders copy").succeeded();
-    assert_eq!(user.run("consume copy").succeeded().out.lines().count(), 9_000);
-}

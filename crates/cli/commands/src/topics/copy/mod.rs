@@ -39,8 +39,7 @@ use super::layout::Layout;
 
 /// Brokers accept requests of 100 MiB by default. The target's `max.message.bytes` limits a record.
 const MAX_REQUEST_BYTES: usize = 64 << 20;
-const MIN_BATCH_BYTES: usize = 64 << 10;
-const MAX_BATCH_BYTES: usize = 320 << 10;
+const BATCH_BYTES: usize = 64 << 10;
 
 /// The commands that copy what `topics copy` cannot. With a file between them, the second can continue after a failure.
 pub fn copy_through_file(source: &str, target: &str) -> String {
@@ -131,7 +130,7 @@ impl CopyTopic {
         let client = config.client.clone();
         let started_ms = Clock::system().now_ms();
         let transfer =
-            Transfer { source: &self.source, target: &target, progress: &progress, config: in_order(config, &target) };
+            Transfer { source: &self.source, target: &target, progress: &progress, config: in_order(config) };
         let Copied { count: copied, has_schemas, has_skipped } = transfer.run(resumed).await?;
         if tombstones::may_be_missed(&source, started_ms, is_resumed || has_skipped) {
             tombstones::compare(&client, [&self.source, &self.target], &source).await?;
@@ -155,14 +154,12 @@ impl CopyTopic {
 }
 
 /// A producer that writes each record once and in order, whatever a profile sets for other commands.
-fn in_order(given: ProducerConfig, target: &Target) -> ProducerConfig {
+fn in_order(given: ProducerConfig) -> ProducerConfig {
     ProducerConfig {
         acks: Acks::All,
         idempotence: true,
         compression: given.compression,
-        // A request behind a throttled one would be written long after a kill, when the next run has looked for it.
-        max_in_flight: 1,
-        batch_size: (target.max_message_bytes / 2).clamp(MIN_BATCH_BYTES, MAX_BATCH_BYTES),
+        batch_size: BATCH_BYTES,
         max_request_size: MAX_REQUEST_BYTES,
         buffer_memory: 2 * MAX_REQUEST_BYTES,
         ..ProducerConfig::new(given.client)

@@ -181,7 +181,8 @@ fn fits(rounds: &BTreeMap<TopicPartition, (Offset, Round)>, ends: &BTreeMap<Topi
 pub(super) fn diverged(target: &str) -> Failure {
     Failure::new(format!(
         "{target} does not have exactly the records that this copy wrote, so it cannot continue; stop any other \
-         producer or copy, run `vltava topics delete {target}`, and copy again"
+         producer or copy, run `vltava topics delete {target}`, and copy again. Under a produce quota, an interrupted \
+         run can still write for as long as it was throttled, so wait before you continue one"
     ))
 }
 
