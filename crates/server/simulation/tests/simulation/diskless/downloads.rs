@@ -19,14 +19,24 @@ fn slow_gets() -> Faults {
     Faults { get_delay: Duration::from_millis(1_200), ..Faults::latency() }
 }
 
-/// Repeats one value in each upload interval, calls `meanwhile`, and waits for the acknowledgements.
-fn write_objects(world: &mut World, values: &[&str], meanwhile: impl FnOnce(&World)) {
+/// A WAL object that has this value.
+fn object_with(world: &World, value: &str) -> Option<String> {
+    let objects = world.bucket.objects();
+    let has_value = |name: &String| objects[name].windows(value.len()).any(|bytes| bytes == value.as_bytes());
+    world.wal_objects().into_iter().find(has_value)
+}
+
+/// Repeats each value in an object of its own, and waits for the acknowledgements. The object of `missing` is removed
+/// as soon as it appears, which is before any slow GET of it arrives.
+fn write_objects(world: &mut World, values: &[&str], missing: &str) {
     let mut responses = Vec::new();
     for value in values {
         responses.extend((0..REPEATS).map(|_| world.begin(world.send(A, value))));
-        world.run_for(260);
+        world.wait_for("the value is not uploaded", WAIT_MS, |world| object_with(world, value).is_some());
+        if *value == missing {
+            world.bucket.remove(object_with(world, value).unwrap());
+        }
     }
-    meanwhile(world);
     for response in responses {
         assert_eq!(world.finish(&response), Some(ErrorCode::None));
     }
@@ -35,14 +45,14 @@ fn write_objects(world: &mut World, values: &[&str], meanwhile: impl FnOnce(&Wor
 #[test]
 fn acknowledged_records_outlive_their_leader_after_a_download_has_failed_halfway() {
     // The followers download several objects together, of which one is missing.
-    for failing in 2..VALUES.len() {
+    for missing in &VALUES[2..] {
         let mut world = diskless(DISKLESS);
         world.write(A, VALUES[1]);
         world.run_for(500);
         let direct = world.direct_bytes();
 
         world.bucket.set_faults(slow_gets());
-        write_objects(&mut world, &VALUES[2..], |world| world.bucket.remove(&world.wal_objects()[failing]));
+        write_objects(&mut world, &VALUES[2..], missing);
         world.bucket.set_faults(Faults::latency());
         assert!(world.direct_bytes() > direct, "no download has failed");
         for follower in [B, C] {
