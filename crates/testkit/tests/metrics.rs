@@ -281,14 +281,14 @@ async fn confluent_naming_adds_its_names_and_labels() {
     assert_eq!(series.iter().collect::<BTreeSet<_>>().len(), series.len(), "a series appears twice in\n{page}");
 }
 
-#[tokio::test(start_paused = true)]
+/// Only a TCP listener counts its connections.
+#[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_names_no_software_counts_as_unknown() {
-    testkit::simulate();
     let broker = TestBroker::in_memory().await;
     let mut old = Client::connect(broker.address()).await;
     old.ask(1, &wire::MetadataRequest::default()).await;
 
     let name = "kafka_server_socket_server_metrics_connections_software\
                 {clientSoftwareName=\"unknown\",clientSoftwareVersion=\"unknown\",listener=\"PLAINTEXT\"}";
-    assert_eq!(broker.metric(name), Some(1.0));
+    testkit::eventually_eq("it is counted", async || broker.metric(name), Some(1.0)).await;
 }

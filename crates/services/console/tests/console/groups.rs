@@ -34,13 +34,10 @@ async fn with_orders() -> (TestBroker, Browser) {
 
 async fn produce(client: impl Into<ClientConfig>, timestamps: Vec<i64>, value_bytes: usize) {
     let (producer, value) = (Producer::new(ProducerConfig::new(client)).unwrap(), vec![b'x'; value_bytes]);
-    let mut deliveries = Vec::new();
+    // A batch waits from its newest record on, so each record gets its own.
     for timestamp in timestamps {
         let record = ProducerRecord::to("orders").partition(0).timestamp_ms(timestamp).value(&value);
-        deliveries.push(producer.send(record).await.unwrap());
-    }
-    for delivery in deliveries {
-        delivery.await.unwrap();
+        producer.send(record).await.unwrap().await.unwrap();
     }
 }
 
