@@ -209,9 +209,34 @@ def test_a_deleted_user_gets_a_list_of_what_it_leaves_behind(vltava):
 
 
 def test_top_sorts_by_a_key_and_ends_with_q(vltava):
-    # The terminal has the keys before the command starts.
-    assert "sorted by traffic" in vltava.terminal("top", "q")
-    assert "sorted by lag" in vltava.terminal("top --sort lag", "q")
+    vltava.script("topics create top-large top-many")
+    producer = Producer({"bootstrap.servers": vltava.address})
+    screen, device = pty.openpty()
+    os.set_blocking(screen, False)
+    shown = bytearray()
+
+    def has_screen(order, first, second):
+        for topic, value in [("top-large", b"x" * 100_000), *[("top-many", b"x")] * 50]:
+            producer.produce(topic, value)
+        assert producer.flush(TIMEOUT_SECONDS) == 0
+        with contextlib.suppress(BlockingIOError):
+            shown.extend(os.read(screen, 1 << 16))
+        screens = shown.decode(errors="replace").split("\x1b[2J")
+        rows = [re.findall(r"(?m)^top-\w+", text) for text in screens if f"sorted by {order};" in text]
+        return [first, second] in rows
+
+    with subprocess.Popen([VLTAVA, "top", "--rows", "20"], env=vltava.environment, stdin=device, stdout=device,
+                          stderr=device) as process:
+        try:
+            wait_for("the order by traffic", lambda: has_screen("traffic", "top-large", "top-many"))
+            os.write(screen, b"r")
+            wait_for("the order by records", lambda: has_screen("records", "top-many", "top-large"))
+            os.write(screen, b"q")
+            assert process.wait(TIMEOUT_SECONDS) == 0
+        finally:
+            process.kill()
+            os.close(screen)
+            os.close(device)
 
 
 def test_only_disconnect_stops_a_deleted_user_and_only_that_user(vltava):

@@ -1,5 +1,5 @@
-//! What lies behind a group's offset in a partition. Brokers find it in their logs, so no tool has to fetch records, which
-//! would count as a use of the topic.
+//! What lies behind a group's offset in a partition. Brokers find it in their logs, so no tool has to fetch records,
+//! which would count as a use of the topic.
 
 use std::ops::Range;
 

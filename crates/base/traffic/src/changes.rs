@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use types::{NodeId, Offset, TimestampMs};
 
@@ -31,12 +32,14 @@ pub mod kind {
     pub const MIRROR: &str = "mirror";
     /// The delegation tokens of the principal that the change names.
     pub const TOKEN: &str = "token";
+    /// The transactions of a transactional id.
+    pub const TRANSACTION: &str = "transaction";
     /// No resource: changes are or may be missing here.
     pub const GAP: &str = "gap";
 
     /// All kinds.
-    pub const ALL: [&str; 12] =
-        [TOPIC, GROUP, BROKER, CLUSTER, ACL, USER, QUOTA, SCHEMA, CONNECTOR, MIRROR, TOKEN, GAP];
+    pub const ALL: [&str; 13] =
+        [TOPIC, GROUP, BROKER, CLUSTER, ACL, USER, QUOTA, SCHEMA, CONNECTOR, MIRROR, TOKEN, TRANSACTION, GAP];
 }
 
 /// The actions that change nothing.
@@ -47,6 +50,8 @@ pub mod action {
     pub const READ_RECORDS: &str = "read-records";
     /// The numbers of a user's entries that the history has omitted, by "ACTION KIND NAME" or "ACTION KIND".
     pub const SUM_UP: &str = "sum-up";
+    /// The same for the requests that applications repeat all the time, such as commits from outside a group.
+    pub const ROUTINE: &str = "routine";
 }
 
 /// What became of a request.
@@ -68,6 +73,8 @@ const MAX_NAME_CHARS: usize = 512;
 const MAX_VALUE_CHARS: usize = 2_048;
 /// The limit on the keys and values before a change, and that on those after it.
 const MAX_VALUES_BYTES: usize = 16 << 10;
+/// More than a report of 1 MiB can have, unless its entries lack their fields.
+const MAX_REPORTED_CHANGES: usize = 8_192;
 
 /// Keys and their values. A key that is absent had or has no value.
 pub type Values = BTreeMap<String, String>;
@@ -136,20 +143,22 @@ impl Caller {
     }
 }
 
-/// An instance of a service says that it runs. If it falls silent instead of leaving, the brokers mark a gap.
+/// An instance of a service sends this while it runs. If it times out instead of leaving, the brokers mark a gap.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Presence {
+pub struct Heartbeat {
     /// Differs for each process.
     pub instance: u64,
+    /// Counts the instance's heartbeats, so that each of its timeouts leaves a gap with another id.
+    pub sequence: u64,
     /// It stops, and all its reports have been accepted.
     pub is_leaving: bool,
 }
 
-impl Presence {
+impl Heartbeat {
     /// How often an instance sends it.
     pub const INTERVAL_MS: TimestampMs = 20_000;
-    /// The silence after which a broker marks the gap.
+    /// The time without one after which a broker marks the gap.
     pub const TIMEOUT_MS: TimestampMs = 90_000;
 }
 
@@ -162,6 +171,18 @@ impl Change {
     /// Marks that changes are or may be missing.
     pub fn gap(cause: &str, at_ms: TimestampMs) -> Change {
         Change { at_ms, ..Change::new(cause, kind::GAP, "") }
+    }
+
+    /// The changes in a service's report. `None` if it is invalid.
+    pub fn parse_report(json: &str) -> Option<Vec<Change>> {
+        // Counting allocates nothing, while a change takes a hundred times the size of `{}`.
+        let count = serde_json::from_str::<Vec<IgnoredAny>>(json).ok()?.len();
+        serde_json::from_str(Some(json).filter(|_| count <= MAX_REPORTED_CHANGES)?).ok()
+    }
+
+    /// Whether its values count requests that have no entry of their own.
+    pub fn is_sum(&self) -> bool {
+        matches!(self.action.as_str(), action::SUM_UP | action::ROUTINE)
     }
 
     /// Whether it marks missing changes.
@@ -235,18 +256,26 @@ fn shorten_values(values: &mut Values) {
     }
 }
 
+/// The action, the kind and the name in a key of a sum. `None` if the key has no name.
+pub fn split_sum_key(key: &str) -> Option<[&str; 3]> {
+    let mut words = key.splitn(3, ' ');
+    Some([words.next()?, words.next()?, words.next()?])
+}
+
 /// Selects changes. A gap passes every filter but `since_ms`, because it may hide an earlier change that would match.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ChangeQuery {
-    /// Only resources of this kind. `topic` includes the offsets that groups have in a topic.
+    /// Only resources of this kind. `topic` includes the offsets that groups have in a topic, and a named one's ACLs.
     pub kind: Option<String>,
     /// Only the resource with this name.
     pub name: Option<String>,
-    /// Only the changes that this principal made or tried. `User:` may be left out.
+    /// Only the changes that this principal made, tried or reported. `User:` may be left out.
     pub user: Option<String>,
     /// Only denied attempts.
     pub only_denied: bool,
+    /// Also the entries with the action [`action::ROUTINE`].
+    pub with_routine: bool,
     /// Only changes from this time on.
     pub since_ms: Option<TimestampMs>,
     /// Only changes before this time.
@@ -266,15 +295,46 @@ impl ChangeQuery {
         let is_resource = |kind: &str, name: &str| {
             self.kind.as_ref().is_none_or(|it| it == kind) && self.name.as_ref().is_none_or(|it| is_name(it, name))
         };
+        let mut summed = change.after.keys().filter_map(|key| split_sum_key(key));
         let has_resource = is_resource(&change.kind, &change.name)
-            || change.topic.as_ref().is_some_and(|topic| is_resource(kind::TOPIC, topic));
-        let mut users = std::iter::once(&change.user).chain(&change.claimed_user);
+            || change.topic.as_ref().is_some_and(|topic| is_resource(kind::TOPIC, topic))
+            || self.name.as_ref().is_some_and(|name| self.is_about(name, change))
+            || (change.is_sum() && summed.any(|[_, kind, name]| is_resource(kind, name)));
+        let mut users = std::iter::once(&change.user).chain(&change.claimed_user).chain(&change.reported_by);
         let has_user = self.user.as_ref().is_none_or(|wanted| users.any(|user| is_name(wanted, user)));
         let has_time = self.until_ms.is_none_or(|until_ms| change.at_ms < until_ms);
         let has_outcome = !self.only_denied || change.outcome == outcome::DENIED;
+        let has_action = self.with_routine || change.action != action::ROUTINE;
 
-        change.is_gap() || (has_resource && has_user && has_outcome && has_time)
+        change.is_gap() || (has_resource && has_user && has_outcome && has_time && has_action)
     }
+
+    /// Whether a change with another name is an ACL on the wanted topic, or a quota of the wanted user's client.
+    fn is_about(&self, name: &str, change: &Change) -> bool {
+        match (self.kind.as_deref(), change.kind.as_str()) {
+            (Some(kind::TOPIC), kind::ACL) => {
+                change.before.values().chain(change.after.values()).any(|acl| is_on_topic(acl, name))
+            }
+            (None | Some(kind::QUOTA), kind::QUOTA) => {
+                change.name.ends_with(&format!(", user '{}'", name.strip_prefix("User:").unwrap_or(name)))
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether a matching change is a gap after the period. It does not count towards the limit.
+    pub fn is_later_gap(&self, change: &Change) -> bool {
+        change.is_gap() && self.until_ms.is_some_and(|until_ms| change.at_ms >= until_ms)
+    }
+}
+
+/// Whether an ACL such as "ALLOW READ on Topic with prefix shop. from host *" applies to a topic.
+fn is_on_topic(acl: &str, topic: &str) -> bool {
+    let resource = acl.split_once(" on Topic ").and_then(|(_, rest)| rest.rsplit_once(" from host "));
+    resource.is_some_and(|(resource, _)| match resource.strip_prefix("with prefix ") {
+        Some(prefix) => topic.starts_with(prefix),
+        None => resource == topic || resource == "*",
+    })
 }
 
 /// Whether `name` is `wanted`, or the principal of the user `wanted`.
@@ -288,6 +348,8 @@ pub fn is_name(wanted: &str, name: &str) -> bool {
 pub struct ChangePage {
     /// Whether the broker records changes now.
     pub is_enabled: bool,
+    /// Whether that is set for this broker alone, so that the default of all brokers has no effect.
+    pub is_overridden: bool,
     /// Whether the topic exists.
     pub exists: bool,
     /// Whether this broker leads the topic. If not, the page is empty.
@@ -296,6 +358,8 @@ pub struct ChangePage {
     pub changes: Vec<Change>,
     /// The `before_offset` of the next page, unless this one has reached the oldest record.
     pub next_offset: Option<Offset>,
+    /// When the oldest record was written, if the search has reached it.
+    pub start_ms: Option<TimestampMs>,
     /// Whether retention has deleted the oldest changes.
     pub has_expired: bool,
     /// Why the broker could not read further.
@@ -323,6 +387,47 @@ mod tests {
         let offsets = Change { topic: Some("orders".into()), ..Change::new("set-offsets", kind::GROUP, "billing") };
         assert!(query.matches(&offsets) && query.matches(&Change::gap("a crash", 0)));
         assert!(!query.matches(&Change::new("delete", kind::GROUP, "orders")));
+    }
+
+    #[test]
+    fn a_user_matches_what_it_does_in_the_name_of_another_and_a_resource_the_sums_that_name_it() {
+        let deletion = Change::new("delete", kind::TOPIC, "orders");
+        let deletion = Change { user: "User:alice".into(), reported_by: Some("User:admin".into()), ..deletion };
+        let of_user = |user: &str| ChangeQuery { user: Some(user.into()), ..ChangeQuery::default() }.matches(&deletion);
+        assert_eq!(["alice", "admin", "bob"].map(of_user), [true, true, false]);
+
+        let mut sum = Change::new(action::SUM_UP, kind::USER, "User:alice");
+        sum.set("delete topic orders", None, Some("1".into()));
+        let of_name = |name: &str| ChangeQuery { name: Some(name.into()), ..ChangeQuery::default() }.matches(&sum);
+        assert_eq!(["orders", "payments"].map(of_name), [true, false]);
+    }
+
+    #[test]
+    fn a_topic_matches_its_acls_and_a_user_all_its_quotas() {
+        let query = |kind: &str, name: &str| ChangeQuery {
+            kind: Some(kind.into()),
+            name: Some(name.into()),
+            ..ChangeQuery::default()
+        };
+        let matches = |resource: &str| {
+            let mut change = Change::new("create", kind::ACL, "User:risk");
+            change.set("acl", None, Some(format!("ALLOW READ on {resource} from host *")));
+            query(kind::TOPIC, "orders").matches(&change)
+        };
+        assert_eq!(["Topic orders", "Topic *", "Topic with prefix or"].map(matches), [true; 3]);
+        assert_eq!(["Topic or", "Group orders"].map(matches), [false; 2]);
+
+        let quota = Change::new("alter", kind::QUOTA, "client-id 'app', user 'risk'");
+        assert_eq!(["User:risk", "User:app"].map(|name| query(kind::QUOTA, name).matches(&quota)), [true, false]);
+    }
+
+    #[test]
+    fn a_report_with_more_changes_than_a_service_can_send_is_invalid() {
+        let report = |change: &str, count| format!("[{}]", vec![change; count].join(","));
+        let smallest = serde_json::to_string(&Change::default()).unwrap();
+        assert!(report(&smallest, MAX_REPORTED_CHANGES).len() > 1 << 20);
+        assert!(Change::parse_report(&report("{}", MAX_REPORTED_CHANGES)).is_some());
+        assert!(Change::parse_report(&report("{}", MAX_REPORTED_CHANGES + 1)).is_none());
     }
 
     #[test]

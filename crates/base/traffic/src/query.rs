@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use types::{NodeId, TimestampMs};
 
 use crate::backlog::{BacklogQuery, BacklogReport};
-use crate::changes::{ChangePage, ChangeQuery, Presence};
-use crate::usage::{Handover, UsageQuery, UsageReport};
+use crate::changes::{ChangePage, ChangeQuery, Heartbeat};
+use crate::usage::{UsageHandover, UsageQuery, UsageReport};
 use crate::{Axis, Values};
 
 /// The sections that the caller wants.
@@ -31,12 +31,15 @@ pub struct Query {
     /// The oldest unread records behind offsets.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub backlogs: Vec<BacklogQuery>,
-    /// From a service that may report changes.
+    /// The number of this principal's delegation tokens, also of hidden ones. It needs Describe on the cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub presence: Option<Presence>,
+    pub tokens_of: Option<String>,
+    /// From a service that may report changes.
+    #[serde(rename = "presence", skip_serializing_if = "Option::is_none")]
+    pub heartbeat: Option<Heartbeat>,
     /// From a broker that stops. It needs ClusterAction.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub handover: Option<Handover>,
+    pub handover: Option<UsageHandover>,
 }
 
 /// One subject on one axis.
@@ -95,6 +98,9 @@ pub struct Report {
     /// See [`Query::backlogs`]. It has only the queries about which the broker knows something.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub backlogs: Vec<BacklogReport>,
+    /// See [`Query::tokens_of`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tokens: Option<usize>,
     /// Whether a limit has left something out of this report or out of the history.
     pub is_truncated: bool,
 }

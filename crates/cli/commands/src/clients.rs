@@ -29,7 +29,7 @@ const EXPENDABLE: [&str; 7] = ["OLDEST APIS", "THROTTLED", "CONNS", "TOPICS", "S
 #[command(after_help = "A row is all connections with one user, client id and address. Rates are bytes per \
 second of the last 10 to 20 seconds. OLDEST APIS are the requests whose versions are furthest behind. A terminal \
 gets the columns that fit, and the one by which you sort. Without Describe on the cluster, \
- you see only your own user's clients.
+you see only your own user's clients.
 
 Examples:
   vltava clients

@@ -1,5 +1,7 @@
 //! Read-only views of single groups, so that a caller can page through many groups without describing them all.
 
+use std::collections::BTreeSet;
+
 use types::{Str, Uuid};
 
 use crate::classic::{CONSUMER, GroupState};
@@ -14,16 +16,40 @@ impl GroupCoordinator {
 
     /// Whether a group has offsets in a topic, or a member that subscribes to it.
     pub fn reads_topic(&self, soft: &Soft, group_id: &Str, topic: &Str) -> bool {
-        // A classic group whose subscriptions are not known yet claims every name, also the empty one.
-        let (living, no_topic) = (soft.groups.get(group_id.as_str()), Str::default());
-        let shared = || self.shares.get(group_id).and_then(|it| it.initialized().get(&soft.topics.topic(topic)?.id));
-        self.offsets.group(group_id).is_some_and(|topics| topics.get(topic.as_str()).is_some())
-            || self.consumers.get(group_id).is_some_and(|group| group.is_subscribed_to(topic))
-            || self.streams.get(group_id).is_some_and(|group| group.is_subscribed_to(topic))
-            || living.is_some_and(|it| {
-                it.state() != GroupState::Empty && it.read_among([topic, &no_topic].into_iter()).len() == 1
-            })
-            || shared().is_some()
+        !self.read_topics(soft, group_id, &|name| name == topic.as_str()).is_empty()
+    }
+
+    /// The wanted topics in which a group has offsets or assigned partitions, or to which a member subscribes.
+    pub fn read_topics(&self, soft: &Soft, group_id: &Str, is_wanted: &dyn Fn(&str) -> bool) -> BTreeSet<Str> {
+        let mut topics = BTreeSet::new();
+        let mut add = |topic: &str| {
+            if is_wanted(topic) && !topics.contains(topic) {
+                topics.insert(Str::from(topic));
+            }
+        };
+
+        let with_offsets = self.offsets.group(group_id).into_iter().flatten();
+        for (topic, offsets) in with_offsets.filter(|(topic, _)| is_wanted(topic)) {
+            let present = soft.topics.topic(topic).map_or(Uuid::ZERO, |topic| topic.id);
+            if offsets.values().any(|it| crate::offsets::is_same_topic(it.topic_id, present)) {
+                add(topic);
+            }
+        }
+
+        let mut topic_ids = BTreeSet::new();
+        if let Some(group) = self.consumers.get(group_id) {
+            group.subscribed_topics().iter().for_each(|topic| add(topic));
+            topic_ids.extend(group.members().flat_map(|(_, member)| &member.assigned).map(|(id, _)| *id));
+        } else if let Some(group) = self.streams.get(group_id) {
+            group.subscribed_topics().for_each(|topic| add(topic));
+        } else if let Some(group) = self.shares.get(group_id) {
+            group.members.values().flat_map(|member| member.topics.iter()).for_each(|topic| add(topic));
+            topic_ids.extend(group.initialized().keys().copied());
+        } else if let Some(group) = soft.groups.get(group_id.as_str()) {
+            group.each_named_topic(&mut add);
+        }
+        topic_ids.into_iter().filter_map(|id| soft.topics.name(id)).for_each(|topic| add(&topic));
+        topics
     }
 
     /// A group as ListGroups shows it, and the number of its members.

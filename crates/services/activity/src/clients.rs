@@ -49,8 +49,8 @@ pub fn combine(reports: &mut Reports) -> Clients {
     Clients { now_ms: reports.now_ms, all, notes: reports.notes("its clients are unknown") }
 }
 
-/// Whether it is one of the cluster's own nodes, which no list of clients includes by default. Without ACLs any client can
-/// send a request of a node, so its software counts too.
+/// Whether it is one of the cluster's own nodes, which no list of clients includes by default. Without ACLs any client
+/// can send a request of a node, so its software counts too.
 pub fn is_own_node(client: &Client) -> bool {
     client.is_node && client.software_name == "vltava-node"
 }

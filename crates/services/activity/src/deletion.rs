@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use types::ErrorCode;
 use vltava_client::{Admin, ConfigEntry, ConfigResource, DescribeConfigs};
 
-use crate::topics::{self, IN_USE_MS, TopicUsage, Use, span};
+use crate::topics::{self, Doubt, IN_USE_MS, TopicUsage, Use, span};
 
 /// The topic key with which the controller rejects a deletion.
 pub const PROTECTION_KEY: &str = "vltava.deletion.protection.enable";
@@ -28,7 +28,7 @@ pub struct Doomed {
     pub is_protected: bool,
     /// Whether [`TopicUsage::use_since`] finds a use within [`IN_USE_MS`].
     pub is_in_use: bool,
-    /// Whether its use is unknown, for another reason than that it is new.
+    /// Whether that function finds its use unknown.
     pub is_uncertain: bool,
     /// One line for each client and dependent. Clients have chosen the names.
     pub users: Vec<String>,
@@ -60,16 +60,17 @@ pub async fn preview(admin: &Admin, names: &[String]) -> Preview {
     for (name, is_protected) in is_protected {
         let topic = usage.topics.remove(&name).unwrap_or_default();
         let used = topic.use_since(usage.now_ms - IN_USE_MS);
+        let (is_in_use, is_uncertain) = (used == Use::Used, matches!(used, Use::Unknown(_)));
 
-        let is_fully_known = !topic.predates_history && !topic.lacks_dependents && !topic.has_hidden_dependents();
-        let is_in_use = used == Use::Used;
-        let is_uncertain = used == Use::Unknown && !(is_fully_known && preview.notes.is_empty());
         let mut users = [client_lines(&topic, usage.now_ms), limited(topic.dependent_lines(), "dependents")].concat();
-        if is_uncertain && topic.predates_history && usage.now_ms - topic.known_since_ms < IN_USE_MS {
-            users.push(format!(
-                "the brokers know its clients only for the last {}",
-                span(usage.now_ms - topic.known_since_ms)
-            ));
+        match used {
+            Use::Unknown(Doubt::ShortHistory) => {
+                let known = span(usage.now_ms - topic.known_since_ms);
+                users.push(format!("the brokers know its clients only for the last {known}"));
+            }
+            // The lines of the dependents have that reason.
+            Use::Unknown(Doubt::HiddenDependent) | Use::Used | Use::Unused | Use::New => {}
+            Use::Unknown(doubt) => users.push(doubt.text().to_owned()),
         }
         preview.topics.insert(name, Doomed { is_protected, is_in_use, is_uncertain, users });
     }

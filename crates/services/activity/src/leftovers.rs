@@ -6,8 +6,8 @@ use traffic::Query;
 use traffic::usage::UsageQuery;
 use types::ErrorCode;
 use vltava_client::{
-    Acl, AclFilter, AclPermission, AclResourceType, Admin, AdminError, GroupFilter, PatternType, QuotaEntityKind,
-    QuotaFilter,
+    Acl, AclFilter, AclOperation, AclPermission, AclResourceType, Admin, AdminError, Granted, GroupFilter, PatternType,
+    QuotaEntityKind, QuotaFilter,
 };
 
 /// The names that a line shows.
@@ -55,10 +55,31 @@ impl Leftovers {
             Err(error) => self.notes.push(format!("the user's {kind} are unknown ({error})")),
         }
     }
+
+    /// DescribeDelegationToken omits the tokens that the caller may not describe, so the brokers count them too.
+    async fn add_tokens(&mut self, admin: &Admin, principal: &str) {
+        let query = Query { tokens_of: Some(principal.to_owned()), ..Query::default() };
+        let reports = crate::ask_all(admin, &query, |report| report.tokens.is_some()).await.unwrap_or_default();
+        let count = reports.of_brokers.values().filter_map(|report| report.tokens).max();
+        if count == Some(0) {
+            return;
+        }
+
+        let visible = tokens(admin, principal).await;
+        let remedy = "listing them needs DescribeTokens on the user";
+        match (count, visible.as_ref().map(BTreeSet::len)) {
+            (Some(count), Ok(listed)) if listed < count => {
+                self.notes.push(format!("{} of the user's tokens are hidden; {remedy}", count - listed));
+            }
+            (None, Ok(_)) => self.notes.push(format!("the user may have hidden tokens; {remedy}")),
+            _ => {}
+        }
+        self.add("tokens", "delegation tokens", visible);
+    }
 }
 
-/// Never fails. It finds what the caller may describe. The topics are those that the user has used or that its ACLs name,
-/// and the groups those that its ACLs name.
+/// Never fails. It finds what the caller may describe. The topics are those that the user has written, or that its ACLs
+/// name for more than reading. The groups are those that its ACLs name.
 pub async fn of_user(admin: &Admin, name: &str) -> Leftovers {
     let principal = format!("User:{name}");
     let filter = AclFilter { principal: Some(principal.clone()), ..AclFilter::default() };
@@ -68,7 +89,7 @@ pub async fn of_user(admin: &Admin, name: &str) -> Leftovers {
     let mut leftovers = Leftovers::default();
     let resources = acls.as_ref().map(|acls| acls.iter().map(resource).collect());
     leftovers.add("acls", "ACLs on", resources.map_err(Clone::clone));
-    leftovers.add("tokens", "delegation tokens", tokens(admin, &principal).await);
+    leftovers.add_tokens(admin, &principal).await;
     leftovers.add("quotas", "quotas", quotas(admin, name).await);
     leftovers.add("clients", "connected clients", clients(admin, &principal).await);
     leftovers.add("topics", "topics", topics(admin, &principal, allowed).await);
@@ -111,12 +132,17 @@ async fn clients(admin: &Admin, principal: &str) -> Result<BTreeSet<String>, Adm
 
 async fn topics(admin: &Admin, principal: &str, acls: &[Acl]) -> Result<BTreeSet<String>, AdminError> {
     let mut names: BTreeSet<String> = admin.list_topics().await?.into_iter().map(|it| it.name).collect();
-    names.retain(|name| is_named(acls, AclResourceType::Topic, name));
+    // A topic that the user only reads belongs to another team.
+    let for_reading = [AclOperation::Read, AclOperation::Describe, AclOperation::DescribeConfigs].map(Granted::One);
+    let acls = Vec::from_iter(acls.iter().filter(|acl| !for_reading.contains(&acl.operation)).cloned());
+    names.retain(|name| is_named(&acls, AclResourceType::Topic, name));
 
     let query = Query { usage: Some(UsageQuery { with_users: true, ..UsageQuery::default() }), ..Query::default() };
     let mut reports = crate::ask_all(admin, &query, |report| report.usage.is_some()).await?;
     let mut used = crate::topics::combine(&mut reports).topics;
-    used.retain(|_, topic| topic.users.iter().any(|user| user.principal == principal));
+    used.retain(|_, topic| {
+        topic.users.iter().any(|user| user.principal == principal && user.last.written_ms.is_some())
+    });
     names.extend(used.into_keys());
     Ok(names)
 }

@@ -1,7 +1,7 @@
 //! Reports a service's changes to the brokers, which add them to the history.
 //!
 //! A change never waits for its report. Reports wait in memory, and a gap stands for those that exceed a limit.
-//! A crash loses them, so each instance tells all brokers that it runs. They mark a gap if it falls silent.
+//! A crash loses them, so each instance sends heartbeats to all brokers. They mark a gap if it times out.
 
 mod queue;
 
@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use runtime::Clock;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 use tokio_util::task::AbortOnDropHandle;
 use traffic::Query;
-use traffic::changes::{Change, Presence, outcome};
+use traffic::changes::{Change, Heartbeat, outcome};
 use types::{Backoff, CHANGE_HISTORY, ErrorCode};
 use vltava_client::{Admin, AdminConfig, AdminError, ClientConfig};
 use wire::DescribeActivityRequest;
@@ -26,12 +26,15 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long it tries to leave. A broker that misses that marks a gap.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
+/// How long the report of a login or a read is repeated, and how many of those may wait in one process.
+const ACCESS_TIMEOUT: Duration = Duration::from_secs(3_600);
+static WAITING_ACCESSES: Semaphore = Semaphore::const_new(10_000);
 
 /// Sends changes in the background. Dropping it discards those that still wait, as a crash would.
 pub struct Reporter {
     shared: Arc<Shared>,
     _task: AbortOnDropHandle<()>,
-    presence: AbortOnDropHandle<()>,
+    heartbeats: AbortOnDropHandle<()>,
 }
 
 struct Shared {
@@ -59,8 +62,8 @@ impl Reporter {
             sender: Sender::default().into(),
         });
         let task = AbortOnDropHandle::new(tokio::spawn(shared.clone().keep_sending()));
-        let presence = AbortOnDropHandle::new(tokio::spawn(shared.clone().keep_present()));
-        Reporter { shared, _task: task, presence }
+        let heartbeats = AbortOnDropHandle::new(tokio::spawn(shared.clone().send_heartbeats()));
+        Reporter { shared, _task: task, heartbeats }
     }
 
     /// Reports a change that was made.
@@ -80,10 +83,11 @@ impl Reporter {
 
     /// Tries briefly to send what waits. Call it when the service stops.
     pub async fn flush(&self) {
-        self.presence.abort();
+        self.heartbeats.abort();
         let send = async {
             if self.shared.send_all().await {
-                let _ = tokio::time::timeout(LEAVE_TIMEOUT, self.shared.send_presence(true)).await;
+                let last = Heartbeat { instance: self.shared.instance, sequence: 0, is_leaving: true };
+                let _ = tokio::time::timeout(LEAVE_TIMEOUT, self.shared.send_heartbeat(last)).await;
             }
         };
         let _ = tokio::time::timeout(FLUSH_TIMEOUT, send).await;
@@ -133,10 +137,24 @@ impl Drop for Pending<'_> {
     }
 }
 
-/// Reports one of the caller's own logins or reads, which needs no permission. Tries briefly, and ignores a failure.
-pub async fn report_access(admin: &Admin, change: &Change) {
-    let json = serde_json::to_vec(&[change]).unwrap_or_default();
-    let _ = send(&admin.within(REQUEST_TIMEOUT), json).await;
+/// Reports one of the caller's own logins or reads, which needs no permission. It retries for up to an hour.
+pub async fn report_access(admin: &Admin, change: Change) -> Result<(), AdminError> {
+    // With an id, readers skip the entry of an attempt whose response was lost.
+    let id = format!("{:016x}", u64::from_be_bytes(runtime::random_bytes()));
+    let json = serde_json::to_vec(&[Change { id, ..change }]).unwrap_or_default();
+    let admin = admin.within(REQUEST_TIMEOUT);
+
+    let permit = WAITING_ACCESSES.try_acquire();
+    let deadline = tokio::time::Instant::now() + ACCESS_TIMEOUT;
+    let mut backoff = RETRY;
+    loop {
+        let Err(error) = send(&admin, json.clone()).await else { return Ok(()) };
+        // A broker of an earlier version denies it.
+        if is_denied(&error) || permit.is_err() || tokio::time::Instant::now() >= deadline {
+            return Err(error);
+        }
+        tokio::time::sleep(backoff.next_delay(u64::from_be_bytes(runtime::random_bytes()))).await;
+    }
 }
 
 impl Shared {
@@ -148,16 +166,16 @@ impl Shared {
         self.admin.get_or_init(connect).as_ref().map_err(Clone::clone)
     }
 
-    async fn keep_present(self: Arc<Shared>) {
-        loop {
-            self.send_presence(false).await;
-            tokio::time::sleep(Duration::from_millis(Presence::INTERVAL_MS as u64)).await;
+    async fn send_heartbeats(self: Arc<Shared>) {
+        for sequence in 0.. {
+            self.send_heartbeat(Heartbeat { instance: self.instance, sequence, is_leaving: false }).await;
+            tokio::time::sleep(Duration::from_millis(Heartbeat::INTERVAL_MS as u64)).await;
         }
     }
 
     /// A broker that misses it at worst marks a gap where nothing is missing.
-    async fn send_presence(&self, is_leaving: bool) {
-        let query = Query { presence: Some(Presence { instance: self.instance, is_leaving }), ..Query::default() };
+    async fn send_heartbeat(&self, heartbeat: Heartbeat) {
+        let query = Query { heartbeat: Some(heartbeat), ..Query::default() };
         if let Ok(admin) = self.admin() {
             let _ = crate::ask_all(admin, &query, |_| true).await;
         }

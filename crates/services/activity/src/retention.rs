@@ -126,7 +126,7 @@ pub async fn preview(admin: &Admin, resources: &[ConfigResource], changes: &[Con
 
 /// A note for each topic with a group that the caller cannot see. Apache Kafka does not report that.
 async fn hidden_groups(admin: &Admin, names: &[String]) -> Vec<String> {
-    let mut usage = topics::with_users(admin, names).await.unwrap_or_default();
+    let mut usage = topics::reported(admin, names).await.unwrap_or_default();
     let is_hidden_group = |it: &Dependent| it.kind == Dependent::GROUP && it.name.is_none();
     usage.topics.retain(|name, topic| names.contains(name) && topic.dependents.iter().any(is_hidden_group));
 

@@ -1,6 +1,6 @@
 //! The writers, readers, rates and growth of topics, from all brokers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub use traffic::usage::{Dependent, LastUse, User};
 use traffic::usage::{TopicUse, UsageQuery, UsageReport, known_since};
@@ -28,6 +28,8 @@ pub struct Usage {
     pub topics: BTreeMap<String, TopicUsage>,
     /// What is unknown, as sentences.
     pub notes: Vec<String>,
+    /// Whether all brokers have listed all their dependents.
+    has_dependents: bool,
 }
 
 /// The use of one topic.
@@ -47,6 +49,8 @@ pub struct TopicUsage {
     pub dependents: Vec<Dependent>,
     /// Whether a broker could not list all of them.
     pub lacks_dependents: bool,
+    /// Whether a connector's configuration does not show its topics, and a Connect cluster has recorded none.
+    pub has_untracked_connectors: bool,
     /// Bytes produced, bytes fetched and records produced, per second.
     pub rates: Values,
     /// The size of one replica on the brokers' disks.
@@ -62,8 +66,24 @@ pub enum Use {
     Used,
     /// The brokers know all of that time and all dependents, and found no use.
     Unused,
+    /// The same for a topic that was created within that time. Its deletion harms no client, but it may be about to
+    /// get one.
+    New,
     /// No use is known, but the brokers or the caller cannot see everything.
-    Unknown,
+    Unknown(Doubt),
+}
+
+/// Why the use of a topic is unknown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Doubt {
+    /// The caller may not describe something that needs it.
+    HiddenDependent,
+    /// See [`TopicUsage::lacks_dependents`].
+    MissingDependents,
+    /// See [`TopicUsage::has_untracked_connectors`].
+    UntrackedConnectors,
+    /// The brokers do not know the whole time.
+    ShortHistory,
 }
 
 impl TopicUsage {
@@ -76,16 +96,19 @@ impl TopicUsage {
 
         if self.last.latest_ms() >= Some(start_ms) || dependents.any(|it| it.name.is_some()) {
             Use::Used
-        } else if has_dependents || self.lacks_dependents || !knows_whole_time {
-            Use::Unknown
-        } else {
+        } else if has_dependents {
+            Use::Unknown(Doubt::HiddenDependent)
+        } else if self.lacks_dependents {
+            Use::Unknown(Doubt::MissingDependents)
+        } else if self.has_untracked_connectors {
+            Use::Unknown(Doubt::UntrackedConnectors)
+        } else if knows_whole_time {
             Use::Unused
+        } else if self.predates_history {
+            Use::Unknown(Doubt::ShortHistory)
+        } else {
+            Use::New
         }
-    }
-
-    /// Whether the caller may not describe something that needs the topic.
-    pub fn has_hidden_dependents(&self) -> bool {
-        self.dependents.iter().any(|it| it.name.is_none())
     }
 
     /// A clause for each dependent. Clients have chosen the names.
@@ -105,7 +128,13 @@ impl TopicUsage {
 
     /// The same after the verdict for the last [`IN_USE_MS`]: "in use: written 3 min ago…".
     pub fn verdict(&self, now_ms: TimestampMs) -> String {
-        format!("{}: {}", self.use_since(now_ms - IN_USE_MS).text(), self.summary(now_ms))
+        let verdict = match self.use_since(now_ms - IN_USE_MS) {
+            Use::Used => "in use".to_owned(),
+            Use::Unused => "unused".to_owned(),
+            Use::New => "new and unused".to_owned(),
+            Use::Unknown(doubt) => format!("may be in use ({})", doubt.text()),
+        };
+        format!("{verdict}: {}", self.summary(now_ms))
     }
 
     fn direction(
@@ -115,7 +144,10 @@ impl TopicUsage {
         now_ms: TimestampMs,
     ) -> String {
         let Some(at_ms) = time(self.last) else {
-            return format!("no {noun} in the last {}", span(now_ms - self.known_since_ms));
+            return match now_ms - self.known_since_ms {
+                ..=0 => format!("no {noun} is known"),
+                known_ms => format!("no {noun} in the last {}", span(known_ms)),
+            };
         };
 
         let users: Vec<&User> = self.users.iter().filter(|user| time(user.last).is_some()).collect();
@@ -150,13 +182,14 @@ impl TopicUsage {
     }
 }
 
-impl Use {
-    /// The verdict in words.
+impl Doubt {
+    /// The reason, as a clause.
     pub fn text(self) -> &'static str {
         match self {
-            Use::Used => "in use",
-            Use::Unused => "unused",
-            Use::Unknown => "may be in use",
+            Doubt::HiddenDependent => "a dependent is hidden from you",
+            Doubt::MissingDependents => "not all groups and connectors are known",
+            Doubt::UntrackedConnectors => "a connector's topics are unknown; run it with topic.tracking.enable=true",
+            Doubt::ShortHistory => "the brokers' history is too short",
         }
     }
 }
@@ -189,37 +222,52 @@ pub fn span(ms: TimestampMs) -> String {
     }
 }
 
-/// The use of these topics, with their writers and readers.
-pub async fn with_users(admin: &Admin, topics: &[String]) -> Result<Usage, AdminError> {
+/// What the brokers report about these topics, with their writers and readers.
+pub async fn reported(admin: &Admin, topics: &[String]) -> Result<Usage, AdminError> {
     let named = (topics.len() <= MAX_NAMES).then(|| topics.to_vec());
     read(admin, UsageQuery { topics: named, with_users: true, ..UsageQuery::default() }).await
 }
 
-/// The same before a change that cannot be undone. It never fails, has an entry for each topic, and asks with Kafka's
-/// requests for the groups that the brokers have not reported.
+/// The same for a verdict. Kafka's requests find the groups that the brokers have not reported.
+pub async fn with_users(admin: &Admin, topics: &[String]) -> Result<Usage, AdminError> {
+    let mut usage = reported(admin, topics).await?;
+    add_missing_groups(admin, topics, &mut usage).await;
+    Ok(usage)
+}
+
+/// The same before a change that cannot be undone. It never fails, and has an entry for each topic.
 pub async fn before_loss(admin: &Admin, topics: &[String]) -> Usage {
-    let mut usage = with_users(admin, topics).await.unwrap_or_else(|error| Usage {
+    let mut usage = reported(admin, topics).await.unwrap_or_else(|error| Usage {
         notes: vec![format!("the writers and readers are unknown ({error})")],
         ..Usage::default()
     });
+    add_missing_groups(admin, topics, &mut usage).await;
     for name in topics {
-        let unknown = TopicUsage { known_since_ms: usage.now_ms, lacks_dependents: true, ..TopicUsage::default() };
-        usage.topics.entry(name.clone()).or_insert(unknown);
+        usage.topic_or_unknown(name);
     }
-    if usage.topics.values().all(|topic| !topic.lacks_dependents) {
-        return usage;
-    }
+    usage
+}
 
+async fn add_missing_groups(admin: &Admin, topics: &[String], usage: &mut Usage) {
+    if usage.has_dependents {
+        return;
+    }
     let readers = readers::of_topics(admin, topics).await;
     usage.notes.extend(readers.note);
     for (name, groups) in readers.of_topics {
-        let Some(topic) = usage.topics.get_mut(&name) else { continue };
+        let topic = usage.topic_or_unknown(&name);
         for (id, group) in groups {
             topic.dependents.push(Dependent { kind: Dependent::GROUP.into(), name: Some(id), members: group.members });
         }
         order(&mut topic.dependents);
     }
-    usage
+}
+
+impl Usage {
+    fn topic_or_unknown(&mut self, name: &str) -> &mut TopicUsage {
+        let unknown = TopicUsage { known_since_ms: self.now_ms, lacks_dependents: true, ..TopicUsage::default() };
+        self.topics.entry(name.to_owned()).or_insert(unknown)
+    }
 }
 
 /// Several brokers report the same dependent.
@@ -257,12 +305,16 @@ pub fn combine(reports: &mut Reports) -> Usage {
     // The others may not have noticed a silent broker yet.
     let is_complete = reports.silent.is_empty();
     let since_ms = known_since(&parts).filter(|_| is_complete).unwrap_or(usage.now_ms);
-    let lacks_dependents = !is_complete || parts.values().any(|part| !part.has_dependents);
+    let views = BTreeSet::from_iter(parts.values().map(|part| part.leader_epochs));
+    usage.has_dependents = is_complete && views.len() == 1 && parts.values().all(|part| part.has_dependents);
+    let lacks_dependents = !usage.has_dependents;
+    let has_untracked_connectors = has_untracked_connectors(&parts);
 
     for part in parts.into_values().flat_map(|part| part.topics) {
         let empty = || TopicUsage {
             known_since_ms: TimestampMs::MAX,
             lacks_dependents,
+            has_untracked_connectors,
             growth_per_day: is_complete.then_some(0),
             ..TopicUsage::default()
         };
@@ -275,6 +327,15 @@ pub fn combine(reports: &mut Reports) -> Usage {
         topic.users.shared_sort_by(|a, b| b.last.latest_ms().cmp(&a.last.latest_ms()));
     }
     usage
+}
+
+/// The partitions of one status topic have different leaders.
+fn has_untracked_connectors(parts: &BTreeMap<NodeId, UsageReport>) -> bool {
+    let mut is_tracked: BTreeMap<&str, bool> = BTreeMap::new();
+    for (id, has_topics) in parts.values().flat_map(|part| &part.status_topics) {
+        *is_tracked.entry(id).or_default() |= has_topics;
+    }
+    parts.values().any(|part| part.needs_tracking) && is_tracked.values().any(|is_tracked| !is_tracked)
 }
 
 #[cfg(test)]
@@ -306,10 +367,10 @@ mod tests {
     fn a_topic_is_unused_only_if_all_brokers_know_the_whole_time() {
         assert_eq!(use_in_last_week(reports(0, [Some(DAY_MS), None])), Use::Unused);
         assert_eq!(use_in_last_week(reports(0, [Some(DAY_MS), Some(NOW_MS - DAY_MS)])), Use::Used);
-        assert_eq!(use_in_last_week(reports(NOW_MS - DAY_MS, [None, None])), Use::Unknown);
+        assert_eq!(use_in_last_week(reports(NOW_MS - DAY_MS, [None, None])), Use::New);
 
         let mixed = Reports { silent: [(3, "runs Apache Kafka".to_owned())].into(), ..reports(0, [None, None]) };
-        assert_eq!(use_in_last_week(mixed), Use::Unknown);
+        assert_eq!(use_in_last_week(mixed), Use::Unknown(Doubt::MissingDependents));
     }
 
     #[test]
@@ -321,14 +382,33 @@ mod tests {
             use_in_last_week(reports)
         };
         for (kind, members) in [(Dependent::GROUP, 1), (Dependent::CONNECTOR, 0), ("of a later version", 0)] {
-            assert_eq!([Some("a"), None].map(|name| verdict(0, kind, name, members)), [Use::Used, Use::Unknown]);
+            assert_eq!(
+                [Some("a"), None].map(|name| verdict(0, kind, name, members)),
+                [Use::Used, Use::Unknown(Doubt::HiddenDependent)]
+            );
         }
         assert_eq!([Some("a"), None].map(|name| verdict(0, Dependent::GROUP, name, 0)), [Use::Unused; 2]);
         assert_eq!(verdict(NOW_MS - DAY_MS, Dependent::GROUP, Some("a"), 0), Use::Used);
+    }
 
-        let mut loading = reports(0, [None, None]);
-        loading.of_brokers.get_mut(&1).and_then(|it| it.usage.as_mut()).unwrap().has_dependents = false;
-        assert_eq!(use_in_last_week(loading), Use::Unknown);
+    #[test]
+    fn a_topic_is_unknown_while_the_brokers_may_have_missed_a_dependent() {
+        let verdict = |change: fn(NodeId, &mut UsageReport)| {
+            let mut reports = reports(0, [None, None]);
+            for (id, report) in &mut reports.of_brokers {
+                let usage = report.usage.as_mut().unwrap();
+                usage.needs_tracking = true;
+                change(*id, usage);
+            }
+            use_in_last_week(reports)
+        };
+        let missing = Use::Unknown(Doubt::MissingDependents);
+        assert_eq!(verdict(|id, it| it.has_dependents = id == 1), missing);
+        assert_eq!(verdict(|id, it| it.leader_epochs = id.into()), missing);
+
+        assert_eq!(verdict(|id, it| it.status_topics = [("a".to_owned(), id == 1)].into()), Use::Unused);
+        let untracked = Use::Unknown(Doubt::UntrackedConnectors);
+        assert_eq!(verdict(|id, it| it.status_topics = [(id.to_string(), id == 1)].into()), untracked);
     }
 
     #[test]

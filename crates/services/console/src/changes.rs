@@ -6,7 +6,6 @@ use axum::http::header;
 use axum::response::IntoResponse;
 use serde::Serialize;
 use traffic::changes::HIDDEN;
-use types::SharedSort;
 
 use crate::findings::capitalized;
 use crate::frame::{Context, Error, Link, Outcome, Route, fmt};
@@ -84,18 +83,12 @@ pub(crate) async fn list(context: Context) -> Outcome {
 }
 
 async fn download(context: &Context, query: ChangeQuery) -> Outcome {
-    let query = ChangeQuery { before_offset: None, limit: MAX_EXPORTED, ..query };
+    let query = ChangeQuery { before_offset: None, limit: MAX_EXPORTED, with_routine: true, ..query };
     let mut history = history::read(&context.admin(), &query, &|_| {}).await?;
-    history.changes.reverse();
-    history.changes.shared_sort_by_key(|it| it.at_ms);
-
-    // The file must say what it lacks.
-    let too_many = || format!("the export has only the newest {MAX_EXPORTED} entries; choose fewer days");
-    let causes = history.notes.into_iter().chain(history.failure.or(history.next_offset.map(|_| too_many())));
-    history.changes.extend(causes.map(|cause| Change::gap(&cause, context.now_ms())));
+    let too_many = format!("the export has only the newest {MAX_EXPORTED} entries; choose fewer days");
 
     let mut csv = export::COLUMNS.join(",") + "\n";
-    for change in &history.changes {
+    for change in &export::take_entries(&mut history, &too_many, context.now_ms()) {
         let time = jiff::Timestamp::from_millisecond(change.at_ms).map(|time| format!("{time:.3}"));
         let cells = export::row(change, time.unwrap_or_default()).map(|text| selection::csv::cell(&text).0);
         csv += &(cells.join(",") + "\n");
@@ -123,6 +116,7 @@ fn query(context: &Context, topic: Option<&str>) -> Result<ChangeQuery, Error> {
         name: topic.map(str::to_owned).or_else(|| text("name")),
         user: text("user"),
         only_denied: context.query("denied") == "true",
+        with_routine: false,
         before_offset: before_offset.map_err(no_page)?,
         limit: PAGE_SIZE,
         since_ms: day_ms(context, "from")?,

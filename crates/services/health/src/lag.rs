@@ -42,7 +42,7 @@ impl Lag {
     pub fn new(committed: Option<Offset>, is_assigned: bool, log: Range<Offset>) -> Option<Lag> {
         let from = committed.or(is_assigned.then_some(log.start))?.max(log.start);
         let unlimited = Lag { records: i64::MAX, ms: None, is_estimate: false, from, end: log.end };
-        Some(unlimited.at_most(log.end.saturating_sub(from)))
+        Some(unlimited.at_most(offsets_behind(from, log.end)))
     }
 
     /// Limits the records. A share group may have finished some of those behind the oldest unread one.
@@ -51,6 +51,11 @@ impl Lag {
         let records = self.records.min(records).max(0);
         Lag { records, ms: if records == 0 { Some(0) } else { self.ms }, ..self }
     }
+}
+
+/// The figure of Kafka's tools, which also counts markers and deleted records. JSON documents have it beside [`Lag`].
+pub fn offsets_behind(committed: Offset, end: Offset) -> i64 {
+    end.saturating_sub(committed).max(0)
 }
 
 /// The lags of one group.

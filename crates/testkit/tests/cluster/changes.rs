@@ -10,8 +10,9 @@ use security::{Operation, ResourceType};
 use testkit::{Client, TestBroker, TestCluster, eventually_eq, produce_request, wait_until};
 use types::{CHANGE_HISTORY, ErrorCode};
 use vltava_client::{
-    AclFilter, Admin, AdminConfig, ClientConfig, CommittedOffset, ConfigChange, ConfigResource, Execution,
-    NewDelegationToken, NewPartitions, NewTopic, QuotaEntity, QuotaEntityKind, SecurityProtocol,
+    AbortTransaction, AclFilter, Admin, AdminConfig, ClientConfig, CommittedOffset, ConfigChange, ConfigResource,
+    DescribeConfigs, Execution, NewDelegationToken, NewPartitions, NewTopic, Producer, ProducerConfig, ProducerRecord,
+    QuotaEntity, QuotaEntityKind, SecurityProtocol,
 };
 use wire::{
     AlterConfigsRequest, AlterUserScramCredentialsRequest, ApiVersionsRequest, CreateTopicsRequest,
@@ -61,6 +62,14 @@ fn line(change: &Change) -> String {
 pub(crate) async fn lines_until(admin: &Admin, last: &str) -> Vec<String> {
     let read = async || history(admin).await.iter().map(line).collect::<Vec<_>>();
     wait_until(last, read, |lines| lines.last().is_some_and(|line| line.contains(last))).await
+}
+
+/// The numbers of routine requests, which are written after an hour.
+async fn routine_counts(admin: &Admin) -> BTreeMap<String, String> {
+    tokio::time::sleep(Duration::from_secs(3_610)).await;
+    let query = ChangeQuery { with_routine: true, limit: 100, ..ChangeQuery::default() };
+    let entries = activity::history::read(admin, &query, &|_| {}).await.expect("a broker responds").changes;
+    entries.into_iter().filter(|it| it.action == action::ROUTINE).flat_map(|it| it.after).collect()
 }
 
 async fn set_retention(cluster: &TestCluster, broker: i32, value: u64) -> bool {
@@ -219,7 +228,7 @@ async fn changes_and_denials_have_their_users_and_values_and_no_secret() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_steady_commits_of_a_consumer_without_a_group_are_left_out() {
+async fn the_steady_commits_of_a_consumer_without_a_group_are_only_counted() {
     testkit::simulate();
     let cluster = combined(1).set(ON.0, ON.1).start().await;
     create(&cluster, "t", &[1], &[]).await;
@@ -238,6 +247,7 @@ async fn the_steady_commits_of_a_consumer_without_a_group_are_left_out() {
     lines_until(&admin, "{partition 0: 4} {partition 0: 0}").await;
     let offsets: Vec<BTreeMap<_, _>> = history(&admin).await.into_iter().skip(1).map(|it| it.after).collect();
     assert_eq!(offsets.iter().map(|it| it["partition 0"].as_str()).collect::<Vec<_>>(), ["1", "0"]);
+    assert_eq!(routine_counts(&admin).await, [("set-offsets group g".to_owned(), "3".to_owned())].into());
 }
 
 #[tokio::test(start_paused = true)]
@@ -302,7 +312,8 @@ async fn permissions_on_all_topics_neither_erase_nor_forge_the_history() {
         alice.create_partitions(more, Execution::Apply).await[CHANGE_HISTORY].clone().err(),
         alice.delete_topics([CHANGE_HISTORY]).await[CHANGE_HISTORY].clone().err(),
     ];
-    assert_eq!(errors.map(|it| it?.code()), [Some(ErrorCode::TopicAuthorizationFailed); 3]);
+    let (denied, internal) = (ErrorCode::TopicAuthorizationFailed, ErrorCode::InvalidTopicException);
+    assert_eq!(errors.map(|it| it?.code()), [denied, internal, denied].map(Some));
 
     let report = async |admin: &Admin, action: &str, name: &str| {
         let change = Change::new(action, kind::CONNECTOR, name);
@@ -312,6 +323,11 @@ async fn permissions_on_all_topics_neither_erase_nor_forge_the_history() {
         admin.describe_activity(&[1], &request).await[&1].is_ok()
     };
     assert!(!report(&bob, "delete", "by-producer").await);
+    assert!(!report(&bob, action::LOG_IN, &"x".repeat(3_000)).await);
+    assert!(!history(&root).await.iter().any(Change::is_gap));
+    broker.allow("bob", Operation::Describe, ResourceType::Cluster, "kafka-cluster").await;
+    assert!(!report(&bob, "delete", "by-service-without-the-acl").await);
+    lines_until(&root, "a service may not report its changes").await;
     assert!(report(&alice, "delete", "by-wildcard").await && report(&bob, action::LOG_IN, "User:ceo").await);
     broker.allow("bob", Operation::Write, ResourceType::Topic, CHANGE_HISTORY).await;
     assert!(report(&bob, "delete", "by-service").await);
@@ -330,7 +346,7 @@ async fn permissions_on_all_topics_neither_erase_nor_forge_the_history() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_service_is_believed_when_it_names_its_caller() {
+async fn only_a_service_is_trusted_when_it_names_its_caller() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[ON]).await;
     let (root, bob) = (admin_of(&broker, "admin"), admin_of(&broker, "bob"));
@@ -384,4 +400,113 @@ async fn only_a_request_that_names_the_key_ends_the_deletion_protection() {
         assert_eq!(Client::connect(cluster.address(1)).await.ask(2, &request).await.responses[0].error_code, 0);
         assert_eq!(admin(&cluster).delete_topics(["t"]).await["t"].is_ok(), is_deleted, "{key}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_repeated_purges_of_a_repartition_topic_are_counted_without_an_entry() {
+    testkit::simulate();
+    let cluster = combined(1).set(ON.0, ON.1).start().await;
+    create(&cluster, "app-repartition", &[1], &[]).await;
+    write(&cluster, 1, "app-repartition", &["a", "b", "c", "d"]).await;
+    let admin = admin(&cluster);
+    for offset in [1, 2, 3, -1] {
+        admin.delete_records([(partition("app-repartition"), offset)]).await;
+    }
+
+    let lines = lines_until(&admin, "{partition 0: 3} {partition 0: 4}").await;
+    assert!(lines.len() == 3 && lines[1].ends_with("{partition 0: 0} {partition 0: 1}"), "{lines:?}");
+    assert_eq!(routine_counts(&admin).await["delete-records topic app-repartition"], "2");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_is_recorded_if_it_rewinds_a_group_or_another_client_ends_it() {
+    testkit::simulate();
+    let builder = combined(1).set(ON.0, ON.1).set("transaction.state.log.replication.factor", "1");
+    let cluster = builder.set("transaction.state.log.min.isr", "1").start().await;
+    create(&cluster, "t", &[1], &[]).await;
+    let admin = admin(&cluster);
+    admin.alter_group_offsets("g", [(partition("t"), CommittedOffset::new(3))]).await.unwrap();
+
+    let mut config = ProducerConfig::new(ClientConfig::new(&cluster.bootstrap_servers()));
+    config.transactional_id = Some("job".to_owned());
+    let producer = Producer::new(config).unwrap();
+    producer.init_transactions().await.unwrap();
+    producer.begin_transaction().unwrap();
+    producer.send(ProducerRecord::to("t").value("a")).await.unwrap().await.unwrap();
+
+    let partitions = vec![wire::txn_offset_commit_request::Partition::default()];
+    let topics = vec![wire::txn_offset_commit_request::Topic { name: "t".into(), partitions, ..Default::default() }];
+    let open = admin.describe_transactions(["job"]).await.remove("job").unwrap().unwrap();
+    let (producer_id, producer_epoch) = (open.producer_id, open.producer_epoch);
+    let rewind = wire::TxnOffsetCommitRequest {
+        transactional_id: "job".into(),
+        group_id: "g".into(),
+        producer_id,
+        producer_epoch,
+        topics,
+        ..Default::default()
+    };
+    assert_eq!(Client::connect(cluster.address(1)).await.ask(5, &rewind).await.topics[0].partitions[0].error_code, 0);
+    lines_until(&admin, "unconfirmed set-offsets group g {partition 0: 3} {partition 0: 0}").await;
+
+    let abort = AbortTransaction { partition: partition("t"), producer_id, producer_epoch, coordinator_epoch: -1 };
+    admin.abort_transaction(&abort).await.unwrap();
+    lines_until(&admin, "done abort-transaction topic t {} {partition 0: producer").await;
+    admin.fence_producers(["job"]).await["job"].as_ref().unwrap();
+    let lines = lines_until(&admin, "abort transaction job").await;
+    assert_eq!(lines.iter().filter(|line| line.contains("abort")).count(), 2, "{lines:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_topic_of_an_earlier_version_loses_its_size_limit_and_is_protected() {
+    testkit::simulate();
+    for builder in [combined(1), separate(1, 1)] {
+        let cluster = builder.set(ON.0, ON.1).start().await;
+        create(&cluster, CHANGE_HISTORY, &[1], &[("retention.bytes", "268435456")]).await;
+
+        let admin = admin(&cluster);
+        let configs = async || {
+            let described = admin.describe_configs([ConfigResource::topic(CHANGE_HISTORY)], DescribeConfigs::default());
+            let entries = described.await.into_values().flatten().flatten();
+            let wanted = entries.filter(|it| ["retention.bytes", PROTECTION_KEY].contains(&it.name.as_str()));
+            BTreeSet::from_iter(wanted.filter_map(|it| it.value))
+        };
+        eventually_eq("it is repaired", configs, BTreeSet::from(["-1", "true"].map(str::to_owned))).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_period_has_its_changes_one_later_gap_and_a_note_if_the_history_is_younger() {
+    testkit::simulate();
+    let mut cluster = combined(1).set(ON.0, ON.1).start().await;
+    create(&cluster, "t", &[1], &[]).await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let until_ms = Some(testkit::now_ms());
+    for _ in 0..3 {
+        cluster.kill(1).await;
+        cluster.start(&[1]).await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+
+    let admin = admin(&cluster);
+    let all = wait_until("all gaps are written", async || history(&admin).await, |it| it.len() == 4).await;
+    let query = ChangeQuery { since_ms: Some(0), until_ms, limit: 2, ..ChangeQuery::default() };
+    let period = activity::history::read(&admin, &query, &|_| {}).await.unwrap();
+    assert_eq!(period.changes, [all[1].clone(), all[0].clone()]);
+    assert!(period.notes.len() == 1 && period.notes[0].starts_with("the history began"), "{period:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_override_has_its_own_remedy_and_its_removal_leaves_a_gap() {
+    testkit::simulate();
+    let cluster = combined(1).set(ON.0, ON.1).start().await;
+    let admin = admin(&cluster);
+    let alter = async |change| admin.alter_configs([(ConfigResource::broker(1), vec![change])], Execution::Apply).await;
+    alter(ConfigChange::set(ON.0, "false")).await;
+    lines_until(&admin, "the history was turned off").await;
+
+    let notes = activity::history::read(&admin, &ChangeQuery::default(), &|_| {}).await.unwrap().notes;
+    assert!(notes[0].contains("configs alter --broker 1 --set"), "{notes:?}");
+    alter(ConfigChange::delete(ON.0)).await;
+    lines_until(&admin, "may have been off before this time").await;
 }

@@ -1,7 +1,7 @@
 //! Sends generated changes through all brokers and a service, while nodes are killed and controllers lose their quorum.
 //!
-//! The rule: replaying the history gives the cluster's state. An unconfirmed entry may or may not apply, and only the gap
-//! of the node that received a request excuses its missing entry.
+//! The rule: replaying the history gives the cluster's state. An unconfirmed entry may or may not apply, concurrent
+//! requests apply in either order, and only the gap of the node that received a request excuses its missing entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -24,6 +24,10 @@ const NODES: [NodeId; 3] = [1, 2, 3];
 const KEYS: [&str; 2] = ["retention.ms", "segment.ms"];
 const QUOTA: &str = "producer_byte_rate";
 const PARTITIONS: &str = "partitions";
+const OFFSET: &str = "partition 0";
+const SCRAM: &str = "SCRAM-SHA-512";
+/// The topic of the groups' offsets.
+const FIXED: &str = "t";
 
 /// The keys of one resource. `None` if it does not exist.
 type Values = Option<BTreeMap<String, String>>;
@@ -42,6 +46,10 @@ enum Action {
     Revoke,
     SetQuota,
     RemoveQuota,
+    SetPassword,
+    DeleteUser,
+    Commit,
+    DeleteOffset,
 }
 
 /// The names and values are few, so that many requests change nothing, or change a value back.
@@ -53,7 +61,8 @@ struct Sent {
     key: &'static str,
     number: i32,
     at_ms: TimestampMs,
-    is_acknowledged: bool,
+    /// See [`Sent::send`].
+    response: Option<bool>,
 }
 
 impl Sent {
@@ -64,15 +73,18 @@ impl Sent {
             true => &[Create, Delete, Delete, Grow, Set, Set, Unset, Replace, Allow, Revoke, SetQuota, RemoveQuota],
             false => &[Create, Create, Create, Delete, Set, Allow, Revoke, SetQuota],
         };
-        let (broker, action) = (pick(random, &NODES), pick(random, actions));
+        let actions = [actions, &[SetPassword, DeleteUser, Commit, Commit, DeleteOffset]].concat();
+        let (broker, action) = (pick(random, &NODES), pick(random, &actions));
         let (key, number) = (pick(random, &KEYS), pick(random, &[2, 3]));
-        Sent { broker, action, name, key, number, at_ms: now_ms(), is_acknowledged: false }
+        Sent { broker, action, name, key, number, at_ms: now_ms(), response: None }
     }
 
     fn resource(&self) -> (String, String) {
         match self.action {
             Action::Allow | Action::Revoke => (kind::ACL.to_owned(), format!("User:{}", self.name)),
             Action::SetQuota | Action::RemoveQuota => (kind::QUOTA.to_owned(), format!("User:{}", self.name)),
+            Action::SetPassword | Action::DeleteUser => (kind::USER.to_owned(), format!("User:{}", self.name)),
+            Action::Commit | Action::DeleteOffset => (kind::GROUP.to_owned(), self.name.clone()),
             _ => (kind::TOPIC.to_owned(), self.name.clone()),
         }
     }
@@ -152,6 +164,38 @@ impl Sent {
                     AlterClientQuotasRequest { entries: vec![Entry { entity, ops, ..default() }], ..default() };
                 client.try_ask(1, &request).await.ok()?.entries[0].error_code
             }
+            Action::SetPassword | Action::DeleteUser => {
+                use alter_user_scram_credentials_request::{Deletion, Upsertion};
+                let mut request = AlterUserScramCredentialsRequest::default();
+                if matches!(self.action, Action::DeleteUser) {
+                    request.deletions.push(Deletion { name, mechanism: 2, ..default() });
+                } else {
+                    let (iterations, salted_password) = (4_096 + self.number, vec![7; 64].into());
+                    let salt = "salt".into();
+                    request.upsertions.push(Upsertion {
+                        name,
+                        mechanism: 2,
+                        iterations,
+                        salt,
+                        salted_password,
+                        ..default()
+                    });
+                }
+                client.try_ask(0, &request).await.ok()?.results[0].error_code
+            }
+            // Two of the three brokers are not the coordinator, which leaves unconfirmed entries.
+            Action::Commit => {
+                use offset_commit_request::{Partition, Topic};
+                let partitions = vec![Partition { committed_offset: self.number.into(), ..default() }];
+                let topics = vec![Topic { name: FIXED.into(), partitions, ..default() }];
+                let request = OffsetCommitRequest { group_id: name, topics, ..default() };
+                client.try_ask(8, &request).await.ok()?.topics[0].partitions[0].error_code
+            }
+            Action::DeleteOffset => {
+                use offset_delete_request::{Partition, Topic};
+                let topics = vec![Topic { name: FIXED.into(), partitions: vec![Partition::default()] }];
+                client.try_ask(0, &OffsetDeleteRequest { group_id: name, topics }).await.ok()?.error_code
+            }
         };
         Some(code == 0)
     }
@@ -219,6 +263,17 @@ async fn actual_state(admin: &Admin) -> Option<Resources> {
         let name = format!("User:{}", entity.0[&QuotaEntityKind::User].as_deref()?);
         state.insert((kind::QUOTA.to_owned(), name), [(QUOTA.to_owned(), quotas[QUOTA].to_string())].into());
     }
+    for name in ["r0", "r1"] {
+        let offsets = admin.list_group_offsets(name, None).await.ok()?;
+        for committed in offsets.into_values().flatten().flatten() {
+            let values = [(OFFSET.to_owned(), committed.offset.to_string())].into();
+            state.insert((kind::GROUP.to_owned(), name.to_owned()), values);
+        }
+    }
+    for (name, credentials) in admin.describe_scram_credentials([""; 0]).await.ok()? {
+        let values = [(SCRAM.to_owned(), format!("{} iterations", credentials.ok()?.into_values().next()?))].into();
+        state.insert((kind::USER.to_owned(), format!("User:{name}")), values);
+    }
     Some(state)
 }
 
@@ -228,6 +283,8 @@ struct Round {
     start_ms: TimestampMs,
     sent: Vec<Sent>,
     killed: Vec<NodeId>,
+    /// The requests before this time were concurrent.
+    concurrent_until_ms: TimestampMs,
 }
 
 impl Round {
@@ -251,11 +308,16 @@ impl Round {
             let missing: Vec<&Sent> =
                 self.sent.iter().filter(|it| it.resource() == resource && !has_entry(it)).collect();
 
-            if let Some(lost) = missing.iter().find(|it| it.is_acknowledged && !self.killed.contains(&it.broker)) {
+            if let Some(lost) = missing.iter().find(|it| it.response == Some(true) && !self.killed.contains(&it.broker))
+            {
                 return Err(format!("{lost:?} has no entry: {own:#?}"));
             }
-            let possible = replay(before.get(&resource).cloned(), &own);
-            let lies_in_gap = missing.iter().any(|it| self.killed.contains(&it.broker));
+            let mut possible = replay(before.get(&resource).cloned(), &own);
+            let mut swapped = own.clone();
+            swapped[..own.partition_point(|it| it.at_ms < self.concurrent_until_ms)].reverse();
+            possible.extend(replay(before.get(&resource).cloned(), &swapped));
+
+            let lies_in_gap = missing.iter().any(|it| it.response != Some(false) && self.killed.contains(&it.broker));
             if !lies_in_gap && !possible.contains(&after.get(&resource).cloned()) {
                 return Err(format!(
                     "{resource:?} is {:?}, and not one of {possible:?}: {own:#?}",
@@ -267,14 +329,23 @@ impl Round {
     }
 }
 
-/// Sends a few requests, and the last one during a fault. All nodes run again afterwards.
+/// Sends two requests at once through different brokers, a few more one at a time, and the last one during a fault. All
+/// nodes run again afterwards.
 async fn run_round(cluster: &mut TestCluster, random: &Random, model: &Resources) -> Round {
     tokio::time::sleep(Duration::from_millis(5)).await;
-    let mut round = Round { start_ms: now_ms(), sent: Vec::new(), killed: Vec::new() };
+    let start_ms = now_ms();
+    let mut first = Sent::generate(random, model);
+    let mut others = std::iter::repeat_with(|| Sent::generate(random, model));
+    let mut second = others.find(|it| it.resource() == first.resource() && it.broker != first.broker).expect("no end");
+    let send = |sent: &Sent| sent.clone().send(cluster.address(sent.broker));
+    (first.response, second.response) = tokio::join!(biased; send(&first), send(&second));
+
+    tokio::time::sleep(Duration::from_millis(5)).await;
+    let mut round = Round { start_ms, sent: vec![first, second], killed: Vec::new(), concurrent_until_ms: now_ms() };
     for _ in 0..random.next_u64() % 3 {
         let sent = Sent::generate(random, model);
-        let is_acknowledged = sent.clone().send(cluster.address(sent.broker)).await == Some(true);
-        round.sent.push(Sent { is_acknowledged, ..sent });
+        let response = sent.clone().send(cluster.address(sent.broker)).await;
+        round.sent.push(Sent { response, ..sent });
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 
@@ -313,7 +384,7 @@ async fn run_round(cluster: &mut TestCluster, random: &Random, model: &Resources
         _ => cluster.restart(pick(random, &NODES)).await,
     }
 
-    sent.is_acknowledged = response.await.expect("no panic") == Some(true);
+    sent.response = response.await.expect("no panic");
     round.sent.push(sent);
     round
 }
@@ -327,12 +398,14 @@ async fn replaying_the_history_gives_the_state_of_the_cluster() {
         let mut cluster = separate(3, 3)
             .set("vltava.history.enable", "true")
             .set("offsets.topic.replication.factor", "3")
+            .set("offsets.topic.num.partitions", "1")
             .set("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
             .set("super.users", "User:ANONYMOUS")
             .start()
             .await;
         let admin = admin(&cluster);
-        let mut model = Resources::new();
+        create(&cluster, FIXED, &NODES, &[]).await;
+        let mut model = actual_state(&admin).await.expect("all nodes run");
 
         for number in 0..25 {
             let round = run_round(&mut cluster, &random, &model).await;
@@ -352,8 +425,9 @@ async fn replaying_the_history_gives_the_state_of_the_cluster() {
     }
 
     // A history of gaps and doubts alone would also pass.
-    let [done, unconfirmed, gaps] = [outcome::DONE, outcome::UNCONFIRMED, kind::GAP].map(|it| outcomes[it]);
-    assert!(done > unconfirmed && done > gaps, "{outcomes:?}");
+    let [done, unconfirmed, gaps] =
+        [outcome::DONE, outcome::UNCONFIRMED, kind::GAP].map(|it| outcomes.get(it).copied());
+    assert!(unconfirmed.is_some() && done > unconfirmed && done > gaps, "{outcomes:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
-use activity::topics::{TopicUsage, Use};
+use activity::topics::{Doubt, TopicUsage, Use};
 use security::{Operation, ResourceType};
-use testkit::{Client, TestBroker, TestCluster, now_ms, produce_request, wait_until};
-use vltava_client::{CommittedOffset, Consumer, Execution, NewTopic, Producer, ProducerConfig, ProducerRecord};
+use testkit::{Client, TestBroker, TestCluster, eventually_eq, now_ms, produce_request, wait_until};
+use vltava_client::{
+    CommittedOffset, Consumer, Execution, NewDelegationToken, NewTopic, Producer, ProducerConfig, ProducerRecord,
+};
+use wire::{FindCoordinatorRequest, JoinGroupRequest, join_group_request};
 
 use crate::cluster::changes::admin_of;
 use crate::cluster::support::*;
@@ -71,10 +74,10 @@ async fn a_topic_is_unused_only_while_nobody_polls_it_and_no_history_is_missing(
     let [minute_ago, hour_ago] = [60_000, 3_600_000].map(|age_ms| now_ms() - age_ms);
     assert_eq!(usage(&cluster, "polled").await.use_since(minute_ago), Use::Used);
     assert_eq!(usage(&cluster, "forgotten").await.use_since(minute_ago), Use::Unused);
-    assert_eq!(usage(&cluster, "forgotten").await.use_since(hour_ago), Use::Unknown);
+    assert_eq!(usage(&cluster, "forgotten").await.use_since(hour_ago), Use::New);
 
     cluster.kill(2).await;
-    assert_eq!(usage(&cluster, "forgotten").await.use_since(minute_ago), Use::Unknown);
+    assert_eq!(usage(&cluster, "forgotten").await.use_since(minute_ago), Use::Unknown(Doubt::ShortHistory));
     assert!(
         activity::deletion::preview(&admin(&cluster), &["forgotten".to_owned()]).await.topics["forgotten"].is_uncertain
     );
@@ -87,7 +90,7 @@ async fn a_topic_is_unused_only_while_nobody_polls_it_and_no_history_is_missing(
     cluster.stop(2).await;
     disk.write_durably(&path, &earlier).unwrap();
     cluster.start(&[2]).await;
-    assert_eq!(usage(&cluster, "forgotten").await.use_since(minute_ago), Use::Unknown);
+    assert_eq!(usage(&cluster, "forgotten").await.use_since(minute_ago), Use::Unknown(Doubt::ShortHistory));
 }
 
 #[tokio::test(start_paused = true)]
@@ -153,7 +156,9 @@ async fn whatever_depends_on_a_quiet_topic_keeps_it_from_being_unused() {
     let names = ["paused", "sourced", "rejected", "of-deleted-connector", "with-old-offsets", "app-changelog"];
     let others = [
         NewTopic::new("table", 1, 1).config("vltava.table.enable", "true"),
-        NewTopic::new("connect-status", 1, 1).config("cleanup.policy", "compact"),
+        NewTopic::new("cdc-state", 1, 1).config("cleanup.policy", "compact"),
+        NewTopic::new("cdc-setup", 1, 1).config("cleanup.policy", "compact"),
+        NewTopic::new("dead-letters", 1, 1),
     ];
     root.create_topics(names.map(|name| NewTopic::new(name, 1, 1)).into_iter().chain(others), Execution::Apply).await;
     broker.allow("bob", Operation::Describe, ResourceType::Topic, "*").await;
@@ -163,9 +168,11 @@ async fn whatever_depends_on_a_quiet_topic_keeps_it_from_being_unused() {
     let producer = Producer::new(ProducerConfig::new(client.clone())).unwrap();
     for (topic, exists) in [("sourced", true), ("of-deleted-connector", true), ("of-deleted-connector", false)] {
         let key = format!("status-topic-{topic}:connector-cdc");
-        let record = ProducerRecord::to("connect-status").key(&key);
+        let record = ProducerRecord::to("cdc-state").key(&key);
         producer.send(if exists { record.value("{}") } else { record }).await.unwrap().await.unwrap();
     }
+    let sink = r#"{"properties":{"topics":"sourced","errors.deadletterqueue.topic.name":"dead-letters"}}"#;
+    producer.send(ProducerRecord::to("cdc-setup").key("connector-sink").value(sink)).await.unwrap().await.unwrap();
     let mut config = vltava_client::ConsumerConfig::new(client);
     config.group_id = Some("archiver".to_owned());
     let mut member = Consumer::new(config).unwrap();
@@ -182,8 +189,9 @@ async fn whatever_depends_on_a_quiet_topic_keeps_it_from_being_unused() {
     let (of_root, of_bob) =
         (activity::topics::of_all(&root).await.unwrap(), activity::topics::of_all(&bob).await.unwrap());
     for (topic, expected) in [
-        ("paused", [Use::Used, Use::Unknown]),
-        ("sourced", [Use::Used, Use::Unknown]),
+        ("paused", [Use::Used, Use::Unknown(Doubt::HiddenDependent)]),
+        ("sourced", [Use::Used, Use::Unknown(Doubt::HiddenDependent)]),
+        ("dead-letters", [Use::Used, Use::Unknown(Doubt::HiddenDependent)]),
         ("rejected", [Use::Used; 2]),
         ("table", [Use::Used; 2]),
         ("app-changelog", [Use::Used; 2]),
@@ -193,5 +201,84 @@ async fn whatever_depends_on_a_quiet_topic_keeps_it_from_being_unused() {
         assert_eq!([&of_root, &of_bob].map(|it| it.topics[topic].use_since(now_ms() - 60_000)), expected, "{topic}");
     }
     let seen = format!("{of_bob:?}");
-    assert!(!seen.contains("archiver") && !seen.contains("cdc"), "{seen}");
+    assert!(["\"archiver\"", "\"cdc\"", "\"sink\""].iter().all(|name| !seen.contains(name)), "{seen}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_still_waits_for_its_assignment_needs_its_topic() {
+    testkit::simulate();
+    let cluster = combined(1).set("group.initial.rebalance.delay.ms", "60000").start().await;
+    create(&cluster, "t", &[1], &[]).await;
+    let mut client = Client::connect(cluster.address(1)).await;
+    let find = FindCoordinatorRequest { key: "g".into(), ..Default::default() };
+    eventually_eq("there is a coordinator", async || client.ask(3, &find).await.error_code, 0).await;
+    tokio::time::sleep(Duration::from_secs(100)).await;
+
+    let metadata = b"\0\0\0\0\0\x01\0\x01t\xff\xff\xff\xff".to_vec().into();
+    let protocols = vec![join_group_request::Protocol { name: "range".into(), metadata, ..Default::default() }];
+    let join = JoinGroupRequest {
+        group_id: "g".into(),
+        session_timeout_ms: 60_000,
+        rebalance_timeout_ms: 60_000,
+        protocol_type: "consumer".into(),
+        protocols,
+        ..Default::default()
+    };
+    let joining = tokio::spawn(async move { client.try_ask(3, &join).await.is_ok() });
+    tokio::time::sleep(Duration::from_secs(1)).await;
+
+    assert_eq!(usage(&cluster, "t").await.use_since(now_ms() - 60_000), Use::Used);
+    assert!(!joining.is_finished());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_topic_of_a_paused_member_is_never_unused_while_its_coordinator_moves() {
+    testkit::simulate();
+    let builder = brokers(2).set("offsets.topic.num.partitions", "1").set("offsets.topic.replication.factor", "2");
+    let cluster = builder.start().await;
+    create(&cluster, "t", &[1], &[]).await;
+    let mut config = consumer_config(&cluster);
+    config.group_id = Some("archiver".to_owned());
+    let mut member = Consumer::new(config).unwrap();
+    member.subscribe(["t"]).unwrap();
+    for _ in 0..100 {
+        member.poll(Duration::from_secs(1)).await.unwrap();
+        member.pause(&Vec::from_iter(member.assignment())).unwrap();
+    }
+
+    let moves = async {
+        for replicas in [[1, 2], [2, 1]].repeat(5) {
+            move_leader(&cluster, types::CONSUMER_OFFSETS, &replicas).await;
+        }
+    };
+    let admin = admin(&cluster);
+    let checks = async {
+        loop {
+            let usage = activity::topics::of_all(&admin).await.unwrap();
+            let used = usage.topics["t"].use_since(now_ms() - 30_000);
+            assert!(matches!(used, Use::Used | Use::Unknown(Doubt::MissingDependents)), "{used:?}");
+        }
+    };
+    tokio::select! {
+        biased;
+        () = moves => {}
+        () = checks => {}
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_leftovers_of_a_user_count_hidden_tokens_and_omit_topics_that_it_only_reads() {
+    testkit::simulate();
+    let broker = TestBroker::secured_with(&[("delegation.token.secret.key", "hunter2")]).await;
+    let [root, alice, bob] = ["admin", "alice", "bob"].map(|user| admin_of(&broker, user));
+    root.create_topics(["own", "other"].map(|name| NewTopic::new(name, 1, 1)), Execution::Apply).await;
+    bob.create_delegation_token(NewDelegationToken::default()).await.unwrap();
+    broker.allow("bob", Operation::Write, ResourceType::Topic, "own").await;
+    broker.allow("bob", Operation::Read, ResourceType::Topic, "other").await;
+    broker.allow("alice", Operation::Describe, ResourceType::Cluster, "kafka-cluster").await;
+    broker.allow("alice", Operation::Describe, ResourceType::Topic, "*").await;
+
+    let leftovers = activity::leftovers::of_user(&alice, "bob").await;
+    assert!(leftovers.notes.iter().any(|it| it.starts_with("1 of the user's tokens")), "{leftovers:?}");
+    assert_eq!(leftovers.found.iter().find(|it| it.kind == "topics").unwrap().names, ["own"]);
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use types::{NodeId, SharedSort, TimestampMs, Uuid};
 
-use super::{HandedOver, Handover, LastUse, Span, TopicUse, UsageReport, User};
+use super::{HandedOver, LastUse, Span, TopicUse, UsageHandover, UsageReport, User};
 use crate::DAY_MS;
 
 /// A user stays listed for this long after its last use.
@@ -112,23 +112,23 @@ impl Ledger {
     }
 
     /// The requests that give another broker the last use of each topic. `broker` and `epoch` are this broker's.
-    pub fn hand_over(&self, broker: NodeId, epoch: i64) -> Vec<Handover> {
+    pub fn hand_over(&self, broker: NodeId, epoch: i64) -> Vec<UsageHandover> {
         let used = self.topics.iter().filter(|(_, topic)| topic.last.now.latest_ms().is_some());
         let mut topics: Vec<(String, LastUse)> = used.map(|(id, topic)| (id.to_string(), topic.last.now)).collect();
 
         let mut requests = Vec::new();
         while topics.len() > HANDOVER_TOPICS {
             let part = topics.split_off(topics.len() - HANDOVER_TOPICS);
-            requests.push(Handover { broker, topics: part, ..Handover::default() });
+            requests.push(UsageHandover { broker, topics: part, ..UsageHandover::default() });
         }
         let complete = Some(HandedOver { epoch, since_ms: self.since_ms });
-        requests.push(Handover { broker, topics, brokers: self.report().brokers, complete });
+        requests.push(UsageHandover { broker, topics, brokers: self.report().brokers, complete });
         requests
     }
 
     /// Adds what another broker has handed over to the broker `own_id`. Returns false if the ledger lacks one of the
     /// topics, whose use is then lost; the other broker must not send the rest.
-    pub fn take_over(&mut self, own_id: NodeId, handover: &Handover, now_ms: TimestampMs) -> bool {
+    pub fn take_over(&mut self, own_id: NodeId, handover: &UsageHandover, now_ms: TimestampMs) -> bool {
         // The next save writes the uses together with the claim to have them.
         self.file_bytes = None;
         let mut knows_all_topics = true;

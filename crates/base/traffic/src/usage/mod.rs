@@ -1,7 +1,7 @@
 //! Who has written and read each topic, and when.
 //!
 //! Each broker keeps a [`Ledger`] of what it has served, and stores it in a file. A caller asks all brokers, so a former
-//! leader still reports the clients that it had. A broker that stops gives the others a [`Handover`].
+//! leader still reports the clients that it had. A broker that stops gives the others a [`UsageHandover`].
 //! [`known_since`] says from when their reports together are complete.
 
 mod file;
@@ -50,12 +50,21 @@ pub struct UsageReport {
     pub hides_users: bool,
     /// Whether the topics have all dependents that this broker is responsible for.
     pub has_dependents: bool,
+    /// A sum over the leader epochs of the partitions in which brokers search for dependents. If it differs between
+    /// two reports, a partition has moved, and neither broker may have searched it.
+    pub leader_epochs: i64,
+    /// The ids of Connect's status topics in which this broker has found connectors, each with whether it has also
+    /// found a topic of one.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub status_topics: BTreeMap<String, bool>,
+    /// Whether it has found a connector that may use topics which its configuration does not name.
+    pub needs_tracking: bool,
 }
 
 /// What a broker that stops knows about the use of topics. It can take several requests.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Handover {
+pub struct UsageHandover {
     /// The broker.
     pub broker: NodeId,
     /// The last uses, by topic id.
@@ -88,9 +97,9 @@ pub struct Dependent {
 }
 
 impl Dependent {
-    /// A group with offsets or assigned partitions in the topic.
+    /// A group with offsets in the topic, or with a member that subscribes to it.
     pub const GROUP: &str = "group";
-    /// A connector that has written or read the topic, and still exists.
+    /// A connector that has used the topic, or whose configuration names it.
     pub const CONNECTOR: &str = "connector";
     /// The topic's Iceberg table.
     pub const TABLE: &str = "table";

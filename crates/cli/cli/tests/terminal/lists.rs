@@ -52,7 +52,7 @@ async fn topics_sort_by_size_and_a_short_history_lists_none_as_unused() {
     let names = user.run("topics list --unused 30d").succeeded();
     assert!(names.out.is_empty() && names.err.contains("the use of 1 topic is unknown"), "{names:?}");
     let table = shown(&user, "topics list --unused 30d").join("\n");
-    assert!(table.contains("unknown (history of ") && !table.contains("orders"), "{table}");
+    assert!(table.contains("unknown (known for ") && !table.contains("orders"), "{table}");
     assert!(user.run("topics list --unused 30ms").err.contains("at least a second"));
 }
 

@@ -13,6 +13,7 @@ use super::snapshot::require_brokers;
 const DEFAULT_LIMIT: usize = 50;
 /// The keys of one operation that the text shows.
 const MAX_SHOWN_KEYS: usize = 20;
+const ROWS_PER_WRITE: usize = 1_000;
 
 /// Show the latest administrative changes and denied attempts, with their users.
 #[derive(Debug, Args)]
@@ -27,7 +28,7 @@ Examples:
   vltava cluster history --since 2026-01-01 --until 2026-04-01 --csv > q1.csv
   vltava cluster history --kind acl --name billing --json")]
 pub(super) struct History {
-    /// Only this topic, and the offsets of groups in it.
+    /// Only this topic, its ACLs, and the offsets of groups in it.
     #[arg(long, conflicts_with_all = ["group", "kind", "name"])]
     topic: Option<String>,
     /// Only this group.
@@ -39,7 +40,7 @@ pub(super) struct History {
     /// Only resources with this name. That of an ACL is its principal.
     #[arg(long)]
     name: Option<String>,
-    /// Only what this user did or tried.
+    /// Only what this user did, tried or reported.
     #[arg(long)]
     user: Option<String>,
     /// Only denied attempts.
@@ -48,7 +49,7 @@ pub(super) struct History {
     /// Only from this time on: a date, a time, or an age such as 7d.
     #[arg(long, value_name = "TIME", value_parser = terminal::parse::timestamp)]
     since: Option<i64>,
-    /// Only before this time. Later gaps are still listed, because a gap stands after what it marks.
+    /// Only before this time. Each node's next gap is still listed, because a gap stands after what it marks.
     #[arg(long, value_name = "TIME", value_parser = terminal::parse::timestamp)]
     until: Option<i64>,
     /// The number of changes [default: 50, and all with --csv].
@@ -74,17 +75,16 @@ impl History {
             false => history::read_operations(admin, &query, &show_progress).await?,
         };
         terminal::end_progress();
-        let operations = if as_csv || as_json { Vec::new() } else { history::operations(&history.changes) };
+        if as_csv {
+            return print_csv(history);
+        }
+        let operations = if as_json { Vec::new() } else { history::operations(&history.changes) };
         // Each node writes its own changes, so the order of the topic is not quite that of time.
         history.changes.reverse();
         history.changes.shared_sort_by(|a, b| a.at_ms.cmp(&b.at_ms));
 
         let mut report = Report::new();
-        let has_more = history.next_offset.is_some() && history.failure.is_none();
-        if as_csv {
-            history.notes.extend(has_more.then(|| "--limit has left out older changes".to_owned()));
-            print_csv(&mut report, &history.changes, &history.notes);
-        } else if has_more {
+        if history.next_offset.is_some() && history.failure.is_none() {
             report.line("(a higher --limit shows older changes)");
         }
         for operation in operations.iter().rev() {
@@ -92,7 +92,7 @@ impl History {
         }
         match history.failure {
             Some(failure) => report.refuse("topic", CHANGE_HISTORY, failure),
-            None if history.changes.is_empty() && !as_csv => report.line("no matching changes"),
+            None if history.changes.is_empty() => report.line("no matching changes"),
             None => {}
         }
 
@@ -114,6 +114,7 @@ impl History {
             name,
             user: self.user,
             only_denied: self.denied,
+            with_routine: self.csv,
             since_ms: self.since,
             until_ms: self.until,
             before_offset: None,
@@ -122,16 +123,28 @@ impl History {
     }
 }
 
-/// A file outlives the warnings on standard error, so each note becomes a gap.
-fn print_csv(report: &mut Report, changes: &[Change], notes: &[String]) {
-    let now_ms = runtime::Clock::system().now_ms();
-    let gaps: Vec<Change> = notes.iter().map(|note| Change::gap(note, now_ms)).collect();
+/// Prints the rows as they are formatted, because the history has no limit. Returns the warnings.
+fn print_csv(mut history: history::History) -> Result<Report, Failure> {
+    const LIMIT_NOTE: &str = "--limit has left out older changes";
+    let entries = export::take_entries(&mut history, LIMIT_NOTE, runtime::Clock::system().now_ms());
 
-    report.data(export::COLUMNS.join(","));
-    for change in changes.iter().chain(&gaps) {
-        let cells = export::row(change, time::format(change.at_ms)).map(|text| selection::csv::cell(&text).0);
-        report.data(terminal::data(&cells.join(",")));
+    terminal::print(&(export::COLUMNS.join(",") + "\n"))?;
+    for entries in entries.chunks(ROWS_PER_WRITE) {
+        let mut rows = Report::new();
+        for change in entries {
+            let cells = export::row(change, time::format(change.at_ms)).map(|text| selection::csv::cell(&text).0);
+            rows.data(terminal::data(&cells.join(",")));
+        }
+        rows.print(false)?;
     }
+
+    let mut report = Report::new();
+    match history.failure {
+        Some(failure) => report.refuse("topic", CHANGE_HISTORY, failure),
+        None => history.notes.extend(history.next_offset.map(|_| LIMIT_NOTE.to_owned())),
+    }
+    crate::usage::tell_unknown(&mut report, history.notes);
+    Ok(report)
 }
 
 fn print(report: &mut Report, change: &Change) {

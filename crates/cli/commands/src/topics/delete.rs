@@ -110,8 +110,8 @@ async fn list(admin: &Admin, names: &[String]) -> Report {
     for name in names {
         match preview.topics.get(name) {
             Some(topic) if topic.is_protected => report.line(format!("{name}: is protected from deletion")),
-            Some(topic) if topic.is_in_use => {
-                let lines = question::section(format!("{name}: would be deleted, and is in use"), &topic.users);
+            Some(topic) if is_at_risk(topic) => {
+                let lines = question::section(format!("{name}: would be deleted, and {}", state(topic)), &topic.users);
                 lines.iter().for_each(|line| report.line(line));
             }
             _ => report.line(format!("{name}: would be deleted")),
@@ -121,6 +121,14 @@ async fn list(admin: &Admin, names: &[String]) -> Report {
     report.line("nothing was deleted: add --execute to delete these topics");
     report.set("topics", names.iter().map(|name| json!({ "name": name, "deleted": false })).collect::<Value>());
     report
+}
+
+fn is_at_risk(topic: &Doomed) -> bool {
+    topic.is_in_use || topic.is_uncertain
+}
+
+fn state(topic: &Doomed) -> &'static str {
+    if topic.is_in_use { "is in use" } else { "may be in use" }
 }
 
 pub(super) async fn read_users(admin: &Admin, names: &[String]) -> deletion::Preview {
@@ -140,13 +148,11 @@ async fn confirm(admin: &Admin, names: &[String]) -> Result<(), Failure> {
 
 /// Shows the users of the topics, if one is or may be in use. Returns what a question then calls the topics.
 pub(super) fn show_users(preview: &deletion::Preview) -> Option<String> {
-    let is_at_risk = |topic: &Doomed| topic.is_in_use || topic.is_uncertain;
     let (at_risk, others): (Vec<_>, Vec<_>) = preview.topics.iter().partition(|(_, topic)| is_at_risk(topic));
     let (first, _) = at_risk.first()?;
 
     for (name, topic) in &at_risk {
-        let state = if topic.is_in_use { "is in use" } else { "may be in use" };
-        question::show(&question::section(format!("{name} {state}"), &topic.users));
+        question::show(&question::section(format!("{name} {}", state(topic)), &topic.users));
     }
     question::show(&preview.notes);
     if !others.is_empty() {

@@ -180,7 +180,7 @@ impl Describe {
             Some(timeout) => {
                 let admin = admin.within(timeout);
                 let (extents, usage) =
-                    tokio::join!(Extents::read(&admin, &found), activity::topics::with_users(&admin, &names));
+                    tokio::join!(Extents::read(&admin, &found), activity::topics::reported(&admin, &names));
                 (Some(extents), usage.ok().filter(|_| !unwell.asked()))
             }
             None => (None, None),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use activity::topics::{TopicUsage, Usage, Use, span};
+use activity::topics::{Doubt, TopicUsage, Usage, Use, span};
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 use terminal::exit::Failure;
@@ -31,8 +31,8 @@ pub(crate) struct List {
     /// The order: the largest first, or by name.
     #[arg(long, value_enum, default_value = "name")]
     sort: Order,
-    /// Only topics that no client has written or read for this long, such as 30d, and that no group, connector, table or
-    /// mirror needs. The list of names leaves out a topic whose use is unknown.
+    /// Only topics that no client has written or read for this long, such as 30d, and that no group, connector, table
+    /// or mirror needs. The list of names leaves out a topic whose use is unknown.
     #[arg(long, value_name = "DURATION", value_parser = unused_for)]
     unused: Option<i64>,
     #[command(flatten)]
@@ -117,17 +117,11 @@ impl List {
 
     /// The long table. By name, it has the user's own topics first. Its values are also added to the documents.
     fn table(&self, topics: &mut [Listed], details: &BTreeMap<String, Details>, usage: &Usage) -> Table {
-        let mut table = Table::new(&[
-            "TOPIC",
-            "PARTITIONS",
-            "REPLICAS",
-            "RECORDS",
-            "SIZE",
-            "GROWTH/DAY",
-            "IN/S",
-            "OUT/S",
-            "LAST USE",
-        ]);
+        // An unused topic has no rates, and a terminal needs the width for its name.
+        let has_rates = self.unused.is_none() || !terminal::is_displayed();
+        let rate_columns = if has_rates { &["GROWTH/DAY", "IN/S", "OUT/S"][..] } else { &[] };
+        let columns = [&["TOPIC", "PARTITIONS", "REPLICAS", "RECORDS", "SIZE"], rate_columns, &["LAST USE"]];
+        let mut table = Table::new(&columns.concat());
         let mut topics: Vec<&mut Listed> = topics.iter_mut().collect();
         topics.shared_sort_by_key(|topic| self.sort == Order::Name && topic.name.starts_with('_'));
 
@@ -145,7 +139,8 @@ impl List {
             let last_use = if types::is_internal(name) { "-".to_owned() } else { last_use(topic, *used, usage.now_ms) };
 
             let sizes = [dash(partitions), dash(replicas), dash(records), size_cell(bytes)];
-            table.row([name.clone()].into_iter().chain(sizes).chain([growth, bytes_in, bytes_out, last_use]));
+            let rates = [growth, bytes_in, bytes_out].into_iter().filter(|_| has_rates);
+            table.row([name.clone()].into_iter().chain(sizes).chain(rates).chain([last_use]));
         }
         table
     }
@@ -170,18 +165,21 @@ fn keep_unused(topics: &mut Vec<Listed>, usage: &Usage, duration_ms: i64, keeps_
     let mut unknown: BTreeMap<String, usize> = BTreeMap::new();
     topics.retain_mut(|topic| {
         let known = usage.topics.get(&topic.name);
-        let used = known.map_or(Use::Unknown, |it| it.use_since(usage.now_ms - duration_ms));
-        if used == Use::Unknown {
-            let reason = match known.and_then(hidden_reason) {
-                Some(reason) => reason.to_owned(),
-                None => format!("the history is shorter than {}", span(duration_ms)),
-            };
+        let used = known.map_or(Use::Unknown(Doubt::MissingDependents), |it| it.use_since(usage.now_ms - duration_ms));
+        let reason = match used {
+            Use::Used | Use::Unused => None,
+            Use::New | Use::Unknown(Doubt::ShortHistory) => {
+                Some(format!("the brokers know less than {} of it", span(duration_ms)))
+            }
+            Use::Unknown(doubt) => Some(doubt.text().to_owned()),
+        };
+        if let Some(reason) = reason {
             *unknown.entry(reason).or_default() += 1;
         }
 
         topic.used = Some(used);
         topic.document["use"] = if used == Use::Unused { "unused" } else { "unknown" }.into();
-        used == Use::Unused || (used == Use::Unknown && keeps_unknown)
+        used == Use::Unused || (used != Use::Used && keeps_unknown)
     });
 
     let remedy = if keeps_unknown { "" } else { "; --long lists them" };
@@ -189,25 +187,15 @@ fn keep_unused(topics: &mut Vec<Listed>, usage: &Usage, duration_ms: i64, keeps_
     unknown.into_iter().map(note).collect()
 }
 
-/// Why a topic's use is unknown, apart from a short history.
-fn hidden_reason(topic: &TopicUsage) -> Option<&'static str> {
-    if topic.dependents.iter().any(|it| it.name.is_none() && !it.is_idle()) {
-        return Some("a dependent is hidden from you");
-    }
-    topic.lacks_dependents.then_some("not all groups and connectors are known")
-}
-
 fn last_use(topic: Option<&TopicUsage>, used: Option<Use>, now_ms: i64) -> String {
     let Some(topic) = topic else { return "unknown".to_owned() };
     let quiet_ms = now_ms - topic.known_since_ms;
-    match topic.last.latest_ms() {
-        _ if used == Some(Use::Unknown) => match hidden_reason(topic) {
-            Some(reason) => format!("unknown ({reason})"),
-            None => format!("unknown (history of {})", span(quiet_ms)),
-        },
-        Some(at_ms) => ago(Some(at_ms), now_ms),
-        None if used == Some(Use::Unused) => format!("none in {}", span(quiet_ms)),
-        None => "unknown".to_owned(),
+    match (used, topic.last.latest_ms()) {
+        (Some(Use::New | Use::Unknown(Doubt::ShortHistory)), _) => format!("unknown (known for {})", span(quiet_ms)),
+        (Some(Use::Unknown(doubt)), _) => format!("unknown ({})", doubt.text()),
+        (_, Some(at_ms)) => ago(Some(at_ms), now_ms),
+        (Some(Use::Unused), None) => format!("none in {}", span(quiet_ms)),
+        (_, None) => "unknown".to_owned(),
     }
 }
 

@@ -9,10 +9,14 @@ use traffic::DAY_MS;
 use traffic::changes::{Change, action, kind, outcome};
 use types::TimestampMs;
 
-/// For each [`Class`].
+/// For each [`Class`] but the gaps.
 pub(super) const USER_BYTES_PER_DAY: usize = 2 << 20;
 /// An administrator's single command can change every topic.
 const ADMINISTRATOR_BYTES_PER_DAY: usize = 32 << 20;
+/// Every reader sees each gap, whatever its filter. This is about 50.
+const GAP_BYTES_PER_DAY: usize = 16 << 10;
+/// What a service reports for all its users. Further entries are summed up under its own name.
+pub(super) const SERVICE_BYTES_PER_DAY: usize = 64 << 20;
 /// Further users share their budgets and their sum.
 const MAX_USERS: usize = 4_096;
 /// The keys of a sum that name a resource, and all its keys.
@@ -25,6 +29,8 @@ const MAX_SUM_DELAY_MS: TimestampMs = 3_600_000;
 /// Each class has its own budget, so a flood of harmless entries does not hide a deletion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Class {
+    /// Those that a service causes.
+    Gaps,
     Denied,
     Access,
     Offsets,
@@ -35,6 +41,7 @@ enum Class {
 impl Class {
     fn of(change: &Change) -> Class {
         match change.action.as_str() {
+            _ if change.is_gap() && change.reported_by.is_some() => Class::Gaps,
             _ if change.outcome == outcome::DENIED => Class::Denied,
             action::LOG_IN | action::READ_RECORDS => Class::Access,
             _ if change.topic.is_some() => Class::Offsets,
@@ -48,14 +55,20 @@ impl Class {
 pub(super) struct Budgets {
     day: TimestampMs,
     users: BTreeMap<String, Spent>,
-    sums: BTreeMap<String, Sum>,
+    /// The sums of omitted entries and those of routine requests, by user.
+    omitted: BTreeMap<String, Sum>,
+    routine: BTreeMap<String, Sum>,
 }
 
 /// One user's day.
 #[derive(Debug, Default)]
 struct Spent {
     bytes: BTreeMap<Class, usize>,
+    /// The entries that it has reported as a service.
+    reported_bytes: usize,
     first_omitted_ms: Option<TimestampMs>,
+    /// When a rejected report of it last left a gap.
+    rejected_ms: Option<TimestampMs>,
 }
 
 #[derive(Debug)]
@@ -67,66 +80,116 @@ struct Sum {
 impl Budgets {
     /// Adds an entry of this size to its user's budget. Returns whether it fits.
     pub(super) fn spend(&mut self, change: &Change, bytes: usize, is_administrator: bool, now_ms: TimestampMs) -> bool {
+        if self.is_service_exhausted(change, now_ms) {
+            return false;
+        }
         let class = Class::of(change);
-        let has_more = is_administrator && matches!(class, Class::Deletions | Class::Other);
-        let limit = if has_more { ADMINISTRATOR_BYTES_PER_DAY } else { USER_BYTES_PER_DAY };
+        let limit = match class {
+            Class::Gaps => GAP_BYTES_PER_DAY,
+            Class::Deletions | Class::Other if is_administrator => ADMINISTRATOR_BYTES_PER_DAY,
+            _ => USER_BYTES_PER_DAY,
+        };
 
-        let spent = self.spent(change, now_ms).bytes.entry(class).or_default();
+        let user = self.payer(change, now_ms);
+        let spent = self.spent(user, now_ms).bytes.entry(class).or_default();
         *spent = spent.saturating_add(bytes);
-        *spent <= limit
+        let fits = *spent <= limit;
+
+        if let Some(service) = change.reported_by.as_ref().filter(|_| fits) {
+            self.spent(service, now_ms).reported_bytes += bytes;
+        }
+        fits
     }
 
-    fn spent(&mut self, change: &Change, now_ms: TimestampMs) -> &mut Spent {
+    fn is_service_exhausted(&mut self, change: &Change, now_ms: TimestampMs) -> bool {
+        change.reported_by.as_ref().is_some_and(|it| self.spent(it, now_ms).reported_bytes >= SERVICE_BYTES_PER_DAY)
+    }
+
+    /// The user whose budget and sum an entry counts towards.
+    fn payer<'c>(&mut self, change: &'c Change, now_ms: TimestampMs) -> &'c str {
+        let is_of_service = change.user.is_empty() || self.is_service_exhausted(change, now_ms);
+        change.reported_by.as_ref().filter(|_| is_of_service).unwrap_or(&change.user)
+    }
+
+    fn spent(&mut self, user: &str, now_ms: TimestampMs) -> &mut Spent {
         if self.day != now_ms / DAY_MS {
             self.day = now_ms / DAY_MS;
             self.users.clear();
         }
-        let user = key_in(&self.users, change);
-        self.users.entry(user).or_default()
+        let key = key_in(&self.users, user);
+        self.users.entry(key).or_default()
     }
 
     /// Counts an entry that is not written. Returns whether it is its user's first of this day.
     pub(super) fn omit(&mut self, change: &Change, now_ms: TimestampMs) -> bool {
-        let spent = self.spent(change, now_ms);
+        let user = self.payer(change, now_ms);
+        let spent = self.spent(user, now_ms);
         let is_first = spent.first_omitted_ms.is_none();
         let first_ms = *spent.first_omitted_ms.get_or_insert(now_ms);
 
         let due_ms = now_ms + (now_ms - first_ms).clamp(MIN_SUM_DELAY_MS, MAX_SUM_DELAY_MS);
-        let user = key_in(&self.sums, change);
-        let counts = &mut self.sums.entry(user).or_insert(Sum { due_ms, counts: BTreeMap::new() }).counts;
-
-        let verb = if change.outcome == outcome::DENIED { "denied" } else { &change.action };
-        let general = format!("{verb} {}", change.kind);
-        let named = format!("{general} {}", change.name);
-        let key = if counts.len() < MAX_NAMED_KEYS || counts.contains_key(&named) {
-            named
-        } else if counts.len() < MAX_KEYS || counts.contains_key(&general) {
-            general
-        } else {
-            "other".to_owned()
-        };
-        *counts.entry(key).or_default() += 1;
+        count(&mut self.omitted, user, change, due_ms);
         is_first
     }
 
-    pub(super) fn next_due_ms(&self) -> Option<TimestampMs> {
-        self.sums.values().map(|sum| sum.due_ms).min()
+    /// Counts a routine request. Returns whether it starts a sum.
+    pub(super) fn count_routine(&mut self, change: &Change, now_ms: TimestampMs) -> bool {
+        let sums = self.routine.len();
+        count(&mut self.routine, &change.user, change, now_ms + MAX_SUM_DELAY_MS);
+        self.routine.len() > sums
     }
 
-    /// The sums that are due by `due_ms`, as entries.
+    /// Notes that a service's report was rejected. Returns true once an hour.
+    pub(super) fn reject_report(&mut self, service: &str, now_ms: TimestampMs) -> bool {
+        let rejected_ms = &mut self.spent(service, now_ms).rejected_ms;
+        let is_due = rejected_ms.is_none_or(|at_ms| now_ms - at_ms >= MAX_SUM_DELAY_MS);
+        if is_due {
+            *rejected_ms = Some(now_ms);
+        }
+        is_due
+    }
+
+    pub(super) fn next_due_ms(&self) -> Option<TimestampMs> {
+        self.omitted.values().chain(self.routine.values()).map(|sum| sum.due_ms).min()
+    }
+
+    /// The sums that are due by `due_ms`, as entries. Those of omitted entries come first.
     pub(super) fn take_sums(&mut self, due_ms: TimestampMs, now_ms: TimestampMs) -> Vec<Change> {
         let mut entries = Vec::new();
-        for (user, sum) in self.sums.extract_if(.., |_, sum| sum.due_ms <= due_ms) {
-            let after = sum.counts.into_iter().map(|(key, count)| (key, count.to_string())).collect();
-            let entry = Change::new(action::SUM_UP, kind::USER, &user);
-            entries.push(Change { at_ms: now_ms, user, outcome: outcome::DONE.to_owned(), after, ..entry });
+        for (action, sums) in [(action::SUM_UP, &mut self.omitted), (action::ROUTINE, &mut self.routine)] {
+            for (user, sum) in sums.extract_if(.., |_, sum| sum.due_ms <= due_ms) {
+                let after = sum.counts.into_iter().map(|(key, count)| (key, count.to_string())).collect();
+                let entry = Change::new(action, kind::USER, &user);
+                entries.push(Change { at_ms: now_ms, user, outcome: outcome::DONE.to_owned(), after, ..entry });
+            }
         }
         entries
     }
 }
 
-/// The user whose budget an entry counts towards. Empty for those beyond the limit.
-fn key_in<T>(users: &BTreeMap<String, T>, change: &Change) -> String {
-    let user = change.reported_by.as_ref().filter(|_| change.user.is_empty()).unwrap_or(&change.user);
-    if users.len() < MAX_USERS || users.contains_key(user) { user.clone() } else { String::new() }
+/// Adds a change to its user's sum. `due_ms` is for a new one.
+fn count(sums: &mut BTreeMap<String, Sum>, user: &str, change: &Change, due_ms: TimestampMs) {
+    let user = key_in(sums, user);
+    let counts = &mut sums.entry(user).or_insert(Sum { due_ms, counts: BTreeMap::new() }).counts;
+
+    let verb = match change.action.as_str() {
+        _ if change.is_gap() => "mark",
+        _ if change.outcome == outcome::DENIED => "denied",
+        action => action,
+    };
+    let general = format!("{verb} {}", change.kind);
+    let named = format!("{general} {}", change.name);
+    let key = if counts.len() < MAX_NAMED_KEYS || counts.contains_key(&named) {
+        named
+    } else if counts.len() < MAX_KEYS || counts.contains_key(&general) {
+        general
+    } else {
+        "other".to_owned()
+    };
+    *counts.entry(key).or_default() += 1;
+}
+
+/// Empty for the users beyond the limit.
+fn key_in<T>(users: &BTreeMap<String, T>, user: &str) -> String {
+    if users.len() < MAX_USERS || users.contains_key(user) { user.to_owned() } else { String::new() }
 }

@@ -9,17 +9,17 @@ use std::sync::atomic::AtomicBool;
 use parking_lot::Mutex;
 use runtime::Clock;
 use tokio::sync::Notify;
-use traffic::changes::{Change, Presence};
-use types::{NodeId, TimestampMs, Uuid};
+use traffic::changes::{Change, Heartbeat, action};
+use types::{CHANGE_HISTORY, NodeId, TimestampMs, Uuid};
 
 use super::budgets::Budgets;
 
 const MAX_QUEUED_BYTES: usize = 16 << 20;
-/// The instances of services whose silence this node notices, and those with one principal.
+/// The instances of services whose timeout this node notices, and those with one principal.
 const MAX_INSTANCES: usize = 4_096;
 const MAX_INSTANCES_PER_SERVICE: usize = 256;
 /// Every reader sees a gap, so it names no user.
-const SUMMED_UP: &str = "has summed up some entries of a user, in place of writing each";
+const SUMMED_UP: &str = "has only counted the changes of a user beyond its daily budget; see the sum-up entries";
 
 #[derive(Debug)]
 pub struct Changes {
@@ -41,13 +41,14 @@ struct State {
     /// The last entry is the gap for a full queue.
     is_dropping: bool,
     budgets: Budgets,
-    /// The running instances of services, by the id of the gap that each would leave.
+    /// The running instances of services, by their ids.
     instances: BTreeMap<String, Instance>,
 }
 
 #[derive(Debug)]
 struct Instance {
     service: String,
+    sequence: u64,
     heard_ms: TimestampMs,
 }
 
@@ -57,26 +58,46 @@ impl Changes {
     }
 
     /// Adds a user's change, within that user's budget.
-    pub fn add(&self, mut change: Change, is_administrator: bool, now_ms: TimestampMs) {
-        let mut state = self.state.lock();
+    pub fn add(&self, change: Change, is_administrator: bool, now_ms: TimestampMs) {
+        self.add_to(&mut self.state.lock(), change, is_administrator, now_ms);
+    }
+
+    fn add_to(&self, state: &mut State, mut change: Change, is_administrator: bool, now_ms: TimestampMs) {
         change.shorten();
         if state.bytes >= MAX_QUEUED_BYTES {
             state.budgets.omit(&change, now_ms);
             if !state.is_dropping {
-                self.push_gap(&mut state, "could not write the history, and has dropped changes", now_ms);
+                self.push_gap(state, "could not write the history, and has dropped changes", now_ms);
                 state.is_dropping = true;
             }
             return;
         }
 
-        let json = self.encode(&mut state, change.clone());
+        let json = self.encode(state, change.clone());
         if state.budgets.spend(&change, json.len(), is_administrator, now_ms) {
-            self.push(&mut state, json);
+            self.push(state, json);
         } else if state.budgets.omit(&change, now_ms) {
-            self.push_gap(&mut state, SUMMED_UP, now_ms);
+            self.push_gap(state, SUMMED_UP, now_ms);
         } else {
             // The writer may be waiting without knowing of the sum.
             self.added.notify_one();
+        }
+    }
+
+    /// Counts a request that its application repeats all the time. Its user gets one entry an hour for those.
+    pub fn count_routine(&self, change: &Change, now_ms: TimestampMs) {
+        if self.state.lock().budgets.count_routine(change, now_ms) {
+            self.added.notify_one();
+        }
+    }
+
+    /// Marks once an hour that a service lacks the permission for its reports.
+    pub fn note_rejected_report(&self, service: String, now_ms: TimestampMs) {
+        let mut state = self.state.lock();
+        if state.budgets.reject_report(&service, now_ms) {
+            let cause = format!("a service may not report its changes; it needs Write on {CHANGE_HISTORY} by name");
+            let gap = Change { reported_by: Some(service), ..Change::gap(&cause, now_ms) };
+            self.add_to(&mut state, gap, false, now_ms);
         }
     }
 
@@ -138,43 +159,49 @@ impl Changes {
         self.add_due(TimestampMs::MAX, now_ms);
     }
 
-    /// Adds the sums that are due by `due_ms`, and the gaps of silent services. Returns when the next may be due.
+    /// Adds the sums that are due by `due_ms`, and the gaps of services that have timed out. Returns when the next may
+    /// be due.
     fn add_due(&self, due_ms: TimestampMs, now_ms: TimestampMs) -> Option<TimestampMs> {
-        let mut state = self.state.lock();
+        let state = &mut *self.state.lock();
         // While the queue is full, the sums grow instead of the queue.
         if state.bytes >= MAX_QUEUED_BYTES && due_ms != TimestampMs::MAX {
             return None;
         }
 
-        let mut due = state.budgets.take_sums(due_ms, now_ms);
-        if !due.is_empty() {
-            due.insert(0, Change::gap(&format!("node {} {SUMMED_UP}", self.node), now_ms));
-        }
-        for (id, instance) in state.instances.extract_if(.., |_, it| now_ms - it.heard_ms >= Presence::TIMEOUT_MS) {
+        let has_timed_out = |_: &String, it: &mut Instance| now_ms - it.heard_ms >= Heartbeat::TIMEOUT_MS;
+        for (id, instance) in Vec::from_iter(state.instances.extract_if(.., has_timed_out)) {
             // Each broker writes this gap, and readers skip the repeated id.
+            let id = format!("{id}-timeout-{}", instance.sequence);
             let cause = "a service crashed or lost its connection, so its changes before this time may be missing";
-            due.push(Change { id, reported_by: Some(instance.service), ..Change::gap(cause, now_ms) });
-        }
-        for change in due {
-            let json = self.encode(&mut state, change);
-            self.push(&mut state, json);
+            let gap = Change { id, reported_by: Some(instance.service), ..Change::gap(cause, now_ms) };
+            self.add_to(state, gap, false, now_ms);
         }
 
-        let silent_ms = state.instances.values().map(|it| it.heard_ms + Presence::TIMEOUT_MS);
-        silent_ms.chain(state.budgets.next_due_ms()).min()
+        let sums = state.budgets.take_sums(due_ms, now_ms);
+        if sums.iter().any(|sum| sum.action == action::SUM_UP) {
+            self.push_gap(state, SUMMED_UP, now_ms);
+        }
+        for sum in sums {
+            let json = self.encode(state, sum);
+            self.push(state, json);
+        }
+
+        let timeouts_ms = state.instances.values().map(|it| it.heard_ms + Heartbeat::TIMEOUT_MS);
+        timeouts_ms.chain(state.budgets.next_due_ms()).min()
     }
 
     /// Notes that an instance of a service runs or stops. `id` identifies the instance on all brokers.
-    pub fn note_presence(&self, id: String, service: String, is_leaving: bool, now_ms: TimestampMs) {
+    pub fn note_heartbeat(&self, id: String, service: String, heartbeat: &Heartbeat, now_ms: TimestampMs) {
         let instances = &mut self.state.lock().instances;
-        if is_leaving {
+        let heard = Instance { service, sequence: heartbeat.sequence, heard_ms: now_ms };
+        if heartbeat.is_leaving {
             instances.remove(&id);
         } else if let Some(instance) = instances.get_mut(&id) {
-            instance.heard_ms = now_ms;
+            *instance = heard;
         } else if instances.len() < MAX_INSTANCES
-            && instances.values().filter(|it| it.service == service).count() < MAX_INSTANCES_PER_SERVICE
+            && instances.values().filter(|it| it.service == heard.service).count() < MAX_INSTANCES_PER_SERVICE
         {
-            instances.insert(id, Instance { service, heard_ms: now_ms });
+            instances.insert(id, heard);
             self.added.notify_one();
         }
     }
@@ -204,9 +231,9 @@ impl Changes {
 #[cfg(test)]
 mod tests {
     use traffic::DAY_MS;
-    use traffic::changes::{action, outcome};
+    use traffic::changes::outcome;
 
-    use super::super::budgets::USER_BYTES_PER_DAY;
+    use super::super::budgets::{SERVICE_BYTES_PER_DAY, USER_BYTES_PER_DAY};
     use super::*;
 
     fn take(changes: &Changes, max_bytes: usize) -> Vec<Change> {
@@ -275,17 +302,59 @@ mod tests {
         assert_eq!(take(&changes, usize::MAX)[0].name, "t");
     }
 
-    #[test]
-    fn only_a_service_that_falls_silent_leaves_a_gap() {
-        let changes = Changes::new(1, Uuid::ZERO);
-        let note = |id: &str, is_leaving, now_ms| changes.note_presence(id.into(), "User:a".into(), is_leaving, now_ms);
-        ["silent", "running", "stopped"].into_iter().for_each(|id| note(id, false, 0));
-        note("running", false, Presence::INTERVAL_MS);
-        note("stopped", true, Presence::INTERVAL_MS);
+    fn heartbeat(changes: &Changes, id: &str, is_leaving: bool, now_ms: TimestampMs) {
+        let heartbeat = Heartbeat { instance: 0, sequence: now_ms as u64, is_leaving };
+        changes.note_heartbeat(id.into(), "User:a".into(), &heartbeat, now_ms);
+    }
 
-        let next_ms = changes.add_due(Presence::TIMEOUT_MS, Presence::TIMEOUT_MS);
-        assert_eq!(next_ms, Some(Presence::INTERVAL_MS + Presence::TIMEOUT_MS));
-        let gaps = take(&changes, usize::MAX);
-        assert!(gaps.len() == 1 && gaps[0].is_gap() && gaps[0].id == "silent", "{gaps:?}");
+    #[test]
+    fn each_timeout_of_a_service_leaves_a_gap_with_its_own_id() {
+        let changes = Changes::new(1, Uuid::ZERO);
+        ["silent", "running", "stopped"].into_iter().for_each(|id| heartbeat(&changes, id, false, 0));
+        heartbeat(&changes, "running", false, Heartbeat::INTERVAL_MS);
+        heartbeat(&changes, "stopped", true, Heartbeat::INTERVAL_MS);
+
+        let next_ms = changes.add_due(Heartbeat::TIMEOUT_MS, Heartbeat::TIMEOUT_MS);
+        assert_eq!(next_ms, Some(Heartbeat::INTERVAL_MS + Heartbeat::TIMEOUT_MS));
+        heartbeat(&changes, "running", true, 100_000);
+        heartbeat(&changes, "silent", false, 100_000);
+        changes.add_due(DAY_MS, DAY_MS);
+
+        let gaps = take(&changes, usize::MAX).into_iter().filter(Change::is_gap);
+        assert_eq!(Vec::from_iter(gaps.map(|it| it.id)), ["silent-timeout-0", "silent-timeout-100000"]);
+    }
+
+    #[test]
+    fn a_service_that_keeps_timing_out_or_being_rejected_leaves_few_gaps() {
+        let changes = Changes::new(1, Uuid::ZERO);
+        for now_ms in (0..DAY_MS).step_by(Heartbeat::TIMEOUT_MS as usize) {
+            changes.add_due(now_ms, now_ms);
+            (0..10).for_each(|number| heartbeat(&changes, &format!("{now_ms}-{number}"), false, now_ms));
+            changes.note_rejected_report("User:b".into(), now_ms);
+        }
+
+        let gaps = Vec::from_iter(take(&changes, usize::MAX).into_iter().filter(Change::is_gap));
+        assert!(gaps.len() < 150 && gaps.iter().any(|it| it.at_ms > DAY_MS - 3_700_000), "{gaps:?}");
+        assert_eq!(gaps.iter().filter(|it| it.reported_by.as_deref() == Some("User:b")).count(), 24);
+    }
+
+    #[test]
+    fn a_service_cannot_exceed_its_budget_by_naming_many_users() {
+        let changes = Changes::new(1, Uuid::ZERO);
+        let mut bytes = 0;
+        for number in 0..5_000 {
+            let mut change = Change::new("alter", "connector", "c");
+            change.after.extend((0..8).map(|key| (key.to_string(), "x".repeat(2_000))));
+            changes.add(Change { user: number.to_string(), reported_by: Some("User:a".into()), ..change }, false, 0);
+
+            let written = changes.oldest(usize::MAX);
+            changes.remove(written.len());
+            bytes += written.iter().map(Vec::len).sum::<usize>();
+        }
+        assert!(bytes < SERVICE_BYTES_PER_DAY + 20_000, "{bytes}");
+
+        changes.add_sums(0);
+        let sums = take(&changes, usize::MAX).into_iter().filter(Change::is_sum);
+        assert_eq!(Vec::from_iter(sums.map(|it| it.user)), ["User:a"]);
     }
 }

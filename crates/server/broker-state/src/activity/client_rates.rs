@@ -109,14 +109,14 @@ pub struct ClientRates {
     sample: Mutex<Sample>,
     /// The number of the present interval, from 1.
     interval: AtomicU64,
-    /// The topics that were fetched beyond a limit.
-    uncounted_reads: Mutex<BTreeSet<Uuid>>,
+    /// The topics that were used beyond a limit, and whether by a fetch.
+    uncounted: Mutex<BTreeSet<(Uuid, bool)>>,
 }
 
 impl ClientRates {
     pub(super) fn new(now_ms: TimestampMs) -> ClientRates {
         let sample = Mutex::new(Sample { end_ms: now_ms, ..Sample::default() });
-        ClientRates { used: Mutex::default(), sample, interval: AtomicU64::new(1), uncounted_reads: Mutex::default() }
+        ClientRates { used: Mutex::default(), sample, interval: AtomicU64::new(1), uncounted: Mutex::default() }
     }
 
     #[inline]
@@ -124,30 +124,30 @@ impl ClientRates {
         let mut topics = meter.topics.lock();
         match topics.binary_search_by_key(&topic, |(id, _)| *id) {
             Ok(index) => topics[index].1.add(counts),
-            Err(_) if topics.len() >= MAX_TOPICS_PER_METER => self.note_uncounted(topic, counts),
             Err(index) => {
-                let mut used = self.used.lock();
-                if used.meters.len() < MAX_METERS && used.counts < MAX_COUNTS {
-                    used.counts += 1;
-                    used.meters.extend(topics.is_empty().then(|| meter.clone()));
+                if self.admit(meter, topics.len(), topic, counts.has_fetched) {
                     topics.insert(index, (topic, counts));
-                } else {
-                    self.note_uncounted(topic, counts);
                 }
             }
         }
     }
 
-    /// An empty fetch shows in no other counter.
-    #[inline]
-    fn note_uncounted(&self, topic: Uuid, counts: Counts) {
-        if counts.has_fetched {
-            self.uncounted_reads.lock().insert(topic);
+    /// Whether a meter with this number of topics may add one. If not, only the topic's use is noted.
+    #[cold]
+    #[inline(never)]
+    fn admit(&self, meter: &Arc<Meter>, topics: usize, topic: Uuid, is_fetch: bool) -> bool {
+        let mut used = self.used.lock();
+        if topics >= MAX_TOPICS_PER_METER || used.meters.len() >= MAX_METERS || used.counts >= MAX_COUNTS {
+            self.uncounted.lock().insert((topic, is_fetch));
+            return false;
         }
+        used.counts += 1;
+        used.meters.extend((topics == 0).then(|| meter.clone()));
+        true
     }
 
-    pub(super) fn take_uncounted_reads(&self) -> BTreeSet<Uuid> {
-        std::mem::take(&mut *self.uncounted_reads.lock())
+    pub(super) fn take_uncounted(&self) -> BTreeSet<(Uuid, bool)> {
+        std::mem::take(&mut *self.uncounted.lock())
     }
 
     /// True unless the connection's last fetch was in this interval, and its topics had the same fingerprint.
@@ -159,13 +159,8 @@ impl ClientRates {
         is_first
     }
 
-    /// Turns the counts of an interval into rates, and passes each to `visit`. Returns whether a limit may have left some out.
-    pub(super) fn sample(
-        &self,
-        seconds: f32,
-        now_ms: TimestampMs,
-        visit: &mut dyn FnMut(&Identity, Uuid, Counts),
-    ) -> bool {
+    /// Turns the counts of an interval into rates, and passes each to `visit`.
+    pub(super) fn sample(&self, seconds: f32, now_ms: TimestampMs, visit: &mut dyn FnMut(&Identity, Uuid, Counts)) {
         let used = std::mem::take(&mut *self.used.lock());
         self.interval.fetch_add(1, Ordering::Relaxed);
         let mut sample = self.sample.lock();
@@ -180,10 +175,8 @@ impl ClientRates {
             was_active || (!is_crowded && now_ms - pair.used_at_ms < IDLE_MS)
         });
 
-        let mut is_at_limit = used.meters.len() >= MAX_METERS || used.counts >= MAX_COUNTS;
         for meter in used.meters {
             let topics = std::mem::take(&mut *meter.topics.lock());
-            is_at_limit |= topics.len() >= MAX_TOPICS_PER_METER;
             for (topic, counts) in topics {
                 visit(&meter.identity, topic, counts);
                 // Nor must readers that find no records.
@@ -194,7 +187,6 @@ impl ClientRates {
                 }
             }
         }
-        is_at_limit
     }
 
     /// Visits the counts since the last sample.
@@ -270,5 +262,16 @@ mod tests {
         assert_eq!([sample(0), sample(1), sample(IDLE_MS)], [vec![[40.0, 0.0, 2.0]], vec![[0.0; 3]], vec![]]);
         (0..=MAX_PAIRS).for_each(|number| rates.add(&meter(number.to_string()), topic, counts));
         assert_eq!(sample(0).len(), MAX_PAIRS);
+    }
+
+    #[test]
+    fn a_request_beyond_the_limits_still_counts_as_a_use() {
+        let rates = ClientRates::new(0);
+        let meter = Meter::new(Identity { client_id: "".into(), principal: "".into(), host: "".into() });
+        let topic = |number: usize| Uuid::from_random((number as u128).to_le_bytes());
+        for number in 0..=MAX_TOPICS_PER_METER {
+            rates.add(&meter, topic(number), Counts::default());
+        }
+        assert_eq!(rates.take_uncounted(), [(topic(MAX_TOPICS_PER_METER), false)].into());
     }
 }

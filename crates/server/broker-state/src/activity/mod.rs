@@ -23,7 +23,7 @@ pub use census::{LastCensus, is_under_replicated};
 pub use changes::Changes;
 pub use client_rates::{ClientRates, Counts, Identity, Meter};
 pub use clients::{ClientUsage, Clients, Connected, Registration};
-pub use connector_topics::{ConnectorTopics, is_status_topic};
+pub use connector_topics::ConnectorTopics;
 pub use denials::Denials;
 pub use lags::{Lags, Progress};
 pub use rates::{Rates, SAMPLE_INTERVAL_MS};
@@ -118,19 +118,11 @@ impl RecentActivity {
         let mut user_bytes = self.user_bytes.lock();
         user_bytes.expire(now_ms);
 
-        let is_at_limit = self.client_rates.sample(interval.seconds, now_ms, &mut |client, topic, counts| {
+        self.client_rates.sample(interval.seconds, now_ms, &mut |client, topic, counts| {
             note_user(&mut ledger, client, topic, counts, self.now());
             user_bytes.add(&client.principal, [counts.produced_bytes, counts.fetched_bytes], now_ms);
         });
-        self.note_uncounted_reads(&mut ledger, now_ms);
-        // The topics' own counters also have the traffic that exceeds the limits on clients.
-        if is_at_limit {
-            for (topic, [bytes_in, bytes_out, _]) in &interval.topics {
-                let written_ms = (*bytes_in > 0.0).then_some(now_ms);
-                let read_ms = (*bytes_out > 0.0).then_some(now_ms);
-                ledger.note_use(*topic, LastUse { written_ms, read_ms });
-            }
-        }
+        self.note_uncounted_uses(&mut ledger, now_ms);
     }
 
     /// Stores new users without waiting for the sample, so that a crash hides almost no use. Waits for the disk.
@@ -152,13 +144,14 @@ impl RecentActivity {
         self.client_rates.for_each_unsampled(&mut |client, topic, counts| {
             note_user(&mut ledger, client, topic, counts, self.now());
         });
-        self.note_uncounted_reads(&mut ledger, now_ms);
+        self.note_uncounted_uses(&mut ledger, now_ms);
         ledger
     }
 
-    fn note_uncounted_reads(&self, ledger: &mut Ledger, now_ms: TimestampMs) {
-        for topic in self.client_rates.take_uncounted_reads() {
-            ledger.note_use(topic, LastUse { written_ms: None, read_ms: Some(now_ms) });
+    fn note_uncounted_uses(&self, ledger: &mut Ledger, now_ms: TimestampMs) {
+        for (topic, is_fetch) in self.client_rates.take_uncounted() {
+            let (written_ms, read_ms) = if is_fetch { (None, Some(now_ms)) } else { (Some(now_ms), None) };
+            ledger.note_use(topic, LastUse { written_ms, read_ms });
         }
     }
 }

@@ -77,7 +77,7 @@ rows! {
     CreateTopics => forwarded(topics::create_topics::handle) + recorded,
     DeleteTopics => forwarded(topics::delete_topics::handle) + recorded,
     DeleteRecords => local(records::delete_records::handle) + recorded,
-    InitProducerId => local(transactions::init_producer_id::handle),
+    InitProducerId => local(transactions::init_producer_id::handle) + recorded,
     OffsetForLeaderEpoch => local(records::offset_for_leader_epoch::handle),
     AddOffsetsToTxn => local(transactions::add_offsets_to_txn::handle),
     DescribeAcls => local(security::describe_acls::handle),

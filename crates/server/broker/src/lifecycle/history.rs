@@ -23,7 +23,7 @@ use types::{Backoff, CHANGE_HISTORY, ErrorCode, NodeId, Uuid};
 use wire::ProduceRequest;
 use wire::produce_request::{PartitionData, TopicData};
 
-use crate::api::topics::auto_create;
+use super::history_topic;
 
 const FILE: &str = "vltava-history";
 const MAX_FILE_BYTES: usize = 64 << 20;
@@ -59,6 +59,7 @@ pub(super) async fn write(node: Arc<Node>, group: Group) {
 
     let brokers = BrokerClient::new(node.peers.clone(), node.cluster.clone(), &node.settings);
     let mut retry = node.conditions.retry(BACKOFF);
+    let mut has_checked_topic = false;
     loop {
         changes.wait(&node.clock).await;
         let oldest = changes.oldest(BATCH_BYTES);
@@ -68,6 +69,9 @@ pub(super) async fn write(node: Arc<Node>, group: Group) {
             Ok(()) => {
                 changes.remove(oldest.len());
                 retry.succeeded();
+                if !has_checked_topic {
+                    has_checked_topic = tasks::timeout(TIMEOUT, history_topic::upgrade(&node)).await == Some(true);
+                }
             }
             Err(cause) if is_enabled(&node) => tasks::sleep(retry.passing(HISTORY_STALLED.because(cause))).await,
             // The history has been turned off. The changes wait in case it returns, and need nobody's attention.
@@ -85,7 +89,7 @@ fn is_enabled(node: &Node) -> bool {
 
 async fn append(node: &Node, brokers: &BrokerClient, changes: &[Vec<u8>]) -> Result<(), String> {
     if node.cluster.image().topic(CHANGE_HISTORY).is_none() {
-        create_topic(node).await?;
+        history_topic::create(node).await?;
     }
     let topic = node.cluster.image().topic(CHANGE_HISTORY).cloned();
     let led = topic.and_then(|topic| Some((topic.id, topic.partitions.get(&0).filter(|it| it.has_leader())?.leader)));
@@ -110,23 +114,6 @@ async fn append(node: &Node, brokers: &BrokerClient, changes: &[Vec<u8>]) -> Res
         }
         code => Err(format!("broker {leader} rejects writes to {CHANGE_HISTORY}: {code}")),
     }
-}
-
-async fn create_topic(node: &Node) -> Result<(), String> {
-    let mut topic = auto_create::topic(&node.settings, CHANGE_HISTORY);
-    let mut created = auto_create::create_internal(node, topic.clone()).await;
-    // A controller that runs Apache Kafka does not know the key.
-    if matches!(created, Ok((ErrorCode::InvalidConfig, _))) {
-        topic.configs.retain(|config| config.name != metadata::controller::PROTECTION);
-        created = auto_create::create_internal(node, topic).await;
-    }
-
-    let (code, reason) = created.unwrap_or_else(|code| (code, None));
-    if !matches!(code, ErrorCode::None | ErrorCode::TopicAlreadyExists) {
-        return Err(format!("cannot create {CHANGE_HISTORY}: {}", reason.as_deref().unwrap_or(code.name())));
-    }
-    node.cluster.wait_for(|image| image.topic(CHANGE_HISTORY).is_some()).await;
-    Ok(())
 }
 
 async fn append_here(node: &Node, batch: &Bytes) -> ErrorCode {

@@ -17,6 +17,7 @@ mod checkpoints;
 mod exposure;
 mod failures;
 mod history;
+mod history_topic;
 mod identity;
 mod lag_sampler;
 pub(crate) mod log_memory;

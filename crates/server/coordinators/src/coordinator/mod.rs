@@ -248,7 +248,13 @@ impl GroupCoordinators {
         self.all().iter().for_each(|host| host.look(|ledger, _| ledger.group_ids().for_each(&mut *visit)));
     }
 
-    /// The same for the groups that read a topic.
+    /// The ids of the groups in one partition of the topic, if its coordinator is on this node and loaded.
+    pub fn group_ids(&self, number: i32) -> Option<Vec<Str>> {
+        let host = self.hosts.read().get(&number).cloned()?;
+        host.look(|ledger, _| Some(ledger.group_ids().cloned().collect()))
+    }
+
+    /// Visits the ids of the groups that read a topic.
     pub fn for_each_reader(&self, topic: &Str, visit: &mut dyn FnMut(&Str)) {
         for host in self.all() {
             host.look(|ledger, soft| {

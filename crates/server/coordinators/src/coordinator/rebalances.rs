@@ -91,8 +91,8 @@ impl Rebalances {
         self.amend_leave(group_id, member_id, &mut |entry| entry.client_reason = Some(shortened(reason).into()));
     }
 
-    /// Notes that the rebalance timeout of a member that has left may be something other than its poll interval. aiokafka
-    /// sends its session timeout, and Sarama has no poll interval.
+    /// Notes that the rebalance timeout of a member that has left may be something other than its poll interval.
+    /// aiokafka sends its session timeout, and Sarama has no poll interval.
     pub fn forget_poll_interval(&self, group_id: &str, member_id: &str) {
         self.amend_leave(group_id, member_id, &mut |entry| {
             entry.client.iter_mut().for_each(|client| client.rebalance_timeout_ms = None);

@@ -166,6 +166,18 @@ impl ClassicGroup {
         if is_told { read } else { topics }
     }
 
+    /// Visits the topics in the members' assignments and subscriptions, also before a protocol has been selected.
+    pub(crate) fn each_named_topic(&self, visit: &mut dyn FnMut(&str)) {
+        let mut visit = |name: &[u8]| str::from_utf8(name).into_iter().for_each(&mut *visit);
+        for member in self.members.iter().filter(|_| self.uses_consumer_protocol()) {
+            each_assigned_topic(&member.assignment, &mut visit);
+            for (_, metadata) in member.protocols().iter() {
+                // No assignor can use a malformed subscription either.
+                let _ = each_topic(metadata, &mut visit);
+            }
+        }
+    }
+
     /// What a member is told when the join phase is over; only the leader learns of the others.
     pub(crate) fn join_answer(&self, member_id: &Str) -> JoinAnswer {
         JoinAnswer {

@@ -141,6 +141,11 @@ impl StreamsGroup {
         !self.is_empty() && self.topology.readers.contains_key(topic)
     }
 
+    /// The topics that members read now.
+    pub(crate) fn subscribed_topics(&self) -> impl Iterator<Item = &Str> {
+        self.topology.readers.keys().filter(|_| !self.is_empty())
+    }
+
     /// The partitions that its active tasks read. A topic can have fewer partitions than its subtopology has tasks.
     pub(crate) fn active_inputs(&self) -> Vec<(&Str, i32)> {
         let mut tasks: BTreeMap<&Str, Vec<i32>> = BTreeMap::new();

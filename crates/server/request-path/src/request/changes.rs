@@ -11,11 +11,24 @@ use config::key;
 use security::{Operation, Resource};
 use traffic::changes::{Change, kind, outcome};
 use types::{CHANGE_HISTORY, ErrorCode};
+use wire::Api;
 
 use super::{Context, Session};
 
 /// The changes of one request. A gap stands for further ones.
 const MAX_CHANGES: usize = 20_000;
+const APIS_OF_TOOLS: [Api; 4] =
+    [Api::DescribeGroups, Api::ConsumerGroupDescribe, Api::StreamsGroupDescribe, Api::ListGroups];
+
+/// A request that applications repeat all the time, and with which a tool makes a change. Each has an entry if it may
+/// come from a tool, and is only counted otherwise.
+#[derive(Clone, Copy, Debug)]
+pub enum Routine {
+    /// A commit from outside a group.
+    Commit,
+    /// DeleteRecords on a repartition topic of Kafka Streams.
+    Purge,
+}
 
 /// The changes of one request, each under a key by which the response names it.
 ///
@@ -44,7 +57,7 @@ impl Context {
         self.would_allow(Operation::Alter, Resource::CLUSTER)
     }
 
-    /// Whether the history believes the caller when it names another user. An ACL for all topics is not enough.
+    /// Whether the history trusts the caller when it names another user. An ACL for all topics is not enough.
     pub fn is_service(&self) -> bool {
         let Some(principal) = self.principal() else { return false };
         let authorizer = self.node.authorization.now();
@@ -58,6 +71,20 @@ impl Context {
         name != CHANGE_HISTORY
             || self.would_allow(Operation::ClusterAction, Resource::CLUSTER)
             || self.allows(Operation::Alter, Resource::CLUSTER)
+    }
+
+    /// Whether such a request is not its connection's first, and the connection has not shown itself to be a tool's.
+    pub fn is_routine(&self, routine: Routine) -> bool {
+        let is_first = self.session.note_routine(routine);
+        let has_looked_at_groups = APIS_OF_TOOLS.iter().any(|api| self.session.usage().has_used(*api));
+        !is_first && !has_looked_at_groups && self.session.caller().is_none()
+    }
+
+    /// Counts a routine request for its user.
+    pub fn count_routine(&self, action: &str, kind: &str, name: &str) {
+        let user = self.principal().map(ToString::to_string).unwrap_or_default();
+        let change = Change { user, ..Change::new(action, kind, broker_state::activity::shortened(name)) };
+        self.node.activity.changes.count_routine(&change, self.node.clock.now_ms());
     }
 
     /// Fills in the connection's own user and address. Those that `change` has are then shown as claims.
@@ -211,7 +238,6 @@ impl Drop for PendingChanges {
 /// Why a change leaves the history itself incomplete.
 fn gap_of(change: &Change) -> Option<&'static str> {
     let key = key!("vltava.history.enable");
-    let was_on = change.before.get(key).is_some_and(|value| value == "true");
     match change.after.get(key) {
         _ if change.kind == kind::TOPIC && change.name == CHANGE_HISTORY && change.action == "delete" => {
             Some("the earlier history was deleted")
@@ -220,9 +246,13 @@ fn gap_of(change: &Change) -> Option<&'static str> {
             Some("a node was removed; if it had crashed, its last changes may be missing")
         }
         _ if change.kind != kind::BROKER && change.kind != kind::CLUSTER => None,
-        Some(value) if value == "true" => (!was_on).then_some("the history may have been off before this time"),
+        // The value before may be out of date, so it decides nothing.
+        Some(value) if value == "true" => Some("the history may have been off before this time"),
         Some(_) => Some("the history was turned off"),
-        None => was_on.then_some("the history may be off from this time on"),
+        None => change
+            .before
+            .contains_key(key)
+            .then_some("the history may have been off before this time, or may be off after it"),
     }
 }
 
@@ -234,6 +264,7 @@ fn outcome_of(code: ErrorCode) -> Option<&'static str> {
         E::TopicAuthorizationFailed
         | E::GroupAuthorizationFailed
         | E::ClusterAuthorizationFailed
+        | E::TransactionalIdAuthorizationFailed
         | E::DelegationTokenAuthorizationFailed
         | E::DelegationTokenOwnerMismatch
         | E::DelegationTokenRequestNotAllowed
@@ -250,6 +281,7 @@ fn outcome_of(code: ErrorCode) -> Option<&'static str> {
         | E::InvalidPrincipalType
         | E::InvalidUpdateVersion
         | E::InvalidCommitOffsetSize
+        | E::InvalidTransactionTimeout
         | E::OffsetMetadataTooLarge
         | E::OffsetOutOfRange
         | E::UnacceptableCredential

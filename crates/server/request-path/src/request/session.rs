@@ -23,6 +23,7 @@ use traffic::changes::Caller;
 use wire::describe_activity_response::Client;
 
 use super::cache::ConnectionCache;
+use super::changes::Routine;
 use super::peer::PeerState;
 use super::pending_writes::PendingWrites;
 use super::rejected_batches::RejectedBatches;
@@ -70,8 +71,8 @@ pub struct Session {
     was_throttled: AtomicBool,
     /// The client may be in a wait that only a disconnect ends.
     may_hang: AtomicBool,
-    /// The connection has committed offsets from outside a group.
-    has_set_offsets: AtomicBool,
+    /// A bit for each [`Routine`] that the connection has sent.
+    routines: AtomicU8,
     peer: PeerState,
     consumer: Mutex<KeptConsumer>,
     alarm: Alarm,
@@ -123,7 +124,7 @@ impl Session {
             postponed: AtomicU8::new(0),
             was_throttled: AtomicBool::new(false),
             may_hang: AtomicBool::new(false),
-            has_set_offsets: AtomicBool::new(false),
+            routines: AtomicU8::new(0),
             peer: PeerState::default(),
             consumer: Mutex::default(),
             alarm: Alarm::default(),
@@ -271,9 +272,10 @@ impl Session {
         self.may_hang.store(may_hang, Ordering::Relaxed);
     }
 
-    /// Notes a commit from outside a group, and returns whether it is the connection's first.
-    pub(crate) fn note_set_offsets(&self) -> bool {
-        !self.has_set_offsets.swap(true, Ordering::Relaxed)
+    /// Notes such a request, and returns whether it is the connection's first.
+    pub(super) fn note_routine(&self, routine: Routine) -> bool {
+        let bit = 1 << routine as u8;
+        self.routines.fetch_or(bit, Ordering::Relaxed) & bit == 0
     }
 
     /// How many requests have arrived so far.

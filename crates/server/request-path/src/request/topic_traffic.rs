@@ -30,8 +30,8 @@ impl Context {
         self.count(topic.id(), Counts { fetched_bytes: bytes, has_fetched: true, ..Counts::default() });
     }
 
-    /// True for a connection's first fetch of each sample interval, and when the fingerprint of its topics changes. Only
-    /// such a fetch counts the topics without new records, whose readers would otherwise seem to have gone.
+    /// True for a connection's first fetch of each sample interval, and when the fingerprint of its topics changes.
+    /// Only such a fetch counts the topics without new records, whose readers would otherwise seem to have gone.
     pub(crate) fn is_first_fetch(&self, topics: u64) -> bool {
         self.node.activity.client_rates.is_first_fetch(self.meter(), topics)
     }

@@ -3,16 +3,17 @@
 pub mod export;
 mod operations;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use traffic::Query;
 use traffic::changes::ChangePage;
 pub use traffic::changes::{Caller, Change, ChangeQuery, action, kind, outcome};
-use types::{CHANGE_HISTORY, NodeId, Offset};
+use types::{CHANGE_HISTORY, NodeId, Offset, SharedSort, TimestampMs};
 use vltava_client::{Admin, AdminError};
 
 pub use self::operations::operations;
 use crate::Reports;
+use crate::topics::span;
 
 /// The entries that are read to find a number of operations.
 const MAX_STEPS: usize = 100_000;
@@ -30,7 +31,8 @@ pub struct History {
     pub failure: Option<String>,
 }
 
-/// The newest changes that match, up to the query's limit. `on_page` gets the number of records that are left to search.
+/// The newest changes that match, up to the query's limit. `on_page` gets the number of records that are left to
+/// search.
 pub async fn read(
     admin: &Admin,
     query: &ChangeQuery,
@@ -61,7 +63,12 @@ async fn read_until(
     let mut history = History { notes: notes(&reports), ..History::default() };
     history.notes.extend(fenced_note(admin).await);
     let exists = pages(&reports).any(|(_, page)| page.exists);
+    if !exists && query.since_ms.is_some() && pages(&reports).any(|(_, page)| page.is_enabled) {
+        history.notes.push("the history has no entry yet, so changes from before it was on are missing".to_owned());
+    }
     let mut seen = BTreeSet::new();
+    // Only the first gap of a node or a service after the period can mark a change within it.
+    let mut later_gaps = BTreeMap::new();
 
     loop {
         let Some((leader, page)) = take_leaders_page(&mut reports) else {
@@ -71,25 +78,45 @@ async fn read_until(
                      or read it with `vltava consume {CHANGE_HISTORY} --from-beginning`"
                 )
             });
-            return Ok(history);
+            break;
         };
 
-        history.changes.extend(page.changes.into_iter().filter(|change| seen.insert(change.id.clone())));
+        // A broker of an earlier version ignores some filters.
+        for change in page.changes.into_iter().filter(|it| query.matches(it) && seen.insert(it.id.clone())) {
+            if query.is_later_gap(&change) {
+                later_gaps.insert(change.reported_by.clone().ok_or(change.node), change);
+            } else {
+                history.changes.push(change);
+            }
+        }
         let found = count(&history.changes);
         history.failure = page.error;
         history.next_offset = page.next_offset;
         if page.has_expired && page.next_offset.is_none() {
             history.notes.push("retention has deleted older changes".to_owned());
+        } else if let Some(start_ms) = page.start_ms.filter(|it| query.since_ms.is_some_and(|since_ms| since_ms < *it))
+        {
+            history.notes.extend(page.next_offset.is_none().then(|| late_start(reports.now_ms - start_ms)));
         }
 
         let is_over = found >= limit || history.failure.is_some();
-        let Some(offset) = page.next_offset.filter(|_| !is_over) else { return Ok(history) };
+        let Some(offset) = page.next_offset.filter(|_| !is_over) else { break };
         on_page(offset);
         query.before_offset = Some(offset);
         // The pages grow within a long operation.
         query.limit = (limit - found).saturating_add((history.changes.len() - found) / 2);
         reports = crate::brokers::ask(admin, &[leader], &as_query(&query), |report| report.changes.is_some()).await;
     }
+
+    let mut later_gaps = Vec::from_iter(later_gaps.into_values());
+    later_gaps.shared_sort_by(|a, b| b.at_ms.cmp(&a.at_ms));
+    history.changes.splice(..0, later_gaps);
+    Ok(history)
+}
+
+/// The cluster may have run without the history before.
+fn late_start(age_ms: TimestampMs) -> String {
+    format!("the history began {} ago, so any earlier change is missing", span(age_ms))
 }
 
 /// A broker marks the gap of its crash only when it starts again.
@@ -115,13 +142,17 @@ fn take_leaders_page(reports: &mut Reports) -> Option<(NodeId, ChangePage)> {
 
 fn notes(reports: &Reports) -> Vec<String> {
     let mut notes = reports.notes("changes that it receives may be missing");
-    let disabled: Vec<String> =
-        pages(reports).filter(|(_, page)| !page.is_enabled).map(|(id, _)| id.to_string()).collect();
-    if !disabled.is_empty() {
+    let mut by_scope: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for (id, page) in pages(reports).filter(|(_, page)| !page.is_enabled) {
+        let scope = if page.is_overridden { format!("--broker {id}") } else { "--broker-defaults".to_owned() };
+        by_scope.entry(scope).or_default().push(id.to_string());
+    }
+
+    for (scope, ids) in by_scope {
         notes.push(format!(
-            "the history is off on broker {}; turn it on with `vltava configs alter --broker-defaults --set \
+            "the history is off on broker {}; turn it on with `vltava configs alter {scope} --set \
              vltava.history.enable=true`",
-            disabled.join(", ")
+            ids.join(", ")
         ));
     }
     notes

@@ -11,6 +11,8 @@ use types::{SharedSort, TimestampMs};
 /// The longest pause between the steps of a move of replicas, and between those of other operations.
 const MOVE_PAUSE_MS: TimestampMs = 3_600_000;
 const PAUSE_MS: TimestampMs = 10_000;
+/// Stands for the replicas in the entry of a cancelled reassignment.
+const CANCELLED: &str = "cancelled";
 
 /// The operations that have these entries. Both are ordered with the newest first.
 pub fn operations(changes: &[Change]) -> Vec<Change> {
@@ -21,17 +23,34 @@ pub fn operations(changes: &[Change]) -> Vec<Change> {
     let mut groups: Vec<Vec<&Change>> = Vec::new();
     // The index of each caller's latest operation. Gaps have no caller.
     let mut latest: BTreeMap<_, usize> = BTreeMap::new();
+    // The replicas with which each operation has found each partition.
+    let mut origins: BTreeMap<(usize, &str, &str), &str> = BTreeMap::new();
     for change in changes {
         let caller = (&change.user, &change.claimed_user, &change.address, change.is_gap());
-        let continued = latest.get(&caller).copied().filter(|index| continues(&groups[*index], change));
+        let moves_back = |index: usize| {
+            moves(change).any(|(key, _, after)| {
+                after == CANCELLED || origins.get(&(index, change.name.as_str(), key)) == Some(&after)
+            })
+        };
+        let continued = latest.get(&caller).copied();
+        let continued = continued.filter(|index| continues(&groups[*index], change) && !moves_back(*index));
         let index = continued.unwrap_or(groups.len());
         if continued.is_none() {
             groups.push(Vec::new());
         }
         groups[index].push(change);
         latest.insert(caller, index);
+        for (key, before, _) in moves(change) {
+            origins.entry((index, &change.name, key)).or_insert(before);
+        }
     }
     groups.iter().rev().map(|steps| combine(steps)).collect()
+}
+
+/// The partitions to which an entry gives other replicas, with those before and after.
+fn moves(change: &Change) -> impl Iterator<Item = (&str, &str, &str)> {
+    let differences = change.differences().filter(|(_, before, after)| change.action == "reassign" && before != after);
+    differences.filter_map(|(key, before, after)| Some((key, before?, after?)))
 }
 
 fn continues(steps: &[&Change], next: &Change) -> bool {
@@ -110,16 +129,17 @@ fn add_step(all: &mut Change, key: String, before: Option<&str>, after: Option<&
     };
 }
 
-/// Shows the replicas of each partition and the throttled rate, and only counts the rest.
+/// Shows the replicas of each partition and the throttled rate, and only counts the rest. Throttles alone are all
+/// shown.
 fn combine_moves(steps: &[&Change]) -> Change {
     let mut all = Change { before: BTreeMap::new(), after: BTreeMap::new(), ..steps[0].clone() };
-    let mut topics = BTreeSet::new();
-    let mut has_elections = false;
+    let topics = BTreeSet::from_iter(steps.iter().filter(|it| it.action == "reassign").map(|it| it.name.as_str()));
+    let only_throttles = steps.iter().all(|it| it.action == "alter");
     for step in steps {
-        has_elections |= step.action == "elect-preferred";
-        topics.extend((step.action == "reassign").then_some(step.name.as_str()));
         for (key, before, after) in step.differences() {
-            if step.action == "reassign" {
+            if only_throttles {
+                add_step(&mut all, format!("{} {} {key}", step.kind, step.name), before, after);
+            } else if step.action == "reassign" {
                 add_step(&mut all, format!("{} {key}", step.name), before, after);
             } else if let Some(rate) = after.filter(|_| key.ends_with(".rate")) {
                 all.after.insert("(throttle)".to_owned(), format!("{rate} bytes/s"));
@@ -129,8 +149,8 @@ fn combine_moves(steps: &[&Change]) -> Change {
     all.after.insert("(entries)".to_owned(), steps.len().to_string());
 
     let (action, kind, name) = match Vec::from_iter(topics)[..] {
-        [] if has_elections => ("elect-preferred", kind::CLUSTER, "leaders".to_owned()),
-        [] => ("throttle", kind::CLUSTER, "replicas".to_owned()),
+        [] if only_throttles => ("throttle", kind::CLUSTER, "replicas".to_owned()),
+        [] => ("elect-preferred", kind::CLUSTER, "leaders".to_owned()),
         [topic] => ("reassign", kind::TOPIC, topic.to_owned()),
         ref topics => ("reassign", kind::CLUSTER, format!("replicas of {} topics", topics.len())),
     };
@@ -171,6 +191,19 @@ mod tests {
              {(entries): 5, (throttle): 100 bytes/s, a partition 0: 4, b partition 0: 3}",
         ];
         assert_eq!(Vec::from_iter(operations(&changes).iter().map(line)), expected);
+    }
+
+    #[test]
+    fn a_reversal_is_another_operation_and_throttles_keep_their_topics() {
+        let changes = [
+            entry(3, "dev", ["alter", "topic", "b", "leader.replication.throttled.replicas", "0:1", "*"]),
+            entry(2, "dev", ["alter", "topic", "b", "leader.replication.throttled.replicas", "", "0:1"]),
+            entry(1, "ops", ["reassign", "topic", "a", "partition 0", "2", "1"]),
+            entry(0, "ops", ["reassign", "topic", "a", "partition 0", "1", "2"]),
+        ];
+        let combined = operations(&changes);
+        assert_eq!(combined[0].after["topic b leader.replication.throttled.replicas"], "*");
+        assert_eq!(combined[1..], changes[2..]);
     }
 
     #[test]

@@ -38,9 +38,17 @@ pub(super) fn report_read(session: &Session, address: IpAddr, topic: &str, now_m
     }
 }
 
-/// No page waits for the history.
+/// No page waits for the history. What it has not accepted goes to the log, and the next read is reported again.
 fn report(session: &Session, address: IpAddr, change: Change) {
-    let admin = session.admin.clone();
+    let (admin, reads) = (session.admin.clone(), session.state.get::<Reads>());
+    let user = session.principal.clone().unwrap_or_default();
+    let Change { action, name: topic, .. } = change.clone();
     let change = Change { address: address.to_string(), ..change };
-    tokio::spawn(async move { activity::reporter::report_access(&admin, &change).await });
+
+    tokio::spawn(async move {
+        if let Err(error) = activity::reporter::report_access(&admin, change).await {
+            tracing::warn!(?user, %address, action, topic, %error, "cannot add a console visit to the history");
+            reads.0.lock().remove(&(address, topic));
+        }
+    });
 }

@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::fmt::Display;
+use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -57,8 +58,21 @@ impl Context {
 
     /// The same for a request that changes something.
     pub(super) fn for_change(self) -> Context {
-        let caller = Caller { user: String::new(), address: self.visit.address.to_string() };
-        Context { changing_admin: Some(self.session.admin.for_caller(&caller.to_json())), ..self }
+        /// The client of the session's last change. Its connections are already authenticated.
+        #[derive(Default)]
+        struct Changing(Mutex<Option<(IpAddr, Admin)>>);
+
+        let address = self.visit.address;
+        let connect = || {
+            let caller = Caller { user: String::new(), address: address.to_string() };
+            (address, self.session.admin.for_caller(&caller.to_json()))
+        };
+        let changing = self.of_session::<Changing>();
+        let mut kept = changing.0.lock();
+        kept.take_if(|(earlier, _)| *earlier != address);
+
+        let (_, admin) = kept.get_or_insert_with(connect).clone();
+        Context { changing_admin: Some(admin), ..self }
     }
 
     /// The decoded value of a `{parameter}` of the route's path.
@@ -127,7 +141,7 @@ impl Context {
     }
 
     /// The session's admin client. Calls of a GET request time out early, so that a page appears while nodes are down.
-    /// A request that changes something gets its own connections, which tell the history the browser's address.
+    /// A request that changes something has other connections, which name the browser's address for the history.
     pub(crate) fn admin(&self) -> Admin {
         self.changing_admin.as_ref().unwrap_or(&self.session.admin).within(self.admin_timeout())
     }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join;
+use health::lag::offsets_behind;
 use serde::Serialize;
 use vltava_client::{AdminError, ErrorCode, GroupDescription, IsolationLevel, OffsetSpec, TopicPartition};
 
@@ -68,7 +69,7 @@ impl Position {
 
     /// Nothing before this offset can be read any more.
     pub(super) fn skip_to(&mut self, offset: i64) {
-        self.set_measured(self.measured.zip(self.end).map(|(lag, end)| lag.at_most(end - offset)));
+        self.set_measured(self.measured.zip(self.end).map(|(lag, end)| lag.at_most(offsets_behind(offset, end))));
     }
 
     fn set_measured(&mut self, measured: Option<health::lag::Lag>) {
@@ -249,7 +250,7 @@ async fn add_log_offsets(context: &Context, groups: &mut [Positions]) {
         position.start = starts.get(partition).and_then(|it| it.as_ref().ok()?.offset);
         position.end = ends.get(partition).and_then(|it| it.as_ref().ok()?.offset);
         if !position.is_share {
-            position.lag = position.end.zip(position.committed).map(|(end, committed)| (end - committed).max(0));
+            position.lag = position.end.zip(position.committed).map(|(end, committed)| offsets_behind(committed, end));
         }
         if position.uncommitted() == Some(0) {
             position.lag = Some(0);

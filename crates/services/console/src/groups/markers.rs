@@ -112,8 +112,9 @@ pub(super) async fn subtract(admin: &Admin, groups: &mut [Positions]) {
         position.after_gaps =
             search.gaps.iter().fold(committed, |next, gap| if gap.contains(&next) { gap.end } else { next });
         // The gaps may or may not be among the offsets that a share group has finished.
-        let is_ambiguous = empty > 0 && position.lag < Some(search.end - committed);
-        match search.end - committed - empty {
+        let offsets = health::lag::offsets_behind(committed, search.end);
+        let is_ambiguous = empty > 0 && position.lag < Some(offsets);
+        match offsets - empty {
             ..=0 => {
                 position.lag = Some(0);
                 position.skip_to(search.end);

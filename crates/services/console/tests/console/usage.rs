@@ -131,7 +131,7 @@ async fn clients_are_sorted_by_traffic_and_found_by_topic() {
     };
     eventually_eq("the rates are known", by_traffic, ["b-heavy", "c-medium", "a-light"]).await;
 
-    let rows = browser.json("/clients?q=clicks").await["clients"].take();
+    let rows = browser.json("/clients?q=clicks&sort=client").await["clients"].take();
     assert_eq!(column(&rows, "client_id"), ["a-light", "c-medium"]);
     assert_eq!((&rows[0]["writes"], &rows[0]["reads"]), (&json!(["clicks"]), &json!([])));
     assert!(column(&rows[0]["oldest_versions"], "api").contains(&json!("Produce")), "{rows}");
@@ -187,12 +187,11 @@ async fn the_history_is_filtered_and_paged_and_follows_the_acls() {
 
     assert_eq!(names(&root, "/history?name=t1&from=2020-01-01&to=2020-12-31").await, [""; 0]);
     assert_eq!(root.get("/history?from=yesterday").await.status, 400);
-    let export = root.get("/history?kind=topic&user=admin&from=2020-01-01&format=csv").await;
-    assert!(
-        export.text.starts_with("time,user,address,") && export.text.lines().count() == 1 + TOPICS,
-        "{}",
-        export.text
-    );
+    assert!(root.html("/history").await.contains(r#"<button name="format" value="csv">"#));
+    let export = root.get("/history?kind=topic&user=admin&from=2020-01-01&format=csv").await.text;
+    let rows = Vec::from_iter(export.lines());
+    assert!(rows[0].starts_with("time,user,address,") && rows.len() == 2 + TOPICS, "{export}");
+    assert!(rows[1 + TOPICS].contains("the history began"), "{export}");
 
     root.html("/records/t3").await;
     let actions = async |query: &str| column(&root.json(&format!("/history?{query}")).await["changes"], "action");

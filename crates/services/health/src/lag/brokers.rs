@@ -26,8 +26,8 @@ pub struct Backlog {
     pub gaps_end: Offset,
 }
 
-/// The backlogs by their index in `wanted`. One is missing if its leader runs Apache Kafka or does not respond, or if the
-/// caller may not read the topic. The leader looks for gaps in `gap_bytes` of each log.
+/// The backlogs by their index in `wanted`. One is missing if its leader runs Apache Kafka or does not respond, or if
+/// the caller may not read the topic. The leader looks for gaps in `gap_bytes` of each log.
 pub async fn backlogs(
     admin: &Admin,
     wanted: &[(TopicPartition, Offset)],

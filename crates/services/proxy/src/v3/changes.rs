@@ -1,7 +1,7 @@
 //! Names the caller of a change in the cluster's history.
 //!
-//! The brokers record the requests that the proxy sends. The proxy itself reports the changes that it denies to a caller
-//! with a certificate, because no broker sees those.
+//! The brokers record the requests that the proxy sends. The proxy itself reports the changes that it denies to a
+//! caller with a certificate, because no broker sees those.
 
 use activity::history::{Caller, Change};
 use activity::reporter::Reporter;

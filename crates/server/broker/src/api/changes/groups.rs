@@ -50,7 +50,8 @@ impl Administrative for OffsetDeleteRequest {
             change.topic = Some(topic.name.to_string());
             for partition in &topic.partitions {
                 let before = committed_offset(context, &self.group_id, &topic.name, partition.partition_index);
-                change.set(&partition_key(partition.partition_index), before.map(|offset| offset.to_string()), None);
+                let before = before.map(|offset| offset.to_string());
+                change.set_requested(&partition_key(partition.partition_index), before, None);
             }
         }
     }

@@ -1,8 +1,8 @@
 //! What each administrative request changes, for the history.
 //!
 //! The values before a change are those in this node's metadata when the request arrives, and the values after it are
-//! the request's. So a denied attempt shows what it wanted. The metadata may be out of date, so a value is recorded even
-//! if it looks unchanged.
+//! the request's. So a denied attempt shows what it wanted. The metadata may be out of date, so a value is recorded
+//! even if it looks unchanged.
 
 mod cluster;
 mod configs;
@@ -10,6 +10,7 @@ mod groups;
 mod security;
 mod tokens;
 mod topics;
+mod transactions;
 
 pub(crate) use topics::{begin_auto_creation, settle_creation};
 

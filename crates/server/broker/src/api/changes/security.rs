@@ -84,9 +84,8 @@ impl Administrative for AlterUserScramCredentialsRequest {
             let present = image.scram_credentials().get(&ScramKey { user: user.clone(), mechanism });
             let key = if mechanism == 1 { "SCRAM-SHA-256" } else { "SCRAM-SHA-512" };
 
-            let text = |iterations: i32| (key.to_owned(), format!("{iterations} iterations"));
-            change.before.extend(present.map(|credential| text(credential.0.iterations)));
-            change.after.extend(iterations.map(text));
+            let text = |iterations: i32| format!("{iterations} iterations");
+            change.set_requested(key, present.map(|credential| text(credential.0.iterations)), iterations.map(text));
         };
 
         for upsertion in &self.upsertions {

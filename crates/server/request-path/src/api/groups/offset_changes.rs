@@ -1,17 +1,16 @@
 //! Changes of a group's offsets, for the history.
 //!
 //! A tool resets offsets with the same request as a consumer that has assigned its partitions itself: a commit from
-//! outside the group. To leave out the steady commits of such a consumer, the history takes only a connection's first,
-//! those of a connection that has looked at groups as tools do, and those that move an offset back.
+//! outside the group. The steady commits of such a consumer are only counted, unless they move an offset back.
 
+use security::{Operation, Resource};
 use traffic::changes::kind;
-use types::{CONSUMER_OFFSETS, Offset};
-use wire::{Api, OffsetCommitRequest, OffsetCommitResponse};
+use types::{CONSUMER_OFFSETS, ErrorCode, Offset, Str, Uuid};
+use wire::{OffsetCommitRequest, OffsetCommitResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
-use crate::request::{Context, PendingChanges, partition_key};
+use crate::request::{Context, PendingChanges, Routine, partition_key};
 
-const APIS_OF_TOOLS: [Api; 4] =
-    [Api::DescribeGroups, Api::ConsumerGroupDescribe, Api::StreamsGroupDescribe, Api::ListGroups];
+const ACTION: &str = "set-offsets";
 
 /// A group's committed offset. `None` also if this broker is not its coordinator.
 pub fn committed_offset(context: &Context, group_id: &str, topic: &str, partition: i32) -> Option<Offset> {
@@ -23,36 +22,65 @@ pub fn committed_offset(context: &Context, group_id: &str, topic: &str, partitio
         .look_at(group_id, partitions, |ledger, _| ledger.committed_offset(group_id, topic, partition))
 }
 
+/// A topic in a commit, by its id or else its name, with an offset for each partition.
+struct Committed {
+    id: Uuid,
+    name: Str,
+    offsets: Vec<(i32, Offset)>,
+}
+
 /// The changes of a commit from outside the group, if the history takes it.
 #[cold]
 pub(super) fn begin(context: &Context, request: &OffsetCommitRequest) -> Option<Box<PendingChanges>> {
+    let mut topics = request.topics.iter().map(|topic| {
+        let offsets = topic.partitions.iter().map(|it| (it.partition_index, it.committed_offset)).collect();
+        Committed { id: topic.topic_id, name: topic.name.clone(), offsets }
+    });
+    begin_commit(context, &request.group_id, &mut topics)
+}
+
+/// The same within a transaction.
+#[cold]
+pub(crate) fn begin_transactional(context: &Context, request: &TxnOffsetCommitRequest) -> Option<Box<PendingChanges>> {
+    let mut topics = request.topics.iter().map(|topic| {
+        let offsets = topic.partitions.iter().map(|it| (it.partition_index, it.committed_offset)).collect();
+        Committed { id: topic.topic_id, name: topic.name.clone(), offsets }
+    });
+    begin_commit(context, &request.group_id, &mut topics)
+}
+
+fn begin_commit(
+    context: &Context,
+    group_id: &str,
+    topics: &mut dyn Iterator<Item = Committed>,
+) -> Option<Box<PendingChanges>> {
     if !context.keeps_history() {
         return None;
     }
-    let committed = |topic: &str, partition: i32| committed_offset(context, &request.group_id, topic, partition);
+    let committed = |topic: &str, partition: i32| committed_offset(context, group_id, topic, partition);
     let image = context.node.cluster.image();
-    let name_of = |topic: &wire::offset_commit_request::Topic| match image.topic_by_id(topic.topic_id) {
-        Some(found) => found.name.clone(),
-        None => topic.name.clone(),
-    };
+    let named =
+        |topic: Committed| (image.topic_by_id(topic.id).map_or(topic.name, |it| it.name.clone()), topic.offsets);
+    let topics = Vec::from_iter(topics.map(named));
 
-    let mut is_taken = context.session.note_set_offsets();
-    is_taken |= APIS_OF_TOOLS.iter().any(|api| context.session.usage().has_used(*api));
-    for topic in &request.topics {
-        let name = name_of(topic);
-        is_taken |= topic.partitions.iter().any(|it| Some(it.committed_offset) < committed(&name, it.partition_index));
+    let mut is_routine = context.is_routine(Routine::Commit);
+    for (name, offsets) in &topics {
+        is_routine &= offsets.iter().all(|(partition, offset)| Some(*offset) >= committed(name, *partition));
     }
-    let mut pending = is_taken.then(|| context.begin_changes())??;
+    if is_routine {
+        if context.would_allow(Operation::Read, Resource::group(group_id)) {
+            context.count_routine(ACTION, kind::GROUP, group_id);
+        }
+        return None;
+    }
 
-    for (place, topic) in request.topics.iter().enumerate() {
-        let name = name_of(topic);
-        let Some(change) = pending.change(&place.to_string(), "set-offsets", kind::GROUP, &request.group_id) else {
-            break;
-        };
+    let mut pending = context.begin_changes()?;
+    for (index, (name, offsets)) in topics.into_iter().enumerate() {
+        let Some(change) = pending.change(&index.to_string(), ACTION, kind::GROUP, group_id) else { break };
         change.topic = Some(name.to_string());
-        for partition in &topic.partitions {
-            let before = committed(&name, partition.partition_index).map(|offset| offset.to_string());
-            change.set(&partition_key(partition.partition_index), before, Some(partition.committed_offset.to_string()));
+        for (partition, offset) in offsets {
+            let before = committed(&name, partition).map(|offset| offset.to_string());
+            change.set_requested(&partition_key(partition), before, Some(offset.to_string()));
         }
     }
     Some(Box::new(pending))
@@ -61,8 +89,18 @@ pub(super) fn begin(context: &Context, request: &OffsetCommitRequest) -> Option<
 /// The response has the topics in the order of the request.
 #[cold]
 pub(super) fn settle(pending: &mut PendingChanges, response: &OffsetCommitResponse) {
-    for (place, topic) in response.topics.iter().enumerate() {
+    for (index, topic) in response.topics.iter().enumerate() {
         let mut codes = topic.partitions.iter().map(|it| (it.partition_index, it.error_code));
-        pending.settle_partitions(&place.to_string(), &mut codes);
+        pending.settle_partitions(&index.to_string(), &mut codes);
+    }
+}
+
+/// The transaction may still abort, so an accepted offset is unconfirmed.
+#[cold]
+pub(crate) fn settle_transactional(pending: &mut PendingChanges, response: &TxnOffsetCommitResponse) {
+    let unconfirmed = |code: i16| if code == 0 { ErrorCode::RequestTimedOut.code() } else { code };
+    for (index, topic) in response.topics.iter().enumerate() {
+        let mut codes = topic.partitions.iter().map(|it| (it.partition_index, unconfirmed(it.error_code)));
+        pending.settle_partitions(&index.to_string(), &mut codes);
     }
 }

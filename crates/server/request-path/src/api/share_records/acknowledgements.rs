@@ -32,8 +32,9 @@ impl From<AcknowledgeError> for Failure {
 
 /// Applies the acknowledgements of the partitions that have some.
 pub(super) fn apply(context: &Context, session: &ShareSession, batches: Batches<'_>, may_renew: bool) -> Applied {
-    let apply = |id, batches| -> Result<Write, Failure> {
+    let apply = |id: PartitionId, batches| -> Result<Write, Failure> {
         access::leader(context, id)?;
+        context.count_empty_fetch(id.0);
         let batches = Acknowledgements::new(batches, may_renew)?;
         let not_loaded = || {
             Failure::new(ErrorCode::UnknownTopicOrPartition, "this leader has not delivered the records; fetch again")

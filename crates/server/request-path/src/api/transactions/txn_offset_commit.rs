@@ -19,6 +19,7 @@ use wire::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
 use super::ask::UNEXPECTED;
 use super::inclusion::{Inclusion, include};
+use crate::api::groups::offset_changes;
 use crate::request::Context;
 
 /// Offsets carry no sequence number.
@@ -29,7 +30,18 @@ const TOPIC_IDS_SINCE: i16 = 6;
 /// What became of the partitions, by topic and number.
 type Codes = BTreeMap<Str, BTreeMap<i32, ErrorCode>>;
 
-pub(crate) async fn handle(context: Context, mut request: TxnOffsetCommitRequest) -> TxnOffsetCommitResponse {
+pub(crate) async fn handle(context: Context, request: TxnOffsetCommitRequest) -> TxnOffsetCommitResponse {
+    let is_member = request.generation_id >= 0;
+    let pending = if is_member { None } else { offset_changes::begin_transactional(&context, &request) };
+
+    let response = authorize_and_commit(&context, request).await;
+    if let Some(mut pending) = pending {
+        offset_changes::settle_transactional(&mut pending, &response);
+    }
+    response
+}
+
+async fn authorize_and_commit(context: &Context, mut request: TxnOffsetCommitRequest) -> TxnOffsetCommitResponse {
     let transactional = Resource::transactional_id(&request.transactional_id);
     let refusal = if !context.allows(Operation::Write, transactional) {
         Some(ErrorCode::TransactionalIdAuthorizationFailed)
@@ -39,15 +51,15 @@ pub(crate) async fn handle(context: Context, mut request: TxnOffsetCommitRequest
         None
     };
     if let Some(code) = refusal {
-        return respond(&context, &request, |_, _| code);
+        return respond(context, &request, |_, _| code);
     }
     let mut refused = Codes::new();
-    let topics = commits(&context, &mut request, &mut refused);
+    let topics = commits(context, &mut request, &mut refused);
     let told = match topics.is_empty() {
         true => Ok(Codes::new()),
-        false => commit(&context, &request, topics).await,
+        false => commit(context, &request, topics).await,
     };
-    respond(&context, &request, |topic, number| {
+    respond(context, &request, |topic, number| {
         let among = |codes: &Codes| codes.get(topic)?.get(&number).copied();
         match (among(&refused), &told) {
             (Some(code), _) => code,

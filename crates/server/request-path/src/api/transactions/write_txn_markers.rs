@@ -13,6 +13,7 @@ use wire::write_txn_markers_request::Marker as Asked;
 use wire::write_txn_markers_response::{Marker as Told, Partition, Topic};
 use wire::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
+use super::marker_changes;
 use crate::request::Context;
 
 /// One try waits so long for replicas and disks; the coordinator asks again.
@@ -21,6 +22,7 @@ const TIMEOUT_MS: i32 = 30_000;
 pub(crate) async fn handle(context: Context, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
     let allowed = context.would_allow(Operation::Alter, Resource::CLUSTER)
         || context.allows(Operation::ClusterAction, Resource::CLUSTER);
+    let pending = marker_changes::begin(&context, &request);
     let deadline = context.node.deadline_in(TIMEOUT_MS);
     let begun: Vec<(Asked, Begun)> = request.markers.into_iter().map(|asked| begin(&context, asked, allowed)).collect();
     let mut markers = Vec::with_capacity(begun.len());
@@ -31,7 +33,12 @@ pub(crate) async fn handle(context: Context, request: WriteTxnMarkersRequest) ->
         };
         markers.push(respond(asked, codes));
     }
-    WriteTxnMarkersResponse { markers, ..WriteTxnMarkersResponse::default() }
+
+    let response = WriteTxnMarkersResponse { markers, ..WriteTxnMarkersResponse::default() };
+    if let Some(mut pending) = pending {
+        marker_changes::settle(&mut pending, &response);
+    }
+    response
 }
 
 /// A marker of the request: refused for all its partitions, or in the logs of those that took it.

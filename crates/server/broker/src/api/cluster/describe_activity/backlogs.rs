@@ -1,6 +1,7 @@
 //! What lies behind the offsets of groups, for the lag in the console and on the command line.
 //!
-//! The leader searches as it does for the lag metrics, and a coordinator adds since when those metrics count the record.
+//! The leader searches as it does for the lag metrics, and a coordinator adds since when those metrics count the
+//! record.
 //!
 //! Authorization: Read on each topic. Other queries get no report.
 

@@ -1,31 +1,37 @@
-//! What needs a topic even while it has no traffic: groups, connectors, its table, its mirror, and services with state in it.
+//! What needs a topic even while it has no traffic: groups, connectors, its table, its mirror, and services with state
+//! in it.
 //!
-//! Each broker reports the groups that it coordinates and the connectors in the status partitions that it leads.
+//! Each broker reports the groups that it coordinates and the connectors in those partitions of Connect that it
+//! leads. Its part is complete if it has searched all such partitions that its metadata gives it.
 //!
-//! Authorization: the name of a group needs Describe on it, that of a connector on the group `connect-NAME`, and that of a
-//! mirror on the cluster. Without that, the caller learns only that one of this kind exists.
+//! Authorization: the name of a group needs Describe on it, that of a connector on the group `connect-NAME`, and that
+//! of a mirror on the cluster. Without that, the caller learns only that one of this kind exists.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use broker_state::activity::{is_status_topic, shortened};
+use broker_state::activity::shortened;
 use broker_state::node::Node;
+use metadata::image::Topic;
 use metadata::state::StateTopic;
 use metadata::{ClusterImage, ConfigResource};
 use request_path::request::Context;
 use security::{Operation, Resource};
 use traffic::usage::{Dependent, UsageQuery};
-use types::{CONSUMER_OFFSETS, Str, Uuid};
+use types::{CONSUMER_OFFSETS, Str};
 
-/// About the memory of the dependents in one report. A report that would exceed it is incomplete.
+/// About the memory of the dependents in one report. Further ones lose their names, which leaves few for each topic.
 pub(super) const MAX_BYTES: usize = 8 << 20;
 /// About the memory of one dependent without its name.
 const DEPENDENT_BYTES: usize = 80;
 
-/// The groups and connectors, before the caller's ACLs apply.
+/// The groups and connectors, before the caller's ACLs apply. `UsageReport` describes the other fields.
 #[derive(Default)]
 pub(super) struct Found {
-    pub(super) of_topics: BTreeMap<String, Vec<Dependent>>,
+    pub(super) of_topics: BTreeMap<String, BTreeSet<Dependent>>,
     pub(super) is_complete: bool,
+    pub(super) leader_epochs: i64,
+    pub(super) status_topics: BTreeMap<String, bool>,
+    pub(super) needs_tracking: bool,
 }
 
 struct Search<'a> {
@@ -51,72 +57,96 @@ pub(super) async fn find(context: &Context, query: &UsageQuery) -> Found {
 }
 
 impl Search<'_> {
+    fn is_wanted(&self, topic: &str) -> bool {
+        self.wanted.as_ref().is_none_or(|wanted| wanted.contains(topic)) && self.image.topic(topic).is_some()
+    }
+
     fn add(&mut self, topic: &str, kind: &str, name: &str, members: usize) {
-        if self.wanted.as_ref().is_some_and(|wanted| !wanted.contains(topic)) {
+        if !self.is_wanted(topic) {
             return;
         }
         self.bytes += DEPENDENT_BYTES + name.len();
-        if self.bytes > MAX_BYTES {
-            self.found.is_complete = false;
-            return;
+        let name = (self.bytes <= MAX_BYTES).then(|| name.to_owned());
+        let members = if name.is_some() { members } else { members.min(1) };
+
+        let dependent = Dependent { kind: kind.to_owned(), name, members };
+        self.found.of_topics.entry(topic.to_owned()).or_default().insert(dependent);
+    }
+
+    /// The partitions of a topic that this broker must search. No broker can search one without a leader.
+    fn own_partitions(&mut self, topic: &Topic) -> Vec<i32> {
+        let mut own = Vec::new();
+        for (number, state) in topic.partitions.iter() {
+            self.found.is_complete &= state.has_leader();
+            self.found.leader_epochs += i64::from(state.leader_epoch) + 1;
+            own.extend((state.leader == self.node.id).then_some(*number));
         }
-        let dependent = Dependent { kind: kind.to_owned(), name: Some(name.to_owned()), members };
-        self.found.of_topics.entry(topic.to_owned()).or_default().push(dependent);
+        own
     }
 
     fn add_groups(&mut self) {
-        let Some(offsets) = self.image.topic(CONSUMER_OFFSETS) else { return };
-        let coordinators = &self.node.broker().groups;
-        self.found.is_complete &= offsets.partitions.values().all(|it| it.has_leader()) && !coordinators.is_loading();
+        let (node, image) = (self.node, self.image);
+        let Some(offsets) = image.topic(CONSUMER_OFFSETS) else { return };
+        let coordinators = &node.broker().groups;
 
-        let mut ids = Vec::new();
-        coordinators.for_each_group_id(&mut |id| ids.push(id.clone()));
-        for id in ids {
-            let read = coordinators.look_at(&id, offsets.partitions.len(), |ledger, soft| {
-                let mut topic_ids: BTreeSet<Uuid> =
-                    ledger.assigned_partitions(soft, &id).iter().map(|it| it.0).collect();
-                topic_ids.extend(ledger.share_group(&id).iter().flat_map(|it| it.initialized().iter()).map(|it| *it.0));
+        for number in self.own_partitions(offsets) {
+            let ids = coordinators.group_ids(number);
+            self.found.is_complete &= ids.is_some();
 
-                let mut topics: BTreeSet<Str> = ledger.committed_offsets(soft, &id).map(|it| it.0.clone()).collect();
-                topics.extend(topic_ids.into_iter().filter_map(|it| Some(self.image.topic_by_id(it)?.name.clone())));
-                Some((topics, ledger.overview(soft, &id)?.1))
-            });
-            let (topics, members) = read.unwrap_or_default();
-            topics.iter().for_each(|topic| self.add(topic, Dependent::GROUP, &id, members));
+            // Each group takes the coordinator's lock again, so that commits and heartbeats do not wait for the scan.
+            for id in ids.unwrap_or_default() {
+                let read = coordinators.look_at(&id, offsets.partitions.len(), |ledger, soft| {
+                    let members = ledger.overview(soft, &id).map_or(0, |(_, members)| members);
+                    Some((ledger.read_topics(soft, &id, &|topic| self.is_wanted(topic)), members))
+                });
+                self.found.is_complete &= read.is_some();
+
+                let (topics, members) = read.unwrap_or_default();
+                topics.iter().for_each(|topic| self.add(topic, Dependent::GROUP, &id, members));
+            }
         }
     }
 
     fn add_connectors(&mut self) {
         let (node, image) = (self.node, self.image);
-        let is_compacted = |name: &Str| {
-            image.config(&ConfigResource::topic(name), "cleanup.policy").is_some_and(|it| it.contains("compact"))
+        // A worker does not start with another policy.
+        let may_be_of_connect = |name: &Str| {
+            let policy = image.config(&ConfigResource::topic(name), "cleanup.policy");
+            policy.is_some_and(|it| it.trim() == "compact") && !types::is_internal(name)
         };
 
         let mut led = Vec::new();
-        for topic in image.topics().filter(|it| is_status_topic(&it.name) && is_compacted(&it.name)) {
+        for topic in image.topics().filter(|it| may_be_of_connect(&it.name)) {
             let local = node.broker().partitions.topic_by_id(topic.id);
-            for (number, state) in topic.partitions.iter().filter(|(_, it)| !it.has_leader() || it.leader == node.id) {
-                let partition = local.as_ref().and_then(|it| it.partition(*number));
-                let readable = partition.filter(|it| state.has_leader() && it.is_leader() && it.knows_high_watermark());
-                self.found.is_complete &= readable.is_some();
-                led.extend(readable);
+            for number in self.own_partitions(topic) {
+                let partition = local.as_ref().and_then(|it| it.partition(number)).filter(|it| it.is_leader());
+                self.found.is_complete &= partition.is_some();
+                led.extend(partition);
             }
         }
 
         let mut add = |topic: &str, connector: &str| self.add(topic, Dependent::CONNECTOR, connector, 0);
-        let is_complete = node.activity.connector_topics.for_each(&led, node.clock.now_ms(), &mut add);
-        self.found.is_complete &= is_complete;
+        let scanned = node.activity.connector_topics.for_each(&led, image, node.clock.now_ms(), &mut add);
+        self.found.is_complete &= scanned.is_complete;
+        self.found.needs_tracking = scanned.needs_tracking;
+        self.found.status_topics = scanned.status_topics.into_iter().map(|(id, it)| (id.to_string(), it)).collect();
     }
 }
 
 /// A topic's dependents as the caller may see them: those that were `found`, and those that the metadata shows.
-pub(super) fn visible(context: &Context, image: &ClusterImage, topic: &Str, found: Vec<Dependent>) -> Vec<Dependent> {
+pub(super) fn visible(
+    context: &Context,
+    image: &ClusterImage,
+    topic: &Str,
+    found: BTreeSet<Dependent>,
+) -> Vec<Dependent> {
     let mut visible = BTreeSet::new();
     for dependent in found.into_iter().chain(of_metadata(image, topic)) {
         let name = dependent.name.as_deref().unwrap_or_default();
         let may_describe = |resource| context.would_allow(Operation::Describe, resource);
         let connector_group = format!("connect-{name}");
         let is_visible = match dependent.kind.as_str() {
+            _ if dependent.name.is_none() => false,
             Dependent::GROUP => may_describe(Resource::group(name)),
             Dependent::CONNECTOR => may_describe(Resource::group(&connector_group)) || context.is_administrator(),
             Dependent::MIRROR => may_describe(Resource::CLUSTER),

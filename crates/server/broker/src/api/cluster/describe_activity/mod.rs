@@ -160,7 +160,7 @@ pub(crate) fn response_bytes(node: &Node, request: &DescribeActivityRequest) -> 
     let rows: usize = rows.iter().filter(|(is_included, _)| *is_included).map(|(_, count)| count).sum();
     let offsets = if request.include_groups { 2 * groups.offset_bytes() } else { 0 };
     let tagged = conditions::response_bytes(node, request) + copies::response_bytes(request);
-    let tagged = tagged + user_passwords::response_bytes(request);
+    let tagged = tagged + user_passwords::response_bytes(request) + history::report_bytes(request);
     rows * ELEMENT_BYTES + offsets + tagged + traffic_report::response_bytes(node, request)
 }
 

@@ -60,7 +60,7 @@ pub(super) async fn report(context: &Context, query: &Query) -> Report {
         Some(usage) => dependents::find(context, usage).await,
         None => dependents::Found::default(),
     };
-    query.presence.iter().for_each(|presence| history::note_presence(context, presence));
+    query.heartbeat.iter().for_each(|heartbeat| history::note_heartbeat(context, heartbeat));
 
     let image = context.node.cluster.image();
     let mut builder = Builder { context, image: &image, summed_points: 0, is_truncated: false };
@@ -75,9 +75,12 @@ pub(super) async fn report(context: &Context, query: &Query) -> Report {
     let clients = clients.map(|it| builder.clients(it)).unwrap_or_default();
     let (client_list, omits_clients) = query.client_list.as_ref().map(|it| client_list::list(context, it)).unzip();
     let usage = query.usage.as_ref().map(|it| usage::report(context, it, dependents));
+    let owner = query.tokens_of.as_deref().filter(|_| context.would_allow(Operation::Describe, Resource::CLUSTER));
+    let tokens =
+        owner.map(|owner| image.delegation_tokens().values().filter(|it| it.0.owner.as_str() == owner).count());
 
     let is_truncated = builder.is_truncated || lines.len() < query.graphs.len() || omits_clients == Some(true);
-    Report { is_truncated, lines, lags, clients, client_list, usage, changes, backlogs }
+    Report { is_truncated, lines, lags, clients, client_list, usage, changes, backlogs, tokens }
 }
 
 struct Builder<'a> {

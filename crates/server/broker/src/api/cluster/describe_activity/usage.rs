@@ -11,7 +11,7 @@ use metadata::image::Topic;
 use request_path::request::Context;
 use security::{Operation, Resource};
 use traffic::Values;
-use traffic::usage::{Handover, Ledger, TopicUse, UsageQuery, UsageReport, User};
+use traffic::usage::{Ledger, TopicUse, UsageHandover, UsageQuery, UsageReport, User};
 use types::ErrorCode;
 
 use super::client_list::only_principal;
@@ -37,6 +37,9 @@ pub(super) fn report(context: &Context, query: &UsageQuery, mut dependents: Foun
     let mut report = ledger.report();
     report.hides_users = query.with_users && only_principal.is_some();
     report.has_dependents = dependents.is_complete;
+    report.needs_tracking = dependents.needs_tracking;
+    report.leader_epochs = dependents.leader_epochs;
+    report.status_topics = std::mem::take(&mut dependents.status_topics);
     for topic in topics {
         let Some(mut used) = ledger.topic(topic.id, &is_listed) else { continue };
         add_local_state(context, &ledger, topic, &mut used);
@@ -57,7 +60,7 @@ pub(super) fn report(context: &Context, query: &UsageQuery, mut dependents: Foun
 }
 
 /// Takes the uses that a broker hands over when it stops. That needs ClusterAction.
-pub(super) fn take_over(context: &Context, handover: &Handover) -> Result<(), ErrorCode> {
+pub(super) fn take_over(context: &Context, handover: &UsageHandover) -> Result<(), ErrorCode> {
     context.require_cluster_action()?;
     let node = &*context.node;
     if !context.is_from_node() {

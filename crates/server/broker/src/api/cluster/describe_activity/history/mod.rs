@@ -1,7 +1,7 @@
 //! A page of the history of changes. `reports.rs` takes the entries that services report.
 //!
 //! Authorization: a change needs Describe on its topic or group, and otherwise on the cluster. Its values need
-//! DescribeConfigs. Who made it needs Describe on the cluster, unless the caller did.
+//! DescribeConfigs, or Alter for a mirror. Who made it needs Describe on the cluster, unless the caller did.
 
 mod reports;
 
@@ -9,13 +9,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use batch::{BatchView, Records};
+use config::key;
+use metadata::ConfigResource;
 use replicas::partition::Partition;
 use request_path::request::Context;
 use security::{Operation, Resource};
-use traffic::changes::{Change, ChangePage, ChangeQuery, HIDDEN, Values, action, kind};
+use traffic::changes::{Change, ChangePage, ChangeQuery, HIDDEN, Values, kind, split_sum_key};
 use types::{CHANGE_HISTORY, Offset, TimestampMs};
 
-pub(super) use self::reports::{accept, note_presence};
+pub(super) use self::reports::{accept, note_heartbeat, report_bytes};
 use super::client_list::only_principal;
 
 /// The records that one request searches. The caller then asks for the next page.
@@ -24,8 +26,10 @@ pub(super) const PAGE_BYTES: usize = 1 << 20;
 const MAX_CLOCK_SKEW_MS: TimestampMs = 3_600_000;
 
 pub(super) async fn page(context: &Context, query: &ChangeQuery) -> ChangePage {
-    let exists = context.node.cluster.image().topic(CHANGE_HISTORY).is_some();
-    let mut page = ChangePage { is_enabled: context.keeps_history(), exists, ..ChangePage::default() };
+    let image = context.node.cluster.image();
+    let exists = image.topic(CHANGE_HISTORY).is_some();
+    let is_overridden = image.config(&ConfigResource::broker(context.node.id), key!("vltava.history.enable")).is_some();
+    let mut page = ChangePage { is_enabled: context.keeps_history(), is_overridden, exists, ..ChangePage::default() };
     let topic = context.node.broker().partitions.topic(CHANGE_HISTORY);
     let Some(partition) = topic.and_then(|topic| topic.partition(0)).filter(|it| it.is_leader()) else { return page };
 
@@ -38,16 +42,21 @@ pub(super) async fn page(context: &Context, query: &ChangeQuery) -> ChangePage {
 
     page.error = stored.error.map(|error| format!("cannot read {CHANGE_HISTORY}: {error}"));
     page.next_offset = stored.next_offset;
+    page.start_ms = stored.start_ms;
     page.has_expired = log_start > 0 && !stored.has_reached_time;
     let only_principal = only_principal(context);
+    let mut count = 0;
     for (offset, change) in stored.changes {
-        if page.changes.len() >= query.limit.max(1) {
+        if count >= query.limit.max(1) {
             page.next_offset = Some(offset + 1);
             break;
         }
         // The filter sees only what the caller may see.
         let visible = visible_part(context, change, only_principal.as_deref());
-        page.changes.extend(visible.filter(|change| query.matches(change)));
+        if let Some(change) = visible.filter(|change| query.matches(change)) {
+            count += usize::from(!query.is_later_gap(&change));
+            page.changes.push(change);
+        }
     }
     page
 }
@@ -58,6 +67,7 @@ struct Stored {
     changes: Vec<(Offset, Change)>,
     next_offset: Option<Offset>,
     has_reached_time: bool,
+    start_ms: Option<TimestampMs>,
     error: Option<String>,
 }
 
@@ -75,6 +85,7 @@ fn read_before(partition: &Arc<Partition>, mut end: Offset, since_ms: Option<Tim
                 // Compaction or a lost record can leave a hole, in which a read finds a later batch.
                 end = base_offset.min(end - 1);
                 bytes += size;
+                stored.start_ms = (end <= partition.log_start()).then_some(written_ms);
                 stored.has_reached_time = since_ms > Some(written_ms.saturating_add(MAX_CLOCK_SKEW_MS));
             }
             Err(error) => {
@@ -134,13 +145,15 @@ fn visible_part(context: &Context, mut change: Change, only_principal: Option<&s
     let is_group_deletion = change.kind == kind::GROUP && change.action == "delete";
     let needs_only_describe =
         change.topic.is_some() || matches!(change.kind.as_str(), kind::ACL | kind::USER | kind::SCHEMA);
+    // A mirror's values name topics.
+    let for_values = if change.kind == kind::MIRROR { Operation::Alter } else { Operation::DescribeConfigs };
     if is_group_deletion {
         change.before.retain(|key, _| may_describe_topic(key.split(':').next().unwrap_or_default()));
-    } else if change.action == action::SUM_UP {
+    } else if change.is_sum() {
         change.after = visible_sums(context, change.after);
     } else if change.kind == kind::CLUSTER && change.action.starts_with("elect") {
         change.after.retain(|topic, _| may_describe_topic(topic));
-    } else if !needs_only_describe && !context.would_allow(Operation::DescribeConfigs, resource) {
+    } else if !needs_only_describe && !context.would_allow(for_values, resource) {
         change.before.clear();
         change.after.clear();
     }
@@ -159,8 +172,8 @@ fn visible_part(context: &Context, mut change: Change, only_principal: Option<&s
 fn visible_sums(context: &Context, sums: Values) -> Values {
     let mut counts: BTreeMap<String, u64> = BTreeMap::new();
     for (key, count) in sums {
-        let visible = match key.splitn(3, ' ').collect::<Vec<_>>()[..] {
-            [action, kind, name] if visible_part(context, Change::new("", kind, name), None).is_none() => {
+        let visible = match split_sum_key(&key) {
+            Some([action, kind, name]) if visible_part(context, Change::new("", kind, name), None).is_none() => {
                 format!("{action} {kind}")
             }
             _ => key.clone(),

@@ -1,21 +1,25 @@
-//! The entries of the history that services report, and the presence of their instances.
+//! The entries of the history that services report, and the heartbeats of their instances.
 //!
-//! | The caller | May report | The entry names |
+//! | The caller has | May report | The entry names |
 //! |---|---|---|
-//! | A service: Write on the history's topic by its name, or Alter on the cluster | Schemas, connectors and denials | The reported user |
-//! | Read and Write on that topic in another way, such as through `*` | The same | The caller, and the reported user as a claim |
-//! | Any user | Its own logins and reads in the console | The caller |
+//! | Write on the history's topic by name, or Alter on the cluster | Schemas, connectors, denials | The reported user |
+//! | Read and Write on it in another way, as through `*` | The same | The caller, and that user as a claim |
+//! | Neither | Its own logins and reads in the console | The caller |
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use broker_state::activity::shortened;
 use request_path::request::Context;
 use security::{Operation, Resource};
-use traffic::changes::{Change, Presence, action, kind, outcome};
+use traffic::changes::{Change, Heartbeat, action, kind, outcome};
 use types::{CHANGE_HISTORY, ErrorCode};
 use wire::DescribeActivityRequest;
 
 const MAX_REPORT_BYTES: usize = 1 << 20;
+/// That of a caller without the permission to report.
+const MAX_ACCESS_REPORT_BYTES: usize = 2 << 10;
+/// A report of many short keys grows by about this factor.
+const PARSED_FACTOR: usize = 16;
 const MAX_ID_BYTES: usize = 128;
 
 /// Queues the changes that a request reports. `None` if it has none.
@@ -24,30 +28,47 @@ pub(crate) fn accept(context: &Context, request: &DescribeActivityRequest) -> Op
     Some(add_reported(context, json).err().unwrap_or(ErrorCode::None))
 }
 
-pub(crate) fn note_presence(context: &Context, presence: &Presence) {
+/// About the memory that the report of a request takes when it is parsed.
+pub(crate) fn report_bytes(request: &DescribeActivityRequest) -> usize {
+    request.changes_report().map_or(0, |json| PARSED_FACTOR * json.len().min(MAX_REPORT_BYTES))
+}
+
+pub(crate) fn note_heartbeat(context: &Context, heartbeat: &Heartbeat) {
     if context.keeps_history() && may_report(context) {
-        let id = own_id(context, &format!("{:016x}-silent", presence.instance));
+        let id = own_id(context, &format!("{:016x}", heartbeat.instance));
         let node = &context.node;
-        node.activity.changes.note_presence(id, reporter(context), presence.is_leaving, node.clock.now_ms());
+        node.activity.changes.note_heartbeat(id, reporter(context), heartbeat, node.clock.now_ms());
     }
 }
 
-/// A service also reads the topics that it writes, which tells it from a mere producer.
+/// Write on all topics is not enough, because a producer such as a replicator has that.
 fn may_report(context: &Context) -> bool {
     let may = |operation| context.would_allow(operation, Resource::topic(CHANGE_HISTORY));
     context.is_service() || (may(Operation::Write) && may(Operation::Read))
+}
+
+/// Logs the denial. A service needs Describe on the cluster for its own work, so such a caller leaves a gap.
+fn reject(context: &Context) -> ErrorCode {
+    context.allows(Operation::Write, Resource::topic(CHANGE_HISTORY));
+    if context.would_allow(Operation::Describe, Resource::CLUSTER) {
+        context.node.activity.changes.note_rejected_report(reporter(context), context.node.clock.now_ms());
+    }
+    ErrorCode::TopicAuthorizationFailed
 }
 
 fn add_reported(context: &Context, json: &str) -> Result<(), ErrorCode> {
     if !context.keeps_history() {
         return Ok(());
     }
-    let parsed = (json.len() <= MAX_REPORT_BYTES).then(|| serde_json::from_str::<Vec<Change>>(json));
-    let changes = parsed.and_then(Result::ok).ok_or(ErrorCode::InvalidRequest)?;
-    if !changes.iter().all(is_access) && !may_report(context) {
-        // For the log of denials.
-        context.allows(Operation::Write, Resource::topic(CHANGE_HISTORY));
-        return Err(ErrorCode::TopicAuthorizationFailed);
+    let may_report = may_report(context);
+    if !may_report && json.len() > MAX_ACCESS_REPORT_BYTES {
+        return Err(reject(context));
+    }
+
+    let parsed = Some(json).filter(|json| json.len() <= MAX_REPORT_BYTES).and_then(Change::parse_report);
+    let changes = parsed.ok_or(ErrorCode::InvalidRequest)?;
+    if !may_report && !changes.iter().all(is_access) {
+        return Err(reject(context));
     }
     if !changes.iter().all(is_valid) {
         return Err(ErrorCode::InvalidRequest);
@@ -91,7 +112,8 @@ fn of_access(context: &Context, reported: Change) -> Change {
     } else if !context.would_allow(Operation::Read, Resource::topic(&entry.name)) {
         outcome = outcome::DENIED;
     }
-    Change { outcome: outcome.to_owned(), ..entry }
+    let id = if reported.id.is_empty() { reported.id } else { own_id(context, &reported.id) };
+    Change { id, outcome: outcome.to_owned(), ..entry }
 }
 
 fn of_report(context: &Context, mut change: Change, is_service: bool) -> Change {

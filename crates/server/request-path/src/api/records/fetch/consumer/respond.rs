@@ -31,6 +31,11 @@ pub(super) fn respond(charged: Charged<'_>) -> Outcome<FetchResponse> {
 
 /// This starts no session, and an existing one records nothing as sent.
 pub(super) fn respond_empty(fetch: &ConsumerFetch<'_>, throttled: Throttled) -> Outcome<FetchResponse> {
+    for topic in fetch.consumer.lock().partitions.topics.values() {
+        if let (Some(local), Access::Allowed) = (topic.local.upgrade(), &topic.access) {
+            fetch.context.count_empty_fetch(local.id());
+        }
+    }
     let response = FetchResponse { session_id: fetch.session_id, ..FetchResponse::default() };
     Outcome::Respond(response).and_pause(throttled.0)
 }

@@ -1,0 +1,141 @@
+//! The topics that connectors use, from the partitions of Connect's status and config topics that this broker leads.
+//!
+//! Those topics can have any name. So each compacted partition is read, until its first records show that it is none.
+
+mod state;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use batch::{Batches, Records};
+use metadata::ClusterImage;
+use parking_lot::Mutex;
+use replicas::partition::Partition;
+use types::{Offset, TimestampMs, Uuid};
+
+use self::state::{ConnectState, is_of_connect};
+use super::PartitionId;
+
+/// The size of a read, and of one in a partition that may be none of Connect's.
+const READ_BYTES: u32 = 1 << 20;
+const PROBE_BYTES: u32 = 4 << 10;
+/// What one call reads. The next call continues from there.
+const MAX_READ_BYTES: usize = 64 << 20;
+/// The memory of all partitions.
+const MAX_STATE_BYTES: usize = 16 << 20;
+/// A partition that starts with this many other values is none of Connect's.
+const MAX_FOREIGN_VALUES: usize = 64;
+/// Compaction removes tombstones after a while, so a partition is read from its start again after such a pause.
+const MAX_PAUSE_MS: TimestampMs = 3_600_000;
+
+#[derive(Debug, Default)]
+pub struct ConnectorTopics(Mutex<BTreeMap<PartitionId, Scan>>);
+
+/// What one call has found, beside the topics. `UsageReport` describes the last two fields.
+#[derive(Debug, Default)]
+pub struct Scanned {
+    pub is_complete: bool,
+    pub status_topics: BTreeMap<Uuid, bool>,
+    pub needs_tracking: bool,
+}
+
+#[derive(Debug, Default)]
+struct Scan {
+    /// `None` until one of Connect's records has been read.
+    state: Option<ConnectState>,
+    /// The other values before that record.
+    foreign_values: usize,
+    next_offset: Offset,
+    read_ms: TimestampMs,
+}
+
+impl ConnectorTopics {
+    /// Reads what is new in these compacted partitions, and visits each topic with a connector. Waits for the disk.
+    pub fn for_each(
+        &self,
+        led: &[Arc<Partition>],
+        image: &ClusterImage,
+        now_ms: TimestampMs,
+        visit: &mut dyn FnMut(&str, &str),
+    ) -> Scanned {
+        let mut scans = self.0.lock();
+        let mut earlier = std::mem::take(&mut *scans);
+        let mut read_bytes = 0;
+        let mut bytes_left = MAX_STATE_BYTES;
+        let mut scanned = Scanned { is_complete: true, ..Scanned::default() };
+
+        for partition in led {
+            let id = (partition.topic_id(), partition.number());
+            let knows_end = partition.knows_high_watermark();
+            let end = partition.high_watermark();
+            let is_current =
+                |it: &Scan| it.is_foreign() || (now_ms - it.read_ms < MAX_PAUSE_MS && it.next_offset <= end);
+            let mut scan = earlier.remove(&id).filter(is_current).unwrap_or_default();
+            scan.next_offset = scan.next_offset.max(partition.local_start());
+            scan.read_ms = now_ms;
+
+            while !scan.is_foreign() && scan.next_offset < end && read_bytes < MAX_READ_BYTES {
+                let Some(bytes) = scan.read(partition, end, bytes_left) else { break };
+                read_bytes += bytes.max(PROBE_BYTES as usize);
+            }
+            scanned.is_complete &= scan.is_foreign() || (knows_end && scan.next_offset >= end);
+
+            if let Some(state) = &scan.state {
+                state.for_each(&mut image.topic_names().map(|name| name.as_str()), visit);
+                if let Some(is_tracked) = state.is_tracked() {
+                    *scanned.status_topics.entry(id.0).or_default() |= is_tracked;
+                }
+                scanned.needs_tracking |= state.needs_tracking();
+                bytes_left = bytes_left.saturating_sub(state.bytes());
+            }
+            scans.insert(id, scan);
+        }
+        scanned
+    }
+}
+
+impl Scan {
+    fn is_foreign(&self) -> bool {
+        self.foreign_values >= MAX_FOREIGN_VALUES
+    }
+
+    /// Returns the bytes that it has read. `None` if the log cannot be read, or the state exceeds its limit.
+    fn read(&mut self, partition: &Partition, end: Offset, max_state_bytes: usize) -> Option<usize> {
+        let max_bytes = if self.state.is_some() { READ_BYTES } else { PROBE_BYTES };
+        let Some(slice) = partition.read_own(self.next_offset, max_bytes).ok()? else {
+            // Compaction has removed the rest.
+            self.next_offset = end;
+            return Some(0);
+        };
+        let bytes = slice.read().ok()?;
+        let start = self.next_offset;
+
+        // The last batch of a read can be incomplete.
+        for batch in Batches::stored(&bytes).map_while(Result::ok).take_while(|it| it.header().base_offset() < end) {
+            for record in Records::new(&bytes.slice_ref(batch.bytes())).ok()? {
+                let record = record.ok()?;
+                let key = str::from_utf8(record.key.as_deref().unwrap_or_default()).unwrap_or_default();
+                self.apply(key, record.value.as_deref());
+
+                if self.is_foreign() {
+                    return Some(bytes.len());
+                }
+                if self.state.as_ref().is_some_and(|state| state.bytes() > max_state_bytes) {
+                    return None;
+                }
+            }
+            self.next_offset = batch.header().next_offset();
+        }
+        (self.next_offset > start).then_some(bytes.len())
+    }
+
+    fn apply(&mut self, key: &str, value: Option<&[u8]>) {
+        match (&mut self.state, value) {
+            (Some(state), _) => state.apply(key, value),
+            (None, Some(json)) if is_of_connect(key, json) => {
+                self.state.insert(ConnectState::default()).apply(key, value)
+            }
+            (None, _) => self.foreign_values += usize::from(value.is_some()),
+        }
+    }
+}

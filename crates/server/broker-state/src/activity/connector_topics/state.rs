@@ -1,0 +1,186 @@
+//! What the records of one partition of Connect's status or config topic show about topics. It does no I/O.
+//!
+//! A worker, also one of Apache Kafka, writes these keys, and a tombstone for each when the connector is deleted:
+//!
+//! | Key | Value |
+//! |---|---|
+//! | `connector-NAME` | The configuration. It also names the topics that have had no record, such as for dead letters. |
+//! | `status-connector-NAME` | The connector's state |
+//! | `status-topic-TOPIC:connector-NAME` | Written at a topic's first record, if the worker tracks topics (KIP-558) |
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use regex::bytes::{Regex, RegexBuilder};
+use serde_json::Value;
+
+/// About the memory of a name without its text.
+const NAME_BYTES: usize = 96;
+/// The size of a compiled pattern, and of its cache.
+const PATTERN_BYTES: usize = 32 << 10;
+const STATUS_KEYS: [&str; 3] = ["status-connector-", "status-task-", "status-topic-"];
+
+#[derive(Debug, Default)]
+pub(super) struct ConnectState {
+    /// Topics with their connectors.
+    tracked: BTreeSet<(String, String)>,
+    /// The connectors with a state.
+    started: BTreeSet<String>,
+    configs: BTreeMap<String, Named>,
+    bytes: usize,
+}
+
+/// The topics that a configuration names.
+#[derive(Debug, Default)]
+struct Named {
+    topics: Vec<String>,
+    prefix: Option<String>,
+    /// `Some(None)` for a pattern that only Java understands. It stands for all topics.
+    pattern: Option<Option<Regex>>,
+    /// Whether the connector may use other topics too.
+    needs_tracking: bool,
+}
+
+/// Whether a worker has written this record.
+pub(super) fn is_of_connect(key: &str, value: &[u8]) -> bool {
+    let is_config = || ["connector-", "task-"].iter().any(|it| key.starts_with(it)) && properties(value).is_some();
+    key == "session-key" || STATUS_KEYS.iter().any(|it| key.starts_with(it)) || is_config()
+}
+
+fn properties(value: &[u8]) -> Option<serde_json::Map<String, Value>> {
+    match serde_json::from_slice::<Value>(value).ok()?.get_mut("properties")?.take() {
+        Value::Object(properties) => Some(properties),
+        _ => None,
+    }
+}
+
+impl ConnectState {
+    pub(super) fn apply(&mut self, key: &str, value: Option<&[u8]>) {
+        let tracked = key.strip_prefix("status-topic-").and_then(|names| names.split_once(":connector-"));
+        let mut added = if value.is_some() { NAME_BYTES + key.len() } else { 0 };
+        let mut removed = NAME_BYTES + key.len();
+
+        let existed = if let Some((topic, connector)) = tracked {
+            set_presence(&mut self.tracked, (topic.to_owned(), connector.to_owned()), value.is_some())
+        } else if let Some(connector) = key.strip_prefix("status-connector-") {
+            set_presence(&mut self.started, connector.to_owned(), value.is_some())
+        } else if let Some(connector) = key.strip_prefix("connector-") {
+            let earlier = self.configs.remove(connector);
+            let named = value.map(Named::of);
+            added += named.as_ref().map_or(0, Named::bytes);
+            removed += earlier.as_ref().map_or(0, Named::bytes);
+            self.configs.extend(named.map(|named| (connector.to_owned(), named)));
+            earlier.is_some()
+        } else {
+            return;
+        };
+        self.bytes = self.bytes + added - if existed { removed } else { 0 };
+    }
+
+    /// Visits each topic with a connector. `existing` has the cluster's topics.
+    pub(super) fn for_each(&self, existing: &mut dyn Iterator<Item = &str>, visit: &mut dyn FnMut(&str, &str)) {
+        self.tracked.iter().for_each(|(topic, connector)| visit(topic, connector));
+        let mut selecting = Vec::new();
+        for (connector, named) in &self.configs {
+            named.topics.iter().for_each(|topic| visit(topic, connector));
+            selecting.extend((named.prefix.is_some() || named.pattern.is_some()).then_some((connector, named)));
+        }
+
+        for topic in existing.take_while(|_| !selecting.is_empty()) {
+            for (connector, _) in selecting.iter().filter(|(_, named)| named.selects(topic)) {
+                visit(topic, connector);
+            }
+        }
+    }
+
+    /// Whether the worker has recorded a topic. `None` without the status of any connector.
+    pub(super) fn is_tracked(&self) -> Option<bool> {
+        (!self.started.is_empty() || !self.tracked.is_empty()).then_some(!self.tracked.is_empty())
+    }
+
+    /// Whether a connector may use topics that its configuration does not name.
+    pub(super) fn needs_tracking(&self) -> bool {
+        self.configs.values().any(|named| named.needs_tracking)
+    }
+
+    /// About its memory.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+}
+
+/// Returns whether the set had the item.
+fn set_presence<T: Ord>(set: &mut BTreeSet<T>, item: T, is_present: bool) -> bool {
+    if is_present { !set.insert(item) } else { set.remove(&item) }
+}
+
+impl Named {
+    /// Each connector has its own keys, so any key with the word "topic" counts. Other keys can have secrets.
+    fn of(value: &[u8]) -> Named {
+        let properties = properties(value).unwrap_or_default();
+        let text = |key: &str| properties.get(key)?.as_str().map(str::trim).filter(|it| !it.is_empty());
+
+        let mut topics = Vec::new();
+        for key in properties.keys().filter(|key| key.contains("topic") && !key.starts_with("topic.creation.")) {
+            let names = text(key).unwrap_or_default().split(',').map(str::trim);
+            topics.extend(names.filter(|name| types::validate_topic_name(name).is_ok()).map(str::to_owned));
+        }
+        let prefix = text("topic.prefix").map(str::to_owned);
+        let pattern = text("topics.regex").map(|pattern| {
+            let mut builder = RegexBuilder::new(&format!("^(?:{pattern})$"));
+            builder.unicode(false).size_limit(PATTERN_BYTES).dfa_size_limit(PATTERN_BYTES).build().ok()
+        });
+
+        // A transformation can send a source's records to any topic.
+        let is_sink = pattern.is_some() || text("topics").is_some();
+        let may_reroute = !is_sink && text("transforms").is_some();
+        let names_none = topics.is_empty() && prefix.is_none() && pattern.is_none();
+        Named { topics, prefix, pattern, needs_tracking: may_reroute || names_none }
+    }
+
+    fn selects(&self, topic: &str) -> bool {
+        let matches = |pattern: &Option<Regex>| pattern.as_ref().is_none_or(|it| it.is_match(topic.as_bytes()));
+        self.prefix.as_ref().is_some_and(|it| topic.starts_with(it)) || self.pattern.as_ref().is_some_and(matches)
+    }
+
+    fn bytes(&self) -> usize {
+        let names: usize = self.topics.iter().chain(&self.prefix).map(|name| NAME_BYTES + name.len()).sum();
+        names + if self.pattern.is_some() { PATTERN_BYTES } else { 0 }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    const TOPICS: [&str; 5] = ["errors", "hunter2", "logs-7", "orders", "shop.users"];
+
+    #[test]
+    fn a_configuration_names_topics_in_lists_prefixes_and_patterns_but_not_in_secrets() {
+        for (config, expected, needs_tracking) in [
+            (json!({"topics": "x, orders", "errors.deadletterqueue.topic.name": "errors"}), "errors orders", false),
+            (json!({"topic.prefix": "shop", "database.password": "hunter2"}), "shop.users", false),
+            (json!({"topics.regex": r"logs-\d+|order"}), "logs-7", false),
+            (json!({"topics.regex": "(?!a).*"}), &TOPICS.join(" "), false),
+            (json!({"kafka.topic": "orders", "transforms": "route"}), "orders", true),
+            (json!({"topic": "${env:TOPIC}"}), "", true),
+        ] {
+            let value = json!({ "properties": config }).to_string();
+            assert!(is_of_connect("connector-c", value.as_bytes()) && !is_of_connect("task-7", b"{}"));
+            let mut state = ConnectState::default();
+            for _ in 0..2 {
+                state.apply("connector-c", Some(value.as_bytes()));
+            }
+
+            let mut found = BTreeSet::new();
+            state.for_each(&mut TOPICS.into_iter(), &mut |topic, _| {
+                found.extend(TOPICS.into_iter().find(|it| *it == topic))
+            });
+            assert_eq!((&*Vec::from_iter(found).join(" "), state.needs_tracking()), (expected, needs_tracking));
+
+            state.apply("connector-c", None);
+            assert_eq!(state.bytes(), 0, "{config}");
+        }
+    }
+}

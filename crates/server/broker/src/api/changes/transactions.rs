@@ -1,0 +1,34 @@
+//! The open transactions that InitProducerId aborts. WriteTxnMarkers is in `request-path`.
+//!
+//! A tool terminates a transaction with the same request as a producer that starts, so both are recorded if they find
+//! an open one.
+
+use request_path::request::{Context, PendingChanges};
+use traffic::changes::kind;
+use transactions::TransactionState;
+use types::TRANSACTION_STATE;
+use wire::InitProducerIdRequest;
+
+use super::Administrative;
+
+impl Administrative for InitProducerIdRequest {
+    fn describe(&self, context: &Context, pending: &mut PendingChanges) {
+        // A producer that names its id aborts its own transaction.
+        let Some(id) = self.transactional_id.as_deref().filter(|_| self.producer_id == -1) else { return };
+        let Some(producer_id) = open_producer_id(context, id) else { return };
+        if let Some(change) = pending.change("", "abort", kind::TRANSACTION, id) {
+            change.set("producer", Some(producer_id.to_string()), None);
+        }
+    }
+
+    fn settle(response: &Self::Response, pending: &mut PendingChanges) {
+        pending.settle_all(response.error_code);
+    }
+}
+
+fn open_producer_id(context: &Context, id: &str) -> Option<i64> {
+    let partitions = context.node.cluster.image().topic(TRANSACTION_STATE)?.partitions.len();
+    context.node.broker().transactions.look_at(id, partitions, |ledger, _| {
+        ledger.transaction(id).filter(|it| it.state == TransactionState::Ongoing).map(|it| it.producer.id)
+    })
+}

@@ -1,0 +1,94 @@
+//! Creates `__vltava_history`, and gives one of an earlier version today's configuration.
+
+use broker_state::node::Node;
+use metadata::controller::{ConfigChange, ConfigOperation, IncrementalAlterConfigs, PROTECTION, ResourceChanges};
+use metadata::{Answer, Command, ConfigResource};
+use metadata_link::controller_link::Routed;
+use types::{CHANGE_HISTORY, ErrorCode, Str};
+use wire::incremental_alter_configs_request::{Config, Resource};
+use wire::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
+
+use crate::api::topics::auto_create;
+
+/// With this limit, one user could push out the entries of all.
+const EARLIER_RETENTION_BYTES: &str = "268435456";
+
+pub(super) async fn create(node: &Node) -> Result<(), String> {
+    let mut topic = auto_create::topic(&node.settings, CHANGE_HISTORY);
+    let mut created = auto_create::create_internal(node, topic.clone()).await;
+    // A controller that runs Apache Kafka does not know the key.
+    if matches!(created, Ok((ErrorCode::InvalidConfig, _))) {
+        topic.configs.retain(|config| config.name != PROTECTION);
+        created = auto_create::create_internal(node, topic).await;
+    }
+
+    let (code, reason) = created.unwrap_or_else(|code| (code, None));
+    if !matches!(code, ErrorCode::None | ErrorCode::TopicAlreadyExists) {
+        return Err(format!("cannot create {CHANGE_HISTORY}: {}", reason.as_deref().unwrap_or(code.name())));
+    }
+    node.cluster.wait_for(|image| image.topic(CHANGE_HISTORY).is_some()).await;
+    Ok(())
+}
+
+/// Removes the earlier limit on the size and protects the topic, unless an operator has set either key. Returns false
+/// if it should be called again.
+pub(super) async fn upgrade(node: &Node) -> bool {
+    let image = node.cluster.image();
+    let resource = ConfigResource::topic(CHANGE_HISTORY);
+    let has_earlier_limit =
+        image.config(&resource, "retention.bytes").is_some_and(|it| it.as_str() == EARLIER_RETENTION_BYTES);
+    if !has_earlier_limit || image.config(&resource, PROTECTION).is_some() {
+        return true;
+    }
+
+    let configs = [("retention.bytes", "-1"), (PROTECTION, "true")];
+    let mut result = set_configs(node, &configs).await;
+    // A controller that runs Apache Kafka does not know the second key.
+    if result == Err(ErrorCode::InvalidConfig) {
+        result = set_configs(node, &configs[..1]).await;
+    }
+
+    match result {
+        Ok(()) => tracing::info!(topic = CHANGE_HISTORY, "removed the history's limit of 256 MiB"),
+        Err(ErrorCode::RequestTimedOut | ErrorCode::NotController) => return false,
+        Err(code) => tracing::warn!(
+            %code,
+            "cannot remove the history's limit of 256 MiB; run `vltava configs alter --topic {CHANGE_HISTORY} \
+             --set retention.bytes=-1 --set {PROTECTION}=true`"
+        ),
+    }
+    true
+}
+
+async fn set_configs(node: &Node, configs: &[(&str, &str)]) -> Result<(), ErrorCode> {
+    let resource = ConfigResource::topic(CHANGE_HISTORY);
+    let config =
+        |&(name, value): &(&str, &str)| Config { name: name.into(), value: Some(value.into()), ..Config::default() };
+    let altered = Resource {
+        resource_type: resource.kind.0,
+        resource_name: resource.name.clone(),
+        configs: configs.iter().map(config).collect(),
+        ..Resource::default()
+    };
+    let request = IncrementalAlterConfigsRequest { resources: vec![altered], ..Default::default() };
+    let is_not_controller = |it: &IncrementalAlterConfigsResponse| code_of(it) == ErrorCode::NotController;
+    if let Routed::Response(response) = node.controller.send(&request, is_not_controller).await? {
+        return Some(code_of(&response)).filter(|code| !code.is_none()).map_or(Ok(()), Err);
+    }
+
+    let change = |&(name, value): &(&str, &str)| ConfigChange {
+        name: name.into(),
+        operation: ConfigOperation::Set,
+        value: Some(Str::from(value)),
+    };
+    let resources = vec![ResourceChanges { resource, changes: configs.iter().map(change).collect() }];
+    let command = Command::IncrementalAlterConfigs(IncrementalAlterConfigs { resources, validate_only: false });
+    let (Answer::IncrementalAlterConfigs(mut results), _) = node.controller.ask_here(command, None).await? else {
+        return Err(ErrorCode::UnknownServerError);
+    };
+    results.pop().ok_or(ErrorCode::UnknownServerError)?.result.map_err(|error| error.code)
+}
+
+fn code_of(response: &IncrementalAlterConfigsResponse) -> ErrorCode {
+    response.responses.first().map_or(ErrorCode::UnknownServerError, |it| ErrorCode::from_code(it.error_code))
+}

@@ -1,0 +1,50 @@
+//! The transactions that an administrator ends with WriteTxnMarkers, for the history.
+
+use security::{Operation, Resource};
+use traffic::changes::kind;
+use wire::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+
+use crate::request::{Context, PendingChanges, partition_key};
+
+/// Apache Kafka's coordinators have the client id `broker-N-txn-marker-sender`.
+const KAFKA_COORDINATOR: &str = "-txn-marker-sender";
+
+/// The changes of a request, unless a coordinator has sent it.
+pub(super) fn begin(context: &Context, request: &WriteTxnMarkersRequest) -> Option<Box<PendingChanges>> {
+    let is_of_kafka = || {
+        context.client_id().ends_with(KAFKA_COORDINATOR)
+            && context.would_allow(Operation::ClusterAction, Resource::CLUSTER)
+    };
+    if context.is_from_node() || !context.keeps_history() || is_of_kafka() {
+        return None;
+    }
+
+    let mut pending = context.begin_changes()?;
+    for (index, marker) in request.markers.iter().enumerate() {
+        let action = if marker.transaction_result { "commit-transaction" } else { "abort-transaction" };
+        for topic in &marker.topics {
+            let Some(change) = pending.change(&key(index, &topic.name), action, kind::TOPIC, &topic.name) else {
+                break;
+            };
+            for partition in &topic.partition_indexes {
+                change.set(&partition_key(*partition), None, Some(format!("producer {}", marker.producer_id)));
+            }
+        }
+    }
+    Some(Box::new(pending))
+}
+
+/// The response has the markers in the order of the request.
+#[cold]
+pub(super) fn settle(pending: &mut PendingChanges, response: &WriteTxnMarkersResponse) {
+    for (index, marker) in response.markers.iter().enumerate() {
+        for topic in &marker.topics {
+            let mut codes = topic.partitions.iter().map(|it| (it.partition_index, it.error_code));
+            pending.settle_partitions(&key(index, &topic.name), &mut codes);
+        }
+    }
+}
+
+fn key(marker: usize, topic: &str) -> String {
+    format!("{marker} {topic}")
+}
