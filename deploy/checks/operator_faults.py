@@ -169,7 +169,7 @@ def check_user(it: Installation, name: str, spec: Any) -> None:
 
 
 def topic_is_deleted_only_with_its_watched_resource(it: Installation) -> None:
-    names = ["deleted", "unwatched", "relabelled", "replaced", "unmanaged", "undefined"]
+    names = ["deleted", "unwatched", "relabelled", "replaced", "unmanaged", "undefined", "misnamed"]
     admin("topics", "create", "without-resource")
     it.start_operator("--delete-topics")
     for name in names:
@@ -188,7 +188,8 @@ def topic_is_deleted_only_with_its_watched_resource(it: Installation) -> None:
     it.annotate("kafkatopics/unmanaged", "managed", "false")
     it.wait("kafkatopics/unmanaged", "Unmanaged=True")
     it.change("kafkatopics/relabelled", metadata={"labels": {CLUSTER_LABEL: "other"}})
-    for name in ("unmanaged", "deleted", "replaced"):
+    it.create("kafkatopics/with-a-wrong-label", {"topicName": "misnamed"}, labels={CLUSTER_LABEL: "shpo"})
+    for name in ("unmanaged", "misnamed", "deleted", "replaced"):
         it.api.call("DELETE", f"kafkatopics/{name}")
     it.create("kafkatopics/replaced", {})
     wait_until("the topic is deleted", lambda: "deleted" not in topic_names(), 60)
@@ -265,6 +266,30 @@ def unmanaged_user_outlives_its_resource(it: Installation) -> None:
     wait_until("the other user is removed", lambda: "revoked" not in user_names(), 60)
     expect({"released", "relabelled"} <= user_names(), "the unmanaged or the relabelled user was removed")
     expect_in("changed user released; - owner", it.log())
+
+
+def users_stay_while_their_resources_return_in_stages(it: Installation) -> None:
+    specs = {"early": user_spec("scram-sha-512", "a", "Read"), "late": user_spec("tls", "a", "Read")}
+    it.start_operator()
+    for name, spec in specs.items():
+        it.create(f"kafkausers/{name}", spec)
+        it.wait(f"kafkausers/{name}")
+    it.stop_operators()
+    it.api.call("DELETE", "kafkausers")
+    wait_until("the Secrets are collected", lambda: not it.secret("early") and not it.secret("late"), 60)
+
+    it.create("kafkausers/early", specs["early"])
+    it.start_operator("--resync-interval=1s")
+    it.wait("kafkausers/early")
+    # A pause does not keep a user. A sweep's removal would have been due before this one.
+    it.create("kafkausers/paused", specs["early"])
+    it.wait("kafkausers/paused")
+    it.annotate("kafkausers/paused", "pause-reconciliation", "true")
+    it.api.call("DELETE", "kafkausers/paused")
+    wait_until("the paused user is removed", lambda: "removed user paused" in it.log(), 60)
+    expect(acls("User:CN=late") and "User:CN=late" in orphans(), "the user of the later stage is not kept")
+    it.create("kafkausers/late", specs["late"])
+    it.wait("kafkausers/late")
 
 
 def create_survivors(it: Installation, name: str) -> None:

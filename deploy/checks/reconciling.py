@@ -232,6 +232,11 @@ def users_authenticate_with_their_secrets(it: Installation) -> None:
 
     it.create("kafkausers/vault", user_spec("scram-sha-512", "inbox", "Read"))
     it.wait("kafkausers/vault", "NotReady=True", "belongs to something else")
+    it.put_secret("provided", {"password": b"from a file\n"})
+    it.create("kafkausers/provided", user_spec("scram-sha-512", "inbox", "Read"))
+    expect_in("line break", json.dumps(it.wait("kafkausers/provided")))
+    it.api.call("DELETE", "secrets/provided")
+    it.wait("kafkausers/provided", "NotReady=True", "already has a password")
     for name in ("admin", "connect", "operator"):
         it.create(f"kafkausers/{name}", user_spec("scram-sha-512", "inbox", "Read"))
         it.wait(f"kafkausers/{name}", "NotReady=True", "reserved")

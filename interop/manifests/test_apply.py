@@ -181,6 +181,9 @@ def test_owners_are_shown_and_transferred(site):
     for words in (["configs", "alter", "--topic", "moved", "--set", "retention.ms=-1"],
                   ["quotas", "alter", "--user", "moved", "--set", "producer_byte_rate=1000000"]):
         assert "belongs to the owner leaving" in site.run(*words).stderr
+    tool = [VLTAVA, "kafka-configs", "--bootstrap-server", site.nodes[0].address, "--alter", "--topic", "moved"]
+    altered = subprocess.run([*tool, "--add-config", "retention.ms=-1"], capture_output=True, text=True, check=True)
+    assert "belongs to the owner leaving" in altered.stderr
 
     assert "owners transfer --topic=moved --to=new" in site.apply(as_stream(documents), "--owner", "new", code=1)
     assert "CN=movd" in site.run("owners", "transfer", "--user=movd", "--to=new", code=1).stderr

@@ -20,7 +20,7 @@ pub mod groups;
 pub mod logdirs;
 pub mod manifests;
 pub mod mirrors;
-mod ownership;
+pub mod ownership;
 pub mod partitions;
 pub mod profile;
 pub mod quorum;

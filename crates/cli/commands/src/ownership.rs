@@ -1,11 +1,11 @@
 //! Warns that an object which was changed by hand has an owner, who will undo the change.
 
 use activity::owners::Owners;
-pub(crate) use activity::owners::{TOPIC, USER};
+pub use activity::owners::{TOPIC, USER};
 use vltava_client::Admin;
 
 /// Warns of a change that the object's owner does not undo, so that its runs fail. `remedy` continues "until".
-pub(crate) async fn warn_of_conflict(admin: &Admin, kind: &'static str, name: &str, remedy: &str) {
+pub async fn warn_of_conflict(admin: &Admin, kind: &'static str, name: &str, remedy: &str) {
     let owners = Owners::visible(admin).await;
     let Some(claim) = owners.claim_on(kind, name).filter(|claim| !claim.is_orphaned()) else { return };
     let name = name.strip_prefix("User:").unwrap_or(name);
@@ -14,7 +14,7 @@ pub(crate) async fn warn_of_conflict(admin: &Admin, kind: &'static str, name: &s
 }
 
 /// `names` are topics, or principals such as `User:alice`.
-pub(crate) async fn warn(admin: &Admin, kind: &'static str, mut names: Vec<String>) {
+pub async fn warn(admin: &Admin, kind: &'static str, mut names: Vec<String>) {
     if names.is_empty() {
         return;
     }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::{ArgAction, Parser};
+use commands::ownership;
 use terminal::exit::Failure;
 use terminal::pairs::properties;
 use vltava_client::{
@@ -231,6 +232,9 @@ impl Configs {
         let resource = entity.resource(name);
         for outcome in admin.alter_configs([(resource, changes)], Execution::Apply).await.into_values() {
             outcome.map_err(|error| failed(&error))?;
+        }
+        if entity.kind == ConfigResourceKind::Topic {
+            ownership::warn(admin, ownership::TOPIC, vec![name.to_owned()]).await;
         }
         printed.line(match name {
             "" => format!("Completed updating default config for {} in the cluster.", entity.kind_name),

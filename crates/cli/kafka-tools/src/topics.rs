@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Parser;
+use commands::ownership;
 use commands::topics::describe::{DescribedTopic, Unwell, gather, gather_by_id};
 use regex::Regex;
 use terminal::exit::Failure;
@@ -246,7 +247,9 @@ impl Topics {
 
     async fn delete(&self, admin: &Admin) -> Result<(), String> {
         let topics = self.existing(admin).await?;
-        first_failure(admin.delete_topics(topics).await.into_values())
+        first_failure(admin.delete_topics(topics.clone()).await.into_values())?;
+        ownership::warn(admin, ownership::TOPIC, topics).await;
+        Ok(())
     }
 
     async fn describe(&self, admin: &Admin, printed: &mut Printed) -> Result<(), String> {

@@ -8,6 +8,7 @@
 //! Only `cluster` does I/O. It uses the admin API and Connect's REST API, so it also works with Apache Kafka.
 
 mod cluster;
+mod connect_clusters;
 mod document;
 mod plan;
 mod problem;

@@ -56,6 +56,8 @@ pub struct Snapshot {
     /// Read only for users.
     pub(crate) cluster_id: String,
     pub(crate) connect_url: Option<String>,
+    /// The URLs under which the owner has first recorded that worker's cluster.
+    pub(crate) first_connect_urls: BTreeSet<String>,
     /// Knows the password keys of the connectors' classes.
     pub(crate) masker: Masker,
 }
@@ -76,10 +78,18 @@ impl Snapshot {
     pub(crate) fn is_about(&self, claim: &Claim, id: &ObjectId) -> bool {
         match id.kind {
             Kind::Topic => self.topics.get(&id.name).is_some_and(|state| claim.identity == state.id.to_string()),
-            Kind::User => claim.identity.is_empty() || claim.identity == self.cluster_id,
-            Kind::Connector => claim.identity.is_empty() || self.connect_url.as_ref() == Some(&claim.identity),
+            Kind::User => claim.identity.is_empty() || cluster_id_of(claim) == self.cluster_id,
+            Kind::Connector => claim.identity.is_empty() || self.is_in_this_cluster(claim),
         }
     }
+}
+
+/// Follows the cluster's id in a user's claim if the password came from a Secret that the operator does not write.
+pub(crate) const PROVIDED: &str = " provided";
+
+/// The cluster in which a user's claim was written.
+pub(crate) fn cluster_id_of(claim: &Claim) -> &str {
+    claim.identity.strip_suffix(PROVIDED).unwrap_or(&claim.identity)
 }
 
 #[derive(Clone, Default)]

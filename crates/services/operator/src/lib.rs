@@ -20,7 +20,7 @@ mod status;
 mod users;
 mod worker;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,6 +38,10 @@ use crate::kubernetes::watch::Collection;
 pub use crate::kubernetes::{ApiServer, is_object_name};
 use crate::metrics::Metrics;
 use crate::worker::Worker;
+
+/// How long a stop waits for the records of watched deletions, and how often it checks them.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+const STOP_POLL: Duration = Duration::from_millis(20);
 
 /// What the operator watches, and what it may do.
 #[derive(Clone, Debug)]
@@ -83,11 +87,19 @@ struct Term<'a> {
     inventory: RefCell<Inventory>,
     /// Wakes the workers after a change of the inventory.
     changed: Notify,
+    /// Whether a stop would lose a watched deletion.
+    has_unrecorded: &'a Cell<bool>,
 }
 
 impl Term<'_> {
     fn collection(&self, kind: Kind) -> &Collection<'_> {
         self.collections.iter().find(|it| it.kind == kind).expect("only watched kinds have resources")
+    }
+
+    /// Follows a change of the inventory.
+    fn notify(&self) {
+        self.has_unrecorded.set(self.inventory.borrow().has_unrecorded());
+        self.changed.notify_waiters();
     }
 
     fn update_metrics(&self) {
@@ -99,7 +111,10 @@ impl Term<'_> {
 impl Operator {
     /// `clusters` are three clients of the same cluster, so that neither Connect nor a move of replicas delays the rest.
     pub fn new(server: ApiServer, settings: Settings, clusters: [Cluster; 3]) -> Result<Operator, String> {
-        let clusters = [Lane::Kafka, Lane::Moves, Lane::Connect].into_iter().zip(clusters).collect();
+        let mut clusters: Vec<_> = [Lane::Kafka, Lane::Moves, Lane::Connect].into_iter().zip(clusters).collect();
+        // The connections for moves are the least busy.
+        let recorder = clusters[1].1.sibling();
+        clusters.push((Lane::Deletions, recorder));
         Ok(Operator { api: Api::new(server)?, settings, clusters, metrics: Arc::default() })
     }
 
@@ -111,12 +126,21 @@ impl Operator {
     /// Competes for the Lease and reconciles, until `stop` completes.
     pub async fn run(mut self, stop: Pin<&mut dyn Future<Output = ()>>) {
         let mut lease = Lease::new(&self.api, &self.settings.lease);
+        let has_unrecorded = Cell::new(false);
         let terms = async {
             loop {
+                has_unrecorded.set(false);
                 self.metrics.set_leader(false);
                 let acquired = lease.acquire(&self.metrics).await;
                 self.metrics.set_leader(true);
-                let work = reconcile(&self.api, &self.settings, &self.metrics, lease.uid.clone(), &mut self.clusters);
+                let work = reconcile(
+                    &self.api,
+                    &self.settings,
+                    &self.metrics,
+                    lease.uid.clone(),
+                    &has_unrecorded,
+                    &mut self.clusters,
+                );
                 tokio::select! {
                     // After a pause of the process, the Lease is checked before any work continues.
                     biased;
@@ -125,9 +149,16 @@ impl Operator {
                 }
             }
         };
+        let stopped = async {
+            stop.await;
+            let deadline = tokio::time::Instant::now() + STOP_TIMEOUT;
+            while has_unrecorded.get() && tokio::time::Instant::now() < deadline {
+                tokio::time::sleep(STOP_POLL).await;
+            }
+        };
         tokio::select! {
             biased;
-            () = stop => {}
+            () = stopped => {}
             () = terms => {}
         }
         lease.release().await;
@@ -140,18 +171,20 @@ async fn reconcile(
     settings: &Settings,
     metrics: &Metrics,
     lease_uid: String,
+    has_unrecorded: &Cell<bool>,
     clusters: &mut [(Lane, Cluster)],
 ) {
     let mut collections =
         Vec::from([Kind::Topic, Kind::User].map(|kind| Collection::new(api, kind, &settings.cluster)));
     collections.extend(settings.connect_cluster.iter().map(|label| Collection::new(api, Kind::Connector, label)));
     let inventory = RefCell::new(Inventory::new(settings.resync_interval, settings.removal_delay));
-    let term = Term { api, settings, metrics, lease_uid, collections, inventory, changed: Notify::new() };
+    let term =
+        Term { api, settings, metrics, lease_uid, collections, inventory, changed: Notify::new(), has_unrecorded };
 
     let report = |kind, event| {
         term.inventory.borrow_mut().apply(kind, event, tokio::time::Instant::now());
         metrics.set_ready(term.collections.iter().all(|it| term.inventory.borrow().is_listed(it.kind)));
-        term.changed.notify_waiters();
+        term.notify();
     };
     let mut tasks: Vec<Pin<Box<dyn Future<Output = ()>>>> = Vec::new();
     for collection in &term.collections {

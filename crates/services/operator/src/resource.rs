@@ -9,6 +9,7 @@ use crate::kubernetes::text;
 
 pub(crate) const CLUSTER_LABEL: &str = "strimzi.io/cluster";
 pub(crate) const STRIMZI_FINALIZER: &str = "strimzi.io/topic-operator";
+const MANAGED: &str = "strimzi.io/managed";
 
 pub(crate) fn plural(kind: Kind) -> &'static str {
     match kind {
@@ -39,6 +40,10 @@ pub(crate) struct Resource {
     pub(crate) state: State,
     /// Whether the annotations allow a change of its object.
     pub(crate) is_managed: bool,
+    /// Whether a user or a connector stays when the resource is deleted. As with `vltava apply`, a pause keeps neither.
+    pub(crate) is_released: bool,
+    /// Whether its status shows that it has been applied. A resource that was created again has no status.
+    pub(crate) was_applied: bool,
     /// Of several resources for one topic, the one with the lowest rank manages it.
     pub(crate) rank: (bool, bool, i64),
     /// Its resource version. In the event of a deletion, that of the deletion.
@@ -53,6 +58,7 @@ impl Resource {
     pub(crate) fn new(kind: Kind, resource: &Value) -> Resource {
         let metadata = &resource["metadata"];
         let mode = mode_of(&metadata["annotations"]);
+        let unpaused = mode_of(&json!({ MANAGED: metadata["annotations"][MANAGED] }));
         let is_unmanaged = mode == Some(Mode::Unmanaged);
         let is_with_strimzi =
             metadata["finalizers"].as_array().is_some_and(|all| all.contains(&json!(STRIMZI_FINALIZER)));
@@ -82,6 +88,10 @@ impl Resource {
             object: object.to_owned(),
             state,
             is_managed: mode == Some(Mode::Managed) && !is_with_strimzi,
+            is_released: mode.is_none() || unpaused != Some(Mode::Managed) || is_with_strimzi,
+            was_applied: ["topicName", "username", "connectorStatus"]
+                .iter()
+                .any(|it| !resource["status"][it].is_null()),
             rank: (is_unmanaged, bound.is_none(), created),
             version: version_of(resource),
             inputs: hasher.finish(),
@@ -102,7 +112,7 @@ pub(crate) fn version_of(resource: &Value) -> Option<u64> {
 /// The mode by the rule of `manifests`, even if the rest of the resource is invalid. `None` if an annotation is invalid.
 fn mode_of(annotations: &Value) -> Option<Mode> {
     let mut annotations = annotations.as_object().cloned().unwrap_or_default();
-    annotations.retain(|key, _| key.starts_with("strimzi.io/"));
+    annotations.retain(|key, value| key.starts_with("strimzi.io/") && !value.is_null());
     empty_document(&annotations).map(|document| document.mode)
 }
 

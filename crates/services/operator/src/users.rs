@@ -55,6 +55,7 @@ impl<'a> Secrets<'a> {
         user.password = Some(match former {
             None if is_generated => Password::generated(password.clone(), &name),
             Some(former) if former != password.as_bytes() => Password::replacing(password.clone()),
+            _ if secret.is_foreign => Password::provided(password.clone()),
             _ => password.as_str().into(),
         });
         Ok(Draft { name, existing, password: Some(password) })

@@ -63,7 +63,10 @@ pub(super) fn load(
 
     let [of_kafka, of_connect] = found.into_inner();
     check_labels(&of_kafka, labels.cluster.as_ref(), "--cluster")?;
-    check_labels(&of_connect, labels.connect_cluster.as_ref(), "--connect-cluster")?;
+    // A Connect cluster may have lost its last document. The plan still rejects the removal of a skipped one's connector.
+    if !allows_empty || labels.connect_cluster.is_none() {
+        check_labels(&of_connect, labels.connect_cluster.as_ref(), "--connect-cluster")?;
+    }
     Ok(loaded)
 }
 

@@ -35,7 +35,7 @@ enum Verb {
 Examples:
   vltava owners list
   vltava owners list billing --json
-  vltava owners list --orphaned      the topics whose documents or resources are gone")]
+  vltava owners list --orphaned      the objects whose documents or resources are gone")]
 struct List {
     /// Only the objects of these owners.
     #[arg(value_name = "OWNER")]
@@ -133,7 +133,7 @@ impl List {
         }
 
         let mut report = Report::new();
-        report.table(&table, if self.orphaned { "no orphaned topics" } else { "no owned objects" });
+        report.table(&table, if self.orphaned { "no orphaned objects" } else { "no owned objects" });
         report.set("objects", Value::Array(objects));
         Ok(report)
     }

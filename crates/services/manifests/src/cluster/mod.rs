@@ -69,6 +69,12 @@ impl Cluster {
         }
     }
 
+    /// Another client of the same Kafka cluster, which reads the owners by itself. It shares the connections.
+    #[must_use]
+    pub fn sibling(&self) -> Cluster {
+        Cluster { explain: self.explain, ..Cluster::new(self.admin.clone(), self.client.clone()) }
+    }
+
     /// The admin client.
     pub fn admin(&self) -> &Admin {
         &self.admin
@@ -103,6 +109,7 @@ impl Cluster {
                     _ => None,
                 });
                 connect.read(&names(Kind::Connector), classes.collect(), &mut snapshot).await;
+                snapshot.recognize_connect_cluster(request);
                 for document in managed() {
                     let Spec::Connector(desired) = &document.spec else { continue };
                     let Some(status) = snapshot.connectors.get_mut(&document.id.name) else { continue };

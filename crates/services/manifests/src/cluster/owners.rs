@@ -215,10 +215,15 @@ impl Cluster {
     /// Deletes all claims on the released objects, so that none passes to an owner that has lost a race for it.
     pub(super) async fn release(&mut self, plan: &mut Plan) {
         let mut records = Vec::new();
-        for (id, _) in plan.runnable().into_iter().filter(|(_, step)| step.ownership == Ownership::Release) {
+        for (id, step) in plan.runnable().into_iter().filter(|(_, step)| step.ownership == Ownership::Release) {
             let claims = self.owners.claims_on(id.kind.name(), &id.name);
             let (own, others): (Vec<&Claim>, _) = claims.iter().partition(|it| Some(&it.owner) == plan.owner.as_ref());
-            if self.claim_on(id).is_some_and(|claim| Some(&claim.owner) == plan.owner.as_ref()) {
+            if self.claim_on(id).is_none_or(|claim| Some(&claim.owner) != plan.owner.as_ref()) {
+                continue;
+            }
+            if let Some(claim) = &step.remaining_claim {
+                records.push(claim.record(id.kind.name(), &id.name, Some(claim.since)));
+            } else {
                 records.extend(others.into_iter().chain(own).map(|claim| claim.tombstone(id.kind.name(), &id.name)));
             }
         }

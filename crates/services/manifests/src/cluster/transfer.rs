@@ -1,6 +1,7 @@
 //! Gives objects to another owner, without a change to the objects.
 
 use super::{Boxed, Cluster};
+use crate::snapshot::cluster_id_of;
 use crate::{Claim, Credential, Kind, ObjectId, Presence, Problem, Snapshot, Transfer};
 
 impl Cluster {
@@ -76,7 +77,7 @@ impl Cluster {
 /// Only a user that is named by itself may get a removed credential back.
 fn accept_user(claim: &mut Claim, cluster_id: &str, is_named: bool) {
     // The password of another cluster was never set in this one.
-    let is_copied = !claim.identity.is_empty() && claim.identity != cluster_id;
+    let is_copied = !claim.identity.is_empty() && cluster_id_of(claim) != cluster_id;
     claim.credential.take_if(|it| match it {
         Credential::Password => is_named || is_copied,
         Credential::RemovedCertificate => is_named,

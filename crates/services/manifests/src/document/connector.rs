@@ -7,6 +7,8 @@ use crate::Problem;
 /// The configuration keys that have a field of their own. Strimzi ignores them in `config`.
 pub(super) const OWN_FIELDS: [(&str, &str); 3] =
     [("connector.class", "class"), ("tasks.max", "tasksMax"), ("connector.plugin.version", "version")];
+/// The annotations by which Strimzi starts an action.
+const ACTIONS: [&str; 3] = ["strimzi.io/restart", "strimzi.io/restart-task", "strimzi.io/connector-offsets"];
 
 pub(super) fn read(spec: &Field<'_>, metadata: &Field<'_>, notes: &mut Vec<String>) -> Result<Connector, Problem> {
     let fields =
@@ -32,6 +34,9 @@ pub(super) fn read(spec: &Field<'_>, metadata: &Field<'_>, notes: &mut Vec<Strin
     }
     if config.insert("name".to_owned(), text.to_owned()).is_some_and(|ignored| ignored != text) {
         notes.push("`name` in spec.config is ignored, as in Strimzi; set metadata.name".to_owned());
+    }
+    for key in ACTIONS.into_iter().filter(|key| metadata.get("annotations").is_some_and(|it| it.get(key).is_some())) {
+        notes.push(format!("the annotation {key} has no effect; use `vltava connect`, and remove it"));
     }
 
     Ok(Connector { config, state: read_state(spec)?, auto_restart: read_auto_restart(spec)? })

@@ -11,25 +11,33 @@ pub struct Password {
     pub(crate) generated_for: Option<String>,
     /// Whether it is known not to be the one that was set last.
     pub(crate) is_new: bool,
+    /// Whether it is from a Secret with the user's name that something other than the operator writes.
+    pub(crate) is_provided: bool,
 }
 
 impl Password {
-    pub(crate) const UNKNOWN: Password = Password { text: None, generated_for: None, is_new: false };
+    pub(crate) const UNKNOWN: Password =
+        Password { text: None, generated_for: None, is_new: false, is_provided: false };
 
     /// A new password, which is to be stored in this Secret.
     pub fn generated(text: String, secret: &str) -> Password {
-        Password { text: Some(text), generated_for: Some(secret.to_owned()), is_new: true }
+        Password { text: Some(text), generated_for: Some(secret.to_owned()), is_new: true, is_provided: false }
     }
 
     /// A password that replaces another one in the user's Secret.
     pub fn replacing(text: String) -> Password {
-        Password { text: Some(text), generated_for: None, is_new: true }
+        Password { text: Some(text), is_new: true, ..Password::UNKNOWN }
+    }
+
+    /// A password from a Secret that belongs to something else. No generated one replaces it while that is absent.
+    pub fn provided(text: String) -> Password {
+        Password { text: Some(text), is_provided: true, ..Password::UNKNOWN }
     }
 }
 
 impl From<&str> for Password {
     fn from(text: &str) -> Password {
-        Password { text: Some(text.to_owned()), generated_for: None, is_new: false }
+        Password { text: Some(text.to_owned()), ..Password::UNKNOWN }
     }
 }
 

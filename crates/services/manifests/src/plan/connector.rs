@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 
 use config::secrets::{MASK, Masker};
 
-use super::{Action, Request, Step, guards};
+use super::{Action, Ownership, Request, Step, guards};
+use crate::connect_clusters::urls_of;
 use crate::snapshot::ConnectorStatus;
-use crate::{Claim, Connector, ConnectorState, ObjectId, Scrubber, Snapshot};
+use crate::{Claim, Connector, ConnectorState, ObjectId, Presence, Scrubber, Snapshot};
 
 #[derive(Default)]
 pub(crate) struct ConnectorChange {
@@ -25,7 +26,7 @@ pub(crate) struct ConnectorChange {
     pub(crate) scrubber: Scrubber,
 }
 
-/// Returns the worker's URL for the owner's record.
+/// Returns the Connect clusters for the owner's record.
 pub(super) fn compare(
     step: &mut Step,
     id: &ObjectId,
@@ -52,7 +53,7 @@ pub(super) fn compare(
         guard_adoption(step, id, request);
     }
     compare_state(step, desired.state, status);
-    snapshot.connect_url.clone()
+    snapshot.with_this_cluster(snapshot.claims.get(id))
 }
 
 /// Another class, or fewer keys, suggest another team's connector. Its secrets cannot be read back.
@@ -124,18 +125,31 @@ fn compare_state(step: &mut Step, desired: ConnectorState, status: Option<&Conne
     }
 }
 
-/// Returns whether the owner's record is deleted.
-pub(super) fn remove(step: &mut Step, id: &ObjectId, claim: &Claim, snapshot: &Snapshot) -> bool {
+/// Returns whether the owner's record is deleted, or loses the worker's cluster.
+pub(super) fn remove(step: &mut Step, id: &ObjectId, claim: &Claim, request: &Request, snapshot: &Snapshot) -> bool {
     // A transfer of a connector without an owner records no worker, and the name may be misspelt.
     if claim.identity.is_empty() {
         return true;
     }
+    let presence = if request.deselected.contains_key(id) { Presence::Declared } else { Presence::Orphaned };
+    let remaining = Claim { identity: snapshot.without_this_cluster(claim), presence, ..claim.clone() };
+    if remaining.is_orphaned() {
+        for url in urls_of(&remaining) {
+            step.notes.push(format!(
+                "it has no document here and stays at {url}; a run with that --connect-url deletes it, and a \
+                 document with strimzi.io/managed: \"false\" releases it"
+            ));
+        }
+    }
+
     // Another Connect cluster may have a connector of the same name.
     if !snapshot.is_about(claim, id) {
-        let url = &claim.identity;
-        step.notes.push(format!("it has no document here and stays; a run with --connect-url {url} deletes it"));
+        if remaining != *claim {
+            step.ownership = Ownership::Claim(remaining);
+        }
         return false;
     }
+    step.remaining_claim = Some(remaining).filter(|it| !it.identity.is_empty());
     if snapshot.connectors.contains_key(&id.name) {
         step.action = Action::Remove;
         step.add_line('-', "configuration".to_owned(), Some("deletes the connector"));

@@ -125,6 +125,8 @@ pub struct Step {
     pub topic_id: Option<Uuid>,
     /// The owner's claim before the step.
     pub(crate) former_claim: Option<Claim>,
+    /// What a release leaves of the claim on a connector that is also in another Connect cluster.
+    pub(crate) remaining_claim: Option<Claim>,
     diff: Vec<Line>,
     /// What the step takes from an object that it adopts. Each continues "it would".
     losses: Vec<String>,
@@ -423,9 +425,11 @@ fn removed(id: &ObjectId, request: &Request, snapshot: &Snapshot) -> Step {
         Kind::User if claim.is_reservation() => false,
         Kind::User if guards::is_reserved(id, request) => true,
         Kind::User => user::remove(&mut step, id, claim, snapshot),
-        Kind::Connector => connector::remove(&mut step, id, claim, snapshot),
+        Kind::Connector => connector::remove(&mut step, id, claim, request, snapshot),
     };
-    if let Some(origin) = request.deselected.get(id).filter(|_| step.action == Action::Remove) {
+    // The label of a connector that has been applied to another cluster is not misspelt.
+    let is_last_copy = step.action == Action::Remove && step.remaining_claim.is_none();
+    if let Some(origin) = request.deselected.get(id).filter(|_| is_last_copy) {
         step.origin = origin.clone();
         let cause = "it would be removed, because this document's label strimzi.io/cluster names another cluster";
         step.reject(format!("{cause}; correct the label, or delete the document from the input"));

@@ -579,3 +579,100 @@ fn connector_that_is_taken_over_or_deleted_is_marked() {
     assert!(!only_step(&request, &snapshot).is_risky());
     assert!(only_step(&as_shop(Vec::new()), &snapshot).is_risky());
 }
+
+/// Connect clusters, and the claims of their one owner.
+#[derive(Default)]
+struct ConnectWorld {
+    clusters: [BTreeMap<String, BTreeMap<String, String>>; 2],
+    claims: BTreeMap<ObjectId, Claim>,
+}
+
+impl ConnectWorld {
+    /// Applies connectors with these names to a cluster. Returns whether it has adopted any.
+    fn run(&mut self, cluster: usize, url: &str, names: &[&str]) -> bool {
+        let named = |name: &&str| Document {
+            id: ObjectId::new(Kind::Connector, name),
+            ..document(Kind::Connector, json!({ "class": "C" }))
+        };
+        let request = as_shop(names.iter().map(named).collect());
+        let mut snapshot = Snapshot { claims: self.claims.clone(), ..Snapshot::default() };
+        snapshot.connect_url = Some(url.to_owned());
+        for (name, config) in self.clusters[cluster].clone() {
+            snapshot.connectors.insert(name, ConnectorStatus { config, ..ConnectorStatus::default() });
+        }
+        snapshot.recognize_connect_cluster(&request);
+
+        for (id, step) in plan(&request, &snapshot).steps {
+            assert_eq!(step.problem, None);
+            self.clusters[cluster].extend(step.change.connector.config.map(|it| (id.name.clone(), it)));
+            if step.change.connector.is_deleted {
+                self.clusters[cluster].remove(&id.name);
+            }
+            match (step.ownership, step.remaining_claim) {
+                (Ownership::Claim(claim), _) | (Ownership::Release, Some(claim)) => _ = self.claims.insert(id, claim),
+                (Ownership::Release, None) => _ = self.claims.remove(&id),
+                (Ownership::Keep, _) => {}
+            }
+        }
+        request.documents.iter().any(|it| snapshot.connectors.contains_key(&it.id.name) && snapshot.is_adoption(&it.id))
+    }
+}
+
+/// The rule: after a run, its Connect cluster has exactly the run's connectors, whatever the other cluster has and
+/// whichever URL the run uses. The first cluster has a new URL in some runs, and always has the connector `own`.
+#[test]
+fn each_connect_cluster_follows_its_own_runs_through_any_url() {
+    let random = runtime::Random::seeded(1);
+    let mut world = ConnectWorld::default();
+    world.run(0, "http://0", &["own"]);
+    for round in 0..300 {
+        let cluster = usize::from(random.next_u64().is_multiple_of(2));
+        let mut names: Vec<&str> = ["a", "b"].into_iter().filter(|_| random.next_u64().is_multiple_of(2)).collect();
+        names.extend(if cluster == 0 { &["own"][..] } else { &["x", "y", "z"] });
+        let is_forwarded = cluster == 0 && random.next_u64().is_multiple_of(3);
+        let url = if is_forwarded { format!("http://localhost:{round}") } else { format!("http://{cluster}") };
+
+        assert!(!world.run(cluster, &url, &names), "round {round}");
+        assert_eq!(world.clusters[cluster].keys().collect::<Vec<_>>(), names, "round {round}");
+    }
+    world.run(0, "http://0", &[]);
+    world.run(1, "http://1", &[]);
+    assert!(world.claims.is_empty() && world.clusters.iter().all(BTreeMap::is_empty));
+}
+
+#[test]
+fn connector_that_stays_in_another_cluster_is_orphaned() {
+    let mut world = ConnectWorld::default();
+    world.run(0, "http://0", &["a"]);
+    world.run(1, "http://1", &[]);
+    assert!(world.claims[&ObjectId::new(Kind::Connector, "a")].is_orphaned());
+}
+
+#[test]
+fn provided_password_is_not_replaced_by_a_generated_one() {
+    let user = |password| {
+        let authentication = Some(crate::Authentication::Scram);
+        let spec = Spec::User(crate::User { authentication, password: Some(password), ..crate::User::default() });
+        as_shop(vec![Document { spec, ..with_password("") }])
+    };
+    for (first, is_rejected) in [(Password::provided("theirs".to_owned()), true), ("own".into(), false)] {
+        let mut snapshot = Snapshot { cluster_id: "id".to_owned(), ..Snapshot::default() };
+        let Ownership::Claim(claim) = only_step(&user(first), &snapshot).ownership else { panic!("a claim") };
+        let id = ObjectId::new(Kind::User, "User:a");
+        snapshot.claims.insert(id.clone(), claim);
+        assert!(!snapshot.is_adoption(&id));
+
+        let generated = user(Password::generated("new".to_owned(), "a"));
+        assert_eq!(only_step(&generated, &snapshot).problem, None);
+        snapshot.users.insert(id.name, UserState { mechanisms: vec![ScramMechanism::Sha512], ..UserState::default() });
+        assert_eq!(only_step(&generated, &snapshot).problem.is_some(), is_rejected);
+    }
+}
+
+#[test]
+fn annotation_for_a_restart_gets_a_note() {
+    let metadata = json!({ "name": "a", "annotations": { "strimzi.io/restart": "true" } });
+    let mut resource = json!({ "apiVersion": "kafka.strimzi.io/v1", "kind": "KafkaConnector", "metadata": metadata });
+    resource["spec"] = json!({ "class": "C" });
+    assert!(Document::from_json(&resource).unwrap().notes[0].contains("has no effect"));
+}

@@ -7,7 +7,7 @@ use vltava_client::ScramMechanism;
 
 use super::{Action, Ownership, Request, Step, doubt, guards};
 use crate::document::{QUOTAS, acl};
-use crate::snapshot::UserState;
+use crate::snapshot::{PROVIDED, UserState};
 use crate::{Authentication, Claim, Credential, Document, ObjectId, Password, Problem, Snapshot, Spec, User};
 
 /// An owner sets passwords with the first of these iteration counts, and earlier versions with any. The default is 4096,
@@ -30,7 +30,7 @@ pub(crate) struct UserChange {
     pub(crate) credential: Option<Credential>,
 }
 
-/// Returns the identity for the owner's record, which is the cluster's id.
+/// Returns the identity for the owner's record, which starts with the cluster's id.
 pub(super) fn compare(
     step: &mut Step,
     id: &ObjectId,
@@ -66,10 +66,12 @@ pub(super) fn compare(
         guard_adoption(step, id, state, request);
     }
     // Not even a forced transfer allows this, because its message has not named the password.
-    if is_adoption || snapshot.claims.get(id).is_some_and(|claim| claim.transfer.is_some()) {
+    let is_set_by_others = |claim: &Claim| claim.transfer.is_some() || claim.identity.ends_with(PROVIDED);
+    if is_adoption || snapshot.claims.get(id).is_some_and(is_set_by_others) {
         reject_generated_password(step, id, state);
     }
-    Some(snapshot.cluster_id.clone())
+    let is_provided = desired.password.is_some_and(|it| it.is_provided);
+    Some(format!("{}{}", snapshot.cluster_id, if is_provided { PROVIDED } else { "" }))
 }
 
 fn guard_adoption(step: &mut Step, id: &ObjectId, state: &UserState, request: &Request) {
@@ -134,7 +136,8 @@ fn compare_credentials(step: &mut Step, desired: &User, state: &UserState, reque
                 mechanisms.push(ScramMechanism::Sha512);
                 step.add_value("password", None, Some(ScramMechanism::Sha512.name()), None);
             } else if state.has_same_password == Some(false) {
-                step.add_line('~', PASSWORD.to_owned(), None);
+                let risk = password.generated_for.is_some().then_some("locks out the clients with the old one");
+                step.add_line('~', PASSWORD.to_owned(), risk);
             }
             step.change.user.password = Some((password.clone(), mechanisms));
         }

@@ -5,8 +5,9 @@
 //! - An object is removed only while the last listing of its kind has succeeded, and no resource names it.
 //! - The worker records each watched deletion of a managed resource, and a later term resumes it.
 //! - A topic is deleted only after such a deletion.
-//! - A user or a connector is also removed if the resources of its kind lack it, unless there are none at all.
-//! - A user or a connector whose last resource was not managed is released instead, so that no sweep finds it.
+//! - A user or a connector is also removed if the resources of its kind lack it. But if all of those were gone at once,
+//!   they may return in stages. The missing objects are then recorded as orphaned, and no sweep removes an orphan.
+//! - A user or a connector whose last resource was unmanaged is released instead, so that no sweep finds it.
 //! - A removal waits until deletions have paused for the delay. The worker then checks that neither the namespace nor
 //!   the definition was deleted.
 
@@ -39,6 +40,8 @@ pub(crate) enum Lane {
     /// Topics whose replication factor changes, which can take hours.
     Moves,
     Connect,
+    /// Records the watched deletions. In another lane they would wait for a batch, and be lost if the process stops.
+    Deletions,
 }
 
 impl Lane {
@@ -119,6 +122,8 @@ pub(crate) struct Inventory {
     claims: BTreeMap<Key, Vec<String>>,
     /// The kinds whose last listing has succeeded.
     listed: BTreeSet<Kind>,
+    /// The kinds that have lost all applied resources, until a sweep has recorded their orphans.
+    emptied: BTreeSet<Kind>,
     removals: BTreeMap<Key, Removal>,
     /// The watched deletions that the worker has not recorded yet, or not with their latest doubt.
     unrecorded: BTreeMap<Key, Removal>,
@@ -137,6 +142,7 @@ impl Inventory {
             entries: BTreeMap::new(),
             claims: BTreeMap::new(),
             listed: BTreeSet::new(),
+            emptied: BTreeSet::new(),
             removals: BTreeMap::new(),
             unrecorded: BTreeMap::new(),
             doubted: BTreeSet::new(),
@@ -177,13 +183,16 @@ impl Inventory {
         let gone: Vec<Key> = self.entries.keys().filter(is_gone).cloned().collect();
         for key in gone {
             let resource = self.entries[&key].resource.clone();
-            if kind != Kind::Topic && !resource.is_managed {
+            if kind != Kind::Topic && resource.is_released {
                 self.delete(resource, now);
             } else {
                 self.forget(&key, now);
             }
         }
 
+        if kind != Kind::Topic && !resources.iter().any(|it| it.was_applied) {
+            self.emptied.insert(kind);
+        }
         for resource in resources {
             self.insert(resource, false, now);
         }
@@ -228,6 +237,9 @@ impl Inventory {
         let object = (resource.kind, resource.object.clone());
         self.forget(&(resource.kind, resource.name.clone()), now);
         self.last_deletion = Some(now);
+        if resource.kind != Kind::Topic && !self.has_resources(resource.kind) {
+            self.emptied.insert(resource.kind);
+        }
 
         // Only the resource that has managed a topic can delete it. Its status then names the topic.
         let may_delete = resource.is_managed && !resource.json()["status"]["topicName"].is_null();
@@ -238,7 +250,7 @@ impl Inventory {
                 kind: resource.kind,
                 object: resource.object,
                 resource: resource.name,
-                is_release: !resource.is_managed,
+                is_release: resource.is_released,
                 version: resource.version,
                 is_doubted: false,
                 since: now,
@@ -251,9 +263,9 @@ impl Inventory {
     }
 
     /// The watched deletions to record. Each is due again after a delay, until [`Inventory::end_recording`].
-    pub(crate) fn take_deletions(&mut self, lane: Lane, now: Instant) -> Vec<Removal> {
+    pub(crate) fn take_deletions(&mut self, now: Instant) -> Vec<Removal> {
         let mut due = Vec::new();
-        for removal in self.unrecorded.values_mut().filter(|it| Lane::of(it.kind) == lane && it.since <= now) {
+        for removal in self.unrecorded.values_mut().filter(|it| it.since <= now) {
             removal.since = now + RECORDING_RETRY;
             due.push(removal.clone());
         }
@@ -282,6 +294,14 @@ impl Inventory {
 
     pub(crate) fn has_resource(&self, kind: Kind, object: &str) -> bool {
         self.claims.contains_key(&(kind, object.to_owned()))
+    }
+
+    fn has_resources(&self, kind: Kind) -> bool {
+        self.entries.keys().any(|key| key.0 == kind)
+    }
+
+    pub(crate) fn has_unrecorded(&self) -> bool {
+        !self.unrecorded.is_empty()
     }
 
     pub(crate) fn has_removal(&self, kind: Kind, object: &str) -> bool {
@@ -359,6 +379,12 @@ impl Inventory {
 
     /// Schedules a resource after its task. A change that arrived meanwhile stays due.
     pub(crate) fn finish(&mut self, resource: &Resource, next: Next, now: Instant) {
+        // The task may have written the claim after the record of its resource's deletion.
+        let object = (resource.kind, resource.object.clone());
+        if let Some(removal) = self.removals.get(&object).filter(|it| it.version.is_some() && !it.is_release) {
+            self.unrecorded.insert(object, Removal { since: now, ..removal.clone() });
+        }
+
         let Some(entry) = self.entries.get_mut(&(resource.kind, resource.name.clone())) else { return };
         entry.lane = if next == Next::Move { Lane::Moves } else { Lane::of(resource.kind) };
         match next {
@@ -376,6 +402,16 @@ impl Inventory {
         }
     }
 
+    /// The kinds that need a sweep before any task. A task's status would hide that they were emptied.
+    pub(crate) fn emptied_kinds(&self, lane: Lane) -> Vec<Kind> {
+        self.emptied.iter().copied().filter(|kind| self.is_served(*kind, lane)).collect()
+    }
+
+    /// Notes that the objects which [`Inventory::sweep`] has returned are recorded as orphaned.
+    pub(crate) fn end_sweep(&mut self, kind: Kind) {
+        self.emptied.remove(&kind);
+    }
+
     /// Takes a kind whose owned objects should be passed to [`Inventory::sweep`].
     pub(crate) fn take_sweep(&mut self, lane: Lane, now: Instant) -> Option<Kind> {
         let (kind, _) = self.sweeps_in(lane).find(|(_, due)| *due <= now)?;
@@ -391,15 +427,15 @@ impl Inventory {
         Lane::of(kind) == lane && self.listed.contains(&kind)
     }
 
-    /// Schedules the removal of the owned objects that have no resource. Returns those that stay because there are no
-    /// resources of the kind at all.
+    /// Schedules the removal of the owned objects that have no resource. Returns those that stay because all
+    /// resources of the kind were gone.
     pub(crate) fn sweep(&mut self, kind: Kind, mut owned: Vec<String>, now: Instant) -> Vec<String> {
         assert!(kind != Kind::Topic, "a topic is never deleted for a missing resource");
         owned.retain(|name| {
             let object = (kind, name.clone());
             !self.claims.contains_key(&object) && !self.removals.contains_key(&object)
         });
-        if !self.listed.contains(&kind) || !self.entries.keys().any(|key| key.0 == kind) {
+        if !self.listed.contains(&kind) || self.emptied.contains(&kind) || !self.has_resources(kind) {
             return owned;
         }
         for name in owned {
@@ -449,7 +485,7 @@ impl Inventory {
     pub(crate) fn deadline(&self, lane: Lane) -> Option<Instant> {
         let tasks = self.entries_in(lane).map(|entry| entry.due);
         let removals = self.removals_in(lane).map(|(_, due)| due);
-        let unrecorded = self.unrecorded.values().filter(|it| Lane::of(it.kind) == lane).map(|it| it.since);
+        let unrecorded = self.unrecorded.values().filter(|_| lane == Lane::Deletions).map(|it| it.since);
         tasks.chain(removals).chain(unrecorded).chain(self.sweeps_in(lane).map(|(_, due)| due)).min()
     }
 }

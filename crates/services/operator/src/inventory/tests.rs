@@ -103,6 +103,10 @@ struct World {
     /// The inputs of each resource at its last task.
     reconciled: BTreeMap<String, u64>,
     owned: BTreeSet<String>,
+    /// The owned objects that a sweep has spared.
+    orphaned: BTreeSet<String>,
+    /// Whether all resources were gone at some time since the last sweep.
+    was_empty: bool,
     /// When the watch last saw the deletion of a resource of each object.
     watched_deletions: BTreeMap<String, Instant>,
     /// The objects whose claims record a deletion.
@@ -154,13 +158,15 @@ impl World {
                 None
             }
         };
+        self.was_empty |= self.resources.is_empty();
         event.into_iter().for_each(|event| self.inventory.apply(self.kind, event, self.now));
         self.work();
     }
 
     fn work(&mut self) {
-        while self.inventory.deadline(Lane::Kafka).is_some_and(|due| due <= self.now) {
-            let deletions = self.inventory.take_deletions(Lane::Kafka, self.now);
+        let lanes = [Lane::Kafka, Lane::Deletions];
+        while lanes.iter().any(|lane| self.inventory.deadline(*lane).is_some_and(|due| due <= self.now)) {
+            let deletions = self.inventory.take_deletions(self.now);
             assert!(self.is_watching || !deletions.is_empty(), "nothing else is due after a failed listing");
             if !self.is_kafka_down {
                 self.recorded.extend(deletions.iter().map(|it| it.object.clone()));
@@ -169,6 +175,7 @@ impl World {
             for Task { resource, .. } in self.inventory.take_tasks(Lane::Kafka, self.now) {
                 self.inventory.finish(&resource, Next::Resync, self.now);
                 self.reconciled.insert(resource.name, resource.inputs);
+                self.orphaned.remove(&resource.object);
                 self.owned.insert(resource.object);
             }
             if let Some(kind) = self.inventory.take_sweep(Lane::Kafka, self.now) {
@@ -178,8 +185,12 @@ impl World {
                     self.inventory.resume_deletion(Removal { version: Some(1), ..removal });
                 }
                 if kind != Kind::Topic {
-                    let spared = self.inventory.sweep(kind, self.owned.iter().cloned().collect(), self.now);
-                    assert!(spared.is_empty() || self.resources.is_empty());
+                    let owned = self.owned.difference(&self.orphaned).cloned().collect();
+                    let spared = self.inventory.sweep(kind, owned, self.now);
+                    assert!(spared.is_empty() || self.was_empty);
+                    self.orphaned.extend(spared);
+                    self.inventory.end_sweep(kind);
+                    self.was_empty = self.resources.is_empty();
                 }
             }
             for removal in self.inventory.take_removals(Lane::Kafka, self.now) {
@@ -187,6 +198,7 @@ impl World {
                 let is_watched = self.watched_deletions.get(&removal.object).is_some_and(|at| *at + DELAY <= self.now);
                 assert!(is_watched || self.kind != Kind::Topic, "{removal:?} was not watched");
                 self.owned.remove(&removal.object);
+                self.orphaned.remove(&removal.object);
                 self.recorded.remove(&removal.object);
                 self.doomed.remove(&removal.object);
                 self.inventory.end_removal(&removal, self.now);
@@ -210,6 +222,8 @@ proptest! {
             resources: BTreeMap::new(),
             reconciled: BTreeMap::new(),
             owned: BTreeSet::new(),
+            orphaned: BTreeSet::new(),
+            was_empty: true,
             watched_deletions: BTreeMap::new(),
             recorded: BTreeSet::new(),
             is_kafka_down: false,
@@ -225,7 +239,7 @@ proptest! {
         prop_assert!(world.recorded.is_empty(), "{:?} are not deleted", world.recorded);
         prop_assert!(world.doomed.is_empty(), "{:?} are forgotten", world.doomed);
         if !is_topic && !world.resources.is_empty() {
-            prop_assert_eq!(world.owned, world.resources.into_keys().collect::<BTreeSet<_>>());
+            prop_assert_eq!(&world.owned - &world.orphaned, world.resources.into_keys().collect::<BTreeSet<_>>());
         }
     }
 }
@@ -245,7 +259,7 @@ fn removal_waits_for_a_pause_in_the_deletions_but_not_for_ever() {
 
     inventory.apply(Kind::Topic, Event::Interrupted, start);
     assert!(!inventory.is_pending(&removals[0]));
-    assert!(inventory.take_deletions(Lane::Kafka, start).iter().any(|it| it.object == "t0" && it.is_doubted));
+    assert!(inventory.take_deletions(start).iter().any(|it| it.object == "t0" && it.is_doubted));
     let later = start + DELAY * 2 * MAX_DELAYS;
     assert!(inventory.take_removals(Lane::Kafka, later).is_empty());
 
@@ -271,4 +285,48 @@ fn unmanaged_user_or_connector_is_released_when_its_resource_goes() {
             assert_eq!(removals.iter().map(|it| it.is_release).collect::<Vec<_>>(), expected);
         }
     }
+}
+
+#[test]
+fn objects_stay_while_their_resources_return_in_stages() {
+    let now = Instant::now();
+    let applied = resource(Kind::User, "first", "first", 1);
+    let created = Resource::new(Kind::User, &json!({ "metadata": { "name": "first" } }));
+    for (listed, is_spared) in [(vec![], true), (vec![created], true), (vec![applied.clone()], false)] {
+        let mut inventory = Inventory::new(RESYNC, DELAY);
+        inventory.apply(Kind::User, Event::Listed(listed), now);
+        inventory.apply(Kind::User, Event::Changed(applied.clone()), now);
+        assert_eq!(inventory.emptied_kinds(Lane::Kafka).len(), usize::from(is_spared));
+        assert_eq!(inventory.sweep(Kind::User, vec!["later".to_owned()], now).len(), usize::from(is_spared));
+    }
+}
+
+#[test]
+fn deleting_a_paused_user_removes_it_unless_it_is_also_unmanaged() {
+    for (managed, is_release) in [(None, false), (Some("false"), true), (Some("flase"), true)] {
+        let now = Instant::now();
+        let mut inventory = Inventory::new(RESYNC, DELAY);
+        let annotations = json!({ "strimzi.io/pause-reconciliation": "true", "strimzi.io/managed": managed });
+        let paused = Resource::new(Kind::User, &json!({ "metadata": { "name": "a", "annotations": annotations } }));
+        inventory.apply(Kind::User, Event::Listed(vec![paused.clone()]), now);
+        inventory.apply(Kind::User, Event::Deleted(paused), now);
+        assert_eq!(inventory.take_removals(Lane::Kafka, now + DELAY)[0].is_release, is_release);
+    }
+}
+
+#[test]
+fn deletion_is_recorded_during_a_batch_and_again_after_its_own_task() {
+    let now = Instant::now();
+    let mut inventory = Inventory::new(RESYNC, DELAY);
+    let topic = resource(Kind::Topic, "a", "a", 1);
+    inventory.apply(Kind::Topic, Event::Listed(vec![topic.clone()]), now);
+    assert_eq!(inventory.take_tasks(Lane::Kafka, now).len(), 1);
+    inventory.apply(Kind::Topic, Event::Deleted(topic.clone()), now);
+    assert_eq!(inventory.deadline(Lane::Deletions), Some(now));
+    let deletions = inventory.take_deletions(now);
+    inventory.end_recording(&deletions, now);
+    assert!(!inventory.has_unrecorded());
+
+    inventory.finish(&topic, Next::Resync, now);
+    assert_eq!(inventory.take_deletions(now).len(), 1);
 }

@@ -68,6 +68,13 @@ impl<'a> Collection<'a> {
         Ok(items.first().map(|item| item["metadata"]["labels"][CLUSTER_LABEL] == self.cluster))
     }
 
+    /// The objects of the resources that no operator has applied, whatever their labels. Such a resource may be a
+    /// renamed one with a misspelt label.
+    pub(crate) async fn waiting(&self) -> Result<Vec<String>, Error> {
+        let (resources, _) = self.list("").await?;
+        Ok(resources.into_iter().filter(|it| !it.was_applied).map(|it| it.object).collect())
+    }
+
     /// Whether the CustomResourceDefinition exists and is not being deleted. Discovery needs no permission, and omits
     /// the verb `create` for a terminating definition.
     pub(crate) async fn is_defined(&self) -> Result<bool, Error> {
@@ -122,19 +129,19 @@ impl<'a> Collection<'a> {
 
     async fn list_any_version(&self) -> Result<(Vec<Resource>, String), Error> {
         self.version.set(VERSIONS[0]);
-        match self.list().await {
+        match self.list(&self.selector()).await {
             Err(error) if error.is_not_found() => self.version.set(VERSIONS[1]),
             result => return result,
         }
-        self.list().await
+        self.list(&self.selector()).await
     }
 
     /// Returns the resources and the resource version of the listing.
-    async fn list(&self) -> Result<(Vec<Resource>, String), Error> {
+    async fn list(&self, selector: &str) -> Result<(Vec<Resource>, String), Error> {
         let mut resources = Vec::new();
         let mut next = String::new();
         loop {
-            let url = self.query(&[("labelSelector", &self.selector()), ("limit", PAGE_SIZE), ("continue", &next)]);
+            let url = self.query(&[("labelSelector", selector), ("limit", PAGE_SIZE), ("continue", &next)]);
             let page = self.api.get(&url).await?;
             let items = page["items"].as_array().ok_or_else(not_a_list)?;
             resources.extend(items.iter().map(|item| Resource::new(self.kind, item)));

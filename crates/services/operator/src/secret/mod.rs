@@ -45,7 +45,7 @@ pub(crate) struct UserSecret<'a> {
     /// The user's name.
     name: &'a str,
     pub(crate) secret: Value,
-    is_foreign: bool,
+    pub(crate) is_foreign: bool,
 }
 
 impl<'a> UserSecret<'a> {
@@ -65,8 +65,10 @@ impl<'a> UserSecret<'a> {
             return if is_kept { Ok(password) } else { Err(self.foreign("the user's password")) };
         }
 
-        if !is_kept || value_of(&self.secret, "sasl.jaas.config").is_none() {
-            let quoted = password.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n").replace('\r', "\\r");
+        // A person may have changed only the key `password`.
+        let quoted = password.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n").replace('\r', "\\r");
+        let stored = value_of(&self.secret, "sasl.jaas.config").unwrap_or_default();
+        if !is_kept || !String::from_utf8_lossy(&stored).contains(&format!("password=\"{quoted}\"")) {
             let module = "org.apache.kafka.common.security.scram.ScramLoginModule";
             let login = format!("{module} required username=\"{}\" password=\"{quoted}\";", self.name);
             self.replace_credentials(&SCRAM_KEYS, &[password.as_bytes(), login.as_bytes()]);

@@ -99,3 +99,12 @@ fn ca_with_another_key_is_rejected() {
     let error = ClientsCa::new(clients_ca(2100).pem, key.as_bytes()).err().unwrap();
     assert!(error.contains("no certificate for the private key"), "{error}");
 }
+
+#[test]
+fn jaas_config_follows_an_edited_password() {
+    let mut secret = UserSecret::new("ann", "ann", None);
+    secret.ensure_password(Some("rotated-earlier".to_owned())).unwrap();
+    secret.secret["data"]["password"] = STANDARD.encode("rotated").into();
+    assert_eq!(secret.ensure_password(None).unwrap(), "rotated");
+    assert!(password_in(&secret.secret, "sasl.jaas.config").unwrap().unwrap().ends_with(r#"password="rotated";"#));
+}

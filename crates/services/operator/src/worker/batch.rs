@@ -68,7 +68,7 @@ impl Worker<'_> {
             inventory.set_failed(resource, has_failed);
             inventory.finish(resource, item.next, Instant::now());
         }
-        self.term.changed.notify_waiters();
+        self.term.notify();
     }
 
     async fn execute(&mut self, items: &mut [Item], secrets: &mut Secrets<'_>) -> Result<Option<Plan>, Problem> {
@@ -124,8 +124,11 @@ impl Worker<'_> {
 
         let step = step_of(&document.id);
         let outcome = &mut item.outcome;
-        // A step with changes also has notes on their effects, which the next resync would remove again.
-        let notes = step.filter(|it| !it.differs()).map_or(&document.notes, |it| &it.notes);
+        let notes = step.map_or(&document.notes, |it| &it.notes);
+        // Some notes are about a change. The next task shows which of them last.
+        if step.is_some_and(|it| it.differs() && it.notes != document.notes) {
+            item.next = Next::Retry;
+        }
         outcome.warnings.extend(notes.iter().cloned());
         outcome.left_alone = step.and_then(|it| it.left_alone.clone());
         match &document.spec {

@@ -15,6 +15,9 @@ use crate::kubernetes::{Error, lease};
 /// How long after its delay a recorded deletion is still finished. An operator that was away for longer may have been
 /// uninstalled with its resources, and may start before they return.
 const MAX_AGE: Duration = Duration::from_hours(1);
+/// The reasons to keep an object whose resource exists.
+pub(super) const EXISTS: &str = "its resource exists again";
+pub(super) const UNLABELLED: &str = "its resource has lost the cluster's label";
 
 /// What the operator knows of a deletion that it has watched. The object's claim stores it as text.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,19 +66,27 @@ impl fmt::Display for Evidence {
 
 impl Worker<'_> {
     /// Why the object stays, or `None` if it is to be removed. The watch may be behind, so this asks the API server.
-    pub(super) async fn reason_to_keep(&self, removal: &Removal) -> Result<Option<&'static str>, Error> {
+    /// `waiting` has the topics of the resources that no operator has applied.
+    pub(super) async fn reason_to_keep(
+        &self,
+        removal: &Removal,
+        waiting: Result<&[String], &Error>,
+    ) -> Result<Option<&'static str>, Error> {
         if removal.is_release {
             return Ok(None);
         }
         let collection = self.term.collection(removal.kind);
         // A watch reports a lost label as a deletion.
         match collection.is_selected(&removal.resource).await? {
-            Some(true) => return Ok(Some("its resource exists again")),
-            Some(false) => return Ok(Some("its resource has lost the cluster's label")),
+            Some(true) => return Ok(Some(EXISTS)),
+            Some(false) => return Ok(Some(UNLABELLED)),
             None if removal.kind == Kind::Topic && !self.term.settings.delete_topics => {
                 return Ok(Some("its resource was deleted, and --delete-topics is not set"));
             }
             _ => {}
+        }
+        if removal.kind == Kind::Topic && waiting.map_err(Error::clone)?.contains(&removal.object) {
+            return Ok(Some("another resource names it; check that resource's label strimzi.io/cluster"));
         }
 
         // First the deletions in progress, and then the finished ones, so that none ends unnoticed in between.

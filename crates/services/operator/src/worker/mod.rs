@@ -29,9 +29,12 @@ impl<'a> Worker<'a> {
     pub(crate) async fn run(mut self) {
         let inventory = &self.term.inventory;
         loop {
-            let deletions = inventory.borrow_mut().take_deletions(self.lane, Instant::now());
-            if !deletions.is_empty() {
-                self.record_deletions(deletions).await;
+            if self.lane == Lane::Deletions {
+                self.record_deletions().await;
+            }
+            let emptied = inventory.borrow().emptied_kinds(self.lane);
+            for kind in emptied {
+                self.sweep(kind).await;
             }
             let tasks = inventory.borrow_mut().take_tasks(self.lane, Instant::now());
             if !tasks.is_empty() {

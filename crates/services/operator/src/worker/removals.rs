@@ -1,14 +1,15 @@
 //! Removes the objects that have lost their resources. `inventory` and `evidence` have the rules.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use manifests::{Claim, Kind, ObjectId, Ownership, Presence, Request};
+use serde_json::json;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::evidence::Evidence;
-use super::{Log, Worker};
+use super::evidence::{EXISTS, Evidence, UNLABELLED};
+use super::{Log, Worker, change_of};
 use crate::inventory::Removal;
 use crate::resource::{name_of, objects_of, plural, release_of};
 
@@ -16,7 +17,12 @@ const CONCURRENT_CHECKS: usize = 16;
 
 impl Worker<'_> {
     /// Records watched deletions in the objects' claims, so that the next holder of the Lease finishes them.
-    pub(super) async fn record_deletions(&mut self, deletions: Vec<Removal>) {
+    pub(super) async fn record_deletions(&mut self) {
+        let deletions = self.term.inventory.borrow_mut().take_deletions(Instant::now());
+        if deletions.is_empty() {
+            return;
+        }
+
         let mut objects = Vec::new();
         for removal in deletions.iter().filter(|it| it.kind != Kind::Topic || self.term.settings.delete_topics) {
             let Some(version) = removal.version else { continue };
@@ -37,6 +43,7 @@ impl Worker<'_> {
         }
         if self.set_presence(objects).await {
             self.term.inventory.borrow_mut().end_recording(&deletions, Instant::now());
+            self.term.notify();
         }
     }
 
@@ -62,21 +69,26 @@ impl Worker<'_> {
             self.cluster.remove_fingerprints(Some(owner), &Log).await;
         }
 
-        let orphans = self.resume_deletions(owned).await;
+        let is_kept = |(_, claim): &(&ObjectId, &Claim)| claim.presence == Presence::Orphaned;
+        let kept: BTreeSet<ObjectId> = owned.iter().filter(is_kept).map(|(id, _)| id.clone()).collect();
+        let mut orphans = self.resume_deletions(owned).await;
         if kind == Kind::Topic {
             return self.keep_topics(orphans).await;
         }
-        let names = orphans.iter().map(|id| name_of(id).to_owned()).collect();
+        let names = orphans.iter().filter(|id| !kept.contains(*id)).map(|id| name_of(id).to_owned()).collect();
         let spared = self.term.inventory.borrow_mut().sweep(kind, names, Instant::now());
-        if let Some(example) = spared.first() {
+        orphans.retain(|id| kept.contains(id) || spared.iter().any(|name| name == name_of(id)));
+        if let Some(example) = orphans.first() {
             warn!(
-                "there are no {}, so {} objects such as {example} are kept; creating any such resource removes them",
+                "there are no {} for {} objects such as {example}, which are kept because their resources may return; \
+                 to remove one, create its resource and delete it",
                 plural(kind),
-                spared.len()
+                orphans.len()
             );
         }
-        let kept = orphans.into_iter().filter(|id| spared.iter().any(|name| name == name_of(id)));
-        self.set_presence(kept.map(|id| (id, Presence::Orphaned)).collect()).await;
+        if self.set_presence(orphans.into_iter().map(|id| (id, Presence::Orphaned)).collect()).await {
+            self.term.inventory.borrow_mut().end_sweep(kind);
+        }
     }
 
     /// Schedules the recorded deletions, and returns the other objects that have no resource.
@@ -150,15 +162,26 @@ impl Worker<'_> {
                 Some(problem) => warn!("cannot remove {} {}: {}", removal.kind.name(), removal.object, problem.message),
                 None => self.term.inventory.borrow_mut().end_removal(&removal, Instant::now()),
             }
+
+            let kind = removal.kind.resource_kind();
+            let metadata = json!({ "name": removal.resource });
+            let resource = json!({ "apiVersion": "kafka.strimzi.io/v1", "kind": kind, "metadata": metadata });
+            for change in objects.iter().filter_map(|id| change_of(id, plan.steps.get(id)?)) {
+                self.term.api.report(&resource, false, "Applied", &change).await;
+            }
         }
     }
 
     /// Returns the removals that may be executed now, and ends those whose objects stay.
     async fn confirmed(&mut self, due: Vec<Removal>) -> Vec<Removal> {
+        let deletes_topics = self.term.settings.delete_topics && due.iter().any(|it| it.kind == Kind::Topic);
+        let waiting = if deletes_topics { self.term.collection(Kind::Topic).waiting().await } else { Ok(Vec::new()) };
+
         // Each check is a few requests, and one of them can wait for a second.
         let mut reasons = Vec::new();
         for chunk in due.chunks(CONCURRENT_CHECKS) {
-            reasons.extend(join_all(chunk.iter().map(|removal| self.reason_to_keep(removal))).await);
+            reasons
+                .extend(join_all(chunk.iter().map(|removal| self.reason_to_keep(removal, waiting.as_deref()))).await);
         }
 
         let mut confirmed = Vec::new();
@@ -169,14 +192,26 @@ impl Worker<'_> {
                 Ok(None) => confirmed.push(removal),
                 Ok(Some(reason)) => {
                     info!("{title} is kept: {reason}");
-                    self.term.inventory.borrow_mut().end_removal(&removal, Instant::now());
-                    let ids = objects_of(removal.kind, &removal.object);
-                    kept.extend(ids.into_iter().map(|id| (id, Presence::Orphaned)));
+                    // A user or a connector is removed when its resource goes, unless it is recorded as orphaned.
+                    let has_resource = removal.kind != Kind::Topic && [EXISTS, UNLABELLED].contains(&reason);
+                    if removal.kind == Kind::Topic || has_resource {
+                        self.term.inventory.borrow_mut().end_removal(&removal, Instant::now());
+                    }
+                    if !has_resource {
+                        kept.push(removal);
+                    }
                 }
                 Err(error) => warn!("{title} is kept for now: {error}"),
             }
         }
-        self.set_presence(kept).await;
+
+        // Without the record, the next sweep would remove a user or a connector.
+        let ids = kept.iter().flat_map(|removal| objects_of(removal.kind, &removal.object));
+        if self.set_presence(ids.map(|id| (id, Presence::Orphaned)).collect()).await {
+            for removal in kept.iter().filter(|it| it.kind != Kind::Topic) {
+                self.term.inventory.borrow_mut().end_removal(removal, Instant::now());
+            }
+        }
         confirmed
     }
 }
