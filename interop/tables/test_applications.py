@@ -227,9 +227,11 @@ def test_sql_sink_follows_types_that_are_no_wider(folder):
         config = database.prepare() | {"auto.repair": "true"}
         worker.create("shop", config)
         worker.create("copy", SINK | database.sink)
-        avro = {"value.converter": "io.confluent.connect.avro.AvroConverter", "name": "avro"}
-        report = worker.call("PUT", "/connector-plugins/postgres/config/validate", config | avro)
-        assert "compatibility level NONE" in report["warnings"]["auto.repair"]
+        for converter, advice in [({"value.converter": "io.confluent.connect.avro.AvroConverter"}, "level NONE"),
+                                  ({"value.converter": "json", "value.converter.schemas.enable": "false"}, "schemas")]:
+            report = worker.call("PUT", "/connector-plugins/postgres/config/validate",
+                                 config | converter | {"name": "other"})
+            assert advice in report["warnings"]["auto.repair"]
 
         source, copy = database.connect("app"), database.connect("copy")
         columns = ", ".join(f"c{index} {old} DEFAULT {value}" for index, (old, value, *_) in enumerate(TYPE_CHANGES))

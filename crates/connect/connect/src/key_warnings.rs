@@ -59,13 +59,17 @@ impl Catalog {
         advice
     }
 
-    /// No compatibility level but NONE lets a registry accept every schema that a migration can cause.
+    /// What a format needs to follow migrations. Only with the level NONE does a registry accept all their schemas.
     fn compatibility_advice(&self, given: &Properties) -> Option<ConfigError> {
         let uses_registry = |key: &&str| {
             let class = given.get(*key).map_or_else(|| self.settings.converter(key), String::as_str).to_lowercase();
             ["avro", "protobuf", "jsonschema", "json-schema"].iter().any(|format| class.contains(format))
         };
         given.get("auto.repair").filter(|value| value.trim().eq_ignore_ascii_case("true"))?;
+        if self.settings.omits_schemas(given) {
+            let message = "a SQL sink follows a column's new type only with `value.converter.schemas.enable=true`";
+            return Some(ConfigError::new("auto.repair", message));
+        }
         ["key.converter", "value.converter"].into_iter().find(uses_registry)?;
         let message = "the subjects of the captured tables need the compatibility level NONE in the Schema Registry; \
             with any other, a migration such as a new NOT NULL column stops the capture";

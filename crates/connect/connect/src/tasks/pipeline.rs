@@ -86,6 +86,12 @@ impl TaskSettings {
         let default = if key == converter_key(Role::Header) { HEADER_CONVERTER } else { JSON_CONVERTER };
         self.worker.get(key).map_or(default, String::as_str)
     }
+
+    /// Whether a connector's values are JSON without schemas.
+    pub(crate) fn omits_schemas(&self, connector: &Properties) -> bool {
+        let properties = if connector.contains_key("value.converter") { connector } else { &self.worker };
+        properties.get("value.converter.schemas.enable").is_some_and(|value| value.trim().eq_ignore_ascii_case("false"))
+    }
 }
 
 fn converter_key(role: Role) -> &'static str {
