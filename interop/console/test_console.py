@@ -100,6 +100,30 @@ class ConsoleTest(BrowserTest):
         self.page.reload()
         expect(self.page.locator("html")).to_have_attribute("data-theme", "dark")
 
+    def test_3_sql(self) -> None:
+        self.open("sql")
+        self.press("orders")
+        expect(self.page.locator("aside dt").first).to_have_text("id")
+        expect(self.page.locator("#result tbody tr")).to_have_count(10)
+        self.see(str(2**53 + 1))
+
+        self.fill({"q": "SELECT custmer FROM orders"})
+        self.press("Run")
+        self.see("did you mean customer?")
+        self.fill({"q": "SELECT customer ->> 'id' AS customer, sum(total) FROM orders GROUP BY 1"})
+        self.page.locator("[name=q]").press("Control+Enter")
+        expect(self.page.locator("#result tbody tr")).to_have_count(17)
+        self.save("sql")
+        with self.page.expect_download() as download:
+            self.follow("CSV")
+        self.assertEqual(len(Path(download.value.path()).read_text().splitlines()), 18)
+
+        self.follow("Chart")
+        self.follow("Link")
+        self.page.reload()
+        expect(self.page.locator("#result progress")).to_have_count(17)
+        self.save("sql-chart")
+
     def test_3_records(self) -> None:
         self.open("records/orders")
         self.fill({"key": f"order-{ORDERS - 1}"})

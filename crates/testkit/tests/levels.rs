@@ -12,7 +12,7 @@ const LEVELS: &[(u8, &[&str])] = &[
     (3, &["records", "replication", "storage", "store", "net", "oauth", "aws", "kerberos"]),
     (4, &["quorum", "metadata", "groups", "transactions", "shares", "tiering", "client", "http"]),
     (5, &["formats", "access", "activity", "health", "redrive", "selection"]),
-    (6, &["iceberg", "replicas", "streams", "registry", "proxy", "connect-api", "planner"]),
+    (6, &["iceberg", "replicas", "streams", "registry", "proxy", "connect-api", "planner", "query"]),
     (7, &["metadata-link", "connect", "connector-support", "console", "tables", "manifests"]),
     (8, &["operator", "log-upkeep", "change-capture"]),
     (9, &["controller", "coordinators", "object-storage", "mirrors", "connectors"]),
@@ -310,10 +310,10 @@ const TERMINAL: Layers = &[
 const COMMANDS: Layers = &[
     &["conditions", "csv", "ownership", "schemas", "usage"],
     &["groups", "quorum", "topics"],
-    &["acls", "api_versions", "bench", "certs", "cluster", "completion", "configs", "demo", "features",
+    &["acls", "api_versions", "bench", "certs", "cluster", "completion", "configs", "features",
       "logdirs", "manifests", "mirrors", "partitions", "profile", "quotas", "stdio", "tokens", "transactions", "users"],
-    &["clients"],
-    &["top"],
+    &["clients", "sql"],
+    &["demo", "top"],
 ];
 
 const NODE: Layers = &[

@@ -12,7 +12,7 @@ const FIRST_STEPS: &str = "  vltava serve                         start a node o
 const EXIT_CODES: &str = "Exit codes: 0 success, 1 failure, 2 usage error, 3 a check has failed.";
 
 /// The flags that `-h` shows of the commands that have too many for a screen, each with a text for one line.
-const BRIEF_FLAGS: [(&str, &[(&str, &str)]); 2] = [
+const BRIEF_FLAGS: [(&str, &[(&str, &str)]); 3] = [
     (
         "produce",
         &[
@@ -40,6 +40,19 @@ const BRIEF_FLAGS: [(&str, &[(&str, &str)]); 2] = [
             ("bootstrap-server", "The brokers"),
         ],
     ),
+    (
+        "sql",
+        &[
+            ("file", "Read the statement from a file"),
+            ("describe", "Show a topic's columns"),
+            ("from", "Start at an offset, a time or an age"),
+            ("csv", "Print CSV"),
+            ("every", "Run after each step, such as 1s"),
+            ("window", "How far back each run reads"),
+            ("into", "Write the rows to this topic"),
+            ("bootstrap-server", "The brokers"),
+        ],
+    ),
 ];
 /// The flags of all client commands that `-h` leaves out.
 const RARE_FLAGS: [&str; 5] = ["bootstrap_controller", "command_config", "setting", "profile", "timeout_ms"];
@@ -49,7 +62,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Run a node", &["serve", "dev", "format"]),
     (
         "Records and applications",
-        &["produce", "consume", "topics", "groups", "schemas", "connect", "tables", "transactions"],
+        &["produce", "consume", "sql", "topics", "groups", "schemas", "connect", "tables", "transactions"],
     ),
     (
         "Operate a cluster",

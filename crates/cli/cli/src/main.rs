@@ -37,6 +37,8 @@ enum Command {
     Restore(node::restore::Restore),
     Produce(commands::stdio::produce::Produce),
     Consume(commands::stdio::consume::Consume),
+    #[cfg(feature = "sql")]
+    Sql(Box<commands::sql::Sql>),
     Topics(commands::topics::Topics),
     Groups(commands::groups::Groups),
     #[cfg(feature = "registry")]
@@ -109,6 +111,8 @@ fn main() -> ExitCode {
         Command::Restore(command) => command.run(),
         Command::Produce(command) => command.run(),
         Command::Consume(command) => command.run(),
+        #[cfg(feature = "sql")]
+        Command::Sql(command) => command.run(),
         Command::Topics(command) => command.run(),
         Command::Groups(command) => command.run(),
         #[cfg(feature = "registry")]
@@ -172,6 +176,7 @@ fn missing_feature(words: &[OsString], error: &clap::Error) -> Option<Failure> {
         "connect" if !cfg!(feature = "connect") => "connect",
         "proxy" if !cfg!(feature = "proxy") => "proxy",
         "registry" | "schemas" | "schema" if !cfg!(feature = "registry") => "registry",
+        "sql" if !cfg!(feature = "sql") => "sql",
         "tables" | "table" if !cfg!(feature = "tables") => "tables",
         _ => return None,
     };
@@ -187,7 +192,7 @@ fn summary(error: &clap::Error) -> String {
 }
 
 // The examples use the flags and subcommands of these features.
-#[cfg(all(test, feature = "connect", feature = "proxy", feature = "registry", feature = "tables"))]
+#[cfg(all(test, feature = "connect", feature = "proxy", feature = "registry", feature = "sql", feature = "tables"))]
 mod tests {
     use super::*;
 

@@ -27,6 +27,8 @@ pub mod quorum;
 pub mod quotas;
 #[cfg(feature = "registry")]
 pub mod schemas;
+#[cfg(feature = "sql")]
+pub mod sql;
 pub mod stdio;
 pub mod tokens;
 pub mod top;

@@ -123,6 +123,12 @@ pub trait TaskHost: Send + Sync {
         Ok(Vec::new())
     }
 
+    /// For a source that reads topics: a client of the worker's cluster, with the credentials and overrides that a
+    /// sink's consumer would have.
+    fn reader(&self) -> Result<vltava_client::Admin> {
+        Err(Error::fatal("this host has no cluster"))
+    }
+
     /// For a source: completes when the worker wants [`SourceTask::poll`] to return. It is safe to cancel.
     async fn interrupted(&self);
 

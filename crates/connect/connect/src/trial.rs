@@ -78,7 +78,7 @@ async fn sample(
     let deadline = Instant::now() + wait;
     match connector.connector_type() {
         ConnectorType::Source => {
-            for record in poll_source(connector, context, count, deadline).await? {
+            for record in poll_source(&catalog.settings, connector, context, count, deadline).await? {
                 samples.push(source_steps(&mut pipeline, record).await);
             }
         }
@@ -92,6 +92,7 @@ async fn sample(
 }
 
 async fn poll_source(
+    settings: &TaskSettings,
     connector: &dyn Connector,
     mut context: ConnectorContext,
     count: usize,
@@ -103,7 +104,8 @@ async fn poll_source(
         };
         let properties = context.config.properties().clone().into_iter().chain(own).collect();
         context.config = Config::parse(&connector.description().keys, &properties).map_err(joined)?;
-        let mut context = TaskContext::new(context, 0, Arc::new(TrialHost));
+        let host = TrialHost { settings: settings.clone(), connector: context.clone() };
+        let mut context = TaskContext::new(context, 0, Arc::new(host));
         context.is_trial = true;
         connector.start(context).await
     };
@@ -219,12 +221,19 @@ fn raw_json(topic: &str, key: Option<&[u8]>, value: Option<&[u8]>, headers: &[Ra
 }
 
 /// A host without offsets, which never interrupts.
-struct TrialHost;
+struct TrialHost {
+    settings: TaskSettings,
+    connector: ConnectorContext,
+}
 
 #[async_trait]
 impl TaskHost for TrialHost {
     async fn offset(&self, _partition: &SourcePartition) -> Result<Option<SourceOffset>> {
         Ok(None)
+    }
+
+    fn reader(&self) -> Result<vltava_client::Admin> {
+        self.settings.reader(&self.connector.name, 0, self.connector.config.properties())
     }
 
     async fn interrupted(&self) {

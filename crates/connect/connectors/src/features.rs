@@ -6,6 +6,7 @@ use connect_api::{Config, ConfigError};
 pub(crate) const S3_SINK_NAMES: &[&str] = &["io.confluent.connect.s3.S3SinkConnector", "s3-sink"];
 pub(crate) const MONGO_SINK_NAMES: &[&str] = &["com.mongodb.kafka.connect.MongoSinkConnector", "mongodb-sink"];
 pub(crate) const MONGO_SOURCE_NAMES: &[&str] = &["com.mongodb.kafka.connect.MongoSourceConnector", "mongodb-source"];
+pub(crate) const SQL_QUERY_NAMES: &[&str] = &["io.vltava.connect.SqlQuerySourceConnector", "sql-query"];
 
 /// A connector that this build lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +24,7 @@ pub fn left_out() -> Vec<LeftOut> {
         (cfg!(feature = "mongodb"), LeftOut { names: MONGO_SINK_NAMES, feature: "mongodb" }),
         (cfg!(feature = "mongodb"), LeftOut { names: MONGO_SOURCE_NAMES, feature: "mongodb" }),
         (cfg!(feature = "s3"), LeftOut { names: S3_SINK_NAMES, feature: "s3" }),
+        (cfg!(feature = "query"), LeftOut { names: SQL_QUERY_NAMES, feature: "sql" }),
     ];
     optional.into_iter().filter(|(is_built, _)| !is_built).map(|(_, connector)| connector).collect()
 }

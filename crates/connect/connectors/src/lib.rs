@@ -7,6 +7,8 @@ mod mirror;
 #[cfg(feature = "mongodb")]
 mod mongo;
 mod mqtt;
+#[cfg(feature = "query")]
+mod query;
 #[cfg(feature = "s3")]
 mod s3;
 mod search;
@@ -38,6 +40,8 @@ pub fn all() -> Vec<Arc<dyn Connector>> {
         Arc::new(mysql::MARIADB),
         Arc::new(mysql::MYSQL),
         Arc::new(postgres::PostgresConnector),
+        #[cfg(feature = "query")]
+        Arc::new(query::SqlQuery),
         #[cfg(feature = "s3")]
         Arc::new(s3::S3Sink),
         Arc::new(search::SearchSink),

@@ -51,6 +51,8 @@ mod pages;
 mod records;
 mod schemas;
 mod security;
+#[cfg(feature = "sql")]
+mod sql;
 mod survey;
 mod tables;
 mod topics;

@@ -30,6 +30,14 @@ pub(crate) const SECTIONS: &[Section] = &[
         icon: "M12 3l9 5-9 5-9-5zM3 12.5l9 5 9-5M3 16.5l9 5 9-5",
         routes: || [crate::topics::routes(), crate::records::routes()].concat(),
     },
+    #[cfg(feature = "sql")]
+    Section {
+        group: "Data",
+        name: "SQL",
+        link: "sql",
+        icon: "M4 5h16v14H4zM8 10l3 2.5L8 15M13 15h3",
+        routes: crate::sql::routes,
+    },
     Section {
         group: "Data",
         name: "Consumer groups",

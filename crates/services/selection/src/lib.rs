@@ -1,7 +1,8 @@
-//! Selects records and their fields, for the console and for `vltava consume`.
+//! Selects records and their fields, for the console, for `vltava consume` and for queries.
 //!
 //! | question | file |
 //! |---|---|
+//! | How are ranges of offsets read? | `reader.rs` |
 //! | Which records match? | `filter.rs`, with the grammar in `parse.rs` |
 //! | What does a path select in JSON? | `json.rs` |
 //! | How are chosen fields written? | `column.rs`, `csv.rs` |
@@ -14,6 +15,7 @@ pub mod csv;
 mod filter;
 mod json;
 mod parse;
+pub mod reader;
 pub mod time;
 mod written_time;
 

@@ -46,6 +46,19 @@ async fn demo_starts_a_node_fills_it_and_removes_only_its_own_topics() {
     let has_both = |text: &String| text.contains("vltava-demo-indexer-1") && text.contains("vltava-demo-indexer-2");
     wait_until("two members share the logs", indexer, has_both).await;
 
+    // The results of the last minute have the planted events.
+    let result = |topic: &str, columns: &str| {
+        ask(port, &["consume", topic, "--from", "earliest", "--follow", "-n", "1"], "");
+        let query = format!("SELECT DISTINCT {columns} FROM \"{topic}\"");
+        ask(port, &["sql", &query, "--csv"], "").replace('"', "").lines().skip(1).collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(result("iot-too-warm", "_key, shop"), "fridge-3,brno");
+    assert_eq!(result("fraud-alerts", "paid_in <> withdrew_in AND holder NOT NULL"), "1");
+    assert_eq!(result("sessions-funnel", "visitors >= carts AND carts >= checkouts"), "1");
+    assert_eq!(result("logs-error-counts", "errors > 0") + &result("analytics-revenue", "revenue > sales"), "11");
+    let alerts = async || result("alerts-cpu", "_key, state");
+    wait_until("the alert fires and ends", alerts, |it| it == "db-1,firing db-1,ended").await;
+
     let busy = rejected(directory.path(), &["dev", "demo", "--remove", "-b", &server]);
     assert!(busy.contains("stop the running demo first"), "{busy}");
     ask(port, &["produce", "logs-mine"], "kept\n");
@@ -60,7 +73,7 @@ async fn demo_starts_a_node_fills_it_and_removes_only_its_own_topics() {
 
     let removed = json_of(port, &["dev", "demo", "--remove", "--registry", &registry]);
     let counts = ["topics", "subjects", "groups"].map(|it| removed[it].as_array().map(Vec::len));
-    assert_eq!((counts, &removed["kept"]), ([Some(14), Some(3), Some(3)], &json!(["iot-devices"])), "{removed}");
+    assert_eq!((counts, &removed["kept"]), ([Some(20), Some(3), Some(3)], &json!(["iot-devices"])), "{removed}");
     let refused = rejected(directory.path(), &["dev", "demo", "-b", &server]);
     assert!(refused.contains("topics that it did not create: iot-devices; nothing was changed"), "{refused}");
     assert_eq!(ask(port, &["consume", "logs-mine"], "") + &ask(port, &["consume", "iot-devices"], ""), "kept\nmine\n");

@@ -1,9 +1,12 @@
-//! `vltava dev demo`: fills a node with live data for six uses, and reads it with groups.
+//! `vltava dev demo`: fills a node with live data for six uses, reads it with groups, and runs queries over it.
 
 mod generator;
 mod node;
+#[cfg(feature = "sql")]
+mod queries;
 mod readers;
 mod schemas;
+mod services;
 mod topics;
 mod uses;
 mod writer;
@@ -11,6 +14,7 @@ mod writer;
 use std::process::ExitCode;
 
 use clap::Args;
+use futures_util::future::{FusedFuture, FutureExt};
 use serde_json::{Value, json};
 use terminal::connect::settings::Settings;
 use terminal::connect::{Connect, block_on};
@@ -18,10 +22,11 @@ use terminal::exit::Failure;
 use terminal::output::{Report, Table, counted};
 use terminal::pairs;
 use terminal::stop::Stop;
+use tokio::sync::oneshot;
 use vltava_client::Admin;
 
 use self::node::OwnNode;
-use self::uses::{Topic, USES};
+use self::uses::{Kind, Topic, USES};
 use self::writer::Writer;
 use crate::schemas::connection::{self, Registry};
 
@@ -54,6 +59,9 @@ struct Target {
     settings: Settings,
     registry: Option<formats::client::Client>,
     console_url: Option<String>,
+    /// The worker of a node that the demo has started.
+    #[cfg(feature = "sql")]
+    connect_url: Option<String>,
 }
 
 impl Demo {
@@ -104,17 +112,28 @@ impl Demo {
             return Ok(report.print(self.connect.json)?);
         }
 
-        let (mut writer, topics) = stop.finish(prepare(&target)).await.ok_or_else(interrupted)??;
+        let (mut writer, topics, are_new) = stop.finish(prepare(&target)).await.ok_or_else(interrupted)??;
         let mut readers = readers::Readers::start(&target.settings)?;
         page(&target, &topics, node.is_some()).print(self.connect.json)?;
 
+        let (stop_queries, queries_stopped) = oneshot::channel();
+        let mut queries = std::pin::pin!(run_queries(&target, &topics, are_new, queries_stopped).fuse());
         let outcome = tokio::select! {
+            outcome = &mut queries => outcome.map(|()| ExitCode::SUCCESS),
             failure = writer.keep_writing() => Err(failure),
             failure = readers.failed() => Err(failure),
             // The members could not leave their groups.
-            () = OwnNode::ended(node) => return Err(Failure::new("the demo's node has been stopped")),
+            () = OwnNode::ended(node) => {
+                drop(stop_queries);
+                stop.finish(queries).await;
+                return Err(Failure::new("the demo's node has been stopped"));
+            }
             () = stop.asked() => Ok(ExitCode::SUCCESS),
         };
+        drop(stop_queries);
+        if !queries.is_terminated() {
+            stop.finish(queries).await;
+        }
         // A member that leaves frees its group at once, which `--remove` needs.
         stop.finish(readers.stop()).await;
         outcome
@@ -133,7 +152,15 @@ impl Demo {
         let registry = schemas::registry(&settings).await?;
         let usual_console = connection::is_local(&settings).then_some(LOCAL_CONSOLE);
         let console_url = addresses["console_url"].as_str().or(usual_console).map(str::to_owned);
-        Ok(Target { servers, admin, settings, registry, console_url })
+        Ok(Target {
+            servers,
+            admin,
+            settings,
+            registry,
+            console_url,
+            #[cfg(feature = "sql")]
+            connect_url: addresses["connect_url"].as_str().map(str::to_owned),
+        })
     }
 }
 
@@ -141,9 +168,52 @@ fn interrupted() -> Failure {
     Failure::new("interrupted; run the command again to continue")
 }
 
-/// Creates what is missing, and gives new topics a short past.
-async fn prepare(target: &Target) -> Result<(Writer, Vec<&'static Topic>), Failure> {
-    let topics: Vec<&Topic> = uses::topics().filter(|it| it.schema.is_none() || target.registry.is_some()).collect();
+/// Runs the standing queries until `stopped` completes, or until one fails.
+#[cfg(feature = "sql")]
+async fn run_queries(
+    target: &Target,
+    topics: &[&'static Topic],
+    with_past: bool,
+    stopped: oneshot::Receiver<()>,
+) -> Result<(), Failure> {
+    let is_connector = |topic: &&Topic| topic.name == uses::CONNECTOR_TOPIC && target.connect_url.is_some();
+    let (connectors, own): (Vec<&Topic>, Vec<&Topic>) = topics.iter().copied().partition(is_connector);
+    let mut queries = queries::Queries::start(target, &own, with_past)?;
+
+    let start_connector = async {
+        for (topic, url) in connectors.iter().zip(&target.connect_url) {
+            if let Err(problem) = services::start_connector(url, topic, with_past).await {
+                terminal::warn(&format!(
+                    "{} gets no records, because its connector did not start: {problem}",
+                    topic.name
+                ));
+            }
+        }
+        std::future::pending().await
+    };
+    let outcome = tokio::select! {
+        failure = queries.failed() => Err(failure),
+        never = start_connector => never,
+        _ = stopped => Ok(()),
+    };
+    queries.stop().await;
+    outcome
+}
+
+#[cfg(not(feature = "sql"))]
+async fn run_queries(_: &Target, _: &[&Topic], _: bool, stopped: oneshot::Receiver<()>) -> Result<(), Failure> {
+    // The sender is dropped to stop them.
+    let _ = stopped.await;
+    Ok(())
+}
+
+/// Creates what is missing, and gives new topics a short past. Also returns whether they are new.
+async fn prepare(target: &Target) -> Result<(Writer, Vec<&'static Topic>, bool), Failure> {
+    let is_possible = |topic: &&Topic| {
+        (target.registry.is_some() || !topic.needs_registry())
+            && (cfg!(feature = "sql") || !matches!(topic.kind, Kind::Results(_)))
+    };
+    let topics: Vec<&Topic> = uses::topics().filter(is_possible).collect();
     if target.registry.is_none() {
         terminal::warn("the topics with schemas are left out, because no Schema Registry is known; give --registry");
     }
@@ -153,7 +223,7 @@ async fn prepare(target: &Target) -> Result<(Writer, Vec<&'static Topic>), Failu
     let encoders = schemas::register(target.registry.as_ref()).await?;
     let mut writer = Writer::new(&target.settings, &topics, encoders)?;
     writer.write_first(are_new).await?;
-    Ok((writer, topics))
+    Ok((writer, topics, are_new))
 }
 
 async fn remove(target: &Target) -> Result<Report, Failure> {
@@ -162,11 +232,15 @@ async fn remove(target: &Target) -> Result<Report, Failure> {
     let groups = readers::remove(&target.admin).await?;
     let subjects = schemas::remove(target.registry.as_ref(), &found.foreign).await?;
     topics::delete(&target.admin, &found).await?;
+    let had_worker = services::remove_worker(&target.admin).await?;
 
     let mut report = Report::new();
     let counts = [(found.own.len(), "topic"), (subjects.len(), "schema"), (groups.len(), "group")];
     let [topic_count, schema_count, group_count] = counts.map(|(count, noun)| counted(count, noun));
     report.line(format!("deleted {topic_count}, {schema_count} and {group_count} from {}", target.servers));
+    if had_worker {
+        report.line("deleted the topics of the demo's Connect worker, with all its connectors");
+    }
     if !found.foreign.is_empty() {
         report.line(format!("kept {}, which the demo did not create", found.foreign.join(", ")));
     }
@@ -198,7 +272,10 @@ fn page(target: &Target, topics: &[&Topic], has_own_node: bool) -> Report {
     let is_local = connection::is_local(&target.settings);
     let flag = if is_local { String::new() } else { format!(" -b {}", target.servers) };
     report.line("Try in another terminal:");
-    report.line(format!("  vltava consume logs-backend --follow{flag}"));
+    if cfg!(feature = "sql") {
+        report.line(format!(r#"  vltava sql 'SELECT product, sum(cents) FROM "analytics-sales" GROUP BY 1'{flag}"#));
+        report.line(format!("  vltava consume fraud-alerts --follow --long{flag}"));
+    }
     report.line(format!("  vltava groups describe {}{flag}", readers::INDEXER));
     report.line(format!("  vltava groups describe {}{flag}", readers::REVIEWERS));
     let what = if has_own_node { "the demo and its node" } else { "the demo" };

@@ -10,11 +10,14 @@ use runtime::Disk;
 use serde_json::Value;
 use terminal::exit::Failure;
 
+use super::services::{self, Lake};
+
 /// Where a node without a file keeps its data.
 const DATA: &str = "./vltava-data";
 const EXIT_CHECK: Duration = Duration::from_millis(500);
 
-pub(super) struct OwnNode(Child);
+/// The process, and the files of its table, which are removed after it has stopped.
+pub(super) struct OwnNode(Child, #[expect(dead_code, reason = "it is kept for its drop")] Lake);
 
 impl OwnNode {
     /// Starts a node if `servers` is one port of localhost, and nothing listens there. With `needs_data`, a new and
@@ -31,10 +34,17 @@ impl OwnNode {
         terminal::note(&format!("no node is running on {servers}; starting one with its data in {DATA}"));
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["serve", "--port", port, "--json", "--log", "warn", "--stop-on-eof"]);
+        let lake = Lake::new();
+        if !needs_data {
+            let keys = services::node_keys(port.parse().unwrap_or_default(), &lake);
+            command.args(keys.iter().flat_map(|key| ["--set", key]));
+        }
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         // In its own process group the node gets no Ctrl-C, so it outlives the demo's clients.
         let child = command.process_group(0).spawn();
-        child.map(|child| Some(OwnNode(child))).map_err(|error| Failure::new(format!("cannot start a node: {error}")))
+        child
+            .map(|child| Some(OwnNode(child, lake)))
+            .map_err(|error| Failure::new(format!("cannot start a node: {error}")))
     }
 
     /// Waits for the node's addresses.
@@ -54,10 +64,14 @@ impl OwnNode {
         }
     }
 
+    fn wait(mut self) -> std::io::Result<std::process::ExitStatus> {
+        self.0.wait()
+    }
+
     /// Stops the node cleanly.
     pub(super) async fn stop(mut self) -> Result<(), Failure> {
         drop(self.0.stdin.take());
-        let status = tokio::task::spawn_blocking(move || self.0.wait()).await??;
+        let status = tokio::task::spawn_blocking(move || self.wait()).await??;
         if status.success() { Ok(()) } else { Err(Failure::new(format!("the node has failed ({status}); see above"))) }
     }
 }

@@ -1,4 +1,4 @@
-//! The six uses: their topics, and the records of one tick.
+//! The six uses: their topics, their standing queries, and the records of one tick.
 //!
 //! The topics without a schema are the input of the Streams demos in `crates/streams/streams/examples/demos` and
 //! `python/examples/demos.py`, so their names and fields must stay as they are.
@@ -34,6 +34,29 @@ pub(super) enum Kind {
     Table,
     /// Written by the broker.
     DeadLetters,
+    /// Written by a standing query.
+    Results(&'static Standing),
+}
+
+/// A standing query. It finds the events that the generator plants without knowing which they are.
+#[derive(PartialEq, Eq)]
+pub(super) struct Standing {
+    pub(super) name: &'static str,
+    pub(super) text: &'static str,
+    pub(super) every_s: i64,
+    pub(super) window_s: i64,
+}
+
+impl Topic {
+    /// Whether it has a schema, or is computed from a topic that has one.
+    pub(super) fn needs_registry(&self) -> bool {
+        let reads = |standing: &Standing| topics().any(|it| it.schema.is_some() && standing.text.contains(it.name));
+        self.schema.is_some() || matches!(self.kind, Kind::Results(standing) if reads(standing))
+    }
+}
+
+const fn results(name: &'static str, records: &'static str, standing: &'static Standing) -> Topic {
+    Topic { name, records, kind: Kind::Results(standing), schema: None }
 }
 
 const fn events(name: &'static str, records: &'static str) -> Topic {
@@ -52,12 +75,65 @@ message Search {
 const READING: &str = r#"{"type": "record", "name": "Reading", "namespace": "demo", "fields": [
   {"name": "celsius", "type": "double"}, {"name": "battery_percent", "type": "int"}]}"#;
 
+const ERRORS: Standing = Standing {
+    name: "errors-by-service",
+    text: r#"SELECT _key, count(*) AS errors
+FROM (SELECT _key, _value FROM "logs-frontend" UNION ALL SELECT _key, _value FROM "logs-backend")
+WHERE _value LIKE 'ERROR%' GROUP BY _key"#,
+    every_s: 10,
+    window_s: 10,
+};
+const REVENUE: Standing = Standing {
+    name: "revenue-by-shop",
+    text: r#"SELECT _key, count(*) AS sales, sum(cents) / 100.0 AS revenue FROM "analytics-sales" GROUP BY _key"#,
+    every_s: 10,
+    window_s: 10,
+};
+const CPU: Standing = Standing {
+    name: "cpu-alert",
+    text: r#"SELECT _key, iif(mean > 80, 'firing', 'ended') AS state, round(mean) AS percent
+FROM (SELECT _key, avg(percent) FILTER (WHERE _new) AS mean, avg(percent) FILTER (WHERE NOT _new) AS earlier
+      FROM "alerts-samples" GROUP BY _key)
+WHERE (mean > 80) <> (coalesce(earlier, 0) > 80)"#,
+    every_s: 5,
+    window_s: 10,
+};
+const FUNNEL: Standing = Standing {
+    name: "funnel",
+    text: r#"SELECT count(DISTINCT _key) AS visitors,
+  count(DISTINCT _key) FILTER (WHERE _value = '/cart') AS carts,
+  count(DISTINCT _key) FILTER (WHERE _value = '/checkout') AS checkouts
+FROM "sessions-clicks""#,
+    every_s: 10,
+    window_s: 60,
+};
+const FRAUD: Standing = Standing {
+    name: "two-countries",
+    text: r#"SELECT DISTINCT p._key, h._value AS holder, p.country AS paid_in, w.country AS withdrew_in
+FROM "fraud-payments" p JOIN "fraud-withdrawals" w USING (_key)
+LEFT JOIN "fraud-holders@latest" h USING (_key)
+WHERE p.country <> w.country AND abs(p._timestamp - w._timestamp) <= duration('5s') AND (p._new OR w._new)"#,
+    every_s: 1,
+    window_s: 7,
+};
+const FRIDGE: Standing = Standing {
+    name: "warm-fridge",
+    text: r#"SELECT _key, shop, max(celsius) AS celsius
+FROM "iot-readings" LEFT JOIN "iot-devices@latest" USING (_key)
+GROUP BY _key, shop HAVING max(celsius) > 8"#,
+    every_s: 5,
+    window_s: 5,
+};
+/// The demo's own node runs the query for this topic as a connector.
+pub(super) const CONNECTOR_TOPIC: &str = "analytics-revenue";
+
 pub(super) static USES: [Use; 6] = [
     Use {
         name: "Log aggregation",
         topics: &[
             events("logs-frontend", "lines of text, by service"),
             events("logs-backend", "lines of text, by service"),
+            results("logs-error-counts", "result: errors by service", &ERRORS),
         ],
         generate: logs,
     },
@@ -67,15 +143,24 @@ pub(super) static USES: [Use; 6] = [
             events("analytics-sales", "JSON, by shop"),
             Topic { schema: Some((SchemaType::Json, REFUND)), ..events("analytics-refunds", "JSON Schema, by shop") },
             events("transform-orders", "JSON, by order"),
+            results(CONNECTOR_TOPIC, "result: revenue by shop", &REVENUE),
         ],
         generate: analytics,
     },
-    Use { name: "Metrics and alerts", topics: &[events("alerts-samples", "JSON, by host")], generate: metrics },
+    Use {
+        name: "Metrics and alerts",
+        topics: &[
+            events("alerts-samples", "JSON, by host"),
+            results("alerts-cpu", "result: an alert fires or ends", &CPU),
+        ],
+        generate: metrics,
+    },
     Use {
         name: "Activity tracking",
         topics: &[
             events("sessions-clicks", "pages, by user"),
             Topic { schema: Some((SchemaType::Protobuf, SEARCH)), ..events("sessions-searches", "Protobuf, by user") },
+            results("sessions-funnel", "result: visitors, carts, checkouts", &FUNNEL),
         ],
         generate: activity,
     },
@@ -87,6 +172,7 @@ pub(super) static USES: [Use; 6] = [
             Topic { kind: Kind::Table, ..events("fraud-holders", "names, by card; compacted") },
             events(QUEUE, "a queue of large payments"),
             Topic { kind: Kind::DeadLetters, ..events(DEAD_LETTERS, "the queue's dead letters") },
+            results("fraud-alerts", "result: a card in two countries", &FRAUD),
         ],
         generate: fraud,
     },
@@ -95,6 +181,7 @@ pub(super) static USES: [Use; 6] = [
         topics: &[
             Topic { schema: Some((SchemaType::Avro, READING)), ..events("iot-readings", "Avro, by sensor") },
             Topic { kind: Kind::Table, ..events("iot-devices", "JSON, by sensor; compacted") },
+            results("iot-too-warm", "result: a fridge that is too warm", &FRIDGE),
         ],
         generate: iot,
     },
@@ -136,19 +223,26 @@ fn analytics(data: &mut Generator) {
     }
 }
 
-/// The database is often above the alerts' limit of 80%.
+/// The database is above the alerts' limit of 80% for 15 seconds of every 30.
 fn metrics(data: &mut Generator) {
-    let (host, base) = data.pick(&[("web-1", 20), ("web-2", 50), ("db-1", 75)]);
-    let sample = json!({ "measured_at": data.now_ms, "percent": base + data.below(25) });
+    let database = if data.ticks % 150 < 75 { 86 } else { 40 };
+    let (host, base) = [("web-1", 20), ("web-2", 50), ("db-1", database)][(data.ticks % 3) as usize];
+    let sample = json!({ "measured_at": data.now_ms, "percent": base + data.below(14) });
     data.send("alerts-samples", host, sample.to_string());
 }
 
+/// A visit takes four ticks, and many end before the checkout.
 fn activity(data: &mut Generator) {
-    let user = format!("user-{}", data.below(20));
-    let page = if data.every(5) { "/search" } else { data.pick(&["/", "/tea", "/coffee", "/cart", "/checkout"]) };
-    data.send("sessions-clicks", &user, page.to_owned());
+    const PAGES_OF_VISITS: [u64; 7] = [4, 2, 3, 1, 2, 4, 3];
 
-    if page == "/search" {
+    let (visit, step) = (data.ticks / 4, data.ticks % 4);
+    let user = format!("user-{}", visit % 100);
+    if step < PAGES_OF_VISITS[(visit % 7) as usize] {
+        let page = ["/", data.pick(&["/tea", "/coffee"]), "/cart", "/checkout"][step as usize];
+        data.send("sessions-clicks", &user, page.to_owned());
+    }
+    if data.every(8) {
+        data.send("sessions-clicks", &user, "/search".to_owned());
         let search = json!({ "query": data.pick(&["green tea", "espresso", "gift card"]), "results": data.below(30) });
         data.send("sessions-searches", &user, search.to_string());
     }
@@ -210,7 +304,8 @@ mod tests {
     fn first_tick_writes_exactly_the_declared_topics() {
         let records = Generator::new(Random::seeded(1)).tick(0);
         let written: BTreeSet<&str> = records.iter().map(|record| record.topic).collect();
-        let declared = topics().filter(|topic| topic.kind != Kind::DeadLetters).map(|topic| topic.name);
+        let declared =
+            topics().filter(|topic| matches!(topic.kind, Kind::Events | Kind::Table)).map(|topic| topic.name);
         assert_eq!(written, declared.collect());
     }
 }

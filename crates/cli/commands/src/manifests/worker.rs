@@ -38,7 +38,7 @@ pub struct ConnectFlags {
 }
 
 impl ConnectFlags {
-    pub(super) fn client(&self) -> Result<Option<ConnectClient>, Failure> {
+    pub(crate) fn client(&self) -> Result<Option<ConnectClient>, Failure> {
         let Some(url) = &self.connect_url else { return Ok(None) };
         let client = ConnectClient::new(url, self.tls(url)?, self.login()?);
         client.map(Some).map_err(|problem| Failure::usage(problem).about("--connect-url"))

@@ -62,9 +62,14 @@ pub(crate) fn is_local(settings: &Settings) -> bool {
     matches!(first, Some("localhost:9092" | "127.0.0.1:9092"))
 }
 
-fn client(settings: &Settings, urls: &str) -> Result<Client, Failure> {
+/// A URL without a scheme gets `http://`.
+pub(crate) fn with_schemes(urls: &str) -> String {
     let with_scheme = |url: &str| format!("{}{url}", if url.contains("://") { "" } else { "http://" });
-    let urls = urls.split(',').map(str::trim).map(with_scheme).collect::<Vec<_>>().join(",");
+    urls.split(',').map(str::trim).map(with_scheme).collect::<Vec<_>>().join(",")
+}
+
+fn client(settings: &Settings, urls: &str) -> Result<Client, Failure> {
+    let urls = with_schemes(urls);
     let default_timeout = DEFAULT_TIMEOUT_MS.to_string();
     let defaults = [("http.read.timeout.ms", default_timeout.as_str()), ("max.retries", "1")];
     let given = settings.registry.iter().map(|(key, value)| (key.as_str(), value.as_str()));

@@ -39,7 +39,13 @@ impl Start {
     /// Starts the plug-in's task.
     pub async fn task(&self, errors: Arc<ErrorHandler>, services: Services) -> Result<Task> {
         let is_source = matches!(services, Services::Source { .. });
-        let host = Arc::new(Host { control: self.control.clone(), errors, services });
+        let host = Arc::new(Host {
+            control: self.control.clone(),
+            environment: self.environment.clone(),
+            spec: self.spec.clone(),
+            errors,
+            services,
+        });
         let mut context = TaskContext::new(self.context.clone(), self.spec.task, host);
         context.is_transactional = is_source && self.environment.settings.exactly_once;
         self.connector.start(context).await
@@ -82,6 +88,8 @@ pub(super) enum Services {
 }
 
 struct Host {
+    environment: Arc<TaskEnvironment>,
+    spec: TaskSpec,
     control: Arc<Control>,
     errors: Arc<ErrorHandler>,
     services: Services,
@@ -100,6 +108,10 @@ impl TaskHost for Host {
         let Services::Source { offsets, .. } = &self.services else { return Ok(Vec::new()) };
         offsets.store.refresh().await?;
         Ok(offsets.store.all().into_iter().map(|(partition, _)| partition).collect())
+    }
+
+    fn reader(&self) -> Result<vltava_client::Admin> {
+        self.environment.settings.reader(&self.spec.connector, self.spec.task, &self.spec.properties)
     }
 
     async fn interrupted(&self) {

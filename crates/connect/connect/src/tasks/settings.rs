@@ -218,6 +218,16 @@ impl TaskSettings {
         Ok(admin)
     }
 
+    /// A client that reads topics for a source. It has the consumers' keys, so it may read only what a sink may.
+    pub fn reader(&self, name: &str, task: u32, connector: &Properties) -> Result<Admin> {
+        let mut properties = self.client_properties(Client::Consumer, connector);
+        add_defaults(&mut properties, &[("client.id", &format!("connector-consumer-{name}-{task}"))]);
+        let admin =
+            Admin::new(AdminConfig::from_properties(properties).map_err(Error::fatal)?.0).map_err(Error::fatal)?;
+        self.clients.add(ClientKind::Consumer, admin.traffic());
+        Ok(admin)
+    }
+
     /// The configuration of a task's producer, without a `transactional.id`.
     pub(super) fn producer_config(&self, spec: &TaskSpec, client_id: &str) -> Result<ProducerConfig> {
         let mut properties = self.client_properties(Client::Producer, &spec.properties);

@@ -34,7 +34,9 @@ impl Configured {
         let names: BTreeSet<String> = lists.flat_map(|it| it.split(',')).map(|it| it.trim().to_owned()).collect();
         let is_routed = value("topics").is_none() && value("transforms").is_some();
         let is_literal = !names.is_empty() && !names.iter().any(|it| it.contains('$'));
-        let is_complete = is_literal && !is_routed && value("topics.regex").is_none();
+        // A standing query reads the topics in its statement.
+        let is_query = value("query").is_some() && value("every.ms").is_some();
+        let is_complete = is_literal && !is_routed && !is_query && value("topics.regex").is_none();
         Configured { names, is_complete, dead_letters: value(DEAD_LETTER_KEY).map(str::to_owned) }
     }
 

@@ -25,7 +25,7 @@ use crate::topics::last_use::Uses;
 use crate::topics::members::Members;
 use crate::topics::usage;
 
-const MAX_TOPICS: usize = 20;
+const MAX_TOPICS: usize = 24;
 /// The writers of one topic, and its readers.
 const MAX_PEERS: usize = 8;
 /// The rows from each broker that choose the topics, and those that fill them in.
@@ -35,6 +35,8 @@ const DETAIL_ROWS: usize = 1_000;
 const MAX_DESCRIBED_GROUPS: usize = MAX_TOPICS * (MAX_PEERS + 1);
 /// How the client id of another cluster's mirror starts.
 const MIRROR_CLIENT: &str = "vltava-mirror-";
+/// The same for a standing query that runs outside Connect, as the demo's do.
+const QUERY_CLIENT: &str = "vltava-query-";
 const SHARE_GROUP: &str = "Share group";
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -96,6 +98,7 @@ impl Peer {
 
     fn of_client(kind: &'static str, client_id: &str, principal: &str, link: String) -> Peer {
         let name = if client_id.is_empty() { principal } else { client_id };
+        let (kind, name) = client_id.strip_prefix(QUERY_CLIENT).map_or((kind, name), |query| ("Query", query));
         Peer { kind, name: name.to_owned(), link, ..Peer::default() }
     }
 

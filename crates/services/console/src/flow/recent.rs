@@ -41,17 +41,23 @@ impl Recent<'_> {
 
     /// Whether a reader is drawn as its group, its connector or its mirror.
     fn has_own_box(&self, topic: &str, reader: &User) -> bool {
-        let task = reader.client_id.strip_prefix("connector-consumer-").and_then(|rest| rest.rsplit_once('-'));
-        task.is_some_and(|(name, _)| self.connectors.iter().any(|it| it.name == name))
+        self.connector_of(reader).is_some_and(Connector::is_sink)
             || reader.client_id.starts_with(MIRROR_CLIENT)
             || !self.members.groups_of(topic, reader).is_empty()
     }
 
+    fn connector_of(&self, reader: &User) -> Option<&Connector> {
+        let (name, _task) = reader.client_id.strip_prefix("connector-consumer-")?.rsplit_once('-')?;
+        self.connectors.iter().find(|it| it.name == name)
+    }
+
+    /// A source connector reads topics if it is a standing query.
     fn reader(&self, topic: &str, user: &User) -> Peer {
         let identity = [topic, &user.client_id, &user.principal, &user.host];
         let rates = self.rates.iter().filter(|it| [&*it.topic, &it.client_id, &it.principal, &it.host] == identity);
         let bytes_per_second = rates.map(|it| f64::from(it.rates[1])).reduce(|a, b| a + b);
-        Peer { bytes_per_second, ..Peer::of_client("Reader", &user.client_id, &user.principal, link(topic)) }
+        let client = || Peer::of_client("Reader", &user.client_id, &user.principal, link(topic));
+        Peer { bytes_per_second, ..self.connector_of(user).map_or_else(client, Peer::of_connector) }
     }
 
     /// Clients with one id share a box. An idle one gets a box only while the topic has room for it.

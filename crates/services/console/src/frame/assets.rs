@@ -12,6 +12,7 @@ const STYLE: &str = concat!(
     include_str!("../../assets/components.css"),
     include_str!("../../assets/flow.css"),
     include_str!("../../assets/records.css"),
+    include_str!("../../assets/sql.css"),
 );
 
 #[rustfmt::skip]
@@ -21,6 +22,7 @@ const SCRIPT: &str = concat!(
     include_str!("../../assets/json.js"),
     include_str!("../../assets/highlight.js"),
     include_str!("../../assets/time.js"),
+    include_str!("../../assets/sql.js"),
 );
 
 const ICON: &str = include_str!("../../assets/icon.svg");

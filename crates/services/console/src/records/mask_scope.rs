@@ -64,6 +64,12 @@ impl Scope {
             connector_topics: context.shared::<ConnectorTopics>().0.lock().clone(),
         })
     }
+
+    /// The same user's rules for another topic.
+    #[cfg(feature = "sql")]
+    pub(super) fn for_topic(self, topic: &str) -> Scope {
+        Scope { topic: topic.to_owned(), ..self }
+    }
 }
 
 /// Masks the records of one scan.

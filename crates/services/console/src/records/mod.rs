@@ -27,6 +27,8 @@ mod original;
 mod produce;
 mod protobuf;
 mod query;
+#[cfg(feature = "sql")]
+mod query_masks;
 mod reader;
 mod record;
 mod results;
@@ -42,7 +44,11 @@ mod view;
 
 pub(crate) use self::dead_letter::Letters;
 pub(crate) use self::masking::MaskingRules;
+#[cfg(feature = "sql")]
+pub(crate) use self::query_masks::query_masks;
 pub(crate) use self::reader::size;
+#[cfg(feature = "sql")]
+pub(crate) use self::slots::acquire_search;
 pub(crate) use self::slots::start_thread;
 use crate::frame::{Route, url};
 

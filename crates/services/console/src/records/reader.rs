@@ -1,253 +1,59 @@
-//! Reads ranges of offsets from the partitions of a topic, one round of Fetch requests at a time.
-//!
-//! The reader knows where each range ends, so it never waits for records. It does not prefetch: its memory is one
-//! round of responses and one decompressed batch. It hides Connect's secrets and masked fields, so no page, filter or
-//! export gets them.
+//! Reads ranges of offsets, and hides Connect's secrets and masked fields, so no page, filter or export gets them.
 
-use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::Arc;
-use std::time::Duration;
 
-use types::{ErrorCode, Offset, TopicPartition};
-use vltava_client::{Admin, AdminError, ConsumerError, ConsumerRecord, FetchedRecords, IsolationLevel, OffsetSpec};
+pub(crate) use selection::reader::size;
+pub(super) use selection::reader::{
+    EMPTY_RESPONSE_BACKOFF, Event, MAX_DECOMPRESSED_BYTES, MAX_EMPTY_RESPONSES, MAX_HEADERS,
+};
+use types::Offset;
+use vltava_client::ConsumerRecord;
 
 use super::mask_scope::Masker;
 use crate::connect::RecordMasker;
 
-/// The bytes that one round requests. Each broker may exceed this by one batch.
-const ROUND_BYTES: usize = 1 << 20;
-const MAX_PARTITIONS_PER_ROUND: usize = 128;
-pub(super) const MAX_DECOMPRESSED_BYTES: u64 = 32 << 20;
-pub(super) const MAX_HEADERS: i32 = 10_000;
-/// The reader yields to other tasks after this many bytes of records, so that a slow filter can be cancelled.
-const YIELD_BYTES: usize = 64 << 10;
-/// A partition fails after this many consecutive responses that had nothing although it was fetched alone.
-pub(super) const MAX_EMPTY_RESPONSES: u32 = 20;
-pub(super) const EMPTY_RESPONSE_BACKOFF: Duration = Duration::from_millis(100);
-
-/// What the reader reports next.
-pub(super) enum Event {
-    Record(ConsumerRecord),
-    /// All ranges of this partition have been read.
-    Finished(i32),
-    /// The rest of this partition's ranges cannot be read.
-    Failed(i32, AdminError),
-    /// A batch exceeds the limits or is corrupt. The text names its offsets and the reason.
-    Skipped(String),
-    /// Some time has passed. The caller can check its deadline or report progress.
-    Progress,
+/// All that one user must not see in one topic.
+pub(super) struct Masks {
+    pub(super) secrets: RecordMasker,
+    pub(super) fields: Option<Masker>,
 }
 
-/// The unread ranges of one partition, in ascending order.
-struct Pending {
-    partition: TopicPartition,
-    ranges: VecDeque<Range<Offset>>,
-    /// The position at the last fetch.
-    fetched_at: Option<Offset>,
-    empty_responses: u32,
-}
-
-impl Pending {
-    fn position(&self) -> Option<Offset> {
-        self.ranges.front().map(|range| range.start)
-    }
-
-    /// Forgets the offsets before `offset`.
-    fn advance(&mut self, offset: Offset) {
-        while let Some(range) = self.ranges.front_mut() {
-            range.start = range.start.max(offset);
-            if !range.is_empty() {
-                return;
-            }
-            self.ranges.pop_front();
+impl Masks {
+    /// Returns whether the record has changed.
+    pub(super) async fn apply(&mut self, record: &mut ConsumerRecord) -> bool {
+        let mut has_changed = RecordMasker::may_have_secrets(record) && Box::pin(self.secrets.mask(record)).await;
+        if let Some(fields) = &mut self.fields {
+            has_changed |= Box::pin(fields.apply(record)).await;
         }
+        has_changed
     }
-}
-
-#[derive(Default)]
-struct Round {
-    partitions: usize,
-    bytes: usize,
-    /// Whether a partition did not advance.
-    has_stalled: bool,
 }
 
 pub(super) struct Reader {
-    admin: Admin,
-    topic: Arc<str>,
-    isolation: IsolationLevel,
-    masker: RecordMasker,
-    mask: Option<Masker>,
+    ranges: selection::reader::Reader,
+    masks: Masks,
     /// Whether a secret was hidden in any record so far.
     pub(super) has_masked: bool,
-    queue: VecDeque<Pending>,
-    responses: Vec<(Pending, Result<FetchedRecords, AdminError>)>,
-    /// How many partitions share a round. It shrinks when their batches do not fit their shares.
-    width: usize,
-    last_round: Round,
-    bytes_since_yield: usize,
 }
 
 impl Reader {
-    pub(super) fn new(
-        admin: Admin,
-        topic: Arc<str>,
-        isolation: IsolationLevel,
-        masker: RecordMasker,
-        mask: Option<Masker>,
-    ) -> Reader {
-        Reader {
-            admin,
-            topic,
-            isolation,
-            masker,
-            mask,
-            has_masked: false,
-            queue: VecDeque::new(),
-            responses: Vec::new(),
-            width: 16,
-            last_round: Round::default(),
-            bytes_since_yield: 0,
-        }
+    pub(super) fn new(ranges: selection::reader::Reader, masks: Masks) -> Reader {
+        Reader { ranges, masks, has_masked: false }
     }
 
     /// Queues ascending ranges of a partition that is not being read already. Empty ranges are ignored.
     pub(super) fn add(&mut self, partition: i32, ranges: &[Range<Offset>]) {
-        let ranges: VecDeque<_> = ranges.iter().filter(|range| !range.is_empty()).cloned().collect();
-        if !ranges.is_empty() {
-            let partition = TopicPartition::new(self.topic.clone(), partition);
-            self.queue.push_back(Pending { partition, ranges, fetched_at: None, empty_responses: 0 });
-        }
+        self.ranges.add(partition, ranges);
     }
 
-    /// Returns `None` when every partition has finished or failed.
+    /// Returns `None` when every partition has finished or failed. A skipped batch has a whole sentence.
     pub(super) async fn next(&mut self) -> Option<Event> {
-        if self.bytes_since_yield >= YIELD_BYTES {
-            self.bytes_since_yield = 0;
-            tokio::task::yield_now().await;
-            return Some(Event::Progress);
+        let mut event = self.ranges.next().await?;
+        match &mut event {
+            Event::Record(record) => self.has_masked |= self.masks.apply(record).await,
+            Event::Skipped(text) => *text = format!("The console cannot read {text}. Use vltava consume."),
+            Event::Finished(_) | Event::Failed(..) | Event::Progress => {}
         }
-        if let Some(mut event) = self.next_buffered() {
-            if let Event::Record(record) = &mut event
-                && RecordMasker::may_have_secrets(record)
-            {
-                self.has_masked |= Box::pin(self.masker.mask(record)).await;
-            }
-            if let (Event::Record(record), Some(mask)) = (&mut event, &mut self.mask) {
-                self.has_masked |= Box::pin(mask.apply(record)).await;
-            }
-            return Some(event);
-        }
-        self.queue.front()?;
-        // Boxed because this future is large, and `next` is called for every record.
-        Box::pin(self.fetch()).await;
-        Some(Event::Progress)
+        Some(event)
     }
-
-    fn next_buffered(&mut self) -> Option<Event> {
-        loop {
-            let (pending, response) = self.responses.last_mut()?;
-            let failure = match (pending.position(), response) {
-                (None, _) => None,
-                (_, Err(error)) => Some(error.clone()),
-                (_, Ok(records)) => match records.next() {
-                    Some(Ok(record)) => {
-                        self.bytes_since_yield += size(&record);
-                        pending.advance(record.offset);
-                        if pending.position() != Some(record.offset) {
-                            continue;
-                        }
-                        pending.advance(record.offset.saturating_add(1));
-                        return Some(Event::Record(record));
-                    }
-                    Some(Err(error)) => match records.failed_batch_end() {
-                        Some(end) => return Some(Event::Skipped(skip(pending, end, &error))),
-                        None => Some(AdminError::Invalid(error.to_string())),
-                    },
-                    None => {
-                        pending.advance(records.next_offset());
-                        None
-                    }
-                },
-            };
-            let (pending, _) = self.responses.pop()?;
-            let partition = pending.partition.partition;
-            if failure.is_none() && pending.ranges.is_empty() {
-                return Some(Event::Finished(partition));
-            }
-            if let Some(error) = failure.or_else(|| self.requeue(pending).err()) {
-                return Some(Event::Failed(partition, error));
-            }
-        }
-    }
-
-    fn requeue(&mut self, mut pending: Pending) -> Result<(), AdminError> {
-        let has_stalled = pending.position() == pending.fetched_at;
-        self.last_round.has_stalled |= has_stalled;
-        let was_alone = self.last_round.partitions == 1;
-        pending.empty_responses = if has_stalled && was_alone { pending.empty_responses + 1 } else { 0 };
-        if pending.empty_responses >= MAX_EMPTY_RESPONSES {
-            let offset = pending.position().unwrap_or_default();
-            return Err(AdminError::Invalid(format!("the leader returns no records at offset {offset}")));
-        }
-        self.queue.push_front(pending);
-        Ok(())
-    }
-
-    async fn fetch(&mut self) {
-        if self.last_round.has_stalled {
-            self.width = self.last_round.partitions.div_ceil(2);
-        } else if self.last_round.bytes < ROUND_BYTES / 4 {
-            self.width = MAX_PARTITIONS_PER_ROUND.min(self.width * 2);
-        }
-        let round: Vec<Pending> = self.queue.drain(..self.width.min(self.queue.len())).collect();
-        if round.iter().any(|pending| pending.empty_responses > 0) {
-            tokio::time::sleep(EMPTY_RESPONSE_BACKOFF).await;
-        }
-        self.last_round = Round { partitions: round.len(), ..Round::default() };
-        let offsets: Vec<_> = round.iter().filter_map(|it| Some((it.partition.clone(), it.position()?))).collect();
-        let mut responses = self.admin.fetch_records(&offsets, ROUND_BYTES / round.len(), self.isolation).await;
-        for mut pending in round {
-            pending.fetched_at = pending.position();
-            let mut response = responses.remove(&pending.partition).unwrap_or(Err(AdminError::Unanswered("fetch")));
-            if let Ok(records) = &mut response {
-                records.limit_decompression(MAX_DECOMPRESSED_BYTES);
-                records.limit_headers(MAX_HEADERS);
-                self.last_round.bytes += records.size();
-            }
-            let is_out_of_range = response.as_ref().is_err_and(|it| it.code() == Some(ErrorCode::OffsetOutOfRange));
-            if is_out_of_range && self.skip_deleted(&mut pending).await && !pending.ranges.is_empty() {
-                self.queue.push_front(pending);
-            } else {
-                self.responses.push((pending, response));
-            }
-        }
-    }
-
-    /// Moves to the log start offset. Returns whether retention had deleted the records at the old position.
-    async fn skip_deleted(&self, pending: &mut Pending) -> bool {
-        let listed = self.admin.list_offsets([(pending.partition.clone(), OffsetSpec::Earliest)], self.isolation).await;
-        pending.advance(listed.into_values().next().and_then(|listed| listed.ok()?.offset).unwrap_or(0));
-        pending.position() != pending.fetched_at
-    }
-}
-
-/// Moves past the batch that ends before `end`, and returns a sentence about it.
-fn skip(pending: &mut Pending, end: Offset, error: &ConsumerError) -> String {
-    pending.advance(end);
-    let (first, reason) = match error {
-        ConsumerError::Corrupt { offset, reason, .. } => (*offset, reason.clone()),
-        other => (end - 1, other.to_string()),
-    };
-    let (partition, last) = (pending.partition.partition, end - 1);
-    format!("The console cannot read offsets {first} to {last} of partition {partition}: {reason}. Use vltava consume.")
-}
-
-/// The bytes of a record's key, value and headers, and a few for the record itself.
-pub(crate) fn size(record: &ConsumerRecord) -> usize {
-    const OVERHEAD: usize = 8;
-    let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, |bytes| bytes.len());
-    let headers: usize = record.headers.iter().map(|header| header.key.len() + length(&header.value)).sum();
-    OVERHEAD + length(&record.key) + length(&record.value) + headers
 }

@@ -78,6 +78,12 @@ pub(super) async fn acquire(context: &Context, kind: Kind) -> Result<Vec<OwnedSe
     Ok(permits)
 }
 
+/// A query counts as a search.
+#[cfg(feature = "sql")]
+pub(crate) async fn acquire_search(context: &Context) -> Result<Vec<OwnedSemaphorePermit>, Error> {
+    acquire(context, Kind::Search).await
+}
+
 /// Takes the results of a job. It waits while the browser has not taken the previous one.
 pub(super) struct Output<T>(mpsc::Sender<T>);
 

@@ -10,7 +10,7 @@ use vltava_client::{Admin, AdminError, IsolationLevel, OffsetSpec, PartitionDesc
 
 use super::decode::{Decoding, Registry};
 use super::mask_scope::Masker;
-use super::reader::Reader;
+use super::reader::{Masks, Reader};
 use super::view::View;
 use crate::connect::RecordMasker;
 use crate::frame::{Context, Error};
@@ -91,8 +91,9 @@ impl Source {
 
     pub(super) fn reader(&self) -> Reader {
         let decoding = || Decoding::new(self.registry.clone(), Default::default());
-        let mask = self.view.scope.clone().map(|scope| Masker::new(scope, self.admin.clone(), decoding()));
-        Reader::new(self.admin.clone(), self.topic.clone(), self.isolation, self.masker.clone(), mask)
+        let fields = self.view.scope.clone().map(|scope| Masker::new(scope, self.admin.clone(), decoding()));
+        let ranges = selection::reader::Reader::new(self.admin.clone(), self.topic.clone(), self.isolation);
+        Reader::new(ranges, Masks { secrets: self.masker.clone(), fields })
     }
 
     pub(super) fn decoding(&self) -> Decoding {

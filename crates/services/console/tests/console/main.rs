@@ -1,5 +1,6 @@
 //! The console's pages, over HTTP, against brokers inside the test's process.
 
+mod sql;
 mod support;
 
 mod brokers;

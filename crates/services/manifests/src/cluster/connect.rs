@@ -58,6 +58,33 @@ impl ConnectClient {
         self.call(Method::POST, &["connectors", name, "restart"], query, None).await.map(drop)
     }
 
+    /// The id of the worker's Kafka cluster, if it reports one.
+    pub async fn cluster_id(&self) -> Result<Option<String>, Problem> {
+        let about = self.call(Method::GET, &[], "", None).await?.unwrap_or_default();
+        Ok(about["kafka_cluster_id"].as_str().map(str::to_owned))
+    }
+
+    /// A connector's configuration, or `None` if it does not exist.
+    pub async fn config(&self, name: &str) -> Result<Option<Value>, Problem> {
+        self.call(Method::GET, &["connectors", name, "config"], "", None).await
+    }
+
+    /// Creates a connector, or replaces its configuration.
+    pub async fn put_config(&self, name: &str, config: &BTreeMap<String, String>) -> Result<(), Problem> {
+        self.require(Method::PUT, &["connectors", name, "config"], Some(to_json(config))).await
+    }
+
+    /// Like [`Self::put_config`], and the connector starts without its stored offsets.
+    pub async fn put_without_offsets(&self, name: &str, config: &BTreeMap<String, String>) -> Result<(), Problem> {
+        if self.config(name).await?.is_none() {
+            return self.put_config(name, config).await;
+        }
+        self.require(Method::PUT, &["connectors", name, "stop"], None).await?;
+        self.put_config(name, config).await?;
+        self.require(Method::DELETE, &["connectors", name, "offsets"], None).await?;
+        self.require(Method::PUT, &["connectors", name, "resume"], None).await
+    }
+
     fn base(&self) -> &str {
         self.url.as_str().trim_end_matches('/')
     }

@@ -1,0 +1,85 @@
+//! The Connect worker and the table service of the demo's own node, so that no page of the console is empty.
+
+use std::net::TcpListener;
+use std::path::PathBuf;
+
+use runtime::Disk;
+use terminal::exit::Failure;
+use vltava_client::Admin;
+
+/// The topic that the table service copies.
+const TABLE_TOPIC: &str = "analytics-sales";
+/// The worker's group, and how the names of its topics start.
+const WORKER: &str = "vltava-demo-connect";
+const WORKER_TOPICS: [&str; 3] = ["config", "offset", "status"];
+/// The usual ports of a node, of a worker and of the table service.
+const PORTS: [i32; 3] = [9092, 8083, 8181];
+
+/// Deletes the worker's topics with its connectors, and its group. Returns whether it had topics.
+pub(super) async fn remove_worker(admin: &Admin) -> Result<bool, Failure> {
+    let names = WORKER_TOPICS.map(|kind| format!("{WORKER}-{kind}"));
+    let listed = admin.list_topics().await?.into_iter().filter(|topic| names.contains(&topic.name));
+    let ids: Vec<_> = listed.map(|topic| topic.id).collect();
+    if ids.is_empty() {
+        return Ok(false);
+    }
+    for outcome in admin.delete_topics_by_id(ids).await.into_values() {
+        outcome?;
+    }
+    // The group may not exist, and an empty one expires by itself.
+    admin.delete_groups([WORKER]).await;
+    Ok(true)
+}
+
+/// The table's files. Each run of the demo writes them again, so they are removed with this value.
+pub(super) struct Lake(PathBuf);
+
+impl Lake {
+    pub(super) fn new() -> Lake {
+        Lake(std::env::temp_dir().join(format!("vltava-demo-{:016x}", runtime::Random::system().next_u64())))
+    }
+}
+
+impl Drop for Lake {
+    fn drop(&mut self) {
+        // The directory is temporary, and may not exist.
+        let _ = Disk::os().remove_dir_all(&self.0);
+    }
+}
+
+/// The keys of a node with this client port. They change nothing that a later `vltava serve` would have to know.
+pub(super) fn node_keys(port: u16, lake: &Lake) -> Vec<String> {
+    // As the node's other services do, these keep their distance from its port. The system chooses for a taken one.
+    let listener = |usual: i32| {
+        let wanted = u16::try_from(usual - PORTS[0] + i32::from(port)).unwrap_or(0);
+        format!("localhost:{}", if TcpListener::bind(("localhost", wanted)).is_ok() { wanted } else { 0 })
+    };
+
+    let mut keys = Vec::new();
+    if cfg!(all(feature = "connect", feature = "sql")) {
+        keys.push(format!("vltava.connect.listener={}", listener(PORTS[1])));
+        keys.push(format!("vltava.connect.group.id={WORKER}"));
+        keys.extend(WORKER_TOPICS.map(|kind| format!("vltava.connect.{kind}.storage.topic={WORKER}-{kind}")));
+        keys.extend(["offset", "status"].map(|kind| format!("vltava.connect.{kind}.storage.partitions=1")));
+    }
+    if cfg!(feature = "tables") {
+        keys.push(format!("vltava.tables.listener={}", listener(PORTS[2])));
+        keys.push(format!("vltava.tables.store.url=file://{}", lake.0.display()));
+        keys.push(format!("vltava.tables.topics={TABLE_TOPIC}"));
+    }
+    keys
+}
+
+/// Runs the query for a topic as a connector. Its offsets are reset each time, because its input may have expired since.
+#[cfg(feature = "sql")]
+pub(super) async fn start_connector(
+    url: &str,
+    topic: &super::uses::Topic,
+    with_past: bool,
+) -> Result<(), manifests::Problem> {
+    let super::uses::Kind::Results(standing) = topic.kind else { return Ok(()) };
+    let config =
+        crate::sql::connector_config(standing.text, &super::queries::schedule(standing, with_past), topic.name);
+    let worker = manifests::ConnectClient::new(url, None, None)?;
+    worker.put_without_offsets(standing.name, &config).await
+}

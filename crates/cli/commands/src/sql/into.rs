@@ -1,0 +1,128 @@
+//! `vltava sql --into`: creates the connector `sql-query`.
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+
+use manifests::ConnectClient;
+use query::{Event, Options, Schedule, Task};
+use terminal::connect::settings::{Settings, URL_KEY};
+use terminal::exit::Failure;
+use terminal::output::Report;
+use terminal::pairs;
+
+use super::{Sql, explain};
+use crate::schemas::connection;
+
+const URL_VARIABLE: &str = "VLTAVA_CONNECT_URL";
+const LOCAL_WORKER: &str = "http://localhost:8083";
+const START_WORKER: &str = "a node has a worker with `--set vltava.connect.listener=localhost:8083`";
+
+/// The keys of a connector that writes a query's rows as plain JSON.
+pub(crate) fn connector_config(text: &str, schedule: &Schedule, topic: &str) -> BTreeMap<String, String> {
+    let mut keys = vec![
+        ("connector.class", "sql-query".to_owned()),
+        ("query", text.to_owned()),
+        ("every.ms", schedule.every_ms.to_string()),
+        ("window.ms", schedule.window_ms.to_string()),
+        ("topic", topic.to_owned()),
+        ("key.converter", "org.apache.kafka.connect.storage.StringConverter".to_owned()),
+        ("value.converter", "org.apache.kafka.connect.json.JsonConverter".to_owned()),
+        ("value.converter.schemas.enable", "false".to_owned()),
+    ];
+    keys.extend(
+        schedule.from_ms.map(|from_ms| {
+            ("from", if from_ms == 0 { "earliest".to_owned() } else { selection::time::format(from_ms) })
+        }),
+    );
+    keys.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
+}
+
+impl Sql {
+    pub(super) async fn create_connector(
+        &self,
+        settings: &Settings,
+        options: Options,
+        text: String,
+        schedule: &Schedule,
+        topic: &str,
+    ) -> Result<ExitCode, Failure> {
+        let name = self.name.as_deref().unwrap_or(topic);
+        let mut config = connector_config(&text, schedule, topic);
+        let local_registry = connection::is_local(settings).then_some(connection::LOCAL_URL);
+        let registry = pairs::value(&settings.registry, URL_KEY).or(local_registry).map(connection::with_schemes);
+        let optional = [
+            (URL_KEY, registry),
+            ("text.columns", Some(self.text.join(",")).filter(|list| !list.is_empty())),
+            ("errors.tolerance", self.skip_errors.then(|| "all".to_owned())),
+        ];
+        config.extend(optional.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))));
+
+        self.check_query(settings, options, text, schedule, topic).await?;
+        let worker = self.worker_of_cluster().await?;
+        let existing = worker.config(name).await.map_err(Failure::new)?;
+        if let Some(existing) = &existing {
+            if existing.get("query").is_none() || existing.get("every.ms").is_none() {
+                return Err(Failure::new(format!("a connector {name} of another kind exists; choose another --name")));
+            }
+            if !self.replace {
+                return Err(Failure::new(format!("the connector {name} exists; --replace replaces its query")));
+            }
+        }
+        worker.put_config(name, &config).await.map_err(Failure::new)?;
+
+        let mut report = Report::new();
+        let verb = if existing.is_some() { "Updated" } else { "Created" };
+        report.line(format!("{verb} connector {name}, which writes to {topic}."));
+        report.line(format!("`vltava connect status {name}` shows how far it is."));
+        report.set("connector", name);
+        report.set("config", serde_json::json!(config));
+        Ok(report.print(self.connect.json)?)
+    }
+
+    /// Binds the statement to its topics here, where a mistake is easier to see than in a task's status.
+    async fn check_query(
+        &self,
+        settings: &Settings,
+        options: Options,
+        text: String,
+        schedule: &Schedule,
+        target: &str,
+    ) -> Result<(), Failure> {
+        let schedule = Schedule { from_ms: None, window_ms: schedule.every_ms, ..schedule.clone() };
+        let mut run = self.start(settings, options, Task::Standing(text, schedule))?;
+        let outcome = loop {
+            match run.next().await {
+                Err(error) => break Err(explain(error)),
+                Ok(Some(Event::Table { topic, .. })) if topic == target => {
+                    break Err(Failure::usage(format!("the query reads {target}, so it cannot write to it")));
+                }
+                Ok(Some(Event::Warning(text))) => terminal::warn(&terminal::visible(&text)),
+                Ok(Some(Event::Step(_)) | None) => break Ok(()),
+                Ok(Some(_)) => {}
+            }
+        };
+        run.stop().await;
+        outcome
+    }
+
+    /// A worker of another cluster would run the query over other topics.
+    async fn worker_of_cluster(&self) -> Result<ConnectClient, Failure> {
+        let worker = match self.worker.client()? {
+            Some(worker) => worker,
+            None => {
+                let variable = std::env::var_os(URL_VARIABLE).and_then(|url| url.into_string().ok());
+                let url = variable.filter(|url| url.starts_with("http://")).unwrap_or_else(|| LOCAL_WORKER.to_owned());
+                ConnectClient::new(&url, None, None).map_err(|problem| Failure::usage(problem).about(URL_VARIABLE))?
+            }
+        };
+        let advice = |problem| Failure::new(format!("{problem}. Name the worker with --connect-url; {START_WORKER}"));
+        let of_worker = worker.cluster_id().await.map_err(advice)?;
+        let of_brokers = self.connect.admin()?.describe_cluster(false).await?.cluster_id;
+        if of_worker.is_some_and(|id| id != of_brokers) {
+            return Err(Failure::new(
+                "the Connect worker belongs to another cluster; name this one's with --connect-url",
+            ));
+        }
+        Ok(worker)
+    }
+}

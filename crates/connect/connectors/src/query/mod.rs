@@ -1,0 +1,102 @@
+//! The source `sql-query`: runs a standing query over topics of the worker's cluster, and writes its rows to a topic.
+//!
+//! Each step's rows and offsets are one batch, so with exactly-once delivery they share a transaction.
+
+mod offsets;
+mod task;
+
+use connect_api::{
+    Config, ConfigError, Connector, ConnectorContext, ConnectorType, Description, Error, Importance, Key, KeyType,
+    Result, SourceOffset, SourcePartition, Task, TaskContext, async_trait,
+};
+use formats::client::{Client, ClientOptions};
+use query::Schedule;
+
+const REGISTRY_URL: &str = "schema.registry.url";
+
+pub(crate) struct SqlQuery;
+
+#[async_trait]
+impl Connector for SqlQuery {
+    fn description(&self) -> Description {
+        let millis =
+            |name, doc| Key::new(name, KeyType::Long, doc).within(Schedule::MIN_EVERY_MS..=Schedule::MAX_WINDOW_MS);
+        let keys = vec![
+            Key::new("query", KeyType::String, "One SELECT statement over topics.").required(),
+            millis("every.ms", "The length of a step. The query runs after each.").required(),
+            millis("window.ms", "How far back each run reads. The default is one step.").importance(Importance::High),
+            Key::new("topic", KeyType::String, "The topic for the rows.").required(),
+            Key::new(
+                "from",
+                KeyType::String,
+                "Where a new query starts: earliest, a time or an age. The default is now.",
+            ),
+            Key::new("text.columns", KeyType::List, "The columns that are read as text, whatever their values are."),
+            Key::new(REGISTRY_URL, KeyType::List, "The URLs of the Schema Registry, for topics with schemas."),
+            Key::new("basic.auth.user.info", KeyType::Password, "USER:PASSWORD for the registry."),
+            Key::new("bearer.auth.token", KeyType::Password, "A token for the registry."),
+        ];
+        Description::new(crate::features::SQL_QUERY_NAMES[0], &crate::features::SQL_QUERY_NAMES[1..], keys)
+            .also_reads(&["schema.registry.ssl.*"])
+    }
+
+    fn connector_type(&self) -> ConnectorType {
+        ConnectorType::Source
+    }
+
+    async fn validate(&self, context: &ConnectorContext) -> Vec<ConfigError> {
+        let config = &context.config;
+        let topic = types::validate_topic_name(config.text("topic")).map_err(|error| ConfigError::new("topic", error));
+        let syntax = query::check_syntax(config.text("query").to_owned())
+            .await
+            .map_err(|error| ConfigError::new("query", error));
+        [topic.err(), syntax.err(), schedule(config).err(), registry(context).err()].into_iter().flatten().collect()
+    }
+
+    fn supports_exactly_once(&self, _config: &Config) -> bool {
+        true
+    }
+
+    fn check_offset(&self, _: &Config, partition: &SourcePartition, offset: Option<&SourceOffset>) -> Result<()> {
+        match offset {
+            Some(_) if *partition != offsets::partition() => {
+                Err(Error::data(r#"the partition is {"query": "position"}"#))
+            }
+            Some(offset) => offsets::read(offset).map(drop),
+            None => Ok(()),
+        }
+    }
+
+    async fn start(&self, context: TaskContext) -> Result<Task> {
+        Ok(Task::Source(Box::new(task::QueryTask::start(context).await?)))
+    }
+}
+
+fn schedule(config: &Config) -> Result<Schedule, ConfigError> {
+    let every_ms = config.integer("every.ms").unwrap_or(0);
+    let invalid =
+        || ConfigError::new("from", "expected earliest, a time such as 2026-01-31T12:00:00Z or an age such as 15m");
+    let from_ms = match config.text("from") {
+        "" => None,
+        "earliest" => Some(0),
+        text => Some(selection::time::parse(text).ok_or_else(invalid)?),
+    };
+    let schedule =
+        Schedule { every_ms, window_ms: config.integer("window.ms").unwrap_or(every_ms), from_ms, position: None };
+    schedule.check().map_err(|reason| ConfigError::new("window.ms", reason))?;
+    Ok(schedule)
+}
+
+fn registry(context: &ConnectorContext) -> Result<Option<Client>, ConfigError> {
+    if context.config.text(REGISTRY_URL).is_empty() {
+        return Ok(None);
+    }
+    let mut keys = context.config.properties().clone();
+    for (key, path) in
+        keys.iter_mut().filter(|(key, _)| key.starts_with("schema.registry.") && key.ends_with(".location"))
+    {
+        *path = context.files.resolve(key, path)?.to_string_lossy().into_owned();
+    }
+    let options = ClientOptions::from_properties(keys.iter().map(|(key, value)| (key.as_str(), value.as_str())));
+    options.and_then(Client::new).map(Some).map_err(|error| ConfigError::new(REGISTRY_URL, error))
+}

@@ -1,0 +1,105 @@
+//! A query's position as one source offset. A worker without transactions stores different offsets at different
+//! times, and a position that is stored in part would repeat a step without its records.
+//!
+//! ```json
+//! {"version": 1, "end_ms": 1769860800000, "window_ms": 7000,
+//!  "orders/id": "…", "orders/0": "120-140 2000@120 0@131", "orders/fields": "[[\"total\",\"real\"]]"}
+//! ```
+//!
+//! `120-140` is the first offset of the next window, and the first that has not been reported. `2000@120` is a step
+//! that ended 2000 ms before `end_ms`, with its first offset. With only `end_ms`, the query continues at that time.
+
+use connect_api::{Error, Result, SourceOffset, SourcePartition};
+use query::{Position, Type, Window};
+use serde_json::{Value, json};
+
+const VERSION: i64 = 1;
+
+pub(super) fn partition() -> SourcePartition {
+    SourcePartition::from_iter([("query".to_owned(), "position".into())])
+}
+
+pub(super) fn write(position: &Position) -> SourceOffset {
+    let times = [("version", VERSION), ("end_ms", position.end_ms), ("window_ms", position.window_ms)];
+    let mut offset: SourceOffset = times.into_iter().map(|(key, number)| (key.to_owned(), number.into())).collect();
+    for (table, topic) in &position.topics {
+        let fields: Vec<Value> = topic.fields.iter().map(|(name, kind)| json!([name, kind.name()])).collect();
+        offset.insert(format!("{table}/id"), topic.id.clone().into());
+        offset.insert(format!("{table}/fields"), Value::from(fields).to_string().into());
+        for (partition, Window { offsets, steps }) in &topic.partitions {
+            let steps: String =
+                steps.iter().map(|(end_ms, first)| format!(" {}@{first}", position.end_ms - end_ms)).collect();
+            offset.insert(format!("{table}/{partition}"), format!("{}-{}{steps}", offsets.start, offsets.end).into());
+        }
+    }
+    offset
+}
+
+pub(super) fn read(offset: &SourceOffset) -> Result<Position> {
+    let end_ms = offset.get("end_ms").and_then(Value::as_i64).filter(|end_ms| (0..i64::MAX / 2).contains(end_ms));
+    let missing = || Error::data("the offset needs `end_ms`, the end of the last step in milliseconds since 1970");
+    let mut position = Position { end_ms: end_ms.ok_or_else(missing)?, ..Position::default() };
+    for (key, value) in offset {
+        add(&mut position, key, value).ok_or_else(|| Error::data(format!("`{key}` in the offset is invalid")))?;
+    }
+    Ok(position)
+}
+
+fn add(position: &mut Position, key: &str, value: &Value) -> Option<()> {
+    let Some((table, member)) = key.split_once('/') else {
+        match (key, value.as_i64()?) {
+            ("version", VERSION) | ("end_ms", _) => {}
+            ("window_ms", window_ms) => position.window_ms = window_ms,
+            _ => return None,
+        }
+        return Some(());
+    };
+
+    let topic = position.topics.entry(table.to_owned()).or_default();
+    let text = value.as_str()?;
+    match member {
+        "id" => text.clone_into(&mut topic.id),
+        "fields" => {
+            let fields: Vec<(String, String)> = serde_json::from_str(text).ok()?;
+            topic.fields =
+                fields.into_iter().map(|(name, kind)| Some((name, Type::named(&kind)?))).collect::<Option<_>>()?;
+        }
+        partition => _ = topic.partitions.insert(partition.parse().ok()?, window(text, position.end_ms)?),
+    }
+    Some(())
+}
+
+fn window(text: &str, end_ms: i64) -> Option<Window> {
+    let pair = |text: &str, separator: char| {
+        let (first, second) = text.split_once(separator)?;
+        let number = |text: &str| text.parse::<i64>().ok().filter(|number| (0..i64::MAX / 2).contains(number));
+        number(first).zip(number(second))
+    };
+    let mut words = text.split(' ');
+    let (start, end) = pair(words.next()?, '-').filter(|(start, end)| start <= end)?;
+    let steps =
+        words.map(|word| pair(word, '@').map(|(age_ms, first)| (end_ms - age_ms, first))).collect::<Option<_>>()?;
+    Some(Window { offsets: start..end, steps })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn version_1_is_read_and_written_unchanged() {
+        let stored = json!({
+            "version": 1, "end_ms": 1_769_860_800_000_i64, "window_ms": 7_000,
+            "orders/id": "x", "orders/0": "120-140 2000@120 0@131", "orders/fields": r#"[["total","real"]]"#,
+        });
+        let stored = stored.as_object().unwrap();
+        let position = read(stored).unwrap();
+        assert_eq!(position.topics["orders"].partitions[&0].offsets, 120..140);
+        assert_eq!(position.topics["orders"].partitions[&0].steps[0], (1_769_860_798_000, 120));
+        assert_eq!(write(&position), *stored);
+
+        for invalid in [json!({}), json!({"end_ms": 1, "version": 2}), json!({"end_ms": 1, "orders/0": "9-1"})] {
+            assert!(read(invalid.as_object().unwrap()).is_err(), "{invalid}");
+        }
+    }
+}

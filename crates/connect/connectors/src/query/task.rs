@@ -1,0 +1,172 @@
+//! Collects the rows of each step into a batch.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use connect_api::{
+    Bytes, Data, Error, Record, Result, SourceBatch, SourceTask, TaskContext, TaskHost, Text, Warnings, async_trait,
+    json,
+};
+use formats::client::Client;
+use query::{Cluster, ErrorKind, Event, Limits, Options, Output, Run, Schedule, Step, Task, Value};
+use vltava_client::Admin;
+
+use super::offsets;
+
+/// One run shares the worker with other connectors.
+const LIMITS: Limits = Limits { memory_bytes: 256 << 20, disk_bytes: 1 << 30, time: Some(Duration::from_mins(10)) };
+/// A step's rows are held until its end.
+const MAX_STEP_BYTES: usize = 64 << 20;
+/// The query has a warning at this delay, or at two steps if that is more.
+const BEHIND_MS: i64 = 30_000;
+const BEHIND_KEY: &str = "every.ms (behind)";
+
+pub(super) struct QueryTask {
+    host: Arc<dyn TaskHost>,
+    warnings: Warnings,
+    admin: Admin,
+    registry: Option<Client>,
+    text: String,
+    options: Options,
+    /// Its position is that of the last batch.
+    schedule: Schedule,
+    topic: Text,
+    /// `None` before the first poll and after an error.
+    run: Option<Run>,
+    columns: Vec<String>,
+    /// The rows of the step that is running.
+    rows: Vec<Vec<Value>>,
+    row_bytes: usize,
+}
+
+impl QueryTask {
+    pub(super) async fn start(context: TaskContext) -> Result<QueryTask> {
+        let config = &context.connector.config;
+        let mut schedule = super::schedule(config)?;
+        let stored = context.host.offset(&offsets::partition()).await?;
+        schedule.position = stored.as_ref().map(offsets::read).transpose().map_err(Error::fatal)?;
+
+        let options = Options {
+            text_columns: config.list("text.columns").into_iter().map(str::to_owned).collect(),
+            skips_errors: config.get("errors.tolerance").is_some_and(|it| it.trim().eq_ignore_ascii_case("all")),
+            limits: LIMITS,
+            ..Options::default()
+        };
+        Ok(QueryTask {
+            warnings: config.warnings().clone(),
+            admin: context.host.reader()?,
+            registry: super::registry(&context.connector)?,
+            text: config.text("query").to_owned(),
+            options,
+            schedule,
+            topic: config.text("topic").into(),
+            host: context.host,
+            run: None,
+            columns: Vec::new(),
+            rows: Vec::new(),
+            row_bytes: 0,
+        })
+    }
+
+    fn start_run(&mut self) -> Result<Run> {
+        self.rows.clear();
+        self.row_bytes = 0;
+        let cluster = Cluster { admin: self.admin.clone(), registry: self.registry.clone(), masks: None };
+        let task = Task::Standing(self.text.clone(), self.schedule.clone());
+        Run::start(cluster, self.options.clone(), task, true).map_err(explain)
+    }
+
+    /// Returns a batch at the end of a step.
+    fn take(&mut self, event: Event) -> Result<Option<SourceBatch>> {
+        match event {
+            Event::Table { topic, .. } if *topic == *self.topic => {
+                return Err(Error::fatal(format!("the query reads {topic}, so it cannot write to it")));
+            }
+            Event::Columns(names) => self.columns = names,
+            Event::Row(values) => {
+                self.row_bytes += values.iter().map(Value::size).sum::<usize>();
+                if self.row_bytes > MAX_STEP_BYTES {
+                    let limit = MAX_STEP_BYTES >> 20;
+                    return Err(Error::fatal(format!("one step has more than {limit} MiB of rows; lower `every.ms`")));
+                }
+                self.rows.push(values);
+            }
+            Event::Warning(text) => self.warnings.warn("query", text),
+            Event::Skipped { count, first } => self.host.skip_at(&"the window", count, &first),
+            Event::Step(step) => return self.batch(step).map(Some),
+            Event::Table { .. } | Event::Progress { .. } | Event::StepStart(_) => {}
+        }
+        Ok(None)
+    }
+
+    fn batch(&mut self, step: Step) -> Result<SourceBatch> {
+        let mut records = Vec::new();
+        for values in self.rows.drain(..) {
+            let output = Output::of(&self.columns, &values, step.position.end_ms).map_err(Error::fatal)?;
+            let mut record = Record::new(self.topic.clone(), Data::schemaless(json::parse(&Bytes::from(output.json))?));
+            record.key = output.key.map_or(Data::NULL, |key| Data::schemaless(Text::from(key)));
+            record.timestamp_ms = Some(output.timestamp_ms);
+            records.push(record);
+        }
+        self.row_bytes = 0;
+
+        self.host.set_detail("last_step", selection::time::format(step.position.end_ms).into());
+        self.host.set_detail("behind_ms", step.behind_ms.into());
+        if step.behind_ms >= BEHIND_MS.max(2 * self.schedule.every_ms) {
+            let advice = "if that lasts, raise `every.ms` or lower `window.ms`";
+            self.warnings.warn(BEHIND_KEY, format_args!("the query is {} s behind; {advice}", step.behind_ms / 1_000));
+        } else if step.behind_ms == 0 {
+            self.warnings.withdraw(BEHIND_KEY);
+        }
+
+        let offsets = vec![(offsets::partition(), Some(offsets::write(&step.position)))];
+        self.schedule.position = Some(step.position);
+        Ok(SourceBatch { records, offsets, ..SourceBatch::default() })
+    }
+}
+
+#[async_trait]
+impl SourceTask for QueryTask {
+    async fn poll(&mut self) -> Result<SourceBatch> {
+        // After an error the run is dropped, and the next poll repeats the step.
+        let mut run = match self.run.take() {
+            Some(run) => run,
+            None => self.start_run()?,
+        };
+        let batch = loop {
+            let event = tokio::select! {
+                event = run.next() => event.map_err(explain)?,
+                () = self.host.interrupted() => break SourceBatch::default(),
+            };
+            if let Some(batch) = self.take(event.ok_or_else(|| Error::failed("the query has ended"))?)? {
+                break batch;
+            }
+        };
+        self.run = Some(run);
+        Ok(batch)
+    }
+
+    async fn stop(&mut self) {
+        if let Some(run) = self.run.take() {
+            run.stop().await;
+        }
+    }
+}
+
+/// Decides whether the worker tries again, and adds the keys that help.
+fn explain(error: query::Error) -> Error {
+    match error.kind {
+        _ if error.lacks_registry() => Error::fatal(format!("{error}; set `{}`", super::REGISTRY_URL)),
+        ErrorKind::Unavailable => Error::retriable(error),
+        // The topic, the column or the permission may appear later.
+        ErrorKind::Invalid | ErrorKind::Denied | ErrorKind::Cancelled => Error::failed(error),
+        ErrorKind::Record => Error::fatal(format!(
+            "{error}; `text.columns` reads a column as text, and `errors.tolerance=all` skips and counts such records"
+        )),
+        ErrorKind::Deleted => Error::fatal(format!(
+            "{error}. To continue without them, stop the connector, run `vltava connect offsets NAME --reset`, and \
+             resume it. The window must be shorter than the topic's retention"
+        )),
+        ErrorKind::Memory | ErrorKind::Disk | ErrorKind::Time => Error::fatal(format!("{error}; lower `window.ms`")),
+    }
+}

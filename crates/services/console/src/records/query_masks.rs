@@ -1,0 +1,31 @@
+//! Gives a query the masks of the Records pages. They apply before SQL, whose conditions would reveal a hidden value.
+
+use futures_util::future::LocalBoxFuture;
+use tokio::runtime::Handle;
+use vltava_client::{Admin, ConsumerRecord};
+
+use super::decode::{Decoding, Registry};
+use super::mask_scope::{self, Masker, Scope};
+use super::reader::Masks;
+use crate::connect::RecordMasker;
+use crate::frame::{Context, Error};
+
+pub(crate) async fn query_masks(context: &Context, admin: &Admin) -> Result<::query::Masks, Error> {
+    mask_scope::learn(context).await;
+    let scope = Scope::of(context, "");
+    let secrets = RecordMasker::new(context);
+    let registry = context.registry()?.map(|client| Registry { client, runtime: Handle::current() });
+    let admin = admin.clone();
+
+    Ok(Box::new(move |topic| {
+        let decoding = || Decoding::new(registry.clone(), Default::default());
+        let fields = scope.clone().map(|scope| Masker::new(scope.for_topic(topic), admin.clone(), decoding()));
+        Box::new(Masks { secrets: secrets.clone(), fields })
+    }))
+}
+
+impl ::query::Mask for Masks {
+    fn apply<'a>(&'a mut self, record: &'a mut ConsumerRecord) -> LocalBoxFuture<'a, ()> {
+        Box::pin(async move { _ = Masks::apply(self, record).await })
+    }
+}

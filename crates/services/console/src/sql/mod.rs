@@ -1,0 +1,201 @@
+//! The SQL page: the editor, the topics' columns, and a query's result as a table, a chart or a file.
+//!
+//! The query is in the URL, so the page's link repeats it. It runs with the user's clients, over masked records.
+
+mod chart;
+mod export;
+mod run;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use askama::Template;
+use query::{Column, Event, Task, Value};
+use serde::Serialize;
+
+use self::chart::Picture;
+use self::run::Running;
+use crate::frame::{Context, Error, Form, Link, Outcome, Route, fmt};
+
+/// The page waits for the result.
+const TIME_LIMIT: Duration = Duration::from_secs(20);
+const MAX_ROWS: usize = 1_000;
+const MAX_CELL_CHARACTERS: usize = 500;
+const MAX_PAGE_BYTES: usize = 4 << 20;
+const MAX_LISTED_TOPICS: usize = 500;
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![Route::get("/sql", show), Route::get("/sql/export", export::download)]
+}
+
+#[derive(Serialize, Template)]
+#[template(path = "sql/page.html")]
+struct Page {
+    #[serde(skip)]
+    form: Form,
+    /// This page with its query, and the export of the same.
+    #[serde(skip)]
+    link: Link,
+    #[serde(skip)]
+    export: Link,
+    #[serde(skip)]
+    topics: Vec<String>,
+    /// The columns of the topics in the query, or of the chosen one.
+    tables: BTreeMap<String, Vec<Described>>,
+    result: Option<ResultTable>,
+    error: Option<String>,
+    warnings: Vec<String>,
+    #[serde(skip)]
+    picture: Option<Picture>,
+}
+
+#[derive(Serialize)]
+struct Described {
+    name: String,
+    kind: &'static str,
+}
+
+#[derive(Default, Serialize)]
+struct ResultTable {
+    columns: Vec<String>,
+    rows: Vec<Vec<Cell>>,
+    /// False if the page shows only the first rows.
+    is_complete: bool,
+}
+
+/// In JSON it is text, which keeps every digit.
+#[derive(Serialize)]
+#[serde(transparent)]
+struct Cell {
+    text: Option<String>,
+    #[serde(skip)]
+    number: Option<f64>,
+}
+
+impl Cell {
+    fn of(mut value: Value, column: &str) -> Cell {
+        if let Value::Bytes(bytes) = &mut value {
+            bytes.truncate(MAX_CELL_CHARACTERS);
+        }
+        let mut text = value.display(column);
+        let number = match value {
+            Value::Integer(_) | Value::Real(_) => text.as_ref().and_then(|text| text.parse().ok()),
+            _ => None,
+        };
+        if let Some(text) = &mut text
+            && let Some((end, _)) = text.char_indices().nth(MAX_CELL_CHARACTERS)
+        {
+            text.replace_range(end.., "…");
+        }
+        Cell { text, number }
+    }
+}
+
+impl ResultTable {
+    fn is_numeric(&self, column: &usize) -> bool {
+        let mut cells = self.rows.iter().map(|row| &row[*column]).filter(|cell| cell.text.is_some()).peekable();
+        cells.peek().is_some() && cells.all(|cell| cell.number.is_some())
+    }
+
+    fn numeric_columns(&self) -> Vec<bool> {
+        (0..self.columns.len()).map(|column| self.is_numeric(&column)).collect()
+    }
+}
+
+async fn show(context: Context) -> Outcome {
+    let mut form = context.form();
+    let options = run::options(&mut form, TIME_LIMIT);
+    let listed = context.partial("The topics", context.admin().list_topics().await).unwrap_or_default();
+    let names = listed.into_iter().map(|topic| topic.name).filter(|name| !context.config().is_internal(name));
+    let topics = std::collections::BTreeSet::from_iter(names).into_iter().take(MAX_LISTED_TOPICS).collect();
+
+    let chosen = form.get("columns").to_owned();
+    if form.get("q").is_empty() && !chosen.is_empty() {
+        form.set("q", format!("SELECT * FROM \"{chosen}\" LIMIT 10"));
+    }
+    let task = match chosen.is_empty() || context.query("q").is_empty() {
+        true => Some(form.raw("q").to_owned()).filter(|text| !text.trim().is_empty()).map(Task::Once),
+        false => Some(Task::Describe(chosen)),
+    };
+    let with_query =
+        |path| run::FIELDS.into_iter().fold(Link::to(path), |link, field| link.with(field, form.raw(field)));
+    let mut page = Page {
+        link: with_query("sql"),
+        export: with_query("sql/export"),
+        form,
+        topics,
+        tables: BTreeMap::new(),
+        result: None,
+        error: None,
+        warnings: Vec::new(),
+        picture: None,
+    };
+
+    if let Some(task) = task.filter(|_| page.form.is_valid()) {
+        let outcome = async { page.collect(Running::start(&context, options, task).await?, &context).await }.await;
+        if let Err(error) = outcome {
+            // Some rows of a failed query would look like its result.
+            page.result = None;
+            page.error = Some(error.message);
+        }
+    }
+    // An export fails at a warning, unless the user has seen one.
+    if !page.warnings.is_empty() {
+        page.export = page.export.with(export::ACCEPTS_WARNINGS, "true");
+    }
+    if page.form.get("view") == "chart" {
+        page.picture = page.result.as_ref().map(Picture::of);
+    }
+    if page.error.is_some() || !page.form.is_valid() {
+        context.rejected("SQL", &page)
+    } else {
+        context.page("SQL", &page)
+    }
+}
+
+impl Page {
+    async fn collect(&mut self, mut running: Running, context: &Context) -> Result<(), Error> {
+        let mut bytes = 0;
+        while let Some(event) = running.next().await? {
+            match (event, &mut self.result) {
+                (Event::Table { topic, columns }, _) => {
+                    context.report_read(&topic);
+                    self.tables.insert(topic, describe(columns));
+                }
+                (Event::Columns(columns), result) => {
+                    *result = Some(ResultTable { columns, is_complete: true, ..ResultTable::default() })
+                }
+                (Event::Row(_), Some(result)) if result.rows.len() >= MAX_ROWS || bytes >= MAX_PAGE_BYTES => {
+                    result.is_complete = false;
+                    if self.form.is_checked("skip_errors") {
+                        self.warnings
+                            .push("records may have been skipped; only a complete result counts them".to_owned());
+                    }
+                    break;
+                }
+                (Event::Row(values), Some(result)) => {
+                    let row: Vec<Cell> =
+                        values.into_iter().zip(&result.columns).map(|(it, name)| Cell::of(it, name)).collect();
+                    bytes += row
+                        .iter()
+                        .map(|cell| size_of::<Cell>() + cell.text.as_ref().map_or(0, String::len))
+                        .sum::<usize>();
+                    result.rows.push(row);
+                }
+                (Event::Warning(text), _) => self.warnings.push(text),
+                (Event::Skipped { count, first }, _) => {
+                    self.warnings.push(format!("skipped {}; {first}", fmt::plural(count, "record")));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The fields come first, because a user looks for those.
+fn describe(columns: Vec<Column>) -> Vec<Described> {
+    let (fields, common): (Vec<_>, Vec<_>) = columns.into_iter().partition(|column| column.field.is_some());
+    let shown = fields.into_iter().chain(common).filter(|column| column.name != "_new");
+    shown.map(|column| Described { name: column.name, kind: column.kind.name() }).collect()
+}

@@ -1,0 +1,102 @@
+//! Starts a query with the user's clients and masks, within the console's limits.
+
+use std::time::Duration;
+
+use query::{Cluster, ErrorKind, Event, Limits, Options, Point, Run, Task};
+use tokio::runtime::Handle;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::frame::{Context, Error, Form};
+use crate::records;
+
+/// The fields of the form that decide the result.
+pub(super) const FIELDS: [&str; 5] = ["q", "from", "to", "text", "skip_errors"];
+/// The console shares its process with a broker.
+const MEMORY_BYTES: u64 = 128 << 20;
+const DISK_BYTES: u64 = 1 << 30;
+const DEADLINE_MARGIN: Duration = Duration::from_secs(1);
+
+/// Reads the form, and records its errors in it.
+pub(super) fn options(form: &mut Form, time_limit: Duration) -> Options {
+    let [from, to] = ["from", "to"].map(|field| {
+        let time_ms = selection::time::parse(form.get(field));
+        if time_ms.is_none() && !form.get(field).is_empty() {
+            form.reject(field, "Enter an age such as 15m, or a time in UTC such as 2026-01-31 12:00.");
+        }
+        time_ms
+    });
+    if from.zip(to).is_some_and(|(from, to)| to < from) {
+        form.reject("to", "This is before the start.");
+    }
+    let text_columns = form.get("text").split(',').map(str::trim).filter(|name| !name.is_empty());
+    Options {
+        from: from.map(Point::Time),
+        to: to.map(Point::Time),
+        text_columns: text_columns.map(str::to_owned).collect(),
+        skips_errors: form.is_checked("skip_errors"),
+        limits: Limits { memory_bytes: MEMORY_BYTES, disk_bytes: DISK_BYTES, time: Some(time_limit) },
+        ..Options::default()
+    }
+}
+
+/// A query that holds a slot of the searches. Dropping it cancels the query.
+pub(super) struct Running {
+    /// `None` only during the drop.
+    held: Option<(Run, Vec<OwnedSemaphorePermit>)>,
+    /// The query checks its time limit itself, except within one function or request.
+    deadline: Instant,
+    ended: CancellationToken,
+}
+
+impl Running {
+    pub(super) async fn start(context: &Context, options: Options, task: Task) -> Result<Running, Error> {
+        let permits = records::acquire_search(context).await?;
+        let admin = context.second_admin()?;
+        let masks = Some(records::query_masks(context, &admin).await?);
+        let cluster = Cluster { admin, registry: context.registry()?, masks };
+        let deadline = Instant::now() + options.limits.time.unwrap_or_default() + DEADLINE_MARGIN;
+        let run = Run::start(cluster, options, task, true).map_err(explain)?;
+        Ok(Running { held: Some((run, permits)), deadline, ended: context.ended() })
+    }
+
+    pub(super) async fn next(&mut self) -> Result<Option<Event>, Error> {
+        let Some((run, _)) = &mut self.held else { return Ok(None) };
+        tokio::select! {
+            event = run.next() => event.map_err(explain),
+            () = tokio::time::sleep_until(self.deadline) => {
+                Err(explain(query::Error { kind: ErrorKind::Time, message: "it has reached its time limit".to_owned() }))
+            }
+            () = self.ended.cancelled() => Err(Error::unavailable("The session has ended.")),
+        }
+    }
+}
+
+/// The slot stays taken until the query's thread has ended, so that cancelled queries cannot pile up.
+impl Drop for Running {
+    fn drop(&mut self) {
+        if let (Some((run, permits)), Ok(runtime)) = (self.held.take(), Handle::try_current()) {
+            runtime.spawn(async move {
+                run.stop().await;
+                drop(permits);
+            });
+        }
+    }
+}
+
+fn explain(error: query::Error) -> Error {
+    let sentence = format!("The query failed: {error}{}", if error.message.ends_with('?') { "" } else { "." });
+    match error.kind {
+        ErrorKind::Denied => Error::forbidden(sentence),
+        ErrorKind::Unavailable | ErrorKind::Deleted | ErrorKind::Cancelled => Error::unavailable(sentence),
+        ErrorKind::Record => {
+            Error::invalid(sentence + " Read the column as text, or skip such records, under Options.")
+        }
+        ErrorKind::Time => Error::invalid(sentence + " Select fewer records with From, or use vltava sql."),
+        ErrorKind::Memory | ErrorKind::Disk => {
+            Error::invalid(sentence + " Select fewer records with From, or use vltava sql, whose limits you can raise.")
+        }
+        ErrorKind::Invalid => Error::invalid(sentence),
+    }
+}

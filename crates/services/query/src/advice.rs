@@ -1,0 +1,157 @@
+//! Turns SQLite's errors into messages with a remedy, and rejects the statements that it would misunderstand.
+
+use std::sync::{Arc, LazyLock};
+
+use regex::Regex;
+use rusqlite::ErrorCode;
+
+use crate::columns::quoted;
+use crate::error::Result;
+use crate::session::{Session, mib};
+use crate::table::Table;
+use crate::{Error, ErrorKind, Limits, sandbox};
+
+const MAX_LISTED_COLUMNS: usize = 30;
+pub(crate) const ONLY_SELECT: &str = "only SELECT is allowed";
+
+/// SQLite casts to a number when it does not know the type, so `CAST('2026-01-31' AS DATE)` would be 2026. With
+/// DECIMAL, an integer would stay one.
+const CAST_TYPES: [&str; 11] =
+    ["INTEGER", "INT", "BIGINT", "SMALLINT", "REAL", "DOUBLE", "FLOAT", "TEXT", "VARCHAR", "CHAR", "BLOB"];
+
+/// A comment, a string, a quoted name, a word with the further characters of a topic's name, or any other character.
+static TOKEN: LazyLock<Option<Regex>> = LazyLock::new(|| {
+    Regex::new(
+        r#"(?s)--[^\n]*|/\*.*?\*/|'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|[0-9A-Za-z_]+(?:[-.@][0-9A-Za-z_]+)*|[^ \t\r\n]"#,
+    )
+    .ok()
+});
+
+pub(crate) fn check_text(text: &str) -> Result<()> {
+    let found = TOKEN.iter().flat_map(|pattern| pattern.find_iter(text)).map(|token| token.as_str());
+    let tokens: Vec<&str> = found.filter(|token| !token.starts_with("--") && !token.starts_with("/*")).collect();
+    let is = |position: usize, word: &str| tokens.get(position).is_some_and(|token| token.eq_ignore_ascii_case(word));
+
+    // For each open parenthesis, whether it belongs to a CAST.
+    let mut casts = Vec::new();
+    for (position, token) in tokens.iter().enumerate() {
+        let after =
+            |distance: usize, word: &str| position.checked_sub(distance).is_some_and(|earlier| is(earlier, word));
+        match *token {
+            "(" => casts.push(after(1, "CAST")),
+            ")" => _ = casts.pop(),
+            _ if after(1, "AS") && casts.last() == Some(&true) && !CAST_TYPES.iter().any(|name| is(position, name)) => {
+                return Err(Error::invalid(format!(
+                    "SQLite has no type {token}. Cast to INTEGER, REAL or TEXT; for times, use date(), epoch_ms() or time_bucket()"
+                )));
+            }
+            // SQLite would read `shop.orders` as the topic `orders`.
+            _ if (after(1, "JOIN") || (after(1, "FROM") && !after(2, "DISTINCT")))
+                && token.starts_with(|first: char| first.is_ascii_alphanumeric() || first == '_')
+                && token.contains(['-', '.', '@']) =>
+            {
+                return Err(needs_quotes(token));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// SQLite's own message, without the statement that rusqlite appends.
+pub(crate) fn message(error: &rusqlite::Error) -> String {
+    match error {
+        rusqlite::Error::SqlInputError { msg, .. } | rusqlite::Error::SqliteFailure(_, Some(msg)) => msg.clone(),
+        rusqlite::Error::MultipleStatement => "give one statement at a time".to_owned(),
+        rusqlite::Error::Empty => "the query is empty".to_owned(),
+        other => other.to_string(),
+    }
+}
+
+/// The table that a statement names, and that is not registered yet.
+pub(crate) fn missing_table(error: &rusqlite::Error) -> Option<String> {
+    message(error).strip_prefix("no such table: ").map(str::to_owned)
+}
+
+/// The column that a statement names, and that no table has.
+pub(crate) fn missing_column(error: &rusqlite::Error) -> Option<String> {
+    let message = message(error);
+    let name = match message.strip_prefix("cannot join using column ") {
+        Some(rest) => rest.split(" - ").next()?,
+        None => message.strip_prefix("no such column: ")?.split(" - should this be").next()?,
+    };
+    Some(name.trim_matches('"').to_owned())
+}
+
+pub(crate) fn needs_quotes(name: &str) -> Error {
+    Error::invalid(format!("put the topic's name in double quotes: {}", quoted(name)))
+}
+
+pub(crate) fn too_long(limits: &Limits) -> Error {
+    Error::new(ErrorKind::Memory, format!("a value or a row is longer than {}", mib(sandbox::max_value_bytes(limits))))
+}
+
+pub(crate) fn explain(error: &rusqlite::Error, limits: &Limits, tables: &[Arc<Table>]) -> Error {
+    let message = message(error);
+    let (kind, message) = match error.sqlite_error_code() {
+        // Another query may have taken it.
+        Some(ErrorCode::OutOfMemory) => {
+            (ErrorKind::Unavailable, format!("SQLite has used up its {} for this process", mib(sandbox::HEAP_BYTES)))
+        }
+        Some(ErrorCode::TooBig) => return too_long(limits),
+        Some(ErrorCode::DiskFull | ErrorCode::CannotOpen | ErrorCode::SystemIoFailure) => {
+            (ErrorKind::Unavailable, format!("cannot write a temporary file; TMPDIR names their directory: {message}"))
+        }
+        _ if message.starts_with("not authorized") || message.ends_with("may not be modified") => {
+            (ErrorKind::Invalid, ONLY_SELECT.to_owned())
+        }
+        _ => match missing_column(error) {
+            Some(name) => (ErrorKind::Invalid, unknown_column(&name, tables)),
+            None => (ErrorKind::Invalid, message + &position(error)),
+        },
+    };
+    Error::new(kind, message)
+}
+
+fn position(error: &rusqlite::Error) -> String {
+    let rusqlite::Error::SqlInputError { sql, offset, .. } = error else { return String::new() };
+    let Some(before) = usize::try_from(*offset).ok().and_then(|offset| sql.get(..offset)) else { return String::new() };
+    let column = before.rsplit('\n').next().unwrap_or_default().chars().count() + 1;
+    format!(", at line {}, column {column}", before.matches('\n').count() + 1)
+}
+
+fn unknown_column(written: &str, tables: &[Arc<Table>]) -> String {
+    let start = format!("there is no column {written}");
+    let names = || tables.iter().flat_map(|table| &table.columns).map(|column| column.name.as_str());
+    let (qualifier, name) = written.rsplit_once('.').unwrap_or(("", written));
+    if names().any(|it| it.eq_ignore_ascii_case(qualifier)) {
+        return format!("{start}; for a nested value, write {qualifier} ->> '{name}'");
+    }
+    if let Some(reason) = tables.iter().find_map(|table| table.decoding_failure.as_ref()) {
+        return format!("{start}, perhaps because a value cannot be decoded: {reason}");
+    }
+    if let Some(empty) = tables.iter().find(|table| !table.has_values) {
+        return format!("{start}; {} has no records yet, so its fields are not known", empty.name);
+    }
+    let nearest = config::nearest_of(names(), name).filter(|nearest| !nearest.eq_ignore_ascii_case(name));
+    if let Some(nearest) = nearest {
+        return format!("{start}; did you mean {nearest}?");
+    }
+
+    let list = |table: &Arc<Table>| {
+        let shown = table.columns.iter().filter(|column| !column.is_hidden).take(MAX_LISTED_COLUMNS);
+        format!(" {} has {}.", table.name, shown.map(|it| it.name.as_str()).collect::<Vec<_>>().join(", "))
+    };
+    let lists: String = tables.iter().map(list).collect();
+    format!("{start}.{lists} Text needs single quotes, and _value ->> '{name}' reads a field that the sample lacks")
+}
+
+pub(crate) fn unknown_topic(session: &Session, name: &str) -> Error {
+    let listed = session.wait(async { Ok(session.cluster.admin.list_topics().await.unwrap_or_default()) });
+    let topics = listed.unwrap_or_default();
+    let names = || topics.iter().map(|topic| topic.name.as_str());
+    match names().find(|it| it.eq_ignore_ascii_case(name)).or_else(|| config::nearest_of(names(), name)) {
+        Some(nearest) => Error::invalid(format!("there is no topic {name}; did you mean {}?", quoted(nearest))),
+        None => Error::invalid(format!("there is no topic {name}")),
+    }
+}

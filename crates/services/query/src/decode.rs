@@ -1,0 +1,130 @@
+//! Masks records, and decodes the keys and values that are in the Schema Registry's wire format.
+
+use std::collections::BTreeMap;
+
+use formats::wire::{KEY_HEADER, SchemaId, VALUE_HEADER, seems_framed};
+use formats::{Codec, Decoder, Lookup};
+use vltava_client::ConsumerRecord;
+
+use crate::error::{NO_REGISTRY, Result};
+use crate::session::Session;
+use crate::{Error, ErrorKind, Mask};
+
+const ID_HEADERS: [&str; 2] = [KEY_HEADER, VALUE_HEADER];
+const MAX_JSON_BYTES: usize = 16 << 20;
+/// Binary data can look like the wire format, with another id in each record. After this many failed lookups, bytes that
+/// may be something else cause no more.
+const MAX_FAILED_LOOKUPS: u32 = 20;
+
+/// What became of a key or a value.
+#[derive(Default)]
+pub(crate) enum Part {
+    /// It stays as it is.
+    #[default]
+    Raw,
+    /// The JSON text of what a schema has encoded.
+    Decoded(String, Codec),
+    /// It is in the wire format, and cannot be decoded for this reason.
+    Undecodable(String),
+}
+
+impl Part {
+    /// The JSON text, or else the record's own bytes.
+    pub(crate) fn or<'a>(&'a self, raw: Option<&'a [u8]>) -> Option<&'a [u8]> {
+        if let Part::Decoded(json, _) = self { Some(json.as_bytes()) } else { raw }
+    }
+}
+
+/// Prepares the records of one topic for SQL.
+pub(crate) struct Decoding {
+    mask: Option<Box<dyn Mask>>,
+    decoder: Option<Decoder>,
+    failed_lookups: u32,
+    /// For a part and a schema id, whether bytes that could be something else are decoded with it.
+    trusted: BTreeMap<(usize, i32), bool>,
+}
+
+impl Decoding {
+    /// Clones of one `decoder` share their schemas.
+    pub(crate) fn new(session: &Session, topic: &str, decoder: Option<Decoder>) -> Decoding {
+        let mask = session.cluster.masks.as_ref().map(|masks| masks(topic));
+        Decoding { mask, decoder, failed_lookups: 0, trusted: BTreeMap::new() }
+    }
+
+    pub(crate) fn mask(&mut self, session: &Session, records: &mut [ConsumerRecord]) -> Result<()> {
+        let Some(mask) = &mut self.mask else { return Ok(()) };
+        session.wait(async {
+            for record in records {
+                mask.apply(record).await;
+            }
+            Ok(())
+        })
+    }
+
+    /// Decodes the key (0) or the value (1). Only a failure of the registry is an error.
+    pub(crate) fn decode(&mut self, session: &Session, record: &ConsumerRecord, part: usize) -> Result<Part> {
+        let Some(bytes) = [&record.key, &record.value][part] else { return Ok(Part::Raw) };
+        let header = record.headers.iter().rfind(|header| header.key == ID_HEADERS[part]);
+        let header = header.and_then(|header| header.value.as_deref());
+        if !seems_framed(bytes, header) {
+            return Ok(Part::Raw);
+        }
+
+        // A `long` starts with a zero byte, and so does one binary key in 256.
+        let is_long = header.is_none() && bytes.len() == size_of::<i64>();
+        let may_be_raw = is_long || (header.is_none() && part == 0);
+        let failed = |reason: &dyn ToString| if may_be_raw { Part::Raw } else { Part::Undecodable(reason.to_string()) };
+        let Some(decoder) = &self.decoder else {
+            return Ok(failed(&NO_REGISTRY));
+        };
+
+        let opened = match decoder.open_cached(bytes, header) {
+            Ok(Lookup::Ready(payload)) => Ok(payload),
+            Ok(Lookup::Missing(_)) if may_be_raw && self.failed_lookups >= MAX_FAILED_LOOKUPS => return Ok(Part::Raw),
+            Ok(Lookup::Missing(_)) => {
+                let opened = session.wait(async { Ok(decoder.open(bytes, header).await) })?;
+                self.failed_lookups = self.failed_lookups.saturating_add(opened.is_err().into());
+                opened
+            }
+            Err(error) => Err(error),
+        };
+        let payload = match opened {
+            Ok(payload) => payload,
+            Err(error) => return failure_of_registry(&error).map_or_else(|| Ok(failed(&error)), Err),
+        };
+        let mut json = Vec::new();
+        if let Err(error) = payload.codec.decode_json_within(payload.bytes, MAX_JSON_BYTES, &mut json) {
+            return Ok(failed(&error));
+        }
+
+        if let SchemaId::Id(id) = payload.id {
+            let is_trusted = match self.trusted.get(&(part, id)) {
+                // A record that cannot be anything else shows that the topic uses the schema.
+                _ if !payload.may_be_other_data(bytes, &json) => true,
+                Some(known) => *known,
+                None => {
+                    let topic = &record.partition.topic;
+                    session.wait(async { Ok(decoder.is_of_topic(payload.id, topic, part == 0).await) })?
+                }
+            };
+            self.trusted.insert((part, id), is_trusted);
+            if !is_trusted {
+                return Ok(failed(&format!(
+                    "it fits the schema with id {id} only in part, and no subject of the topic has that schema"
+                )));
+            }
+        }
+        Ok(String::from_utf8(json).map_or_else(|error| failed(&error), |json| Part::Decoded(json, payload.codec)))
+    }
+}
+
+/// Other errors are about one record. A missing reference of its schema has the code 40401 or 40402.
+fn failure_of_registry(error: &formats::Error) -> Option<Error> {
+    match error {
+        _ if error.is_retriable() => Some(Error::new(ErrorKind::Unavailable, error)),
+        formats::Error::Registry { code, .. } if !matches!(code, 40401 | 40402) => {
+            Some(Error::new(ErrorKind::Denied, error))
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,228 @@
+//! Binds a statement to its topics, and runs it.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use rusqlite::types::ValueRef;
+use rusqlite::{Connection, Statement};
+
+use crate::columns::UniqueNames;
+use crate::error::Result;
+use crate::session::Session;
+use crate::table::{LATEST_SUFFIX, Table};
+use crate::topic::Topic;
+use crate::{Error, Event, Limits, Position, Type, Value, advice, functions, sandbox, virtual_table};
+
+/// SQLite checks the limits after this many of its instructions.
+const CHECK_INSTRUCTIONS: i32 = 10_000;
+/// Each table costs requests, and a standing query stores its offsets.
+const MAX_TABLES: usize = 64;
+
+/// Finds the mistakes in a statement that show without its topics.
+pub(crate) fn check_syntax(text: &str) -> Result<()> {
+    advice::check_text(text)?;
+    let limits = Limits::default();
+    match sandbox::open(&limits).and_then(|connection| connection.prepare(text).map(drop)) {
+        // The tables and some functions are added when the query runs.
+        Err(error) if !advice::message(&error).starts_with("no such ") => Err(advice::explain(&error, &limits, &[])),
+        _ => Ok(()),
+    }
+}
+
+pub(crate) struct Engine {
+    session: Arc<Session>,
+    connection: Connection,
+    text: String,
+    pub(crate) tables: Vec<Arc<Table>>,
+    /// Whether binding has failed for a column that a topic without records may get later.
+    pub(crate) lacks_records: bool,
+    /// A standing query gets the records behind an open transaction later.
+    pub(crate) is_standing: bool,
+}
+
+impl Engine {
+    pub(crate) fn new(session: &Arc<Session>, text: String) -> Result<Engine> {
+        advice::check_text(&text)?;
+        // These functions of SQLite return numbers that nothing here has seen.
+        let lower_case = text.to_ascii_lowercase();
+        let reads_numbers = ["json_each", "json_tree", "jsonb_"].iter().any(|name| lower_case.contains(name));
+        session.has_long_numbers.fetch_or(reads_numbers, Relaxed);
+        session.divides.store(text.contains('/'), Relaxed);
+
+        let open = || {
+            let mut connection = sandbox::open(&session.options.limits)?;
+            functions::register(&connection, session)?;
+            let session = session.clone();
+            let must_stop = move || session.check().map_err(|error| session.fail(error)).is_err();
+            connection.progress_handler(CHECK_INSTRUCTIONS, Some(must_stop))?;
+            Ok(connection)
+        };
+        let connection = open().map_err(|error| advice::explain(&error, &session.options.limits, &[]))?;
+        Ok(Engine {
+            session: session.clone(),
+            connection,
+            text,
+            tables: Vec::new(),
+            lacks_records: false,
+            is_standing: false,
+        })
+    }
+
+    /// Opens each table that SQLite reports as missing, until it accepts the statement.
+    pub(crate) fn bind(&mut self, position: &Position) -> Result<()> {
+        loop {
+            let error = match self.connection.prepare(&self.text) {
+                Ok(statement) => return check_statement(&statement).and_then(|()| self.check_options()),
+                Err(error) => error,
+            };
+            let Some(name) = advice::missing_table(&error) else {
+                let is_any_empty = self.tables.iter().any(|table| !table.has_values);
+                self.lacks_records = is_any_empty && advice::missing_column(&error).is_some();
+                return Err(self.explain(&error));
+            };
+            // SQLite has read `shop.orders` as the table `orders` of a database `shop`, or `a.*` has no table `a`.
+            if self.tables.iter().any(|table| table.name == name) {
+                return Err(if name.contains('.') { advice::needs_quotes(&name) } else { self.explain(&error) });
+            }
+            if self.tables.len() >= MAX_TABLES {
+                return Err(Error::invalid(format!("a query can read at most {MAX_TABLES} topics")));
+            }
+
+            let known_fields = position.topics.get(&name).map_or(&[][..], |topic| &topic.fields);
+            let table = Arc::new(Table::open(&self.session, &name, known_fields)?);
+            self.check_spellings(&table)?;
+            virtual_table::register(&self.connection, table.clone()).map_err(|error| self.explain(&error))?;
+            self.tables.push(table);
+        }
+    }
+
+    /// SQLite ignores the case of names, so it would read one topic for both `orders` and `Orders`.
+    fn check_spellings(&self, table: &Table) -> Result<()> {
+        let name = &table.name;
+        let lower_case = self.text.to_ascii_lowercase();
+        let wanted = name.to_ascii_lowercase();
+        let spellings = lower_case.match_indices(&wanted).map(|(at, _)| &self.text[at..][..name.len()]);
+        for other in std::collections::BTreeSet::from_iter(spellings).into_iter().filter(|it| it != name) {
+            let topic = other.strip_suffix(LATEST_SUFFIX).unwrap_or(other);
+            if matches!(Topic::find(&self.session, topic), Ok(Some(_))) {
+                return Err(Error::invalid(format!("one query cannot read both {name} and {other}: SQL ignores case")));
+            }
+        }
+        Ok(())
+    }
+
+    /// An option without effect would be a silent mistake.
+    fn check_options(&self) -> Result<()> {
+        let options = &self.session.options;
+        let columns = || self.tables.iter().flat_map(|table| &table.columns);
+        let is_forced = |name: &&String| columns().any(|it| it.is_forced_to_text && it.name.eq_ignore_ascii_case(name));
+        if let Some(name) = options.text_columns.iter().find(|name| !is_forced(name)) {
+            self.session.warn(format!("no table has a field {name} that could be read as text"))?;
+        }
+        for table in &self.tables {
+            let name = &table.name;
+            if table.is_latest() && options.from.is_some() {
+                self.session.warn(format!("{name} has all keys, also those whose last record is before the start"))?;
+            }
+            if table.is_latest() && options.to.is_some() {
+                self.session.warn(format!("{name} lacks the earlier values that compaction has removed"))?;
+            }
+            if table.topic.is_held_back && !self.is_standing {
+                self.session
+                    .warn(format!("{name} has an open transaction, and is read only up to its first record"))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn explain(&self, error: &rusqlite::Error) -> Error {
+        self.session
+            .take_failure()
+            .unwrap_or_else(|| advice::explain(error, &self.session.options.limits, &self.tables))
+    }
+
+    /// Reports the names of the result's columns. Call it after [`Engine::bind`].
+    pub(crate) fn prepare(&self) -> Result<Prepared<'_>> {
+        let statement = self.connection.prepare(&self.text).map_err(|error| self.explain(&error))?;
+
+        let mut unique = UniqueNames::default();
+        let names = statement.column_names().map(|name| unique.add(name)).collect();
+        let declared = |column: rusqlite::Column<'_>| {
+            [Type::Boolean, Type::Json].into_iter().find(|kind| column.decl_type() == Some(kind.declared()))
+        };
+        let kinds = statement.columns().map(declared).collect();
+        self.session.send(Ok(Event::Columns(names)))?;
+        Ok(Prepared { engine: self, statement, kinds })
+    }
+}
+
+fn check_statement(statement: &Statement<'_>) -> Result<()> {
+    if !statement.readonly() || statement.column_count() == 0 {
+        return Err(Error::invalid(advice::ONLY_SELECT));
+    }
+    for index in 1..=statement.parameter_count() {
+        let name = statement.parameter_name(index).unwrap_or("?");
+        if ![":start", ":end"].contains(&name) {
+            return Err(Error::invalid(format!("there is no parameter {name}; there are only :start and :end")));
+        }
+    }
+    Ok(())
+}
+
+pub(crate) struct Prepared<'a> {
+    engine: &'a Engine,
+    statement: Statement<'a>,
+    /// For each column of the result, its type if it comes unchanged from a table and SQLite lacks that type.
+    kinds: Vec<Option<Type>>,
+}
+
+impl Prepared<'_> {
+    /// Reports the rows, and returns their number. `window_ms` has the values of `:start` and `:end`.
+    pub(crate) fn run(&mut self, window_ms: Range<i64>) -> Result<u64> {
+        let engine = self.engine;
+        let session = &engine.session;
+        session.start_run();
+        engine.tables.iter().try_for_each(|table| table.start_run())?;
+        for index in 1..=self.statement.parameter_count() {
+            let is_start = self.statement.parameter_name(index) == Some(":start");
+            let bound = if is_start { window_ms.start } else { window_ms.end };
+            self.statement.raw_bind_parameter(index, bound).map_err(|error| engine.explain(&error))?;
+        }
+
+        let mut count = 0;
+        let mut rows = self.statement.raw_query();
+        while let Some(row) = rows.next().map_err(|error| engine.explain(&error))? {
+            let cells: Vec<ValueRef<'_>> = (0..self.kinds.len()).filter_map(|index| row.get_ref(index).ok()).collect();
+            assert_eq!(cells.len(), self.kinds.len(), "a row has every column of its statement");
+            let bytes: usize = cells.iter().map(|cell| cell.as_bytes().map_or(0, <[u8]>::len)).sum();
+            if bytes as u64 > sandbox::max_value_bytes(&session.options.limits) {
+                return Err(advice::too_long(&session.options.limits));
+            }
+            cells.iter().filter_map(|cell| cell.as_f64().ok()).try_for_each(|real| session.check_magnitude(real))?;
+
+            let rounds = !session.has_long_numbers.load(Relaxed);
+            session.send_row(
+                cells.into_iter().zip(&self.kinds).map(|(cell, kind)| result(cell, *kind, rounds)).collect(),
+            )?;
+            count += 1;
+        }
+        drop(rows);
+
+        engine.tables.iter().try_for_each(|table| table.report_skipped())?;
+        Ok(count)
+    }
+}
+
+/// With `rounds`, no input has more than 15 digits, so further ones are only the error of arithmetic with doubles.
+fn result(value: ValueRef<'_>, kind: Option<Type>, rounds: bool) -> Value {
+    let is_structure =
+        |text: &str| text.starts_with(['{', '[']) && serde_json::from_str::<serde_json::Value>(text).is_ok();
+    match (Value::of_sql(value), kind) {
+        (Value::Real(real), _) if rounds => Value::Real(functions::to_15_digits(real)),
+        (Value::Integer(integer @ (0 | 1)), Some(Type::Boolean)) => Value::Boolean(integer == 1),
+        // A UNION has the declared types of its first part only.
+        (Value::Text(text), Some(Type::Json)) if is_structure(&text) => Value::Json(text),
+        (value, _) => value,
+    }
+}

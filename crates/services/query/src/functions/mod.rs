@@ -1,0 +1,51 @@
+//! The functions that SQLite lacks, and replacements for those that would round a value or return null in silence.
+
+mod json;
+mod numbers;
+mod times;
+
+use std::sync::Arc;
+
+use rusqlite::Connection;
+use rusqlite::functions::FunctionFlags;
+
+pub(crate) use self::numbers::to_15_digits;
+use crate::Value;
+use crate::session::Session;
+
+/// SQLite calls such a function once for constant arguments, in each run of a statement.
+const FLAGS: FunctionFlags = FunctionFlags::SQLITE_UTF8.union(FunctionFlags::SQLITE_DETERMINISTIC);
+
+/// The result, or why there is none.
+type Outcome = Result<Value, String>;
+
+pub(crate) fn register(connection: &Connection, session: &Arc<Session>) -> rusqlite::Result<()> {
+    json::register(connection, session)?;
+    numbers::register(connection, session)?;
+    times::register(connection, session)
+}
+
+/// Adds a function with each of these numbers of arguments. It returns null if an argument is null.
+fn add(
+    connection: &Connection,
+    name: &'static str,
+    counts: std::ops::RangeInclusive<i32>,
+    function: impl Fn(&[Value]) -> Outcome + Send + Sync + 'static,
+) -> rusqlite::Result<()> {
+    let function = Arc::new(function);
+    for count in counts {
+        let function = function.clone();
+        connection.create_scalar_function(name, count, FLAGS, move |context| {
+            let arguments: Vec<Value> = (0..context.len()).map(|index| Value::of_sql(context.get_raw(index))).collect();
+            if arguments.contains(&Value::Null) {
+                return Ok(Value::Null);
+            }
+            function(&arguments).map_err(|reason| failure(name, &reason))
+        })?;
+    }
+    Ok(())
+}
+
+fn failure(name: &str, reason: &str) -> rusqlite::Error {
+    rusqlite::Error::UserFunctionError(format!("{name}: {reason}").into())
+}

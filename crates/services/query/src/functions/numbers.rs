@@ -1,0 +1,310 @@
+//! Sums and rounding in decimal, and the functions of mathematics that the bundled SQLite lacks.
+//!
+//! An *amount* is a number with at most eight decimal places, or four if it uses all digits of a double. Amounts are
+//! added exactly, and other numbers as doubles.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use formats::data::decimal;
+use rusqlite::Connection;
+use rusqlite::functions::{Aggregate, Context, WindowAggregate};
+use rusqlite::types::ValueRef;
+
+use super::{FLAGS, Outcome, failure};
+use crate::Value;
+use crate::session::Session;
+
+const AMOUNT_PLACES: u32 = 8;
+/// The units of an exact total in 1.
+const UNITS: i128 = 10_i128.pow(AMOUNT_PLACES);
+/// A double below this has at most 14 digits with eight places.
+const SMALL_AMOUNT: f64 = 1e6;
+/// The digits from this value on use all of a double, and the places that they may have as an amount.
+const LONG_DIGITS: i128 = 10_i128.pow(f64::DIGITS - 1);
+const LONG_AMOUNT_PLACES: i64 = 4;
+const NOT_A_NUMBER: &str = "a value is not a number";
+
+pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusqlite::Result<()> {
+    for name in ["sum", "avg"] {
+        connection.create_window_function(name, 1, FLAGS, Sum { name, session: session.clone() })?;
+    }
+    let shared = session.clone();
+    super::add(connection, "round", 1..=2, move |arguments| round(arguments, shared.has_long_numbers.load(Relaxed)))?;
+
+    type Unary = fn(f64) -> f64;
+    let whole: [(&str, Unary); 3] = [("floor", f64::floor), ("ceil", f64::ceil), ("trunc", f64::trunc)];
+    for (name, function) in whole {
+        let session = session.clone();
+        super::add(connection, name, 1..=1, move |arguments| match number(arguments[0].as_sql())? {
+            // 1.15 * 100 is just below 115 as a double.
+            Value::Real(real) if !session.has_long_numbers.load(Relaxed) => {
+                Ok(Value::Real(function(to_15_digits(real))))
+            }
+            Value::Real(real) => Ok(Value::Real(function(real))),
+            integer => Ok(integer),
+        })?;
+    }
+    let unary: [(&str, Unary); 8] = [
+        ("sqrt", f64::sqrt),
+        ("exp", f64::exp),
+        ("ln", f64::ln),
+        ("log10", f64::log10),
+        ("sin", f64::sin),
+        ("cos", f64::cos),
+        ("asin", f64::asin),
+        ("radians", f64::to_radians),
+    ];
+    for (name, function) in unary {
+        super::add(connection, name, 1..=1, move |arguments| defined(function(real(&arguments[0])?)))?;
+    }
+    super::add(connection, "pow", 2..=2, |arguments| defined(real(&arguments[0])?.powf(real(&arguments[1])?)))
+}
+
+fn defined(real: f64) -> Outcome {
+    if real.is_nan() { Err("it is not defined for a value".to_owned()) } else { Ok(Value::Real(real)) }
+}
+
+/// A number, or text that is one. SQLite would take other text as 0.
+fn number(value: ValueRef<'_>) -> Outcome {
+    match Value::of_sql(value) {
+        Value::Text(text) => {
+            let text = text.trim();
+            let real = text.parse::<f64>().ok().filter(|real| real.is_finite()).ok_or(NOT_A_NUMBER)?;
+            match text.parse() {
+                Ok(integer) => Ok(Value::Integer(integer)),
+                Err(_) if decimal::keeps_digits(text, real) => Ok(Value::Real(real)),
+                Err(_) => Err("a value has more digits than a double keeps; CAST(… AS REAL) rounds it".to_owned()),
+            }
+        }
+        Value::Bytes(_) => Err(NOT_A_NUMBER.to_owned()),
+        number => Ok(number),
+    }
+}
+
+fn real(value: &Value) -> Result<f64, String> {
+    match number(value.as_sql())? {
+        Value::Integer(integer) => Ok(integer as f64),
+        Value::Real(real) => Ok(real),
+        _ => Err(NOT_A_NUMBER.to_owned()),
+    }
+}
+
+pub(crate) fn to_15_digits(real: f64) -> f64 {
+    format!("{real:.14e}").parse().ok().filter(|rounded: &f64| rounded.is_finite()).unwrap_or(real)
+}
+
+/// A finite double as `digits × 10^exponent`, with its shortest digits.
+fn shortest_digits(real: f64) -> Option<(i128, i64)> {
+    let (sign, digits, exponent) = decimal::parts(&format!("{real:e}"))?;
+    Some((format!("{sign}{digits}").parse().ok()?, exponent))
+}
+
+fn of_digits(digits: i128, exponent: i64) -> f64 {
+    format!("{digits}e{exponent}").parse().unwrap_or(f64::INFINITY)
+}
+
+/// Rounds the decimal digits, with halves away from zero. The double nearest to 2.675 is below it, and still gives 2.68.
+fn round(arguments: &[Value], has_long_numbers: bool) -> Outcome {
+    let places = match arguments.get(1) {
+        None => 0,
+        Some(Value::Integer(places)) => (*places).clamp(-400, 400),
+        Some(_) => return Err("the number of places must be an integer".to_owned()),
+    };
+    let value = number(arguments[0].as_sql())?;
+    let parts = match value {
+        Value::Integer(integer) => Some((integer.into(), 0)),
+        Value::Real(real) => shortest_digits(if has_long_numbers { real } else { to_15_digits(real) }),
+        _ => None,
+    };
+    let Some((digits, exponent)) = parts else { return Ok(value) };
+
+    let dropped = (-places - exponent).clamp(0, 30);
+    let divisor = 10_i128.pow(dropped as u32);
+    let kept = (digits + digits.signum() * (divisor / 2)) / divisor;
+    match value {
+        Value::Integer(_) => {
+            i64::try_from(kept * divisor).map(Value::Integer).map_err(|_| "integer overflow".to_owned())
+        }
+        _ => Ok(Value::Real(of_digits(kept, exponent + dropped))),
+    }
+}
+
+/// The units of an amount. A computed one may be off beyond its 15th digit.
+fn amount_units(real: f64, has_long_numbers: bool) -> Option<i128> {
+    let units = (real * UNITS as f64).round();
+    if real.abs() < SMALL_AMOUNT && units / UNITS as f64 == real {
+        return Some(units as i128);
+    }
+    let of_amount = |real: f64| {
+        let (digits, exponent) = shortest_digits(real)?;
+        exact_units(real).filter(|_| digits.abs() < LONG_DIGITS || exponent >= -LONG_AMOUNT_PLACES)
+    };
+    has_long_numbers.then(|| of_amount(real)).flatten().or_else(|| of_amount(to_15_digits(real)))
+}
+
+/// `None` for a number with more than eight places.
+fn exact_units(real: f64) -> Option<i128> {
+    let (digits, exponent) = shortest_digits(real)?;
+    digits.checked_mul(10_i128.checked_pow(u32::try_from(exponent + i64::from(AMOUNT_PLACES)).ok()?)?)
+}
+
+/// `sum` or `avg`.
+struct Sum {
+    name: &'static str,
+    session: Arc<Session>,
+}
+
+#[derive(Default)]
+struct Total {
+    /// The number of values, of those that are not integers, and of those that are not amounts.
+    count: i64,
+    reals: i64,
+    others: i64,
+    amount_units: i128,
+    /// The sum of the other numbers, and what its roundings have lost.
+    other_sum: f64,
+    other_error: f64,
+}
+
+impl Total {
+    /// `sign` is -1 for a value that leaves a window.
+    fn add(&mut self, value: Value, sign: i8, has_long_numbers: bool) -> Result<(), String> {
+        let units = match value {
+            Value::Integer(integer) => i128::from(integer) * UNITS,
+            Value::Real(real) if real.is_infinite() => return Err("a value is infinite".to_owned()),
+            Value::Real(real) => {
+                self.reals += i64::from(sign);
+                amount_units(real, has_long_numbers).unwrap_or_else(|| self.add_other(real * f64::from(sign), sign))
+            }
+            _ => return Ok(()),
+        };
+        self.count += i64::from(sign);
+        let total = self.amount_units.checked_add(units * i128::from(sign));
+        self.amount_units = total.ok_or("the total is too large; total() adds approximately")?;
+        Ok(())
+    }
+
+    /// Neumaier's summation. It returns the units that the number adds to the amounts, which are none.
+    fn add_other(&mut self, real: f64, sign: i8) -> i128 {
+        let sum = self.other_sum + real;
+        let (larger, smaller) =
+            if self.other_sum.abs() >= real.abs() { (self.other_sum, real) } else { (real, self.other_sum) };
+        self.other_error += (larger - sum) + smaller;
+        self.other_sum = sum;
+        self.others += i64::from(sign);
+        0
+    }
+
+    fn approximate(&self) -> f64 {
+        let others = if self.others > 0 { self.other_sum + self.other_error } else { 0.0 };
+        of_digits(self.amount_units, -i64::from(AMOUNT_PLACES)) + others
+    }
+
+    fn sum(&self) -> Outcome {
+        if self.reals == 0 {
+            let total = i64::try_from(self.amount_units / UNITS);
+            return total
+                .map(Value::Integer)
+                .map_err(|_| "the total exceeds 64 bits; total() adds approximately".to_owned());
+        }
+        let total = self.approximate();
+        if self.others == 0 && exact_units(total) != Some(self.amount_units) {
+            return Err("the exact total has more digits than a double keeps; total() adds approximately".to_owned());
+        }
+        Ok(Value::Real(total))
+    }
+}
+
+impl Sum {
+    fn change(&self, context: &Context<'_>, total: &mut Total, sign: i8) -> rusqlite::Result<()> {
+        let has_long_numbers = self.session.has_long_numbers.load(Relaxed);
+        if let ValueRef::Real(real) = context.get_raw(0) {
+            self.session.check_magnitude(real).map_err(|error| self.session.fail(error))?;
+        }
+        // Text is exact, whatever the other input is.
+        let is_text = matches!(context.get_raw(0), ValueRef::Text(_));
+        let added = number(context.get_raw(0)).and_then(|value| total.add(value, sign, has_long_numbers || is_text));
+        added.map_err(|reason| failure(self.name, &reason))
+    }
+
+    fn result(&self, total: Option<&Total>) -> rusqlite::Result<Value> {
+        let Some(total) = total.filter(|total| total.count > 0) else { return Ok(Value::Null) };
+        if self.name == "avg" {
+            return Ok(Value::Real(total.approximate() / total.count as f64));
+        }
+        let sum = total.sum().map_err(|reason| failure(self.name, &reason))?;
+        if matches!(sum, Value::Real(real) if total.others == 0 && to_15_digits(real) != real) {
+            self.session.has_long_numbers.store(true, Relaxed);
+        }
+        Ok(sum)
+    }
+}
+
+impl Aggregate<Total, Value> for Sum {
+    fn init(&self, _: &mut Context<'_>) -> rusqlite::Result<Total> {
+        Ok(Total::default())
+    }
+
+    fn step(&self, context: &mut Context<'_>, total: &mut Total) -> rusqlite::Result<()> {
+        self.change(context, total, 1)
+    }
+
+    fn finalize(&self, _: &mut Context<'_>, total: Option<Total>) -> rusqlite::Result<Value> {
+        self.result(total.as_ref())
+    }
+}
+
+impl WindowAggregate<Total, Value> for Sum {
+    fn value(&self, total: Option<&mut Total>) -> rusqlite::Result<Value> {
+        self.result(total.as_deref())
+    }
+
+    fn inverse(&self, context: &mut Context<'_>, total: &mut Total) -> rusqlite::Result<()> {
+        self.change(context, total, -1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sum(values: impl IntoIterator<Item = Value>) -> Outcome {
+        let mut total = Total::default();
+        values.into_iter().try_for_each(|value| total.add(value, 1, false))?;
+        total.sum()
+    }
+
+    #[test]
+    fn generated_products_of_amounts_add_up_to_the_cent() {
+        for seed in 0..200 {
+            let random = runtime::Random::seeded(seed);
+            let limit = 10_u64.pow(2 + seed as u32 % 9);
+            let item = |_| ((random.next_u64() % limit) as i64 - limit as i64 / 4, (random.next_u64() % 20) as i64);
+            let items: Vec<(i64, i64)> = (0..500).map(item).collect();
+
+            let products = items.iter().map(|(cents, count)| Value::Real(*cents as f64 / 100.0 * *count as f64));
+            let expected: i64 = items.iter().map(|(cents, count)| cents * count).sum();
+            assert_eq!(sum(products), Ok(Value::Real(of_digits(expected.into(), -2))), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn a_total_that_would_lose_digits_fails() {
+        assert!(sum([Value::Integer(i64::MAX), Value::Integer(1)]).is_err());
+        assert!(sum([Value::Real(1e15), Value::Real(0.01)]).is_err());
+        assert_eq!(sum([i64::MAX, 1, -2].map(Value::Integer)), Ok(Value::Integer(i64::MAX - 1)));
+        assert!(sum((0..1_000).map(|it| Value::Real(f64::from(4_000_000 + it) / 3.0))).is_ok());
+        assert_eq!(sum([1.0 / 3.0, 2.0 / 3.0].map(Value::Real)), Ok(Value::Real(1.0)));
+    }
+
+    #[test]
+    fn halves_are_rounded_away_from_zero_in_decimal() {
+        let rounded = |value, places| round(&[value, Value::Integer(places)], false).unwrap();
+        assert_eq!(rounded(Value::Real(2.675), 2), Value::Real(2.68));
+        assert_eq!(rounded(Value::Real(-1.005), 2), Value::Real(-1.01));
+        assert_eq!(rounded(Value::Real(1e-300), 2), Value::Real(0.0));
+        assert_eq!(rounded(Value::Integer(1_250), -2), Value::Integer(1_300));
+        assert_eq!(rounded(Value::Integer(i64::MAX), 2), Value::Integer(i64::MAX));
+    }
+}

@@ -1,0 +1,142 @@
+//! Times and durations. A *time* is milliseconds since 1970, as in `_timestamp`, or text in ISO 8601.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use jiff::Timestamp;
+use jiff::tz::{Offset, TimeZone};
+use parking_lot::Mutex;
+use rusqlite::Connection;
+use selection::WrittenTime;
+
+use super::Outcome;
+use crate::Value;
+use crate::session::Session;
+
+const DAY_MS: i64 = 86_400_000;
+/// Weeks start on a Monday, and 1970 started on a Thursday.
+const FIRST_MONDAY_MS: i64 = 4 * DAY_MS;
+/// As seconds, a larger number would be beyond the year 5000.
+const FIRST_MILLISECONDS: i64 = 100_000_000_000;
+const NOT_A_TIME: &str = "a value is not a time; expected milliseconds since 1970, or text such as '2026-01-31 12:00'";
+
+/// SQLite's functions of times, with the position of their time argument.
+const BUILT_IN: [(&str, usize); 6] =
+    [("date", 0), ("time", 0), ("datetime", 0), ("julianday", 0), ("unixepoch", 0), ("strftime", 1)];
+
+pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusqlite::Result<()> {
+    let session = session.clone();
+    super::add(connection, "ago", 1..=1, move |arguments| {
+        Ok(Value::Integer(session.now_ms.load(Relaxed).saturating_sub(duration_ms(&arguments[0])?)))
+    })?;
+    super::add(connection, "duration", 1..=1, |arguments| duration_ms(&arguments[0]).map(Value::Integer))?;
+    super::add(connection, "epoch_ms", 1..=2, |arguments| {
+        Ok(Value::Integer(time(&arguments[0], &zone(arguments.get(1))?)?.as_millisecond()))
+    })?;
+    super::add(connection, "iso_time", 1..=2, |arguments| {
+        let zone = zone(arguments.get(1))?;
+        let time = time(&arguments[0], &zone)?;
+        Ok(Value::Text(match arguments.len() {
+            1 => format!("{time:.3}"),
+            _ => format!("{:.3}", time.display_with_offset(zone.to_offset(time))),
+        }))
+    })?;
+    super::add(connection, "time_bucket", 2..=3, time_bucket)?;
+
+    // A replaced function can be reached only on another connection.
+    let plain = Arc::new(Mutex::new(Connection::open_in_memory()?));
+    for (name, position) in BUILT_IN {
+        let plain = plain.clone();
+        let counts = position as i32 + 1..=position as i32 + 6;
+        super::add(connection, name, counts, move |arguments| built_in(&plain.lock(), name, position, arguments))?;
+    }
+    Ok(())
+}
+
+/// SQLite's function, which returns null for milliseconds and for anything else that it does not understand.
+fn built_in(plain: &Connection, name: &str, position: usize, arguments: &[Value]) -> Outcome {
+    let mut arguments = arguments.to_vec();
+    let has_unit =
+        matches!(arguments.get(position + 1), Some(Value::Text(it)) if ["unixepoch", "auto"].contains(&&**it));
+    if !has_unit && matches!(arguments[position], Value::Integer(FIRST_MILLISECONDS..)) {
+        arguments[position] = Value::Text(time(&arguments[position], &TimeZone::UTC)?.to_string());
+    }
+
+    let call = format!("SELECT {name}({})", vec!["?"; arguments.len()].join(","));
+    let result =
+        plain.query_row(&call, rusqlite::params_from_iter(&arguments), |row| row.get_ref(0).map(Value::of_sql));
+    match result.map_err(|error| error.to_string())? {
+        Value::Null => Err(format!("a format or a modifier is invalid, or {NOT_A_TIME}")),
+        value => Ok(value),
+    }
+}
+
+fn duration_ms(value: &Value) -> Result<i64, String> {
+    let parsed = if let Value::Text(text) = value { config::units::duration_ms(text) } else { None };
+    parsed.filter(|ms| *ms >= 0).ok_or_else(|| "expected a duration such as '500ms', '15m', '1h30m' or '7d'".to_owned())
+}
+
+fn zone(name: Option<&Value>) -> Result<TimeZone, String> {
+    let Some(name) = name.and_then(Value::text) else { return Ok(TimeZone::UTC) };
+    jiff::fmt::temporal::DateTimeParser::new()
+        .parse_time_zone(&name)
+        .map_err(|_| "the time zone is unknown; expected a name such as 'Europe/Prague', or '+02:00'".to_owned())
+}
+
+/// Text without an offset is in `zone`.
+fn time(value: &Value, zone: &TimeZone) -> Result<Timestamp, String> {
+    let time = match value {
+        Value::Integer(ms) => Timestamp::from_millisecond(*ms).ok(),
+        Value::Real(ms) => Timestamp::from_millisecond(ms.floor() as i64).ok(),
+        Value::Text(text) => WrittenTime::parse(text, &[]).and_then(|written| {
+            let time = Timestamp::from_nanosecond(written.nanos).ok()?;
+            if written.has_zone { Some(time) } else { zone.to_timestamp(Offset::UTC.to_datetime(time)).ok() }
+        }),
+        _ => None,
+    };
+    time.ok_or_else(|| NOT_A_TIME.to_owned())
+}
+
+/// The start of the interval that contains a time, as text. The intervals follow the clocks of the zone.
+fn time_bucket(arguments: &[Value]) -> Outcome {
+    let length_ms = Some(duration_ms(&arguments[0])?).filter(|ms| *ms > 0).ok_or("the duration must not be 0")?;
+    let zone = zone(arguments.get(2))?;
+    let time = time(&arguments[1], &zone)?;
+
+    let offset = zone.to_offset(time);
+    let local_ms = time.as_nanosecond().div_euclid(1_000_000) as i64 + i64::from(offset.seconds()) * 1_000;
+    let origin_ms = if length_ms % (7 * DAY_MS) == 0 { FIRST_MONDAY_MS } else { 0 };
+    let start_ms = local_ms - (local_ms - origin_ms).rem_euclid(length_ms);
+    let local_start = Offset::UTC.to_datetime(Timestamp::from_millisecond(start_ms).map_err(|_| NOT_A_TIME)?);
+
+    // The hour that a zone repeats in autumn is two intervals. A day is one, although its offset changes.
+    let same_offset = offset.to_timestamp(local_start).ok().filter(|it| zone.to_offset(*it) == offset);
+    let start = match same_offset.filter(|_| length_ms < DAY_MS) {
+        Some(start) => start,
+        None => zone.to_timestamp(local_start).map_err(|_| NOT_A_TIME)?,
+    };
+    // All texts of one length of interval have the same form, so that they sort by time.
+    let digits = if length_ms % 1_000 == 0 { 0 } else { 3 };
+    Ok(Value::Text(match arguments.len() {
+        2 => format!("{start:.digits$}"),
+        _ => format!("{:.digits$}", start.display_with_offset(zone.to_offset(start))),
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn buckets_follow_the_clocks_of_their_zone() {
+        let bucket = |arguments: &[&str]| {
+            let arguments: Vec<Value> = arguments.iter().map(|it| Value::Text((*it).to_owned())).collect();
+            time_bucket(&arguments).unwrap().text().unwrap()
+        };
+        assert_eq!(bucket(&["1m", "2026-01-31T12:00:59.9Z"]), "2026-01-31T12:00:00Z");
+        assert_eq!(bucket(&["7d", "2026-01-31"]), "2026-01-26T00:00:00Z");
+        assert_eq!(bucket(&["1d", "2026-10-25T22:30Z", "Europe/Prague"]), "2026-10-25T00:00:00+02:00");
+        assert_eq!(bucket(&["1h", "2026-10-25T00:30Z", "Europe/Prague"]), "2026-10-25T02:00:00+02:00");
+        assert_eq!(bucket(&["1h", "2026-10-25T01:30Z", "Europe/Prague"]), "2026-10-25T02:00:00+01:00");
+    }
+}

@@ -1,0 +1,47 @@
+//! SQL over topics, for `vltava sql`, the console and the connector `sql-query`. SQLite is the engine.
+//!
+//! Each topic is a virtual table. A query has a thread of its own, on which SQLite runs and waits for the client.
+//! A *standing* query is the same statement, run again after each *step* of time over the records of its *window*.
+//!
+//! | question | file |
+//! |---|---|
+//! | How does a caller start a query, and get its rows? | `run.rs`, `options.rs`, `value.rs` |
+//! | What do all parts of one query share? | `session.rs` |
+//! | How is a statement checked, bound to topics and run? | `engine.rs`, `sandbox.rs`, `advice.rs` |
+//! | Which columns does a topic have? | `columns.rs`, `sample.rs` |
+//! | How does a record become a row? | `topic.rs`, `decode.rs`, `scan.rs`, `row.rs` |
+//! | How does SQLite read a table? | `virtual_table.rs`, `plan.rs`, `table.rs`; for joins `join_index.rs` |
+//! | What is in `TOPIC@latest`? | `latest.rs` |
+//! | Which records belong to a step? | `steps.rs`, driven by `standing.rs` |
+//! | Which functions are added or replaced? | `functions/` |
+
+mod advice;
+mod columns;
+mod decode;
+mod engine;
+mod error;
+mod functions;
+mod join_index;
+mod latest;
+mod options;
+mod plan;
+mod row;
+mod run;
+mod sample;
+mod sandbox;
+mod scan;
+mod session;
+mod standing;
+mod steps;
+mod table;
+mod topic;
+mod value;
+mod virtual_table;
+
+pub use columns::{Column, Type};
+pub use error::{Error, ErrorKind};
+pub use options::{Cluster, Limits, Mask, Masks, Options, Point, Schedule};
+pub use run::{Event, Run, Step, Task, check_syntax};
+pub use standing::{Position, TopicPosition};
+pub use steps::Window;
+pub use value::{Output, Value, json_object};

@@ -1,0 +1,149 @@
+//! How one use of a table in a statement reads it. SQLite checks every condition again, so a plan may return too many
+//! rows, and never too few.
+
+use std::ops::Range;
+
+use rusqlite::vtab::{IndexConstraintOp as Operator, IndexInfo};
+
+use crate::columns::{OFFSET, PARTITION, TIMESTAMP};
+use crate::error::Result;
+use crate::{Column, Error, Type, Value};
+
+/// Every scan gets the same estimate, so that the cost of lookups alone decides the order of a join.
+const SCAN_ROWS: i64 = 1_000_000;
+/// SQLite's set of used columns has one bit for this column and all later ones.
+const LAST_COLUMN_BIT: usize = 63;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Plan {
+    /// The positions of the columns that the statement uses.
+    pub(crate) used: Vec<usize>,
+    /// What each value that SQLite passes to a scan is compared with.
+    arguments: Vec<(usize, Comparison)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Comparison {
+    /// Equal to a value of another table's row.
+    Join,
+    Equal,
+    AtLeast,
+    AtMost,
+}
+
+/// What one scan is limited to.
+pub(crate) struct Bounds {
+    pub(crate) partitions: Range<i64>,
+    pub(crate) offsets: Range<i64>,
+    pub(crate) times_ms: Range<i64>,
+    /// The values of [`Plan::join_columns`].
+    pub(crate) join_values: Vec<Value>,
+}
+
+impl Plan {
+    /// Chooses the conditions whose values a scan gets. `size` is about the number of the table's rows.
+    pub(crate) fn choose(info: &mut IndexInfo, columns: &[Column], size: u64) -> Result<Plan> {
+        let used_bits = info.col_used();
+        let used = (0..columns.len()).filter(|column| (used_bits >> column.min(&LAST_COLUMN_BIT)) & 1 == 1).collect();
+        let constraints: Vec<_> = info.constraints().map(|it| (it.column(), it.operator(), it.is_usable())).collect();
+
+        let mut arguments = Vec::new();
+        for (index, (column, operator, is_usable)) in constraints.into_iter().enumerate() {
+            let Ok(column) = usize::try_from(column) else { continue };
+            let comparison = match operator {
+                Operator::SQLITE_INDEX_CONSTRAINT_EQ => Some(Comparison::Equal),
+                Operator::SQLITE_INDEX_CONSTRAINT_GT | Operator::SQLITE_INDEX_CONSTRAINT_GE => {
+                    Some(Comparison::AtLeast)
+                }
+                Operator::SQLITE_INDEX_CONSTRAINT_LT | Operator::SQLITE_INDEX_CONSTRAINT_LE => Some(Comparison::AtMost),
+                Operator::SQLITE_INDEX_CONSTRAINT_NE | Operator::SQLITE_INDEX_CONSTRAINT_IS => None,
+                _ => continue,
+            };
+            let literal = info.rhs_value(index).ok().flatten().map(Value::of_sql);
+            if let Some(literal) = &literal {
+                check_comparison(&columns[column], comparison.is_some_and(|it| it != Comparison::Equal), literal)?;
+            }
+
+            // SQLite would start a scan for each value of a list.
+            let is_list = info.is_in_constraint(index).unwrap_or(true);
+            let is_exact = info.collation(index).is_ok_and(|name| name.eq_ignore_ascii_case("BINARY"));
+            let comparison = match comparison.filter(|_| is_usable && !is_list) {
+                Some(Comparison::Equal) if literal.is_none() && is_exact => Comparison::Join,
+                Some(comparison) if matches!(column, PARTITION | OFFSET | TIMESTAMP) => comparison,
+                // It narrows nothing, but the type of a computed value shows only in a scan.
+                Some(comparison @ (Comparison::AtLeast | Comparison::AtMost)) if literal.is_none() => comparison,
+                _ => continue,
+            };
+            arguments.push((column, comparison));
+            info.constraint_usage(index).set_argv_index(arguments.len() as i32);
+        }
+
+        let plan = Plan { used, arguments };
+        // The inner side of a join is copied into memory, so a lookup in the smaller table must be the cheaper one.
+        let is_lookup = plan.join_columns().next().is_some();
+        let scan_cost = SCAN_ROWS as f64 / (1.0 + plan.arguments.len() as f64 / 10.0);
+        info.set_estimated_cost(if is_lookup { 10.0 + (size as f64).cbrt() } else { scan_cost });
+        info.set_estimated_rows(if is_lookup { 1 } else { SCAN_ROWS });
+        Ok(plan)
+    }
+
+    /// The columns that a join looks rows up by.
+    pub(crate) fn join_columns(&self) -> impl Iterator<Item = usize> + '_ {
+        self.arguments.iter().filter(|(_, comparison)| *comparison == Comparison::Join).map(|(column, _)| *column)
+    }
+
+    /// For each argument, whether it is the value of a join.
+    pub(crate) fn join_arguments(&self) -> Vec<bool> {
+        self.arguments.iter().map(|(_, comparison)| *comparison == Comparison::Join).collect()
+    }
+
+    /// The bounds that these arguments set, except those that are marked in `ignored`.
+    pub(crate) fn bounds(&self, columns: &[Column], values: &[Value], ignored: &[bool]) -> Result<Bounds> {
+        let all = i64::MIN..i64::MAX;
+        let mut bounds =
+            Bounds { partitions: all.clone(), offsets: all.clone(), times_ms: all, join_values: Vec::new() };
+        let arguments = self.arguments.iter().zip(values).enumerate();
+        for (_, ((column, comparison), value)) in
+            arguments.filter(|(position, _)| ignored.get(*position) != Some(&true))
+        {
+            match comparison {
+                Comparison::Join => bounds.join_values.push(value.clone()),
+                _ => check_comparison(&columns[*column], *comparison != Comparison::Equal, value)?,
+            }
+            let (range, integer) = match (*column, value) {
+                (PARTITION, Value::Integer(integer)) => (&mut bounds.partitions, *integer),
+                (OFFSET, Value::Integer(integer)) => (&mut bounds.offsets, *integer),
+                (TIMESTAMP, Value::Integer(integer)) => (&mut bounds.times_ms, *integer),
+                _ => continue,
+            };
+            if *comparison != Comparison::AtMost {
+                range.start = range.start.max(integer);
+            }
+            if *comparison != Comparison::AtLeast {
+                range.end = range.end.min(integer.saturating_add(1));
+            }
+        }
+        Ok(bounds)
+    }
+}
+
+/// Rejects the comparisons to which SQLite gives a misleading result instead of an error: any number is less than any
+/// text, and a text column sorts `9` after `100`.
+fn check_comparison(column: &Column, is_ordered: bool, value: &Value) -> Result<()> {
+    let name = &column.name;
+    let message = match (column.kind, value) {
+        (Type::Text, Value::Integer(_) | Value::Real(_)) if is_ordered => {
+            format!(
+                "{name} is text, and is compared with a number; write CAST({name} AS REAL), or for a time epoch_ms({name})"
+            )
+        }
+        (Type::Boolean, Value::Text(_)) => {
+            format!("{name} is a boolean; compare it with true or false, without quotes")
+        }
+        (Type::Integer | Type::Real, Value::Text(text)) if text.trim().parse::<f64>().is_err() => format!(
+            "{name} is a number, and is compared with text. For a time, write epoch_ms('2026-01-31 12:00') or ago('15m')"
+        ),
+        _ => return Ok(()),
+    };
+    Err(Error::invalid(message))
+}

@@ -1,0 +1,161 @@
+//! Starts a query on its own thread, and hands its results to the caller.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use tokio::sync::{mpsc, oneshot};
+
+use crate::engine::Engine;
+use crate::error::Result;
+use crate::session::Session;
+use crate::table::Table;
+use crate::{Cluster, Column, Error, ErrorKind, Options, Position, Schedule, Value, engine, sandbox, standing};
+
+/// The events that wait for the caller.
+const BUFFERED_EVENTS: usize = 64;
+
+/// What to run.
+#[derive(Clone, Debug)]
+pub enum Task {
+    /// A statement, over the records that exist at its start.
+    Once(String),
+    /// A statement, after each step.
+    Standing(String, Schedule),
+    /// No statement: it reports the [columns](Event::Table) of a table.
+    Describe(String),
+}
+
+/// What a query reports.
+#[derive(Clone, Debug)]
+pub enum Event {
+    /// The query reads this table. It comes before the table's first row is read.
+    Table {
+        /// The topic, without `@latest`.
+        topic: String,
+        /// The table's columns.
+        columns: Vec<Column>,
+    },
+    /// The names of the result's columns, which are unique. It comes before the first row, and again if a standing query's
+    /// topic has got its first records.
+    Columns(Vec<String>),
+    /// A row of the result. The result is complete only if the run ends without an error.
+    Row(Vec<Value>),
+    /// A run is taking a while.
+    Progress {
+        /// The records that it has read.
+        records: u64,
+        /// The offsets that its scans cover so far. Compaction and transactions leave offsets without records.
+        offsets: u64,
+    },
+    /// Something that may make the result differ from what the user expects.
+    Warning(String),
+    /// A run has skipped records with unreadable values.
+    Skipped {
+        /// How many.
+        count: u64,
+        /// The position and the fault of the first.
+        first: String,
+    },
+    /// A standing query starts to run for the window that ends at this time.
+    StepStart(i64),
+    /// A standing query has reported all rows of a step.
+    Step(Step),
+}
+
+/// The end of a step.
+#[derive(Clone, Debug)]
+pub struct Step {
+    /// The times of its window. `None` if the statement has not run, and only the position is new.
+    pub window_ms: Option<Range<i64>>,
+    /// How long ago the following step was due. It is 0 for a query that keeps up.
+    pub behind_ms: i64,
+    /// Where the query resumes after these rows.
+    pub position: Position,
+}
+
+/// A running query. Dropping it cancels the query.
+pub struct Run {
+    events: mpsc::Receiver<Result<Event>>,
+    /// Completes when the query's thread ends. `None` once that was seen.
+    ended: Option<oneshot::Receiver<()>>,
+}
+
+impl Run {
+    /// Starts the task. The current runtime does its I/O, and must outlive it: see [`Run::stop`].
+    ///
+    /// With `is_background`, the query takes only the CPU time that the rest of the machine leaves.
+    pub fn start(cluster: Cluster, options: Options, task: Task, is_background: bool) -> Result<Run> {
+        let (sender, events) = mpsc::channel(BUFFERED_EVENTS);
+        let session = Arc::new(Session::new(cluster, options, sender));
+        let ended = on_own_thread(move || {
+            if is_background {
+                // The query still works with the usual priority.
+                let _ = runtime::lower_thread_priority();
+            }
+            if let Err(error) = perform(&session, task) {
+                // The caller may have left.
+                let _ = session.send(Err(error));
+            }
+        })?;
+        Ok(Run { events, ended: Some(ended) })
+    }
+
+    /// The next event, or `None` after the last. It is safe to cancel.
+    pub async fn next(&mut self) -> Result<Option<Event>> {
+        if let Some(event) = self.events.recv().await {
+            return event.map(Some);
+        }
+        // A panic closes the channel too, and must not look like the end of a complete result.
+        let Some(ended) = &mut self.ended else { return Ok(None) };
+        let outcome = ended.await;
+        self.ended = None;
+        outcome.map(|()| None).map_err(|_| internal_error())
+    }
+
+    /// Whether [`Run::next`] would have to wait.
+    pub fn is_idle(&self) -> bool {
+        self.events.is_empty()
+    }
+
+    /// Cancels the query, and waits until it no longer uses the runtime.
+    pub async fn stop(mut self) {
+        self.events.close();
+        if let Some(ended) = self.ended.take() {
+            // The outcome no longer matters.
+            let _ = ended.await;
+        }
+    }
+}
+
+/// Finds the mistakes in a statement that show without its topics.
+pub async fn check_syntax(text: String) -> Result<()> {
+    on_own_thread(move || engine::check_syntax(&text))?.await.unwrap_or_else(|_| Err(internal_error()))
+}
+
+/// The receiver gets no value after a panic.
+fn on_own_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<oneshot::Receiver<T>> {
+    let (sender, receiver) = oneshot::channel();
+    let thread = std::thread::Builder::new().name("sql-query".to_owned()).stack_size(sandbox::STACK_BYTES);
+    let started = thread.spawn(move || _ = sender.send(work()));
+    started.map_err(|error| Error::new(ErrorKind::Unavailable, format!("cannot start the query's thread: {error}")))?;
+    Ok(receiver)
+}
+
+fn internal_error() -> Error {
+    Error::invalid("the query has stopped because of an internal error")
+}
+
+fn perform(session: &Arc<Session>, task: Task) -> Result<()> {
+    session.start_run();
+    match task {
+        Task::Once(text) => {
+            let mut engine = Engine::new(session, text)?;
+            engine.bind(&Position::default())?;
+            let times_ms = session.options.times_ms();
+            let end_ms = if times_ms.end == i64::MAX { session.clock.now_ms() } else { times_ms.end };
+            engine.prepare()?.run(times_ms.start.max(0)..end_ms).map(drop)
+        }
+        Task::Standing(text, schedule) => standing::run(session, &text, &schedule),
+        Task::Describe(name) => Table::open(session, &name, &[]).map(drop),
+    }
+}

@@ -1,0 +1,258 @@
+//! Reads a table's records, and turns those that the options select into rows.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use types::Offset;
+use vltava_client::ConsumerRecord;
+
+use crate::columns::{FIRST_FIELD, HEADERS, KEY, NEW, OFFSET, PARTITION, TIMESTAMP, VALUE};
+use crate::decode::{Decoding, Part};
+use crate::error::Result;
+use crate::plan::{Bounds, Plan};
+use crate::table::Table;
+use crate::topic::Records;
+use crate::{Error, ErrorKind, Type, Value, latest, row};
+
+/// The keys of an `@latest` table that a scan takes at a time.
+const PAGE_KEYS: usize = 256;
+/// The fields outside the sample that get a warning, and how much of their names it has.
+const MAX_UNKNOWN_FIELDS: usize = 5;
+const MAX_NAME_CHARACTERS: usize = 60;
+
+/// The values of the used columns of one record.
+pub(crate) struct Row {
+    /// Differs between the rows of one table, and is the same in each scan.
+    pub(crate) id: i64,
+    pub(crate) timestamp_ms: i64,
+    pub(crate) values: Vec<Value>,
+}
+
+/// One pass over a table's records.
+pub(crate) struct Scan<'a> {
+    table: &'a Table,
+    plan: Arc<Plan>,
+    source: Source,
+    chunk: std::vec::IntoIter<ConsumerRecord>,
+    decoding: Decoding,
+    /// The columns' types. The first value decides one that is unknown.
+    kinds: Vec<Type>,
+    /// For each column, its position in a row if it is used.
+    slots: Vec<Option<usize>>,
+    /// Whether the key and the value are decoded.
+    decodes: [bool; 2],
+    uses_fields: bool,
+    /// Whether the plan uses the columns that `*` stands for, and not the whole value.
+    may_be_star: bool,
+    new_from: BTreeMap<i32, Offset>,
+    /// The timestamps that both the options and the bounds allow.
+    times_ms: std::ops::Range<i64>,
+    skipped: u64,
+    /// What the last record has shown.
+    warnings: Vec<String>,
+}
+
+enum Source {
+    Topic(Records),
+    /// The last key that the scan has taken.
+    Latest(Option<latest::Key>),
+}
+
+impl<'a> Scan<'a> {
+    pub(crate) fn new(table: &'a Table, plan: Arc<Plan>, bounds: &Bounds) -> Result<Scan<'a>> {
+        let session = &table.session;
+        let state = table.state.lock();
+        let mut ranges = state.ranges.clone();
+        let new_from = state.new_from.clone();
+        drop(state);
+
+        let source = if table.is_latest() {
+            Source::Latest(None)
+        } else {
+            ranges.retain(|partition, _| bounds.partitions.contains(&(*partition).into()));
+            for range in ranges.values_mut() {
+                *range = range.start.max(bounds.offsets.start)..range.end.min(bounds.offsets.end);
+            }
+            table.topic.skip_before(session, &mut ranges, bounds.times_ms.start)?;
+            Source::Topic(Records::new(session, &table.topic.name, &ranges))
+        };
+
+        let selected_ms = if table.is_latest() { i64::MIN..i64::MAX } else { session.options.times_ms() };
+        let times_ms = selected_ms.start.max(bounds.times_ms.start)..selected_ms.end.min(bounds.times_ms.end);
+
+        let columns = &table.columns;
+        let slots: Vec<_> = (0..columns.len()).map(|column| plan.used.iter().position(|it| *it == column)).collect();
+        let uses_fields = plan.used.iter().any(|column| *column >= FIRST_FIELD);
+        let decodes = |part: usize| {
+            let is_whole_decoded = slots[KEY + part].is_some() && !columns[KEY + part].is_forced_to_text;
+            is_whole_decoded || session.options.filter.reads()[part] || (part == 1 && uses_fields)
+        };
+        Ok(Scan {
+            table,
+            source,
+            chunk: Vec::new().into_iter(),
+            decoding: Decoding::new(session, &table.topic.name, table.decoder.clone()),
+            kinds: columns.iter().map(|column| column.kind).collect(),
+            decodes: [0, 1].map(decodes),
+            uses_fields,
+            may_be_star: slots[VALUE].is_none()
+                && columns.iter().zip(&slots).all(|(it, at)| it.is_hidden || at.is_some()),
+            slots,
+            plan,
+            new_from,
+            times_ms,
+            skipped: 0,
+            warnings: Vec::new(),
+        })
+    }
+
+    pub(crate) fn next(&mut self) -> Result<Option<Row>> {
+        let session = &*self.table.session;
+        let options = &session.options;
+        while let Some(record) = self.next_record()? {
+            if !self.times_ms.contains(&record.timestamp_ms.min(i64::MAX - 1)) {
+                continue;
+            }
+            let mut parts = <[Part; 2]>::default();
+            for part in (0..2).filter(|part| self.decodes[*part]) {
+                parts[part] = self.decoding.decode(session, &record, part)?;
+            }
+
+            let undecodable = (0..2).find_map(|part| match &parts[part] {
+                Part::Undecodable(reason) if options.filter.reads()[part] => Some((KEY + part, reason.clone())),
+                _ => None,
+            });
+            let texts = [parts[0].or(record.key.as_deref()), parts[1].or(record.value.as_deref())];
+            let row = match undecodable {
+                Some(fault) => Err(fault),
+                None if options.filter.accepts(&record, texts) => self.row(&record, &parts),
+                None => continue,
+            };
+            self.warnings.drain(..).try_for_each(|text| session.warn(text))?;
+            match row {
+                Ok(row) => return Ok(Some(row)),
+                Err((column, reason)) => self.reject(&record, column, &reason)?,
+            }
+        }
+        Ok(None)
+    }
+
+    fn next_record(&mut self) -> Result<Option<ConsumerRecord>> {
+        let session = &*self.table.session;
+        loop {
+            if let Some(record) = self.chunk.next() {
+                return Ok(Some(record));
+            }
+            let chunk = match (&mut self.source, &self.table.latest) {
+                (Source::Topic(records), _) => records.next_chunk(session)?,
+                (Source::Latest(after), latest) => {
+                    session.check()?;
+                    latest.as_ref().and_then(|latest| latest.lock().page(after, PAGE_KEYS))
+                }
+            };
+            let Some(mut chunk) = chunk else { return Ok(None) };
+            self.decoding.mask(session, &mut chunk)?;
+            self.chunk = chunk.into_iter();
+        }
+    }
+
+    /// An error has the position of the column, and the reason.
+    fn row(&mut self, record: &ConsumerRecord, parts: &[Part; 2]) -> Result<Row, (usize, String)> {
+        let table = self.table;
+        let has_long_numbers = &table.session.has_long_numbers;
+        let partition = record.partition.partition;
+
+        let mut values = Vec::with_capacity(self.plan.used.len());
+        for &column in &self.plan.used {
+            values.push(match column {
+                PARTITION => Value::Integer(partition.into()),
+                OFFSET => Value::Integer(record.offset),
+                TIMESTAMP if record.timestamp_ms >= 0 => Value::Integer(record.timestamp_ms),
+                KEY | VALUE => {
+                    let raw = [&record.key, &record.value][column - KEY].as_deref();
+                    let part = &parts[column - KEY];
+                    match table.columns[column].is_forced_to_text {
+                        true => raw.map_or(Value::Null, row::text_or_bytes),
+                        false => row::of_part(part, raw, self.kinds[column], column == KEY, has_long_numbers)
+                            .map_err(|reason| (column, reason))?,
+                    }
+                }
+                HEADERS => row::of_headers(record),
+                NEW => Value::Boolean(self.new_from.get(&partition).is_none_or(|first| record.offset >= *first)),
+                _ => Value::Null,
+            });
+        }
+        if self.uses_fields {
+            self.read_fields(record, &parts[1], &mut values)?;
+        }
+
+        // An offset has fewer than 44 bits in practice, and a partition fewer than 20.
+        let id = (i64::from(partition) << 44) ^ record.offset;
+        Ok(Row { id, timestamp_ms: record.timestamp_ms, values })
+    }
+
+    fn read_fields(
+        &mut self,
+        record: &ConsumerRecord,
+        part: &Part,
+        values: &mut [Value],
+    ) -> Result<(), (usize, String)> {
+        let table = self.table;
+        let Some(text) = row::object_text(part, record.value.as_deref()).map_err(|reason| (VALUE, reason))? else {
+            return Ok(());
+        };
+        let mut fault = None;
+        let read = row::members(text, &mut |name, json| {
+            let Some(&column) = table.positions.get(&*name) else {
+                if self.may_be_star {
+                    let name: String = name.chars().take(MAX_NAME_CHARACTERS).collect();
+                    let unknown = &mut table.state.lock().unknown_fields;
+                    if unknown.len() < MAX_UNKNOWN_FIELDS && unknown.insert(name.clone()) {
+                        let topic = &table.name;
+                        self.warnings.push(format!(
+                            "* leaves out the field {name}, which the sample of {topic} lacks; read it with _value ->> '{name}'"
+                        ));
+                    }
+                }
+                return;
+            };
+            let Some(slot) = self.slots[column] else { return };
+            let kind = &mut self.kinds[column];
+            match row::of_field(json, &table.columns[column], kind, &table.session.has_long_numbers) {
+                Ok(value) => {
+                    // From here on the scan's integers are converted too, so it warns once.
+                    if *kind == Type::Integer && matches!(value, Value::Real(_)) && table.session.divides.load(Relaxed)
+                    {
+                        *kind = Type::Real;
+                        let name = &table.columns[column].name;
+                        self.warnings.push(format!(
+                            "{name} has integers and fractions, and `/` truncates some integers; divide 1.0 * {name}"
+                        ));
+                    }
+                    values[slot] = value;
+                }
+                Err(reason) => _ = fault.get_or_insert((column, reason)),
+            }
+        });
+        match read {
+            // A statement that also uses the whole value can tell such records from the others.
+            Err(_) if self.slots[VALUE].is_some() && !text.trim_start().starts_with('{') => Ok(()),
+            Err(reason) => Err((VALUE, reason)),
+            Ok(()) => fault.map_or(Ok(()), Err),
+        }
+    }
+
+    fn reject(&mut self, record: &ConsumerRecord, column: usize, reason: &str) -> Result<()> {
+        let name = &self.table.columns[column].name;
+        let fault = || format!("cannot read {name} at offset {} of {}: {reason}", record.offset, record.partition);
+        if !self.table.session.options.skips_errors {
+            return Err(Error::new(ErrorKind::Record, fault()));
+        }
+        self.skipped += 1;
+        let mut state = self.table.state.lock();
+        let (count, _) = state.skipped.get_or_insert_with(|| (0, fault()));
+        *count = self.skipped.max(*count);
+        Ok(())
+    }
+}

@@ -1,0 +1,196 @@
+//! What all parts of one query share: its clients, its limits and the channel to its caller.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use runtime::Clock;
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+
+use crate::error::Result;
+use crate::{Cluster, Error, ErrorKind, Event, Options, Value};
+
+/// The time between two reports of progress, and between two looks at the temporary files.
+const TICK: Duration = Duration::from_millis(250);
+/// Further different warnings are dropped.
+const MAX_WARNINGS: usize = 100;
+const LARGE_ROW_BYTES: usize = 64 << 10;
+
+/// Only the query's thread uses it. The locks and atomics are there because SQLite's callbacks must be `Send`.
+pub(crate) struct Session {
+    pub(crate) cluster: Cluster,
+    pub(crate) options: Options,
+    pub(crate) clock: Clock,
+    /// The caller's runtime, which does the I/O.
+    runtime: Handle,
+    events: mpsc::Sender<Result<Event>>,
+    /// What `ago` counts back from: the start of the query, or the end of the window.
+    pub(crate) now_ms: AtomicI64,
+    /// Whether a number with more than 15 digits has come from the input. Results are then no longer rounded to 15.
+    pub(crate) has_long_numbers: AtomicBool,
+    /// Whether the statement may have a division.
+    pub(crate) divides: AtomicBool,
+    /// The records that this run has read, and the offsets that its scans cover.
+    pub(crate) records: AtomicU64,
+    pub(crate) offsets: AtomicU64,
+    memory_bytes: AtomicU64,
+    run: Mutex<RunState>,
+    warnings: Mutex<BTreeSet<String>>,
+}
+
+/// Times are those of the monotonic clock.
+#[derive(Default)]
+struct RunState {
+    deadline: Option<Duration>,
+    next_tick: Duration,
+    written_bytes_at_start: u64,
+    /// The error of a callback. SQLite passes on only its text.
+    failure: Option<Error>,
+}
+
+impl Session {
+    pub(crate) fn new(cluster: Cluster, options: Options, events: mpsc::Sender<Result<Event>>) -> Session {
+        let clock = Clock::system();
+        Session {
+            cluster,
+            options,
+            runtime: Handle::current(),
+            events,
+            now_ms: clock.now_ms().into(),
+            clock,
+            has_long_numbers: AtomicBool::default(),
+            divides: AtomicBool::default(),
+            records: AtomicU64::default(),
+            offsets: AtomicU64::default(),
+            memory_bytes: AtomicU64::default(),
+            run: Mutex::default(),
+            warnings: Mutex::default(),
+        }
+    }
+
+    /// Resets the limits and counts for a run.
+    pub(crate) fn start_run(&self) {
+        let now = self.clock.monotonic();
+        let deadline = self.options.limits.time.map(|limit| now + limit);
+        let written_bytes_at_start = written_bytes();
+        *self.run.lock() = RunState { deadline, next_tick: now + TICK, written_bytes_at_start, failure: None };
+        self.records.store(0, Relaxed);
+        self.offsets.store(0, Relaxed);
+    }
+
+    /// Blocks until the work is done, or until the caller has dropped the query.
+    pub(crate) fn wait<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        self.runtime.block_on(async {
+            tokio::select! {
+                biased;
+                () = self.events.closed() => Err(Error::cancelled()),
+                result = work => result,
+            }
+        })
+    }
+
+    pub(crate) fn sleep(&self, time: Duration) -> Result<()> {
+        self.wait(async {
+            tokio::time::sleep(time).await;
+            Ok(())
+        })
+    }
+
+    /// Blocks while the caller is behind.
+    pub(crate) fn send(&self, event: Result<Event>) -> Result<()> {
+        self.events.blocking_send(event).map_err(|_| Error::cancelled())
+    }
+
+    /// Sends a row. After a large one it waits until the caller has taken it, so that the channel holds little memory.
+    pub(crate) fn send_row(&self, values: Vec<Value>) -> Result<()> {
+        let is_large = values.iter().map(Value::size).sum::<usize>() > LARGE_ROW_BYTES;
+        self.send(Ok(Event::Row(values)))?;
+        if is_large {
+            let all = self.events.max_capacity();
+            self.wait(async { self.events.reserve_many(all).await.map(drop).map_err(|_| Error::cancelled()) })?;
+        }
+        Ok(())
+    }
+
+    /// SQLite turns an integer that overflows into a double, without an error.
+    pub(crate) fn check_magnitude(&self, real: f64) -> Result<()> {
+        if real.abs() < i64::MAX as f64 || real.is_infinite() {
+            return Ok(());
+        }
+        self.warn("a number exceeds 64 bits, so only its first 15 digits are exact".to_owned())
+    }
+
+    /// Reports a text once.
+    pub(crate) fn warn(&self, text: String) -> Result<()> {
+        let mut warnings = self.warnings.lock();
+        let is_new = warnings.len() < MAX_WARNINGS && warnings.insert(text.clone());
+        if is_new { self.send(Ok(Event::Warning(text))) } else { Ok(()) }
+    }
+
+    /// Enforces the limits and reports progress. All long work calls it often.
+    pub(crate) fn check(&self) -> Result<()> {
+        if self.events.is_closed() {
+            return Err(Error::cancelled());
+        }
+        let now = self.clock.monotonic();
+        let mut run = self.run.lock();
+        let limits = &self.options.limits;
+        if run.deadline.is_some_and(|deadline| now >= deadline) {
+            let seconds = limits.time.unwrap_or_default().as_secs_f64();
+            return Err(Error::new(ErrorKind::Time, format!("the query has run for its limit of {seconds} s")));
+        }
+        if now < run.next_tick {
+            return Ok(());
+        }
+
+        run.next_tick = now + TICK;
+        if written_bytes().saturating_sub(run.written_bytes_at_start) > limits.disk_bytes {
+            let message = format!("the query has written its limit of {} to temporary files", mib(limits.disk_bytes));
+            return Err(Error::new(ErrorKind::Disk, message));
+        }
+        let progress = Event::Progress { records: self.records.load(Relaxed), offsets: self.offsets.load(Relaxed) };
+        // A caller that is behind has rows to show.
+        let _ = self.events.try_send(Ok(progress));
+        Ok(())
+    }
+
+    /// Counts memory against the limit. `purpose` completes "the query needs more than … for".
+    pub(crate) fn reserve(&self, bytes: usize, purpose: impl FnOnce() -> String) -> Result<()> {
+        let limit = self.options.limits.memory_bytes;
+        if self.memory_bytes.fetch_add(bytes as u64, Relaxed) + bytes as u64 <= limit {
+            return Ok(());
+        }
+        let message = format!("the query needs more than its limit of {} of memory for {}", mib(limit), purpose());
+        Err(Error::new(ErrorKind::Memory, message))
+    }
+
+    pub(crate) fn release(&self, bytes: usize) {
+        let before = self.memory_bytes.fetch_sub(bytes as u64, Relaxed);
+        debug_assert!(before >= bytes as u64, "more memory was released than reserved");
+    }
+
+    /// The error that a callback returns to SQLite. [`Session::take_failure`] has the original.
+    pub(crate) fn fail(&self, error: Error) -> rusqlite::Error {
+        let message = error.message.clone();
+        self.run.lock().failure.get_or_insert(error);
+        rusqlite::Error::ModuleError(message)
+    }
+
+    pub(crate) fn take_failure(&self) -> Option<Error> {
+        self.run.lock().failure.take()
+    }
+}
+
+pub(crate) fn mib(bytes: u64) -> String {
+    format!("{} MiB", bytes.div_ceil(1 << 20))
+}
+
+/// What this thread has written so far, which is nearly all SQLite's temporary files. SQLite has no limit for those.
+/// Only Linux reports it.
+fn written_bytes() -> u64 {
+    #[expect(clippy::disallowed_methods, reason = "the kernel generates this file")]
+    let counters = std::fs::read_to_string("/proc/thread-self/io").unwrap_or_default();
+    counters.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse().ok()).unwrap_or(0)
+}

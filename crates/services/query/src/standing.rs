@@ -1,0 +1,331 @@
+//! Runs a statement after each step, over the offsets of its window. Those offsets are its only state.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use types::Offset;
+
+use crate::engine::Engine;
+use crate::error::Result;
+use crate::session::Session;
+use crate::steps::{Steps, Times, Window, step_end_ms};
+use crate::table::Table;
+use crate::topic::{Ranges, Records, Topic};
+use crate::{Error, ErrorKind, Event, Schedule, Step, Type};
+
+/// A step runs this long after its end, when the records of punctual producers have arrived.
+const GRACE_MS: i64 = 1_000;
+/// The offsets of each partition that one search for the end of a step reads.
+const SEARCH_OFFSETS: i64 = 5_000;
+/// The wait before the next look at a topic whose fields are not known yet. A longer sleep is cut to it too, because
+/// the clock may be set meanwhile.
+const POLL: Duration = Duration::from_secs(1);
+/// A transaction that holds back a topic for this long gets a warning.
+const HELD_BACK_MS: i64 = 60_000;
+
+/// The steps that a position keeps for one table, which its partitions share. The position must fit into one record.
+const STORED_STEPS: usize = 1_000;
+
+/// Where a standing query resumes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Position {
+    /// The end of the last step whose rows were reported.
+    pub end_ms: i64,
+    /// The length of the window at that time.
+    pub window_ms: i64,
+    /// By the name of the table. A topic that is missing here starts at its first record of the window.
+    pub topics: BTreeMap<String, TopicPosition>,
+}
+
+/// The part of a [`Position`] for one table.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TopicPosition {
+    /// The topic's id.
+    pub id: String,
+    /// By partition.
+    pub partitions: BTreeMap<i32, Window>,
+    /// The fields that the statement uses. The sample after a restart may lack a rare one.
+    pub fields: Vec<(String, Type)>,
+}
+
+pub(crate) fn run(session: &Arc<Session>, text: &str, schedule: &Schedule) -> Result<()> {
+    schedule.check().map_err(Error::invalid)?;
+    let mut standing = Standing::new(session, schedule);
+
+    loop {
+        let engine = standing.bind(text)?;
+        let mut statement = engine.prepare()?;
+        loop {
+            let end_ms = standing.end_ms + schedule.every_ms;
+            let window_ms = end_ms - schedule.window_ms..end_ms;
+            standing.wait_for(end_ms)?;
+            if standing.has_first_records(&engine.tables) {
+                break;
+            }
+            session.start_run();
+            standing.scan_past(end_ms)?;
+
+            let is_empty = standing.select(&engine.tables, &window_ms);
+            session.now_ms.store(end_ms, Relaxed);
+            session.send(Ok(Event::StepStart(end_ms)))?;
+            let rows = statement.run(window_ms.clone())?;
+            standing.end_ms = if is_empty && rows == 0 { standing.last_empty_step(end_ms) } else { end_ms };
+            standing.report(&engine.tables, Some(window_ms))?;
+        }
+    }
+}
+
+struct Standing<'a> {
+    session: &'a Arc<Session>,
+    schedule: &'a Schedule,
+    resumed: Position,
+    /// The end of the last step that has run.
+    end_ms: i64,
+    /// By the name of the table.
+    topics: BTreeMap<String, Followed>,
+}
+
+struct Followed {
+    topic: Topic,
+    /// The time just before `topic` was looked up.
+    seen_at_ms: i64,
+    held_back_since_ms: Option<i64>,
+    partitions: BTreeMap<i32, Steps>,
+}
+
+impl<'a> Standing<'a> {
+    fn new(session: &'a Arc<Session>, schedule: &'a Schedule) -> Standing<'a> {
+        let resumed = schedule.position.as_ref().map(|position| position.end_ms);
+        let start_ms = resumed.or(schedule.from_ms).unwrap_or_else(|| session.clock.now_ms());
+        let end_ms = step_end_ms(start_ms.clamp(0, i64::MAX / 2), schedule.every_ms) - schedule.every_ms;
+        Standing {
+            session,
+            schedule,
+            resumed: schedule.position.clone().unwrap_or_default(),
+            end_ms,
+            topics: BTreeMap::new(),
+        }
+    }
+
+    /// Waits while the statement names a field that a topic without records may still get.
+    fn bind(&mut self, text: &str) -> Result<Engine> {
+        let session = self.session;
+        loop {
+            session.start_run();
+            let mut engine = Engine::new(session, text.to_owned())?;
+            engine.is_standing = true;
+            let bound = engine.bind(&self.resumed);
+            if bound.is_ok() || engine.lacks_records {
+                // The position is reported at once, so that a restart misses no record that arrives from now on.
+                self.skip_to_first_record(&engine.tables)?;
+                self.follow(&engine.tables)?;
+                self.scan_past(self.end_ms)?;
+                self.report(&engine.tables, None)?;
+            }
+            match bound {
+                Ok(()) => return Ok(engine),
+                Err(error) if engine.lacks_records => {
+                    session.warn(format!("{error}. The query waits for its first record"))?
+                }
+                Err(error) => return Err(error),
+            }
+            session.sleep(POLL)?;
+        }
+    }
+
+    /// Whether a table that was bound without a value has got records, which tell its columns.
+    fn has_first_records(&self, tables: &[Arc<Table>]) -> bool {
+        let has_changed =
+            |table: &Table| self.topics.get(&table.name).is_some_and(|it| it.topic.ranges != table.topic.ranges);
+        tables.iter().any(|table| !table.has_values && has_changed(table))
+    }
+
+    /// A query that starts in 1970 starts at its topics' first record instead, or now.
+    fn skip_to_first_record(&mut self, tables: &[Arc<Table>]) -> Result<()> {
+        if self.end_ms > 0 || !self.topics.is_empty() {
+            return Ok(());
+        }
+        let mut first_ms = self.session.clock.now_ms();
+        for table in tables.iter().filter(|table| !table.is_latest()) {
+            first_ms = table.topic.first_time_ms(self.session)?.map_or(first_ms, |time_ms| time_ms.min(first_ms));
+        }
+        self.end_ms = step_end_ms(first_ms, self.schedule.every_ms) - self.schedule.every_ms;
+        Ok(())
+    }
+
+    /// The start of the next step's window.
+    fn window_start_ms(&self) -> i64 {
+        self.end_ms + self.schedule.every_ms - self.schedule.window_ms
+    }
+
+    /// Finds the first offsets of the tables that are not followed yet.
+    fn follow(&mut self, tables: &[Arc<Table>]) -> Result<()> {
+        for table in tables.iter().filter(|table| !table.is_latest()) {
+            if let Some(followed) = self.topics.get_mut(&table.name) {
+                // The next step looks the topic up again, so that it is not older than the table.
+                followed.seen_at_ms = i64::MIN;
+                continue;
+            }
+            let topic = table.topic.clone();
+            let mut history = topic.ranges.clone();
+            topic.skip_before(self.session, &mut history, self.window_start_ms())?;
+
+            let stored = self.resumed.topics.get(&table.name);
+            let is_recreated = stored.is_some_and(|stored| stored.id != topic.id);
+            if is_recreated {
+                warn_of_recreation(self.session, &topic)?;
+            }
+            let has_grown = self.schedule.window_ms > self.resumed.window_ms;
+            let steps = |(partition, history): (i32, Range<Offset>)| {
+                let steps = match stored.map(|stored| stored.partitions.get(&partition).filter(|_| !is_recreated)) {
+                    None => Steps::new(history),
+                    Some(Some(window)) if has_grown => {
+                        let offsets = window.offsets.start.min(history.start)..window.offsets.end;
+                        Steps::resume(Window { offsets, steps: window.steps.clone() })
+                    }
+                    Some(Some(window)) => Steps::resume(window.clone()),
+                    Some(None) => from_the_start(&topic.ranges[&partition]),
+                };
+                (partition, steps)
+            };
+            let partitions = history.into_iter().map(steps).collect();
+            let followed = Followed { topic, seen_at_ms: i64::MIN, held_back_since_ms: None, partitions };
+            self.topics.insert(table.name.clone(), followed);
+        }
+        Ok(())
+    }
+
+    /// Waits until the step is due, and then looks up the end offsets, unless they are that recent.
+    fn wait_for(&mut self, end_ms: i64) -> Result<()> {
+        let session = self.session;
+        let due_ms = end_ms + GRACE_MS;
+        while let Ok(wait_ms @ 1..) = u64::try_from(due_ms - session.clock.now_ms()) {
+            session.sleep(POLL.min(Duration::from_millis(wait_ms)))?;
+        }
+
+        for followed in self.topics.values_mut().filter(|followed| followed.seen_at_ms < due_ms) {
+            let now_ms = session.clock.now_ms();
+            let topic = followed.topic.refreshed(session)?;
+            if topic.id != followed.topic.id {
+                warn_of_recreation(session, &topic)?;
+                followed.partitions.clear();
+            }
+            for (partition, range) in &topic.ranges {
+                let steps = followed.partitions.entry(*partition).or_insert_with(|| from_the_start(range));
+                if steps.known_end() > range.end {
+                    let message = format!("{}-{partition} was truncated to before the query's position", topic.name);
+                    return Err(Error::new(ErrorKind::Deleted, message));
+                }
+            }
+
+            // Under a steady stream of transactions, one is always open, but the readable end advances.
+            let is_stuck = topic.is_held_back && topic.ranges == followed.topic.ranges;
+            followed.held_back_since_ms = is_stuck.then(|| followed.held_back_since_ms.unwrap_or(now_ms));
+            if followed.held_back_since_ms.is_some_and(|since_ms| now_ms - since_ms >= HELD_BACK_MS) {
+                session.warn(format!("an open transaction holds back the new records of {}", topic.name))?;
+            }
+            followed.topic = topic;
+            followed.seen_at_ms = now_ms;
+        }
+        Ok(())
+    }
+
+    /// Reads each partition until a record belongs to a later step than this one, or to its end.
+    fn scan_past(&mut self, end_ms: i64) -> Result<()> {
+        let session = self.session;
+        let every_ms = self.schedule.every_ms;
+        let times = Times { every_ms, open_end_ms: self.end_ms + every_ms, now_ms: session.clock.now_ms() };
+        for Followed { topic, partitions, .. } in self.topics.values_mut() {
+            loop {
+                let unread = |(partition, steps): (&i32, &Steps)| {
+                    let range = steps.scanned..topic.ranges.get(partition)?.end.min(steps.scanned + SEARCH_OFFSETS);
+                    (!range.is_empty() && steps.next_after(end_ms).is_none()).then_some((*partition, range))
+                };
+                let ranges: Ranges = partitions.iter().filter_map(unread).collect();
+                if ranges.is_empty() {
+                    break;
+                }
+
+                let mut records = Records::new(session, &topic.name, &ranges);
+                while let Some(chunk) = records.next_chunk(session)? {
+                    for record in chunk {
+                        let steps = partitions.entry(record.partition.partition);
+                        steps.and_modify(|steps| steps.add(record.offset, record.timestamp_ms, times));
+                    }
+                }
+                for (partition, range) in ranges {
+                    partitions.entry(partition).and_modify(|steps| steps.scanned = range.end);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives the tables the offsets of a window. Returns whether it has none.
+    fn select(&self, tables: &[Arc<Table>], window_ms: &Range<i64>) -> bool {
+        let mut is_empty = true;
+        for table in tables {
+            let Some(followed) = self.topics.get(&table.name) else { continue };
+            let mut state = table.state.lock();
+            let partitions = || followed.partitions.iter().map(|(partition, steps)| (*partition, steps));
+            let window = |steps: &Steps| steps.offset_after(window_ms.start)..steps.offset_after(window_ms.end);
+            state.ranges = partitions().map(|(partition, steps)| (partition, window(steps))).collect();
+            state.new_from =
+                partitions().map(|(partition, steps)| (partition, steps.offset_after(self.end_ms))).collect();
+            is_empty &= state.ranges.values().all(Range::is_empty);
+        }
+        is_empty
+    }
+
+    /// After an empty window without rows, the following empty ones of the past are skipped. A query that starts a
+    /// year ago would otherwise run millions of times.
+    fn last_empty_step(&self, end_ms: i64) -> i64 {
+        let every_ms = self.schedule.every_ms;
+        let all_steps = self.topics.values().flat_map(|followed| followed.partitions.values());
+        let next_with_records = all_steps.filter_map(|steps| steps.next_after(end_ms));
+        let next_unseen = self.topics.values().map(|followed| step_end_ms(followed.seen_at_ms - GRACE_MS, every_ms));
+        next_with_records.chain(next_unseen).min().map_or(end_ms, |next_ms| end_ms.max(next_ms - every_ms))
+    }
+
+    fn report(&mut self, tables: &[Arc<Table>], window_ms: Option<Range<i64>>) -> Result<()> {
+        let start_ms = self.window_start_ms();
+        let end_ms = self.end_ms;
+        let mut position = Position { end_ms, window_ms: self.schedule.window_ms, topics: BTreeMap::new() };
+        // A table that binding has not reached yet keeps its stored position.
+        if window_ms.is_none() {
+            position.topics = self.resumed.topics.clone();
+        }
+        for table in tables {
+            let stored = position.topics.entry(table.name.clone()).or_default();
+            let used_fields = table.used_fields();
+            if !used_fields.is_empty() {
+                stored.fields = used_fields;
+            }
+            let Some(followed) = self.topics.get_mut(&table.name) else { continue };
+            stored.id.clone_from(&followed.topic.id);
+            stored.partitions.clear();
+            let max_steps = STORED_STEPS.div_ceil(followed.partitions.len().max(1));
+            for (partition, steps) in &mut followed.partitions {
+                steps.forget_until(start_ms);
+                stored.partitions.insert(*partition, steps.window(start_ms, end_ms, max_steps));
+            }
+        }
+
+        let next_due_ms = end_ms + self.schedule.every_ms + GRACE_MS;
+        let behind_ms = (self.session.clock.now_ms() - next_due_ms).max(0);
+        self.session.send(Ok(Event::Step(Step { window_ms, behind_ms, position })))
+    }
+}
+
+/// All records of a partition that is younger than the query are new.
+fn from_the_start(range: &Range<Offset>) -> Steps {
+    Steps::resume(Window { offsets: range.start..range.start, steps: Vec::new() })
+}
+
+fn warn_of_recreation(session: &Session, topic: &Topic) -> Result<()> {
+    let text = format!("{} was deleted and created again; the query reads the new topic from its start", topic.name);
+    session.send(Ok(Event::Warning(text)))
+}

@@ -1,0 +1,220 @@
+//! A topic as a table: its columns, the offsets that the current run reads, and its uses in the statement.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use formats::Decoder;
+use parking_lot::Mutex;
+use types::Offset;
+
+use crate::columns::{self, FIRST_FIELD, NEW, VALUE};
+use crate::error::Result;
+use crate::join_index::JoinIndex;
+use crate::latest::Latest;
+use crate::plan::Plan;
+use crate::sample::Sample;
+use crate::scan::Scan;
+use crate::session::Session;
+use crate::topic::{Ranges, Topic};
+use crate::{Column, Error, Event, Type, Value, advice};
+
+pub(crate) const LATEST_SUFFIX: &str = "@latest";
+
+pub(crate) struct Table {
+    pub(crate) session: Arc<Session>,
+    /// Its name in SQL.
+    pub(crate) name: String,
+    /// The topic when the table was opened.
+    pub(crate) topic: Topic,
+    pub(crate) columns: Vec<Column>,
+    /// Whether the sample had a value, and why one could not be decoded.
+    pub(crate) has_values: bool,
+    pub(crate) decoding_failure: Option<String>,
+    /// The position of each field's column.
+    pub(crate) positions: BTreeMap<String, usize>,
+    pub(crate) decoder: Option<Decoder>,
+    /// `None` unless it is an `@latest` table.
+    pub(crate) latest: Option<Mutex<Latest>>,
+    pub(crate) state: Mutex<State>,
+}
+
+#[derive(Default)]
+pub(crate) struct State {
+    /// The offsets that the current run reads.
+    pub(crate) ranges: Ranges,
+    /// The first offset of the newest step in each partition. Without one, all records are new.
+    pub(crate) new_from: BTreeMap<i32, Offset>,
+    /// Each plan that SQLite has considered. It refers to one by its position.
+    pub(crate) uses: Vec<Use>,
+    /// The most records that one scan of this run has skipped, and the first fault.
+    pub(crate) skipped: Option<(u64, String)>,
+    /// The fields that the sample lacks, and that a warning has named.
+    pub(crate) unknown_fields: BTreeSet<String>,
+}
+
+/// One use of the table in the statement.
+pub(crate) struct Use {
+    plan: Arc<Plan>,
+    /// The arguments of this run's first scan.
+    first_arguments: Option<Vec<Value>>,
+    /// `None` until a run has started a second scan. Then it says which arguments have differed between two scans.
+    varying: Option<Vec<bool>>,
+    /// It has the rows within the bounds of the other arguments.
+    index: Option<Arc<JoinIndex>>,
+}
+
+/// Where a cursor gets its rows.
+pub(crate) enum Rows<'a> {
+    Scan(Box<Scan<'a>>),
+    Indexed(Arc<JoinIndex>, std::ops::Range<usize>),
+}
+
+impl Table {
+    /// `known_fields` are those that an earlier run of a standing query has used.
+    pub(crate) fn open(session: &Arc<Session>, name: &str, known_fields: &[(String, Type)]) -> Result<Table> {
+        let topic_name = name.strip_suffix(LATEST_SUFFIX).unwrap_or(name);
+        let is_latest = topic_name != name;
+        let Some(topic) = Topic::find(session, topic_name)? else {
+            return Err(advice::unknown_topic(session, topic_name));
+        };
+
+        let offsets = session.options.offsets();
+        let within = |range: &std::ops::Range<Offset>| range.start.max(offsets.start)..range.end.min(offsets.end);
+        let mut ranges: Ranges = topic.ranges.iter().map(|(partition, range)| (*partition, within(range))).collect();
+        topic.skip_before(session, &mut ranges, session.options.times_ms().start)?;
+
+        let decoder = session.cluster.registry.clone().map(Decoder::new);
+        let mut sample =
+            Sample::take(session, &topic, if is_latest { &topic.ranges } else { &ranges }, decoder.as_ref())?;
+        known_fields.iter().for_each(|(field, kind)| sample.add_known(field, *kind));
+        let mut columns = columns::of_fields(sample.part_types(), sample.field_types(), &session.options.text_columns);
+        // `*` must show something of the values that have no fields.
+        columns[VALUE].is_hidden &= !sample.is_mixed();
+        if let Some(reason) = sample.failure.as_ref().filter(|_| columns.len() == FIRST_FIELD) {
+            session.warn(format!("{name} has no fields, because its values cannot be decoded: {reason}"))?;
+        }
+        session.send(Ok(Event::Table { topic: topic_name.to_owned(), columns: columns.clone() }))?;
+
+        let fields = columns.iter().enumerate().filter_map(|(position, it)| Some((it.field.clone()?, position)));
+        Ok(Table {
+            session: session.clone(),
+            name: name.to_owned(),
+            topic,
+            has_values: sample.values > 0,
+            decoding_failure: sample.failure,
+            positions: fields.collect(),
+            columns,
+            decoder,
+            latest: is_latest.then(Mutex::default),
+            state: Mutex::new(State { ranges, ..State::default() }),
+        })
+    }
+
+    pub(crate) fn is_latest(&self) -> bool {
+        self.latest.is_some()
+    }
+
+    /// Returns the plan's number.
+    pub(crate) fn add_plan(&self, plan: Plan) -> Result<usize> {
+        if self.is_latest() && plan.used.contains(&NEW) {
+            return Err(Error::invalid(format!("{} has current values, so it has no _new", self.name)));
+        }
+        for column in plan.used.iter().map(|position| &self.columns[*position]) {
+            let is_twin = |other: &&Column| {
+                other.name != column.name
+                    && other.field.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(&column.name))
+            };
+            if let Some(Column { name, field: Some(field), .. }) = self.columns.iter().find(is_twin) {
+                self.session
+                    .warn(format!("SQL ignores case, so the field {field} of {} is the column {name}", self.name))?;
+            }
+        }
+        let mut state = self.state.lock();
+        state.uses.push(Use { plan: Arc::new(plan), first_arguments: None, varying: None, index: None });
+        Ok(state.uses.len() - 1)
+    }
+
+    /// The fields that the statement uses.
+    pub(crate) fn used_fields(&self) -> Vec<(String, Type)> {
+        let used: BTreeSet<usize> = self.state.lock().uses.iter().flat_map(|it| it.plan.used.clone()).collect();
+        used.into_iter().filter_map(|it| Some((self.columns[it].field.clone()?, self.columns[it].kind))).collect()
+    }
+
+    /// Frees what the previous run has indexed, unless it is an `@latest` table that has not changed.
+    pub(crate) fn start_run(&self) -> Result<()> {
+        let has_changed = match &self.latest {
+            None => true,
+            Some(latest) => {
+                let mut latest = latest.lock();
+                // During the long first read, compaction may remove a key's record for one beyond the read's end.
+                if latest.is_new() {
+                    latest.update(&self.session, &self.topic.refreshed(&self.session)?)?;
+                }
+                latest.update(&self.session, &self.topic.refreshed(&self.session)?)?
+            }
+        };
+        for used in self.state.lock().uses.iter_mut().filter(|used| has_changed || used.index.is_none()) {
+            used.first_arguments = None;
+            self.drop_index(used);
+        }
+        Ok(())
+    }
+
+    fn drop_index(&self, used: &mut Use) {
+        self.session.release(used.index.take().map_or(0, |index| index.reserved_bytes));
+    }
+
+    pub(crate) fn report_skipped(&self) -> Result<()> {
+        let skipped = self.state.lock().skipped.take();
+        skipped.map_or(Ok(()), |(count, first)| self.session.send(Ok(Event::Skipped { count, first })))
+    }
+
+    /// The first scan of a use reads the topic. If SQLite asks again, the rows are indexed in memory.
+    pub(crate) fn rows(&self, number: usize, arguments: Vec<Value>) -> Result<(Arc<Plan>, Rows<'_>)> {
+        let mut state = self.state.lock();
+        let used = &mut state.uses[number];
+        let plan = used.plan.clone();
+        let bounds = plan.bounds(&self.columns, &arguments, &[])?;
+
+        if let Some(first) = &used.first_arguments {
+            let varying = used.varying.get_or_insert_with(|| plan.join_arguments());
+            let mut is_outdated = false;
+            for (position, is_varying) in varying.iter_mut().enumerate().filter(|(_, is_varying)| !**is_varying) {
+                *is_varying = first[position] != arguments[position];
+                is_outdated |= *is_varying;
+            }
+            if is_outdated {
+                self.drop_index(used);
+            }
+        } else {
+            used.first_arguments = Some(arguments.clone());
+        }
+
+        let index = match (used.index.clone(), &used.varying) {
+            (Some(index), _) => index,
+            (None, Some(varying)) => {
+                let constant_bounds = plan.bounds(&self.columns, &arguments, varying)?;
+                drop(state);
+                let scan = Scan::new(self, plan.clone(), &constant_bounds)?;
+                let index = Arc::new(JoinIndex::read(&self.session, &self.name, &plan, scan)?);
+                self.state.lock().uses[number].index = Some(index.clone());
+                index
+            }
+            (None, None) => {
+                drop(state);
+                let scan = Scan::new(self, plan.clone(), &bounds)?;
+                return Ok((plan, Rows::Scan(Box::new(scan))));
+            }
+        };
+        let positions = index.find(&bounds);
+        Ok((plan, Rows::Indexed(index, positions)))
+    }
+}
+
+/// A standing query that binds its statement again keeps its session.
+impl Drop for Table {
+    fn drop(&mut self) {
+        self.state.lock().uses.iter_mut().for_each(|used| self.drop_index(used));
+        self.session.release(self.latest.as_ref().map_or(0, |latest| latest.lock().reserved_bytes));
+    }
+}

@@ -1,0 +1,137 @@
+//! Presents a [`Table`] to SQLite. This is the crate's only unsafe code.
+#![allow(unsafe_code, reason = "SQLite's interface for virtual tables depends on the layout of two structs")]
+
+use std::borrow::Cow;
+use std::ffi::{CStr, CString, c_int};
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+
+use rusqlite::vtab::{Context, Filters, IndexInfo, Module, VTab, VTabConnection, VTabCursor};
+use rusqlite::{Connection, ffi};
+
+use crate::error::Result;
+use crate::plan::Plan;
+use crate::scan::Row;
+use crate::table::{Rows, Table};
+use crate::{Value, columns, topic};
+
+/// A module of this kind is a table with the module's name.
+pub(crate) fn register(connection: &Connection, table: Arc<Table>) -> rusqlite::Result<()> {
+    const MODULE: Module<VirtualTable> = Module::eponymous_only_module();
+    let name = table.name.clone();
+    // A panic fails the whole query, so nothing uses the table afterwards.
+    connection.create_module(name.as_str(), &MODULE, Some(AssertUnwindSafe(table)))
+}
+
+#[repr(C)]
+struct VirtualTable {
+    base: Base,
+    table: Arc<Table>,
+}
+
+#[repr(transparent)]
+#[derive(Default)]
+struct Base(ffi::sqlite3_vtab);
+
+// SAFETY: only SQLite uses the pointers in it, on the thread that has the connection.
+unsafe impl Send for Base {}
+
+// SAFETY: the struct is `repr(C)`, and starts with SQLite's part.
+unsafe impl VTab for VirtualTable {
+    type Aux = AssertUnwindSafe<Arc<Table>>;
+    type Cursor<'a> = Cursor<'a>;
+
+    fn connect(
+        _: &mut VTabConnection,
+        table: Option<&Self::Aux>,
+        _: &str,
+        _: &str,
+        _: &str,
+        _: &[&str],
+    ) -> rusqlite::Result<(Cow<'static, CStr>, Self)> {
+        let table = table.ok_or(rusqlite::Error::InvalidQuery)?.0.clone();
+        let declaration = CString::new(columns::declaration(&table.columns))?;
+        Ok((declaration.into(), VirtualTable { base: Base::default(), table }))
+    }
+
+    fn best_index(&self, info: &mut IndexInfo) -> rusqlite::Result<bool> {
+        let table = &self.table;
+        let size = topic::count_offsets(&table.state.lock().ranges);
+        let number = Plan::choose(info, &table.columns, size).and_then(|plan| table.add_plan(plan));
+        info.set_idx_num(number.map_err(|error| table.session.fail(error))? as c_int);
+        Ok(true)
+    }
+
+    fn open(&self) -> rusqlite::Result<Cursor<'_>> {
+        Ok(Cursor { base: ffi::sqlite3_vtab_cursor::default(), table: &self.table, scan: None, current: None })
+    }
+}
+
+#[repr(C)]
+struct Cursor<'a> {
+    base: ffi::sqlite3_vtab_cursor,
+    table: &'a Table,
+    scan: Option<(Arc<Plan>, Rows<'a>)>,
+    /// `None` after the last row.
+    current: Option<Current>,
+}
+
+enum Current {
+    Scanned(Row),
+    /// A position in the join index.
+    Indexed(usize),
+}
+
+impl Cursor<'_> {
+    fn start(&mut self, number: usize, arguments: &Filters<'_>) -> Result<()> {
+        self.scan = Some(self.table.rows(number, arguments.iter().map(Value::of_sql).collect())?);
+        self.advance()
+    }
+
+    fn advance(&mut self) -> Result<()> {
+        self.current = match &mut self.scan {
+            Some((_, Rows::Scan(scan))) => scan.next()?.map(Current::Scanned),
+            Some((_, Rows::Indexed(_, positions))) => positions.next().map(Current::Indexed),
+            None => None,
+        };
+        Ok(())
+    }
+
+    fn row(&self) -> Option<&Row> {
+        match (self.current.as_ref()?, &self.scan.as_ref()?.1) {
+            (Current::Scanned(row), _) => Some(row),
+            (Current::Indexed(position), Rows::Indexed(index, _)) => Some(index.row(*position)),
+            (Current::Indexed(_), Rows::Scan(_)) => None,
+        }
+    }
+
+    fn value(&self, column: c_int) -> Option<&Value> {
+        let slot = self.scan.as_ref()?.0.used.binary_search(&usize::try_from(column).ok()?).ok()?;
+        self.row()?.values.get(slot)
+    }
+}
+
+// SAFETY: the struct is `repr(C)`, and starts with SQLite's part.
+unsafe impl VTabCursor for Cursor<'_> {
+    fn filter(&mut self, number: c_int, _: Option<&CStr>, arguments: &Filters<'_>) -> rusqlite::Result<()> {
+        self.start(number as usize, arguments).map_err(|error| self.table.session.fail(error))
+    }
+
+    fn next(&mut self) -> rusqlite::Result<()> {
+        self.advance().map_err(|error| self.table.session.fail(error))
+    }
+
+    fn eof(&self) -> bool {
+        self.current.is_none()
+    }
+
+    fn column(&self, context: &mut Context, column: c_int) -> rusqlite::Result<()> {
+        // A null in place of a column that was not read would be a wrong result.
+        let value = self.value(column).ok_or(rusqlite::Error::InvalidColumnIndex(column as usize))?;
+        context.set_result(value.as_sql())
+    }
+
+    fn rowid(&self) -> rusqlite::Result<i64> {
+        self.row().map(|row| row.id).ok_or(rusqlite::Error::QueryReturnedNoRows)
+    }
+}

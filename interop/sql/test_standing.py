@@ -1,0 +1,154 @@
+"""Standing queries: each window's rows equal DuckDB's over that window, also when the worker is killed."""
+
+import json
+import random
+import subprocess
+import time
+from collections import Counter
+from decimal import Decimal
+
+import duckdb
+import pytest
+
+from connect.servers import Worker
+from harness.environment import IS_LONG, VLTAVA
+from harness.topics import command, create_topic
+from harness.waiting import outlasting, wait_for
+from sql.support import SEED, START_MS, Record, comparable, to_json
+
+EVERY_MS, STEPS, PARTITIONS = 2_000, 30, 3
+KILLS = 12 if IS_LONG else 2
+WORKER_SETTINGS = {"session.timeout.ms": outlasting(2000), "heartbeat.interval.ms": 300,
+                   "scheduled.rebalance.max.delay.ms": 0, "offset.flush.interval.ms": 200}
+# The questions of the Nexmark benchmark, by their numbers, each with its window.
+NEXMARK = {
+    0: (2_000, "SELECT auction, bidder, price, _timestamp FROM bid"),
+    1: (2_000, "SELECT auction, bidder, 0.908 * price FROM bid"),
+    2: (2_000, "SELECT auction, price FROM bid WHERE auction % 7 = 0"),
+    5: (10_000, "WITH counts AS (SELECT auction, count(*) AS bids FROM bid GROUP BY auction) "
+                "SELECT :end, auction, bids FROM counts WHERE bids = (SELECT max(bids) FROM counts)"),
+    7: (2_000, "SELECT :end, auction, price, bidder FROM bid WHERE price = (SELECT max(price) FROM bid)"),
+    8: (6_000, "SELECT DISTINCT :start, p.id, p.name FROM person p JOIN auction a ON a.seller = p.id "
+               "WHERE p._new OR a._new"),
+    13: (2_000, 'SELECT b.auction, b.price, s.label FROM bid b JOIN "side@latest" s ON s.id = b.auction % 10'),
+}
+COLUMNS = {"bid": "auction BIGINT, bidder BIGINT, price DECIMAL(12, 2)", "person": "id BIGINT, name TEXT",
+           "auction": "id BIGINT, seller BIGINT", "side": "id BIGINT, label TEXT"}
+
+
+@pytest.fixture(scope="module")
+def judge(sql):
+    chance = random.Random(SEED)
+    generators = {
+        "bid": (600, lambda _: {"auction": chance.randrange(25), "bidder": chance.randrange(40),
+                                "price": Decimal(chance.randrange(10**7)).scaleb(-2)}),
+        "person": (60, lambda number: {"id": number % 12, "name": f"name-{number % 12}"}),
+        "auction": (90, lambda number: {"id": number, "seller": chance.randrange(12)}),
+        "side": (10, lambda number: {"id": number, "label": f"label-{number}"}),
+    }
+    database = duckdb.connect()
+    for topic, (count, generate) in generators.items():
+        # Some steps in the middle have no records.
+        times = sorted(chance.choice([0, 20]) * EVERY_MS + chance.randrange(10 * EVERY_MS) for _ in range(count))
+        rows = [(START_MS + time_ms, generate(number)) for number, time_ms in enumerate(times)]
+        sql.fill(topic, [Record(str(number), to_json(row), time_ms, chance.randrange(PARTITIONS))
+                         for number, (time_ms, row) in enumerate(rows)], PARTITIONS)
+        database.execute(f"CREATE TABLE all_{topic} (_timestamp BIGINT, {COLUMNS[topic]})")
+        database.executemany(f"INSERT INTO all_{topic} VALUES (?{', ?' * len(rows[0][1])})",
+                             [[time_ms, *row.values()] for time_ms, row in rows])
+    database.execute('CREATE VIEW "side@latest" AS FROM all_side')
+    return database
+
+
+@pytest.mark.parametrize("number", NEXMARK)
+def test_nexmark(sql, judge, number):
+    window_ms, text = NEXMARK[number]
+    expected = []
+    for end in range(START_MS + EVERY_MS, START_MS + STEPS * EVERY_MS + window_ms, EVERY_MS):
+        start = end - window_ms
+        for topic in ("bid", "person", "auction"):
+            judge.execute(f"CREATE OR REPLACE VIEW {topic} AS SELECT *, _timestamp >= {end - EVERY_MS} AS _new "
+                          f"FROM all_{topic} WHERE _timestamp >= {start} AND _timestamp < {end}")
+        expected += judge.execute(text.replace(":start", str(start)).replace(":end", str(end))).fetchall()
+
+    found = sql.rows(text, "--every", f"{EVERY_MS}ms", "--window", f"{window_ms}ms", "--from", "earliest",
+                     "--count", str(len(expected)))
+    assert comparable(found) == comparable(expected)
+
+
+def test_a_query_waits_for_the_first_record_and_drops_no_late_one(sql, folder):
+    create_topic(sql.node, "empty")
+    errors = folder / "errors"
+    arguments = sql.command("SELECT n FROM empty", "--every", "200ms", "--count", "2", "--json")
+    with errors.open("w") as file, subprocess.Popen(arguments, stdout=subprocess.PIPE, stderr=file, text=True) as query:
+        try:
+            wait_for("the warning", lambda: "waits for its first record" in errors.read_text())
+            sql.send("empty", [Record(None, '{"n": 1}', START_MS), Record(None, '{"n": 2}', 2**42)])
+            assert query.communicate(timeout=120)[0] == '{"n":1}\n{"n":2}\n'
+        finally:
+            query.kill()
+
+
+def test_a_query_reports_silence_and_its_delay(sql):
+    create_topic(sql.node, "silent")
+    done = sql.run("SELECT count(*) AS n FROM silent", "--every", "1m", "--from", "1h", "--count", "2", "--csv")
+    assert done.stdout == '"n"\n0\n0\n'
+    assert "behind" in done.stderr
+
+
+def test_earliest_is_the_first_record(sql, judge):
+    assert sql.rows("SELECT :start FROM (SELECT count(*) FROM bid)", "--every", "1m", "--from", "earliest",
+                    "--count", "1") == [(START_MS,)]
+
+
+@pytest.mark.parametrize("is_exactly_once", [True, False], ids=["exactly-once", "at-least-once"])
+def test_a_connector_reports_each_record_under_kills(sql, folder, is_exactly_once):
+    name = f"events-{int(is_exactly_once)}"
+    chance = random.Random(SEED)
+    sent = []
+
+    def send():
+        # Timestamps are punctual, late or in the future. Only the first record has the field `rare`.
+        now_ms = int(time.time() * 1000)
+        numbers = range(len(sent), len(sent) + 700)
+        sent.extend(numbers)
+        sql.send(name, [Record("k", to_json({"n": it, **({} if it else {"rare": 1})}),
+                               now_ms + chance.choice([0, 0, -300, -60_000, 600_000]), chance.randrange(2))
+                        for it in numbers])
+
+    def results():
+        arguments = [VLTAVA, "consume", f"{name}-out", "--committed", "-b", sql.node.address]
+        lines = subprocess.run(arguments, capture_output=True, text=True, check=True).stdout.splitlines()
+        return Counter(json.loads(line)["n"] for line in lines)
+
+    def catch_up():
+        return wait_for("all results", results, until=lambda found: len(found) == len(sent))
+
+    create_topic(sql.node, name, 2)
+    create_topic(sql.node, f"{name}-out")
+    settings = {**WORKER_SETTINGS, "exactly.once.source.support": "enabled" if is_exactly_once else "disabled"}
+    with Worker(folder, sql.node, name, settings) as worker:
+        create = [f'SELECT _key, n, rare FROM "{name}" WHERE _new', "--every", "200ms", "--window", "1s",
+                  "--into", f"{name}-out", "--name", name, "--connect-url", worker.url]
+        assert sql.run(*create).returncode == 0
+        assert "--replace" in sql.error(*create)
+        wait_for("the first position", lambda: worker.call("GET", f"/connectors/{name}/offsets")["offsets"])
+        send()
+        catch_up()
+        wait_for("the stored fields", lambda: "rare" in json.dumps(worker.call("GET", f"/connectors/{name}/offsets")))
+
+        for _ in range(KILLS):
+            send()
+            time.sleep(chance.uniform(0.9, 1.6))
+            worker.kill()
+            send()
+            worker.start()
+            worker.wait_for_states(name, "RUNNING", "RUNNING")
+        command(sql.node, "topics", "alter", name, "--partitions", "3")
+        sent.append(len(sent))
+        wait_for("the new partition", lambda: len(sql.producer.list_topics(name).topics[name].partitions) == 3)
+        sql.send(name, [Record("k", to_json({"n": sent[-1]}), START_MS, 2)])
+
+        found = catch_up()
+        assert set(found) == set(sent)
+        assert not is_exactly_once or set(found.values()) == {1}
