@@ -56,11 +56,12 @@ def best(*pipeline: Sequence[str]) -> tuple[float, ...]:
 def fill(sql: Sql) -> None:
     chance = random.Random(1)
     sale = '{{"product":"product-{}","cents":{},"shop":"prague","note":"a line of text that no query uses"}}'
-    sql.fill("sales", (Record(None, sale.format(chance.randrange(100), chance.randrange(10_000)), START_MS, it % PARTITIONS)
-                       for it in range(SALES)), PARTITIONS)
+    sales = (sale.format(chance.randrange(100), chance.randrange(10_000)) for _ in range(SALES))
+    sql.fill("sales", (Record(None, it, START_MS, index % PARTITIONS) for index, it in enumerate(sales)), PARTITIONS)
     sql.fill("holders", (Record(str(card), f"holder-{card}") for card in range(CARDS)))
+    abroad, at_home = (f'{{"country":"{country}","cents":1}}' for country in ("AU", "CZ"))
     for topic in ("payments", "withdrawals"):
-        sql.fill(topic, (Record(str(chance.randrange(CARDS)), f'{{"country":"{"AU" if it % 100 == 0 else "CZ"}","cents":1}}',
+        sql.fill(topic, (Record(str(chance.randrange(CARDS)), abroad if it % 100 == 0 else at_home,
                                 START_MS + it * 1000 // FRAUD_RATE, it % PARTITIONS)
                          for it in range(FRAUD_RATE * FRAUD_SECONDS)), PARTITIONS)
 
@@ -70,7 +71,7 @@ def main() -> None:
         fill(sql)
         _, own, megabytes = best(sql.command(SUM.format("sales")))
         _, peer, _ = best([str(VLTAVA), "consume", "sales", "-b", sql.node.address], [sys.executable, "-c", DUCKDB])
-        print(f"grouped sum of {SALES} records: {own:.2f} CPU s, {own / peer:.2f} of the pipeline's; {megabytes:.0f} MB")
+        print(f"sum of {SALES} records: {own:.2f} CPU s, {own / peer:.2f} of the pipeline's; {megabytes:.0f} MB")
         print(f"LIMIT 10: {best(sql.command('SELECT * FROM sales LIMIT 10'))[0]:.3f} s")
 
         steps = ["--every", "1s", "--window", "7s", "--from", "earliest", "--count"]

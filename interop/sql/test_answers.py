@@ -67,7 +67,8 @@ def judge(sql, module_folder):
                   for it in rows[start:start + 100]]
         for end in (producer.abort_transaction, producer.commit_transaction):
             producer.begin_transaction()
-            sql.send("orders-json", [Record(None, it, partition=chance.randrange(PARTITIONS)) for it in values], producer)
+            records = [Record(None, it, partition=chance.randrange(PARTITIONS)) for it in values]
+            sql.send("orders-json", records, producer)
             end()
 
     for extension in FORMATS[1:]:
@@ -87,7 +88,8 @@ def judge(sql, module_folder):
     database = duckdb.connect()
     database.execute("CREATE TABLE orders (id BIGINT, customer TEXT, price DECIMAL(12, 2), quantity BIGINT, "
                      "paid BOOLEAN, coupon TEXT)")
-    database.executemany("INSERT INTO orders VALUES (?, ?, ?, ?, ?, ?)", [[it.get(name) for name in FIELDS] for it in rows])
+    database.executemany("INSERT INTO orders VALUES (?, ?, ?, ?, ?, ?)",
+                         [[it.get(name) for name in FIELDS] for it in rows])
     database.execute('CREATE TABLE "customers@latest" (_key TEXT, country TEXT)')
     database.executemany('INSERT INTO "customers@latest" VALUES (?, ?)', [it for it in dict(changes).items() if it[1]])
     count = 'SELECT count(*) FROM "orders-json"'
@@ -115,10 +117,11 @@ def query(chance):
         f"SELECT {group}, {totals} FROM orders o GROUP BY 1 HAVING sum(o.price) > 1000",
         f"SELECT o.id, o.price FROM orders o WHERE {where} ORDER BY o.price DESC NULLS LAST, o.id LIMIT 7",
         f"SELECT o.id, sum(o.price) OVER (PARTITION BY {group} ORDER BY o.id ROWS 3 PRECEDING) FROM orders o",
-        f'SELECT c.country, {totals} FROM orders o {chance.choice(["", "LEFT", "RIGHT", "FULL"])} JOIN '
-        f'"customers@latest" c ON c._key = o.customer GROUP BY 1',
-        f"SELECT o.id, p.id FROM orders o JOIN orders p ON p.price = o.quantity AND p.customer = o.customer WHERE {where}",
-        f"SELECT o.id FROM orders o WHERE o.price = (SELECT max(p.price) FROM orders p WHERE p.customer = o.customer)",
+        (f'SELECT c.country, {totals} FROM orders o {chance.choice(["", "LEFT", "RIGHT", "FULL"])} JOIN '
+         '"customers@latest" c ON c._key = o.customer GROUP BY 1'),
+        ("SELECT o.id, p.id FROM orders o JOIN orders p ON p.price = o.quantity AND p.customer = o.customer "
+         f"WHERE {where}"),
+        "SELECT o.id FROM orders o WHERE o.price = (SELECT max(p.price) FROM orders p WHERE p.customer = o.customer)",
     ])
 
 

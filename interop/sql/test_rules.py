@@ -22,7 +22,8 @@ def topics(sql):
 
 @pytest.mark.parametrize(("text", "expected"), [
     ('SELECT amount / 4 FROM "shop.sales"', [(Decimal("2.5"),), (Decimal("0.625"),), (None,)]),
-    ("""SELECT sum("inner" ->> 'n'), sum(code), 0.1 + 0.2 FROM "shop.sales" """, [(Decimal("0.3"), 109, Decimal("0.3"))]),
+    ("""SELECT sum("inner" ->> 'n'), sum(code), 0.1 + 0.2 FROM "shop.sales" """,
+     [(Decimal("0.3"), 109, Decimal("0.3"))]),
     ('SELECT ok, _key FROM "shop.sales" WHERE _offset = 1', [(False, "k1")]),
     ('SELECT max(n) FROM "wide-numbers"', [(Decimal("12345678901234.56"),)]),
     ("SELECT _key, _value FROM binary", [(1_767_225_600_000, {"base64": "P/gAAAAAAAA="})]),
@@ -84,14 +85,16 @@ def test_an_overflow_gets_a_warning(sql):
 
 
 def test_a_join_keeps_only_the_rows_within_its_constant_bounds(sql):
-    join = "SELECT count(a.pad || b.pad) FROM many a JOIN many b USING (n) WHERE a._offset < 100 AND b._offset < 50 + 50"
+    join = ("SELECT count(a.pad || b.pad) FROM many a JOIN many b USING (n) "
+            "WHERE a._offset < 100 AND b._offset < 50 + 50")
     assert sql.rows(join, "--max-memory", "1MiB") == [(100,)]
 
 
 def test_limits_name_their_flags(sql):
     assert "--max-memory" in sql.error("SELECT a.pad, b.pad FROM many a JOIN many b USING (n)", "--max-memory", "1MiB")
     assert "--max-memory" in sql.error('SELECT count(*) FROM "many@latest"', "--max-memory", "1MiB")
-    endless = "WITH RECURSIVE r(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM r) SELECT hex(randomblob(500)) FROM r ORDER BY 1"
+    endless = ("WITH RECURSIVE r(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM r) "
+               "SELECT hex(randomblob(500)) FROM r ORDER BY 1")
     assert "--max-disk" in sql.error(endless, "--max-disk", "1MiB")
 
 

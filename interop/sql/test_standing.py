@@ -25,11 +25,11 @@ NEXMARK = {
     0: (2_000, "SELECT auction, bidder, price, _timestamp FROM bid"),
     1: (2_000, "SELECT auction, bidder, 0.908 * price FROM bid"),
     2: (2_000, "SELECT auction, price FROM bid WHERE auction % 7 = 0"),
-    5: (10_000, "WITH counts AS (SELECT auction, count(*) AS bids FROM bid GROUP BY auction) "
-                "SELECT :end, auction, bids FROM counts WHERE bids = (SELECT max(bids) FROM counts)"),
+    5: (10_000, """WITH counts AS (SELECT auction, count(*) AS bids FROM bid GROUP BY auction)
+                  SELECT :end, auction, bids FROM counts WHERE bids = (SELECT max(bids) FROM counts)"""),
     7: (2_000, "SELECT :end, auction, price, bidder FROM bid WHERE price = (SELECT max(price) FROM bid)"),
-    8: (6_000, "SELECT DISTINCT :start, p.id, p.name FROM person p JOIN auction a ON a.seller = p.id "
-               "WHERE p._new OR a._new"),
+    8: (6_000, """SELECT DISTINCT :start, p.id, p.name FROM person p JOIN auction a ON a.seller = p.id
+                 WHERE p._new OR a._new"""),
     13: (2_000, 'SELECT b.auction, b.price, s.label FROM bid b JOIN "side@latest" s ON s.id = b.auction % 10'),
 }
 COLUMNS = {"bid": "auction BIGINT, bidder BIGINT, price DECIMAL(12, 2)", "person": "id BIGINT, name TEXT",
@@ -83,7 +83,8 @@ def test_a_query_waits_for_the_first_record_and_drops_no_late_one(sql, folder):
     with errors.open("w") as file, subprocess.Popen(arguments, stdout=subprocess.PIPE, stderr=file, text=True) as query:
         try:
             wait_for("the warning", lambda: "waits for its first record" in errors.read_text())
-            sql.send("empty", [Record(None, '{"n": 1}', START_MS), Record(None, '{"n": 2}', 2**42)])
+            future_ms = int(time.time() * 1000) + 1_800_000
+            sql.send("empty", [Record(None, '{"n": 1}', START_MS), Record(None, '{"n": 2}', future_ms)])
             assert query.communicate(timeout=120)[0] == '{"n":1}\n{"n":2}\n'
         finally:
             query.kill()
