@@ -2,11 +2,13 @@
 
 import json
 import struct
+import subprocess
 from decimal import Decimal
 
 import pytest
 
-from sql.support import Record
+from harness.environment import VLTAVA
+from sql.support import START_MS, Record
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -78,6 +80,41 @@ def test_unreadable_values_can_be_text_or_skipped(sql):
     done = sql.run("SELECT sum(n) AS n FROM odd", "--skip-errors", "--csv")
     assert done.stdout == '"n"\n3.0\n'
     assert "skipped 3 records; cannot read n at offset 2" in done.stderr
+
+
+def test_times_and_numbers_in_text_do_not_mislead(sql):
+    sql.fill("texts", [Record(None, json.dumps({"at": f"2026-01-31T{hour:02}:30:00Z", "in": {"n": hour}}))
+                       for hour in (6, 23)])
+    sql.fill("forms", [Record(None, json.dumps({"at": f"2026-01-31{it}"}))
+                       for it in ("T06:30:00.5Z", "T06:30:00Z", " 07:30:00+01:00")])
+    assert sql.rows("SELECT count(*) FILTER (WHERE at > '2026-01-31 12:00') FROM texts") == [(1,)]
+    assert sql.rows("SELECT max(at), count(DISTINCT at) FROM forms") == [("2026-01-31T06:30:00.5Z", 2)]
+    assert sql.rows("SELECT count(*) FROM texts JOIN forms USING (at)") == [(2,)]
+    assert sql.rows("SELECT date(at, 'Europe/Prague'), strftime('%H', at, 'Europe/Prague') FROM texts") == [
+        ("2026-01-31", "07"), ("2026-02-01", "00")]
+    for text, warning in [("SELECT date(time_bucket('1d', at, 'Europe/Prague')) FROM texts", "date gives UTC"),
+                          ("""SELECT 1 FROM texts WHERE "in" ->> 'n' = '6'""", "'6' without quotes"),
+                          ("SELECT time_bucket('1d', 1700000000)", "multiply seconds by 1000"),
+                          ('SELECT max(code) FROM "shop.sales"', "CAST(code AS REAL) sorts as a number")]:
+        assert warning in sql.run(text).stderr
+
+
+def test_a_time_range_that_empties_a_joined_table_gets_a_warning(sql):
+    sql.fill("recent", [Record("k0", '{"n": 1}', START_MS + 60_000)])
+    join = 'SELECT count(amount) FROM recent LEFT JOIN "shop.sales" USING (_key)'
+    assert "shop.sales has no records between" in sql.run(join, "--from", str(START_MS + 1)).stderr
+    assert not sql.run(join, "--from", str(START_MS)).stderr
+
+
+def test_older_records_have_the_newest_defaults(sql, folder):
+    day = {"name": "day", "type": {"type": "int", "logicalType": "date"}, "default": 1}
+    fields = [{"name": "cents", "type": "int"}, {"name": "qty", "type": "int", "default": 1}, day]
+    for count, value in [(1, '{"cents": 5}'), (3, '{"cents": 7, "qty": 2, "day": "2026-01-31"}')]:
+        file = folder / "sale.avsc"
+        file.write_text(json.dumps({"type": "record", "name": "Sale", "fields": fields[:count]}))
+        arguments = [VLTAVA, "produce", "evolved", "--schema", file, "--registry", sql.registry, "-b", sql.node.address]
+        subprocess.run(arguments, input=value, text=True, check=True)
+    assert sql.rows("SELECT sum(cents * qty), min(day) FROM evolved") == [(19, "1970-01-02")]
 
 
 def test_an_overflow_gets_a_warning(sql):

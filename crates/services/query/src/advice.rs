@@ -1,15 +1,14 @@
 //! Turns SQLite's errors into messages with a remedy, and rejects the statements that it would misunderstand.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
-use regex::Regex;
 use rusqlite::ErrorCode;
 
 use crate::columns::quoted;
 use crate::error::Result;
 use crate::session::{Session, mib};
 use crate::table::Table;
-use crate::{Error, ErrorKind, Limits, sandbox};
+use crate::{Error, ErrorKind, Limits, sandbox, tokens};
 
 const MAX_LISTED_COLUMNS: usize = 30;
 pub(crate) const ONLY_SELECT: &str = "only SELECT is allowed";
@@ -19,25 +18,19 @@ pub(crate) const ONLY_SELECT: &str = "only SELECT is allowed";
 const CAST_TYPES: [&str; 11] =
     ["INTEGER", "INT", "BIGINT", "SMALLINT", "REAL", "DOUBLE", "FLOAT", "TEXT", "VARCHAR", "CHAR", "BLOB"];
 
-/// A comment, a string, a quoted name, a word with the further characters of a topic's name, or any other character.
-static TOKEN: LazyLock<Option<Regex>> = LazyLock::new(|| {
-    Regex::new(
-        r#"(?s)--[^\n]*|/\*.*?\*/|'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|[0-9A-Za-z_]+(?:[-.@][0-9A-Za-z_]+)*|[^ \t\r\n]"#,
-    )
-    .ok()
-});
-
 pub(crate) fn check_text(text: &str) -> Result<()> {
-    let found = TOKEN.iter().flat_map(|pattern| pattern.find_iter(text)).map(|token| token.as_str());
-    let tokens: Vec<&str> = found.filter(|token| !token.starts_with("--") && !token.starts_with("/*")).collect();
-    let is = |position: usize, word: &str| tokens.get(position).is_some_and(|token| token.eq_ignore_ascii_case(word));
+    let tokens = tokens::of(text);
+    let is =
+        |position: usize, word: &str| tokens.get(position).is_some_and(|it| it.as_str().eq_ignore_ascii_case(word));
 
     // For each open parenthesis, whether it belongs to a CAST.
     let mut casts = Vec::new();
     for (position, token) in tokens.iter().enumerate() {
         let after =
             |distance: usize, word: &str| position.checked_sub(distance).is_some_and(|earlier| is(earlier, word));
-        match *token {
+        let start = token.start();
+        let token = token.as_str();
+        match token {
             "(" => casts.push(after(1, "CAST")),
             ")" => _ = casts.pop(),
             _ if after(1, "AS") && casts.last() == Some(&true) && !CAST_TYPES.iter().any(|name| is(position, name)) => {
@@ -46,11 +39,13 @@ pub(crate) fn check_text(text: &str) -> Result<()> {
                 )));
             }
             // SQLite would read `shop.orders` as the topic `orders`.
-            _ if (after(1, "JOIN") || (after(1, "FROM") && !after(2, "DISTINCT")))
-                && token.starts_with(|first: char| first.is_ascii_alphanumeric() || first == '_')
-                && token.contains(['-', '.', '@']) =>
-            {
-                return Err(needs_quotes(token));
+            _ if after(1, "JOIN") || (after(1, "FROM") && !after(2, "DISTINCT")) => {
+                let is_of_topic = |it: char| it.is_ascii_alphanumeric() || "_-.@".contains(it);
+                let name = text[start..].split(|it| !is_of_topic(it)).next().unwrap_or_default();
+                let name = name.split("--").next().unwrap_or_default();
+                if name.contains(['-', '.', '@']) {
+                    return Err(needs_quotes(name));
+                }
             }
             _ => {}
         }

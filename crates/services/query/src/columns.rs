@@ -2,6 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::functions::TIME_COLLATION;
+use crate::operand::Sort;
+
 /// The positions of the columns that every table has. The fields follow them.
 pub(crate) const PARTITION: usize = 0;
 pub(crate) const OFFSET: usize = 1;
@@ -108,6 +111,8 @@ pub struct Column {
     pub field: Option<String>,
     /// Whether the user has asked for its values as text.
     pub(crate) is_forced_to_text: bool,
+    /// What the sample's texts are.
+    pub(crate) texts: Option<Sort>,
 }
 
 /// The columns for these fields. `part_types` are the types of the whole key and value.
@@ -130,7 +135,8 @@ pub(crate) fn of_fields(part_types: [Type; 2], fields: Vec<(String, Type)>, text
     let column = |(index, (name, kind, is_hidden, field)): (usize, (String, Type, bool, Option<String>))| {
         let may_be_forced = field.is_some() || matches!(index, KEY | VALUE);
         let is_forced_to_text = may_be_forced && text_columns.iter().any(|it| it.eq_ignore_ascii_case(&name));
-        Column { name, kind: if is_forced_to_text { Type::Text } else { kind }, is_hidden, field, is_forced_to_text }
+        let kind = if is_forced_to_text { Type::Text } else { kind };
+        Column { name, kind, is_hidden, field, is_forced_to_text, texts: None }
     };
     common.chain(fields).enumerate().map(column).collect()
 }
@@ -139,7 +145,9 @@ pub(crate) fn of_fields(part_types: [Type; 2], fields: Vec<(String, Type)>, text
 pub(crate) fn declaration(columns: &[Column]) -> String {
     let declare = |column: &Column| {
         let hidden = if column.is_hidden { " HIDDEN" } else { "" };
-        format!("{} {}{hidden}", quoted(&column.name), column.kind.declared())
+        let is_time = column.kind == Type::Text && matches!(column.texts, Some(Sort::Time(_)));
+        let collation = if is_time { TIME_COLLATION } else { "BINARY" };
+        format!("{} {}{hidden} COLLATE {collation}", quoted(&column.name), column.kind.declared())
     };
     format!("CREATE TABLE x({})", columns.iter().map(declare).collect::<Vec<_>>().join(","))
 }

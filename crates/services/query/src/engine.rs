@@ -1,5 +1,6 @@
 //! Binds a statement to its topics, and runs it.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -7,12 +8,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Statement};
 
-use crate::columns::UniqueNames;
+use crate::columns::{UniqueNames, quoted};
 use crate::error::Result;
+use crate::operand::{NestedUsage, Sort};
 use crate::session::Session;
 use crate::table::{LATEST_SUFFIX, Table};
 use crate::topic::Topic;
-use crate::{Error, Event, Limits, Position, Type, Value, advice, functions, sandbox, virtual_table};
+use crate::{Error, Event, Limits, Position, Type, Value, advice, functions, sandbox, usages, virtual_table};
 
 /// SQLite checks the limits after this many of its instructions.
 const CHECK_INSTRUCTIONS: i32 = 10_000;
@@ -73,7 +75,11 @@ impl Engine {
     pub(crate) fn bind(&mut self, position: &Position) -> Result<()> {
         loop {
             let error = match self.connection.prepare(&self.text) {
-                Ok(statement) => return check_statement(&statement).and_then(|()| self.check_options()),
+                Ok(statement) => {
+                    check_statement(&statement)?;
+                    self.check_usages()?;
+                    return self.check_options();
+                }
                 Err(error) => error,
             };
             let Some(name) = advice::missing_table(&error) else {
@@ -112,6 +118,21 @@ impl Engine {
         Ok(())
     }
 
+    fn check_usages(&self) -> Result<()> {
+        let tables: Vec<_> = self.tables.iter().map(|table| (table.name.as_str(), &table.columns[..])).collect();
+        let mut nested = BTreeMap::<String, Vec<NestedUsage>>::new();
+        for (operand, usage) in usages::find(&self.text, &tables) {
+            match (operand.objection(&usage), operand.sort.clone()) {
+                (Some(message), _) if usage.is_plausible() => self.session.warn(message)?,
+                (Some(message), _) => return Err(Error::invalid(message)),
+                (None, Sort::Nested(path)) => nested.entry(path).or_default().push(NestedUsage::new(operand, usage)),
+                (None, _) => {}
+            }
+        }
+        *self.session.nested_usages.lock() = nested;
+        Ok(())
+    }
+
     /// An option without effect would be a silent mistake.
     fn check_options(&self) -> Result<()> {
         let options = &self.session.options;
@@ -127,6 +148,11 @@ impl Engine {
             }
             if table.is_latest() && options.to.is_some() {
                 self.session.warn(format!("{name} lacks the earlier values that compaction has removed"))?;
+            }
+            let has_range = self.is_standing || options.from.is_some() || options.to.is_some();
+            if has_range && self.tables.len() > 1 && !table.is_latest() && table.topic.is_compacted(&self.session)? {
+                let latest = quoted(&format!("{name}{LATEST_SUFFIX}"));
+                self.session.warn(format!("{name} has only the keys in the time range; {latest} has all"))?;
             }
             if table.topic.is_held_back && !self.is_standing {
                 self.session
@@ -210,6 +236,9 @@ impl Prepared<'_> {
         drop(rows);
 
         engine.tables.iter().try_for_each(|table| table.report_skipped())?;
+        if engine.tables.len() > 1 && !engine.is_standing {
+            engine.tables.iter().try_for_each(|table| table.warn_if_left_out())?;
+        }
         Ok(count)
     }
 }

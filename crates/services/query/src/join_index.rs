@@ -7,6 +7,7 @@ use types::SharedSort;
 
 use crate::Value;
 use crate::error::Result;
+use crate::functions::nanos_of;
 use crate::plan::{Bounds, Plan};
 use crate::scan::{Row, Scan};
 use crate::session::Session;
@@ -51,7 +52,8 @@ impl JoinIndex {
     }
 }
 
-/// Values that SQLite can find equal have the same hash. It converts between numbers and their text.
+/// Values that SQLite can find equal have the same hash. It converts between numbers and their text, and a time has
+/// several forms.
 fn hash<'a>(values: impl Iterator<Item = &'a Value>) -> u64 {
     let mut hasher = DefaultHasher::new();
     for value in values {
@@ -63,7 +65,7 @@ fn hash<'a>(values: impl Iterator<Item = &'a Value>) -> u64 {
             Value::Text(text) | Value::Json(text) => match text.trim().parse::<f64>() {
                 Ok(number) => number,
                 Err(_) => {
-                    text.hash(&mut hasher);
+                    nanos_of(text).ok_or(text).hash(&mut hasher);
                     continue;
                 }
             },

@@ -8,6 +8,7 @@
 //! | How does a caller start a query, and get its rows? | `run.rs`, `options.rs`, `value.rs` |
 //! | What do all parts of one query share? | `session.rs` |
 //! | How is a statement checked, bound to topics and run? | `engine.rs`, `sandbox.rs`, `advice.rs` |
+//! | Which comparisons would mislead, and where does a statement have them? | `operand.rs`; `usages.rs`, `expressions.rs`, `tokens.rs` |
 //! | Which columns does a topic have? | `columns.rs`, `sample.rs` |
 //! | How does a record become a row? | `topic.rs`, `decode.rs`, `scan.rs`, `row.rs` |
 //! | How does SQLite read a table? | `virtual_table.rs`, `plan.rs`, `table.rs`; for joins `join_index.rs` |
@@ -20,9 +21,11 @@ mod columns;
 mod decode;
 mod engine;
 mod error;
+mod expressions;
 mod functions;
 mod join_index;
 mod latest;
+mod operand;
 mod options;
 mod plan;
 mod row;
@@ -34,7 +37,9 @@ mod session;
 mod standing;
 mod steps;
 mod table;
+mod tokens;
 mod topic;
+mod usages;
 mod value;
 mod virtual_table;
 

@@ -7,7 +7,9 @@ use rusqlite::vtab::{IndexConstraintOp as Operator, IndexInfo};
 
 use crate::columns::{OFFSET, PARTITION, TIMESTAMP};
 use crate::error::Result;
-use crate::{Column, Error, Type, Value};
+use crate::functions::TIME_COLLATION;
+use crate::operand::{Operand, Usage};
+use crate::{Column, Error, Value};
 
 /// Every scan gets the same estimate, so that the cost of lookups alone decides the order of a join.
 const SCAN_ROWS: i64 = 1_000_000;
@@ -66,7 +68,8 @@ impl Plan {
 
             // SQLite would start a scan for each value of a list.
             let is_list = info.is_in_constraint(index).unwrap_or(true);
-            let is_exact = info.collation(index).is_ok_and(|name| name.eq_ignore_ascii_case("BINARY"));
+            let is_exact =
+                info.collation(index).is_ok_and(|name| name.eq_ignore_ascii_case("BINARY") || name == TIME_COLLATION);
             let comparison = match comparison.filter(|_| is_usable && !is_list) {
                 Some(Comparison::Equal) if literal.is_none() && is_exact => Comparison::Join,
                 Some(comparison) if matches!(column, PARTITION | OFFSET | TIMESTAMP) => comparison,
@@ -127,23 +130,10 @@ impl Plan {
     }
 }
 
-/// Rejects the comparisons to which SQLite gives a misleading result instead of an error: any number is less than any
-/// text, and a text column sorts `9` after `100`.
+/// Checks a value that the statement's text does not show, such as the result of a subquery.
 fn check_comparison(column: &Column, is_ordered: bool, value: &Value) -> Result<()> {
-    let name = &column.name;
-    let message = match (column.kind, value) {
-        (Type::Text, Value::Integer(_) | Value::Real(_)) if is_ordered => {
-            format!(
-                "{name} is text, and is compared with a number; write CAST({name} AS REAL), or for a time epoch_ms({name})"
-            )
-        }
-        (Type::Boolean, Value::Text(_)) => {
-            format!("{name} is a boolean; compare it with true or false, without quotes")
-        }
-        (Type::Integer | Type::Real, Value::Text(text)) if text.trim().parse::<f64>().is_err() => format!(
-            "{name} is a number, and is compared with text. For a time, write epoch_ms('2026-01-31 12:00') or ago('15m')"
-        ),
-        _ => return Ok(()),
-    };
-    Err(Error::invalid(message))
+    let operands = Operand::of_column(column).zip(Operand::of_argument(column, value));
+    let operator = if is_ordered { "<" } else { "=" };
+    let objection = operands.and_then(|(column, value)| column.objection(&Usage::Compared(operator, value)));
+    objection.map_or(Ok(()), |message| Err(Error::invalid(message)))
 }

@@ -8,11 +8,13 @@ use formats::wire::SchemaId;
 use formats::{Codec, Decoder, avro};
 use vltava_client::ConsumerRecord;
 
+use crate::columns::{KEY, VALUE};
 use crate::decode::{Decoding, Part};
 use crate::error::Result;
+use crate::operand::Sort;
 use crate::session::Session;
 use crate::topic::{Ranges, Records, Topic};
-use crate::{ErrorKind, Type, Value, row};
+use crate::{Column, ErrorKind, Type, Value, row};
 
 /// The sample has about this many of the newest records, and as many of the first that the query reads.
 const RECORDS: i64 = 500;
@@ -29,9 +31,14 @@ pub(crate) struct Sample {
     positions: BTreeMap<String, usize>,
     /// The same counts for the whole key and value.
     parts: [BTreeMap<Type, u64>; 2],
+    /// What the texts of each field are, and those of the whole key and value.
+    field_texts: BTreeMap<String, Option<Sort>>,
+    part_texts: [Option<Sort>; 2],
     /// The number of values, and of those that are objects.
     pub(crate) values: u64,
     objects: u64,
+    /// The timestamp and offset, the JSON and the codec of the newest value with a schema.
+    newest: Option<((i64, i64), String, Codec)>,
     /// Why a value could not be decoded.
     pub(crate) failure: Option<String>,
 }
@@ -90,23 +97,77 @@ impl Sample {
                 Ok(Value::Integer(_)) => Type::Integer,
                 Ok(Value::Real(_)) => Type::Real,
                 Ok(Value::Json(_)) => Type::Json,
-                Ok(Value::Text(_) | Value::Bytes(_)) => Type::Text,
+                Ok(Value::Text(text)) => {
+                    Sort::add_text(&mut self.part_texts[index], &text);
+                    Type::Text
+                }
+                Ok(Value::Bytes(_)) => Type::Text,
             };
             *self.parts[index].entry(kind).or_default() += 1;
         }
 
         self.values += u64::from(record.value.is_some());
         match &parts[1] {
-            Part::Decoded(_, codec) => self.add_schema(codec),
+            Part::Decoded(json, codec) => {
+                self.add_schema(codec);
+                let position = (record.timestamp_ms, record.offset);
+                if self.newest.as_ref().is_none_or(|(newest, ..)| *newest < position) {
+                    self.newest = Some((position, json.clone(), codec.clone()));
+                }
+            }
             Part::Undecodable(reason) => self.failure = Some(reason.clone()),
             Part::Raw => {}
         }
         let Ok(Some(text)) = row::object_text(&parts[1], record.value.as_deref()) else { return };
         let mut found = Vec::new();
-        if row::members(text, &mut |name, json| found.push((name, Type::of_json(json)))).is_ok() {
-            self.objects += 1;
-            found.into_iter().for_each(|(name, kind)| self.add_field(&name, kind));
+        if row::members(text, &mut |name, json| found.push((name, json))).is_err() {
+            return;
         }
+        self.objects += 1;
+        for (name, json) in found {
+            let kind = Type::of_json(json);
+            self.add_field(&name, kind);
+            // A column of numbers can be forced to text.
+            if matches!(kind, Type::Text | Type::Integer | Type::Real) && self.positions.contains_key(&*name) {
+                Sort::add_text(self.field_texts.entry(name.into_owned()).or_default(), json.trim_matches('"'));
+            }
+        }
+    }
+
+    /// An object with the default values of the newest schema. The codec fills them in for a value that lacks them.
+    pub(crate) fn defaults(&self) -> Option<String> {
+        let (_, json, codec) = self.newest.as_ref()?;
+        let required: Vec<String> = match codec.schema() {
+            Schema::Avro(schema) => {
+                let avro::Kind::Record(record) = &schema.node(schema.root()).kind else { return None };
+                record.fields.iter().filter(|it| it.default_json().is_none()).map(|it| it.name.clone()).collect()
+            }
+            Schema::Json(_) => return None,
+            _ => Vec::new(),
+        };
+        let object = |json: &str, keeps_required: bool| {
+            let mut members = Vec::new();
+            let read = row::members(json, &mut |name, value| {
+                if required.iter().any(|it| *it == name) == keeps_required {
+                    members.push(format!("{}:{value}", serde_json::Value::from(name)));
+                }
+            });
+            read.ok().map(|()| format!("{{{}}}", members.join(",")))
+        };
+
+        let mut payload = Vec::new();
+        codec.encode_json(&object(json, true)?, &mut payload).ok()?;
+        let mut filled = Vec::new();
+        codec.decode_json(&payload, &mut filled).ok()?;
+        object(str::from_utf8(&filled).ok()?, false)
+    }
+
+    /// Tells the columns what their texts are.
+    pub(crate) fn describe_texts(&self, columns: &mut [Column]) {
+        for column in columns.iter_mut() {
+            column.texts = column.field.as_ref().and_then(|field| self.field_texts.get(field)?.clone());
+        }
+        [columns[KEY].texts, columns[VALUE].texts] = self.part_texts.clone();
     }
 
     /// Adds a field that an earlier run has used, if this sample lacks it.

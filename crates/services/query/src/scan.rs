@@ -49,6 +49,10 @@ pub(crate) struct Scan<'a> {
     /// The timestamps that both the options and the bounds allow.
     times_ms: std::ops::Range<i64>,
     skipped: u64,
+    /// Whether it has no bounds of its own, and has found no record in `times_ms` yet.
+    is_empty: bool,
+    /// The values of the used fields that a record of an older schema lacks, with their positions in a row.
+    defaults: Vec<(usize, Value)>,
     /// What the last record has shown.
     warnings: Vec<String>,
 }
@@ -88,6 +92,14 @@ impl<'a> Scan<'a> {
             let is_whole_decoded = slots[KEY + part].is_some() && !columns[KEY + part].is_forced_to_text;
             is_whole_decoded || session.options.filter.reads()[part] || (part == 1 && uses_fields)
         };
+        let mut defaults = Vec::new();
+        // Without a schema there is no object.
+        let _ = row::members(&table.defaults, &mut |name, json| {
+            let Some(&column) = table.positions.get(&*name) else { return };
+            let value = row::of_field(json, &columns[column], &mut { columns[column].kind }, &session.has_long_numbers);
+            defaults.extend(slots[column].zip(value.ok()));
+        });
+
         Ok(Scan {
             table,
             source,
@@ -103,6 +115,10 @@ impl<'a> Scan<'a> {
             new_from,
             times_ms,
             skipped: 0,
+            is_empty: [&bounds.partitions, &bounds.offsets, &bounds.times_ms]
+                .iter()
+                .all(|it| **it == (i64::MIN..i64::MAX)),
+            defaults,
             warnings: Vec::new(),
         })
     }
@@ -114,6 +130,7 @@ impl<'a> Scan<'a> {
             if !self.times_ms.contains(&record.timestamp_ms.min(i64::MAX - 1)) {
                 continue;
             }
+            self.is_empty = false;
             let mut parts = <[Part; 2]>::default();
             for part in (0..2).filter(|part| self.decodes[*part]) {
                 parts[part] = self.decoding.decode(session, &record, part)?;
@@ -135,6 +152,7 @@ impl<'a> Scan<'a> {
                 Err((column, reason)) => self.reject(&record, column, &reason)?,
             }
         }
+        self.table.state.lock().has_empty_scan |= self.is_empty;
         Ok(None)
     }
 
@@ -202,6 +220,9 @@ impl<'a> Scan<'a> {
         let Some(text) = row::object_text(part, record.value.as_deref()).map_err(|reason| (VALUE, reason))? else {
             return Ok(());
         };
+        if matches!(part, Part::Decoded(..)) {
+            self.defaults.iter().for_each(|(slot, value)| values[*slot] = value.clone());
+        }
         let mut fault = None;
         let read = row::members(text, &mut |name, json| {
             let Some(&column) = table.positions.get(&*name) else {

@@ -32,6 +32,8 @@ pub(crate) struct Table {
     pub(crate) decoding_failure: Option<String>,
     /// The position of each field's column.
     pub(crate) positions: BTreeMap<String, usize>,
+    /// The JSON of the fields that the newest schema gives a record of an older one.
+    pub(crate) defaults: String,
     pub(crate) decoder: Option<Decoder>,
     /// `None` unless it is an `@latest` table.
     pub(crate) latest: Option<Mutex<Latest>>,
@@ -48,6 +50,8 @@ pub(crate) struct State {
     pub(crate) uses: Vec<Use>,
     /// The most records that one scan of this run has skipped, and the first fault.
     pub(crate) skipped: Option<(u64, String)>,
+    /// Whether a scan without conditions of its own has found no record in the time range.
+    pub(crate) has_empty_scan: bool,
     /// The fields that the sample lacks, and that a warning has named.
     pub(crate) unknown_fields: BTreeSet<String>,
 }
@@ -88,6 +92,7 @@ impl Table {
             Sample::take(session, &topic, if is_latest { &topic.ranges } else { &ranges }, decoder.as_ref())?;
         known_fields.iter().for_each(|(field, kind)| sample.add_known(field, *kind));
         let mut columns = columns::of_fields(sample.part_types(), sample.field_types(), &session.options.text_columns);
+        sample.describe_texts(&mut columns);
         // `*` must show something of the values that have no fields.
         columns[VALUE].is_hidden &= !sample.is_mixed();
         if let Some(reason) = sample.failure.as_ref().filter(|_| columns.len() == FIRST_FIELD) {
@@ -101,6 +106,7 @@ impl Table {
             name: name.to_owned(),
             topic,
             has_values: sample.values > 0,
+            defaults: sample.defaults().unwrap_or_default(),
             decoding_failure: sample.failure,
             positions: fields.collect(),
             columns,
@@ -167,6 +173,19 @@ impl Table {
     pub(crate) fn report_skipped(&self) -> Result<()> {
         let skipped = self.state.lock().skipped.take();
         skipped.map_or(Ok(()), |(count, first)| self.session.send(Ok(Event::Skipped { count, first })))
+    }
+
+    /// A start or an end applies to every table, so it can empty the one in which a join looks values up.
+    pub(crate) fn warn_if_left_out(&self) -> Result<()> {
+        let options = &self.session.options;
+        let has_range = (options.from.is_some() || options.to.is_some()) && !self.is_latest();
+        if !(has_range && self.has_values && self.state.lock().has_empty_scan) {
+            return Ok(());
+        }
+        let name = &self.name;
+        self.session.warn(format!(
+            "{name} has no records between the start and the end; to limit only one table, put _timestamp in WHERE"
+        ))
     }
 
     /// The first scan of a use reads the topic. If SQLite asks again, the rows are indexed in memory.

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use selection::reader::{Event, Reader};
 use types::{ErrorCode, Offset, TopicPartition};
-use vltava_client::{AdminError, ConsumerRecord, IsolationLevel, ListedOffset, OffsetSpec};
+use vltava_client::{AdminError, ConfigResource, ConsumerRecord, IsolationLevel, ListedOffset, OffsetSpec};
 
 use crate::error::Result;
 use crate::session::Session;
@@ -67,6 +67,13 @@ impl Topic {
     pub(crate) fn refreshed(&self, session: &Session) -> Result<Topic> {
         let gone = || Error::new(ErrorKind::Unavailable, format!("the topic {} no longer exists", self.name));
         Topic::find(session, &self.name)?.ok_or_else(gone)
+    }
+
+    /// False also if the caller may not know.
+    pub(crate) fn is_compacted(&self, session: &Session) -> Result<bool> {
+        let request = session.cluster.admin.describe_configs([ConfigResource::topic(&*self.name)], Default::default());
+        let mut entries = session.wait(async { Ok(request.await) })?.into_values().flatten().flatten();
+        Ok(entries.any(|it| it.name == "cleanup.policy" && it.value.is_some_and(|policy| policy.contains("compact"))))
     }
 
     /// The earliest timestamp among the first records of the partitions.

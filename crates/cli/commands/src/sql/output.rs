@@ -166,17 +166,33 @@ impl Output {
         }
         self.buffered_bytes = 0;
         self.buffered_ticks = 0;
-        let mut table = Table::new(&self.header);
-        for values in self.buffered.drain(..) {
+        let cells = |values: Vec<Value>| {
             let cells = values.iter().zip(&self.columns).map(|(value, name)| value.display(name));
             let step = self.step_end_ms.map(selection::time::format);
-            table.row(step.into_iter().chain(cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned()))));
-        }
+            step.into_iter().chain(cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned()))).collect()
+        };
+        let rows: Vec<Vec<String>> = self.buffered.drain(..).map(cells).collect();
+        let mut table = Table::new(&self.header);
+        rows.iter().for_each(|row| table.row(row));
 
-        let text = table.text(terminal::width());
+        // A number that is cut would be another number.
+        if self.header.len() > 1 && terminal::width().is_some_and(|width| table.width() > width) {
+            self.last_header.clear();
+            return rows.iter().for_each(|row| self.add_lines(row));
+        }
+        let text = table.text(None);
         let (header, rows) = text.split_once('\n').unwrap_or_default();
         self.text += if header == self.last_header { rows } else { &text };
         header.clone_into(&mut self.last_header);
+    }
+
+    /// A row with a line for each column.
+    fn add_lines(&mut self, row: &[String]) {
+        let width = self.header.iter().map(|name| name.chars().count()).max().unwrap_or(0);
+        for (name, cell) in self.header.iter().zip(row) {
+            self.text += &format!("{name:width$}  {}\n", terminal::visible(cell));
+        }
+        self.text.push('\n');
     }
 
     fn end_step(&mut self, step: &Step) {

@@ -39,6 +39,11 @@ impl Table {
         self.rows.is_empty()
     }
 
+    /// The width that the table needs.
+    pub fn width(&self) -> usize {
+        (0..self.header.len()).map(|column| self.widest(column) + GAP).sum::<usize>().saturating_sub(GAP)
+    }
+
     /// The table as text of this width; without one as wide as it needs.
     pub fn text(&self, width: Option<usize>) -> String {
         let mut widths: Vec<usize> = (0..self.header.len()).map(|column| self.widest(column)).collect();

@@ -52,6 +52,7 @@ pub(super) async fn download(context: Context) -> Outcome {
             () = sender.closed() => Ok(()),
         };
         if let Err(error) = outcome {
+            tracing::warn!(error = error.message, "an export of a query has failed");
             // The browser may have left.
             let _ = sender.send(Err(error)).await;
         }

@@ -12,6 +12,7 @@ use std::time::Duration;
 use askama::Template;
 use query::{Column, Event, Task, Value};
 use serde::Serialize;
+use tokio::time::Instant;
 
 use self::chart::Picture;
 use self::run::Running;
@@ -19,6 +20,8 @@ use crate::frame::{Context, Error, Form, Link, Outcome, Route, fmt};
 
 /// The page waits for the result.
 const TIME_LIMIT: Duration = Duration::from_secs(20);
+/// After its last row, the page reads on for this long, to show an error that would break an export.
+const LOOK_AHEAD: Duration = Duration::from_secs(3);
 const MAX_ROWS: usize = 1_000;
 const MAX_CELL_CHARACTERS: usize = 500;
 const MAX_PAGE_BYTES: usize = 4 << 20;
@@ -156,7 +159,14 @@ async fn show(context: Context) -> Outcome {
 impl Page {
     async fn collect(&mut self, mut running: Running, context: &Context) -> Result<(), Error> {
         let mut bytes = 0;
+        let mut full_since: Option<Instant> = None;
         while let Some(event) = running.next().await? {
+            if full_since.is_some_and(|since| since.elapsed() >= LOOK_AHEAD) {
+                if self.form.is_checked("skip_errors") {
+                    self.warnings.push("records may have been skipped; only a complete result counts them".to_owned());
+                }
+                break;
+            }
             match (event, &mut self.result) {
                 (Event::Table { topic, columns }, _) => {
                     context.report_read(&topic);
@@ -167,11 +177,7 @@ impl Page {
                 }
                 (Event::Row(_), Some(result)) if result.rows.len() >= MAX_ROWS || bytes >= MAX_PAGE_BYTES => {
                     result.is_complete = false;
-                    if self.form.is_checked("skip_errors") {
-                        self.warnings
-                            .push("records may have been skipped; only a complete result counts them".to_owned());
-                    }
-                    break;
+                    full_since.get_or_insert_with(Instant::now);
                 }
                 (Event::Row(values), Some(result)) => {
                     let row: Vec<Cell> =

@@ -44,6 +44,8 @@ async fn a_page_says_when_it_lacks_rows_and_shows_none_of_a_failed_query() {
     let page = browser.get(&url("/sql", &failing, "")).await;
     assert!(page.status == 422 && page.text.contains("expected a duration") && !page.text.contains("id=\"result\""));
     assert_eq!(browser.get(&url("/sql/export", &failing, "")).await.status, 400);
+    let after_the_page = failing.replace("n < 3", "n < 1010");
+    assert!(browser.get(&url("/sql", &after_the_page, "")).await.text.contains("expected a duration"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

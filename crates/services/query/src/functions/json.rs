@@ -43,7 +43,16 @@ fn extract(session: &Session, json: &Value, path: &Value) -> Outcome {
         _ => return Err(INVALID_PATH.to_owned()),
     };
     let value = found.map_or(Ok(Value::Null), |json| row::of_json(json, &session.has_long_numbers));
-    value.map_err(|reason| format!("cannot read a number, because {reason}; `->` returns its text"))
+    let value = value.map_err(|reason| format!("cannot read a number, because {reason}; `->` returns its text"))?;
+
+    // Only a warning, because the values at a path may have several types on purpose.
+    if let Value::Text(path) = path
+        && let Some(usages) = session.nested_usages.lock().get_mut(path)
+    {
+        let mut objections = usages.iter_mut().filter_map(|usage| usage.objection(&value));
+        objections.try_for_each(|message| session.warn(message)).map_err(|error| error.to_string())?;
+    }
+    Ok(value)
 }
 
 /// The paths of filters, and those of SQLite, which start with `$`.

@@ -10,6 +10,7 @@ use rusqlite::Connection;
 use rusqlite::functions::FunctionFlags;
 
 pub(crate) use self::numbers::to_15_digits;
+pub(crate) use self::times::{TIME_COLLATION, nanos_of};
 use crate::Value;
 use crate::session::Session;
 

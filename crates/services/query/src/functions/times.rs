@@ -1,5 +1,6 @@
 //! Times and durations. A *time* is milliseconds since 1970, as in `_timestamp`, or text in ISO 8601.
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -18,22 +19,33 @@ const DAY_MS: i64 = 86_400_000;
 const FIRST_MONDAY_MS: i64 = 4 * DAY_MS;
 /// As seconds, a larger number would be beyond the year 5000.
 const FIRST_MILLISECONDS: i64 = 100_000_000_000;
-const NOT_A_TIME: &str = "a value is not a time; expected milliseconds since 1970, or text such as '2026-01-31 12:00'";
+/// As seconds, these are the years 2001 to 2286.
+const LIKELY_SECONDS: std::ops::Range<i64> = 1_000_000_000..10_000_000_000;
+/// A column of times has it.
+pub(crate) const TIME_COLLATION: &str = "by_time";
+const NOT_A_TIME: &str =
+    "a value is not a time; expected milliseconds since 1970 (seconds * 1000), or text such as '2026-01-31 12:00'";
 
 /// SQLite's functions of times, with the position of their time argument.
 const BUILT_IN: [(&str, usize); 6] =
     [("date", 0), ("time", 0), ("datetime", 0), ("julianday", 0), ("unixepoch", 0), ("strftime", 1)];
 
 pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusqlite::Result<()> {
-    let session = session.clone();
+    connection.create_collation(TIME_COLLATION, compare)?;
+
+    let shared = session.clone();
     super::add(connection, "ago", 1..=1, move |arguments| {
-        Ok(Value::Integer(session.now_ms.load(Relaxed).saturating_sub(duration_ms(&arguments[0])?)))
+        Ok(Value::Integer(shared.now_ms.load(Relaxed).saturating_sub(duration_ms(&arguments[0])?)))
     })?;
     super::add(connection, "duration", 1..=1, |arguments| duration_ms(&arguments[0]).map(Value::Integer))?;
-    super::add(connection, "epoch_ms", 1..=2, |arguments| {
+    let shared = session.clone();
+    super::add(connection, "epoch_ms", 1..=2, move |arguments| {
+        warn_of_seconds(&shared, &arguments[0])?;
         Ok(Value::Integer(time(&arguments[0], &zone(arguments.get(1))?)?.as_millisecond()))
     })?;
-    super::add(connection, "iso_time", 1..=2, |arguments| {
+    let shared = session.clone();
+    super::add(connection, "iso_time", 1..=2, move |arguments| {
+        warn_of_seconds(&shared, &arguments[0])?;
         let zone = zone(arguments.get(1))?;
         let time = time(&arguments[0], &zone)?;
         Ok(Value::Text(match arguments.len() {
@@ -41,24 +53,99 @@ pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusql
             _ => format!("{:.3}", time.display_with_offset(zone.to_offset(time))),
         }))
     })?;
-    super::add(connection, "time_bucket", 2..=3, time_bucket)?;
+    let shared = session.clone();
+    super::add(connection, "time_bucket", 2..=3, move |arguments| {
+        warn_of_seconds(&shared, &arguments[1])?;
+        time_bucket(arguments)
+    })?;
 
     // A replaced function can be reached only on another connection.
     let plain = Arc::new(Mutex::new(Connection::open_in_memory()?));
     for (name, position) in BUILT_IN {
         let plain = plain.clone();
         let counts = position as i32 + 1..=position as i32 + 6;
-        super::add(connection, name, counts, move |arguments| built_in(&plain.lock(), name, position, arguments))?;
+        let session = session.clone();
+        super::add(connection, name, counts, move |arguments| {
+            let arguments = in_zone(&session, name, position, arguments)?;
+            built_in(&plain.lock(), name, position, arguments)
+        })?;
     }
     Ok(())
 }
 
-/// SQLite's function, which returns null for milliseconds and for anything else that it does not understand.
-fn built_in(plain: &Connection, name: &str, position: usize, arguments: &[Value]) -> Outcome {
+/// The nanoseconds since 1970, if the text is a time in ISO 8601.
+pub(crate) fn nanos_of(text: &str) -> Option<i128> {
+    let starts_with_date = matches!(text.as_bytes(), [_, _, _, _, b'-', _, _, b'-', _, _, ..]);
+    starts_with_date.then(|| WrittenTime::parse(text, &[])).flatten().map(|time| time.nanos)
+}
+
+/// Orders times by their instants, whatever their forms are, and other texts by their bytes.
+fn compare(left: &str, right: &str) -> Ordering {
+    let has_same_form = left.len() == right.len()
+        && left.bytes().zip(right.bytes()).all(|(a, b)| a == b || (a.is_ascii_digit() && b.is_ascii_digit()));
+    let is_in_utc = left.rfind(['+', '-']) < Some("2026-01-31".len());
+    if has_same_form && is_in_utc {
+        return left.cmp(right);
+    }
+    nanos_of(left).zip(nanos_of(right)).map_or_else(|| left.cmp(right), |(left, right)| left.cmp(&right))
+}
+
+fn warn_of_seconds(session: &Session, value: &Value) -> Result<(), String> {
+    let is_like_seconds = match value {
+        Value::Integer(number) => LIKELY_SECONDS.contains(number),
+        Value::Real(number) => LIKELY_SECONDS.contains(&(*number as i64)),
+        _ => false,
+    };
+    if !is_like_seconds {
+        return Ok(());
+    }
+    let warning = "a time is in early 1970, because numbers are milliseconds; multiply seconds by 1000";
+    session.warn(warning.to_owned()).map_err(|error| error.to_string())
+}
+
+/// Applies a zone that follows the time. SQLite's functions know only UTC, so they get the zone's clock as if it were.
+fn in_zone(session: &Session, name: &str, position: usize, arguments: &[Value]) -> Result<Vec<Value>, String> {
     let mut arguments = arguments.to_vec();
+    let is_instant = ["julianday", "unixepoch"].contains(&name) || arguments[0] == Value::Text("%s".to_owned());
+    // SQLite's modifiers are in lower case, or start with a number.
+    let is_zone = |text: &str| text.contains('/') || text == "UTC";
+
+    match (&arguments[position], arguments.get(position + 1)) {
+        _ if is_instant => {}
+        (value, Some(Value::Text(text))) if is_zone(text) => {
+            warn_of_seconds(session, value)?;
+            let zone = zone(arguments.get(position + 1))?;
+            let is_now = *value == Value::Text("now".to_owned());
+            let time = time(&if is_now { Value::Integer(session.now_ms.load(Relaxed)) } else { value.clone() }, &zone)?;
+            arguments[position] = Value::Text(zone.to_datetime(time).to_string());
+            arguments.remove(position + 1);
+        }
+        (Value::Text(text), _) if has_offset(text) => {
+            let format = if position > 0 { "FORMAT, " } else { "" };
+            let example = format!("{name}({format}TIME, 'Europe/Prague')");
+            let warning = format!("{name} gives UTC, also for a time with an offset; for a zone, write {example}");
+            session.warn(warning).map_err(|error| error.to_string())?;
+        }
+        _ => {}
+    }
+    Ok(arguments)
+}
+
+/// Whether a text ends in an offset other than that of UTC.
+fn has_offset(text: &str) -> bool {
+    matches!(text.as_bytes(), [.., b'+' | b'-', _, _, b':', _, _]) && !text.ends_with("00:00")
+}
+
+/// SQLite's function, which returns null for milliseconds and for anything else that it does not understand.
+fn built_in(plain: &Connection, name: &str, position: usize, mut arguments: Vec<Value>) -> Outcome {
     let has_unit =
         matches!(arguments.get(position + 1), Some(Value::Text(it)) if ["unixepoch", "auto"].contains(&&**it));
-    if !has_unit && matches!(arguments[position], Value::Integer(FIRST_MILLISECONDS..)) {
+    let is_milliseconds = match arguments[position] {
+        Value::Integer(number) => number >= FIRST_MILLISECONDS,
+        Value::Real(number) => number >= FIRST_MILLISECONDS as f64,
+        _ => false,
+    };
+    if is_milliseconds && !has_unit {
         arguments[position] = Value::Text(time(&arguments[position], &TimeZone::UTC)?.to_string());
     }
 
