@@ -7,13 +7,14 @@ use clap::error::{ContextKind, ContextValue};
 use commands::topics::{copy_through_file, copy_to_other_cluster};
 
 /// Words of other programs, and the command that does the same.
-const SYNONYMS: [(&[&str], &str); 10] = [
+const SYNONYMS: [(&[&str], &str); 11] = [
     (&["start", "run", "up", "server", "broker"], "serve"),
     (&["status", "check", "doctor"], "cluster health"),
     (&["info", "brokers", "nodes"], "cluster describe"),
     (&["send", "write", "publish", "pub", "load", "import", "producer"], "produce"),
     (&["read", "tail", "cat", "subscribe", "sub", "search", "consumer", "export", "dump"], "consume"),
-    (&["clone", "duplicate"], "topics copy"),
+    (&["clone", "duplicate", "rename"], "topics copy"),
+    (&["truncate", "purge"], "topics delete-records"),
     (&["lag", "consumers", "consumer-groups"], "groups describe"),
     (&["list", "ls"], "topics list"),
     (&["subjects"], "schemas list"),
@@ -21,7 +22,7 @@ const SYNONYMS: [(&[&str], &str); 10] = [
 ];
 
 /// A command, the starts of flags that it lacks, and the way to do that.
-fn flag_tips() -> [(&'static str, &'static [&'static str], String); 16] {
+fn flag_tips() -> [(&'static str, &'static [&'static str], String); 19] {
     let through_file = copy_through_file("SOURCE", "TARGET");
     let repartition = format!("a copy keeps each record's partition; create the target, and run {through_file}");
     let filter = format!("a copy has all records; to select some, run {through_file}, the first with --filter");
@@ -33,6 +34,9 @@ fn flag_tips() -> [(&'static str, &'static [&'static str], String); 16] {
         ("produce", &["--jsonl", "--ndjson"], "a JSON Lines file needs no flag: `vltava produce TOPIC FILE`".into()),
         ("produce", &["--delimiter", "--sep", "--tsv"], "--csv finds the delimiter in the header".into()),
         ("consume", &["--latest", "--compact", "--state"], "--current prints the newest record of each key".into()),
+        ("produce", &["--skip-row", "--skiprows"], "--header-line skips the lines above the header".into()),
+        ("produce", &["--timezone", "--tz"], "a time without an offset is UTC; save the times with offsets".into()),
+        ("consume", &["--delimiter", "--sep"], "--csv writes commas; --format takes any separator".into()),
         ("produce", &["--na"], "--null names the text of a missing value".into()),
         ("consume", &["--output"], "--csv, --json, --fields and --format choose the output".into()),
         ("produce", &["--avro", "--proto"], "--schema FILE or --subject NAME encodes the values".into()),
@@ -85,9 +89,12 @@ pub(crate) fn improve(mut error: clap::Error, root: &Command, words: &[OsString]
 /// The command that has this word at another level, or under another name.
 fn meant_command(root: &Command, word: &str, is_first: bool) -> Option<String> {
     let synonym = SYNONYMS.iter().find(|(words, _)| words.contains(&word)).map(|(_, command)| (*command).to_owned());
+    let is_about_records = |command: &str| ["topics copy", "topics delete-records"].contains(&command);
     let paths: Vec<String> = match synonym {
         // Behind a noun, other words are more likely misspelt subcommands of its own.
-        Some(command) if is_first || ["produce", "consume", "topics copy"].contains(&&*command) => vec![command],
+        Some(command) if is_first || ["produce", "consume"].contains(&&*command) || is_about_records(&command) => {
+            vec![command]
+        }
         _ if is_first => {
             let nouns = root.get_subcommands().filter(|noun| noun.find_subcommand(word).is_some());
             nouns.map(|noun| format!("{} {word}", noun.get_name())).collect()

@@ -87,7 +87,10 @@ fn needs_guard(piece: &str) -> bool {
         || consists_of(|it| it.is_ascii_digit() || "()".contains(it));
     // After an operator, the formula could continue in the next cell.
     let is_complete = text.ends_with(|it: char| it.is_alphanumeric() || ".?)".contains(it));
-    is_formula(piece) && !(calls_nothing && is_complete)
+    let is_amount = consists_of(|it| it.is_ascii_digit() || ",%$€£¥\u{a0}".contains(it))
+        && text.contains(|it: char| it.is_ascii_digit())
+        && text.ends_with(|it: char| it.is_ascii_digit() || "%€£¥".contains(it));
+    is_formula(piece) && !(calls_nothing && is_complete) && !is_amount
 }
 
 #[cfg(test)]
@@ -109,7 +112,16 @@ mod tests {
 
     #[test]
     fn only_text_that_could_call_a_function_is_guarded() {
-        for text in ["+420 601 123 456", "+1 (555) 010-0100", "to do:\n- tea\n- jam", "@ada", "-2.5"] {
+        for text in [
+            "+420 601 123 456",
+            "+1 (555) 010-0100",
+            "to do:\n- tea\n- jam",
+            "@ada",
+            "-2.5",
+            "-5.9%",
+            "-$1,200",
+            "-1 €",
+        ] {
             assert_eq!(guarded(text), (quoted(text), false));
         }
         for text in ["=1", "+SUM(A1)", "-2+cmd|' /C calc'!A0", "a\n@SUM(A1)", "a;-1+"] {

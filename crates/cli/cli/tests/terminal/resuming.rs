@@ -69,6 +69,8 @@ async fn a_file_that_is_killed_at_generated_points_is_written_exactly_once() {
         }
         if is_unfinished {
             user.run(&format!("{line} --header a=1")).failed_with("it had other arguments");
+            user.write("more", lines(1, 0, 0));
+            user.run("produce orders more lines --key-separator :").failed_with("another list of files");
             user.write("lines", lines(RECORDS + 1, 0, 0));
             user.run(line).failed_with("the file has changed");
             user.write("lines", lines(RECORDS, 0, 0));

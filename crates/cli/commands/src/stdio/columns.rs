@@ -413,6 +413,11 @@ impl Columns {
         {
             self.quoting = Quoting::All;
             self.mapping.flags.notation.quotes_text = false;
+        } else if is_open && value.is_none() && cells.iter().all(|cell| cell.is_quoted) {
+            let is_null = |cell: &Cell<'_>| flags.notation.null.as_deref() == Some(&*cell.text);
+            if (flags.infer_types && has_number(&|_, _| true)) || cells.iter().any(is_null) {
+                warn("cells in quotes stay text, also with --infer-types and --null; a schema gives them types");
+            }
         } else if self.quoting == Quoting::Header
             && value.is_none()
             && !flags.infer_types

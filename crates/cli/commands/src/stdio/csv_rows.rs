@@ -40,7 +40,10 @@ pub(super) struct CsvRows<'a> {
     has_quoted_header: bool,
     /// `None` for an empty file.
     columns: Option<Columns>,
+    /// The header's cells, with the empty ones at its end.
+    header_cells: usize,
     rows: u64,
+    has_wide_row: bool,
     /// The line of the first row, if that has only words. It is the real header if the next row has a number.
     possible_header: Option<u64>,
 }
@@ -63,7 +66,9 @@ impl<'a> CsvRows<'a> {
             is_guarded: false,
             has_quoted_header: false,
             columns: None,
+            header_cells: 0,
             rows: 0,
+            has_wide_row: false,
             possible_header: None,
         };
         for _ in 1..mapping.flags.header_line.unwrap_or(1) {
@@ -78,9 +83,14 @@ impl<'a> CsvRows<'a> {
         rows.has_quoted_header = cells.iter().all(|it| it.is_quoted);
         rows.is_guarded = has_mark && line == 1 && rows.has_quoted_header && text.ends_with("\"\n");
         let mut cells = rows.unguarded(line, cells);
+        rows.header_cells = cells.len();
         while cells.pop_if(|name| name.text.trim().is_empty()).is_some() {}
         rows.trims = cells.len() > 1 && cells[1..].iter().all(|name| name.text.starts_with(' '));
-        let names: Vec<&str> = cells.iter().map(|name| name.text.trim()).collect();
+        // Spaces around a name count if the schema has them, or an export.
+        let is_declared = |name: &str| mapping.value.as_ref().is_some_and(|table| table.declared(name).is_some());
+        let is_exact = |name: &str| is_declared(name) || (rows.is_guarded && !is_declared(name.trim()));
+        let names: Vec<&str> =
+            cells.iter().map(|it| if is_exact(&it.text) { &it.text } else { it.text.trim() }).collect();
         if names
             .iter()
             .any(|name| !name.is_empty() && name.bytes().all(|it| it.is_ascii_digit() || b"-.:".contains(&it)))
@@ -105,7 +115,7 @@ impl<'a> CsvRows<'a> {
         // A title is set apart by an empty line, or a spreadsheet has filled its row with delimiters.
         let mut is_title = false;
         let mut titles = 0;
-        while titles < MAX_TITLE_LINES
+        while (titles < MAX_TITLE_LINES || above.iter().all(|(_, text)| text.starts_with('#')))
             && above.len() < MAX_LINES_ABOVE_HEADER
             && let Some((line, text)) = self.lines.next()?
         {
@@ -272,11 +282,20 @@ impl<'a> CsvRows<'a> {
         let filled = cells.iter().rposition(|cell| !cell.text.trim().is_empty()).map_or(0, |last| last + 1);
         if cells.len() < columns.len() || filled > columns.len() {
             let delimiter = self.delimiter.escape_debug();
+            let is_first_wide = filled > columns.len() && !std::mem::replace(&mut self.has_wide_row, true);
             let advice = match filled > columns.len() {
+                true if filled <= self.header_cells => {
+                    format!("give column {filled} a name in the header, or quote a cell that contains '{delimiter}'")
+                }
                 true if filled == columns.len() + 1 && cells[0].is_quoted && self.has_quoted_header => format!(
                     "if it starts with R's row name, save the file with row.names=FALSE or col.names=NA; otherwise \
                      quote a cell that contains '{delimiter}'"
                 ),
+                true if is_first_wide && self.rows <= MAX_TITLE_LINES as u64 => {
+                    format!(
+                        "quote a cell that contains '{delimiter}', or if this is the header add --header-line {line}"
+                    )
+                }
                 true => format!("quote a cell that contains '{delimiter}'"),
                 false if cells[0].text.ends_with(" rows)") || cells[0].text == "(1 row)" => {
                     "remove this footer of psql, or export with `psql --csv`".to_owned()
@@ -550,6 +569,7 @@ mod tests {
                 "\"a\",\"b\"\n\"1\",2,3\n",
                 "line 2: the row has 3 cells and the header 2; if it starts with R's row name",
             ),
+            ("a,b,\n1,2,3\n", "line 2: the row has 3 cells and the header 2; give column 3 a name"),
             ("a,a\n", "line 1: the header has the column 'a' twice"),
             ("a,,b\n1,2,3\n", "line 2: column 2: it has a value"),
             ("note\na\nb\n\nc;d\n", "line 1: 'note' has one cell"),
@@ -573,6 +593,8 @@ mod tests {
     #[test]
     fn a_title_that_is_as_wide_as_the_table_gets_a_warning() {
         assert!(read_with("Sales,Europe\nitem,count\ntea,2\n", 8).1.contains("add --header-line 2"));
+        assert!(read("Source,Bank\n\na,b,c\n1,2,3\n").unwrap_err().contains("--header-line 3"));
+        assert_eq!(read(&("# note\n".repeat(30) + "a,b\n1,2\n")).unwrap(), [r#"{"a":"1","b":"2"}"#]);
         assert_eq!(read_with("item,count\ntea,2\njam,3\n", 8).1, "");
     }
 }

@@ -29,6 +29,9 @@ enum Part {
 impl Template {
     /// Reads a format.
     pub(crate) fn parse(text: &str) -> Result<Template, String> {
+        if ["csv", "json", "jsonl"].contains(&text) {
+            return Err("a format has placeholders such as %s; for CSV or JSON, use --csv or --json".to_owned());
+        }
         let mut parts = Vec::new();
         let mut plain: Vec<u8> = Vec::new();
         let mut rest = text.chars();

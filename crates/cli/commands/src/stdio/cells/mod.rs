@@ -64,6 +64,16 @@ pub(crate) enum Escape {
 }
 
 impl Notation {
+    /// Whether a cell is this JSON number with the marks that a flag has declared. A comma may be why it has quotes.
+    fn is_marked_number(&self, cell: &Cell<'_>, json: &str) -> bool {
+        let plain = match (self.decimal_comma, self.decimal_point) {
+            (true, _) => cell.text.replace('.', "").replace(',', "."),
+            (_, true) => cell.text.replace(',', ""),
+            _ => return false,
+        };
+        plain == json && (!cell.is_quoted || (cell.text.contains(',') && !self.quotes_text))
+    }
+
     /// Whether null has the marker of a database. An empty cell is then empty text.
     pub(super) fn marks_every_null(&self) -> bool {
         matches!(self.null.as_deref(), Some(DUMPED_NULL | SQL_NULL))
@@ -258,6 +268,10 @@ impl Field {
                 }
                 Ok(json) if json.starts_with(['{', '[']) => return Ok(Some(json)),
                 Ok(json) if is_as_written(&json) && (text_type.is_none() || !cell.is_quoted) => return Ok(Some(json)),
+                Ok(json) if text_type.is_some() && notation.is_marked_number(cell, &json) => {
+                    notes.add("a cell with the separators of a number is sent as a number");
+                    return Ok(Some(json));
+                }
                 Ok(json) => converted = converted.or(Some(json)),
                 Err(error) => first_error = first_error.or(Some(error)),
             }

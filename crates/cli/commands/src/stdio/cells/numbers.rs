@@ -31,7 +31,13 @@ impl<'a> Number<'a> {
         let invalid = || {
             let has_other_marks = text.contains(',') || text.matches('.').count() > 1;
             let may_have_comma = has_other_marks && !notation.decimal_comma && !notation.decimal_point;
-            let advice = if may_have_comma { "; for a decimal comma, add --decimal-comma" } else { "" };
+            let advice = match text.contains(['%', '$', '€', '£', '¥']) {
+                true => "; save the column without its currency or percent sign",
+                false if may_have_comma && !text.contains(char::is_alphabetic) => {
+                    "; for a decimal comma, add --decimal-comma"
+                }
+                false => "",
+            };
             let mark = if notation.decimal_comma { " with a decimal comma" } else { "" };
             format!("is not a number{mark}{advice}")
         };

@@ -157,3 +157,20 @@ fn options_name_the_null_and_the_form_of_dates() {
     assert_eq!(read(instant(), "1767225600.500000"), "\"2026-01-01T00:00:00.5Z\"");
     assert_eq!(read(instant(), "1767225600"), "\"2026-01-01T00:00:00Z\"");
 }
+
+#[test]
+fn declared_marks_make_a_grouped_cell_a_number_beside_text() {
+    let read = |text, notation| read_with(&[Type::Number, Type::Text], Null::Allowed, text, notation);
+    let comma = Notation { decimal_comma: true, ..Notation::default() };
+    let point = Notation { decimal_point: true, ..Notation::default() };
+    assert_eq!([read("1.234,50", &comma), read("12.000", &comma)], ["1234.50", "12000"]);
+    assert_eq!([read("\"1,234.50\"", &point), read("\"12\"", &point)], ["1234.50", "\"12\""]);
+    assert_eq!(read("1.2.2026", &comma), "\"1.2.2026\"");
+}
+
+#[test]
+fn the_advice_for_a_number_is_one_that_works() {
+    assert!(read(&[Type::Number], "$1,200.50").ends_with("without its currency or percent sign"));
+    let seconds = Notation { date_format: vec!["%s".to_owned()], ..Notation::default() };
+    assert_eq!(read_with(&[Type::Time(TimeType::DATE)], Null::Allowed, "86400", &seconds), "\"1970-01-02\"");
+}

@@ -9,6 +9,7 @@ pub(in crate::stdio) const MILLISECOND: i128 = 1_000_000;
 const DAY: i128 = 86_400_000 * MILLISECOND;
 /// The milliseconds from 1970 to 1973 and to 2200. Today's time in a neighbouring unit is outside.
 const PLAUSIBLE_MS: std::ops::Range<i128> = 100_000_000_000..7_258_118_400_000;
+pub(in crate::stdio) const AS_DATE: &str = "write it as a date, in pandas with to_json(date_format=\"iso\")";
 /// The days from 1970 to the year 10000.
 const MAX_DAYS: i128 = 2_932_897;
 
@@ -126,7 +127,8 @@ impl TimeType {
         let Some(time) = parsed else { return self.read_count(text, notation, notes) };
         match (self.kind, time.has_zone) {
             (TimeKind::Instant, false) => notes.add("a time without a zone is read as UTC"),
-            (TimeKind::Date | TimeKind::Local, true) => {
+            // Seconds since 1970 name no zone.
+            (TimeKind::Date | TimeKind::Local, true) if text.parse::<f64>().is_err() => {
                 return Err("has a time zone, which the field cannot hold".to_owned());
             }
             _ => {}
@@ -150,7 +152,10 @@ impl TimeType {
                         notes.add("a number is a time before 1740 or after 2199; check its unit");
                         Ok(time)
                     }
-                    Some(doubt) => Err(format!("{doubt}; write it as a date, or for seconds add --date-format %s")),
+                    Some(doubt) if PLAUSIBLE_MS.contains(&number.saturating_mul(1_000)) => {
+                        Err(format!("{doubt}; write it as a date, or for seconds add --date-format %s"))
+                    }
+                    Some(doubt) => Err(format!("{doubt}; {AS_DATE}")),
                 };
             }
             (TimeKind::Date, _) => ("a date such as 2026-03-04", "%d/%m/%Y"),

@@ -20,12 +20,17 @@ use vltava_client::{Admin, IsolationLevel, OffsetSpec};
 
 use crate::stdio::positions::Positions;
 
+/// Each save writes their hashes again.
+const MAX_LISTED_FILES: usize = 100;
+
 /// An offset for each partition, by its number.
 pub(super) type Offsets = BTreeMap<i32, Offset>;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Checkpoint {
     pub(super) topic_id: String,
+    /// A hash of the topic and the path for each of the first files.
+    pub(super) files: Vec<u64>,
     /// A hash of the files' content.
     pub(super) version: u64,
     /// A hash of the command's arguments, without `--skip-records`.
@@ -49,7 +54,7 @@ impl Checkpoint {
         let fields = json!({
             "topic_id": self.topic_id, "version": self.version, "command": self.command, "done": self.done.to_string(),
             "skipped": self.skipped.to_string(), "starts": self.starts, "unlisted_from": self.unlisted_from,
-            "schemas": self.schemas, "acknowledged": self.acknowledged.to_string(),
+            "schemas": self.schemas, "acknowledged": self.acknowledged.to_string(), "files": self.files,
         });
         format!("{fields}\n")
     }
@@ -58,6 +63,7 @@ impl Checkpoint {
         let mut fields: Value = serde_json::from_str(line).ok()?;
         Some(Checkpoint {
             topic_id: fields["topic_id"].as_str()?.to_owned(),
+            files: serde_json::from_value(fields["files"].take()).unwrap_or_default(),
             version: fields["version"].as_u64()?,
             command: fields["command"].as_u64()?,
             skipped: Positions::parse(fields["skipped"].as_str()?).ok()?,
@@ -83,8 +89,13 @@ impl Progress {
         let mut name = SipHasher13::new();
         let mut version = SipHasher13::new();
         (brokers, topic).hash(&mut name);
+        let of_topic = name;
+        let mut listed = Vec::new();
         for path in files {
-            path.canonicalize().ok()?.as_os_str().as_bytes().hash(&mut name);
+            let mut own = of_topic;
+            let canonical = path.canonicalize().ok()?;
+            [&mut name, &mut own].into_iter().for_each(|hasher| canonical.as_os_str().as_bytes().hash(hasher));
+            listed.extend((listed.len() < MAX_LISTED_FILES).then(|| own.finish()));
             hash_content(path, &mut version).ok()?;
         }
         let mut command = SipHasher13::new();
@@ -99,9 +110,11 @@ impl Progress {
 
         let directory = directory()?;
         let path = directory.join(format!("{:016x}.json", name.finish()));
+        let path = if path.exists() { path } else { with_common_file(&directory, &listed).unwrap_or(path) };
         let file = File::options().read(true).write(true).create(true).truncate(false).open(&path).ok()?;
         file.try_lock().ok()?;
-        let checkpoint = Checkpoint { version: version.finish(), command: command.finish(), ..Checkpoint::default() };
+        let checkpoint =
+            Checkpoint { files: listed, version: version.finish(), command: command.finish(), ..Checkpoint::default() };
         Some(Progress { file, path, checkpoint })
     }
 
@@ -139,6 +152,13 @@ impl Drop for Progress {
             self.delete();
         }
     }
+}
+
+/// An unfinished load of one of these files. A pattern such as `*.csv` may match other files on a second try.
+fn with_common_file(directory: &Path, files: &[u64]) -> Option<PathBuf> {
+    let earlier = |path: &Path| Checkpoint::decode(&BufReader::new(File::open(path).ok()?).lines().next()?.ok()?);
+    let mut paths = std::fs::read_dir(directory).ok()?.flatten().map(|entry| entry.path());
+    paths.find(|path| earlier(path).is_some_and(|it| it.files.iter().any(|file| files.contains(file))))
 }
 
 fn hash_content(path: &Path, hasher: &mut SipHasher13) -> io::Result<()> {

@@ -59,8 +59,10 @@ impl Resumption<'_> {
         // Only the same records can be recognized. The others of the topic are then those of other producers.
         let unidentified = if is_same_command && is_same_file && has_same_schemas { 0 } else { unidentified };
         let is_deleted = |(partition, start): (&i32, &i64)| log_starts.get(partition).is_some_and(|it| it > start);
+        let has_other_files = !earlier.files.is_empty() && earlier.files != progress.checkpoint.files;
         let doubt = match () {
             () if done.count() == 0 && unidentified == 0 => return Ok(()),
+            () if has_other_files => "it had another list of files",
             () if !is_same_file => "the file has changed since",
             () if earlier.starts.iter().any(is_deleted) => "some of them have been deleted",
             () if !is_same_command => "it had other arguments",
@@ -76,6 +78,7 @@ impl Resumption<'_> {
         };
         let skipped = flag_value(&done);
         let continuation = match unidentified {
+            _ if has_other_files => "to continue, run it again with the files that it had".to_owned(),
             0 => format!("to continue, add --skip-records {skipped}"),
             _ => format!(
                 "to continue without duplicates, run it again as it was. Up to {} would be written twice with \

@@ -6,6 +6,7 @@ use serde_json::value::RawValue;
 use types::SharedSort;
 
 use crate::csv::Cell;
+use crate::stdio::cells::times::AS_DATE;
 use crate::stdio::cells::{Absence, Field, Notation, Notes, Type, is_uuid};
 
 /// The start of a `bytea` in the JSON of PostgreSQL.
@@ -73,10 +74,18 @@ pub(super) fn respell(whole: &Field, json: &str, notation: &Notation, notes: &mu
             [Type::Time(_) | Type::TimeParts(_)] if value.starts_with('"') => {
                 serde_json::from_str(value).unwrap_or_default()
             }
+            [Type::TimeText(_)] if value.starts_with('"') && !notation.date_format.is_empty() => {
+                serde_json::from_str(value).unwrap_or_default()
+            }
             [Type::Integer(_) | Type::Time(_)] if value.parse::<f64>().is_ok() && value.contains(['.', 'e', 'E']) => {
                 value.to_owned()
             }
             [Type::Time(_)] if !notation.date_format.is_empty() && value != "null" => value.to_owned(),
+            [Type::Time(_) | Type::TimeParts(_)] if value.parse::<i64>().is_ok() && is_rejected_count(field, value) => {
+                cause =
+                    cause.take().or(Some(format!("at {}: {value} is not a time of this field; {AS_DATE}", field.name)));
+                return;
+            }
             [Type::Boolean] if ["0", "1"].contains(&value) => value.to_owned(),
             [Type::Bytes { .. }] if value.starts_with(POSTGRES_BYTES) => {
                 notes.add("text that is \\x and hexadecimal digits is read as the bytes of PostgreSQL; \\u005c keeps a backslash");
@@ -105,6 +114,11 @@ pub(super) fn respell(whole: &Field, json: &str, notation: &Notation, notes: &mu
         copied = start + length;
     }
     (respelt + &json[copied..], cause)
+}
+
+/// Whether an integer cannot be the count that a field of times takes.
+fn is_rejected_count(field: &Field, value: &str) -> bool {
+    !matches!((&field.types[..], value.parse()), ([Type::Time(kind)], Ok(number)) if kind.doubt(number).is_none())
 }
 
 /// Passes each field to `see`, with its JSON or `None` if it is missing. It does not enter a union of several types.

@@ -66,7 +66,8 @@ it again: it continues without duplicates. Nothing else may write to the target 
 
 For another partition count, a filter or another cluster, create the target and use a file, as in
 the last example; each side takes its own --profile. `vltava mirrors` also keeps the offsets.
-For another registry, export with --registry instead of --raw, and load with --subject.
+For another registry, export with --registry instead of --raw, and load with --schema and the file
+that `vltava schemas get` writes.
 
 Examples:
   vltava topics copy orders orders-test

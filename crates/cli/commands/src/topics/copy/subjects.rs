@@ -51,8 +51,8 @@ impl Subjects {
                 Err(Error::Unavailable(_) | Error::Registry { status: 404, .. }) if !is_expected => continue,
                 Err(error @ Error::Config(_)) => {
                     format!(
-                        "{error}. If no records need them, run `vltava schemas delete {to}`; then {}",
-                        remedy(source, target, &suffix)
+                        "{error}. If no records need them, run `vltava schemas delete {to}` and `vltava topics delete \
+                         {target}`, and copy again"
                     )
                 }
                 Err(error) => format!("{error}; {}", remedy(source, target, &suffix)),
