@@ -256,6 +256,7 @@ def test_only_disconnect_stops_a_deleted_user_and_only_that_user(vltava):
     assert producers["bi"].flush(1) == 3
     producers["bi"].purge()
     assert "RESOURCE_NOT_FOUND" in vltava.script("users delete bi --disconnect", 1)
+    assert '"leftovers"' in vltava.script("users delete bi --json", 1)
 
 
 def test_the_guide_offboards_a_team_and_protects_a_topic(vltava):

@@ -197,6 +197,10 @@ impl Delete {
         if !(self.disconnect && is_absent && self.close_connections(admin, &mut report).await > 0) {
             report.fail("user", &self.user, error);
         }
+        // A user with a certificate or an OAuth login never has credentials.
+        if is_absent {
+            self.list_leftovers(admin, &mut report).await;
+        }
         report
     }
 

@@ -21,20 +21,25 @@ impl GroupCoordinator {
 
     /// The wanted topics in which a group has offsets or assigned partitions, or to which a member subscribes.
     pub fn read_topics(&self, soft: &Soft, group_id: &Str, is_wanted: &dyn Fn(&str) -> bool) -> BTreeSet<Str> {
+        let mut topics = self.members_topics(soft, group_id, is_wanted);
+        let with_offsets = self.offsets.group(group_id).into_iter().flatten();
+        for (topic, offsets) in with_offsets.filter(|(topic, _)| is_wanted(topic)) {
+            let present = soft.topics.topic(topic).map_or(Uuid::ZERO, |topic| topic.id);
+            if offsets.values().any(|it| crate::offsets::is_same_topic(it.topic_id, present)) {
+                topics.insert(topic.clone());
+            }
+        }
+        topics
+    }
+
+    /// The wanted topics to which a member of a group subscribes, or of which it has partitions.
+    pub fn members_topics(&self, soft: &Soft, group_id: &Str, is_wanted: &dyn Fn(&str) -> bool) -> BTreeSet<Str> {
         let mut topics = BTreeSet::new();
         let mut add = |topic: &str| {
             if is_wanted(topic) && !topics.contains(topic) {
                 topics.insert(Str::from(topic));
             }
         };
-
-        let with_offsets = self.offsets.group(group_id).into_iter().flatten();
-        for (topic, offsets) in with_offsets.filter(|(topic, _)| is_wanted(topic)) {
-            let present = soft.topics.topic(topic).map_or(Uuid::ZERO, |topic| topic.id);
-            if offsets.values().any(|it| crate::offsets::is_same_topic(it.topic_id, present)) {
-                add(topic);
-            }
-        }
 
         let mut topic_ids = BTreeSet::new();
         if let Some(group) = self.consumers.get(group_id) {

@@ -12,7 +12,7 @@ const MAX_SEARCHED_TOPICS: usize = 8;
 /// A group that has offsets or assigned partitions in one topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Reader {
-    /// The members of the whole group.
+    /// The members of the whole group, or 0 if they read only other topics.
     pub(crate) members: usize,
     /// The committed or start offset of each partition. `None` for an assigned partition without one.
     pub(crate) offsets: BTreeMap<i32, Option<Offset>>,
@@ -60,10 +60,13 @@ pub(crate) async fn of_topics(admin: &Admin, topics: &[String]) -> Readers {
         let offsets = offsets.inspect_err(|error| readers.miss(error)).unwrap_or_default();
 
         let assigned = group.members.iter().flat_map(|member| &member.assignment);
+        // During a rebalance no member may have partitions.
+        let assigned_topics: BTreeSet<&str> = assigned.clone().map(|key| &*key.topic).collect();
         for key in offsets.keys().chain(assigned).filter(|key| wanted.contains(&*key.topic)) {
             let of_topic = readers.of_topics.entry(key.topic.to_string()).or_default();
             let reader = of_topic.entry(group.group_id.clone()).or_default();
-            reader.members = group.members.len();
+            let is_read = assigned_topics.is_empty() || assigned_topics.contains(&*key.topic);
+            reader.members = if is_read { group.members.len() } else { 0 };
             reader.offsets.insert(key.partition, offsets.get(key).copied());
         }
     }

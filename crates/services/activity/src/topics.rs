@@ -201,7 +201,7 @@ fn dependent_line(dependent: &Dependent) -> String {
         None => format!("a {kind} that you may not describe"),
     };
     match (kind.as_str(), members) {
-        (Dependent::GROUP, 0) => format!("{subject} has offsets in it, and no members"),
+        (Dependent::GROUP, 0) => format!("{subject} has offsets in it, and no members that read it"),
         (Dependent::GROUP, _) if name.is_none() => format!("{subject} reads it"),
         (Dependent::GROUP, 1) => format!("{subject} reads it with 1 member"),
         (Dependent::GROUP, _) => format!("{subject} reads it with {members} members"),

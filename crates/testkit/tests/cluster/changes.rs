@@ -362,6 +362,19 @@ async fn only_a_service_is_trusted_when_it_names_its_caller() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn appending_to_an_inherited_list_records_only_the_operand() {
+    testkit::simulate();
+    let broker = TestBroker::secured_with(&[ON]).await;
+    let root = admin_of(&broker, "admin");
+    root.create_topics([NewTopic::new("t", 1, 1)], Execution::Apply).await;
+    let append = vec![ConfigChange::append("cleanup.policy", "compact")];
+    root.alter_configs([(ConfigResource::topic("t"), append)], Execution::Apply).await;
+
+    let lines = lines_until(&root, "alter topic").await;
+    assert_eq!(lines.last().unwrap(), "User:admin done alter topic t {} {cleanup.policy (append): compact}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn tokens_and_mirrors_are_recorded_without_their_secrets() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[ON, ("delegation.token.secret.key", "hunter2")]).await;

@@ -163,6 +163,8 @@ async fn whatever_depends_on_a_quiet_topic_keeps_it_from_being_unused() {
     root.create_topics(names.map(|name| NewTopic::new(name, 1, 1)).into_iter().chain(others), Execution::Apply).await;
     broker.allow("bob", Operation::Describe, ResourceType::Topic, "*").await;
     root.alter_group_offsets("old", [(partition("with-old-offsets"), CommittedOffset::new(0))]).await.unwrap();
+    // This group will run, and read another topic.
+    root.alter_group_offsets("archiver", [(partition("with-old-offsets"), CommittedOffset::new(0))]).await.unwrap();
 
     let client = crate::cluster::changes::client_of(&broker, "admin");
     let producer = Producer::new(ProducerConfig::new(client.clone())).unwrap();
@@ -272,7 +274,7 @@ async fn the_leftovers_of_a_user_count_hidden_tokens_and_omit_topics_that_it_onl
     let broker = TestBroker::secured_with(&[("delegation.token.secret.key", "hunter2")]).await;
     let [root, alice, bob] = ["admin", "alice", "bob"].map(|user| admin_of(&broker, user));
     root.create_topics(["own", "other"].map(|name| NewTopic::new(name, 1, 1)), Execution::Apply).await;
-    bob.create_delegation_token(NewDelegationToken::default()).await.unwrap();
+    let token = bob.create_delegation_token(NewDelegationToken::default()).await.unwrap();
     broker.allow("bob", Operation::Write, ResourceType::Topic, "own").await;
     broker.allow("bob", Operation::Read, ResourceType::Topic, "other").await;
     broker.allow("alice", Operation::Describe, ResourceType::Cluster, "kafka-cluster").await;
@@ -281,4 +283,7 @@ async fn the_leftovers_of_a_user_count_hidden_tokens_and_omit_topics_that_it_onl
     let leftovers = activity::leftovers::of_user(&alice, "bob").await;
     assert!(leftovers.notes.iter().any(|it| it.starts_with("1 of the user's tokens")), "{leftovers:?}");
     assert_eq!(leftovers.found.iter().find(|it| it.kind == "topics").unwrap().names, ["own"]);
+
+    assert!(alice.expire_delegation_token(&token.hmac, None).await.is_err());
+    root.expire_delegation_token(&token.hmac, None).await.unwrap();
 }

@@ -72,7 +72,10 @@ impl Administrative for IncrementalAlterConfigsRequest {
                     let levels = levels.get_or_insert_with(|| context.node.loggers.levels());
                     change.set(&config.name, levels.get(config.name.as_str()).map(|it| it.name().to_owned()), after);
                 } else {
-                    set_config(change, &config.name, before, after.as_deref());
+                    // Without a value of its own, a list starts from one that it inherits.
+                    if before.is_some() || matches!(operation, ConfigOperation::Set | ConfigOperation::Delete) {
+                        set_config(change, &config.name, before, after.as_deref());
+                    }
                     set_operand(change, &config.name, operation, config.value.as_deref());
                 }
             }

@@ -15,10 +15,17 @@ pub(crate) async fn handle(context: Context, request: ExpireDelegationTokenReque
         expiry_timestamp_ms,
         ..ExpireDelegationTokenResponse::default()
     };
-    let command = match change(&context, &request.hmac, request.expiry_time_period_ms) {
+    let mut command = match change(&context, &request.hmac, request.expiry_time_period_ms) {
         Ok(command) => command,
         Err(code) => return told((code, -1)),
     };
+    // Otherwise nobody could end the tokens of a deleted user. A period could also extend a token.
+    if command.period_ms < 0
+        && context.is_administrator()
+        && let Some(token) = context.node.cluster.image().delegation_tokens().get(&command.token_id)
+    {
+        command.requester = token.0.owner.clone();
+    }
     told(match context.ask_controller(Command::ExpireDelegationToken(command)).await {
         Ok(Answer::ExpireDelegationToken(Ok(until_ms))) => (ErrorCode::None, until_ms),
         Ok(Answer::ExpireDelegationToken(Err(refusal))) => (refusal.code, -1),

@@ -97,12 +97,20 @@ impl Search<'_> {
             for id in ids.unwrap_or_default() {
                 let read = coordinators.look_at(&id, offsets.partitions.len(), |ledger, soft| {
                     let members = ledger.overview(soft, &id).map_or(0, |(_, members)| members);
-                    Some((ledger.read_topics(soft, &id, &|topic| self.is_wanted(topic)), members))
+                    let is_wanted = |topic: &str| self.is_wanted(topic);
+                    Some((
+                        ledger.read_topics(soft, &id, &is_wanted),
+                        ledger.members_topics(soft, &id, &is_wanted),
+                        members,
+                    ))
                 });
                 self.found.is_complete &= read.is_some();
 
-                let (topics, members) = read.unwrap_or_default();
-                topics.iter().for_each(|topic| self.add(topic, Dependent::GROUP, &id, members));
+                // A group that has moved on to other topics has only offsets in the old ones.
+                let (topics, of_members, members) = read.unwrap_or_default();
+                for topic in &topics {
+                    self.add(topic, Dependent::GROUP, &id, if of_members.contains(topic) { members } else { 0 });
+                }
             }
         }
     }
