@@ -304,6 +304,16 @@ impl Columns {
             );
         }
 
+        let is_chosen =
+            |name: &&&str| name.starts_with("value.") && mapping.member_name(name, &|_| false) == Some(**name);
+        if let Some(name) = names.iter().find(is_chosen).filter(|_| is_quoted && mapping.value.is_none()) {
+            warn(&format!(
+                "the column '{}' becomes a member of that name; for the original names and numbers, export with \
+                 --fields 'value.*' or 'value.NAME as NAME'",
+                excerpt(name)
+            ));
+        }
+
         let absent = flags.named().filter(|name| !names.contains(&name.as_str()));
         let mut errors: Vec<String> = absent
             .map(|name| format!("the header has no column '{name}', only {}", excerpt(names.join(", "))))
@@ -388,6 +398,12 @@ impl Columns {
 
     pub(super) fn len(&self) -> usize {
         self.columns.len()
+    }
+
+    /// Whether a row has the columns' names, as where one file was appended to another.
+    pub(super) fn is_header(&self, cells: &[Cell<'_>]) -> bool {
+        let has_name = |(column, cell): (&Column, &Cell<'_>)| cell.text.trim_matches(['\u{feff}', '"']) == column.name;
+        cells.len() >= self.columns.len() && self.columns.iter().zip(cells).all(has_name)
     }
 
     /// Whether an empty line is a row. An export writes one for null in its only column, if a schema makes that text.

@@ -314,6 +314,9 @@ impl<'a> CsvRows<'a> {
     fn warn_of_layout(&mut self, line: u64, cells: &[Cell<'_>]) {
         let warn = self.lines.warn;
         self.rows += 1;
+        if self.columns.as_ref().is_some_and(|columns| columns.is_header(cells)) {
+            warn(line, "this row repeats the header, and is sent as a record; remove it, or name each file by itself");
+        }
         if self.rows == 1 {
             let is_word = |cell: &Cell<'_>| cell.text.len() > 1 && !cell.text.contains(|it: char| it.is_ascii_digit());
             let is_name = |cell: &Cell<'_>| is_word(cell) && !["NA", "NULL", "NaN"].contains(&&*cell.text);
@@ -595,6 +598,7 @@ mod tests {
         assert!(read_with("Sales,Europe\nitem,count\ntea,2\n", 8).1.contains("add --header-line 2"));
         assert!(read("Source,Bank\n\na,b,c\n1,2,3\n").unwrap_err().contains("--header-line 3"));
         assert_eq!(read(&("# note\n".repeat(30) + "a,b\n1,2\n")).unwrap(), [r#"{"a":"1","b":"2"}"#]);
+        assert!(read_with("a,b\n1,2\n\u{feff}\"a\",b\n", 8).1.contains("line 3: this row repeats the header"));
         assert_eq!(read_with("item,count\ntea,2\njam,3\n", 8).1, "");
     }
 }
