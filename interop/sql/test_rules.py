@@ -61,6 +61,7 @@ def test_answers(sql, text, expected):
     ("SELECT x FROM odd", "cannot read _value at offset 4 of odd-0"),
     ('SELECT big FROM "wide-numbers"', "an integer beyond 64 bits; --text COLUMN"),
     ("""SELECT "inner" ->> 'long' FROM "shop.sales" """, "more digits than a double keeps"),
+    ("SELECT extract(hour FROM m._timestamp) FROM many m", "strftime('%H'"),
     ("SELECT 1; SELECT 2", "one statement at a time"),
     ("SELECT :other", "there is no parameter :other"),
     ("ATTACH 'file' AS other", "only SELECT is allowed"),

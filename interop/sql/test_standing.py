@@ -97,6 +97,13 @@ def test_a_query_reports_silence_and_its_delay(sql):
     assert "behind" in done.stderr
 
 
+def test_a_past_that_is_out_of_order_gets_a_warning(sql):
+    sql.fill("shuffled", [Record(None, "x", START_MS + it * 60_000) for it in (0, 1, 0)])
+    done = sql.run("SELECT count(*) AS n FROM shuffled", "--every", "1m", "--from", "earliest", "--count", "2", "--csv")
+    assert done.stdout == '"n"\n1\n2\n'
+    assert "out of order" in done.stderr
+
+
 def test_earliest_is_the_first_record(sql, judge):
     assert sql.rows("SELECT :start FROM (SELECT count(*) FROM bid)", "--every", "1m", "--from", "earliest",
                     "--count", "1") == [(START_MS,)]

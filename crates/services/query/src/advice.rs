@@ -31,6 +31,9 @@ pub(crate) fn check_text(text: &str) -> Result<()> {
         let start = token.start();
         let token = token.as_str();
         match token {
+            "(" if after(1, "EXTRACT") => {
+                return Err(Error::invalid("SQLite has no extract; the hour is CAST(strftime('%H', TIME) AS INTEGER)"));
+            }
             "(" => casts.push(after(1, "CAST")),
             ")" => _ = casts.pop(),
             _ if after(1, "AS") && casts.last() == Some(&true) && !CAST_TYPES.iter().any(|name| is(position, name)) => {

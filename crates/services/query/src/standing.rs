@@ -256,6 +256,13 @@ impl<'a> Standing<'a> {
                         steps.and_modify(|steps| steps.add(record.offset, record.timestamp_ms, times));
                     }
                 }
+                if partitions.values().any(|steps| steps.has_late_history) {
+                    let name = &topic.name;
+                    session.warn(format!(
+                        "the timestamps of {name} are out of order, so some records count in a later step; for the \
+                         past, group by time_bucket in a query that ends"
+                    ))?;
+                }
                 for (partition, range) in ranges {
                     partitions.entry(partition).and_modify(|steps| steps.scanned = range.end);
                 }

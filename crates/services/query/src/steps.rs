@@ -43,18 +43,26 @@ pub(crate) struct Steps {
     resumed: Window,
     /// The records before this offset existed before the query. Only their timestamps decide their steps.
     history_end: Offset,
+    /// Whether one of those is in a later step than its timestamp.
+    pub(crate) has_late_history: bool,
 }
 
 impl Steps {
     /// For a new query. `history` reaches from the first record of its first window to the end of the partition.
     pub(crate) fn new(history: Range<Offset>) -> Steps {
-        Steps { starts: VecDeque::new(), scanned: history.start, resumed: Window::default(), history_end: history.end }
+        Steps {
+            starts: VecDeque::new(),
+            scanned: history.start,
+            resumed: Window::default(),
+            history_end: history.end,
+            has_late_history: false,
+        }
     }
 
     /// For a query that has reported the records up to the end of `window`.
     pub(crate) fn resume(window: Window) -> Steps {
         let Range { start, end } = window.offsets;
-        Steps { starts: VecDeque::new(), scanned: start, resumed: window, history_end: end }
+        Steps { starts: VecDeque::new(), scanned: start, resumed: window, history_end: end, has_late_history: false }
     }
 
     /// The window after `start_ms`, as far as it has been reported at `end_ms`, with at most `max_steps` steps.
@@ -89,6 +97,8 @@ impl Steps {
             _ if offset < self.history_end => own_end_ms,
             _ => own_end_ms.max(times.open_end_ms),
         };
+        let is_history = (self.resumed.offsets.end..self.history_end).contains(&offset) && own_end_ms != i64::MIN;
+        self.has_late_history |= is_history && self.starts.back().is_some_and(|(last_end_ms, _)| end_ms < *last_end_ms);
         if self.starts.back().is_none_or(|(last_end_ms, _)| end_ms > *last_end_ms) {
             self.starts.push_back((end_ms, offset));
         }

@@ -1,6 +1,7 @@
 //! Graphs as SVG. A template shows one with `{{ chart|safe }}`; its own template escapes the names.
 
 use std::fmt::Write;
+use std::ops::Range;
 
 use askama::Template;
 use serde::Serialize;
@@ -21,6 +22,9 @@ pub(crate) struct Chart {
     series: Vec<Series>,
     #[serde(skip)]
     unit: fn(f64) -> String,
+    /// The time and the label of each point, if they do not follow from `step_ms`.
+    #[serde(skip)]
+    points: Vec<(i64, String)>,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -34,7 +38,20 @@ struct Series {
 impl Chart {
     /// The first value of each series is at `start_ms`. `unit` is a function of `fmt`, such as `fmt::byte_rate`.
     pub(crate) fn new(title: &str, start_ms: i64, step_ms: i64, unit: fn(f64) -> String) -> Chart {
-        Chart { title: title.to_owned(), start_ms, step_ms, series: Vec::new(), unit }
+        Chart { title: title.to_owned(), start_ms, step_ms, series: Vec::new(), unit, points: Vec::new() }
+    }
+
+    /// A chart with these points, which ascend in time at any distance. Each has a label.
+    pub(crate) fn at_points(title: &str, points: Vec<(i64, String)>, unit: fn(f64) -> String) -> Chart {
+        let start_ms = points.first().map_or(0, |(time_ms, _)| *time_ms);
+        Chart { points, ..Chart::new(title, start_ms, 0, unit) }
+    }
+
+    fn x(&self, index: usize) -> f64 {
+        let Some(((time_ms, _), (end_ms, _))) = self.points.get(index).zip(self.points.last()) else {
+            return even_x(index, self.len());
+        };
+        WIDTH * (time_ms - self.start_ms) as f64 / (end_ms - self.start_ms).max(1) as f64
     }
 
     /// Adds a line. `None` leaves a gap.
@@ -64,9 +81,16 @@ impl Chart {
         self.series.iter().map(|series| series.values.len()).max().unwrap_or(0)
     }
 
-    /// The top of the vertical axis: a round number in the chart's unit.
-    fn top(&self) -> f64 {
-        let highest = highest(self.series.iter().flat_map(|series| &series.values));
+    /// The vertical axis. It includes 0.
+    fn range(&self) -> Range<f64> {
+        let values = || self.series.iter().flat_map(|series| &series.values);
+        let lowest = values().flatten().copied().filter(|it| it.is_finite()).fold(0.0, f64::min);
+        let bottom = if lowest < 0.0 && !self.points.is_empty() { -self.round_up(-lowest) } else { 0.0 };
+        bottom..self.round_up(highest(values()))
+    }
+
+    /// A round number in the chart's unit.
+    fn round_up(&self, highest: f64) -> f64 {
         let is_binary = (self.unit)(1024.0).contains("KiB");
         let unit = if is_binary { 1024f64.powf(highest.log(1024.0).floor().max(0.0)) } else { 1.0 };
         let power = 10f64.powf((highest / unit).log10().floor()) * unit;
@@ -75,7 +99,8 @@ impl Chart {
     }
 
     fn value_labels(&self) -> [String; 3] {
-        [self.top(), self.top() / 2.0, 0.0].map(self.unit)
+        let Range { start, end } = self.range();
+        [end, (start + end) / 2.0, start].map(self.unit)
     }
 
     fn label_times(&self) -> [i64; 3] {
@@ -86,11 +111,11 @@ impl Chart {
     fn shape(&self, series: &Series) -> Shape {
         let mut complete = series.values.clone();
         complete[..series.incomplete_points].fill(None);
-        Shape::of(&complete, self.len(), self.top())
+        Shape::of(&complete, &|index| self.x(index), self.range())
     }
 
     fn incomplete_line(&self, series: &Series) -> String {
-        Shape::of(&series.values[..series.incomplete_points], self.len(), self.top()).line
+        Shape::of(&series.values[..series.incomplete_points], &|index| self.x(index), self.range()).line
     }
 
     fn text(&self, series: &Series, index: usize) -> Option<String> {
@@ -108,9 +133,10 @@ impl Chart {
         let column = |index: usize| {
             let values = self.series.iter().filter_map(|it| Some((&it.name, self.text(it, index)?)));
             let lines: String = values.map(|(name, value)| format!("\n{name}: {value}")).collect();
-            let time = fmt::time(self.start_ms + self.step_ms * index as i64);
-            let left = (index as f64 - 0.5) * width;
-            (!lines.is_empty()).then(|| (format!("{left:.1}"), format!("{width:.1}"), format!("{time} UTC{lines}")))
+            let in_utc = || format!("{} UTC", fmt::time(self.start_ms + self.step_ms * index as i64));
+            let time = self.points.get(index).map_or_else(in_utc, |(_, label)| label.clone());
+            let left = self.x(index) - width / 2.0;
+            (!lines.is_empty()).then(|| (format!("{left:.1}"), format!("{width:.1}"), format!("{time}{lines}")))
         };
         (0..self.len()).filter_map(column).collect()
     }
@@ -129,8 +155,12 @@ pub(crate) struct Sparkline {
 
 impl Sparkline {
     fn shape(&self) -> Shape {
-        Shape::of(&self.values, self.values.len(), highest(self.values.iter()))
+        Shape::of(&self.values, &|index| even_x(index, self.values.len()), 0.0..highest(self.values.iter()))
     }
+}
+
+fn even_x(index: usize, len: usize) -> f64 {
+    index as f64 * (WIDTH / len.saturating_sub(1).max(1) as f64)
 }
 
 /// The largest value, or 1 if none is positive.
@@ -146,11 +176,11 @@ struct Shape {
 }
 
 impl Shape {
-    fn of(values: &[Option<f64>], len: usize, top: f64) -> Shape {
-        let step = WIDTH / len.saturating_sub(1).max(1) as f64;
-        let point = |(index, value): (usize, &Option<f64>)| {
-            value.filter(|it| it.is_finite()).map(|it| (index as f64 * step, HEIGHT * (1.0 - it.max(0.0) / top)))
-        };
+    fn of(values: &[Option<f64>], x: &dyn Fn(usize) -> f64, range: Range<f64>) -> Shape {
+        let y = |value: f64| HEIGHT * (1.0 - (value.max(range.start) - range.start) / (range.end - range.start));
+        let zero = (y(0.0) * 10.0).round() / 10.0;
+        let point =
+            |(index, value): (usize, &Option<f64>)| value.filter(|it| it.is_finite()).map(|it| (x(index), y(it)));
         let points: Vec<Option<(f64, f64)>> = values.iter().enumerate().map(point).collect();
         let mut shape = Shape::default();
         for run in points.split(Option::is_none) {
@@ -158,7 +188,7 @@ impl Shape {
             let path: String = run.iter().flatten().map(|(x, y)| format!("L{x:.1} {y:.1}")).collect();
             // Writing to a string cannot fail.
             let _ = write!(shape.line, "M{x:.1} {y:.1}{path}");
-            let _ = write!(shape.area, "M{x:.1} {HEIGHT}{path}V{HEIGHT}Z");
+            let _ = write!(shape.area, "M{x:.1} {zero}{path}V{zero}Z");
         }
         shape
     }

@@ -1,4 +1,4 @@
-//! A result as a picture: lines if its first column has times at regular intervals, and otherwise bars.
+//! A result as a picture: lines if its first column has times, and otherwise bars.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,6 @@ use crate::frame::chart::Chart;
 use crate::frame::fmt;
 
 const MAX_BARS: usize = 50;
-const MAX_POINTS: i64 = 2_000;
 /// The style sheet has this many colours.
 const MAX_LINES: usize = 6;
 
@@ -46,7 +45,10 @@ impl Picture {
             return Picture::Lines(chart);
         }
         if result.rows.len() > MAX_BARS || !result.is_complete {
-            return Picture::None("A chart has at most 50 bars, or 6 lines if the first column is a time_bucket.");
+            return Picture::None(
+                "A chart has at most 50 bars. If the first column is a time, it has up to 6 lines, with one value for each \
+                 time and 1,000 rows in all.",
+            );
         }
 
         let bar = |label: String, cell: &Cell| Bar {
@@ -76,36 +78,32 @@ fn label(row: &[Cell], columns: &[usize]) -> String {
     columns.iter().map(|column| row[*column].text.as_deref().unwrap_or("null")).collect::<Vec<_>>().join(" · ")
 }
 
-/// `None` if the rows do not fit a chart over time, which has no negative values.
+/// `None` if the rows do not fit a chart over time.
 fn lines(result: &ResultTable, labels: &[usize], values: &[usize]) -> Option<Chart> {
-    let time_ms =
-        |row: &Vec<Cell>| i64::try_from(WrittenTime::parse(row[0].text.as_ref()?, &[])?.nanos / 1_000_000).ok();
-    let times: Vec<i64> = result.rows.iter().map(time_ms).collect::<Option<_>>()?;
-    let start_ms = *times.iter().min()?;
-    let step_ms = Some(times.iter().map(|time| time - start_ms).fold(0, common_divisor)).filter(|step| *step > 0)?;
-    let count = Some((times.iter().max()? - start_ms) / step_ms + 1).filter(|count| *count <= MAX_POINTS)?;
+    let point = |row: &Vec<Cell>| {
+        let text = row[0].text.as_ref()?;
+        Some((i64::try_from(WrittenTime::parse(text, &[])?.nanos / 1_000_000).ok()?, text.clone()))
+    };
+    let of_rows: Vec<(i64, String)> = result.rows.iter().map(point).collect::<Option<_>>()?;
+    let points = Vec::from_iter(BTreeMap::from_iter(of_rows.clone()));
 
     let mut series: BTreeMap<String, Vec<Option<f64>>> = BTreeMap::new();
-    for (row, time) in result.rows.iter().zip(times) {
+    for (row, (time_ms, _)) in result.rows.iter().zip(of_rows) {
+        let position = points.partition_point(|(other_ms, _)| *other_ms < time_ms);
         for column in values {
             let mut name = label(row, labels.get(1..)?);
             if values.len() > 1 || name.is_empty() {
                 name = format!("{name} {}", result.columns[*column]).trim().to_owned();
             }
-            let points = series.entry(name).or_insert_with(|| vec![None; count as usize]);
-            let number = row[*column].number;
-            let is_repeated = std::mem::replace(&mut points[((time - start_ms) / step_ms) as usize], number).is_some();
-            if is_repeated || series.len() > MAX_LINES || number.is_some_and(|it| it < 0.0 || it.is_infinite()) {
+            let numbers = series.entry(name).or_insert_with(|| vec![None; points.len()]);
+            let is_repeated = std::mem::replace(&mut numbers[position], row[*column].number).is_some();
+            if is_repeated || series.len() > MAX_LINES {
                 return None;
             }
         }
     }
 
     let title = values.iter().map(|column| result.columns[*column].as_str()).collect::<Vec<_>>().join(", ");
-    let chart = Chart::new(&title, start_ms, step_ms, fmt::compact);
-    Some(series.into_iter().fold(chart, |chart, (name, points)| chart.series(name, points)))
-}
-
-fn common_divisor(a: i64, b: i64) -> i64 {
-    if b == 0 { a } else { common_divisor(b, a % b) }
+    let chart = (points.len() > 1).then(|| Chart::at_points(&title, points, fmt::compact))?;
+    Some(series.into_iter().fold(chart, |chart, (name, numbers)| chart.series(name, numbers)))
 }

@@ -32,6 +32,9 @@ async fn a_result_is_a_table_a_chart_or_a_file() {
     assert!(csv.starts_with("\u{feff}\"shop\",\"total\"\r\n") && csv.contains(",0.3\r\n"), "{csv}");
     let over_time = "SELECT iso_time(1767225600000 + _offset * 60000), total FROM sales";
     assert!(browser.html(&url("/sql", over_time, "&view=chart")).await.contains(r#"<figure class="chart">"#));
+    let by_month = "VALUES ('2026-01-01', -5), ('2026-02-01', 10), ('2026-03-01', 0)";
+    let chart = browser.html(&url("/sql", by_month, "&view=chart")).await;
+    assert!(chart.contains("L315.3 0.0L600.0 62.5") && chart.contains("<span>2026-03-01</span>"), "{chart}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
