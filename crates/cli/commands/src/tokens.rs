@@ -107,7 +107,7 @@ impl Tokens {
     pub fn run(self) -> Result<ExitCode, Failure> {
         let Tokens { connect, verb } = self;
         connect.run(async |admin: Admin| match verb {
-            Verb::Create(verb) => verb.run(&admin).await,
+            Verb::Create(verb) => verb.run(&admin, mechanism(&connect.pairs()?)).await,
             Verb::List(verb) => verb.run(&admin).await,
             Verb::Renew(verb) => {
                 let (secret, period) = (verb.secret.read()?, verb.period_ms.map(Duration::from_millis));
@@ -121,6 +121,12 @@ impl Tokens {
     }
 }
 
+/// A token works with either SCRAM mechanism. The caller's own is known to be enabled.
+fn mechanism(pairs: &[(String, String)]) -> &'static str {
+    let is_512 = |(key, value): &(String, String)| key.starts_with("sasl.mechanism") && value.ends_with("SHA-512");
+    if pairs.iter().any(is_512) { "SCRAM-SHA-512" } else { "SCRAM-SHA-256" }
+}
+
 fn valid_until(until_ms: i64) -> Report {
     let mut report = Report::new();
     report.line(format!("valid until {}", time::format(until_ms)));
@@ -129,13 +135,13 @@ fn valid_until(until_ms: i64) -> Report {
 }
 
 impl Create {
-    async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+    async fn run(self, admin: &Admin, mechanism: &str) -> Result<Report, Failure> {
         let max_lifetime = self.max_lifetime_ms.map(Duration::from_millis);
         let new = NewDelegationToken { owner: self.owner, renewers: self.renewer, max_lifetime };
         let token = admin.create_delegation_token(new).await?;
         let mut report = Report::new();
         report.lines(format!("token of {}, valid until {}\n", token.owner, time::format(token.expires_ms)));
-        report.line("sasl.mechanism=SCRAM-SHA-256");
+        report.line(format!("sasl.mechanism={mechanism}"));
         report.line(format!(
             "sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username=\"{}\" password=\"{}\" tokenauth=\"true\";",
             token.id,
@@ -172,4 +178,15 @@ fn document(token: &DelegationToken) -> Value {
         "id": token.id, "secret": token.password(), "owner": token.owner, "requester": token.requester,
         "renewers": token.renewers, "issued_ms": token.issued_ms, "expires_ms": token.expires_ms, "last_ms": token.last_ms,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_gets_the_scram_mechanism_of_its_creator() {
+        let of = |own: &str| mechanism(&[("sasl.mechanism".to_owned(), own.to_owned())]);
+        assert_eq!([of("SCRAM-SHA-512"), of("PLAIN")], ["SCRAM-SHA-512", "SCRAM-SHA-256"]);
+    }
 }

@@ -43,7 +43,7 @@ Examples:
   vltava dev demo -b localhost:19092 --registry http://localhost:18081
   vltava dev demo --remove")]
 pub struct Demo {
-    /// Delete the demo's topics, schemas and groups, and exit.
+    /// Delete the demo's topics, schemas and groups, and all connectors of its worker, and exit.
     #[arg(long)]
     remove: bool,
     #[command(flatten)]

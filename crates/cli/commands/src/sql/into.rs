@@ -74,6 +74,7 @@ impl Sql {
         let verb = if existing.is_some() { "Updated" } else { "Created" };
         report.line(format!("{verb} connector {name}, which writes to {topic}."));
         report.line(format!("`vltava connect status {name}` shows how far it is."));
+        report.line("A restart can repeat rows, unless the worker has exactly.once.source.support=enabled.");
         report.set("connector", name);
         report.set("config", serde_json::json!(config));
         Ok(report.print(self.connect.json)?)
