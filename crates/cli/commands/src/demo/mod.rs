@@ -112,12 +112,12 @@ impl Demo {
             return Ok(report.print(self.connect.json)?);
         }
 
-        let (mut writer, topics, are_new) = stop.finish(prepare(&target)).await.ok_or_else(interrupted)??;
+        let (mut writer, topics, from_ms) = stop.finish(prepare(&target)).await.ok_or_else(interrupted)??;
         let mut readers = readers::Readers::start(&target.settings)?;
         page(&target, &topics, node.is_some()).print(self.connect.json)?;
 
         let (stop_queries, queries_stopped) = oneshot::channel();
-        let mut queries = std::pin::pin!(run_queries(&target, &topics, are_new, queries_stopped).fuse());
+        let mut queries = std::pin::pin!(run_queries(&target, &topics, from_ms, queries_stopped).fuse());
         let outcome = tokio::select! {
             outcome = &mut queries => outcome.map(|()| ExitCode::SUCCESS),
             failure = writer.keep_writing() => Err(failure),
@@ -173,16 +173,16 @@ fn interrupted() -> Failure {
 async fn run_queries(
     target: &Target,
     topics: &[&'static Topic],
-    with_past: bool,
+    from_ms: Option<i64>,
     stopped: oneshot::Receiver<()>,
 ) -> Result<(), Failure> {
     let is_connector = |topic: &&Topic| topic.name == uses::CONNECTOR_TOPIC && target.connect_url.is_some();
     let (connectors, own): (Vec<&Topic>, Vec<&Topic>) = topics.iter().copied().partition(is_connector);
-    let mut queries = queries::Queries::start(target, &own, with_past)?;
+    let mut queries = queries::Queries::start(target, &own, from_ms)?;
 
     let start_connector = async {
         for (topic, url) in connectors.iter().zip(&target.connect_url) {
-            if let Err(problem) = services::start_connector(url, topic, with_past).await {
+            if let Err(problem) = services::start_connector(url, topic, from_ms).await {
                 terminal::warn(&format!(
                     "{} gets no records, because its connector did not start: {problem}",
                     topic.name
@@ -207,8 +207,8 @@ async fn run_queries(_: &Target, _: &[&Topic], _: bool, stopped: oneshot::Receiv
     Ok(())
 }
 
-/// Creates what is missing, and gives new topics a short past. Also returns whether they are new.
-async fn prepare(target: &Target) -> Result<(Writer, Vec<&'static Topic>, bool), Failure> {
+/// Creates what is missing, and gives new topics a short past. Also returns when that past starts.
+async fn prepare(target: &Target) -> Result<(Writer, Vec<&'static Topic>, Option<i64>), Failure> {
     let is_possible = |topic: &&Topic| {
         (target.registry.is_some() || !topic.needs_registry())
             && (cfg!(feature = "sql") || !matches!(topic.kind, Kind::Results(_)))
@@ -222,8 +222,9 @@ async fn prepare(target: &Target) -> Result<(Writer, Vec<&'static Topic>, bool),
     readers::configure_queue(&target.admin).await?;
     let encoders = schemas::register(target.registry.as_ref()).await?;
     let mut writer = Writer::new(&target.settings, &topics, encoders)?;
+    let from_ms = are_new.then(|| runtime::Clock::system().now_ms() - writer::PAST_MS);
     writer.write_first(are_new).await?;
-    Ok((writer, topics, are_new))
+    Ok((writer, topics, from_ms))
 }
 
 async fn remove(target: &Target) -> Result<Report, Failure> {

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use query::{Cluster, ErrorKind, Event, Options, Output, Run, Schedule, Task};
-use runtime::Clock;
 use terminal::exit::Failure;
 use terminal::pairs;
 use tokio::sync::watch;
@@ -15,8 +14,6 @@ use super::uses::{Kind, Standing, Topic};
 
 /// The console's Flow shows the clients with this prefix as queries.
 const CLIENT_PREFIX: &str = "vltava-query-";
-/// New topics have the records of the last minute.
-const PAST_MS: i64 = 60_000;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 pub(super) struct Queries {
@@ -25,14 +22,13 @@ pub(super) struct Queries {
     running: watch::Sender<()>,
 }
 
-pub(super) fn schedule(standing: &Standing, with_past: bool) -> Schedule {
-    let from_ms = with_past.then(|| Clock::system().now_ms() - PAST_MS);
+pub(super) fn schedule(standing: &Standing, from_ms: Option<i64>) -> Schedule {
     Schedule { every_ms: standing.every_s * 1_000, window_ms: standing.window_s * 1_000, from_ms, position: None }
 }
 
 impl Queries {
     /// `topics` are those whose queries run here.
-    pub(super) fn start(target: &Target, topics: &[&'static Topic], with_past: bool) -> Result<Queries, Failure> {
+    pub(super) fn start(target: &Target, topics: &[&'static Topic], from_ms: Option<i64>) -> Result<Queries, Failure> {
         let (running, stopped) = watch::channel(());
         let mut tasks = JoinSet::new();
         for topic in topics {
@@ -45,7 +41,7 @@ impl Queries {
                 registry: target.registry.clone(),
                 topic: topic.name,
                 text: standing.text,
-                schedule: schedule(standing, with_past),
+                schedule: schedule(standing, from_ms),
             };
             tasks.spawn(query.keep_running(stopped.clone()));
         }

@@ -75,11 +75,10 @@ pub(super) fn node_keys(port: u16, lake: &Lake) -> Vec<String> {
 pub(super) async fn start_connector(
     url: &str,
     topic: &super::uses::Topic,
-    with_past: bool,
+    from_ms: Option<i64>,
 ) -> Result<(), manifests::Problem> {
     let super::uses::Kind::Results(standing) = topic.kind else { return Ok(()) };
-    let config =
-        crate::sql::connector_config(standing.text, &super::queries::schedule(standing, with_past), topic.name);
+    let config = crate::sql::connector_config(standing.text, &super::queries::schedule(standing, from_ms), topic.name);
     let worker = manifests::ConnectClient::new(url, None, None)?;
     worker.put_without_offsets(standing.name, &config).await
 }

@@ -13,7 +13,7 @@ use super::uses::Topic;
 
 const TICK_MS: i64 = 200;
 /// New topics get the records of the last minute, so that windows and searches have input at once.
-const PAST_TICKS: i64 = 300;
+pub(super) const PAST_MS: i64 = 60_000;
 /// A node that has gone is reported after this time, instead of the client's two minutes.
 const SLOW_WRITE: Duration = Duration::from_secs(5);
 
@@ -37,7 +37,7 @@ impl Writer {
 
     /// After this, every topic that the demo writes has a record.
     pub(super) async fn write_first(&mut self, with_past: bool) -> Result<(), Failure> {
-        self.write(if with_past { PAST_TICKS } else { 1 }).await
+        self.write(if with_past { PAST_MS / TICK_MS } else { 1 }).await
     }
 
     pub(super) async fn keep_writing(&mut self) -> Failure {

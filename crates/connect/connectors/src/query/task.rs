@@ -37,6 +37,8 @@ pub(super) struct QueryTask {
     /// The rows of the step that is running.
     rows: Vec<Vec<Value>>,
     row_bytes: usize,
+    /// The delay after the previous step.
+    behind_ms: i64,
 }
 
 impl QueryTask {
@@ -65,6 +67,7 @@ impl QueryTask {
             columns: Vec::new(),
             rows: Vec::new(),
             row_bytes: 0,
+            behind_ms: i64::MAX,
         })
     }
 
@@ -112,7 +115,9 @@ impl QueryTask {
 
         self.host.set_detail("last_step", selection::time::format(step.position.end_ms).into());
         self.host.set_detail("behind_ms", step.behind_ms.into());
-        if step.behind_ms >= BEHIND_MS.max(2 * self.schedule.every_ms) {
+        // A query that starts in the past and catches up needs nobody.
+        let is_catching_up = step.behind_ms < std::mem::replace(&mut self.behind_ms, step.behind_ms);
+        if !is_catching_up && step.behind_ms >= BEHIND_MS.max(2 * self.schedule.every_ms) {
             let advice = "if that lasts, raise `every.ms` or lower `window.ms`";
             self.warnings.warn(BEHIND_KEY, format_args!("the query is {} s behind; {advice}", step.behind_ms / 1_000));
         } else if step.behind_ms == 0 {
