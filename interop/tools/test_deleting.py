@@ -249,7 +249,9 @@ def test_only_disconnect_stops_a_deleted_user_and_only_that_user(vltava):
     assert not write_everywhere(producers["bi"], "bi.events", 3)
 
     # bi2 can no longer authenticate, so its records show that its connections have survived.
-    assert json.loads(vltava.script("users delete bi --disconnect --json"))["closed_connections"] >= 3
+    said = vltava.script("users delete bi --disconnect --json")
+    assert json.JSONDecoder().raw_decode(said)[0]["closed_connections"] >= 3
+    assert "the user leaves behind" in said
     assert not write_everywhere(producers["bi2"], "bi2.events", 3)
     for partition in range(3):
         producers["bi"].produce("bi.events", b"x", partition=partition)
