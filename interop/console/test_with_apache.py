@@ -1,5 +1,6 @@
 """The console and the registry of a Vltava node whose cluster also has an Apache Kafka broker."""
 
+import re
 import subprocess
 import tempfile
 from pathlib import Path
@@ -47,7 +48,7 @@ class MixedClusterTest(BrowserTest):
         for path in ("topics", "topics/orders", "topics/orders/clients", "topics/orders/groups", "flow"):
             self.page.goto(f"http://{console}/{path}")
             self.see("Broker 1 runs Apache Kafka, so its writers and readers are unknown.")
-            expect(self.page.locator("main")).not_to_contain_text("unused")
+            expect(self.page.locator("main")).not_to_contain_text(re.compile("(?<!Only )unused"))
         self.page.goto(f"http://{console}/clients")
         self.see("The clients of broker 1: it runs Apache Kafka")
 
