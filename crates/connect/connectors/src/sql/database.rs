@@ -145,6 +145,11 @@ pub(super) trait Database: Send {
     async fn version(&mut self, _name: &TableName) -> Result<Option<Version>> {
         Ok(None)
     }
+
+    /// In MySQL, the collation in which only equal strings match.
+    fn exact_collation(&self) -> &'static str {
+        ""
+    }
 }
 
 pub(super) fn row_channel() -> (mpsc::Sender<Row>, mpsc::Receiver<Row>) {

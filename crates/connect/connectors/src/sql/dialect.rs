@@ -159,17 +159,26 @@ impl Dialect {
         }
     }
 
-    pub(super) fn column_definition(self, column: &Column) -> String {
-        let constraint = if column.nullable { "" } else { " NOT NULL" };
-        format!("{} {}{constraint}", self.quote(&column.name), self.type_name(&column.kind, column.is_key))
+    /// The statement that adds a nullable column.
+    pub(super) fn add_column(self, table: &TableName, column: &Column) -> String {
+        format!(
+            "ALTER TABLE {} ADD COLUMN {} {}",
+            self.table(table),
+            self.quote(&column.name),
+            self.type_name(&column.kind)
+        )
     }
 
-    pub(super) fn type_name(self, kind: &Kind, is_key: bool) -> String {
+    pub(super) fn type_name(self, kind: &Kind) -> String {
         let [postgres, mysql, sqlite] = match (kind, self) {
-            (Kind::Array(item), Dialect::Postgres) => return self.type_name(item, false) + "[]",
+            (Kind::Array(item), Dialect::Postgres) => return self.type_name(item) + "[]",
             (Kind::Decimal(Some((_, scale))), Dialect::MySql) => {
                 return format!("DECIMAL(65,{})", (*scale).clamp(0, 30));
             }
+            (Kind::Bits(Some(length)), Dialect::Postgres) | (Kind::Bits(Some(length @ ..=64)), Dialect::MySql) => {
+                return format!("BIT({length})");
+            }
+            (Kind::Bits(_), _) => ["VARBIT", "LONGBLOB", "BLOB"],
             (Kind::Boolean, _) => ["BOOLEAN", "TINYINT", "BOOLEAN"],
             (Kind::Integer(..=8), _) => ["SMALLINT", "TINYINT", "INTEGER"],
             (Kind::Integer(..=16), _) => ["SMALLINT", "SMALLINT", "INTEGER"],
@@ -178,15 +187,12 @@ impl Dialect {
             (Kind::Float, _) => ["REAL", "FLOAT", "REAL"],
             (Kind::Double, _) => ["DOUBLE PRECISION", "DOUBLE", "REAL"],
             (Kind::Decimal(_), _) => ["DECIMAL", "DECIMAL(65,30)", "DECIMAL"],
-            // MySQL's default collations would make one row of keys that differ in case.
-            (Kind::Text | Kind::Any, _) if is_key => ["TEXT", "VARCHAR(256) COLLATE utf8mb4_bin", "TEXT"],
             (Kind::Text | Kind::Any, _) => ["TEXT", "LONGTEXT", "TEXT"],
             (Kind::Json | Kind::Array(_) | Kind::Geometry | Kind::PostGis | Kind::Hstore, _) => {
                 ["JSONB", "JSON", "TEXT"]
             }
             (Kind::Uuid, _) => ["UUID", "CHAR(36)", "TEXT"],
-            (Kind::Bytes, _) if is_key => ["BYTEA", "VARBINARY(1024)", "BLOB"],
-            (Kind::Bytes | Kind::Bits(_), _) => ["BYTEA", "LONGBLOB", "BLOB"],
+            (Kind::Bytes, _) => ["BYTEA", "LONGBLOB", "BLOB"],
             (Kind::Date, _) => ["DATE"; 3],
             (Kind::Time(_), _) => ["TIME", "TIME(6)", "TIME"],
             (Kind::Timestamp { has_zone: true, .. }, _) => ["TIMESTAMPTZ", "DATETIME(6)", "TIMESTAMP"],

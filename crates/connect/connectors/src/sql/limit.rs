@@ -33,7 +33,7 @@ impl Limit {
     pub(super) fn changes(self, value: &Value) -> bool {
         match value {
             Value::Null => false,
-            Value::Bytes(bytes) if let Limit::Padded(length) = self => bytes.len() < length,
+            Value::Bytes(bytes) => matches!(self, Limit::Padded(length) if bytes.len() < length),
             Value::Array(items) => items.iter().any(|item| self.changes(item)),
             // The text may be an array in PostgreSQL's syntax.
             Value::String(text)

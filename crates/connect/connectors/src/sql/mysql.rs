@@ -105,6 +105,7 @@ fn classify(error: mysql_async::Error, access: Access) -> Error {
         (1690, _) if message.contains('~') => {
             Error::data("another row has the same value in a unique key (error 1062)")
         }
+        (1406, _) => Error::data(format!("{message}; make the column longer. A key's columns share 3,072 bytes")),
         // Too many columns, a long row, an invalid column name, truncation, no default, an invalid value, a check.
         (1117 | 1118 | 1166 | 1265 | 1364 | 1366 | 3819, _) | (_, "22" | "23" | "45") => Error::data(message),
         // Text outside the column's character set, or another SRID than the column's.
@@ -192,6 +193,15 @@ impl Database for MySql {
         Ok(times.map(|(created, now)| Version { text: created.to_string(), is_recent: (now - created).abs() <= 1 }))
     }
 
+    fn exact_collation(&self) -> &'static str {
+        match self.connection.server_version() {
+            (FIRST_MARIADB_MAJOR.., ..) => "utf8mb4_nopad_bin",
+            version if version >= (8, 0, 17) => "utf8mb4_0900_bin",
+            // It ignores trailing spaces.
+            _ => "utf8mb4_bin",
+        }
+    }
+
     async fn table(&mut self, name: &TableName) -> Result<Option<Vec<Column>>> {
         let table = Dialect::MySql.table(name);
         let mut columns = match self.columns(&format!("SELECT * FROM {table}")).await {
@@ -220,7 +230,7 @@ fn column(column: &mysql_async::Column) -> Column {
     }
 }
 
-/// What the server changes even in strict mode.
+/// What the server changes even in strict mode, and the length of a binary column.
 fn limit(column: &mysql_async::Column) -> Option<Limit> {
     use ColumnType::*;
     let (length, scale) = (column.column_length() as usize, column.decimals());
@@ -229,6 +239,7 @@ fn limit(column: &mysql_async::Column) -> Option<Limit> {
         (Kind::Text, MYSQL_TYPE_VAR_STRING) => Some(Limit::Characters(length / BYTES_PER_CHARACTER)),
         (Kind::Text, _) => Some(Limit::TextBytes(length / BYTES_PER_CHARACTER)),
         (Kind::Bytes, MYSQL_TYPE_STRING) => Some(Limit::Padded(length)),
+        (Kind::Bytes, _) => Some(Limit::Bytes(length)),
         (Kind::Float | Kind::Double, _) if scale < NO_SCALE => Some(Limit::Money(scale.into())),
         _ => None,
     }

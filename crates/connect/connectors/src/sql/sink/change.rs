@@ -119,6 +119,11 @@ pub(super) fn is_uniform(record: &Record) -> bool {
     record.value.schema.is_some() || is_captured(record)
 }
 
+/// The kind of database in an event's `source`.
+pub(super) fn connector_of(record: &Record) -> Option<&str> {
+    record.value.value.get("source")?.get("connector")?.as_str()
+}
+
 pub(super) fn is_truncate(record: &Record) -> bool {
     operation(&record.value.value) == Some("t")
 }
@@ -218,7 +223,7 @@ fn key_fields<'a>(record: &'a SinkRecord, row: &'a Value, settings: &'a Settings
 /// required columns outside the replica identity hold their default or zero. Only the record's key shows which columns
 /// are inside.
 fn check_old_key(record: &Record, fields: &[Field<'_>]) -> Result<()> {
-    let connector = record.value.value.get("source").and_then(|source| source.get("connector")?.as_str());
+    let connector = connector_of(record);
     let key = &record.key.value;
     let is_doubtful = |field: &Field<'_>| {
         let default = field.schema.and_then(|schema| schema.default.as_ref());

@@ -48,6 +48,11 @@ fn named_type(schema: &Schema) -> Option<(Kind, i128)> {
         "time.NanoTimestamp" | "local-timestamp-nanos" => (timestamp(false), 1),
         "time.ZonedTimestamp" => (timestamp(true), MILLI),
         "time.MicroDuration" => (Kind::Interval, MICRO),
+        "data.Bits" => {
+            // The largest length stands for none.
+            let length = schema.parameter("length").and_then(|it| it.parse().ok());
+            (Kind::Bits(length.filter(|it| (1..i32::MAX as usize).contains(it))), 0)
+        }
         "data.Json" => (Kind::Json, 0),
         "data.Uuid" => (Kind::Uuid, 0),
         "data.VariableScaleDecimal" => (Kind::Decimal(None), 0),
@@ -95,6 +100,12 @@ pub(super) fn column_kind(schema: Option<&Schema>, value: &Value) -> Option<Kind
         Value::Map(_) if variable_decimal(value).is_some() => Kind::Decimal(None),
         Value::Array(_) | Value::Map(_) | Value::Struct(_) => Kind::Json,
     })
+}
+
+/// Whether it is a time outside of a day, as MySQL's TIME can be.
+pub(super) fn is_duration(schema: Option<&Schema>, value: &Value) -> bool {
+    let Some(((Kind::Time(_), unit), number)) = schema.and_then(named_type).zip(value.as_i64()) else { return false };
+    !(0..=DAY).contains(&(i128::from(number) * unit))
 }
 
 /// A date or a time in nanoseconds.
@@ -191,7 +202,7 @@ impl Converter<'_> {
             ) if let Some(decimal) = variable_decimal(value) => decimal.to_string().into(),
             (Kind::Bits(length), _) if let Some(bytes) = self.debezium_bits(schema, value) => match is_postgres {
                 true => bit_string(&bytes, *length).into(),
-                false => Value::Bytes(bytes.iter().rev().copied().collect()),
+                false => bit_number(&bytes),
             },
             (Kind::Geometry, _) if let Some(text) = literals::geometry(value) => text.into(),
             // MySQL's spatial columns take the SRID and then the WKB.
@@ -441,6 +452,13 @@ fn bit_string(little_endian: &[u8], length: Option<usize>) -> String {
     let digits: String = little_endian.iter().rev().map(|byte| format!("{byte:08b}")).collect();
     let digits = digits.trim_start_matches('0');
     "0".repeat(length.unwrap_or(1).saturating_sub(digits.len())) + digits
+}
+
+/// The parameter for MySQL's BIT, which a condition compares as a number.
+fn bit_number(little_endian: &[u8]) -> Value {
+    let bytes: Bytes = little_endian.iter().rev().copied().collect();
+    let number = bytes.iter().try_fold(0_i64, |number, byte| Some(number.checked_mul(256)? + i64::from(*byte)));
+    number.map_or(Value::Bytes(bytes), Value::Int64)
 }
 
 /// `HH:MM:SS.ffffff`, which in MySQL may be negative or longer than a day.

@@ -6,18 +6,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use connect_api::read::Part;
-use connect_api::{Error, Result, Value};
+use connect_api::{Bytes, Error, Result, Value, json};
 use connector_support::hex::hex;
 use md5::{Digest, Md5};
 
 use super::change::{Change, Field};
 use super::config::{Action, KeyMode, Settings};
-use super::convert::column_kind;
+use super::convert::{column_kind, is_duration};
+use super::key_types::KeyTypes;
 use super::reads::Stage;
 use super::retype;
 use crate::sql::database::{Column, Database, Kind, TableName, all_rows, find_column, postgres_literal};
 use crate::sql::dialect::Dialect;
-use crate::sql::limit::Limit;
 
 /// The name of the unique index that stands for a new key, until a read has given all rows its columns.
 const INDEX_PREFIX: &str = "vltava_key_";
@@ -28,6 +28,7 @@ pub(super) enum Alteration<'a> {
     AllowNull(&'a Column),
     /// The type must hold the column's values.
     Retype(&'a Column, Kind),
+    Rename(&'a Column, String),
 }
 
 /// A short name for an object that belongs to this text.
@@ -35,12 +36,12 @@ pub(super) fn digest(text: &str) -> String {
     hex(&Md5::digest(text)[..8])
 }
 
-/// Whether a captured column has had another name.
-pub(super) fn is_renamed(change: &Change<'_>, name: &str) -> bool {
-    let header = change.record.headers.iter().find(|it| *it.key == *FORMER_NAMES).map(|it| &it.data.value);
+/// The array of the other names that a captured column has had, if any.
+pub(super) fn former_names(change: &Change<'_>, name: &str) -> Option<Value> {
+    let header = &change.record.headers.iter().find(|it| *it.key == *FORMER_NAMES)?.data.value;
     // Header converters return either the JSON text or its content.
-    header
-        .is_some_and(|it| it.get(name).is_some() || it.as_str().is_some_and(|it| it.contains(&format!("\"{name}\":"))))
+    let parsed = header.as_str().and_then(|text| json::parse(&Bytes::copy_from_slice(text.as_bytes())).ok());
+    parsed.as_ref().unwrap_or(header).get(name).cloned()
 }
 
 /// The first column that cannot take the change.
@@ -65,23 +66,37 @@ pub(super) fn alteration<'a>(
         return Some(Alteration::AllowNull(column));
     }
 
+    let has_duration = |column: &&Column| {
+        change.fields.iter().any(|it| it.name.eq_ignore_ascii_case(&column.name) && is_duration(it.schema, &it.value))
+    };
+    let is_clock = |column: &&Column| matches!(column.kind, Kind::Time(_)) && settings.dialect == Dialect::Postgres;
+    if let Some(column) = columns.iter().filter(is_clock).find(has_duration) {
+        return Some(Alteration::Retype(column, Kind::Interval));
+    }
+
     (change.logged.stage == Stage::Pending).then(|| retype::widening(columns, change, settings))?
 }
 
 impl Alteration<'_> {
+    pub(super) fn column(&self) -> &Column {
+        let (Alteration::AllowNull(column) | Alteration::Retype(column, _) | Alteration::Rename(column, _)) = self;
+        column
+    }
+
     pub(super) async fn statement(
         &self,
         database: &mut dyn Database,
         table: &TableName,
         dialect: Dialect,
     ) -> Result<String> {
-        let (Alteration::AllowNull(column) | Alteration::Retype(column, _)) = self;
-        let (table, name) = (dialect.table(table), dialect.quote(&column.name));
+        let column = self.column();
+        let name = dialect.quote(&column.name);
         let action = match (self, dialect) {
+            (Alteration::Rename(_, new), _) => format!("RENAME COLUMN {name} TO {}", dialect.quote(new)),
             (Alteration::AllowNull(_), Dialect::Postgres) => format!("ALTER COLUMN {name} DROP NOT NULL"),
             // MySQL needs the whole definition again.
             (Alteration::AllowNull(_), _) => {
-                let lines = definitions(database, &table).await?;
+                let lines = definitions(database, &dialect.table(table)).await?;
                 let line = lines.iter().find(|line| line.starts_with(&format!("{name} ")));
                 let line =
                     line.ok_or_else(|| Error::failed(format!("cannot find the definition of the column {name}")))?;
@@ -95,16 +110,26 @@ impl Alteration<'_> {
                 );
                 format!("ALTER COLUMN {name} TYPE BYTEA USING {bytes}")
             }
+            // A cast would append the zeros.
+            (Alteration::Retype(_, Kind::Bits(Some(length))), Dialect::Postgres) => {
+                format!("ALTER COLUMN {name} TYPE BIT({length}) USING lpad({name}::text, {length}, '0')::BIT({length})")
+            }
             (Alteration::Retype(_, kind), Dialect::Postgres) => {
-                let kind = dialect.type_name(kind, column.is_key);
+                let kind = dialect.type_name(kind);
                 // Not every pair of types has a cast, but text has one to each.
                 format!("ALTER COLUMN {name} TYPE {kind} USING {name}::text::{kind}")
             }
             (Alteration::Retype(_, kind), _) => {
-                format!("MODIFY {}", dialect.column_definition(&Column { kind: kind.clone(), ..(*column).clone() }))
+                // The key's other strings may have to become shorter.
+                let mut columns = database.table(table).await?.unwrap_or_default();
+                columns.retain(|it| it.is_key && column.is_key && it.name != column.name);
+                columns.push(Column { kind: kind.clone(), ..column.clone() });
+                let types = KeyTypes::new(database, &columns, dialect);
+                let changed = columns.iter().filter(|it| it.name == column.name || types.is_too_long(it));
+                Vec::from_iter(changed.map(|it| format!("MODIFY {}", types.definition(it)))).join(", ")
             }
         };
-        Ok(format!("ALTER TABLE {table} {action}"))
+        Ok(format!("ALTER TABLE {} {action}", dialect.table(table)))
     }
 }
 
@@ -202,51 +227,66 @@ pub(super) async fn follow_key(
     let is_usable = indexes.values().any(is_wanted);
     let is_in_read = change.part.and_then(Part::id).is_some() || change.logged.stage == Stage::Emptied;
     // Without `auto.repair`, a condition requests the read. A task that stopped here would never reach it.
-    let is_announced = is_in_read || change.part.is_some() || key.iter().any(|field| is_renamed(change, field.name));
+    let is_announced =
+        is_in_read || change.part.is_some() || key.iter().any(|field| former_names(change, field.name).is_some());
     if !is_announced || (has_interim && !is_usable && !is_in_read) || (is_usable && !has_interim) {
         return Ok(is_usable || !(has_interim || change.logged.stage == Stage::Pending));
     }
 
     // The new index comes first, so that a failure leaves the table with its old key. The earlier rows may lack its columns.
     let table = dialect.table(&change.table);
+    let column_of = |field: &Field<'_>| {
+        let kind = column_kind(field.schema, &field.value).unwrap_or(Kind::Text);
+        let existing = find_column(columns, field.name).map(|position| columns[position].clone());
+        Column { is_key: true, ..existing.unwrap_or_else(|| Column::new(&settings.naming.fold_case(field.name), kind)) }
+    };
+    let key = Vec::from_iter(key.iter().map(column_of));
+    let types = KeyTypes::new(database, &key, dialect);
     let mut statements = Vec::new();
-    let mut names = Vec::new();
-    for field in key {
-        let name = match find_column(columns, field.name) {
-            Some(position) => {
-                // MySQL cannot index a whole LONGTEXT.
-                if matches!(columns[position].limit, Some(Limit::TextBytes(_))) {
-                    let definition = dialect.column_definition(&Column { is_key: true, ..columns[position].clone() });
-                    statements.push(format!("ALTER TABLE {table} MODIFY {definition}"));
-                }
-                dialect.quote(&columns[position].name)
-            }
-            None => {
-                let name = dialect.quote(&settings.naming.fold_case(field.name));
-                let kind = column_kind(field.schema, &field.value).unwrap_or(Kind::Text);
-                statements.push(format!("ALTER TABLE {table} ADD COLUMN {name} {}", dialect.type_name(&kind, true)));
-                name
-            }
-        };
-        names.push(name);
+    for column in &key {
+        if find_column(columns, &column.name).is_none() {
+            statements.push(format!("ALTER TABLE {table} ADD COLUMN {}", types.definition(column)));
+        } else if !is_usable && types.is_too_long(column) {
+            statements.push(format!("ALTER TABLE {table} MODIFY {}", types.definition(column)));
+        }
     }
     if !is_usable {
-        let names = names.join(", ");
+        let names = Vec::from_iter(key.iter().map(|column| dialect.quote(&column.name))).join(", ");
+        // The source has at most one of the rows that share a new key, and the read brings that one.
+        if change.is_mirrored && change.part.is_some_and(|part| part != Part::Reported) {
+            let shared = format!("SELECT {names} FROM {table} GROUP BY {names} HAVING COUNT(*) > 1");
+            statements.push(format!("DELETE FROM {table} WHERE ({names}) IN (SELECT * FROM ({shared}) q)"));
+        }
         statements.push(format!(
             "CREATE UNIQUE INDEX {INDEX_PREFIX}{} ON {table} ({names})",
             digest(&format!("{table} {names}"))
         ));
     }
     let old = indexes.iter().filter(|(name, index)| (index.is_primary || is_interim(name, index)) && !is_wanted(index));
-    statements.extend(old.map(|(name, index)| drop_index(&change.table, name, index, dialect)));
+    let old = Vec::from_iter(old);
+    statements.extend(old.iter().map(|(name, index)| drop_index(&change.table, name, index, dialect)));
 
     for sql in statements {
         // Another task may have done the same. The restarted task sees that.
-        database
-            .execute(&sql, Vec::new())
-            .await
-            .map_err(|error| Error::failed(error).context("cannot change the table's key"))?;
+        database.execute(&sql, Vec::new()).await.map_err(|error| {
+            Error::failed(format!(
+                "cannot change the table's key: {error}; if rows of the copy do not fit the new key, delete them"
+            ))
+        })?;
         tracing::info!(sql, "changed the key of a table");
+    }
+
+    // The strings that have left the key need no limit.
+    let was_key = |column: &&Column| old.iter().any(|(_, index)| index.columns.contains(&column.name));
+    let former = Vec::from_iter(columns.iter().filter(was_key).map(|it| Column { is_key: true, ..it.clone() }));
+    let former_types = KeyTypes::new(database, &former, dialect);
+    let freed = former.iter().filter(|it| former_types.has_own_length(it) && find_column(&key, &it.name).is_none());
+    for column in Vec::from_iter(freed) {
+        let sql =
+            format!("ALTER TABLE {table} MODIFY {}", types.definition(&Column { is_key: false, ..column.clone() }));
+        if let Err(error) = database.execute(&sql, Vec::new()).await {
+            tracing::warn!(sql, %error, "cannot lengthen a column that has left the key");
+        }
     }
     Ok(true)
 }

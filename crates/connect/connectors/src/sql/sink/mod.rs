@@ -14,6 +14,7 @@ mod conflicts;
 mod convert;
 mod evolve;
 mod identity;
+mod key_types;
 mod literals;
 mod moves;
 mod reads;

@@ -208,8 +208,7 @@ impl Sides {
         );
         let mut columns = ensure(database, &names.side, &create).await?;
         while let Some(column) = missing(&columns) {
-            let definition = dialect.column_definition(&Column { nullable: true, ..column.clone() });
-            let outcome = database.execute(&format!("ALTER TABLE {side} ADD COLUMN {definition}"), Vec::new()).await;
+            let outcome = database.execute(&dialect.add_column(&names.side, column), Vec::new()).await;
             columns = ensure(database, &names.side, &create).await?;
             if find_column(&columns, &column.name).is_none() {
                 return Err(Error::failed(outcome.err().map(|error| error.message).unwrap_or_default()));

@@ -6,12 +6,13 @@
 //!
 //! A sink that keeps a history or deleted rows never has such an end. Its column gets a type for the old and the new values.
 
-use connect_api::{Error, ErrorKind, Result};
+use connect_api::{Error, ErrorKind, Result, Value};
 
-use super::change::{Change, Field};
+use super::change::{Change, Field, connector_of};
 use super::config::{Settings, TimeUnit};
 use super::convert::column_kind;
-use super::evolve::{Alteration, definitions, digest, has_own_key, key_after_rename};
+use super::evolve::{Alteration, definitions, digest, former_names, has_own_key, key_after_rename};
+use super::reads::Stage;
 use crate::sql::database::{Column, Database, Kind, TableName, find_column};
 use crate::sql::dialect::Dialect;
 use crate::sql::limit::Limit;
@@ -32,17 +33,17 @@ fn has_type(column: &Column, wanted: &Kind, settings: &Settings) -> bool {
     use Kind::*;
     let dialect = settings.dialect;
     match (&column.kind, wanted) {
-        (Bits(_), Bytes) | (Geometry | PostGis, Json) | (Hstore, Json | Text) => true,
+        (Geometry | PostGis, Json) | (Hstore, Json | Text) => true,
         (Date | Time(_) | Timestamp { .. } | Interval, Integer(_))
             if !matches!(settings.time_unit, TimeUnit::Unknown) =>
         {
             true
         }
         (Decimal(Some(_)), Decimal(_)) if dialect == Dialect::Postgres => contains(&column.kind, wanted),
-        (Text, _) if column.has_json_check => dialect.type_name(wanted, false) == dialect.type_name(&Json, false),
+        (Text, _) if column.has_json_check => dialect.type_name(wanted) == dialect.type_name(&Json),
         // MySQL's CHAR(36).
         (Text, _) if column.limit == Some(Limit::Trimmed(36)) => *wanted == Uuid,
-        (own, _) => dialect.type_name(own, false) == dialect.type_name(wanted, false),
+        (own, _) => dialect.type_name(own) == dialect.type_name(wanted),
     }
 }
 
@@ -70,7 +71,7 @@ pub(super) fn choice(columns: &[Column], field: &Field<'_>, settings: &Settings)
         (_, Text) | (Boolean, Integer(..=16)) | (Json, Array(_)) | (Uuid, Bytes) | (Interval, Time(_)) => true,
         (own, _) => contains(own, &wanted),
     };
-    let [own, wanted] = [&column.kind, &wanted].map(|kind| settings.dialect.type_name(kind, false));
+    let [own, wanted] = [&column.kind, &wanted].map(|kind| settings.dialect.type_name(kind));
     let hash = i64::from_str_radix(&digest(&format!("{own};{wanted};{}", column.name))[..15], 16).expect("it is hex");
     is_possible.then_some(-1 - hash)
 }
@@ -83,7 +84,12 @@ fn new_type<'a>(
     settings: &Settings,
 ) -> Option<(&'a Column, Kind)> {
     let is_chosen = || choice(columns, field, settings).is_some_and(|id| change.logged.choices.contains(&id));
-    mismatch(columns, field, settings).filter(|_| !is_chosen())
+    // The sink makes the column of MySQL's TIME an interval when a value needs that.
+    let has_durations = |(column, wanted): &(&Column, Kind)| {
+        matches!((&column.kind, wanted), (Kind::Interval, Kind::Time(_)))
+            && connector_of(change.record) != Some("postgresql")
+    };
+    mismatch(columns, field, settings).filter(|found| !has_durations(found) && !is_chosen())
 }
 
 /// Whether one type has all values of another.
@@ -97,7 +103,8 @@ fn contains(wide: &Kind, narrow: &Kind) -> bool {
         }
         (Timestamp { .. }, Date) | (Timestamp { has_zone: true, .. }, Timestamp { .. }) => true,
         (Array(wide), Array(narrow)) => contains(wide, narrow),
-        (Text, _) => *narrow != Bytes,
+        (Bits(more), Bits(length)) => more.is_none() || (length.is_some() && more >= length),
+        (Text, _) => !matches!(narrow, Bytes | Bits(_)),
         _ => *wide == Bytes,
     }
 }
@@ -125,20 +132,52 @@ pub(super) fn widening<'a>(columns: &'a [Column], change: &Change<'_>, settings:
 pub(super) fn further_names(columns: &[Column], change: &Change<'_>, settings: &Settings) -> Vec<Option<String>> {
     let name = |(position, field): (usize, &Field<'_>)| {
         let (column, wanted) = new_type(columns, field, change, settings)?;
-        let suffix = digest(&settings.dialect.type_name(&wanted, false));
+        let suffix = digest(&settings.dialect.type_name(&wanted));
         (!keeps_column(change, position, &column.kind, &wanted, settings)).then(|| prefix(&column.name) + &suffix[..6])
     };
     change.fields.iter().enumerate().map(name).collect()
 }
 
-/// Gives an empty table the change's types. A read without rows has not shown them.
-pub(super) async fn adapt_empty(database: &mut dyn Database, change: &Change<'_>, settings: &Settings) -> Result<()> {
-    let columns = database.table(&change.table).await?.unwrap_or_default();
-    for (column, wanted) in change.fields.iter().filter_map(|field| new_type(&columns, field, change, settings)) {
-        let sql = Alteration::Retype(column, wanted).statement(database, &change.table, settings.dialect).await?;
-        run(database, &sql, &change.table, &column.name).await?;
+/// The next change that needs no further column. An empty table takes the change's types, which a read without rows has not
+/// shown. A column follows a rename in case only, because it still matches its field.
+pub(super) fn adaptation<'a>(
+    columns: &'a [Column],
+    change: &Change<'_>,
+    settings: &Settings,
+) -> Option<Alteration<'a>> {
+    change.fields.iter().find_map(|field| {
+        let column = &columns[find_column(columns, field.name)?];
+        let name = (column.name != field.name).then(|| settings.naming.fold_case(field.name));
+        if let Some(name) = name.filter(|name| *name != column.name)
+            && let Some(Value::Array(former)) = former_names(change, field.name)
+            && former.iter().any(|it| it.as_str() == Some(column.name.as_str()))
+        {
+            return Some(Alteration::Rename(column, name));
+        }
+        let (_, wanted) =
+            (change.logged.stage == Stage::Emptied).then(|| new_type(columns, field, change, settings))??;
+        Some(Alteration::Retype(column, wanted))
+    })
+}
+
+/// Applies each [`adaptation`], and returns the table's columns.
+pub(super) async fn adapt(
+    database: &mut dyn Database,
+    change: &Change<'_>,
+    settings: &Settings,
+) -> Result<Vec<Column>> {
+    let mut columns = database.table(&change.table).await?.unwrap_or_default();
+    while let Some(alteration) = adaptation(&columns, change, settings) {
+        let sql = alteration.statement(database, &change.table, settings.dialect).await?;
+        let outcome = run(database, &sql, &change.table, &alteration.column().name).await;
+        let altered = database.table(&change.table).await?.unwrap_or_default();
+        // A failure does not matter if another task has done the same.
+        if altered == columns {
+            return outcome.map(|()| columns);
+        }
+        columns = altered;
     }
-    Ok(())
+    Ok(columns)
 }
 
 pub(super) fn further_columns<'a>(columns: &'a [Column], column: &Column) -> Vec<&'a Column> {
@@ -191,7 +230,7 @@ async fn replacement(
         return Ok(format!(
             "{alter} ALTER {name} DROP DEFAULT, ALTER {name} DROP NOT NULL, ALTER {name} TYPE {} USING {source};
              {alter} DROP COLUMN {source}; {key}",
-            dialect.type_name(&new.kind, false)
+            dialect.type_name(&new.kind)
         ));
     }
 
@@ -212,7 +251,7 @@ async fn run(database: &mut dyn Database, sql: &str, table: &TableName, column: 
     tracing::info!(sql, "following a change of a captured table");
     match database.execute(sql, Vec::new()).await {
         Err(error) if error.kind != ErrorKind::Retriable => Err(Error::failed(format!(
-            "cannot give the column {column} of {table} its source's type: {error}; {DEPENDENT_REMEDY}"
+            "cannot give the column {column} of {table} its source's type or name: {error}; {DEPENDENT_REMEDY}"
         ))),
         outcome => outcome.map(drop),
     }

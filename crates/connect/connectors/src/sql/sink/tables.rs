@@ -11,6 +11,7 @@ use connector_support::hex::hex;
 use super::change::{Change, Field, is_uniform, shared_table};
 use super::config::{Action, Deletes, Settings};
 use super::convert::{Converter, column_kind};
+use super::key_types::KeyTypes;
 use super::reads::{DUE_ID, Logged, Names, Stage};
 use super::statement::{OldRow, Operation, Table};
 use super::{evolve, retype};
@@ -147,7 +148,8 @@ impl Tables {
             let columns = database.table(&change.table).await?.unwrap_or_default();
             // A field of a marked record has kept its type if that is the one with which the session knew its column.
             let has_old_type = |field: &&Field<'_>| {
-                !is_marked || cached.as_ref().is_some_and(|table| retype::fits(&table.columns, field, settings))
+                change.part.is_none()
+                    || cached.as_ref().is_some_and(|table| retype::fits(&table.columns, field, settings))
             };
             for field in change.fields.iter().filter(has_old_type) {
                 let id = retype::choice(&columns, field, settings).filter(|id| !logged.choices.contains(id));
@@ -192,17 +194,20 @@ impl Tables {
         if !change.is_mirrored && !is_marked {
             change.logged.stage = Stage::Steady;
         }
-        if change.logged.stage == Stage::Emptied {
-            retype::adapt_empty(database, &change, settings).await?;
-        }
-        if change.logged.stage != Stage::Pending {
+        if change.logged.stage == Stage::Steady {
             return self.prepare_fields(database, &change, index, settings).await;
         }
 
-        let has_all = |table: &&Arc<Table>| missing_columns(&table.columns, &change, settings).next().is_none();
-        let names = match self.known.get(&change.table).filter(has_all) {
+        let is_current = |table: &&Arc<Table>| {
+            missing_columns(&table.columns, &change, settings).next().is_none()
+                && retype::adaptation(&table.columns, &change, settings).is_none()
+        };
+        let names = match self.known.get(&change.table).filter(is_current) {
             Some(table) => retype::further_names(&table.columns, &change, settings),
-            None => retype::further_names(&database.table(&change.table).await?.unwrap_or_default(), &change, settings),
+            None => {
+                self.known.remove(&change.table);
+                retype::further_names(&retype::adapt(database, &change, settings).await?, &change, settings)
+            }
         };
         for (field, name) in change.fields.iter_mut().zip(&names) {
             field.name = name.as_deref().unwrap_or(field.name);
@@ -369,7 +374,8 @@ async fn load(
         report_rename(columns, change, settings);
     }
     loop {
-        let sql = match (next_alteration(columns.as_deref(), change, settings)?, columns.as_deref()) {
+        let addition = next_alteration(database, columns.as_deref(), change, settings)?;
+        let sql = match (addition, columns.as_deref()) {
             (Some(sql), _) => sql,
             (None, Some(columns)) if let Some(alteration) = evolve::alteration(columns, change, settings) => {
                 let sql = alteration.statement(database, name, dialect).await?;
@@ -398,7 +404,9 @@ fn report_rename(columns: &[Column], change: &Change<'_>, settings: &Settings) {
         return;
     }
     let is_new = |field: &&Field<'_>| find_column(columns, field.name).is_none();
-    if let Some(field) = change.fields.iter().filter(is_new).find(|field| evolve::is_renamed(change, field.name)) {
+    if let Some(field) =
+        change.fields.iter().filter(is_new).find(|field| evolve::former_names(change, field.name).is_some())
+    {
         let message = format_args!(
             "the source has renamed a column to {}, which is null in the earlier rows; take a snapshot of the source table \
              with --replace",
@@ -409,7 +417,12 @@ fn report_rename(columns: &[Column], change: &Change<'_>, settings: &Settings) {
 }
 
 /// The statement that creates the table or adds one column, unless the table has all columns.
-fn next_alteration(columns: Option<&[Column]>, change: &Change<'_>, settings: &Settings) -> Result<Option<String>> {
+fn next_alteration(
+    database: &dyn Database,
+    columns: Option<&[Column]>,
+    change: &Change<'_>,
+    settings: &Settings,
+) -> Result<Option<String>> {
     let (dialect, known) = (settings.dialect, columns.unwrap_or_default());
     let missing: Vec<Column> = missing_columns(known, change, settings).collect();
     if missing.len() + known.len() > MAX_COLUMNS && !missing.is_empty() {
@@ -421,26 +434,23 @@ fn next_alteration(columns: Option<&[Column]>, change: &Change<'_>, settings: &S
             return Err(Error::data(format!("two fields would share the column `{}`", column.name)));
         }
     }
-    let table = dialect.table(&change.table);
     match (columns, missing.first()) {
         (Some(_), None) => Ok(None),
         (Some(_), Some(column)) if column.is_key => {
             Err(Error::data(format!("{NO_COLUMN} `{}` for the primary key; check pk.fields", column.name)))
         }
-        (Some(_), Some(column)) if settings.adds_columns => {
-            let definition = dialect.column_definition(&Column { nullable: true, ..column.clone() });
-            Ok(Some(format!("ALTER TABLE {table} ADD COLUMN {definition}")))
-        }
+        (Some(_), Some(column)) if settings.adds_columns => Ok(Some(dialect.add_column(&change.table, column))),
         (Some(_), Some(Column { name, .. })) => {
             Err(Error::data(format!("{NO_COLUMN} `{name}`; add it, or set auto.evolve or fields.whitelist")))
         }
         (None, _) if !settings.creates_tables => Err(Error::failed("it does not exist; create it or set auto.create")),
         (None, None) => Err(Error::data("the value has no fields")),
         (None, Some(_)) => {
-            let mut parts: Vec<String> = missing.iter().map(|column| dialect.column_definition(column)).collect();
+            let types = KeyTypes::new(database, &missing, dialect);
+            let mut parts: Vec<String> = missing.iter().map(|column| types.definition(column)).collect();
             let keys: Vec<String> = missing.iter().filter(|it| it.is_key).map(|it| dialect.quote(&it.name)).collect();
             parts.extend((!keys.is_empty()).then(|| format!("PRIMARY KEY ({})", keys.join(", "))));
-            Ok(Some(format!("CREATE TABLE {table} ({})", parts.join(", "))))
+            Ok(Some(format!("CREATE TABLE {} ({})", dialect.table(&change.table), parts.join(", "))))
         }
     }
 }

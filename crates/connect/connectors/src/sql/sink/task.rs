@@ -34,9 +34,9 @@ const PAUSE_FACTOR: u32 = 3;
 const ROUTINE_WAIT: Duration = Duration::from_secs(12);
 /// The status has the results of this many reads.
 const MAX_LAST_READS: usize = 32;
-/// The end of PostgreSQL's error for an upsert by columns that have no unique index.
-const NO_SUCH_KEY: &str = "(SQLSTATE 42P10)";
-const MAX_KEY_ATTEMPTS: u32 = 4;
+/// The ends of PostgreSQL's errors for an upsert by columns that have no unique index, and for a missing column.
+const ALTERED_TABLE: [&str; 2] = ["(SQLSTATE 42P10)", "(SQLSTATE 42703)"];
+const MAX_ATTEMPTS: u32 = 4;
 
 pub(super) struct SqlSinkTask {
     context: TaskContext,
@@ -215,8 +215,8 @@ impl SqlSinkTask {
         let [now, later] = self.truncates.split(records, &self.settings, &*self.context.host).await?;
         for attempt in 1.. {
             match self.write(&now, &later, move_timeout).await {
-                // Another task or a later record has replaced the table's key. A new session finds the present one.
-                Err(error) if error.message.ends_with(NO_SUCH_KEY) && attempt < MAX_KEY_ATTEMPTS => {}
+                // Another task or a later record has replaced the key or renamed a column. A new session sees that.
+                Err(error) if ALTERED_TABLE.iter().any(|it| error.message.ends_with(it)) && attempt < MAX_ATTEMPTS => {}
                 outcome => {
                     outcome?;
                     break;

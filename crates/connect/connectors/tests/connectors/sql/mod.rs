@@ -1,5 +1,6 @@
 //! The SQL source and sink against PostgreSQL, MariaDB and SQLite.
 
+mod created;
 mod fidelity;
 mod partitions;
 mod replay;

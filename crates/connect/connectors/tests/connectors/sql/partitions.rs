@@ -486,6 +486,45 @@ async fn read_keeps_chosen_types_and_indexes_and_changes_only_the_column_of_a_ch
 }
 
 #[tokio::test]
+async fn old_type_is_no_choice_while_a_condition_requests_the_read() {
+    let Some(mut database) = Database::postgres().await else { return };
+    database.execute("CREATE TABLE t (id INT PRIMARY KEY, v TEXT)").await;
+    let (group, mut topic) = (Group::evolving(), Topic { part: Some(Part::Reported), ..Topic::default() });
+    topic.set_fields(0, &[("v", "int32", "1")]);
+    consume(group.clone(), &database, &topic, &mut random(1)).await;
+    topic.part = Some(Part::Row(1));
+    topic.set_fields(0, &[("v", "int32", "1")]);
+    topic.end(1, 1);
+    consume(group, &database, &topic, &mut random(1)).await;
+    assert_eq!(database.rows("SELECT v, pg_typeof(v) FROM t").await, ["1|integer"]);
+}
+
+#[tokio::test]
+async fn read_follows_a_rename_in_case_but_keeps_a_chosen_spelling() {
+    for mut database in [Database::postgres().await, Database::mariadb().await].into_iter().flatten() {
+        database.execute("CREATE TABLE t (id INT PRIMARY KEY, userid INT, own INT)").await;
+        let mut topic = Topic::default();
+        (0..6).for_each(|id| topic.set_fields(id, &[("userid", "int32", "1"), ("Own", "int32", "1")]));
+        topic.part = Some(Part::Row(1));
+        for id in 0..3 {
+            topic.set_fields(id, &[("userId", "int32", "2"), ("Own", "int32", "2")]);
+            let header =
+                Header { key: "__vltava.former.names".into(), data: Data::schemaless(r#"{"userId":["userid"]}"#) };
+            topic.logs[id].last_mut().unwrap().record.headers.push(header);
+        }
+        topic.end(1, 3);
+        consume(Group::evolving(), &database, &topic, &mut random(1)).await;
+
+        let schema = if matches!(database, Database::Postgres(_)) { "'public'" } else { "database()" };
+        let names = format!(
+            "SELECT column_name FROM information_schema.columns WHERE table_name = 't' AND table_schema = {schema} ORDER BY 1"
+        );
+        assert_eq!(database.rows(&names).await, ["id", "own", "userId"]);
+        assert_eq!(database.rows("SELECT * FROM t ORDER BY id").await, ["0|2|2", "1|2|2", "2|2|2"]);
+    }
+}
+
+#[tokio::test]
 async fn read_clears_a_column_that_the_source_has_lost_but_not_that_of_an_application() {
     for mut database in Database::each().await {
         database
