@@ -303,7 +303,7 @@ def merged_keys(it: Pipeline) -> None:
 SHORT: list[Callable[[Pipeline], None]] = [shop, types, rollbacks, behind, identity, settings, mysql_failures.purged,
                                            mysql_edges.swapped, truncated, mysql_history.history,
                                            mysql_pipelines.copied, mysql_pipelines.coverage,
-                                           mysql_repairs.repaired, mysql_repairs.indexes,
+                                           mysql_repairs.repaired, mysql_repairs.restored, mysql_repairs.indexes,
                                            mysql_failures.reset_while_running]
 ALL = [*SHORT, unreadable, warnings, formats, signals, busy, modes, merged_keys, *mysql_edges.SCENARIOS,
        *mysql_ddl.SCENARIOS, *mysql_history.SCENARIOS, *mysql_pipelines.SCENARIOS, types_without_names,

@@ -26,7 +26,7 @@ def await_reads(it: Pipeline, table: str, count: int = 1) -> list[Any]:
 
 
 def repaired(it: Pipeline) -> None:
-    """A purged binlog and a dropped database cause reads. A renamed column stays excluded."""
+    """A purged binlog and a dropped database cause reads. A renamed column or table keeps its exclusion."""
     it.sql("CREATE TABLE t (id int PRIMARY KEY, ssn text); INSERT INTO t VALUES (1, 'secret'), (2, 'secret')")
     it.stream({"auto.repair": "true", "snapshot.mode": "when_needed", "column.exclude.list": r".*\.t\.ssn"})
     it.stop()
@@ -42,6 +42,26 @@ def repaired(it: Pipeline) -> None:
     rows = [event["after"] for event in await_reads(it, "t", 3) if event["source"]["snapshot"] == "incremental"]
     expect(rows == [{"id": 2}, {"id": 3}, {"id": 3}], str(rows))
     expect("(gap)" not in str(it.task()) and "tax_id (renamed)" in str(it.task()), str(it.task()))
+
+    it.sql("RENAME TABLE t TO u")
+    rows = [event["after"] for event in await_reads(it, "u")]
+    expect(rows == [{"id": 3}], str(rows))
+
+
+def restored(it: Pipeline) -> None:
+    """A restore that the binlog lacks causes a read. A rebuild that it has causes none."""
+    table = "CREATE TABLE {0} (id int PRIMARY KEY); INSERT INTO {0} VALUES ({1})"
+    it.sql(f"{table.format('t', 1)}; {table.format('kept', 1)}")
+    it.stream({"auto.repair": "true"})
+    it.stop()
+    # Creation times have whole seconds.
+    it.sql(f"""DO SLEEP(1); OPTIMIZE TABLE kept; ALTER TABLE kept FORCE; {table.format('new', 1)};
+               SET sql_log_bin = 0; DROP TABLE t; {table.format('t', 2)}; DO SLEEP(2)""")
+    it.stream()
+    rows = [event["after"] for event in await_reads(it, "t")]
+    expect(rows == [{"id": 1}, {"id": 2}], str(rows))
+    # The tables are read in the order of their names.
+    expect(len(it.events("kept")) == len(it.events("new")) == 1, "a table with logged DDL was read")
 
 
 def busy_log(it: Pipeline) -> None:

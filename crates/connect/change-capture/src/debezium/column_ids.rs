@@ -18,6 +18,7 @@ const HEADER: &str = "__vltava.column.ids";
 /// For consumers that do not know the ids. It is a JSON object with the former names of each renamed field, the oldest first.
 const FORMER_NAMES_HEADER: &str = "__vltava.former.names";
 const MAX_FORMER_NAMES: usize = 16;
+const MAX_FORMER_TABLES: usize = 64;
 /// The key of the source offset for the ids of all tables, as compressed JSON. It is stored together with the position.
 pub(crate) const OFFSET_KEY: &str = "vltava_columns";
 const MAX_STORED_BYTES: usize = 64 << 10;
@@ -44,6 +45,9 @@ pub(crate) struct ColumnIds {
     /// other columns than they did there.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub moved_names: BTreeSet<String>,
+    /// The table's earlier names, each with the former names of its columns at that time. Their exclusions and masks stay.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub former_tables: BTreeMap<String, BTreeMap<String, Vec<String>>>,
 }
 
 impl ColumnIds {
@@ -62,7 +66,7 @@ impl ColumnIds {
 
     /// The names under which this column's values may have been before. They include those that [`ColumnIds::replace`]
     /// has taken together with its own.
-    pub(crate) fn earlier_names(&self, name: &str) -> Vec<&str> {
+    fn earlier_names(&self, name: &str) -> Vec<&str> {
         let mut names = Vec::new();
         for (present, former) in &self.former_names {
             // The stream can be behind the ids, and have one of the former names.
@@ -73,6 +77,24 @@ impl ColumnIds {
             names.extend(self.by_name.values().filter(|id| id.1 == *number).map(|id| id.0.as_str()));
         }
         names
+    }
+
+    /// Notes that this table has been `table`, with the ids `earlier`.
+    pub(crate) fn inherit(&mut self, table: &str, earlier: &ColumnIds) {
+        self.former_tables.extend(earlier.former_tables.clone().into_iter().take(MAX_FORMER_TABLES));
+        self.former_tables.insert(table.to_owned(), earlier.former_names.clone());
+    }
+
+    /// Each `SCHEMA.TABLE.COLUMN` that a column of `table` may have been.
+    pub(crate) fn earlier_columns(&self, table: &str, column: &str) -> Vec<String> {
+        let mut names = BTreeSet::from_iter(self.earlier_names(column).into_iter().chain([column]));
+        // Each pass follows the renames under one more of the table's names.
+        for renames in self.former_tables.values().cycle().take(self.former_tables.len().pow(2)) {
+            let former = Vec::from_iter(names.iter().filter_map(|name| renames.get(*name)).flatten());
+            names.extend(former.into_iter().map(String::as_str));
+        }
+        let tables = self.former_tables.keys().map(String::as_str).chain([table]);
+        tables.flat_map(|table| names.iter().map(move |name| format!("{table}.{name}"))).collect()
     }
 
     /// Gives these names to new columns. That is safe where nobody can tell which columns they are, because no value then

@@ -4,6 +4,7 @@ use connect_api::{Config, Result, SourceOffset};
 use serde::{Deserialize, Serialize};
 
 use super::coverage::Names;
+use super::packed::checksum;
 use super::selection::Patterns;
 use crate::incremental::{AUTO_REPAIR, Cause, Effect, Queue, Repairs};
 
@@ -21,12 +22,6 @@ struct Formats {
     general: u32,
     /// For each key that excludes, masks or truncates columns: its checksum and its patterns.
     rules: Vec<(u32, String)>,
-}
-
-fn checksum(text: &str) -> u32 {
-    let mut crc = flate2::Crc::new();
-    crc.update(text.as_bytes());
-    crc.sum()
 }
 
 impl Formats {

@@ -27,3 +27,10 @@ pub(crate) fn decompress<T: DeserializeOwned>(offset: &SourceOffset, key: &str) 
     DeflateDecoder::new(&compressed[..]).take(MAX_DECOMPRESSED_BYTES).read_to_end(&mut text).ok()?;
     serde_json::from_slice(&text).ok()
 }
+
+/// For a text of which an offset needs only to show a change.
+pub(crate) fn checksum(text: &str) -> u32 {
+    let mut crc = flate2::Crc::new();
+    crc.update(text.as_bytes());
+    crc.sum()
+}

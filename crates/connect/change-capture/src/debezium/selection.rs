@@ -182,6 +182,10 @@ impl Selection {
         Ok((key, is_complete))
     }
 
+    pub(crate) fn has_rules(&self) -> bool {
+        !self.columns.exclude.0.is_empty() || !self.masks.is_empty()
+    }
+
     /// Whether a pattern excludes, masks or truncates this `SCHEMA.TABLE.COLUMN`.
     fn has_rule(&self, column: &str) -> Result<bool> {
         Ok(self.columns.exclude.matches(column)? || self.mask(column)?.is_some())
@@ -203,7 +207,7 @@ impl Selection {
 
     /// The `SCHEMA.TABLE.COLUMN` whose lists and masks apply to a column.
     ///
-    /// A renamed column keeps its rules, and a work table such as `_users_new` gets those of `users`. Any other table gets a
+    /// A renamed column or table keeps its rules, and a work table such as `_users_new` gets those of `users`. Any other table gets a
     /// warning if it looks like a copy: by its name, such as `users_backup`, or by that of the column.
     pub(crate) fn rule_name(
         &self,
@@ -220,8 +224,8 @@ impl Selection {
             return Ok(own);
         }
 
-        let earlier = ids.into_iter().flat_map(|ids| ids.earlier_names(column));
-        if let Some(name) = earlier.map(|it| format!("{id}.{it}")).find(|name| self.has_rule(name) != Ok(false)) {
+        let mut earlier = ids.into_iter().flat_map(|ids| ids.earlier_columns(&id, column));
+        if let Some(name) = earlier.find(|name| self.has_rule(name) != Ok(false)) {
             let message = format_args!(
                 "this column may have been {name}, so it stays excluded or masked until the offsets are reset; put its new \
                  name into that key, or remove the old name to capture it"

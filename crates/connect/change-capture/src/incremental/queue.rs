@@ -16,6 +16,7 @@ use super::topic::Position;
 use super::{AUTO_REPAIR, RowKey};
 use crate::debezium::envelopes::{now_us, read_end};
 use crate::debezium::keys::is_topic_character;
+use crate::debezium::packed::checksum;
 
 /// The key of the source offset whose value is the queue as JSON text.
 pub(crate) const OFFSET_KEY: &str = "vltava_incremental_snapshot";
@@ -141,6 +142,9 @@ pub(crate) struct Queue {
     /// The tables with [`Part::Reported`].
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     rekeyed: BTreeSet<String>,
+    /// The tables whose announced read is left to a user. It stays due, so that no event before it stops a copy.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    postponed: BTreeSet<String>,
 }
 
 impl Queue {
@@ -303,7 +307,10 @@ impl Queue {
         // Copies rely on a read that events announce. That of a table that was only rewritten can be dropped silently.
         let is_announced = |cause: &Cause| cause.effect > Effect::Rewritten;
         let is_due = |job: &Job| job.replaces && job.table == table && job.cause.as_ref().is_none_or(is_announced);
-        if self.jobs.iter().any(is_due) || self.due.get(table).is_some_and(is_announced) {
+        if self.jobs.iter().any(is_due)
+            || self.due.get(table).is_some_and(is_announced)
+            || self.postponed.contains(table)
+        {
             return Some(Part::Due);
         }
         self.rekeyed.contains(table).then_some(Part::Reported)
@@ -312,9 +319,8 @@ impl Queue {
     /// Starts the marks of the current job, or continues them. The table starts again with another id if its definition
     /// has changed, or if it has no key by which to continue.
     pub(crate) fn begin_read(&mut self, definition: &str, has_key: bool) -> Result<()> {
-        let mut crc = flate2::Crc::new();
-        crc.update(definition.as_bytes());
-        if has_key && self.read.as_ref().is_some_and(|read| read.definition == crc.sum()) {
+        let definition = checksum(definition);
+        if has_key && self.read.as_ref().is_some_and(|read| read.definition == definition) {
             return Ok(());
         }
         let starts = self.read.as_ref().map_or(1, |read| read.starts + u32::from(read.rows > 0));
@@ -324,7 +330,7 @@ impl Queue {
 
         let id = now_us().max(self.last_read_id.map_or(0, |last| last.saturating_add(1)));
         self.last_read_id = Some(id);
-        self.read = Some(Read { id, rows: 0, definition: crc.sum(), has_key, starts });
+        self.read = Some(Read { id, rows: 0, definition, has_key, starts });
         self.progress = Progress::default();
         Ok(())
     }
@@ -370,11 +376,12 @@ impl Queue {
         let job = self.current()?.clone();
         let read = self.read.clone();
         self.finish(None, config);
-        // After a change of the key, only a read that replaces rows removes those with the old one.
-        let is_repair = job.replaces || !self.rekeyed.contains(&job.table);
+        // Only a read that replaces rows removes those with an old key, and gives the columns their new types.
+        let is_repair = job.replaces || !(self.rekeyed.contains(&job.table) || self.postponed.contains(&job.table));
         if let Some(requested_ms) = job.requested_ms.filter(|_| job.filter.is_none() && is_repair) {
             config.warnings().copied_again(&job.table, requested_ms);
             self.rekeyed.remove(&job.table);
+            self.postponed.remove(&job.table);
         }
 
         let (Some(Read { id, rows, has_key, .. }), Route::Topic(topic)) = (read, route(config, &job.table)) else {
@@ -415,7 +422,12 @@ impl Queue {
 
         match (error, &job.cause) {
             (Some(GONE), Some(_)) => self.note_gone(&job.table),
-            (Some(error), Some(cause)) => cause.raise(config, &job.table, Some(error)),
+            (Some(error), Some(cause)) => {
+                cause.raise(config, &job.table, Some(error));
+                if cause.effect > Effect::Rewritten && self.postponed.len() < MAX_REMEMBERED_TABLES {
+                    self.postponed.insert(job.table.clone());
+                }
+            }
             _ => {}
         }
         if !job.replaces || error.is_none_or(|error| error == GONE) {

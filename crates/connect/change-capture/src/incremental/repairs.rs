@@ -351,6 +351,10 @@ mod tests {
                 }
                 queue.finish(Some("it is too large"), &config);
                 assert_eq!(config.warnings().messages().len(), usize::from(is_announced || has_begun), "{effect:?}");
+                assert_eq!(queue.part_of("s.a").is_some(), is_announced, "the read stays due");
+                queue.add_repair("s.a".to_owned(), Cause::new(effect, "s.a", "DDL", "changed"));
+                queue.complete(&config, &[]);
+                assert!(queue.part_of("s.a").is_none());
             }
         }
     }

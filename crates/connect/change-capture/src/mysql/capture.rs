@@ -17,6 +17,7 @@ use super::offset::{Cursor, Offset, Position};
 use super::server::Server;
 use super::stream::Stream;
 use super::table::Table;
+use super::unlogged::Unlogged;
 use super::view::{Locking, View};
 use super::wire::Wire;
 use super::{coverage, partition, schema_changes, snapshot};
@@ -57,6 +58,7 @@ pub(super) struct Capture {
     pub known: HashMap<Name, Vec<Column>>,
     pub history: History,
     pub columns: AlteredColumns,
+    pub unlogged: Option<Unlogged>,
     /// The connection that holds the lock of `snapshot.locking.mode=extended`, until the task has to wait.
     pub lock: Option<Wire>,
     unmatched: Unmatched,
@@ -95,6 +97,7 @@ impl Capture {
             known: HashMap::new(),
             history: History::default(),
             columns: AlteredColumns::default(),
+            unlogged: None,
             lock: None,
             unmatched: Unmatched::default(),
             lists: lists(&settings.config, "database"),
@@ -162,6 +165,7 @@ impl Capture {
         }
         self.history = History::load(&server, &*self.host, previous.as_ref()).await?;
         self.columns = AlteredColumns::load(previous.as_ref());
+        self.unlogged = Unlogged::load(self, previous.as_ref()).await?;
         match stored {
             Some(offset) => Box::pin(self.resume(offset)).await?,
             None if mode.ends_with("recovery") => {
@@ -383,6 +387,9 @@ impl Capture {
         written.insert(LISTS_KEY.to_owned(), self.lists.as_str().into());
         written.extend(self.formats.as_deref().map(|text| (formats::OFFSET_KEY.to_owned(), text.into())));
         self.columns.write(&mut written, &self.settings.config);
+        if let Some(unlogged) = &self.unlogged {
+            unlogged.write(&mut written);
+        }
         let mut offsets = self.history.take_changes(&mut written, &self.settings.config);
         offsets.push((self.partition.clone(), Some(written)));
         if self.lock.is_some() && is_blocked(&self.batches).await {

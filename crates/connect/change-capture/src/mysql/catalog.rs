@@ -98,6 +98,8 @@ pub(super) struct Definition {
     /// The positions of the primary key's columns, or else of a unique NOT NULL key's.
     pub key: Vec<usize>,
     pub estimated_rows: i64,
+    /// When the table was created or rebuilt, in seconds.
+    pub created: i64,
     pub is_transactional: bool,
     pub is_sequence: bool,
     pub collation: String,
@@ -194,9 +196,10 @@ impl Catalog {
         }
         let Some([_, ddl]) = if_available(shown)? else { return Ok(None) };
         let sql = format!(
-            "SELECT table_type, engine, table_rows, table_collation FROM information_schema.tables WHERE {condition}"
+            "SELECT table_type, engine, table_rows, table_collation, UNIX_TIMESTAMP(create_time)
+            FROM information_schema.tables WHERE {condition}"
         );
-        let [kind, engine, rows, collation] = self.wire.row(&sql).await?;
+        let [kind, engine, rows, collation, created] = self.wire.row(&sql).await?;
         check_kind(name, &kind)?;
         let sql = format!(
             "SELECT column_name, column_type, is_nullable, character_set_name, collation_name, column_default,
@@ -242,6 +245,7 @@ impl Catalog {
             columns,
             key,
             estimated_rows,
+            created: created.parse().unwrap_or(0),
             is_transactional,
             is_sequence,
             collation,

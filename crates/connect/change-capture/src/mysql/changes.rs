@@ -19,9 +19,10 @@ use super::rows::{self, Layout};
 use super::statement::{Ddl, Query, Statement};
 use super::table::Table;
 use super::table_map::{self, TableMap};
-use super::{history, schema_changes, signals};
+use super::{history, schema_changes, signals, unlogged};
 use crate::debezium::envelopes::SKIPPED_TRUNCATE;
 use crate::debezium::selection::is_work_table;
+use crate::debezium::time::SECOND_US;
 use crate::incremental::{Cause, Effect};
 
 const PARTIAL_UPDATE_ROWS: u8 = 39;
@@ -152,6 +153,10 @@ impl<'a> Changes<'a> {
             return Ok(None);
         }
         let (is_captured, has_signals) = (settings.captures(&name)?, settings.signal_table.as_ref() == Some(&name));
+        // The rows of a restored table may have other types, so they must announce its read.
+        if let Some(table) = current.as_ref().filter(|it| is_captured && it.created < self.source.time_us / SECOND_US) {
+            unlogged::examine(capture, &name, table.created).await?;
+        }
         let Some(mut map) = TableMap::parse(body, is_mariadb) else {
             let message =
                 "a column has an unknown type, or the time format from before MySQL 5.6; run ALTER TABLE … FORCE";
@@ -250,12 +255,26 @@ impl<'a> Changes<'a> {
         let (sql, statement) = query.decode(&mut self.capture.catalog).await?;
         let stored = |name| server.stored_name(name);
         (self.source.row, self.source.time_us) = (0, self.source.time_us / 1000 * 1000);
+        if let Some(unlogged) = &mut self.capture.unlogged {
+            let names = match &statement {
+                Statement::Ddl(Ddl { names, .. }) | Statement::Rebuild(names) => &names[..],
+                Statement::Truncate(name) => std::slice::from_ref(name),
+                _ => &[],
+            };
+            // Both times are rounded down. On a replica, the duration includes the lag.
+            let end = i64::from(event.seconds) + i64::from(query.duration.cast_signed()).max(0) + 1;
+            for name in names.iter().cloned().map(stored) {
+                if settings.captures(&name)? {
+                    unlogged.note(&name, end);
+                }
+            }
+        }
         match statement {
             Statement::Change(_) if self.is_source_excluded => {
                 self.capture.events.skip("the event", &self.source, EXCLUDED);
                 Ok(())
             }
-            Statement::Other => Ok(()),
+            Statement::Rebuild(_) | Statement::Other => Ok(()),
             Statement::Temporary(name) => {
                 let name = stored(name);
                 // A TRUNCATE of the temporary table would look like one of the captured table.
@@ -381,6 +400,9 @@ impl<'a> Changes<'a> {
         if ddl.renames {
             for (from, to) in ddl.names.iter().zip(&ddl.names[1..]).step_by(2) {
                 let has_copies = settings.captures(to)? && !is_work_table(&to.database, &to.table);
+                if settings.selection.has_rules() {
+                    columns.inherit(from, to, time_us);
+                }
                 columns.rename_table(from, to, has_copies, time_us);
             }
         }

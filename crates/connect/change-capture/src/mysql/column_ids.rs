@@ -9,8 +9,9 @@ use connect_api::{Config, SourceOffset};
 
 use super::capture::MAX_CACHED;
 use super::catalog::Name;
-use super::offset::{checksum, position_text};
+use super::offset::position_text;
 use crate::debezium::column_ids::{self, ColumnIds};
+use crate::debezium::packed::checksum;
 
 /// The key of the source offset for the checksum of the position to which the ids belong.
 const POSITION_KEY: &str = "vltava_columns_position";
@@ -91,7 +92,8 @@ impl AlteredColumns {
         if moved.is_empty() {
             return;
         }
-        let replacements = Vec::from_iter(self.tables.iter().filter(|(_, ids)| ids.version == 0));
+        let replacements =
+            Vec::from_iter(self.tables.iter().filter(|(_, ids)| ids.version == 0 && ids.former_tables.is_empty()));
         let oldest = replacements.iter().min_by_key(|(_, ids)| ids.lineage).map(|(name, _)| (*name).clone());
         if let Some(oldest) = oldest.filter(|_| replacements.len() >= MAX_REPLACEMENTS) {
             self.tables.remove(&oldest);
@@ -104,11 +106,20 @@ impl AlteredColumns {
     pub(super) fn take_moved_names(&mut self, name: &Name) -> BTreeSet<String> {
         let Some(ids) = self.tables.get_mut(&name.to_string()) else { return BTreeSet::new() };
         let moved = std::mem::take(&mut ids.moved_names);
+        ids.former_tables.clear();
         if *ids == ColumnIds::new(ids.lineage) {
             self.tables.remove(&name.to_string());
         }
         self.has_changed = true;
         moved
+    }
+
+    /// Lets a renamed table keep its exclusions and masks. Call this before [`AlteredColumns::rename_table`].
+    pub(super) fn inherit(&mut self, from: &Name, to: &Name, time_us: i64) {
+        if self.tables.len() < MAX_CACHED && from != to {
+            let earlier = self.get(from).cloned().unwrap_or_default();
+            self.edit(to, time_us).inherit(&from.to_string(), &earlier);
+        }
     }
 
     /// Follows a rename of a table. `has_copies` says that the new name is that of a captured table, and no temporary one.

@@ -16,13 +16,14 @@ use super::capture::{Capture, MAX_CACHED};
 use super::catalog::{Definition, Name};
 use super::ddl::Parsed;
 use super::events::Source;
-use super::offset::{Position, checksum, position_text};
+use super::offset::{Position, position_text};
 use super::schema_changes::{MAX_LOOKAHEAD_BYTES, definition_after};
 use super::server::Server;
 use super::shape::{Shape, charset_of, check_labels};
 use super::statement::Ddl;
 use super::table_map::TableMap;
 use crate::debezium::coverage;
+use crate::debezium::packed::checksum;
 use crate::incremental::{Cause, Effect};
 
 const CHECKSUM_KEY: &str = "vltava_history";

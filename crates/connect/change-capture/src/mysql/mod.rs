@@ -43,6 +43,7 @@ mod task;
 mod tests;
 mod transaction;
 mod types;
+mod unlogged;
 mod view;
 mod wire;
 

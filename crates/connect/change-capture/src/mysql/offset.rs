@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::gtid::GtidSet;
+use crate::debezium::packed::checksum;
 use crate::incremental::RowKey;
 
 const FILE_ID: &str = "vltava_file_id";
@@ -66,12 +67,6 @@ impl Cursor {
 /// The keys of a written offset that say where the stream continues.
 pub(super) fn position_text(offset: &SourceOffset) -> String {
     json!(["file", "pos", "gtids"].map(|key| offset.get(key))).to_string()
-}
-
-pub(super) fn checksum(text: &str) -> u32 {
-    let mut crc = flate2::Crc::new();
-    crc.update(text.as_bytes());
-    crc.sum()
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -16,6 +16,7 @@ use super::view::View;
 use super::wire::{Wire, code, if_available};
 use crate::debezium::envelopes::set_marker;
 use crate::debezium::keys::snapshot_query;
+use crate::debezium::packed::checksum;
 use crate::debezium::waiting::{self, Reread};
 
 /// A query that sorts or filters a large table can be silent for long.
@@ -25,9 +26,8 @@ const LOCK_WAIT_TIMEOUT: u16 = 1205;
 
 /// See [`Cursor::selection`].
 pub(super) fn selection(config: &Config) -> u32 {
-    let (lists, mut crc) = (config.properties().iter().filter(|(key, _)| key.ends_with(".list")), flate2::Crc::new());
-    lists.for_each(|(key, value)| crc.update(format!("{key}={value}").as_bytes()));
-    crc.sum()
+    let lists = config.properties().iter().filter(|(key, _)| key.ends_with(".list"));
+    checksum(&Vec::from_iter(lists.map(|(key, value)| format!("{key}={value}"))).concat())
 }
 
 /// Fails if the user may not read a table, or if a query is invalid. It runs before the view blocks commits.

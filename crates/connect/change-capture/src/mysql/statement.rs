@@ -14,6 +14,8 @@ const NO_BACKSLASH_ESCAPES: usize = 20;
 /// The parts of a QUERY event.
 pub(super) struct Query {
     pub thread: u32,
+    /// How long the statement has run, in whole seconds.
+    pub duration: u32,
     pub database: String,
     /// The collation whose character set `sql` has.
     pub collation: usize,
@@ -25,7 +27,7 @@ pub(super) struct Query {
 impl Query {
     pub(super) fn parse(event: &Event) -> Option<Query> {
         let mut input = Input(&event.body);
-        let (thread, _time, length, _error, size) =
+        let (thread, duration, length, _error, size) =
             (input.le(4)?, input.le(4)?, input.byte()?, input.le(2)?, input.le(2)?);
         // LOAD DATA has a longer header.
         input.take(if event.code == 18 { 13 } else { 0 })?;
@@ -43,7 +45,14 @@ impl Query {
         };
         let database = text(input.take(length.into())?);
         input.byte()?;
-        Some(Query { thread: thread as u32, database, collation, has_escapes, sql: event.tail(input)? })
+        Some(Query {
+            thread: thread as u32,
+            duration: duration as u32,
+            database,
+            collation,
+            has_escapes,
+            sql: event.tail(input)?,
+        })
     }
 
     /// The statement's text and kind.
@@ -63,7 +72,9 @@ pub(super) enum Statement {
     /// CREATE TEMPORARY TABLE, which is logged only in statement format.
     Temporary(Name),
     Ddl(Ddl),
-    /// Accounts, routines and maintenance.
+    /// OPTIMIZE or REPAIR TABLE.
+    Rebuild(Vec<Name>),
+    /// Accounts, routines and other maintenance.
     Other,
 }
 
@@ -196,6 +207,13 @@ impl Parser<'_> {
             "TRUNCATE" => {
                 self.eat("TABLE");
                 Statement::Truncate(self.name())
+            }
+            "OPTIMIZE" | "REPAIR" if self.seek("TABLE TABLES") => {
+                let mut names = vec![self.name()];
+                while self.eat(",") {
+                    names.push(self.name());
+                }
+                Statement::Rebuild(names)
             }
             "CREATE" => self.ddl("CREATE", false),
             "ALTER" => self.ddl("ALTER", false),

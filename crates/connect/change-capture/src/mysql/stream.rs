@@ -17,6 +17,7 @@ use super::offset::Offset;
 use super::server::Server;
 use super::signals::Inbox;
 use super::transaction::{Ending, Prepared, Transaction};
+use super::unlogged;
 use crate::debezium::time::SECOND_US;
 
 /// The time between offsets without records, and between checks for signals.
@@ -240,6 +241,7 @@ impl<'a> Stream<'a> {
             capture.queue.topic = Some(position);
         }
         self.inbox.poll(capture, backfill).await?;
+        unlogged::poll(capture, &self.binlog.position).await?;
         capture.schedule_repairs().await?;
         let (wire, position) = (&mut capture.catalog.wire, &self.binlog.position);
         // An offset without GTIDs gets them when the stream is at the end.

@@ -55,6 +55,7 @@ fn statements_name_their_tables() {
         ("CREATE TABLE t (a int) PARTITION BY LIST (a) (PARTITION p VALUES IN (1))", "CREATE d.t false"),
         ("ALTER ONLINE IGNORE TABLE t ADD UNIQUE (a)", "ALTER d.t true"),
         ("DROP DATABASE IF EXISTS e", "DROP e. true"),
+        ("OPTIMIZE TABLE a, e.`b`", "rebuild d.a e.b"),
         ("CREATE USER u IDENTIFIED BY 'secret'", ""),
     ];
     for (sql, expected) in cases {
@@ -66,6 +67,9 @@ fn statements_name_their_tables() {
                 format!("{} {names} {}", ddl.action, ddl.changes_rows)
             }
             Statement::Temporary(name) => format!("temporary {name}"),
+            Statement::Rebuild(names) => {
+                format!("rebuild {}", Vec::from_iter(names.iter().map(ToString::to_string)).join(" "))
+            }
             Statement::Other => String::new(),
         };
         assert_eq!(found, expected, "{sql}");

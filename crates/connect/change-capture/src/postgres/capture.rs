@@ -330,6 +330,11 @@ impl Capture {
         if !self.repairs.is_ready(&self.queue) {
             return Ok(());
         }
+        // Otherwise a late fingerprint of a change that the stream has shown would cause a second read.
+        Box::pin(self.observe_now()).await?;
+        if !self.repairs.is_ready(&self.queue) {
+            return Ok(());
+        }
         let captured = Vec::from_iter(self.tables().await?.iter().map(Listed::id));
         self.mark_changed();
         self.repairs.schedule(&mut self.queue, &self.settings.selection, &captured)

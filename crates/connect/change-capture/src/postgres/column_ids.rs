@@ -20,6 +20,9 @@ pub(super) const UNKNOWN: &str = "columns were dropped and added, and the catalo
 const UNSAFE: &str = "a column was dropped and another one added, which copies follow unless a concurrent migration has \
     reused its name; then take a snapshot with --replace";
 
+/// It follows the name in the key of the last table that has lost that name to another one.
+const REPLACED: &str = " (replaced)";
+
 /// The position of a transaction's commit, and that of the last change within it.
 type Position = (u64, u64);
 
@@ -65,29 +68,37 @@ impl KnownColumns {
     /// Takes the stored tables that are still captured, and the present names in the other captured ones.
     pub(super) async fn load(catalog: &Catalog, captured: &[Listed], stored: Option<&SourceOffset>) -> Result<Self> {
         let mut tables: BTreeMap<String, Known> = stored.and_then(column_ids::decode).unwrap_or_default();
-        let ids: HashSet<String> = captured.iter().map(Listed::id).collect();
-        tables.retain(|id, _| ids.contains(id));
-
         let new = Vec::from_iter(captured.iter().filter(|table| !tables.contains_key(&table.id())));
         let mut found = attributes::read(catalog, &Vec::from_iter(new.iter().map(|table| table.oid)), None).await?;
         let position = (slot::wal_end(catalog).await?.0, 0);
-        let ids = ColumnIds::new(now_us());
+        let lineage = now_us();
+        let mut added = Vec::new();
         for table in new {
             let attributes = found.remove(&table.oid).unwrap_or_default();
             let names = attributes.into_iter().filter_map(|it| Some((it.number, it.name?))).collect();
-            tables.insert(table.id(), Known { oid: table.oid, position, names, unnumbered: None, ids: ids.clone() });
+            let ids = first_ids(&tables, table.oid, lineage);
+            added.push((table.id(), Known { oid: table.oid, position, names, unnumbered: None, ids }));
         }
+
+        let ids: HashSet<String> = captured.iter().map(Listed::id).collect();
+        tables.retain(|id, _| ids.contains(id));
+        tables.extend(added);
         Ok(KnownColumns { tables, has_changed: true, encoded: None })
     }
 
     fn known(&mut self, definition: &Definition, position: Position, time_us: i64) -> &mut Known {
         let oid = definition.oid;
-        let fresh = || Known { oid, position, names: Names::new(), unnumbered: None, ids: ColumnIds::new(time_us) };
-        let known = self.tables.entry(format!("{}.{}", definition.schema, definition.name)).or_insert_with(fresh);
-        if known.oid != oid {
-            *known = fresh();
+        let id = format!("{}.{}", definition.schema, definition.name);
+        if self.tables.get(&id).is_none_or(|known| known.oid != oid) {
+            let ids = first_ids(&self.tables, oid, time_us);
+            let fresh = Known { oid, position, names: Names::new(), unnumbered: None, ids };
+            // The table that had this name may yet appear under another one.
+            if let Some(replaced) = self.tables.insert(id.clone(), fresh) {
+                self.tables.insert(format!("{id}{REPLACED}"), replaced);
+            }
+            self.has_changed = true;
         }
-        known
+        self.tables.get_mut(&id).expect("it has an entry")
     }
 
     pub(super) fn ids(&self, table: &Definition) -> Option<&ColumnIds> {
@@ -182,12 +193,22 @@ impl KnownColumns {
         if std::mem::take(&mut self.has_changed) {
             self.encoded = column_ids::encode(&self.tables).or_else(|| {
                 column_ids::warn_of_size(config);
-                let altered = self.tables.iter().filter(|(_, it)| it.ids.version > 0);
+                let altered =
+                    self.tables.iter().filter(|(_, it)| it.ids.version > 0 || !it.ids.former_tables.is_empty());
                 column_ids::encode(&BTreeMap::from_iter(altered))
             });
         }
         offset.extend(self.encoded.as_deref().map(|text| (column_ids::OFFSET_KEY.to_owned(), text.into())));
     }
+}
+
+/// The ids of a table under a name that is new for it.
+fn first_ids(tables: &BTreeMap<String, Known>, oid: u32, lineage: i64) -> ColumnIds {
+    let mut ids = ColumnIds::new(lineage);
+    for (name, earlier) in tables.iter().filter(|(_, it)| it.oid == oid) {
+        ids.inherit(name.trim_end_matches(REPLACED), &earlier.ids);
+    }
+    ids
 }
 
 fn columns_of(definition: &Definition) -> Vec<&str> {
@@ -237,6 +258,7 @@ impl Known {
     /// The ids for names from before `position`. Version 0 keeps consumers from taking them for the present names.
     fn ids_before(&self, numbers: &Numbers) -> ColumnIds {
         let mut ids = ColumnIds::new(self.ids.lineage);
+        ids.former_tables.clone_from(&self.ids.former_tables);
         for (number, name) in &numbers.names {
             let dropped = || (name.clone(), -i64::from(*number));
             let id = self.names.get(number).map_or_else(dropped, |present| self.ids.id_of(present));

@@ -186,9 +186,7 @@ impl Capture {
         }
 
         // The stream is ahead of the fingerprints. Its next event must already say that a read is due.
-        let observation = Observation::read(&self.catalog, &self.settings).await?;
-        self.drift.observed = Instant::now();
-        self.observe(&observation).await?;
+        let observation = self.observe_now().await?;
 
         // Otherwise it is behind the catalog, and may show states that no fingerprint has had.
         let present = observation.listed.get(&relation.oid).map(Listed::id);
@@ -208,6 +206,14 @@ impl Capture {
         };
         self.report_change(&table, &change, &observation).await;
         Ok(())
+    }
+
+    /// Compares the catalog as it is now, without waiting for the background job.
+    pub(super) async fn observe_now(&mut self) -> Result<Observation> {
+        let observation = Observation::read(&self.catalog, &self.settings).await?;
+        self.drift.observed = Instant::now();
+        self.observe(&observation).await?;
+        Ok(observation)
     }
 
     async fn observe(&mut self, observation: &Observation) -> Result<()> {

@@ -78,6 +78,26 @@ async fn renamed_column_stays_excluded_also_in_a_new_read() {
 }
 
 #[tokio::test]
+async fn renamed_table_keeps_its_exclusions() {
+    for is_stopped in [false, true] {
+        let own = [("column.exclude.list", "public.a.ssn"), ("auto.repair", "true")];
+        let Some(mut fixture) = Fixture::new(TABLES, &own).await else { return };
+        fixture.start().await.unwrap();
+        fixture.take(2).await;
+        fixture.drain().await;
+        if is_stopped {
+            fixture.crash().await;
+        }
+        fixture.db.execute("ALTER TABLE a RENAME TO c; INSERT INTO c VALUES (2, 'secret')").await;
+        if is_stopped {
+            fixture.start().await.unwrap();
+        }
+        assert!(fixture.take(3).await.iter().all(|record| !at(record, "after").contains("secret")));
+        assert!(warnings(&fixture).contains(&"public.c.ssn (renamed)".to_owned()));
+    }
+}
+
+#[tokio::test]
 async fn named_work_table_has_the_exclusions_of_its_original() {
     let sql = format!(
         "{TABLES}; CREATE TABLE _a_new AS TABLE a; CREATE TABLE a_backup AS TABLE a; CREATE TABLE 订单 AS TABLE b"
