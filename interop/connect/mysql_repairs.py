@@ -34,6 +34,7 @@ def repaired(it: Pipeline) -> None:
     purge(it)
     it.stream()
     await_reads(it, "t")
+    await_reads(it, "zz_marks")
 
     it.sql(f"""DROP DATABASE {it.name}; CREATE DATABASE {it.name}; USE {it.name};
                CREATE TABLE t (id int PRIMARY KEY, ssn text); INSERT INTO t VALUES (3, 'secret')""")
@@ -41,7 +42,8 @@ def repaired(it: Pipeline) -> None:
     it.sql("ALTER TABLE t RENAME COLUMN ssn TO tax_id")
     rows = [event["after"] for event in await_reads(it, "t", 3) if event["source"]["snapshot"] == "incremental"]
     expect(rows == [{"id": 2}, {"id": 3}, {"id": 3}], str(rows))
-    expect("(gap)" not in str(it.task()) and "tax_id (renamed)" in str(it.task()), str(it.task()))
+    it.shows("tax_id (renamed)")
+    expect("(gap)" not in str(it.task()), str(it.task()))
 
     it.sql("RENAME TABLE t TO u")
     rows = [event["after"] for event in await_reads(it, "u")]
