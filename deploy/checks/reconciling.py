@@ -293,8 +293,14 @@ def removed_password_never_works_again(it: Installation) -> None:
     it.wait(path)
     passwords.append(it.secret("leaked")["password"])
     expect_equal("different passwords", len(set(passwords)), 3)
-    run(vltava(), "topics", "list", *it.client_of("leaked"))
-    for password in passwords[:2]:
+
+    run(vltava(), "users", "set", "leaked", "--password-env=PASSWORD", *ADMIN, env={"PASSWORD": "by hand"})
+    it.wait(path, "NotReady=True", "replaced by hand")
+    it.change("secrets/leaked", stringData={"password": "edited"})
+    it.wait(path)
+    login = scram("leaked", "edited")
+    wait_until("the edited password works", lambda: run(vltava(), "topics", "list", *login) is not None)
+    for password in passwords:
         error_of(vltava(), "topics", "list", *scram("leaked", password.decode()))
 
 

@@ -4,6 +4,7 @@ import copy
 import itertools
 import json
 import os
+import pty
 import random
 import subprocess
 import threading
@@ -19,7 +20,7 @@ from harness.metadata import await_metadata
 from harness.node import SingleNode
 from harness.pages import Shell
 from harness.ports import reserve_address
-from harness.waiting import eventually, wait_for
+from harness.waiting import TIMEOUT_SECONDS, eventually, wait_for
 from manifests.sites import Site, start_site
 from manifests.states import (
     CONNECTOR_CLASS,
@@ -265,6 +266,27 @@ def test_one_of_several_simultaneous_owners_wins(site, folder):
     eventually("the winner's ACL", lambda: site.acls().get("raced"), reads(f"of-{codes.index(0)}"))
 
 
+def test_confirmed_plan_spares_objects_that_were_transferred_meanwhile(site, folder):
+    documents = [topic("split-stays"), topic("split"), *users(split=User(acls=reads("split")))]
+    site.apply(as_stream(documents), "--owner=split")
+    (folder / "split.yaml").write_text(as_stream([topic("split-stays")]))
+    command = site.command("apply", "-f", folder / "split.yaml", "--owner=split", "--delete-topics", "--allow-empty")
+    keyboard, terminal = pty.openpty()
+    with subprocess.Popen(command, stdin=terminal, stdout=terminal, stderr=terminal) as job:
+        os.close(terminal)
+        try:
+            screen = b""
+            while b"[y/N]" not in screen:
+                screen += os.read(keyboard, 4096)
+            site.run("owners", "transfer", "--topic=split", "--user=split", "--to=split-off")
+            os.write(keyboard, b"y\n")
+            assert job.wait(TIMEOUT_SECONDS) == 0
+        finally:
+            os.close(keyboard)
+    assert "split" in site.run("topics", "list").stdout.split()
+    assert "User:split" in site.run("acls", "list").stdout
+
+
 def test_missing_input_and_failed_listings_remove_nothing(site, folder):
     ci = User(True, {it for it in ADMINISTRATION if it.kind == "TOPIC"}, password="secret")
     site.apply(as_stream(users(limited=ci)))
@@ -475,6 +497,20 @@ def test_backup_mirror_and_protection_are_respected(site, folder):
         assert "until the switch of the mirror old" in target.apply(as_stream([topic("mirrored")]), "--dry-run")
         target.run("mirrors", "failover", "old")
         assert "- segment.ms" in target.apply(as_stream([topic("mirrored")]), "--dry-run", code=3)
+
+
+def test_forced_transfer_of_an_owner_accepts_mirrored_copies(site, folder):
+    documents = as_stream([topic("failed-over")])
+    site.apply(documents, "--owner=standby")
+    (folder / "source.properties").write_text(f"bootstrap.servers={site.nodes[0].address}\n")
+    with SingleNode(folder, {"log.retention.hours": 1}, name="standby") as node:
+        standby = Site(folder, [node], site.tools)
+        standby.run("mirrors", "create", "old", "--source=source.properties", "--topics=failed-over|_vltava_owners")
+        wait_for("the claim", lambda: "failed-over" in standby.run("owners", "list", code=None).stdout)
+        standby.run("mirrors", "failover", "old")
+        assert "adopting it would" in standby.apply(documents, "--owner=standby", code=1)
+        standby.run("owners", "transfer", "--from=standby", "--to=standby", "--force-adoption")
+        standby.apply(documents, "--owner=standby")
 
 
 def test_worker_with_tls_and_a_login(site, folder):

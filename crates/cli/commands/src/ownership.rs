@@ -1,6 +1,6 @@
 //! Warns that an object which was changed by hand has an owner, who will undo the change.
 
-use activity::owners::Owners;
+use activity::owners::{Credential, Owners};
 pub use activity::owners::{TOPIC, USER};
 use vltava_client::Admin;
 
@@ -11,6 +11,25 @@ pub async fn warn_of_conflict(admin: &Admin, kind: &'static str, name: &str, rem
     let name = name.strip_prefix("User:").unwrap_or(name);
     let warning = format!("{kind} {name} belongs to the owner {}, whose runs can fail until {remedy}", claim.owner);
     terminal::warn(&terminal::visible(&warning));
+}
+
+/// Warns after a user's password was set by hand. The owner has the password in a Secret, and not in the document.
+pub async fn warn_of_password(admin: &Admin, user: &str) {
+    let principal = format!("User:{user}");
+    let owners = Owners::visible(admin).await;
+    let Some(claim) = owners.claim_on(USER, &principal) else { return };
+    let warning = if claim.credential == Some(Credential::Password) && !claim.is_orphaned() {
+        let effect = match claim.owner.starts_with("operator:") {
+            true => "which stops reconciling it while the passwords differ",
+            false => "whose next `vltava apply` restores the former password",
+        };
+        Some(format!("user {user} belongs to the owner {}, {effect}; put the new one into its Secret", claim.owner))
+    } else {
+        claim.warning(USER, &principal)
+    };
+    if let Some(warning) = warning {
+        terminal::warn(&terminal::visible(&warning));
+    }
 }
 
 /// `names` are topics, or principals such as `User:alice`.

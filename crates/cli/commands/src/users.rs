@@ -134,7 +134,7 @@ impl Set {
         });
         let report = alter(admin, changes.collect(), "credentials set").await?;
         if !report.has_failures() {
-            crate::ownership::warn(admin, crate::ownership::USER, vec![format!("User:{}", self.user)]).await;
+            crate::ownership::warn_of_password(admin, &self.user).await;
         }
         Ok(report)
     }
@@ -158,7 +158,7 @@ impl Delete {
             return Ok(report);
         }
 
-        let remedy = "the user has a new password, or its document is deleted";
+        let remedy = "its Secret has a new password, or its document is deleted";
         crate::ownership::warn_of_conflict(admin, crate::ownership::USER, &format!("User:{}", self.user), remedy).await;
         if self.disconnect {
             self.close_connections(admin, &mut report).await;

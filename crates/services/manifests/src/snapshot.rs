@@ -55,6 +55,8 @@ pub struct Snapshot {
     pub(crate) caller: Option<Caller>,
     /// Read only for users.
     pub(crate) cluster_id: String,
+    /// Whether the claims of another cluster are known not to have come through a mirror. Read only for passwords.
+    pub(crate) is_restored: bool,
     pub(crate) connect_url: Option<String>,
     /// The URLs under which the owner has first recorded that worker's cluster.
     pub(crate) first_connect_urls: BTreeSet<String>,
@@ -119,6 +121,11 @@ pub(crate) struct Setting {
 impl TopicState {
     pub(crate) fn setting(&self, key: &str) -> Option<&Setting> {
         self.settings.iter().find(|it| it.key == key)
+    }
+
+    /// Whether a mirror has copied it from the topic that the claim is about.
+    pub(crate) fn is_copy_of(&self, claim: &Claim) -> bool {
+        !claim.identity.is_empty() && self.value(FORMER_IDS).is_some_and(|ids| ids.contains(&claim.identity))
     }
 
     pub(crate) fn value(&self, key: &str) -> Option<&str> {

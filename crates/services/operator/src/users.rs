@@ -48,15 +48,17 @@ impl<'a> Secrets<'a> {
         }
 
         let requested = self.requested_password(user).await?;
-        let mut secret = UserSecret::new(username, &name, existing.clone());
-        let former = value_of(&secret.secret, "password");
-        let is_generated = requested.is_none() && former.is_none();
-        let password = secret.ensure_password(requested)?;
-        user.password = Some(match former {
-            None if is_generated => Password::generated(password.clone(), &name),
-            Some(former) if former != password.as_bytes() => Password::replacing(password.clone()),
-            _ if secret.is_foreign => Password::provided(password.clone()),
-            _ => password.as_str().into(),
+        let stored = UserSecret::new(username, &name, existing.clone());
+        let is_generated = requested.is_none() && value_of(&stored.secret, "password").is_none();
+        let password = UserSecret::new(username, &name, existing.clone()).ensure_password(requested)?;
+        user.password = Some(if is_generated {
+            Password::generated(password.clone(), &name)
+        } else if stored.had_other_password(&password) {
+            Password::replacing(password.clone())
+        } else if stored.is_foreign {
+            Password::provided(password.clone())
+        } else {
+            password.as_str().into()
         });
         Ok(Draft { name, existing, password: Some(password) })
     }

@@ -48,7 +48,7 @@ struct List {
 /// Give objects to another owner. The objects themselves do not change.
 #[derive(Debug, Args)]
 #[command(after_help = "The new owner then makes each object equal to its document, with the checks of an adoption. \
-It removes a user or connector for which it has no document, and keeps such a topic.
+It removes no object until it has applied a document for it.
 
 Examples:
   vltava owners transfer --from operator:old/shop --to operator:new/shop
@@ -170,7 +170,7 @@ impl Transfer {
         let to = &self.to;
         let removable = ids.iter().filter(|id| id.kind != Kind::Topic).count();
         if removable > 0 {
-            terminal::note(&format!("{to} will remove each user and connector for which it has no document"));
+            terminal::note(&format!("once {to} has applied a user or a connector, deleting its document removes it"));
             if !self.yes && question::can_ask() {
                 question::confirm(&format!("Transfer {}?", counted(ids.len(), "object")), "nothing was changed")?;
             }

@@ -3,7 +3,7 @@
 use vltava_client::Execution;
 
 use super::{Boxed, Cluster, Observer};
-use crate::{Credential, Plan};
+use crate::{Credential, Ownership, Plan};
 
 /// What happens after a step has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,6 +17,7 @@ pub enum OnFailure {
 #[derive(Clone, Copy)]
 enum Phase {
     CheckPermission,
+    CheckOwners,
     Claim,
     RemoveFingerprints,
     DeleteConnectors,
@@ -35,14 +36,16 @@ enum Phase {
     RemoveReplicas,
     Partitions,
     PutConnectors,
+    CheckOwnersOfDeletedTopics,
     DeleteTopics,
     Release,
 }
 
 /// The first phases, after which the objects belong to the owner.
-const CLAIMING_PHASES: usize = 2;
-const PHASES: [Phase; 22] = [
+const CLAIMING_PHASES: usize = 3;
+const PHASES: [Phase; 24] = [
     Phase::CheckPermission,
+    Phase::CheckOwners,
     // An object has its owner's record for as long as it may exist.
     Phase::Claim,
     Phase::RemoveFingerprints,
@@ -70,6 +73,7 @@ const PHASES: [Phase; 22] = [
     // Later runs leave such a user alone, so its ACLs must be gone.
     Phase::Record(Credential::RemovedCertificate),
     // What cannot be undone comes last.
+    Phase::CheckOwnersOfDeletedTopics,
     Phase::DeleteTopics,
     Phase::Release,
 ];
@@ -117,6 +121,14 @@ impl Cluster {
         use security::Permission::{Allow, Deny};
         match phase {
             Phase::CheckPermission => Box::pin(self.check_may_alter_users(plan)),
+            Phase::CheckOwners => {
+                Box::pin(self.check_owners(plan, |step| {
+                    step.differs() || step.sets_secrets() || step.ownership != Ownership::Keep
+                }))
+            }
+            Phase::CheckOwnersOfDeletedTopics => {
+                Box::pin(self.check_owners(plan, |step| step.change.topic.delete.is_some()))
+            }
             Phase::Claim | Phase::RecordTopicIds => Box::pin(self.claim(plan)),
             Phase::CreateTopics => Box::pin(self.create_topics(plan, Execution::Apply, Some(observer))),
             Phase::RevokePasswords => Box::pin(self.alter_passwords(plan, false, observer)),

@@ -98,6 +98,9 @@ impl Cluster {
             self.read_topics(&names(Kind::Topic), &mut snapshot).await;
             self.read_topic_details(request, &mut snapshot).await;
             self.read_named_users(&names(Kind::User), &mut snapshot).await;
+            if !snapshot.cluster_id.is_empty() {
+                self.read_origin_of_claims(&mut snapshot).await;
+            }
             self.read_super_users(&names(Kind::User), &mut snapshot).await;
             self.read_mapped_users(request, &mut snapshot).await;
             self.compare_passwords(request, &mut snapshot).await;

@@ -8,8 +8,8 @@ use vltava_client::{AdminError, ConfigResource, Execution, NewTopic, Producer, P
 
 use super::{Boxed, Cluster, Observer};
 use crate::plan::owned_by;
-use crate::snapshot::{CLEANUP_POLICY, PROTECTION};
-use crate::{Claim, Credential, Kind, OWNERS_TOPIC, ObjectId, Ownership, Plan, Presence, Problem, Step};
+use crate::snapshot::{CLEANUP_POLICY, FORMER_IDS, PROTECTION};
+use crate::{Claim, Credential, Kind, OWNERS_TOPIC, ObjectId, Ownership, Plan, Presence, Problem, Snapshot, Step};
 
 const MAX_REPLICAS: usize = 3;
 
@@ -163,6 +163,36 @@ impl Cluster {
             delivery.await.map_err(failed)?;
         }
         Ok(())
+    }
+
+    /// Finds out whether the claims on another cluster's passwords have come with a restore. Only the copies of mirrors
+    /// have former topic ids.
+    pub(super) async fn read_origin_of_claims(&self, snapshot: &mut Snapshot) {
+        let mut claims = snapshot.claims.iter().filter(|(_, claim)| claim.credential == Some(Credential::Password));
+        if claims.all(|(id, claim)| snapshot.is_about(claim, id)) {
+            return;
+        }
+        let described = self.describe_configs(vec![ConfigResource::topic(OWNERS_TOPIC)]).await;
+        let mut configs = described.into_values().flatten();
+        snapshot.is_restored = configs.any(|entries| entries.iter().all(|it| it.name != FORMER_IDS));
+    }
+
+    /// Fails the selected steps whose objects have changed their owners since the snapshot. A question on a terminal or
+    /// a move of replicas can take hours.
+    pub(super) async fn check_owners(&mut self, plan: &mut Plan, is_selected: fn(&Step) -> bool) {
+        if !plan.runnable().iter().any(|(_, step)| is_selected(step)) {
+            return;
+        }
+        let refreshed = self.refresh_owners().await;
+        for (id, step) in plan.steps.iter_mut().filter(|(_, step)| is_selected(step)) {
+            let owner = self.claim_on(id).map(|claim| &claim.owner);
+            let is_own = owner.is_some() && owner == plan.owner.as_ref();
+            if let Err(problem) = &refreshed {
+                step.fail(problem.clone());
+            } else if owner != step.planned_owner.as_ref() && !is_own {
+                step.fail(Problem { is_stale: true, ..Problem::new("its owner has changed since the plan was made") });
+            }
+        }
     }
 
     /// Writes the claims of the plan. A step fails if another owner has claimed its object since the snapshot.

@@ -7,7 +7,8 @@ use crate::{Claim, Credential, Kind, ObjectId, Presence, Problem, Snapshot, Tran
 impl Cluster {
     /// Makes `owner` the owner of these objects, whether or not they have one. An interrupted call can be repeated.
     ///
-    /// With `records_ids`, the topics must exist, and their present ids are recorded. Otherwise the recorded ids stay.
+    /// With `records_ids`, the topics must exist, and their present ids are recorded. Otherwise the recorded ids stay,
+    /// except that a forced transfer records the id of a mirror's copy.
     pub fn transfer<'a>(
         &'a mut self,
         ids: &'a [ObjectId],
@@ -18,6 +19,14 @@ impl Cluster {
         Box::pin(async move {
             let topics = ids.iter().filter(|id| records_ids && id.kind == Kind::Topic).map(|id| id.name.clone());
             let described = self.admin.describe_topics(topics.collect::<Vec<_>>()).await;
+            let mut snapshot = Snapshot::default();
+            if transfer == Transfer::Forced && !records_ids {
+                let topics = ids.iter().filter(|id| id.kind == Kind::Topic).map(|id| id.name.clone());
+                self.read_topics(&topics.collect::<Vec<_>>(), &mut snapshot).await;
+            }
+            if let Some((id, problem)) = snapshot.failures.pop_first() {
+                return Err(problem.during(&id.to_string()));
+            }
             let cluster_id = self.cluster_id().await?;
             self.refresh_owners().await?;
 
@@ -40,6 +49,11 @@ impl Cluster {
                     Some(Ok(topic)) => claim.identity = topic.id.to_string(),
                     Some(Err(error)) => return Err(self.problem(error).during(&id.to_string())),
                     None => {}
+                }
+                // With its source's id, the next run would check the copy like any adoption.
+                let state = snapshot.topics.get(&id.name).filter(|_| id.kind == Kind::Topic);
+                if let Some(copy) = state.filter(|state| state.is_copy_of(&claim)) {
+                    claim.identity = copy.id.to_string();
                 }
                 if id.kind == Kind::User && transfer == Transfer::Forced {
                     accept_user(&mut claim, &cluster_id, records_ids);

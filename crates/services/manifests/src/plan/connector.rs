@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use config::secrets::{MASK, Masker};
 
-use super::{Action, Ownership, Request, Step, guards};
+use super::{Action, Ownership, Request, Step, guards, keep_unapplied};
 use crate::connect_clusters::urls_of;
 use crate::snapshot::ConnectorStatus;
 use crate::{Claim, Connector, ConnectorState, ObjectId, Presence, Scrubber, Snapshot};
@@ -147,6 +147,10 @@ pub(super) fn remove(step: &mut Step, id: &ObjectId, claim: &Claim, request: &Re
         if remaining != *claim {
             step.ownership = Ownership::Claim(remaining);
         }
+        return false;
+    }
+    if claim.transfer.is_some() && snapshot.connectors.contains_key(&id.name) {
+        keep_unapplied(step, claim);
         return false;
     }
     step.remaining_claim = Some(remaining).filter(|it| !it.identity.is_empty());

@@ -40,6 +40,8 @@ pub struct Request {
     pub reject_risky: bool,
     /// Whether the caller issues a certificate to each user with the authentication `tls`.
     pub issues_certificates: bool,
+    /// Whether nobody can review or reject a marked step, as in the operator.
+    pub is_unattended: bool,
     /// The names that no user's document may have.
     pub reserved_users: Vec<String>,
     /// The documents that were skipped because of their labels. Their objects are not removed.
@@ -123,6 +125,8 @@ pub struct Step {
     pub is_rejected_as_risky: bool,
     /// A topic's id, once it exists.
     pub topic_id: Option<Uuid>,
+    /// The object's owner when the step was planned.
+    pub(crate) planned_owner: Option<String>,
     /// The owner's claim before the step.
     pub(crate) former_claim: Option<Claim>,
     /// What a release leaves of the claim on a connector that is also in another Connect cluster.
@@ -282,6 +286,10 @@ pub fn plan(request: &Request, snapshot: &Snapshot) -> Plan {
         plan.steps.insert(id, step);
     }
 
+    for (id, step) in &mut plan.steps {
+        step.planned_owner = snapshot.claims.get(id).map(|claim| claim.owner.clone());
+    }
+
     topic::reject_collisions(&mut plan);
     own_access::protect(&mut plan, snapshot);
     guards::reject_removal_of_all_users(&mut plan, request);
@@ -408,6 +416,15 @@ fn take_ownership(
     if own_claim != Some(&claim) || step.change.user.credential.is_some() {
         step.former_claim = own_claim.cloned();
         step.ownership = Ownership::Claim(claim);
+    }
+}
+
+/// Keeps a transferred object whose document has not arrived yet, or was rejected. The owner could not restore its secrets.
+fn keep_unapplied(step: &mut Step, claim: &Claim) {
+    let remedy = "to remove it, apply a document for it and then delete that";
+    step.notes.push(format!("it stays, because this owner has not applied it since its transfer; {remedy}"));
+    if claim.presence != Presence::Orphaned {
+        step.ownership = Ownership::Claim(Claim { presence: Presence::Orphaned, ..claim.clone() });
     }
 }
 

@@ -14,6 +14,8 @@ use crate::snapshot::{
 use crate::{Claim, ObjectId, Presence, Snapshot, Topic, Transfer};
 
 const DISKLESS: &str = "diskless.enable";
+const DIRECT: &str = "vltava.diskless.direct";
+const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 const REMOTE: &str = "remote.storage.enable";
 /// The starts of the keys that only tune how records are stored. An adoption may remove them.
 const TUNING: [&str; 8] = [
@@ -188,6 +190,10 @@ fn set_keys(step: &mut Step, desired: &Topic, state: &TopicState, request: &Requ
 
 fn remove_keys(step: &mut Step, desired: &Topic, state: &TopicState, is_adoption: bool, snapshot: &Snapshot) {
     for old in state.settings.iter().filter(|it| it.is_override && !desired.config.contains_key(&it.key)) {
+        if let Some(note) = note_on_kept_storage(old, desired, state) {
+            step.notes.push(note);
+            continue;
+        }
         if outlasts_runs(&old.key) || is_set_by_cluster(old, state) {
             continue;
         }
@@ -202,6 +208,22 @@ fn remove_keys(step: &mut Step, desired: &Topic, state: &TopicState, is_adoption
         step.losses.extend(risk.map(|risk| format!("remove `{text}`, which {risk}")));
         step.add_line('-', text, risk);
         step.change.topic.config.push(ConfigChange::delete(old.key.as_str()));
+    }
+}
+
+/// The note on an override that keeps a topic's records in the object store, although its document lacks the key.
+fn note_on_kept_storage(old: &Setting, desired: &Topic, state: &TopicState) -> Option<String> {
+    let ends_diskless = desired.config.get(DISKLESS).is_some_and(|it| it.trim().eq_ignore_ascii_case("false"));
+    match (old.key.as_str(), old.value.as_str()) {
+        // The backup of all topics uses the mode `always`, and needs no note on each topic.
+        (DISKLESS, "true") if state.value(DIRECT) != Some("always") => Some(format!(
+            "it stays diskless; write `{DISKLESS}: true`, or end that with `{DISKLESS}: false` and `{REMOTE}: true`"
+        )),
+        // The controller adds this key when a topic stops being diskless, and rejects its plain removal.
+        (REMOTE, "true") if ends_diskless && !desired.config.contains_key(DELETE_ON_DISABLE) => {
+            Some(format!("it stays tiered, because the object store has its older records; write `{REMOTE}: true`"))
+        }
+        _ => None,
     }
 }
 
@@ -226,9 +248,7 @@ fn is_set_by_cluster(setting: &Setting, state: &TopicState) -> bool {
 pub(crate) fn is_set_by_backup(setting: &Setting, state: &TopicState) -> bool {
     let is_added = matches!(
         (setting.key.as_str(), setting.value.as_str()),
-        (DISKLESS, "true")
-            | ("vltava.diskless.direct", "always")
-            | ("local.retention.ms" | "local.retention.bytes", "-2")
+        (DISKLESS, "true") | (DIRECT, "always") | ("local.retention.ms" | "local.retention.bytes", "-2")
     );
     is_added && state.value(DISKLESS) == Some("true")
 }
@@ -305,9 +325,7 @@ fn risk(key: &str, old: &str, new: Option<&str>) -> Option<&'static str> {
 pub(super) fn remove(step: &mut Step, id: &ObjectId, claim: &Claim, request: &Request, snapshot: &Snapshot) -> bool {
     let Some(state) = snapshot.topics.get(&id.name) else { return true };
     step.topic_id = Some(state.id);
-    let is_copy =
-        state.value(FORMER_IDS).is_some_and(|ids| !claim.identity.is_empty() && ids.contains(&claim.identity));
-    if state.id.is_zero() || !(is_copy || snapshot.is_about(claim, id)) {
+    if state.id.is_zero() || !(state.is_copy_of(claim) || snapshot.is_about(claim, id)) {
         step.notes.push("the topic stays, because its id is not the one that was recorded".to_owned());
         return true;
     }

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use security::{Acl, Permission};
 use vltava_client::ScramMechanism;
 
-use super::{Action, Ownership, Request, Step, doubt, guards};
+use super::{Action, Ownership, Request, Step, doubt, guards, keep_unapplied};
 use crate::document::{QUOTAS, acl};
 use crate::snapshot::{PROVIDED, UserState};
 use crate::{Authentication, Claim, Credential, Document, ObjectId, Password, Problem, Snapshot, Spec, User};
@@ -54,7 +54,14 @@ pub(super) fn compare(
     compare_credentials(step, &desired, state, request);
     track_credential(step, id, &desired, state, request, snapshot);
     compare_acls(step, &desired, state, request.add_only);
-    compare_quotas(step, &desired, state, request.add_only);
+
+    // A mirror copies the owners, but no quota and not every ACL. A limit that the owner puts back takes nothing away.
+    let is_restored = is_own_copy(id, request, snapshot);
+    if !is_restored {
+        let denials = step.change.user.added.iter().filter(|it| it.permission == Permission::Deny);
+        step.losses.extend(denials.map(|it| format!("add `{}`", acl::describe(it))));
+    }
+    compare_quotas(step, &desired, state, request.add_only, is_restored || *state == absent);
     if *state == absent && step.differs() {
         step.action = Action::Create;
     }
@@ -72,6 +79,12 @@ pub(super) fn compare(
     }
     let is_provided = desired.password.is_some_and(|it| it.is_provided);
     Some(format!("{}{}", snapshot.cluster_id, if is_provided { PROVIDED } else { "" }))
+}
+
+/// Whether the owner has applied the user's document in another cluster, from which its claim was copied.
+fn is_own_copy(id: &ObjectId, request: &Request, snapshot: &Snapshot) -> bool {
+    let claim = snapshot.claims.get(id).filter(|claim| Some(&claim.owner) == request.owner.as_ref());
+    claim.is_some_and(|claim| claim.transfer.is_none() && !snapshot.is_about(claim, id))
 }
 
 fn guard_adoption(step: &mut Step, id: &ObjectId, state: &UserState, request: &Request) {
@@ -179,30 +192,23 @@ fn track_credential(
     let has_password = state.mechanisms.contains(&ScramMechanism::Sha512);
     let password = desired.password.as_ref().filter(|_| desired.authentication == Some(Authentication::Scram));
 
-    // A mirror copies claims, but no passwords.
+    // A mirror copies claims, but no passwords. A restore has both.
     let is_copied = claim.is_some_and(|claim| !snapshot.is_about(claim, id));
-    let is_renewed = !has_password && password.is_some_and(|it| it.is_new);
-    if is_copied || is_renewed || !step.change.user.revoked.is_empty() {
+    let is_renewed = (!has_password || is_set_by_hand(state)) && password.is_some_and(|it| it.is_new);
+    if (is_copied && !snapshot.is_restored) || is_renewed || !step.change.user.revoked.is_empty() {
         recorded.take_if(|it| *it == Credential::Password);
     }
 
-    if password.is_some() && !has_password && recorded == Some(Credential::Password) {
-        let remedy = match &desired.password_from {
-            Some(source) => format!("make sure that the Secret {} has a new one; if this stays, run", source.name),
-            None if request.issues_certificates => {
-                "delete its Secret to get a new one; to keep the old one, run".into()
-            }
-            None => "make sure that its Secret has a new one, and then run".into(),
-        };
-        let command = guards::forcing_command(id, request);
-        let message = format!("its password was deleted by hand, and may have leaked; {remedy} {command}");
-        // A broker may not have the credential yet.
-        step.fail(Problem { is_stale: true, ..Problem::new(message) });
-    }
-
-    let may_be_leaked = password.is_some_and(|it| !it.is_new) && state.has_same_password != Some(true);
-    if may_be_leaked && recorded == Some(Credential::Password) && is_set_by_hand(state) {
-        mark_password(step, "replaces a password that was set by hand, perhaps after a leak");
+    if password.is_some() && recorded == Some(Credential::Password) {
+        let is_replaced = is_set_by_hand(state) && state.has_same_password != Some(true);
+        if is_replaced {
+            mark_password(step, "replaces a password that was set by hand, perhaps after a leak");
+        }
+        if !has_password {
+            reject_former_password(step, id, if is_copied { "probably deleted" } else { "deleted" }, desired, request);
+        } else if is_replaced && request.is_unattended {
+            reject_former_password(step, id, "replaced", desired, request);
+        }
     }
 
     let change = &mut step.change.user;
@@ -214,6 +220,23 @@ fn track_credential(
     }
 }
 
+/// `event` is what a person has done to the password that the owner had set.
+fn reject_former_password(step: &mut Step, id: &ObjectId, event: &str, desired: &User, request: &Request) {
+    let is_provided = desired.password.as_ref().is_some_and(|it| it.is_provided);
+    let remedy = match &desired.password_from {
+        Some(source) => format!("make sure that the Secret {} has a new one; if this stays, run", source.name),
+        None if request.issues_certificates && !is_provided => {
+            "put a new one into its Secret's key `password`, or delete the Secret; to set the one that it has now, run"
+                .into()
+        }
+        None => "make sure that its Secret has a new one, and then run".into(),
+    };
+    let command = guards::forcing_command(id, request);
+    let message = format!("its password was {event} by hand, and may have leaked; {remedy} {command}");
+    // A broker may not have the credential yet.
+    step.fail(Problem { is_stale: true, ..Problem::new(message) });
+}
+
 fn revoke(step: &mut Step, mechanism: ScramMechanism) {
     step.add_value("password", Some(mechanism.name()), None, Some("revokes the password"));
     step.change.user.revoked.push(mechanism);
@@ -222,9 +245,6 @@ fn revoke(step: &mut Step, mechanism: ScramMechanism) {
 fn compare_acls(step: &mut Step, desired: &User, state: &UserState, add_only: bool) {
     for added in desired.acls.iter().filter(|it| !state.acls.contains(it)) {
         step.add_line('+', acl::describe(added), None);
-        if added.permission == Permission::Deny {
-            step.losses.push(format!("add `{}`", acl::describe(added)));
-        }
         step.change.user.added.push(added.clone());
     }
     let mut keeps_access = desired.acls.iter().any(|it| it.permission == Permission::Allow);
@@ -240,19 +260,20 @@ fn compare_acls(step: &mut Step, desired: &User, state: &UserState, add_only: bo
     }
 }
 
-fn compare_quotas(step: &mut Step, desired: &User, state: &UserState, add_only: bool) {
+/// With `is_new`, no client has worked without the document's quotas.
+fn compare_quotas(step: &mut Step, desired: &User, state: &UserState, add_only: bool, is_new: bool) {
     for (field, key) in QUOTAS {
         let old = state.quotas.get(key).copied();
         let new = desired.quotas.get(key).copied();
         if old != new && !(add_only && new.is_none()) {
             let [old_text, new_text] = [old, new].map(|value| value.map(|it| it.to_string()));
             // No quota is no limit.
-            let is_lower = new.is_some_and(|new| old.is_none_or(|old| new < old)) && *state != UserState::default();
+            let is_lower = new.is_some_and(|new| old.map_or(!is_new, |old| new < old));
             let risk = is_lower.then_some("throttles the user earlier");
             step.add_value(field, old_text.as_deref(), new_text.as_deref(), risk);
             match (old, new) {
                 (Some(old), Some(new)) if new < old => step.losses.push(format!("lower `{field}: {old}` to {new}")),
-                (None, Some(new)) => step.losses.push(format!("add the limit `{field}: {new}`")),
+                (None, Some(new)) if !is_new => step.losses.push(format!("add the limit `{field}: {new}`")),
                 _ => {}
             }
             step.notes.extend(new_text.and_then(|text| doubt(key, &text)));
@@ -269,6 +290,10 @@ pub(super) fn remove(step: &mut Step, id: &ObjectId, claim: &Claim, snapshot: &S
         step.notes.push(format!("it stays, because it is {privilege}, and this owner has never applied it here"));
         return true;
     }
+    if state.is_some() && claim.transfer.is_some() {
+        keep_unapplied(step, claim);
+        return false;
+    }
 
     let has_certificate = claim.credential == Some(Credential::Certificate);
     if has_certificate {
@@ -281,7 +306,7 @@ pub(super) fn remove(step: &mut Step, id: &ObjectId, claim: &Claim, snapshot: &S
         revoke(step, *mechanism);
     }
     compare_acls(step, &User::default(), state, false);
-    compare_quotas(step, &User::default(), state, false);
+    compare_quotas(step, &User::default(), state, false, false);
     for (index, line) in step.diff.iter_mut().enumerate() {
         line.risk = (index == 0).then_some("removes the user");
     }

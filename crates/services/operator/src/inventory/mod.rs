@@ -109,6 +109,8 @@ struct Entry {
     failures: u32,
     /// Whether its last task has left it not ready.
     has_failed: bool,
+    /// Whether no task for it has ended in this term.
+    is_new: bool,
 }
 
 /// A kind, and the name of a resource or an object.
@@ -122,6 +124,8 @@ pub(crate) struct Inventory {
     claims: BTreeMap<Key, Vec<String>>,
     /// The kinds whose last listing has succeeded.
     listed: BTreeSet<Kind>,
+    /// Whether the first listing of topics has ended, with any result.
+    has_tried_topics: bool,
     /// The kinds that have lost all applied resources, until a sweep has recorded their orphans.
     emptied: BTreeSet<Kind>,
     removals: BTreeMap<Key, Removal>,
@@ -142,6 +146,7 @@ impl Inventory {
             entries: BTreeMap::new(),
             claims: BTreeMap::new(),
             listed: BTreeSet::new(),
+            has_tried_topics: false,
             emptied: BTreeSet::new(),
             removals: BTreeMap::new(),
             unrecorded: BTreeMap::new(),
@@ -152,6 +157,7 @@ impl Inventory {
     }
 
     pub(crate) fn apply(&mut self, kind: Kind, event: Event, now: Instant) {
+        self.has_tried_topics |= kind == Kind::Topic;
         match event {
             Event::Listed(resources) => self.replace(kind, resources, now),
             Event::Changed(resource) => self.insert(resource, true, now),
@@ -229,7 +235,8 @@ impl Inventory {
         }
         self.claims.entry(object).or_default().push(key.1.clone());
         let lane = Lane::of(resource.kind);
-        let entry = Entry { resource, lane, due: now, is_changed: is_watched, failures: 0, has_failed: false };
+        let entry =
+            Entry { resource, lane, due: now, is_changed: is_watched, failures: 0, has_failed: false, is_new: true };
         self.entries.insert(key, entry);
     }
 
@@ -366,7 +373,16 @@ impl Inventory {
     }
 
     fn entries_in(&self, lane: Lane) -> impl Iterator<Item = &Entry> {
-        self.entries.values().filter(move |entry| entry.lane == lane && self.listed.contains(&entry.resource.kind))
+        // A connector that starts before its topic exists would create that topic with the brokers' defaults.
+        let new_ones_wait = lane == Lane::Connect && self.has_new_topics();
+        let entries = self.entries.values().filter(move |entry| !(new_ones_wait && entry.is_new));
+        entries.filter(move |entry| entry.lane == lane && self.listed.contains(&entry.resource.kind))
+    }
+
+    /// Whether a topic may still be waiting for its first task.
+    fn has_new_topics(&self) -> bool {
+        let is_new_topic = |entry: &Entry| entry.is_new && entry.resource.kind == Kind::Topic;
+        !self.has_tried_topics || (self.is_listed(Kind::Topic) && self.entries.values().any(is_new_topic))
     }
 
     fn task_of(&self, entry: &Entry) -> Task {
@@ -386,6 +402,7 @@ impl Inventory {
         }
 
         let Some(entry) = self.entries.get_mut(&(resource.kind, resource.name.clone())) else { return };
+        entry.is_new = false;
         entry.lane = if next == Next::Move { Lane::Moves } else { Lane::of(resource.kind) };
         match next {
             Next::Resync => entry.failures = 0,

@@ -330,3 +330,25 @@ fn deletion_is_recorded_during_a_batch_and_again_after_its_own_task() {
     inventory.finish(&topic, Next::Resync, now);
     assert_eq!(inventory.take_deletions(now).len(), 1);
 }
+
+#[test]
+fn new_connector_waits_for_the_first_task_of_each_topic() {
+    let now = Instant::now();
+    let topic = |name| resource(Kind::Topic, name, name, 1);
+    let mut inventory = Inventory::new(RESYNC, DELAY);
+    inventory.apply(Kind::Connector, Event::Listed(vec![resource(Kind::Connector, "c", "c", 1)]), now);
+    assert!(inventory.take_tasks(Lane::Connect, now).is_empty());
+
+    inventory.apply(Kind::Topic, Event::Listed(vec![topic("first")]), now);
+    let tasks = inventory.take_tasks(Lane::Kafka, now);
+    assert!(inventory.take_tasks(Lane::Connect, now).is_empty());
+    inventory.finish(&tasks[0].resource, Next::Retry, now);
+    let tasks = inventory.take_tasks(Lane::Connect, now);
+    assert_eq!(names(&tasks), ["c"]);
+
+    // A connector that runs can be stopped at any time.
+    inventory.finish(&tasks[0].resource, Next::Resync, now);
+    inventory.apply(Kind::Topic, Event::Changed(topic("second")), now);
+    inventory.apply(Kind::Connector, Event::Changed(resource(Kind::Connector, "c", "c", 2)), now);
+    assert_eq!(names(&inventory.take_tasks(Lane::Connect, now)), ["c"]);
+}

@@ -65,15 +65,24 @@ impl<'a> UserSecret<'a> {
             return if is_kept { Ok(password) } else { Err(self.foreign("the user's password")) };
         }
 
-        // A person may have changed only the key `password`.
-        let quoted = password.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n").replace('\r', "\\r");
-        let stored = value_of(&self.secret, "sasl.jaas.config").unwrap_or_default();
-        if !is_kept || !String::from_utf8_lossy(&stored).contains(&format!("password=\"{quoted}\"")) {
+        if !is_kept || self.jaas_config_has(&password) != Some(true) {
             let module = "org.apache.kafka.common.security.scram.ScramLoginModule";
-            let login = format!("{module} required username=\"{}\" password=\"{quoted}\";", self.name);
+            let login = format!("{module} required username=\"{}\" {};", self.name, password_option(&password));
             self.replace_credentials(&SCRAM_KEYS, &[password.as_bytes(), login.as_bytes()]);
         }
         Ok(password)
+    }
+
+    /// Whether the operator has last written another password. A person may have edited the key `password` since.
+    pub(crate) fn had_other_password(&self, password: &str) -> bool {
+        let in_own_key = || value_of(&self.secret, "password").map(|stored| stored == password.as_bytes());
+        !self.is_foreign && self.jaas_config_has(password).or_else(in_own_key) == Some(false)
+    }
+
+    /// `None` without that key.
+    fn jaas_config_has(&self, password: &str) -> Option<bool> {
+        let stored = value_of(&self.secret, "sasl.jaas.config")?;
+        Some(String::from_utf8_lossy(&stored).contains(&password_option(password)))
     }
 
     /// Issues a certificate if the Secret has none, or its CA has changed, or it expires soon. Returns a warning if a
@@ -209,6 +218,12 @@ fn remove(parent: &mut Value, section: &str, key: &str) {
     if let Some(map) = parent.get_mut(section).and_then(Value::as_object_mut) {
         map.remove(key);
     }
+}
+
+/// A password as an option of `sasl.jaas.config`.
+fn password_option(password: &str) -> String {
+    let quoted = password.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n").replace('\r', "\\r");
+    format!("password=\"{quoted}\"")
 }
 
 /// Letters and digits, which need no escape in any configuration format.

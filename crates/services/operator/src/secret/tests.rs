@@ -105,6 +105,8 @@ fn jaas_config_follows_an_edited_password() {
     let mut secret = UserSecret::new("ann", "ann", None);
     secret.ensure_password(Some("rotated-earlier".to_owned())).unwrap();
     secret.secret["data"]["password"] = STANDARD.encode("rotated").into();
+    assert!(secret.had_other_password("rotated") && !secret.had_other_password("rotated-earlier"));
     assert_eq!(secret.ensure_password(None).unwrap(), "rotated");
+    assert!(!secret.had_other_password("rotated"));
     assert!(password_in(&secret.secret, "sasl.jaas.config").unwrap().unwrap().ends_with(r#"password="rotated";"#));
 }

@@ -97,16 +97,19 @@ impl Worker<'_> {
         let is_valid = |it: &Evidence| it.is_valid(&self.term.lease_uid, self.term.settings.removal_delay, now);
         let mut declared = Vec::new();
         let mut orphans = Vec::new();
-        for (id, claim) in owned {
+        for (id, claim) in &owned {
             let mut inventory = self.term.inventory.borrow_mut();
             let evidence = if let Presence::Deleted(text) = &claim.presence { Evidence::parse(text) } else { None };
-            if inventory.has_resource(id.kind, name_of(&id)) {
-                declared.extend(claim.is_orphaned().then_some((id, Presence::Declared)));
+            if inventory.has_resource(id.kind, name_of(id)) {
+                // A user's resource names only one of its two principals, and a task keeps a transferred other one.
+                let has_both = objects_of(id.kind, name_of(id)).iter().any(|it| it != id && owned.contains_key(it));
+                let is_kept = has_both && claim.transfer.is_some() && claim.presence == Presence::Orphaned;
+                declared.extend((claim.is_orphaned() && !is_kept).then(|| (id.clone(), Presence::Declared)));
             } else if let Some(Evidence { resource, version, is_doubted, witness, .. }) = evidence.filter(is_valid) {
-                let removal = Removal::new(id.kind, name_of(&id).to_owned(), Instant::now());
+                let removal = Removal::new(id.kind, name_of(id).to_owned(), Instant::now());
                 inventory.resume_deletion(Removal { resource, version: Some(version), is_doubted, witness, ..removal });
-            } else if !inventory.has_removal(id.kind, name_of(&id)) {
-                orphans.push(id);
+            } else if !inventory.has_removal(id.kind, name_of(id)) {
+                orphans.push(id.clone());
             }
         }
         self.set_presence(declared).await;
