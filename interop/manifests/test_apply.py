@@ -15,9 +15,10 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from connect.servers import Worker
+from harness.cluster import Cluster, replicated_topics
 from harness.environment import IS_LONG, VLTAVA, Kind
 from harness.metadata import await_metadata
-from harness.node import SingleNode
+from harness.node import Node, SingleNode
 from harness.pages import Shell
 from harness.ports import reserve_address
 from harness.waiting import TIMEOUT_SECONDS, eventually, wait_for
@@ -285,6 +286,22 @@ def test_confirmed_plan_spares_objects_that_were_transferred_meanwhile(site, fol
             os.close(keyboard)
     assert "split" in site.run("topics", "list").stdout.split()
     assert "User:split" in site.run("acls", "list").stdout
+
+
+@pytest.mark.parametrize(("has_crashed", "replicas"), [(True, 3), (False, 2)])
+def test_owners_topic_gets_all_possible_replicas_while_a_broker_is_down(folder, kafka_tools, has_crashed, replicas):
+    """The controller places no replica on a broker that has shut down cleanly."""
+    nodes = [Node(f"degraded-{number}", folder, number) for number in range(3)]
+    cluster = Cluster("degraded", folder, nodes)
+    cluster.format(replicated_topics(3))
+    with cluster:
+        site = Site(folder, nodes[:2], kafka_tools)
+        (nodes[2].kill if has_crashed else nodes[2].stop)()
+        tool = [VLTAVA, "kafka-broker-api-versions", "--bootstrap-server", nodes[0].address]
+        wait_for("the fencing", lambda: subprocess.run(tool, capture_output=True, text=True, check=False).stdout,
+                 until=lambda it: it.count("(id: ") == 2)
+        site.apply(as_stream([topic("first")]), "--owner=first")
+        assert f"replication factor {replicas}" in site.run("topics", "describe", "_vltava_owners").stdout
 
 
 def test_missing_input_and_failed_listings_remove_nothing(site, folder):

@@ -124,7 +124,26 @@ impl Cluster {
     }
 
     async fn create_owners_topic(&mut self) -> Result<(), AdminError> {
-        let replicas = self.admin.nodes().await?.len().min(MAX_REPLICAS) as i16;
+        // A broker that is down counts too, or the topic would have too few replicas for good. Before version 4.0,
+        // Apache Kafka does not list such brokers.
+        let brokers = match self.admin.describe_cluster(true).await {
+            Ok(cluster) => cluster.nodes.len(),
+            Err(_) => self.admin.nodes().await?.len(),
+        };
+
+        // A listed broker may take no new replicas, for example if it is cordoned.
+        let mut replicas = brokers.min(MAX_REPLICAS) as i16;
+        loop {
+            match self.create_owners_topic_with(replicas).await {
+                Err(error) if replicas > 1 && error.code() == Some(ErrorCode::InvalidReplicationFactor) => {
+                    replicas -= 1
+                }
+                result => return result,
+            }
+        }
+    }
+
+    async fn create_owners_topic_with(&mut self, replicas: i16) -> Result<(), AdminError> {
         let topic = NewTopic::new(OWNERS_TOPIC, 1, replicas).config(CLEANUP_POLICY, "compact");
 
         // Without the topic, any owner could adopt any object. Apache Kafka rejects the key that protects it.
