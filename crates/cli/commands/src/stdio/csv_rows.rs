@@ -197,9 +197,10 @@ impl<'a> CsvRows<'a> {
 
     /// The next row that has any content. An error ends the file.
     pub(super) fn next_row(&mut self) -> io::Result<Option<Row>> {
+        let is_dump = matches!(self.notation.escape, Some(Escape::Backslash | Escape::None));
         while let Some((line, mut text)) = self.lines.next()? {
             let mut cells = loop {
-                if matches!(self.notation.escape, Some(Escape::Backslash | Escape::None)) {
+                if is_dump {
                     match escapes::split(&text, self.delimiter, &self.notation) {
                         Some(cells) => break cells,
                         None => self.add_escaped_lines(line, &mut text)?,
@@ -217,7 +218,8 @@ impl<'a> CsvRows<'a> {
             };
             // Spreadsheets write empty rows without quotes.
             let is_null = cells.len() == 1 && self.columns.as_ref().is_some_and(Columns::takes_empty_line);
-            if !is_null && cells.iter().all(|cell| !cell.is_quoted && cell.text.trim().is_empty()) {
+            let is_blank = |cell: &Cell<'_>| if is_dump { cell.text.is_empty() } else { cell.text.trim().is_empty() };
+            if !is_null && cells.iter().all(|cell| !cell.is_quoted && is_blank(cell)) {
                 if cells.len() > 1 {
                     (self.lines.warn)(line, "rows without any value are skipped");
                 } else if self.columns.as_ref().is_some_and(|columns| columns.len() == 1) {
