@@ -275,3 +275,26 @@ async fn replaced_column_stays_for_the_rows_of_another_connector() {
     assert_eq!(world.columns().await, "id: long, v: string, v_long: long");
     assert_eq!(values(&world).await, [json!(1), json!(5), json!(2), json!("a")]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn new_key_is_no_difference_if_compaction_has_taken_all_rows_of_its_read() {
+    for seed in seeds(16) {
+        let mut world = World::new(seed, UPSERT, None);
+        world.topic.tombstone_retention_ms = Some(86_400_000);
+        let mut topic = Topic { has_keys: true, ..Topic::default() };
+        let write = |topic: &mut Topic, id: i32, kind: &str, key: Value| {
+            let key = String::from_utf8(envelope(&json!({"type": kind}), &key)).ok();
+            topic.push(id % PARTITIONS, key, Some(json!({"id": id})), &[]);
+        };
+        (0..3).for_each(|id| write(&mut topic, id, "int32", json!(id)));
+        topic.end(3);
+        (3..6).for_each(|id| write(&mut topic, id, "bytes", json!(format!("AAA{id}"))));
+        follow(&world, &topic, &[], &Random::seeded(seed)).await;
+        assert_eq!((sorted_rows(&world).await.len(), world.progress().await.difference), (3, None), "seed {seed}");
+
+        // A later change is still reported.
+        write(&mut topic, 6, "boolean", json!(true));
+        follow(&world, &topic, &[], &Random::seeded(seed)).await;
+        assert!(world.progress().await.difference.is_some(), "seed {seed}");
+    }
+}

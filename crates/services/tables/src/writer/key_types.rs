@@ -27,6 +27,9 @@ const FRAME_BYTES: usize = 5;
 /// The schemas of the keys that a table has seen. They are committed with the offsets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KeyTypes {
+    /// Compaction has left none of a read's rows, so the first key after its end shows the schema that they had.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) awaits_key_after_read: bool,
     schemas: Vec<KeySchema>,
     pub(crate) compares_values: bool,
     /// The newest timestamp of a record that was the first with its key's schema.
@@ -255,6 +258,7 @@ impl Writer {
         if let Some(schema) = schema.filter(|it| !self.progress.key_types.schemas.contains(it)) {
             self.add_key_schema(schema, record)?;
         }
+        self.progress.key_types.awaits_key_after_read &= !self.is_in_or_after_read(record);
 
         let forms = &mut self.target.as_mut().expect("the caller has its mode").key_forms;
         forms.truncate(MAX_SCHEMAS - 1);
@@ -262,8 +266,14 @@ impl Writer {
         Ok(())
     }
 
+    fn is_in_or_after_read(&self, record: &ConsumerRecord) -> bool {
+        self.progress.read.as_ref().is_none_or(|read| read.includes_or_precedes(record, super::reads::part_of(record)))
+    }
+
     fn add_key_schema(&mut self, schema: KeySchema, record: &ConsumerRecord) -> Result<(), Need> {
         let time_ms = record.timestamp_ms;
+        // The read removes the rows with the earlier keys.
+        let is_key_of_read = self.progress.key_types.awaits_key_after_read && self.is_in_or_after_read(record);
         let target = self.target.as_mut().expect("the caller has its mode");
         let types = &mut self.progress.key_types;
         let relatives = || types.schemas.iter().filter(|earlier| earlier.family == schema.family);
@@ -287,7 +297,7 @@ impl Writer {
         types.changed_ms = types.changed_ms.max(Some(time_ms));
 
         // With this header, the connector reads the table again or has raised a condition.
-        if !keeps_rows && super::reads::part_of(record).is_none() {
+        if !keeps_rows && !is_key_of_read && super::reads::part_of(record).is_none() {
             let cause = "the schema of the keys has changed, so later records may not replace or delete the earlier rows; \
                 it needs a new snapshot of the source";
             self.differ(cause.to_owned());

@@ -115,7 +115,8 @@ impl Progress {
             self.empty_columns = columns.columns_except(&read.columns);
         }
 
-        if is_whole && !read.is_spoiled && !has_foreign_rows && !has_lost_rows && !self.predates_reset() {
+        let has_all_rows = replaces_rows && !may_have_old_values;
+        if has_all_rows && !read.is_spoiled && !has_foreign_rows && !has_lost_rows && !self.predates_reset() {
             self.difference = None;
         } else if !replaces_rows && counts.stale > 0 {
             let arguments = read.snapshot.as_deref().unwrap_or("CONNECTOR TABLE");
@@ -202,6 +203,11 @@ impl Writer {
             let is_exact = member("count").is_some_and(|count| count == "exact");
             read.may_lack_rows = is_compacted && is_exact && end.has_key && !has_skipped;
             read.end = Some((partitions, end.rows, end.signal));
+            let key_types = &mut self.progress.key_types;
+            key_types.awaits_key_after_read |= read.may_lack_rows && read.rows == 0 && read.ends.is_empty();
+            if let Some(target) = self.target.as_mut().filter(|_| key_types.awaits_key_after_read) {
+                target.key_forms.clear();
+            }
             // A restarted connector may write the end again.
             read.ends.entry(partition).or_insert(record.offset);
         }
