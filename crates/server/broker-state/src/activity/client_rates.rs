@@ -268,7 +268,7 @@ mod tests {
     fn a_request_beyond_the_limits_still_counts_as_a_use() {
         let rates = ClientRates::new(0);
         let meter = Meter::new(Identity { client_id: "".into(), principal: "".into(), host: "".into() });
-        let topic = |number: usize| Uuid::from_random((number as u128).to_le_bytes());
+        let topic = |number: usize| Uuid::from_random((number as u128).to_be_bytes());
         for number in 0..=MAX_TOPICS_PER_METER {
             rates.add(&meter, topic(number), Counts::default());
         }
