@@ -42,6 +42,7 @@ impl Chart {
     }
 
     /// A chart with these points, which ascend in time at any distance. Each has a label.
+    #[cfg(feature = "sql")]
     pub(crate) fn at_points(title: &str, points: Vec<(i64, String)>, unit: fn(f64) -> String) -> Chart {
         let start_ms = points.first().map_or(0, |(time_ms, _)| *time_ms);
         Chart { points, ..Chart::new(title, start_ms, 0, unit) }
