@@ -248,7 +248,7 @@ const CONTROLLER: Layers = &[&["kraft"], &["detector", "fitness"]];
 const COORDINATORS: Layers = &[&["coordinator"], &["share_partitions"], &["survey"]];
 const OBJECT_STORAGE: Layers = &[&["catalog_topic", "producer_ids"], &["remote"], &["tier", "topic_rules", "wal"]];
 
-const BROKER_STATE: Layers = &[&["authentication", "authorization", "telemetry"], &["activity"], &["node"]];
+const BROKER_STATE: Layers = &[&["authentication", "authorization", "telemetry"], &["activity"], &["node"], &["load"]];
 const REQUEST_PATH: Layers = &[&["request"], &["api"], &["router"]];
 const BROKER: Layers =
     &[&["config_rules", "metric_names", "publish"], &["gauges", "http", "lag", "survey"], &["api"], &["lifecycle"]];
@@ -308,7 +308,7 @@ const TERMINAL: Layers = &[
 
 #[rustfmt::skip]
 const COMMANDS: Layers = &[
-    &["conditions", "csv", "ownership", "schemas", "usage"],
+    &["conditions", "csv", "load", "ownership", "schemas", "usage"],
     &["groups", "quorum", "topics"],
     &["acls", "api_versions", "bench", "certs", "cluster", "completion", "configs", "features",
       "logdirs", "manifests", "mirrors", "partitions", "profile", "quotas", "stdio", "tokens", "transactions", "users"],

@@ -7,6 +7,7 @@
 pub mod backlog;
 pub mod changes;
 mod history;
+pub mod load;
 mod query;
 pub mod usage;
 

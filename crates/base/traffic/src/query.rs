@@ -7,6 +7,7 @@ use types::{NodeId, TimestampMs};
 
 use crate::backlog::{BacklogQuery, BacklogReport};
 use crate::changes::{ChangePage, ChangeQuery, Heartbeat};
+use crate::load::{Load, LoadQuery};
 use crate::usage::{UsageHandover, UsageQuery, UsageReport};
 use crate::{Axis, Values};
 
@@ -31,6 +32,9 @@ pub struct Query {
     /// The oldest unread records behind offsets.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub backlogs: Vec<BacklogQuery>,
+    /// The broker's traffic and disks. It needs Describe on the cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub load: Option<LoadQuery>,
     /// The number of this principal's delegation tokens, also of hidden ones. It needs Describe on the cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tokens_of: Option<String>,
@@ -98,6 +102,9 @@ pub struct Report {
     /// See [`Query::backlogs`]. It has only the queries about which the broker knows something.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub backlogs: Vec<BacklogReport>,
+    /// See [`Query::load`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub load: Option<Load>,
     /// See [`Query::tokens_of`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tokens: Option<usize>,

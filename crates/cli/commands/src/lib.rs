@@ -17,6 +17,7 @@ mod csv;
 pub mod demo;
 pub mod features;
 pub mod groups;
+mod load;
 pub mod logdirs;
 pub mod manifests;
 pub mod mirrors;

@@ -1,4 +1,4 @@
-//! `vltava top`: the busiest topics, clients and groups, refreshed in a terminal.
+//! `vltava top`: the busiest brokers, partitions, topics, clients and groups, refreshed in a terminal.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use activity::Reports;
 use activity::clients::{Client, is_own_node};
+use activity::load::Loads;
 use activity::topics::{TopicUsage, span};
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
@@ -19,17 +20,22 @@ use traffic::{ClientQuery, GroupLag, Query, Selection, Values};
 use types::SharedSort;
 use vltava_client::{Admin, AdminError};
 
+use crate::load;
 use crate::usage::bytes_cell;
 
 /// The rows of each list without a terminal.
 const DEFAULT_ROWS: usize = 10;
 /// The lines of a screen that are no rows: the headline, the headers, the gaps, a note, and the keys.
 const OTHER_LINES: usize = 11;
+/// The headers and the gaps of the two lists that only a cluster of several brokers has.
+const CLUSTER_LINES: usize = 4;
+/// The partitions that each broker sends. It selects them by their traffic, whatever the order is.
+const MIN_PARTITIONS_PER_BROKER: usize = 100;
 /// Each broker sends more clients than are shown, because their sums over the brokers decide the order.
 const MIN_CLIENTS_PER_BROKER: usize = 200;
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
-/// Show the busiest topics, clients and groups, live.
+/// Show the busiest brokers, partitions, topics, clients and groups, live.
 #[derive(Debug, Args)]
 #[command(after_help = "Rates are per second of the last 10 to 20 seconds. The key q ends it, and t, i, o, r \
 and l change the order. Into a pipe, or with --json, it prints once.
@@ -92,7 +98,7 @@ impl Top {
         block_on(async {
             let admin = self.connect.admin()?;
             crate::cluster::require_brokers(&admin)?;
-            let report = screen(&admin, self.sort, self.rows()).await?;
+            let report = screen(&admin, self.sort, self.rows).await?;
             if self.once || self.connect.json || !terminal::is_displayed() {
                 return Ok(report.print(self.connect.json)?);
             }
@@ -120,7 +126,7 @@ impl Top {
             report = loop {
                 let next = async {
                     tokio::time::sleep(pause).await;
-                    screen(admin, order, self.rows()).await
+                    screen(admin, order, self.rows).await
                 };
                 let key = tokio::select! {
                     next = next => break next.unwrap_or_else(|error| failed(&error)),
@@ -134,11 +140,17 @@ impl Top {
             };
         }
     }
+}
 
-    fn rows(&self) -> usize {
-        let fitting = terminal::height().map(|height| (height.saturating_sub(OTHER_LINES) / 3).max(1));
-        self.rows.map(usize::from).or(fitting).unwrap_or(DEFAULT_ROWS)
+/// The rows of the list of brokers, and of each other list, on a screen of this height.
+fn fitting_rows(height: usize, brokers: usize) -> (usize, usize) {
+    let lines = height.saturating_sub(OTHER_LINES);
+    if brokers < 2 {
+        return (1, (lines / 3).max(1));
     }
+    let lines = lines.saturating_sub(CLUSTER_LINES);
+    let rows = (lines.saturating_sub(brokers.min(lines / 2)) / 4).max(1);
+    (lines.saturating_sub(4 * rows).max(1), rows)
 }
 
 fn failed(error: &AdminError) -> Report {
@@ -147,8 +159,15 @@ fn failed(error: &AdminError) -> Report {
     report
 }
 
-async fn screen(admin: &Admin, order: Order, rows: usize) -> Result<Report, AdminError> {
+async fn screen(admin: &Admin, order: Order, rows: Option<u16>) -> Result<Report, AdminError> {
+    let rows_for = |brokers: usize| match (rows, terminal::height()) {
+        (Some(rows), _) => (rows.into(), rows.into()),
+        (None, Some(height)) => fitting_rows(height, brokers),
+        (None, None) => (usize::MAX, DEFAULT_ROWS),
+    };
+    let (_, rows) = rows_for(1);
     let query = Query {
+        load: activity::load::query(MIN_PARTITIONS_PER_BROKER.max(rows)),
         usage: Some(UsageQuery { only_busy: true, ..UsageQuery::default() }),
         client_list: Some(ClientQuery { limit: MIN_CLIENTS_PER_BROKER.max(2 * rows) }),
         lags: Some(Selection { limit: usize::MAX, ..Selection::default() }),
@@ -165,6 +184,9 @@ async fn screen(admin: &Admin, order: Order, rows: usize) -> Result<Report, Admi
     }
     report.set("unknown", notes);
 
+    let loads = activity::load::combine(&mut reports);
+    let (broker_rows, rows) = rows_for(loads.brokers.len());
+    tell_load(&mut report, loads, order, broker_rows, rows);
     tell_topics(&mut report, topics, order, rows);
     tell_clients(&mut report, activity::clients::combine(&mut reports).all, order, rows);
     tell_groups(&mut report, reports, order, rows);
@@ -179,6 +201,29 @@ fn headline(reports: &Reports, topics: &[(String, TopicUsage)]) -> String {
         [0, 1, 2].map(|index| topics.iter().map(|(_, it)| it.rates[index]).sum::<f32>());
     let [bytes_in, bytes_out] = [bytes_in, bytes_out].map(|bytes| terminal::output::size::format(bytes as u64));
     format!("{}  in {bytes_in}/s, {} records/s  out {bytes_out}/s", time::format(reports.now_ms), records as u64)
+}
+
+/// The text for a single broker leaves its lines to the other lists.
+fn tell_load(report: &mut Report, loads: Loads, order: Order, broker_rows: usize, rows: usize) {
+    // Records are not counted by partition.
+    let weight = |[bytes_in, bytes_out]: [f32; 2]| order.weight([bytes_in, bytes_out, bytes_in]);
+    let is_cluster = loads.brokers.len() > 1;
+
+    let mut brokers = Vec::from_iter(loads.brokers);
+    brokers.shared_sort_by(|(_, a), (_, b)| weight(b.rates).total_cmp(&weight(a.rates)));
+    brokers.truncate(broker_rows);
+    let mut partitions = loads.partitions;
+    partitions.shared_sort_by(|a, b| weight(b.rates).total_cmp(&weight(a.rates)));
+    partitions.truncate(rows);
+
+    if is_cluster {
+        report.line("");
+        report.table(&load::broker_table(&brokers), "");
+        report.line("");
+        report.table(&load::partition_table(&partitions), "no partition has traffic");
+    }
+    report.set("brokers", brokers.iter().map(load::broker_document).collect::<Vec<_>>());
+    report.set("partitions", partitions.iter().map(load::partition_document).collect::<Vec<_>>());
 }
 
 fn tell_topics(report: &mut Report, mut topics: Vec<(String, TopicUsage)>, order: Order, rows: usize) {
@@ -248,4 +293,21 @@ fn tell_groups(report: &mut Report, reports: Reports, order: Order, rows: usize)
     report.line("");
     report.table(&table, "no group reads");
     report.set("groups", documents);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lists_fit_on_the_screen() {
+        assert_eq!([(24, 1), (24, 3), (50, 3)].map(|(height, it)| fitting_rows(height, it)), [(1, 4), (5, 1), (3, 8)]);
+        for (height, brokers) in (20..70).flat_map(|height| [2, 6, 100].map(|brokers| (height, brokers))) {
+            let (broker_rows, rows) = fitting_rows(height, brokers);
+            assert!(
+                OTHER_LINES + CLUSTER_LINES + broker_rows + 4 * rows <= height,
+                "{height} lines, {brokers} brokers"
+            );
+        }
+    }
 }

@@ -7,5 +7,6 @@
 pub mod activity;
 pub mod authentication;
 pub mod authorization;
+mod load;
 pub mod node;
 pub mod telemetry;

@@ -363,6 +363,7 @@ impl Cursor {
             let counts = self.assigned.topic.counts();
             counts.messages_in.add(count);
             counts.bytes_in.add(size as u64);
+            self.assigned.partition.count_written(size);
         }
         self.confirmed = self.unverified.is_none().then_some((fetched.log_start_offset, fetched.high_watermark));
         self.confirm(round);

@@ -9,6 +9,7 @@ pub mod deletion;
 pub mod disconnect;
 pub mod history;
 pub mod leftovers;
+pub mod load;
 pub mod owners;
 mod readers;
 pub mod rebalances;

@@ -57,7 +57,7 @@ enum Verb {
     CheckMigration(migration::CheckMigration),
 }
 
-/// Show the cluster's id and its nodes.
+/// Show the cluster's id, its nodes, and the load of several brokers.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava cluster describe
@@ -112,6 +112,7 @@ impl Describe {
         let mut nodes = Vec::new();
         // Brokers name an arbitrary broker as the controller, because each of them forwards requests.
         let controller = cluster.controller.filter(|_| admin.is_for_controllers() || cluster.nodes.len() == 1);
+        let active: Vec<i32> = cluster.nodes.iter().filter(|it| !it.is_fenced).map(|it| it.node.id).collect();
         for it in cluster.nodes {
             let role = match (it.is_fenced, controller == Some(it.node.id)) {
                 (true, _) => "fenced",
@@ -128,12 +129,25 @@ impl Describe {
         report.set("cluster_id", cluster.cluster_id);
         report.set("controller", cluster.controller);
         report.set("nodes", Value::Array(nodes));
+        if !admin.is_for_controllers() && active.len() > 1 {
+            tell_load(&mut report, admin, &active).await;
+        }
         if !admin.is_for_controllers() {
             let mut found = ::health::conditions::read(admin, &Default::default()).await;
             found.retain(|it| it.reporting_node.is_some() && it.subject.topic.is_none() && it.subject.group.is_none());
             crate::conditions::add(&mut report, &found);
         }
         Ok(report)
+    }
+}
+
+/// Apache Kafka reports no load, and neither does a broker to a caller without Describe on the cluster.
+async fn tell_load(report: &mut Report, admin: &Admin, brokers: &[i32]) {
+    let loads = Vec::from_iter(activity::load::read(admin, brokers, 0).await.brokers);
+    if !loads.is_empty() {
+        report.line("");
+        report.table(&crate::load::broker_table(&loads), "");
+        report.set("load", loads.iter().map(crate::load::broker_document).collect::<Vec<_>>());
     }
 }
 

@@ -89,12 +89,12 @@ impl RecentActivity {
         }
     }
 
-    /// Samples all rates if a new interval has begun.
-    pub fn sample_if_due(&self, partitions: &Partitions, requests: &Requests, cluster: &Cluster) {
-        let Some(interval) = self.rates.sample_if_due(partitions, requests) else { return };
+    /// Samples all rates if a new interval has begun, and returns whether it has.
+    pub fn sample_if_due(&self, partitions: &Partitions, requests: &Requests, cluster: &Cluster) -> bool {
+        let Some(interval) = self.rates.sample_if_due(partitions, requests) else { return false };
         self.sample_clients(&interval, cluster);
         if interval.stays_idle {
-            return;
+            return true;
         }
         let topics = interval.topics.into_iter().map(|(id, rates)| ((Str::default(), id), rates));
         self.topic_history.lock().record(interval.start_ms, topics);
@@ -106,6 +106,7 @@ impl RecentActivity {
             }
         });
         self.connector_history.lock().record(interval.start_ms, connectors);
+        true
     }
 
     fn now(&self) -> Now {

@@ -83,8 +83,10 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &Group) {
     });
     repeat_blocking(node, group, FLUSH_CHECK, |node| {
         spare_descriptors(node);
-        if let Some(broker) = &node.broker {
-            node.activity.sample_if_due(&broker.partitions, &node.metrics.requests, &node.cluster);
+        if let Some(broker) = &node.broker
+            && node.activity.sample_if_due(&broker.partitions, &node.metrics.requests, &node.cluster)
+        {
+            node.sample_traffic();
         }
     });
     repeat_blocking(node, group, MEMORY_CHECK, |node| {

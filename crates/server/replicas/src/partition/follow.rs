@@ -66,6 +66,9 @@ impl Partition {
             if let Some(records) = records {
                 self.append_from_leader(epoch, records, leader.gap_limits, leader.high_watermark)?;
                 self.truncations.fetched_end.store(self.log_end(), Ordering::Relaxed);
+                if self.is_in_isr() {
+                    self.count_written(records.len());
+                }
             }
             self.log.advance_high_watermark(leader.high_watermark);
             self.follow_log_start(leader.start)

@@ -28,6 +28,7 @@ pub mod gaps;
 mod integrity;
 mod log_start;
 mod lookups;
+mod meter;
 mod placement;
 mod produce;
 mod read;
@@ -49,6 +50,7 @@ pub use handover::{Precedence, SyncTurns, Waiter, Waiters};
 pub use integrity::Awaited;
 pub use log_start::{LaterStart, LogStart};
 pub use lookups::Found;
+pub use meter::Measured;
 pub use produce::{AppendedBatch, ProduceFrom, QueuedBatch, TopicRules};
 pub use read::{Isolation, Read, ReadRequest};
 pub use read_data::ReadData;
@@ -98,6 +100,7 @@ pub struct Partition {
     write_gate: Mutex<()>,
     role: Mutex<Role>,
     placement: placement::Placement,
+    meter: meter::Meter,
     features: features::Features,
     replica_fetches: replica_fetches::Subscribers,
     waiters: Waiters,
@@ -137,6 +140,7 @@ impl Partition {
             name: log.partition().clone(),
             truncations: truncation::Truncations::new(log.log_end_offset()),
             followed_start: log_start::FollowedStart::default(),
+            meter: meter::Meter::new(context.clock.monotonic()),
             topic_id,
             log,
             directory: AtomicUsize::new(directory),

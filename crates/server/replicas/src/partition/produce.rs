@@ -189,6 +189,7 @@ impl Partition {
         let (term, queued) = self.queue_as_leader(term, needs_isr, append)?;
 
         let batch = &append.batch;
+        self.count_written(batch.size());
         Ok(QueuedBatch {
             term,
             queued,

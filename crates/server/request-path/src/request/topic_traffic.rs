@@ -30,6 +30,19 @@ impl Context {
         self.count(topic.id(), Counts { fetched_bytes: bytes, has_fetched: true, ..Counts::default() });
     }
 
+    /// Counts fetched bytes by partition. The console is no consumer.
+    pub(crate) fn count_served(&self, topic: &Topic, served: impl Iterator<Item = (i32, usize)>) {
+        if self.client_id() == traffic::CONSOLE_CLIENT_ID {
+            return;
+        }
+        let replicas = topic.replicas();
+        for (number, bytes) in served.filter(|(_, bytes)| *bytes > 0) {
+            if let Some(partition) = replicas.get(number) {
+                partition.count_served(bytes);
+            }
+        }
+    }
+
     /// True for a connection's first fetch of each sample interval, and when the fingerprint of its topics changes.
     /// Only such a fetch counts the topics without new records, whose readers would otherwise seem to have gone.
     pub(crate) fn is_first_fetch(&self, topics: u64) -> bool {

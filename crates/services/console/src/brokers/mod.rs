@@ -10,9 +10,11 @@ use serde::Serialize;
 use vltava_client::DescribeActivityRequest;
 
 pub(crate) use self::run::{Runs, Status};
-use crate::frame::{Context, Outcome, Route, fmt};
+use crate::frame::{Context, Outcome, Route, fmt, url};
 use crate::overview::nodes::{self, Node};
 use crate::survey::Survey;
+
+const BUSIEST_PARTITIONS: usize = 10;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
@@ -27,7 +29,27 @@ pub(crate) fn routes() -> Vec<Route> {
 #[derive(Serialize, Template)]
 #[template(path = "brokers/list.html")]
 struct List {
-    brokers: Vec<Node>,
+    brokers: Vec<Row>,
+    busiest: Vec<Busy>,
+}
+
+#[derive(Serialize)]
+struct Row {
+    #[serde(flatten)]
+    node: Node,
+    bytes_in_per_sec: Option<f64>,
+    bytes_out_per_sec: Option<f64>,
+    bytes: Option<u64>,
+}
+
+#[derive(Serialize)]
+struct Busy {
+    topic: String,
+    partition: i32,
+    broker: i32,
+    bytes_in_per_sec: f64,
+    bytes_out_per_sec: f64,
+    bytes: u64,
 }
 
 fn status_request() -> DescribeActivityRequest {
@@ -37,5 +59,21 @@ fn status_request() -> DescribeActivityRequest {
 async fn list(context: Context) -> Outcome {
     let survey = Survey::take(&context, &status_request()).await?;
     survey.report_missing(&context, "replicas and disks");
-    context.page("Brokers", &List { brokers: nodes::list(&survey, None) })
+    let responding: Vec<i32> = survey.responses().map(|(id, _)| id).collect();
+    let loads = activity::load::read(&context.admin(), &responding, BUSIEST_PARTITIONS).await;
+
+    let brokers = nodes::list(&survey, None).into_iter().map(|node| {
+        let load = loads.brokers.get(&node.id);
+        let [bytes_in_per_sec, bytes_out_per_sec] = [0, 1].map(|index| load.map(|it| it.rates[index].into()));
+        Row { node, bytes_in_per_sec, bytes_out_per_sec, bytes: load.map(|it| it.bytes) }
+    });
+    let busiest = loads.partitions.iter().map(|it| Busy {
+        topic: it.topic.clone(),
+        partition: it.partition,
+        broker: it.broker,
+        bytes_in_per_sec: it.rates[0].into(),
+        bytes_out_per_sec: it.rates[1].into(),
+        bytes: it.bytes,
+    });
+    context.page("Brokers", &List { brokers: brokers.collect(), busiest: busiest.collect() })
 }

@@ -256,6 +256,7 @@ fn respond(
         } else if let Some(topic) = broker.partitions.topic_by_id(id.0) {
             topic.counts().bytes_out.add(records.len() as u64);
             context.count_fetched(&topic, records.len() as u64);
+            context.count_served(&topic, [(id.1, records.len())].into_iter());
         }
         let Failure(acknowledge_code, acknowledge_error_message) = failures.remove(&id).unwrap_or(Failure::NONE);
         let (leader_id, leader_epoch) = hints.of(context, id, &[code, acknowledge_code]);

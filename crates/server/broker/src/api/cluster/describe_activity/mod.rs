@@ -18,6 +18,7 @@
 //! | Denials | 200 different ones, 10 per request | The cluster |
 //! | Elections and ISR changes | 200 events | The cluster |
 //! | Topics with size and rates | The last 10 to 20 seconds | Each topic |
+//! | Load of the broker and its replicas | 24 hours | The cluster, and each topic |
 //! | Groups with offsets | | Each group and topic |
 //! | Rebalances | 1,000, and 20 per group | Each group |
 //!
@@ -34,6 +35,7 @@ mod dependents;
 mod disconnect;
 mod groups;
 mod history;
+mod load;
 mod mirrors;
 mod page;
 mod topics;

@@ -13,7 +13,7 @@ use traffic::{ClientRate, GraphQuery, GroupLag, Query, Report, Selection, Subjec
 use types::{SharedSort, Str, Uuid};
 use wire::DescribeActivityRequest;
 
-use super::{backlogs, client_list, dependents, history, usage};
+use super::{backlogs, client_list, dependents, history, load, usage};
 
 const MAX_QUERY_BYTES: usize = 2 << 20;
 /// The points of all graphs in one report.
@@ -33,10 +33,12 @@ pub(super) fn response_bytes(node: &Node, request: &DescribeActivityRequest) -> 
     let backlogs = if query.backlogs.is_empty() { 0 } else { backlogs::MAX_BYTES };
     let topics = query.usage.map_or(0, |usage| usage.topics.map_or(all_topics, |names| names.len().min(all_topics)));
     let changes = query.changes.map_or(0, |_| 4 * history::PAGE_BYTES);
+    let replicas = query.load.map_or(0, |it| it.limit.min(node.cluster.image().partition_count()));
 
     4 * MAX_NAME_BYTES
         + clients * client_list::CLIENT_BYTES
         + topics * usage::TOPIC_BYTES
+        + replicas * load::REPLICA_BYTES
         + changes
         + dependents
         + backlogs
@@ -78,9 +80,10 @@ pub(super) async fn report(context: &Context, query: &Query) -> Report {
     let owner = query.tokens_of.as_deref().filter(|_| context.would_allow(Operation::Describe, Resource::CLUSTER));
     let tokens =
         owner.map(|owner| image.delegation_tokens().values().filter(|it| it.0.owner.as_str() == owner).count());
+    let load = query.load.as_ref().and_then(|it| load::report(context, it));
 
     let is_truncated = builder.is_truncated || lines.len() < query.graphs.len() || omits_clients == Some(true);
-    Report { is_truncated, lines, lags, clients, client_list, usage, changes, backlogs, tokens }
+    Report { is_truncated, lines, lags, clients, client_list, usage, changes, backlogs, load, tokens }
 }
 
 struct Builder<'a> {

@@ -135,6 +135,8 @@ fn record_metrics(fetch: &ConsumerFetch<'_>, partitions: &ConsumerPartitions, pa
         counts.failed_fetch.add(failures as u64);
         if let Some(local) = local.as_ref().filter(|_| bytes > 0) {
             fetch.context.count_fetched(local, bytes);
+            let served = results.iter().map(|((_, number), result)| (*number, result.record_bytes()));
+            fetch.context.count_served(local, served);
         }
     }
 }

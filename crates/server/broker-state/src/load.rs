@@ -1,0 +1,62 @@
+//! Measures a broker's load: for `top`, the console and the planner.
+
+use std::time::Duration;
+
+use traffic::load::{Directory, Load, ReplicaLoad};
+
+use crate::node::Node;
+
+impl Node {
+    /// The time over which the traffic of replicas is averaged.
+    fn traffic_window(&self) -> Duration {
+        tasks::millis(traffic::DAY_MS)
+    }
+
+    /// Samples the traffic of all replicas.
+    pub fn sample_traffic(&self) {
+        let Some(broker) = &self.broker else { return };
+        let (now, window) = (self.clock.monotonic(), self.traffic_window());
+        broker.partitions.for_each(|partition| partition.sample_traffic(now, window));
+    }
+
+    /// The load, with the replicas for which `is_listed` holds. Their `topic` is still empty in that call.
+    pub fn load(&self, is_listed: &mut dyn FnMut(&str, &ReplicaLoad) -> bool) -> Load {
+        let (now, window) = (self.clock.monotonic(), self.traffic_window());
+        let mut load = Load { directories: self.disks().into_iter().flatten().collect(), ..Load::default() };
+
+        for partition in self.all_partitions() {
+            let measured = partition.measure_traffic(now, window);
+            let is_leader = partition.is_leader();
+            // A follower appends the same records as its leader.
+            let rates = [if is_leader { measured.recent[0] } else { 0.0 }, measured.recent[1]];
+            let [written, served] = measured.means;
+            let (number, bytes) = (partition.number(), partition.size_on_disk());
+            let replica = ReplicaLoad { topic: String::new(), partition: number, bytes, rates, written, served };
+
+            load.replica_count += 1;
+            load.leader_count += usize::from(is_leader);
+            load.bytes += bytes;
+            load.rates = [load.rates[0] + rates[0], load.rates[1] + rates[1]];
+            if is_listed(partition.topic_name(), &replica) {
+                load.replicas.push(ReplicaLoad { topic: partition.topic_name().to_owned(), ..replica });
+            }
+        }
+        load
+    }
+
+    /// The file system of each log directory; `None` for one that is offline.
+    pub fn disks(&self) -> Vec<Option<Directory>> {
+        let image = self.cluster.image();
+        let disks = self.directories.iter().map(|directory| {
+            let space = directory.space().ok().filter(|_| !directory.is_offline())?;
+            let surveyed = self.surveyed.disk(&directory.path().display().to_string());
+            Some(Directory {
+                total_bytes: space.total,
+                free_bytes: space.available,
+                evictable_bytes: surveyed.map_or(0, |it| it.evictable_bytes()),
+                is_cordoned: image.broker(self.id).is_some_and(|it| it.cordoned_log_dirs.contains(&directory.id())),
+            })
+        });
+        disks.collect()
+    }
+}
