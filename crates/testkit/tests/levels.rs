@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 /// The level of every crate; a crate that is missing here fails the test.
 const LEVELS: &[(u8, &[&str])] = &[
     (0, &["types", "schema", "data", "runtime", "handover"]),
-    (1, &["wire-codec", "batch", "config", "observe", "machine", "tasks", "allocator"]),
+    (1, &["wire-codec", "batch", "config", "observe", "machine", "tasks", "allocator", "balancing"]),
     (2, &["wire", "security", "tls", "http-client", "streams-plan", "conditions", "traffic"]),
     (3, &["records", "replication", "storage", "store", "net", "oauth", "aws", "kerberos"]),
     (4, &["quorum", "metadata", "groups", "transactions", "shares", "tiering", "client", "http"]),
@@ -50,6 +50,7 @@ const PURE: &[&str] = &[
     "shares",
     "tiering",
     "handover",
+    "balancing",
 ];
 
 fn dependencies(manifest: &Path) -> Vec<String> {

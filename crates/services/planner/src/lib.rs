@@ -1,5 +1,7 @@
-//! Plans the replica moves of a rebalance or a drain from a snapshot of the cluster. Only [`run`] does I/O.
+//! Plans and runs the replica moves of a rebalance or a drain. The crate `balancing` chooses the moves.
 
 pub mod placement;
-pub mod plan;
+pub mod rates;
 pub mod run;
+
+pub use balancing::plan;

@@ -2,17 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use balancing::space::{Disk, Disks, FULL_PERCENT, RELIEVED_PERCENT};
 use health::finding::Finding;
 use health::snapshot::{Broker, Partition, Snapshot};
 use health::voters::majority;
 use types::{NodeId, TopicPartition};
 
-use crate::plan::{self, Goal, Obstacle, Obstacles, State};
+use crate::plan::{self, Goal, Obstacle, Obstacles, State, Traffic};
 
 /// A plan leaves this percentage of each disk free.
 const RESERVE_PERCENT: u64 = 5;
-/// Log directories of one broker whose size is equal, and whose free space differs by less, share a file system.
-const SAME_DISK_BYTES: u64 = 64 << 20;
 
 /// Where replicas may go.
 #[derive(Debug, Default)]
@@ -25,8 +24,16 @@ pub struct Placement {
 
 /// The cluster as it will be when the reassignments in progress are complete.
 pub fn planner_input(snapshot: &Snapshot, placement: &Placement) -> (Vec<plan::Broker>, Vec<plan::Partition>) {
-    let incoming = incoming_bytes(snapshot);
-    let brokers = snapshot.brokers.iter().map(|(&id, broker)| {
+    let partitions = snapshot.partitions.iter().map(|it| plan::Partition {
+        has_leader: it.leader.is_some(),
+        traffic: traffic_of(snapshot, &it.key),
+        ..plan::Partition::new(it.key.clone(), it.target(), snapshot.size_of(it))
+    });
+    (brokers(snapshot, placement), partitions.collect())
+}
+
+fn brokers(snapshot: &Snapshot, placement: &Placement) -> Vec<plan::Broker> {
+    let described = snapshot.brokers.iter().map(|(&id, broker)| {
         let is_cordoned =
             !broker.directories.is_empty() && broker.directories.values().flatten().all(|it| it.is_cordoned);
         let state = match snapshot.is_alive(id) {
@@ -35,20 +42,33 @@ pub fn planner_input(snapshot: &Snapshot, placement: &Placement) -> (Vec<plan::B
             true if placement.exclude.contains(&id) => State::Excluded,
             true => State::Available,
         };
-        let disks = free_space(snapshot, id, broker);
-        let total = disks.iter().copied().fold(0, u64::saturating_add);
-        let free_bytes = total.saturating_sub(incoming.get(&id).copied().unwrap_or(0));
-        let disk_bytes = disks.into_iter().max().unwrap_or(0);
         let rack = broker.rack.clone().filter(|_| !placement.ignore_racks);
-        plan::Broker { id, rack, state, free_bytes, disk_bytes }
+        let unlimited =
+            plan::Broker { id, rack, state, free_bytes: u64::MAX, disk_bytes: u64::MAX, ..Default::default() };
+        (unlimited, disks_of(snapshot, id, broker))
     });
-    let partitions = snapshot.partitions.iter().map(|it| plan::Partition {
-        key: it.key.clone(),
-        replicas: it.target(),
-        bytes: snapshot.size_of(it),
-        has_leader: it.leader.is_some(),
+    let described: Vec<(plan::Broker, Option<Disks>)> = described.collect();
+
+    // If all disks are nearly full, only one that is fuller than the others is spared.
+    let available = described.iter().filter(|(broker, _)| broker.state == State::Available);
+    let emptiest = available.filter_map(|(_, disks)| Some(disks.as_ref()?.sum().used_percent())).min().unwrap_or(0);
+    let margin = FULL_PERCENT - RELIEVED_PERCENT;
+    let relieved = RELIEVED_PERCENT.max(emptiest + margin);
+
+    let incoming = incoming_bytes(snapshot);
+    let limited = described.into_iter().map(|(broker, disks)| {
+        let Some(disks) = disks else { return broker };
+        let usable = disks.free_up_to(100 - RESERVE_PERCENT);
+        let is_full = broker.state == State::Available && disks.sum().used_percent() >= relieved + margin;
+        plan::Broker {
+            free_bytes: usable.saturating_sub(incoming.get(&broker.id).copied().unwrap_or(0)),
+            disk_bytes: disks.most_free_up_to(100 - RESERVE_PERCENT),
+            reserved_bytes: usable.saturating_sub(disks.free_up_to(relieved)),
+            excess_bytes: if is_full { disks.sum().used_above(relieved) } else { 0 },
+            ..broker
+        }
     });
-    (brokers.collect(), partitions.collect())
+    limited.collect()
 }
 
 /// By broker, the bytes that the reassignments in progress have yet to copy.
@@ -67,24 +87,21 @@ fn adding(partition: &Partition) -> impl Iterator<Item = &NodeId> {
     partition.reassignment.iter().flat_map(|it| &it.adding)
 }
 
-/// Each disk's free and evictable space above the reserve. It is unlimited if the broker does not report it.
-fn free_space(snapshot: &Snapshot, id: NodeId, broker: &Broker) -> Vec<u64> {
+/// The disks that take new replicas; `None` if the broker does not report them.
+fn disks_of(snapshot: &Snapshot, id: NodeId, broker: &Broker) -> Option<Disks> {
     let mut disks = Vec::new();
     for (path, directory) in &broker.directories {
         let Some(directory) = directory.as_ref().ok().filter(|it| !it.is_cordoned) else { continue };
-        let Some((total, free)) = directory.total_bytes.zip(directory.usable_bytes) else { return vec![u64::MAX] };
-        disks.push((total, free, snapshot.disk_use(id, path).map_or(0, |it| it.evictable_bytes())));
+        let evictable_bytes = snapshot.disk_use(id, path).map_or(0, |it| it.evictable_bytes());
+        disks.push(Disk { total_bytes: directory.total_bytes?, free_bytes: directory.usable_bytes?, evictable_bytes });
     }
-    if broker.directories.is_empty() {
-        return vec![u64::MAX];
-    }
+    (!broker.directories.is_empty()).then(|| Disks::new(disks))
+}
 
-    disks.sort_unstable();
-    disks.dedup_by(|next, kept| next.0 == kept.0 && next.1 - kept.1 < SAME_DISK_BYTES);
-    let usable = |&(total, free, evictable): &(u64, u64, u64)| {
-        free.saturating_add(evictable).saturating_sub(total / 100 * RESERVE_PERCENT)
-    };
-    disks.iter().map(usable).collect()
+/// The traffic of a partition; zero if it is unknown.
+pub fn traffic_of(snapshot: &Snapshot, key: &TopicPartition) -> Traffic {
+    let [written, served] = snapshot.rates.get(key).copied().unwrap_or_default();
+    Traffic { written, served }
 }
 
 /// A run waits for the reassignments in progress, so it cannot start while one of them can never finish.
@@ -111,7 +128,7 @@ fn drain_command(snapshot: &Snapshot, id: NodeId) -> Option<String> {
         return None;
     }
     let (brokers, partitions) = planner_input(snapshot, &Placement::default());
-    plan::plan(&brokers, &partitions, Goal::Drain(id)).ok().filter(|moves| !moves.is_empty())?;
+    plan::plan(&brokers, &partitions, Goal::Drain(&[id])).ok().filter(|moves| !moves.is_empty())?;
 
     let (others, caught_up) = voters.others(id);
     let can_leave = voters.is_dynamic() && caught_up >= majority(others);
@@ -139,7 +156,7 @@ fn describe(obstacle: Obstacle, brokers: &[plan::Broker], size: fn(u64) -> Strin
             .nodes([id]),
         Obstacle::KeepsLostReplica(id) => Finding::error("broker-down", format!("broker {id} is down too"))
             .cause("a move completes only when all the partition's replicas are in the ISR")
-            .remedy("start it; if it is lost for good, `vltava cluster health` shows how to replace it")
+            .remedy("start it; if it is lost for good, name both brokers in one drain")
             .nodes([id]),
         Obstacle::KeepsCordonedReplica(id) => Finding::error("cordoned", format!("broker {id} is cordoned"))
             .cause("the controller rejects every assignment that keeps a replica on it")
@@ -196,7 +213,7 @@ mod tests {
 
     fn drain_findings(snapshot: &Snapshot) -> Vec<Finding> {
         let (brokers, partitions) = planner_input(snapshot, &Placement::default());
-        plan::plan(&brokers, &partitions, Goal::Drain(1))
+        plan::plan(&brokers, &partitions, Goal::Drain(&[1]))
             .err()
             .map(|it| explain(it, &brokers, |bytes| format!("{} GiB", bytes >> 30)))
             .unwrap_or_default()
@@ -218,6 +235,16 @@ mod tests {
             DiskUse { path: "/a".into(), eviction: Eviction::Working, stored_bytes: 23 << 30, ..DiskUse::default() };
         snapshot.disks.insert(2, vec![disk]);
         assert!(drain_findings(&snapshot).is_empty());
+    }
+
+    #[test]
+    fn only_a_disk_that_is_fuller_than_the_others_is_relieved() {
+        let excess = |free: [u64; 2]| {
+            let mut snapshot = Snapshot::example(2, &[]);
+            (1..).zip(free).for_each(|(id, free)| snapshot.add_disk(id, "/a", free));
+            brokers(&snapshot, &Placement::default()).iter().map(|it| it.excess_bytes >> 30).collect::<Vec<_>>()
+        };
+        assert_eq!([[15, 50], [21, 50], [15, 16], [8, 20]].map(excess), [[10, 0], [0, 0], [0, 0], [7, 0]]);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! `vltava cluster drain ID`: move all replicas off a node, and remove it from the voters.
+//! `vltava cluster drain ID...`: move all replicas off nodes, and remove them from the voters.
 
 use std::time::Duration;
 
@@ -28,12 +28,13 @@ const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
 #[command(after_help = "Exit codes: 0 done, 3 the plan is impossible, 130 interrupted, 1 failure, 2 usage error.
 
 Examples:
-  vltava cluster drain 4 --dry-run
+  vltava cluster drain 4 5 --dry-run
   vltava cluster drain 4 --throttle 50M       repeat the command to resume after an interruption
   vltava cluster drain 4 --cancel")]
 pub(super) struct Drain {
-    /// The id of the broker or controller. It may be down.
-    id: NodeId,
+    /// The ids of the brokers or controllers. They may be down.
+    #[arg(value_name = "ID", required = true)]
+    ids: Vec<NodeId>,
     /// Move only the replicas, and leave the node in the controller quorum.
     #[arg(long)]
     keep_voter: bool,
@@ -42,48 +43,55 @@ pub(super) struct Drain {
 }
 
 impl Drain {
-    pub(super) async fn run(self, admin: &Admin) -> Result<Outcome, Failure> {
-        let id = self.id;
+    pub(super) async fn run(mut self, admin: &Admin) -> Result<Outcome, Failure> {
+        self.ids.sort_unstable();
+        self.ids.dedup();
+        let ids = &self.ids[..];
         let mut snapshot = moving::read(admin).await?;
         let leaves_quorum = !self.keep_voter && !self.flags.cancel;
-        let voters = if leaves_quorum { await_majority(admin, id).await? } else { Voters::read(admin, STYLE).await? };
+        let voters =
+            if leaves_quorum { await_majority(admin, ids[0]).await? } else { Voters::read(admin, STYLE).await? };
         snapshot.voters = Some(voters.clone());
-        let removes_voter = voters.contains(id) && leaves_quorum;
-        let mut run = Run::new(&self.flags, Goal::Drain(id), &snapshot)?;
-        run.findings.extend(unknown_node(&snapshot, &voters, id));
-        if removes_voter {
-            let level = admin.describe_features(None).await?.finalized.get(KRAFT_VERSION).copied();
-            run.findings.extend(needed_voter(&voters, id, level.is_some_and(|level| level > 0)));
-            run.findings.extend(rejoining_voter(&snapshot, id));
+        let removed_voters: Vec<NodeId> =
+            ids.iter().copied().filter(|id| leaves_quorum && voters.contains(*id)).collect();
+
+        let mut run = Run::new(&self.flags, Goal::Drain(ids), &snapshot)?;
+        run.findings.extend(ids.iter().filter_map(|id| unknown_node(&snapshot, &voters, *id)));
+        run.findings.extend(check_voters(admin, &snapshot, &voters, &removed_voters).await?);
+        if let [id] = ids {
+            offer_replacement(&mut run.findings, &snapshot, *id);
         }
-        offer_replacement(&mut run.findings, &snapshot, id);
         let status = run.execute(admin).await?;
         if status == Status::Done {
-            ensure_empty(admin, id, &run).await?;
-            if removes_voter {
-                remove_voter(admin, id).await?;
+            ensure_empty(admin, ids, &run).await?;
+            for id in &removed_voters {
+                remove_voter(admin, *id).await?;
             }
         }
 
         let mut report = run.report(status);
         let proceeds = matches!(status, Status::Done | Status::Planned) && !self.flags.cancel;
-        if proceeds && removes_voter {
-            let verb = if status == Status::Done { "removed" } else { "would remove" };
-            report.line(format!("{verb} node {id} from the voters"));
+        let mut all_steps = Vec::new();
+        for &id in ids.iter().filter(|_| proceeds) {
+            if removed_voters.contains(&id) {
+                let verb = if status == Status::Done { "removed" } else { "would remove" };
+                report.line(format!("{verb} node {id} from the voters"));
+            }
+            let steps = self.next_steps(id, &snapshot, &voters);
+            if status == Status::Done {
+                report.line(format!("node {id} is drained; to finish its removal:"));
+                steps.iter().zip(1..).for_each(|(step, number)| report.line(format!("  {number}. {step}")));
+            }
+            all_steps.extend(steps);
         }
-        let steps = if proceeds { self.next_steps(&snapshot, &voters) } else { Vec::new() };
-        if status == Status::Done {
-            report.line(format!("node {id} is drained; to finish its removal:"));
-            steps.iter().zip(1..).for_each(|(step, number)| report.line(format!("  {number}. {step}")));
-        }
-        report.set("node", id);
-        report.set("removes_voter", proceeds && removes_voter);
-        report.set("next_steps", steps);
+        report.set("node", ids[0]);
+        report.set("nodes", ids.to_vec());
+        report.set("removes_voter", proceeds && !removed_voters.is_empty());
+        report.set("next_steps", all_steps);
         Ok(status.outcome(report))
     }
 
-    fn next_steps(&self, snapshot: &Snapshot, voters: &Voters) -> Vec<String> {
-        let id = self.id;
+    fn next_steps(&self, id: NodeId, snapshot: &Snapshot, voters: &Voters) -> Vec<String> {
         let liveness = snapshot.brokers.get(&id).map(|broker| &broker.liveness);
         let stop = match liveness {
             _ if voters.contains(id) && self.keep_voter => {
@@ -101,6 +109,27 @@ impl Drain {
         }
         steps
     }
+}
+
+/// Checks each removal against the voters that the earlier ones leave.
+async fn check_voters(
+    admin: &Admin,
+    snapshot: &Snapshot,
+    voters: &Voters,
+    removed: &[NodeId],
+) -> Result<Vec<Finding>, Failure> {
+    if removed.is_empty() {
+        return Ok(Vec::new());
+    }
+    let level = admin.describe_features(None).await?.finalized.get(KRAFT_VERSION).copied();
+
+    let (mut voters, mut findings) = (voters.clone(), Vec::new());
+    for &id in removed {
+        findings.extend(needed_voter(&voters, id, level.is_some_and(|level| level > 0)));
+        findings.extend(rejoining_voter(snapshot, id));
+        voters.members.retain(|it| it.id != id);
+    }
+    Ok(findings)
 }
 
 /// A lost node whose replicas no broker can take needs a new machine instead of a drain.
@@ -178,16 +207,18 @@ fn rejoining_voter(snapshot: &Snapshot, id: NodeId) -> Option<Finding> {
 }
 
 /// The controller places new partitions on the node while it runs, also during the drain.
-async fn ensure_empty(admin: &Admin, id: NodeId, run: &Run<'_>) -> Result<(), Failure> {
+async fn ensure_empty(admin: &Admin, ids: &[NodeId], run: &Run<'_>) -> Result<(), Failure> {
     let (moved, snapshot) = (run.targets(), read_snapshot(admin, Parts::default()).await?);
-    let added = snapshot.select(|it| it.replicas.contains(&id) && !moved.contains_key(&it.key));
-    match added.is_empty() {
-        true => Ok(()),
-        false => Err(Failure::new(format!(
-            "node {id} has received replicas during the drain: {}; repeat the command to move them",
-            some_of(&added)
-        ))),
+    for id in ids {
+        let added = snapshot.select(|it| it.replicas.contains(id) && !moved.contains_key(&it.key));
+        if !added.is_empty() {
+            return Err(Failure::new(format!(
+                "node {id} has received replicas during the drain: {}; repeat the command to move them",
+                some_of(&added)
+            )));
+        }
     }
+    Ok(())
 }
 
 /// The moves may have taken hours, so this checks the other voters again.

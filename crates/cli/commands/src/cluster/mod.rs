@@ -8,8 +8,8 @@
 //! | Findings, their output and the exit codes | `findings.rs` |
 //! | The checks | `health.rs`, `conditions.rs`, `safe_to_stop.rs`, `migration/` |
 //! | Who changed what | `history.rs`, and the crate `activity` |
-//! | Choosing the moves, without I/O | the crate `planner` |
-//! | Running, resuming and cancelling moves | `moving.rs`, `mover.rs`, `throttle.rs` |
+//! | Choosing the moves, without I/O | the crate `balancing` |
+//! | Running, resuming and cancelling moves | `moving.rs`, and the crate `planner` |
 
 mod conditions;
 mod drain;

@@ -55,7 +55,7 @@ pub(super) enum Status {
 /// A rebalance or a drain.
 pub(super) struct Run<'a> {
     flags: &'a MoveFlags,
-    goal: Goal,
+    goal: Goal<'a>,
     snapshot: &'a Snapshot,
     throttle: Throttle<'a>,
     /// The reassignments that were in progress at the start.
@@ -67,17 +67,19 @@ pub(super) struct Run<'a> {
 pub(super) async fn read(admin: &Admin) -> Result<Snapshot, Failure> {
     require_brokers(admin)?;
     let snapshot = read_snapshot(admin, Parts { disks: true, broker_configs: true, reassignments: true }).await;
-    snapshot.map_err(|failure| match failure.to_string() {
+    let mut snapshot = snapshot.map_err(|failure| match failure.to_string() {
         message if message.contains("list partition reassignments timed out") => {
             Failure::new(format!("{message}; this needs the controller quorum, so check `vltava cluster health`"))
         }
         _ => failure,
-    })
+    })?;
+    planner::rates::read(admin, &mut snapshot, runtime::Clock::system().now_ms()).await;
+    Ok(snapshot)
 }
 
 impl<'a> Run<'a> {
     /// Makes the plan. An impossible plan becomes findings.
-    pub(super) fn new(flags: &'a MoveFlags, goal: Goal, snapshot: &'a Snapshot) -> Result<Run<'a>, Failure> {
+    pub(super) fn new(flags: &'a MoveFlags, goal: Goal<'a>, snapshot: &'a Snapshot) -> Result<Run<'a>, Failure> {
         if let Some(id) = flags.exclude.iter().find(|id| !snapshot.brokers.contains_key(id)) {
             return Err(Failure::usage(format!("--exclude: the cluster has no broker {id}")));
         }
@@ -133,7 +135,7 @@ impl<'a> Run<'a> {
         let (cancelled, others): (Vec<Move>, Vec<Move>) =
             std::mem::take(&mut self.resumed).into_iter().partition(|it| match goal {
                 Goal::Rebalance => true,
-                Goal::Drain(id) => it.from.contains(&id) && !it.to.contains(&id),
+                Goal::Drain(ids) => ids.iter().any(|id| it.from.contains(id) && !it.to.contains(id)),
             });
         self.moves = cancelled.into_iter().map(|it| Move { from: it.to, to: it.from, ..it }).collect();
         if self.flags.dry_run {
@@ -198,7 +200,7 @@ impl<'a> Run<'a> {
     }
 
     fn load_table(&self, loads: &BTreeMap<NodeId, [Load; 2]>) -> Table {
-        let mut table = Table::new(&["BROKER", "RACK", "REPLICAS", "LEADERS", "SIZE"]);
+        let mut table = Table::new(&["BROKER", "RACK", "REPLICAS", "LEADERS", "SIZE", "TRAFFIC/S"]);
         for (id, [before, after]) in loads {
             table.row([
                 id.to_string(),
@@ -206,6 +208,7 @@ impl<'a> Run<'a> {
                 format!("{} -> {}", before.replicas, after.replicas),
                 format!("{} -> {}", before.leaders, after.leaders),
                 format!("{} -> {}", size::format(before.bytes), size::format(after.bytes)),
+                format!("{} -> {}", size::format(before.traffic), size::format(after.traffic)),
             ]);
         }
         table
@@ -230,11 +233,11 @@ fn parse_rate(text: &str) -> Result<u64, String> {
 }
 
 fn load_document(load: &Load) -> Value {
-    json!({ "replicas": load.replicas, "leaders": load.leaders, "bytes": load.bytes })
+    json!({ "replicas": load.replicas, "leaders": load.leaders, "bytes": load.bytes, "traffic": load.traffic })
 }
 
 fn move_table(moves: &[Move]) -> Table {
-    let mut table = Table::new(&["TOPIC", "PARTITION", "FROM", "TO", "SIZE"]);
+    let mut table = Table::new(&["TOPIC", "PARTITION", "FROM", "TO", "SIZE", "REASON"]);
     for it in moves {
         table.row([
             it.key.topic.to_string(),
@@ -242,13 +245,17 @@ fn move_table(moves: &[Move]) -> Table {
             list(&it.from),
             list(&it.to),
             size::format(it.bytes),
+            it.reason.name().to_owned(),
         ]);
     }
     table
 }
 
 fn move_document(it: &Move) -> Value {
-    json!({ "topic": *it.key.topic, "partition": it.key.partition, "from": it.from, "to": it.to, "bytes": it.bytes })
+    json!({
+        "topic": *it.key.topic, "partition": it.key.partition, "from": it.from, "to": it.to, "bytes": it.bytes,
+        "reason": it.reason.name(),
+    })
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use vltava_client::Admin;
 use super::findings::Outcome;
 use super::moving::{self, MoveFlags, Run};
 
-/// Even out replicas, leaders and bytes over the brokers, with few moves and across racks.
+/// Even out replicas, leaders, bytes and traffic over the brokers, with few moves and across racks.
 #[derive(Debug, Args)]
 #[command(after_help = "Exit codes: 0 done, 3 the plan is impossible, 130 interrupted, 1 failure, 2 usage error.
 

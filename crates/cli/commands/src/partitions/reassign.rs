@@ -36,7 +36,7 @@ pub(crate) struct Reassign {
     /// Cancel reassignments in progress.
     #[arg(long)]
     cancel: bool,
-    /// Wait until the reassignments are complete.
+    /// Wait until the reassignments are complete, and make each first replica the leader.
     #[arg(long, conflicts_with = "cancel")]
     wait: bool,
 }
@@ -81,6 +81,12 @@ impl Reassign {
         let begun = self.tell(&mut report, outcomes);
         if self.wait && !begun.is_empty() {
             wait(admin, &begun).await?;
+            for (key, error) in planner::run::elect_preferred(admin, &begun).await? {
+                terminal::warn(&format!(
+                    "the first replica of {key} does not lead: {}",
+                    terminal::output::explain(&error)
+                ));
+            }
             report.line("done");
         }
         Ok(report)

@@ -64,7 +64,7 @@ impl Goal {
             Goal::Drain(id) => {
                 snapshot.brokers.get(id).ok_or_else(|| Error::not_found(format!("The cluster has no broker {id}.")))?;
                 findings.extend(snapshot.incompleteness(Severity::Error));
-                plan::plan(&brokers, &partitions, plan::Goal::Drain(*id))
+                plan::plan(&brokers, &partitions, plan::Goal::Drain(&[*id]))
             }
             Goal::Factor(topic, factor) => {
                 partitions.retain(|it| *it.key.topic == **topic);

@@ -75,6 +75,7 @@ struct Load {
     replicas: [u64; 2],
     leaders: [u64; 2],
     bytes: [u64; 2],
+    traffic: [u64; 2],
 }
 
 #[derive(Serialize)]
@@ -84,6 +85,7 @@ struct Row {
     from: Vec<i32>,
     to: Vec<i32>,
     bytes: u64,
+    reason: &'static str,
 }
 
 impl Page {
@@ -95,6 +97,7 @@ impl Page {
             replicas: both.map(|it| it.replicas),
             leaders: both.map(|it| it.leaders),
             bytes: both.map(|it| it.bytes),
+            traffic: both.map(|it| it.traffic),
         });
         let rows = listing.page_of(moves.iter().collect()).into_iter().map(|it: &Move| Row {
             topic: it.key.topic.to_string(),
@@ -102,6 +105,7 @@ impl Page {
             from: it.from.clone(),
             to: it.to.clone(),
             bytes: it.bytes,
+            reason: it.reason.name(),
         });
         let page = Page {
             title: goal.title(),
@@ -148,7 +152,10 @@ async fn preview(context: &Context, goal: Goal, mut form: Form) -> Outcome {
     let planning = context.shared::<Planning>();
     let _turn = planning.0.lock().await;
     let clients = [context.admin(), context.second_admin()?];
-    let snapshot = Snapshot::read_layout_with(clients.each_ref(), goal.topic(), STYLE).await?;
+    let mut snapshot = Snapshot::read_layout_with(clients.each_ref(), goal.topic(), STYLE).await?;
+    if goal != Goal::Cancel {
+        planner::rates::read(&clients[0], &mut snapshot, context.now_ms()).await;
+    }
     let planned = make_plan(&goal, snapshot, &mut form).await?;
     let page = Page::new(context, goal, planned, form);
     if page.form.is_valid() { context.page(&page.title, &page) } else { context.rejected(&page.title, &page) }

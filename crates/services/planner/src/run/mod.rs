@@ -13,8 +13,10 @@ use types::{ErrorCode, NodeId, TopicPartition};
 use vltava_client::{Admin, AdminError};
 
 use self::mover::Mover;
+pub use self::mover::elect_preferred;
 pub use self::throttle::Throttle;
-use crate::plan::Move;
+use crate::placement::traffic_of;
+use crate::plan::{Move, Reason};
 
 /// Shows a run to its operator.
 pub trait Observer {
@@ -52,13 +54,21 @@ pub struct Load {
     pub leaders: u64,
     /// The size of its replicas.
     pub bytes: u64,
+    /// Its bytes in and out per second, with replication.
+    pub traffic: u64,
 }
 
 /// The reassignments in progress.
 pub fn in_progress(snapshot: &Snapshot) -> Vec<Move> {
     let moving = snapshot.partitions.iter().filter(|it| it.reassignment.is_some());
     moving
-        .map(|it| Move { key: it.key.clone(), from: it.origin(), to: it.target(), bytes: snapshot.size_of(it) })
+        .map(|it| Move {
+            key: it.key.clone(),
+            from: it.origin(),
+            to: it.target(),
+            bytes: snapshot.size_of(it),
+            reason: Reason::Requested,
+        })
         .collect()
 }
 
@@ -72,12 +82,14 @@ pub fn loads(snapshot: &Snapshot, targets: &BTreeMap<TopicPartition, Vec<NodeId>
     let mut loads: BTreeMap<NodeId, [Load; 2]> = snapshot.brokers.keys().map(|id| (*id, Default::default())).collect();
     for partition in &snapshot.partitions {
         let (before, bytes) = (partition.origin(), snapshot.size_of(partition));
+        let traffic = traffic_of(snapshot, &partition.key);
         for (time, replicas) in [&before, targets.get(&partition.key).unwrap_or(&before)].into_iter().enumerate() {
             for (position, id) in replicas.iter().enumerate() {
                 let load = &mut loads.entry(*id).or_default()[time];
                 load.replicas += 1;
                 load.leaders += u64::from(position == 0);
                 load.bytes += bytes;
+                load.traffic = load.traffic.saturating_add(traffic.of_replica(replicas.len(), position == 0));
             }
         }
     }

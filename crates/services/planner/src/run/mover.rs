@@ -191,15 +191,46 @@ pub(super) async fn verify(admin: &Admin, mut targets: BTreeMap<TopicPartition, 
 
 /// Elects the preferred leaders. One that is not in sync is no failure: the controller elects it later.
 pub(super) async fn elect(admin: &Admin, observer: &dyn Observer, partitions: &[TopicPartition]) -> Result<(), Error> {
-    let mut failed = Vec::new();
-    for chunk in partitions.chunks(PARTITIONS_PER_REQUEST) {
-        for (key, outcome) in admin.elect_leaders(ElectionType::Preferred, Some(chunk)).await? {
-            let matters = outcome.err().filter(|it| it.code() != Some(ErrorCode::ElectionNotNeeded) && !is_deleted(it));
-            failed.extend(matters.map(|error| format!("{key} ({})", observer.explain(&error))));
-        }
-    }
+    let failed = elect_preferred(admin, partitions).await?;
+    let failed: Vec<String> =
+        failed.iter().map(|(key, error)| format!("{key} ({})", observer.explain(error))).collect();
     if !failed.is_empty() {
         observer.warn(&format!("preferred leaders were not elected: {}", some_of(&failed)));
     }
     Ok(())
+}
+
+/// Elects the preferred leaders, and waits until the metadata shows them. Returns the elections that have failed.
+pub async fn elect_preferred(
+    admin: &Admin,
+    partitions: &[TopicPartition],
+) -> Result<Vec<(TopicPartition, AdminError)>, AdminError> {
+    let (mut awaited, mut failed) = (BTreeSet::new(), Vec::new());
+    for chunk in partitions.chunks(PARTITIONS_PER_REQUEST) {
+        for (key, outcome) in admin.elect_leaders(ElectionType::Preferred, Some(chunk)).await? {
+            match outcome {
+                Err(error) if is_deleted(&error) => {}
+                Err(error) if error.code() != Some(ErrorCode::ElectionNotNeeded) => failed.push((key, error)),
+                _ => _ = awaited.insert(key),
+            }
+        }
+    }
+
+    let began = Instant::now();
+    while !awaited.is_empty() && began.elapsed() < METADATA_TIMEOUT {
+        let topics: BTreeSet<String> = awaited.iter().map(|key| key.topic.to_string()).collect();
+        let mut displaced = BTreeSet::new();
+        // The elections have succeeded, so a topic that cannot be described is no failure.
+        for topic in admin.describe_topics(topics).await.into_values().flatten() {
+            let partitions = topic.partitions.iter().filter(|it| it.leader != it.replicas.first().copied());
+            displaced.extend(partitions.map(|it| TopicPartition::new(topic.name.as_str(), it.partition)));
+        }
+        awaited.retain(|key| displaced.contains(key));
+        if !awaited.is_empty() {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+    let replaced = || AdminError::Invalid("another broker leads it again".to_owned());
+    failed.extend(awaited.into_iter().map(|key| (key, replaced())));
+    Ok(failed)
 }

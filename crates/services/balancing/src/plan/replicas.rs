@@ -7,30 +7,39 @@ use types::{NodeId, SharedSort};
 use super::layout::{Balance, Layout, level};
 use super::{Obstacle, Obstacles};
 
-/// How many replicas are compared by size for one move.
-const CANDIDATES: usize = 16;
+/// How many replicas are compared by topic and size for one move.
+const CANDIDATES: usize = 32;
 
-/// Moves every replica off the broker, the largest first.
-pub(super) fn drain(layout: &mut Layout<'_>, id: NodeId) -> Obstacles {
-    let Some(from) = layout.brokers.iter().position(|broker| broker.id == id) else { return Vec::new() };
-    let mut partitions: Vec<usize> = layout.brokers[from].partitions.iter().copied().collect();
-    partitions.shared_sort_by_key(|&partition| Reverse(layout.size(partition)));
+/// Moves every replica off the brokers, the largest first.
+pub(super) fn drain(layout: &mut Layout<'_>, ids: &[NodeId]) -> Obstacles {
+    let leaving = (0..layout.brokers.len()).filter(|&broker| ids.contains(&layout.brokers[broker].id));
+    let mut replicas: Vec<(usize, usize)> =
+        leaving.flat_map(|from| layout.brokers[from].partitions.iter().map(move |&it| (it, from))).collect();
+    replicas.shared_sort_by_key(|&(partition, _)| (Reverse(layout.size(partition)), layout.origins[partition]));
+
     let mut obstacles = Vec::new();
-    for partition in partitions {
-        match replacement(layout, partition, from) {
+    for (partition, from) in replicas {
+        match replacement(layout, partition, from, &[]) {
             Ok(to) => layout.relocate(partition, from, to),
             Err(obstacle) => obstacles.push((obstacle, Some(layout.partitions[partition].key.clone()))),
         }
     }
+    obstacles.dedup();
     obstacles
 }
 
-fn replacement(layout: &Layout<'_>, partition: usize, from: usize) -> Result<usize, Obstacle> {
+/// The broker that should take a replica, apart from those in `unsuitable`. The partition keeps its number of racks.
+pub(crate) fn replacement(
+    layout: &Layout<'_>,
+    partition: usize,
+    from: usize,
+    unsuitable: &[NodeId],
+) -> Result<usize, Obstacle> {
     if !layout.partitions[partition].has_leader {
         return Err(Obstacle::NoLeader);
     }
     let mut candidates: Vec<usize> = layout.available.clone();
-    candidates.retain(|&to| !layout.holds(to, partition));
+    candidates.retain(|&to| !layout.holds(to, partition) && !unsuitable.contains(&layout.brokers[to].id));
     if candidates.is_empty() {
         return Err(Obstacle::TooFewBrokers);
     }
@@ -42,26 +51,33 @@ fn replacement(layout: &Layout<'_>, partition: usize, from: usize) -> Result<usi
     emptiest(layout, partition, &candidates, neighbours).unwrap_or(Err(Obstacle::TooFewRacks))
 }
 
-/// The candidate with enough space that has the fewest `neighbours` in its rack, then the fewest replicas and bytes.
+/// The candidate with enough space that has the fewest `neighbours` in its rack, then the fewest replicas, the
+/// fewest of this topic, and the least traffic and bytes.
 pub(super) fn emptiest(
     layout: &Layout<'_>,
     partition: usize,
     candidates: &[usize],
     neighbours: impl Fn(usize) -> usize,
 ) -> Option<Result<usize, Obstacle>> {
-    let rank = |&to: &usize| (!layout.fits(partition, to), neighbours(to), layout.count(to), layout.brokers[to].bytes);
+    let rank = |&to: &usize| {
+        let (of_topic, load) = (layout.in_topic_of(to, partition)[0], &layout.brokers[to]);
+        (!layout.fits(partition, to), neighbours(to), layout.count(to), of_topic, load.traffic, load.bytes)
+    };
     let to = candidates.iter().copied().min_by_key(rank)?;
     Some(if layout.fits(partition, to) { Ok(to) } else { Err(Obstacle::NoSpace(layout.brokers[to].id)) })
 }
 
 /// Moves replicas out of a rack that has at least two more of a partition than another rack.
-pub(super) fn spread_over_racks(layout: &mut Layout<'_>) -> Obstacles {
+pub(crate) fn spread_over_racks(layout: &mut Layout<'_>) -> Obstacles {
     let mut obstacles = Vec::new();
     let first_rack = layout.available.first().map(|&broker| layout.brokers[broker].rack);
     if layout.available.iter().all(|&broker| Some(layout.brokers[broker].rack) == first_rack) {
         return obstacles;
     }
     for partition in 0..layout.partitions.len() {
+        if layout.partitions[partition].is_pinned {
+            continue;
+        }
         if let Err(obstacle) = spread(layout, partition) {
             obstacles.push((obstacle, Some(layout.partitions[partition].key.clone())));
         }
@@ -83,7 +99,7 @@ fn spread(layout: &mut Layout<'_>, partition: usize) -> Result<(), Obstacle> {
 }
 
 /// Evens out the number of replicas. Without racks this takes the fewest moves possible.
-pub(super) fn even_out(layout: &mut Layout<'_>) {
+pub(crate) fn even_out(layout: &mut Layout<'_>) {
     let (brokers, cursors) = (layout.available.clone(), vec![0; layout.brokers.len()]);
     level(&mut Counts { layout, cursors }, &brokers, 1);
 }
@@ -99,7 +115,8 @@ impl Balance for Counts<'_, '_> {
         self.layout.count(broker)
     }
 
-    /// Prefers a replica whose size also evens out the bytes, so that few swaps are needed later.
+    /// Prefers a replica of the topic that is most uneven between the two, and then one whose size evens out the bytes.
+    /// Both spare later swaps.
     fn shift(&mut self, from: usize, to: usize) -> bool {
         let layout = &*self.layout;
         let (source, target, cursor) = (&layout.brokers[from], &layout.brokers[to], self.cursors[from]);
@@ -108,7 +125,10 @@ impl Balance for Counts<'_, '_> {
         let round = source.partitions.range(cursor..).chain(source.partitions.range(..cursor)).copied();
         let movable = round.filter(|&partition| layout.may_move(partition, from, to) && layout.fits(partition, to));
         let candidates: Vec<usize> = movable.take(CANDIDATES).collect();
-        let best = candidates.iter().min_by_key(|&&partition| layout.size(partition).abs_diff(ideal));
+        let best = candidates.iter().min_by_key(|&&partition| {
+            let surplus = layout.in_topic_of(from, partition)[0] - layout.in_topic_of(to, partition)[0];
+            (Reverse(surplus), layout.size(partition).abs_diff(ideal))
+        });
         let (Some(&partition), Some(&last)) = (best, candidates.last()) else { return false };
         self.cursors[from] = last + 1;
         self.layout.relocate(partition, from, to);
@@ -116,16 +136,18 @@ impl Balance for Counts<'_, '_> {
     }
 }
 
-/// The brokers that stay short of replicas only because their disks are too full.
+/// The brokers that stay short of replicas only because their disks are too full, even with their reserve.
 pub(super) fn lacking_space(layout: &Layout<'_>) -> Obstacles {
     let largest = layout.partitions.iter().map(|it| it.bytes).max().unwrap_or(0);
     let obstacle = |to: usize| {
         let mut fuller = layout.available.iter().filter(|&&from| layout.count(from) > layout.count(to) + 1);
         let partition = fuller.find_map(|&from| {
-            layout.brokers[from].partitions.iter().find(|&&it| layout.may_move(it, from, to) && !layout.fits(it, to))
+            let is_too_large = |it: usize| layout.size(it) >= layout.brokers[to].room() && !layout.held(to, it);
+            layout.brokers[from].partitions.iter().find(|&&it| layout.may_move(it, from, to) && is_too_large(it))
         })?;
         Some((Obstacle::NoSpace(layout.brokers[to].id), Some(layout.partitions[*partition].key.clone())))
     };
-    let tight = layout.available.iter().copied().filter(|&to| layout.brokers[to].room() <= largest);
-    tight.filter_map(obstacle).collect()
+    // A broker that gives replicas away for its disk is meant to have fewer.
+    let is_tight = |&to: &usize| layout.brokers[to].room() <= largest && layout.brokers[to].excess_bytes == 0;
+    layout.available.iter().copied().filter(is_tight).filter_map(obstacle).collect()
 }

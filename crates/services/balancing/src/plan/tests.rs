@@ -10,7 +10,7 @@ use types::{NodeId, TopicPartition};
 
 use super::bytes::MIN_TOLERANCE;
 use super::layout::Layout;
-use super::{Broker, Goal, Move, Obstacle, Partition, State, arrange, plan};
+use super::{Broker, Goal, Move, Obstacle, Partition, Reason, State, Traffic, arrange, plan};
 
 const GIB: u64 = 1 << 30;
 const UNLIMITED: u64 = u64::MAX / 2;
@@ -19,16 +19,13 @@ const UNLIMITED: u64 = u64::MAX / 2;
 fn brokers(count: NodeId, racks: NodeId) -> Vec<Broker> {
     let rack = |id: NodeId| (racks > 0).then(|| format!("rack-{}", id % racks));
     (1..=count)
-        .map(|id| Broker { id, rack: rack(id), state: State::Available, free_bytes: UNLIMITED, disk_bytes: UNLIMITED })
+        .map(|id| Broker { id, rack: rack(id), free_bytes: UNLIMITED, disk_bytes: UNLIMITED, ..Broker::default() })
         .collect()
 }
 
 fn partitions(rows: impl IntoIterator<Item = (Vec<NodeId>, u64)>) -> Vec<Partition> {
-    let partition = |((replicas, bytes), number): ((Vec<NodeId>, u64), i32)| Partition {
-        key: TopicPartition::new("t", number),
-        replicas,
-        bytes,
-        has_leader: true,
+    let partition = |((replicas, bytes), number): ((Vec<NodeId>, u64), i32)| {
+        Partition::new(TopicPartition::new("t", number), replicas, bytes)
     };
     rows.into_iter().zip(0..).map(partition).collect()
 }
@@ -53,8 +50,9 @@ fn clusters(max_racks: NodeId, max_size_bits: u32) -> impl Strategy<Value = (Vec
 
 fn apply(before: &[Partition], moves: &[Move]) -> Vec<Partition> {
     let mut after = before.to_vec();
+    let indices: BTreeMap<&TopicPartition, usize> = before.iter().map(|it| &it.key).zip(0..).collect();
     for it in moves {
-        let partition = &mut after[it.key.partition as usize];
+        let partition = &mut after[indices[&it.key]];
         assert_eq!(partition.replicas, it.from);
         assert_ne!(it.from, it.to);
         assert_eq!(it.to.iter().collect::<BTreeSet<_>>().len(), it.from.len(), "{it:?}");
@@ -94,7 +92,7 @@ fn racks_of(brokers: &[Broker], replicas: &[NodeId]) -> usize {
     replicas.iter().map(|&id| &brokers[id as usize - 1].rack).collect::<BTreeSet<_>>().len()
 }
 
-fn obstacles(brokers: &[Broker], partitions: &[Partition], goal: Goal) -> Vec<Obstacle> {
+fn obstacles(brokers: &[Broker], partitions: &[Partition], goal: Goal<'_>) -> Vec<Obstacle> {
     let kinds: BTreeSet<Obstacle> = plan(brokers, partitions, goal).unwrap_err().into_iter().map(|it| it.0).collect();
     kinds.into_iter().collect()
 }
@@ -149,7 +147,7 @@ proptest! {
         brokers.iter_mut().zip(free).for_each(|(broker, free)| broker.free_bytes = free);
         let excluded = brokers.len() as NodeId / 2 + 1;
         brokers[excluded as usize - 1].state = State::Excluded;
-        let goal = if drains && excluded != 1 { Goal::Drain(1) } else { Goal::Rebalance };
+        let goal = if drains && excluded != 1 { Goal::Drain(&[1]) } else { Goal::Rebalance };
         for moves in plan(&brokers, &before, goal).iter() {
             for broker in &brokers {
                 let received = moves.iter().filter(|it| it.added().any(|id| id == broker.id));
@@ -168,7 +166,7 @@ proptest! {
             })
         };
         let affected: Vec<&Partition> = before.iter().filter(|it| it.replicas.contains(&1)).collect();
-        let planned = plan(&brokers, &before, Goal::Drain(1));
+        let planned = plan(&brokers, &before, Goal::Drain(&[1]));
         prop_assert_eq!(planned.is_ok(), affected.iter().copied().all(has_replacement));
         for moves in planned.iter() {
             prop_assert_eq!(counts(&brokers, &apply(&before, moves))[0], 0);
@@ -201,8 +199,8 @@ fn swaps_that_gain_little_are_not_made() {
 fn a_leadership_passes_along_a_chain_without_copying() {
     let rows = [[1, 2], [1, 2], [2, 3], [3, 4], [1, 2], [2, 3], [3, 4], [4, 1]];
     let (brokers, before) = (brokers(4, 0), partitions(rows.map(|replicas| (replicas.to_vec(), 0))));
-    let mut layout = Layout::new(&brokers, &before, Goal::Rebalance);
-    super::leaders::even_out(&mut layout, Goal::Rebalance);
+    let mut layout = Layout::new(&brokers, &before, &[]);
+    super::leaders::even_out(&mut layout, super::leaders::Scope::All);
     let moves = layout.moves();
     assert_eq!((leaders(&brokers, &apply(&before, &moves)), copies(&moves)), (vec![2; 4], 0));
 }
@@ -210,24 +208,24 @@ fn a_leadership_passes_along_a_chain_without_copying() {
 #[test]
 fn impossible_plans_name_their_obstacle() {
     let mut before = partitions([(vec![1, 2, 3], GIB), (vec![2, 3, 1], GIB), (vec![3, 1, 2], GIB)]);
-    assert_eq!(obstacles(&brokers(3, 0), &before, Goal::Drain(1)), [Obstacle::TooFewBrokers]);
-    assert_eq!(obstacles(&brokers(4, 3), &before, Goal::Drain(2)), [Obstacle::TooFewRacks]);
+    assert_eq!(obstacles(&brokers(3, 0), &before, Goal::Drain(&[1])), [Obstacle::TooFewBrokers]);
+    assert_eq!(obstacles(&brokers(4, 3), &before, Goal::Drain(&[2])), [Obstacle::TooFewRacks]);
     assert_eq!(obstacles(&brokers(2, 0), &before, Goal::Rebalance), [Obstacle::BrokerDown(3)]);
     let mut four = brokers(4, 0);
     four[3].free_bytes = GIB + 1;
-    assert_eq!(obstacles(&four, &before, Goal::Drain(1)), [Obstacle::NoSpace(4)]);
+    assert_eq!(obstacles(&four, &before, Goal::Drain(&[1])), [Obstacle::NoSpace(4)]);
     assert_eq!(obstacles(&four, &before, Goal::Rebalance), [Obstacle::NoSpace(4)]);
     let mut four = brokers(4, 2);
     four[3].rack = None;
     assert_eq!(obstacles(&four, &before, Goal::Rebalance), [Obstacle::MissingRack(4)]);
     before[0].has_leader = false;
-    assert_eq!(obstacles(&brokers(4, 0), &before, Goal::Drain(1)), [Obstacle::NoLeader]);
+    assert_eq!(obstacles(&brokers(4, 0), &before, Goal::Drain(&[1])), [Obstacle::NoLeader]);
 }
 
 #[test]
 fn a_broker_that_is_no_longer_registered_can_be_drained() {
     let before = partitions([(vec![9, 1, 2], GIB)]);
-    let moves = plan(&brokers(3, 2), &before, Goal::Drain(9)).unwrap();
+    let moves = plan(&brokers(3, 2), &before, Goal::Drain(&[9])).unwrap();
     assert_eq!(moves[0].added().collect::<Vec<_>>(), [3]);
 }
 
@@ -240,7 +238,7 @@ fn cost_grows_linearly_up_to_20_000_partitions() {
             let size = || random.next_u64() % (1 << (24 + random.next_u64() % 10));
             let before = partitions((0..count).map(|_| (random_replicas(&random, used, 3), size())));
             let brokers = brokers(all, racks);
-            let mut layout = Layout::new(&brokers, &before, Goal::Rebalance);
+            let mut layout = Layout::new(&brokers, &before, &[]);
             arrange(&mut layout, Goal::Rebalance).unwrap();
             let after = apply(&before, &layout.moves());
             let sizes = sizes(&brokers, &after);
@@ -253,4 +251,85 @@ fn cost_grows_linearly_up_to_20_000_partitions() {
         let (small, large) = (steps(2_000), steps(20_000));
         assert!(large < 15 * small, "{small} steps for 2,000 partitions and {large} for 20,000");
     }
+}
+
+fn traffic(brokers: &[Broker], partitions: &[Partition]) -> Vec<u64> {
+    totals(brokers, partitions, |it, id| it.traffic.of_replica(it.replicas.len(), it.replicas[0] == id))
+}
+
+/// A topic on brokers 1 to 3, as the controller places it. `written` gives each partition's rate.
+fn topic(name: &str, count: i32, written: impl Fn(i32) -> u64) -> Vec<Partition> {
+    let partition = |number: i32| Partition {
+        traffic: Traffic { written: written(number), served: written(number) },
+        ..Partition::new(TopicPartition::new(name, number), (number..).take(3).map(|it| it % 3 + 1).collect(), 0)
+    };
+    (0..count).map(partition).collect()
+}
+
+#[test]
+fn busy_leaders_are_separated_without_copying() {
+    let before = topic("orders", 18, |number| if number % 3 == 0 { 100_000 } else { 0 });
+    let brokers = brokers(3, 0);
+    let moves = plan(&brokers, &before, Goal::Rebalance).unwrap();
+    let after = apply(&before, &moves);
+
+    assert_eq!((range(&traffic(&brokers, &after)), leaders(&brokers, &after)), (0, vec![6; 3]));
+    assert_eq!((moves.len(), copies(&moves)), (8, 0));
+    assert!(moves.iter().all(|it| it.reason == Reason::Traffic));
+    assert!(plan(&brokers, &after, Goal::Rebalance).unwrap().is_empty());
+}
+
+#[test]
+fn traffic_moves_no_coordinator_and_nothing_for_a_trickle() {
+    let coordinators = topic(types::CONSUMER_OFFSETS, 18, |number| if number % 3 == 0 { 100_000 } else { 0 });
+    let trickle = topic("orders", 18, |number| if number % 3 == 0 { 500 } else { 0 });
+    for before in [coordinators, trickle] {
+        assert!(plan(&brokers(3, 0), &before, Goal::Rebalance).unwrap().is_empty());
+    }
+}
+
+/// Three brokers grow to six. One of 20 topics has half of the traffic.
+#[test]
+fn growth_spreads_each_topic_and_the_traffic() {
+    for seed in 0..40 {
+        let random = Random::seeded(seed);
+        let mut before = Vec::new();
+        for number in 0..20 {
+            let count = [6, 12, 24][random.next_u64() as usize % 3];
+            let total: u64 = if number == 0 { 19_000_000 } else { 1_000_000 };
+            before.extend(topic(&format!("t{number}"), count, |_| total / count as u64));
+        }
+        let brokers = brokers(6, [0, 3][seed as usize % 2]);
+        let moves = plan(&brokers, &before, Goal::Rebalance).unwrap();
+        let after = apply(&before, &moves);
+
+        let traffic = traffic(&brokers, &after);
+        assert!(traffic.iter().max().unwrap() * 60 <= traffic.iter().sum::<u64>() * 11, "seed {seed}: {traffic:?}");
+        assert!(range(&counts(&brokers, &after)) <= 1 && range(&leaders(&brokers, &after)) <= 1, "seed {seed}");
+        assert!(copies(&moves) * 10 <= before.len() as u64 * 3 / 2 * 12, "seed {seed}: {} copies", copies(&moves));
+        for of_topic in after.chunk_by(|a, b| a.key.topic == b.key.topic) {
+            assert!(range(&counts(&brokers, of_topic)) <= 4, "seed {seed}: {:?}", counts(&brokers, of_topic));
+        }
+        assert!(plan(&brokers, &after, Goal::Rebalance).unwrap().is_empty(), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_nearly_full_broker_gives_replicas_away_and_takes_none() {
+    let before = partitions((0..12).map(|number| (vec![number % 3 + 1], 10 * GIB)));
+    let mut brokers = brokers(3, 0);
+    (brokers[0].excess_bytes, brokers[0].reserved_bytes) = (15 * GIB, UNLIMITED);
+    let moves = plan(&brokers, &before, Goal::Rebalance).unwrap();
+    assert_eq!(counts(&brokers, &apply(&before, &moves)), [2, 5, 5]);
+    assert!(moves.iter().all(|it| it.reason == Reason::Disk));
+}
+
+#[test]
+fn one_move_replaces_the_replicas_of_two_lost_brokers() {
+    let mut brokers = brokers(5, 0);
+    (brokers[0].state, brokers[1].state) = (State::Down, State::Down);
+    let before = partitions([(vec![1, 2, 3], GIB)]);
+    assert_eq!(obstacles(&brokers, &before, Goal::Drain(&[1])), [Obstacle::KeepsLostReplica(2)]);
+    let moves = plan(&brokers, &before, Goal::Drain(&[1, 2])).unwrap();
+    assert_eq!(moves[0].added().collect::<BTreeSet<_>>(), BTreeSet::from([4, 5]));
 }

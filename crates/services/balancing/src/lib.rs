@@ -1,0 +1,4 @@
+//! Decides which replicas move. It does no I/O, and the same input always gives the same result.
+
+pub mod plan;
+pub mod space;

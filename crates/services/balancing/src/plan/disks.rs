@@ -1,0 +1,45 @@
+//! Moving replicas off the brokers whose disks are nearly full.
+
+use std::collections::BTreeSet;
+
+use types::NodeId;
+
+use super::layout::Layout;
+
+/// A replica is not worth its move if it is smaller than this fraction of what its broker must lose.
+const MIN_SIZE_DIVISOR: u64 = 1_000;
+
+/// Takes each broker's `excess_bytes` off it. Returns the brokers for which that is not possible.
+pub(crate) fn relieve(layout: &mut Layout<'_>) -> Vec<NodeId> {
+    let mut still_full = Vec::new();
+    for from in 0..layout.brokers.len() {
+        if layout.brokers[from].excess_bytes > 0 && !relieve_broker(layout, from) {
+            still_full.push(layout.brokers[from].id);
+        }
+    }
+    still_full
+}
+
+fn relieve_broker(layout: &mut Layout<'_>, from: usize) -> bool {
+    let mut excess = layout.brokers[from].excess_bytes;
+    let sizes = layout.brokers[from].partitions.iter().map(|&partition| (layout.size(partition), partition));
+    let mut by_size: BTreeSet<(u64, usize)> = sizes.filter(|(size, _)| *size > excess / MIN_SIZE_DIVISOR).collect();
+
+    while excess > 0 {
+        // One replica that suffices, unless smaller ones copy much less.
+        let larger = by_size.range((excess, 0)..).next();
+        let smaller = by_size.range(..(excess, 0)).next_back();
+        let chosen = larger.filter(|(size, _)| size / 2 <= excess).or(smaller).or(larger);
+        let Some(&(size, partition)) = chosen else { return false };
+        by_size.remove(&(size, partition));
+
+        let targets = layout.available.iter().copied();
+        let targets = targets.filter(|&to| layout.may_move(partition, from, to) && layout.fits(partition, to));
+        let spare = |&to: &usize| layout.brokers[to].free_bytes.saturating_sub(layout.brokers[to].reserved_bytes);
+        if let Some(to) = targets.max_by_key(spare) {
+            layout.relocate(partition, from, to);
+            excess = excess.saturating_sub(size);
+        }
+    }
+    true
+}

@@ -1,0 +1,266 @@
+//! The assignment that the planner changes. Brokers, racks, topics and partitions are indices here.
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use types::{NodeId, SharedSort};
+
+use super::{Broker, MAX_PASSES, Move, Partition, Reason, State};
+
+/// 2^64 divided by the golden ratio. Its multiples are spread evenly, however few are taken.
+const SCATTER: u64 = 0x9e37_79b9_7f4a_7c15;
+
+/// A broker and what it holds in the plan so far.
+#[derive(Default)]
+pub(crate) struct Load {
+    pub(crate) id: NodeId,
+    /// `None` for a broker without a rack.
+    pub(super) rack: Option<usize>,
+    pub(super) is_available: bool,
+    pub(super) free_bytes: u64,
+    pub(super) disk_bytes: u64,
+    pub(super) reserved_bytes: u64,
+    pub(super) excess_bytes: u64,
+    pub(super) bytes: u64,
+    /// Bytes in and out per second, with replication.
+    pub(crate) traffic: u64,
+    pub(crate) leaders: u64,
+    /// The replicas that it must copy.
+    pub(super) copies: usize,
+    pub(super) partitions: BTreeSet<usize>,
+    /// The numbers of its replicas and its leaders, by topic. Nothing iterates over it.
+    topics: HashMap<usize, [i32; 2]>,
+}
+
+impl Load {
+    /// A new replica must be smaller than this.
+    pub(super) fn room(&self) -> u64 {
+        self.free_bytes.min(self.disk_bytes)
+    }
+}
+
+pub(crate) struct Layout<'a> {
+    /// Scattered, so that a search that looks at a few neighbours sees many topics.
+    pub(crate) partitions: Vec<&'a Partition>,
+    /// Each partition's index in the planner's input.
+    pub(crate) origins: Vec<usize>,
+    topics: Vec<usize>,
+    pub(crate) brokers: Vec<Load>,
+    /// The brokers of each partition, the preferred leader first.
+    pub(crate) replicas: Vec<Vec<usize>>,
+    /// The brokers that may give and receive replicas.
+    pub(crate) available: Vec<usize>,
+    /// Why the present phase moves replicas.
+    pub(crate) reason: Reason,
+    /// Whether the present phase leaves each broker's `reserved_bytes` free.
+    pub(crate) keeps_reserve: bool,
+    /// For each partition that was changed: the first reason, and its replicas before.
+    changed: BTreeMap<usize, (Reason, Vec<usize>)>,
+    /// Counts the moves that were considered. Tests check with it how the cost grows.
+    pub(super) steps: Cell<u64>,
+}
+
+impl<'a> Layout<'a> {
+    /// The brokers in `leaving` receive nothing.
+    pub(crate) fn new(brokers: &[Broker], partitions: &'a [Partition], leaving: &[NodeId]) -> Layout<'a> {
+        let known: BTreeMap<NodeId, &Broker> = brokers.iter().map(|it| (it.id, it)).collect();
+        let mut ids: BTreeSet<NodeId> = known.keys().copied().collect();
+        partitions.iter().for_each(|it| ids.extend(&it.replicas));
+        let indices: BTreeMap<NodeId, usize> = ids.iter().copied().zip(0..).collect();
+        let load = |&id: &NodeId| {
+            let Some(broker) = known.get(&id) else { return Load { id, ..Load::default() } };
+            let rack = broker.rack.as_ref();
+            Load {
+                id,
+                rack: rack.and_then(|rack| brokers.iter().position(|it| it.rack.as_ref() == Some(rack))),
+                is_available: broker.state == State::Available && !leaving.contains(&id),
+                free_bytes: broker.free_bytes,
+                disk_bytes: broker.disk_bytes,
+                reserved_bytes: broker.reserved_bytes,
+                excess_bytes: broker.excess_bytes,
+                ..Load::default()
+            }
+        };
+        let brokers: Vec<Load> = ids.iter().map(load).collect();
+
+        let mut origins: Vec<usize> = (0..partitions.len()).collect();
+        origins.shared_sort_by_key(|&index| (index as u64).wrapping_mul(SCATTER));
+        let partitions: Vec<&Partition> = origins.iter().map(|&index| &partitions[index]).collect();
+        let mut names: HashMap<&str, usize> = HashMap::new();
+        let topics = partitions.iter().zip(0..).map(|(it, first)| *names.entry(&it.key.topic).or_insert(first));
+
+        let mut layout = Layout {
+            topics: topics.collect(),
+            replicas: partitions.iter().map(|it| it.replicas.iter().map(|id| indices[id]).collect()).collect(),
+            available: (0..brokers.len()).filter(|&broker| brokers[broker].is_available).collect(),
+            partitions,
+            origins,
+            brokers,
+            reason: Reason::Requested,
+            keeps_reserve: false,
+            changed: BTreeMap::new(),
+            steps: Cell::new(0),
+        };
+        (0..layout.partitions.len()).for_each(|partition| layout.account(partition, true));
+        layout
+    }
+
+    /// Adds a partition's replicas to the sums of their brokers, or takes them out.
+    fn account(&mut self, partition: usize, adds: bool) {
+        let (size, topic) = (self.size(partition), self.topics[partition]);
+        let change = |sum: u64, part: u64| if adds { sum.saturating_add(part) } else { sum.saturating_sub(part) };
+        let step = if adds { 1 } else { -1 };
+
+        for position in 0..self.replicas[partition].len() {
+            let broker = self.replicas[partition][position];
+            let (traffic, is_copy) = (self.traffic_of(partition, position == 0), !self.held(broker, partition));
+            let load = &mut self.brokers[broker];
+            load.bytes = change(load.bytes, size);
+            load.traffic = change(load.traffic, traffic);
+            load.leaders = change(load.leaders, (position == 0).into());
+            let of_topic = load.topics.entry(topic).or_default();
+            *of_topic = [of_topic[0] + step, of_topic[1] + if position == 0 { step } else { 0 }];
+
+            // The space of a replica that exists on disk is not reused: the moves can end in any order.
+            if is_copy {
+                load.copies = change(load.copies as u64, 1) as usize;
+                load.free_bytes = if adds { load.free_bytes - size } else { load.free_bytes + size };
+            }
+            if adds {
+                load.partitions.insert(partition);
+            } else {
+                load.partitions.remove(&partition);
+            }
+        }
+    }
+
+    /// Gives a partition other replicas. Each new one must fit.
+    pub(crate) fn assign(&mut self, partition: usize, replicas: Vec<usize>) {
+        self.account(partition, false);
+        let before = std::mem::replace(&mut self.replicas[partition], replicas);
+        self.changed.entry(partition).or_insert((self.reason, before));
+        self.account(partition, true);
+    }
+
+    /// Moves a replica.
+    pub(crate) fn relocate(&mut self, partition: usize, from: usize, to: usize) {
+        debug_assert!(self.holds(from, partition) && !self.holds(to, partition));
+        let replicas = self.replicas[partition].iter().map(|&broker| if broker == from { to } else { broker });
+        self.assign(partition, replicas.collect());
+    }
+
+    /// Makes a follower the preferred leader.
+    pub(super) fn promote(&mut self, partition: usize, leader: usize) {
+        let mut replicas = self.replicas[partition].clone();
+        replicas.shared_sort_by_key(|&broker| broker != leader);
+        self.assign(partition, replicas);
+    }
+
+    pub(crate) fn count(&self, broker: usize) -> u64 {
+        self.brokers[broker].partitions.len() as u64
+    }
+
+    /// The numbers of the broker's replicas and leaders in this partition's topic.
+    pub(super) fn in_topic_of(&self, broker: usize, partition: usize) -> [i32; 2] {
+        self.brokers[broker].topics.get(&self.topics[partition]).copied().unwrap_or_default()
+    }
+
+    pub(super) fn size(&self, partition: usize) -> u64 {
+        self.partitions[partition].bytes
+    }
+
+    /// What one replica adds to the traffic of its broker.
+    pub(super) fn traffic_of(&self, partition: usize, is_leader: bool) -> u64 {
+        let it = self.partitions[partition];
+        it.traffic.of_replica(it.replicas.len(), is_leader)
+    }
+
+    pub(super) fn holds(&self, broker: usize, partition: usize) -> bool {
+        self.replicas[partition].contains(&broker)
+    }
+
+    /// Whether the broker has the partition on disk now, before any move.
+    pub(super) fn held(&self, broker: usize, partition: usize) -> bool {
+        self.partitions[partition].replicas.contains(&self.brokers[broker].id)
+    }
+
+    /// The number of the partition's replicas in this broker's rack.
+    pub(super) fn in_rack_of(&self, broker: usize, partition: usize) -> usize {
+        let rack = self.brokers[broker].rack;
+        self.replicas[partition].iter().filter(|&&other| self.brokers[other].rack == rack).count()
+    }
+
+    /// Whether the partition is not pinned, and stays spread over the racks at least as evenly as before.
+    pub(super) fn may_move(&self, partition: usize, from: usize, to: usize) -> bool {
+        self.steps.set(self.steps.get() + 1);
+        !self.partitions[partition].is_pinned
+            && !self.holds(to, partition)
+            && (self.brokers[from].rack == self.brokers[to].rack
+                || self.in_rack_of(to, partition) < self.in_rack_of(from, partition))
+    }
+
+    /// A broker without free space takes no replica, not even an empty one.
+    pub(super) fn fits(&self, partition: usize, broker: usize) -> bool {
+        let load = &self.brokers[broker];
+        let reserved = if self.keeps_reserve { load.reserved_bytes } else { 0 };
+        let room = load.free_bytes.saturating_sub(reserved).min(load.disk_bytes);
+        // A broker that is too full must not get back what it has just given away.
+        let may_keep = !self.keeps_reserve || load.excess_bytes == 0;
+        self.size(partition) < room || (may_keep && self.held(broker, partition))
+    }
+
+    fn ids(&self, partition: usize) -> impl Iterator<Item = NodeId> + '_ {
+        self.replicas[partition].iter().map(|&broker| self.brokers[broker].id)
+    }
+
+    pub(super) fn is_changed(&self, partition: usize) -> bool {
+        !self.ids(partition).eq(self.partitions[partition].replicas.iter().copied())
+    }
+
+    /// The partition's move, if the plan changes it.
+    pub(crate) fn move_of(&self, partition: usize) -> Option<Move> {
+        let (reason, _) = self.changed.get(&partition).filter(|_| self.is_changed(partition))?;
+        let it = self.partitions[partition];
+        let to = self.ids(partition).collect();
+        Some(Move { key: it.key.clone(), from: it.replicas.clone(), to, bytes: it.bytes, reason: *reason })
+    }
+
+    /// In the order of the planner's input.
+    pub(crate) fn moves(&self) -> Vec<Move> {
+        let mut changed: Vec<usize> = self.changed.keys().copied().collect();
+        changed.shared_sort_by_key(|&partition| self.origins[partition]);
+        changed.into_iter().filter_map(|partition| self.move_of(partition)).collect()
+    }
+}
+
+/// A quantity that can be shifted between brokers.
+pub(super) trait Balance {
+    fn load(&self, broker: usize) -> u64;
+
+    /// Shifts some load. Returns false if that is not possible between these two brokers.
+    fn shift(&mut self, from: usize, to: usize) -> bool;
+}
+
+/// Shifts load from the most loaded brokers to the least loaded, while they differ by more than `tolerance`. Returns
+/// whether anything was shifted.
+pub(super) fn level(balance: &mut dyn Balance, brokers: &[usize], tolerance: u64) -> bool {
+    (0..MAX_PASSES).take_while(|_| level_once(balance, brokers, tolerance)).count() > 0
+}
+
+/// A pair of brokers that has failed is not tried again, which bounds the searches that find nothing.
+fn level_once(balance: &mut dyn Balance, brokers: &[usize], tolerance: u64) -> bool {
+    let size = brokers.iter().max().map_or(0, |last| last + 1);
+    let (mut has_failed, mut is_finished) = (vec![vec![false; size]; size], vec![false; size]);
+    let (mut order, mut has_shifted) = (brokers.to_vec(), false);
+    loop {
+        order.shared_sort_by_key(|&broker| balance.load(broker));
+        let Some(&from) = order.iter().rev().find(|&&broker| !is_finished[broker]) else { return has_shifted };
+        let lighter = order.iter().take_while(|&&to| balance.load(to) + tolerance < balance.load(from));
+        let to = lighter.copied().find(|&to| !has_failed[from][to]);
+        match to {
+            Some(to) if balance.shift(from, to) => has_shifted = true,
+            Some(to) => has_failed[from][to] = true,
+            None => is_finished[from] = true,
+        }
+    }
+}
