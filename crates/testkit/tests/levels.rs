@@ -245,7 +245,7 @@ const METADATA_LINK: Layers = &[
     &["format", "isr", "producer_ids", "topic_client"],
 ];
 const LOG_UPKEEP: Layers = &[&["log_manager", "pace"], &["moves", "scrub"], &["compaction"]];
-const CONTROLLER: Layers = &[&["kraft"], &["detector", "fitness"]];
+const CONTROLLER: Layers = &[&["kraft"], &["balancer", "detector", "fitness"]];
 const COORDINATORS: Layers = &[&["coordinator"], &["share_partitions"], &["survey"]];
 const OBJECT_STORAGE: Layers = &[&["catalog_topic", "producer_ids"], &["remote"], &["tier", "topic_rules", "wal"]];
 

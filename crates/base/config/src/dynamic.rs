@@ -257,7 +257,7 @@ mod tests {
     fn values_that_ask_for_a_missing_feature_are_rejected() {
         for (scope, name, asking, harmless) in [
             (Scope::Topic, "preallocate", "true", "false"),
-            (Scope::Broker, "cordoned.log.dirs", "/data", ""),
+            (Scope::Broker, "log.dir.failure.timeout.ms", "1", "30000"),
             (Scope::Group, "streams.num.warmup.replicas", "5", "2"),
         ] {
             assert!(matches!(check_supported(scope, name, asking), Err(ConfigError::Unsupported { .. })), "{name}");

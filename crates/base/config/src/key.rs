@@ -144,6 +144,8 @@ pub enum Valid {
     HostPorts,
     /// A list of `id@host:port`.
     Voters,
+    /// A list of node ids.
+    NodeIds,
     /// A list of `partition:broker`, or `*`.
     ThrottledReplicas,
     /// A list of `address:count`.

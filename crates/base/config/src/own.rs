@@ -34,6 +34,17 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "vltava.history.enable" Bool = Is("false"), Any, Medium, ClusterWide, Yes;
         "Whether a node records administrative changes and denied attempts in `__vltava_history`, for \
          `vltava cluster history`. A node without a file sets it."
+    "vltava.balancer.enable" Bool = Is("false"), Any, High, ClusterWide, Yes;
+        "Whether the active controller moves replicas by itself: after a broker is added, drained or lost, and when a \
+         disk fills or the traffic is uneven. Turning it off cancels its moves."
+    "vltava.balancer.broker.timeout.ms" Long = Is("1800000"), Between(1000, 31536000000), Medium, ClusterWide, Yes;
+        "How long a broker or a log directory may be down before the balancer replaces its replicas, in milliseconds."
+    "vltava.balancer.bytes.per.second" Long = Is("52428800"), AtLeast(1024), Medium, ClusterWide, Yes;
+        "The rate at which a broker sends, and at which it fetches, the balancer's copies. New writes come on top."
+    "vltava.balancer.window.ms" Long = Is("86400000"), Between(60000, 2678400000), Low, ClusterWide, Yes;
+        "The time over which the traffic of a partition is averaged for a plan, in milliseconds."
+    "vltava.balancer.drain" List = Is(""), NodeIds, Medium, ClusterWide, Yes;
+        "The ids of the brokers that the balancer empties. `vltava cluster drain` adds one, and `unregister` removes it."
     "vltava.metrics.naming" Str = Is("strimzi"), OneOf(&["strimzi", "confluent"]), Medium, ReadOnly, Yes;
         "The rules of the JMX exporter that the names of Kafka's metrics follow. `confluent` adds \
          Confluent's names to Strimzi's, and puts label names in lower case. If this key is set at all, only \

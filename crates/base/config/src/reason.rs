@@ -2,8 +2,7 @@
 
 use crate::key::Acted::{self, Inert, NotYet};
 
-pub(crate) const DIRECTORY_HANDLING: Acted =
-    NotYet("brokers do not cordon log directories, and report a failed one without a timeout");
+pub(crate) const DIRECTORY_HANDLING: Acted = NotYet("brokers report a failed log directory without a timeout");
 pub(crate) const GROWING: Acted = NotYet("segments are not preallocated");
 pub(crate) const BUILT_IN_ASSIGNOR: Acted =
     NotYet("share groups always use the `simple` assignor, and streams groups `sticky`");

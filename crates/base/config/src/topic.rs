@@ -104,6 +104,8 @@ pub(crate) const KEYS: &[Key] = rows! { Topic;
     "vltava.deletion.protection.enable" Bool = Is("false"), Any, Medium, PerResource, Yes;
         "Whether the controller rejects the deletion of the topic, from any client. Only a request that names this \
          key changes it. Retention and DeleteRecords still delete records."
+    "vltava.balancer.pinned" Bool = Is("false"), Any, Low, PerResource, Yes;
+        "Whether the balancer moves only the topic's lost and drained replicas."
     "vltava.table.enable" Bool = Is("false"), Any, Medium, PerResource, Yes;
         "Whether the topic is written to an Iceberg table. It needs `vltava.tables.listener` or `vltava tables serve`."
     "vltava.table.mode" Str = Is("auto"), OneOf(&["auto", "append", "upsert", "upsert-by-partition"]), Medium,

@@ -29,6 +29,7 @@ impl Valid {
             (Valid::ThrottledReplicas, Value::List(items)) => throttled_replicas(items),
             (Valid::AddressCounts, Value::Text(text)) => address_counts(text).is_some(),
             (Valid::OffsetReset, Value::Text(text)) => OffsetReset::parse(text).is_some(),
+            (Valid::NodeIds, Value::List(ids)) => ids.iter().all(|id| id.parse::<i32>().is_ok_and(|id| id >= 0)),
             (Valid::TableName, Value::Text(text)) => table_name(text, "topic").is_some(),
             (Valid::TableColumns, Value::Text(text)) => DeclaredColumn::parse_list(text).is_some(),
             (Valid::TablePartitioning, Value::Text(text)) => PartitionBy::parse_list(text).is_some(),
@@ -54,6 +55,7 @@ impl Valid {
             Valid::ThrottledReplicas => "a list of `partition:broker`, or `*`".to_owned(),
             Valid::AddressCounts => "a list of `address:count`".to_owned(),
             Valid::OffsetReset => "`latest`, `earliest` or `by_duration:` with an ISO 8601 duration".to_owned(),
+            Valid::NodeIds => "a list of node ids".to_owned(),
             Valid::TableName => "letters, digits, `.`, `_`, `-` and `{topic}`".to_owned(),
             Valid::TableColumns => {
                 "a list of `NAME TYPE` with Iceberg's types, such as `price decimal(10, 2), at timestamptz`".to_owned()

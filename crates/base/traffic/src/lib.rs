@@ -5,6 +5,7 @@
 //! DescribeActivity, and combine their [`Report`]s. The brokers apply the caller's ACLs.
 
 pub mod backlog;
+pub mod balancer;
 pub mod changes;
 mod history;
 pub mod load;

@@ -60,6 +60,8 @@ pub struct ReplicaLoad {
     pub topic: String,
     /// The partition's number.
     pub partition: i32,
+    /// Whether it is in the ISR. Otherwise it has more to copy.
+    pub is_in_isr: bool,
     /// Its size on the disk.
     pub bytes: u64,
     /// Its part of [`Load::rates`].

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use types::{NodeId, TimestampMs};
 
 use crate::backlog::{BacklogQuery, BacklogReport};
+use crate::balancer::Status;
 use crate::changes::{ChangePage, ChangeQuery, Heartbeat};
 use crate::load::{Load, LoadQuery};
 use crate::usage::{UsageHandover, UsageQuery, UsageReport};
@@ -35,6 +36,9 @@ pub struct Query {
     /// The broker's traffic and disks. It needs Describe on the cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub load: Option<LoadQuery>,
+    /// The balancer's status. It needs Describe on the cluster.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub balancer: bool,
     /// The number of this principal's delegation tokens, also of hidden ones. It needs Describe on the cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tokens_of: Option<String>,
@@ -105,6 +109,9 @@ pub struct Report {
     /// See [`Query::load`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub load: Option<Load>,
+    /// See [`Query::balancer`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub balancer: Option<Status>,
     /// See [`Query::tokens_of`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tokens: Option<usize>,

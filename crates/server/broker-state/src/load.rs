@@ -1,15 +1,21 @@
-//! Measures a broker's load: for `top`, the console and the planner.
+//! Measures a broker's load: for `top`, the console, the planner and the balancer.
 
 use std::time::Duration;
 
+use config::key;
+use metadata_link::controller_link::Routed;
+use metadata_link::live_config::cluster_long;
+use traffic::balancer::{Call, Status};
 use traffic::load::{Directory, Load, ReplicaLoad};
+use types::ErrorCode;
+use wire::{AllocateProducerIdsRequest, AllocateProducerIdsResponse};
 
 use crate::node::Node;
 
 impl Node {
     /// The time over which the traffic of replicas is averaged.
     fn traffic_window(&self) -> Duration {
-        tasks::millis(traffic::DAY_MS)
+        tasks::millis(cluster_long(&self.cluster.image(), &self.settings, key!("vltava.balancer.window.ms")))
     }
 
     /// Samples the traffic of all replicas.
@@ -31,7 +37,15 @@ impl Node {
             let rates = [if is_leader { measured.recent[0] } else { 0.0 }, measured.recent[1]];
             let [written, served] = measured.means;
             let (number, bytes) = (partition.number(), partition.size_on_disk());
-            let replica = ReplicaLoad { topic: String::new(), partition: number, bytes, rates, written, served };
+            let replica = ReplicaLoad {
+                topic: String::new(),
+                partition: number,
+                is_in_isr: partition.is_in_isr(),
+                bytes,
+                rates,
+                written,
+                served,
+            };
 
             load.replica_count += 1;
             load.leader_count += usize::from(is_leader);
@@ -46,7 +60,6 @@ impl Node {
 
     /// The file system of each log directory; `None` for one that is offline.
     pub fn disks(&self) -> Vec<Option<Directory>> {
-        let image = self.cluster.image();
         let disks = self.directories.iter().map(|directory| {
             let space = directory.space().ok().filter(|_| !directory.is_offline())?;
             let surveyed = self.surveyed.disk(&directory.path().display().to_string());
@@ -54,9 +67,25 @@ impl Node {
                 total_bytes: space.total,
                 free_bytes: space.available,
                 evictable_bytes: surveyed.map_or(0, |it| it.evictable_bytes()),
-                is_cordoned: image.broker(self.id).is_some_and(|it| it.cordoned_log_dirs.contains(&directory.id())),
+                is_cordoned: self.directories.is_cordoned(directory.id()),
             })
         });
         disks.collect()
+    }
+
+    /// Sends a call to the balancer in the active controller.
+    pub async fn call_balancer(&self, call: Call) -> Result<Status, ErrorCode> {
+        // A controller that does not know the tag rejects the broker id.
+        let mut request = AllocateProducerIdsRequest { broker_id: -1, ..Default::default() };
+        request.set_balancer_call(serde_json::to_vec(&call).map_err(|_| ErrorCode::InvalidRequest)?);
+        let is_not_controller = |it: &AllocateProducerIdsResponse| it.error_code == ErrorCode::NotController.code();
+
+        match self.controller.send(&request, is_not_controller).await? {
+            Routed::Here => Ok(self.balancer.respond(call)),
+            Routed::Response(response) => {
+                let status = response.balancer_status().and_then(|json| serde_json::from_slice(json).ok());
+                status.ok_or(ErrorCode::from_code(response.error_code))
+            }
+        }
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use conditions::{Conditions, DiskUse, Raiser};
 use config::{Settings, key};
+use controller::balancer::Balancer;
 use controller::detector::FailureDetector;
 use controller::fitness::Fitness;
 use controller::kraft::{Kraft, Liveness};
@@ -87,6 +88,7 @@ pub struct Node {
     pub liveness: Arc<Liveness>,
     pub detector: Arc<FailureDetector>,
     pub fitness: Arc<Fitness>,
+    pub balancer: Arc<Balancer>,
     pub lost_brokers: LostBrokers,
     pub peers: Peers,
     pub directories: Arc<Directories>,

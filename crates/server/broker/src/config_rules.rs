@@ -139,7 +139,9 @@ fn check_alone(resource: &ConfigResource, name: &Str, value: &Str) -> Result<(),
                 Err(ConfigError::Unknown { .. }) => {}
                 checked => checked.map_err(invalid_config)?,
             }
-            if name.as_str() == all_topics::KEY && !resource.name.is_empty() {
+            let is_of_balancer =
+                name.starts_with("vltava.balancer.") && name.as_str() != "vltava.balancer.bytes.per.second";
+            if (name.as_str() == all_topics::KEY || is_of_balancer) && !resource.name.is_empty() {
                 let message = format!("{name} applies to the whole cluster; set it with --broker-defaults");
                 return Err(Refusal::new(ErrorCode::InvalidConfig, message));
             }

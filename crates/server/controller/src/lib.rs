@@ -2,6 +2,7 @@
 //! controller which nodes are silent or unfit.
 #![allow(missing_docs, reason = "the items are public only for the broker's other crates")]
 
+pub mod balancer;
 pub mod detector;
 pub mod fitness;
 pub mod kraft;

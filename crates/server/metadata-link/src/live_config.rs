@@ -89,6 +89,18 @@ pub fn is_on(image: &ClusterImage, settings: &Settings, key: &str) -> bool {
     dynamic.map_or_else(|| settings.get_bool(key), |it| it.trim().eq_ignore_ascii_case("true"))
 }
 
+/// The value of a key for the whole cluster, or else in this node's file.
+pub fn cluster_value(image: &ClusterImage, settings: &Settings, key: &str) -> Option<String> {
+    image.config(&ConfigResource::cluster(), key).map(|it| it.to_string()).or_else(|| in_file(settings, key))
+}
+
+/// The same for a positive number. Apache Kafka's controller stores any text under a key that it does not know.
+pub fn cluster_long(image: &ClusterImage, settings: &Settings, key: &str) -> i64 {
+    let valid =
+        cluster_value(image, settings, key).filter(|it| config::validate(config::Scope::Broker, key, it).is_ok());
+    valid.or_else(|| in_file(settings, key)).and_then(|it| it.trim().parse().ok()).unwrap_or(1)
+}
+
 /// Does the topic set this key to true?
 pub fn is_enabled(image: &ClusterImage, topic: &types::Str, key: &str) -> bool {
     image.config(&ConfigResource::topic(topic.clone()), key).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))

@@ -1,6 +1,7 @@
 //! The crate's integration tests. They are one binary, so that they compile and link once.
 
 mod acls;
+mod balancer;
 mod best_log;
 mod brokers;
 mod client_quotas;

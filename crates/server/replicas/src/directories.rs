@@ -1,5 +1,6 @@
 //! The node's log directories and the logs in them.
 
+mod cordon;
 mod corrupt;
 mod incomplete;
 pub mod leaderless;
@@ -50,6 +51,8 @@ pub struct Directories {
     are_claimed: AtomicBool,
     /// Present if a directory ignores case.
     spellings: Option<Spellings>,
+    /// The ids of the directories that take no new replicas.
+    cordoned: Mutex<Vec<Uuid>>,
     pub log_reports: LogReports,
     pub replaced: ReplacedLogs,
 }
@@ -64,6 +67,8 @@ pub struct Place {
     /// Another broker leads and this replica is outside the ISR and the ELR, so an empty log loses nothing.
     pub can_be_fetched: bool,
     pub has_other_replicas: bool,
+    /// A reassignment adds the replica.
+    pub is_copy: bool,
     /// There is no leader, and every replica has reported that its log is corrupt or incomplete.
     pub is_lost_everywhere: bool,
     /// The controller has just elected this replica, although it had reported its log as incomplete.
@@ -79,6 +84,7 @@ impl Place {
             is_elected: false,
             can_be_fetched: registration.has_leader() && !is_electable(registration, node),
             has_other_replicas: registration.replicas.len() > 1,
+            is_copy: registration.adding_replicas.contains(&node),
             is_lost_everywhere: !registration.has_leader()
                 && registration.replicas.iter().all(|id| registration.directory_of(*id) == Some(Uuid::DIRECTORY_LOST)),
         }
@@ -167,6 +173,7 @@ impl Directories {
             removals,
             are_claimed: AtomicBool::new(false),
             spellings,
+            cordoned: Mutex::default(),
             log_reports: LogReports::default(),
         }
     }
@@ -257,7 +264,7 @@ impl Directories {
     /// here, an empty log would take the place of its records.
     fn directory_for(&self, place: Place) -> Result<&Arc<LogDirectory>, Arc<str>> {
         let assigned = self.all.by_id(place.assigned);
-        let choose = || self.all.choose().ok_or_else(|| "all log directories have failed".into());
+        let choose = || self.choose(place.is_copy).ok_or_else(|| "all log directories have failed".into());
         match assigned.map(|directory| (directory, directory.failure())) {
             // A log without records has no files.
             Some((directory, None)) => Ok(directory),

@@ -146,6 +146,8 @@ pub struct Snapshot {
     pub partitions: Vec<Partition>,
     /// The bytes per second that are written to a partition and fetched from it, if the caller has added them.
     pub rates: BTreeMap<TopicPartition, [u64; 2]>,
+    /// The brokers that the balancer empties, if the caller has added them.
+    pub draining: Vec<NodeId>,
     /// The number of further partitions, whose topics the caller may not describe. Apache Kafka does not report it.
     pub hidden_partitions: usize,
     /// By topic, the values of the few settings that checks need, unless they are empty.

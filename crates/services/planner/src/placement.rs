@@ -39,7 +39,7 @@ fn brokers(snapshot: &Snapshot, placement: &Placement) -> Vec<plan::Broker> {
         let state = match snapshot.is_alive(id) {
             false => State::Down,
             true if is_cordoned => State::Cordoned,
-            true if placement.exclude.contains(&id) => State::Excluded,
+            true if placement.exclude.contains(&id) || snapshot.draining.contains(&id) => State::Excluded,
             true => State::Available,
         };
         let rack = broker.rack.clone().filter(|_| !placement.ignore_racks);

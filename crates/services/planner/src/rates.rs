@@ -13,11 +13,15 @@ use vltava_client::{Admin, IsolationLevel, OffsetSpec};
 
 const ESTIMATED_SECONDS: u64 = 3_600;
 
-/// Adds the rates to a snapshot that has the log directories. Those that cannot be read stay zero.
+/// Adds the rates to a snapshot that has the log directories. Those that cannot be read stay zero. The same
+/// request returns the brokers that the balancer drains, which a plan must not fill.
 pub async fn read(admin: &Admin, snapshot: &mut Snapshot, now_ms: TimestampMs) {
-    let query = Query { load: Some(LoadQuery { limit: usize::MAX, for_plan: true }), ..Query::default() };
+    let query =
+        Query { load: Some(LoadQuery { limit: usize::MAX, for_plan: true }), balancer: true, ..Query::default() };
     let reports = activity::ask_all(admin, &query, |it| it.load.is_some()).await.unwrap_or_default();
     let reporting: BTreeSet<NodeId> = reports.of_brokers.keys().copied().collect();
+    let statuses = reports.of_brokers.values().filter_map(|it| it.balancer.as_ref());
+    snapshot.draining = statuses.flat_map(|it| it.draining.clone()).collect();
 
     let mut means: BTreeMap<TopicPartition, [Mean; 2]> = BTreeMap::new();
     for replica in reports.of_brokers.into_values().flat_map(|it| it.load).flat_map(|it| it.replicas) {

@@ -7,7 +7,7 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "The log directory, used if `log.dirs` is not set."
     "log.dirs" List = Null, Any, High, ReadOnly, Yes;
         "A comma-separated list of log directories. Partitions are distributed across them."
-    "cordoned.log.dirs" List = Is(""), Any, Medium, PerBroker, DIRECTORY_HANDLING;
+    "cordoned.log.dirs" List = Is(""), Any, Medium, PerBroker, Yes;
         "Log directories that receive no new partitions. `*` means all of them."
     "log.dir.failure.timeout.ms" Long = Is("30000"), AtLeast(1), Low, ReadOnly, DIRECTORY_HANDLING;
         "How long a broker tries to report a failed log directory to the controller before it shuts down, in \

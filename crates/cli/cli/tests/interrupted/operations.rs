@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use testkit::{ClosedPort, Proxy, TestBroker, TestCluster, eventually_eq, wait_until};
+use testkit::{ClosedPort, Proxy, Role, TestBroker, TestCluster, eventually_eq, wait_until};
 use vltava_client::{
     Admin, AdminConfig, ConfigChange, ConfigResource, ConfigSource, DescribeConfigs, Execution, IsolationLevel,
     NewTopic, OffsetSpec, Producer, ProducerConfig, ProducerRecord, TopicPartition,
@@ -435,4 +435,48 @@ async fn a_wrong_security_protocol_is_reported_before_the_timeout() {
         let error = stderr(&servers, &format!("produce orders {} {flags}", roots.display()), 1).await;
         assert!(causes.iter().all(|cause| error.contains(cause)), "{error}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn balancer_grows_heals_and_drains_a_cluster_under_load() {
+    let builder = TestCluster::separate(1, 3).set("vltava.balancer.broker.timeout.ms", "3000");
+    let mut cluster = builder.set("vltava.balancer.enable", "true").set("min.insync.replicas", "2").start().await;
+    let operator = Operator::with_topic(&cluster, &[&[1, 2, 3][..]; 10]).await;
+    let producer = Producer::new(ProducerConfig::new(operator.servers.as_str())).unwrap();
+    let (stop, mut stopped) = tokio::sync::oneshot::channel::<()>();
+    let writer = tokio::spawn(async move {
+        let mut acknowledged = 0;
+        while stopped.try_recv().is_err() {
+            let record = ProducerRecord::to(TOPIC).partition((acknowledged % 10) as i32).value("record");
+            producer.send(record).await.unwrap().await.unwrap();
+            acknowledged += 1;
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        acknowledged
+    });
+
+    for id in [4, 5] {
+        cluster.add_node(id, Role::Broker).await;
+    }
+    cluster.start(&[4, 5]).await;
+    let even: BTreeMap<i32, (usize, usize)> = (1..=5).map(|id| (id, (6, 2))).collect();
+    eventually_eq("the new brokers have their share", async || operator.loads().await, even).await;
+    assert_eq!(operator.json("describe", 0).await["load"].as_array().unwrap().len(), 5);
+
+    cluster.kill(4).await;
+    wait_until("the lost replicas are replaced", async || operator.loads().await, |it| !it.contains_key(&4)).await;
+    let drained = operator.text("drain 5", 0).await;
+    assert!(drained.contains("node 5 is drained") && !drained.contains("stop it soon"), "{drained}");
+    wait_until("broker 5 is empty", async || operator.loads().await, |it| it.keys().eq([&1, &2, &3])).await;
+    assert_eq!(operator.json("balancer", 0).await["draining"], json!([5]));
+    assert!(operator.throttles().await.is_empty());
+
+    stop.send(()).unwrap();
+    let acknowledged: i64 = writer.await.unwrap();
+    let ends = async || {
+        let latest = (0..10).map(|partition| (TopicPartition::new(TOPIC, partition), OffsetSpec::Latest));
+        let ends = operator.admin.list_offsets(latest, IsolationLevel::ReadCommitted).await;
+        ends.values().flatten().filter_map(|it| it.offset).sum::<i64>()
+    };
+    eventually_eq("each acknowledged record is there once", ends, acknowledged + 10).await;
 }

@@ -61,7 +61,18 @@ impl Drain {
         if let [id] = ids {
             offer_replacement(&mut run.findings, &snapshot, *id);
         }
-        let status = run.execute(admin).await?;
+        let has_balancer = planner::balancer::is_working(admin).await?;
+        // The balancer drains only brokers. Without a registration, nothing would take the id out of its list again.
+        let is_registered = |id: &NodeId| snapshot.brokers.get(id).is_some_and(|it| it.liveness != Liveness::Unlisted);
+        let delegates = has_balancer && ids.iter().all(is_registered) && !self.flags.restricts_placement();
+        let status = if delegates { run.delegate(admin).await? } else { run.execute(admin).await? };
+        if has_balancer && !delegates && status == Status::Done {
+            // Otherwise the balancer would fill them again.
+            let registered: Vec<NodeId> = ids.iter().copied().filter(is_registered).collect();
+            if !registered.is_empty() {
+                planner::balancer::set_draining(admin, &registered, true).await?;
+            }
+        }
         if status == Status::Done {
             ensure_empty(admin, ids, &run).await?;
             for id in &removed_voters {
@@ -77,7 +88,7 @@ impl Drain {
                 let verb = if status == Status::Done { "removed" } else { "would remove" };
                 report.line(format!("{verb} node {id} from the voters"));
             }
-            let steps = self.next_steps(id, &snapshot, &voters);
+            let steps = self.next_steps(id, &snapshot, &voters, has_balancer);
             if status == Status::Done {
                 report.line(format!("node {id} is drained; to finish its removal:"));
                 steps.iter().zip(1..).for_each(|(step, number)| report.line(format!("  {number}. {step}")));
@@ -91,13 +102,13 @@ impl Drain {
         Ok(status.outcome(report))
     }
 
-    fn next_steps(&self, id: NodeId, snapshot: &Snapshot, voters: &Voters) -> Vec<String> {
+    fn next_steps(&self, id: NodeId, snapshot: &Snapshot, voters: &Voters, has_balancer: bool) -> Vec<String> {
         let liveness = snapshot.brokers.get(&id).map(|broker| &broker.liveness);
         let stop = match liveness {
             _ if voters.contains(id) && self.keep_voter => {
                 "restart it with process.roles=controller and without broker listeners, because it is still a voter"
             }
-            Some(Liveness::Alive) => "stop it soon, because new partitions are still placed on it",
+            Some(Liveness::Alive) if !has_balancer => "stop it soon, because new partitions are still placed on it",
             _ => "stop it, and make sure that it does not start again",
         };
         let mut steps = vec![stop.to_owned()];

@@ -53,6 +53,7 @@ async fn examine(admin: &Admin, expected_brokers: usize) -> Result<Vec<Finding>,
     findings.extend(health::checks::too_few_brokers(&snapshot, expected_brokers));
     findings.extend(uneven(&snapshot));
     offer_drains(&mut findings, &snapshot);
+    planner::balancer::explain_findings(admin, &mut findings).await;
     Ok(findings)
 }
 

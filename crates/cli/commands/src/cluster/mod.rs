@@ -1,6 +1,6 @@
 //! `vltava cluster`: the nodes of a cluster, its health, and moving replicas between brokers.
 //!
-//! All subcommands use only the admin client, so they also work against Apache Kafka.
+//! All subcommands use only the admin client, so most also work against Apache Kafka.
 //!
 //! | Topic | File |
 //! |---|---|
@@ -11,6 +11,7 @@
 //! | Choosing the moves, without I/O | the crate `balancing` |
 //! | Running, resuming and cancelling moves | `moving.rs`, and the crate `planner` |
 
+mod balancer;
 mod conditions;
 mod drain;
 mod findings;
@@ -51,6 +52,7 @@ enum Verb {
     Conditions(conditions::Conditions),
     History(history::History),
     SafeToStop(safe_to_stop::SafeToStop),
+    Balancer(balancer::Balancer),
     Rebalance(rebalance::Rebalance),
     Drain(drain::Drain),
     Unregister(Unregister),
@@ -95,6 +97,7 @@ impl Verb {
             Verb::Conditions(verb) => verb.run(admin).await.map(Outcome::success),
             Verb::History(verb) => verb.run(admin, as_json).await.map(Outcome::success),
             Verb::SafeToStop(verb) => verb.run(admin).await,
+            Verb::Balancer(verb) => verb.run(admin).await.map(Outcome::success),
             Verb::Rebalance(verb) => verb.run(admin).await,
             Verb::Drain(verb) => verb.run(admin).await,
             Verb::Unregister(verb) => verb.run(admin).await.map(Outcome::success),

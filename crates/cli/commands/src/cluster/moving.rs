@@ -42,6 +42,13 @@ pub(super) struct MoveFlags {
     ignore_racks: bool,
 }
 
+impl MoveFlags {
+    /// Whether a flag restricts the plan in a way that the balancer does not know.
+    pub(super) fn restricts_placement(&self) -> bool {
+        !self.exclude.is_empty() || self.ignore_racks
+    }
+}
+
 /// How a run has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Status {
@@ -61,6 +68,7 @@ pub(super) struct Run<'a> {
     /// The reassignments that were in progress at the start.
     resumed: Vec<Move>,
     moves: Vec<Move>,
+    is_delegated: bool,
     pub(super) findings: Vec<Finding>,
 }
 
@@ -85,8 +93,16 @@ impl<'a> Run<'a> {
         }
         let throttle = Throttle::new(snapshot, flags.throttle);
         let findings = throttle.conflict().into_iter().collect();
-        let mut run =
-            Run { flags, goal, snapshot, throttle, resumed: run::in_progress(snapshot), moves: Vec::new(), findings };
+        let mut run = Run {
+            flags,
+            goal,
+            snapshot,
+            throttle,
+            resumed: run::in_progress(snapshot),
+            moves: Vec::new(),
+            is_delegated: false,
+            findings,
+        };
         if !flags.cancel {
             run.findings.extend(stuck(snapshot));
             let placement = Placement { exclude: flags.exclude.clone(), ignore_racks: flags.ignore_racks };
@@ -97,6 +113,31 @@ impl<'a> Run<'a> {
             }
         }
         Ok(run)
+    }
+
+    /// Lets the balancer perform a drain, so that it continues when the command ends. The plan shows only that it is
+    /// possible; the balancer may choose other brokers.
+    pub(super) async fn delegate(&mut self, admin: &Admin) -> Result<Status, Failure> {
+        let goal = self.goal;
+        // The balancer replaces a lost target of its own moves, and may keep a replica on a cordoned broker.
+        self.findings.retain(|it| !matches!(it.check, "stuck-reassignment" | "own-throttle" | "cordoned"));
+        if has_error(&self.findings) || self.flags.dry_run {
+            return self.execute(admin).await;
+        }
+        if self.flags.cancel {
+            planner::balancer::set_draining(admin, goal.leaving(), false).await?;
+            return self.execute(admin).await;
+        }
+        if self.flags.throttle.is_some() {
+            terminal::warn("--throttle is ignored: the balancer copies at vltava.balancer.bytes.per.second");
+        }
+
+        self.is_delegated = true;
+        let mut stop = Stop::new()?;
+        tokio::select! {
+            drained = super::balancer::drain(admin, goal.leaving()) => drained.map(|()| Status::Done),
+            () = stop.asked() => Ok(Status::Interrupted),
+        }
     }
 
     /// Rejects, cancels, shows or runs the plan.
@@ -160,7 +201,7 @@ impl<'a> Run<'a> {
             report.line("");
         }
         let loads = run::loads(self.snapshot, &self.targets());
-        if matches!(status, Status::Planned | Status::Done) && !self.flags.cancel {
+        if matches!(status, Status::Planned | Status::Done) && !self.flags.cancel && !self.is_delegated {
             report.table(&self.load_table(&loads), "no brokers");
         }
         report.lines(self.summary(status));
@@ -186,6 +227,9 @@ impl<'a> Run<'a> {
         let (partitions, bytes) = (counted(moved, "partition"), size::format(self.copied_bytes()));
         match status {
             Status::Rejected => "the plan is impossible; nothing was changed".to_owned(),
+            Status::Interrupted if self.is_delegated => {
+                "interrupted; the balancer continues\nrepeat the command to wait for it, or add --cancel to end the drain".to_owned()
+            }
             Status::Interrupted => format!("interrupted; the moves that have started continue\n{RESUME}"),
             Status::Cancelled => format!("cancelled {}", counted(moved, "move")),
             Status::Planned if self.flags.cancel => format!("would cancel {}", counted(moved, "move")),

@@ -69,6 +69,8 @@ const NUMBERS: &[(u32, &str)] = &[
     (10_190, "StoredEnd"),
     (10_210, "LagLogs"),
     (10_211, "LagShareOffsets"),
+    (10_230, "BalancerCall"),
+    (10_231, "BalancerReason"),
     (22_100, "Vltava"),
 ];
 
@@ -111,6 +113,7 @@ fn values_have_the_bytes_of_released_builds() {
     type Fetched = fetch_response::Partition;
     golden! {
         PartitionChangeRecord, is_clean_election, set_is_clean_election, 10_047: "" = true;
+        PartitionChangeRecord, balancer_reason, set_balancer_reason, 10_231: "02" = 2_i8;
         DescribeActivityRequest, wants_principal, set_wants_principal, 10_053: "" = true;
         DescribeActivityRequest, excluded_topics, set_excluded_topics, 10_052: "612c62" = "a,b";
         log_report_data::Log, missing_records, set_missing_records, 10_058: "01" = 1_i8;

@@ -10,6 +10,7 @@ use broker_state::node::{Broker, Node, Surveyed};
 use broker_state::telemetry::Telemetry;
 use conditions::Conditions;
 use config::{Settings, key};
+use controller::balancer::Balancer;
 use controller::detector::FailureDetector;
 use controller::fitness::Fitness;
 use controller::kraft::{Driver, DriverParts, Kraft, Liveness};
@@ -90,6 +91,7 @@ pub fn assemble(
     let request_timeout = tasks::millis(settings.get_int(key!("request.timeout.ms")));
     let detector = Arc::new(FailureDetector::new(&settings, &identity.cluster_id, &clock, &cluster, &kraft, &peers));
     let fitness = Arc::new(Fitness::new(&settings, &identity.cluster_id, &clock, &cluster, &kraft, &peers));
+    let balancer = Arc::new(Balancer::new(&settings, &clock, &cluster, &kraft));
     let role = if settings.is_broker() { "broker" } else { "controller" };
     let conditions = Conditions::of_node(role, id, clock.clone(), options.random.clone());
     conditions.set_value("file", &options.config_argument);
@@ -115,6 +117,7 @@ pub fn assemble(
         liveness: Arc::new(Liveness::new(id, kraft.clone(), cluster.clone())),
         detector,
         fitness,
+        balancer,
         lost_brokers: LostBrokers::new(cluster.clone()),
         peers: peers.clone(),
         cluster,

@@ -107,6 +107,7 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &Group) {
         }
     });
     group.spawn(history::write(node.clone(), group.clone()));
+    super::balancer::start(node, group);
     let Some(broker) = &node.broker else { return };
     group.spawn(compaction::run(broker.compaction.clone(), group.clone()));
     group.spawn(survey_coordinators(node.clone()));

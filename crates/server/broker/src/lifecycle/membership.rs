@@ -9,7 +9,7 @@ use conditions::Raiser;
 use conditions::table::nodes::{BROKER_UNREGISTERED, CONTROLLER_FAILING};
 use controller::kraft::ActiveController;
 use metadata::controller::{
-    BrokerHeartbeat, Completeness, HeartbeatReply, LogReport, RegisterBroker, RegisterController,
+    BrokerHeartbeat, Completeness, HeartbeatReply, LogReport, RegisterBroker, RegisterController, balancer_feature,
 };
 use metadata::image::Endpoint;
 use metadata::{Answer, ClusterImage, Command, Refusal};
@@ -42,7 +42,7 @@ pub(super) async fn register_controller(node: &Node) -> Result<(), String> {
         controller_id: node.id,
         incarnation_id: node.incarnation_id,
         endpoints: endpoints.collect(),
-        features: node.cluster.supported_features().cloned().collect(),
+        features: node.cluster.supported_features().cloned().chain([balancer_feature()]).collect(),
     });
     let mut backoff = Backoff::constant(RETRY_INTERVAL);
     loop {
@@ -77,7 +77,7 @@ pub(super) fn registration(
     });
     let fitness = node.fitness.is_enabled().then(metadata::controller::FitnessReports::feature);
     let groups = node.authorization.groups_claim.is_some().then(broker_state::authorization::groups::feature);
-    let private = [LogReport::feature()].into_iter().chain(fitness).chain(groups);
+    let private = [LogReport::feature(), balancer_feature()].into_iter().chain(fitness).chain(groups);
     RegisterBroker {
         broker_id: node.id,
         cluster_id: node.cluster_id.clone(),
@@ -275,6 +275,7 @@ pub(super) async fn controlled_shutdown(node: &Node) {
 }
 
 async fn heartbeat(node: &Node, want_shut_down: bool, timeout: Duration) -> Result<HeartbeatReply, ErrorCode> {
+    let has_cordons = node.cluster.image().metadata_version().has_cordoned_directories();
     let heartbeat = BrokerHeartbeat {
         broker_id: node.id,
         broker_epoch: node.cluster.broker_epoch(),
@@ -282,7 +283,8 @@ async fn heartbeat(node: &Node, want_shut_down: bool, timeout: Duration) -> Resu
         want_fence: false,
         want_shut_down,
         offline_log_dirs: node.directories.ids_where(true),
-        cordoned_log_dirs: None,
+        // An older version of the request has no such field.
+        cordoned_log_dirs: has_cordons.then(|| node.directories.cordoned()),
         next_offset: 0,
     };
     let report = if want_shut_down { None } else { log_report::report(node) };

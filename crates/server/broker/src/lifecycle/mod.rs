@@ -13,6 +13,7 @@
 mod advertised;
 pub(crate) mod assemble;
 pub(crate) mod background;
+mod balancer;
 mod checkpoints;
 mod exposure;
 mod failures;

@@ -75,6 +75,9 @@ impl ReplicaPublisher {
         self.groups.show(image.clone());
         let live = LiveConfig::of(image, self.node);
         let brokers_changed = self.update_coordinators(changes, before, image, &live);
+        if brokers_changed || !self.is_started() {
+            self.directories.set_cordoned(live.settings(&self.settings).get_list("cordoned.log.dirs"));
+        }
         if brokers_changed {
             let settings = live.settings(&self.settings);
             self.throttles.reconfigure(&settings);

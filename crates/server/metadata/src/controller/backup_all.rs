@@ -18,7 +18,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_TOPICS_AT_ONCE: usize = 200;
 
 /// The value of a broker key for the whole cluster, or else in the controller's file.
-fn broker_value(image: &ClusterImage, options: &ControllerOptions, key: &str) -> Option<Str> {
+pub(super) fn broker_value(image: &ClusterImage, options: &ControllerOptions, key: &str) -> Option<Str> {
     let dynamic = image.config(&ConfigResource::cluster(), key).cloned();
     dynamic.or_else(|| options.configs.default_value(ResourceType::BROKER, key))
 }

@@ -52,6 +52,8 @@ pub enum Command {
     AlterPartition(AlterPartition),
     /// Replicas move to other brokers.
     AlterPartitionReassignments(AlterPartitionReassignments),
+    /// The balancer starts and cancels moves.
+    Balance(Vec<Balance>),
     /// Replicas have moved to other directories.
     AssignReplicasToDirs(AssignReplicasToDirs),
     /// A broker needs producer ids.
@@ -123,6 +125,8 @@ pub enum Answer {
     AlterPartition(Result<Vec<AlteredTopic>, Refusal>),
     /// To `AlterPartitionReassignments`: one entry for each of the request, in its order.
     AlterPartitionReassignments(Vec<ReassignedTopic>),
+    /// To `Balance`: one for each change, in its order.
+    Balance(Vec<Result<(), Refusal>>),
     /// To `AssignReplicasToDirs`.
     AssignReplicasToDirs(Result<Vec<AssignedDirectory>, Refusal>),
     /// To `AllocateProducerIds`.
@@ -188,6 +192,7 @@ pub(super) fn carry_out(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, comman
         Command::AlterPartitionReassignments(it) => {
             Answer::AlterPartitionReassignments(alter_partition_reassignments::alter(draft, it))
         }
+        Command::Balance(it) => Answer::Balance(balance::balance(draft, it)),
         Command::AssignReplicasToDirs(it) => Answer::AssignReplicasToDirs(assign_replicas_to_dirs::assign(draft, it)),
         Command::AllocateProducerIds(it) => Answer::AllocateProducerIds(allocate_producer_ids::allocate(draft, it)),
         Command::UpdateFeatures(it) => Answer::UpdateFeatures(update_features::update(draft, it)),
@@ -238,6 +243,7 @@ impl Answer {
                 }
                 Answer::AlterPartitionReassignments(topics)
             }
+            Answer::Balance(it) => Answer::Balance(refuse_each(it, why, |entry| entry)),
             Answer::AssignReplicasToDirs(it) => Answer::AssignReplicasToDirs(refuse(it, why)),
             Answer::AllocateProducerIds(it) => Answer::AllocateProducerIds(refuse(it, why)),
             Answer::UpdateFeatures(it) => Answer::UpdateFeatures(refuse(it, why)),

@@ -281,7 +281,7 @@ pub(super) fn place_partitions(
     replication_factor: usize,
     random: &mut Random,
 ) -> Result<Vec<Partition>, Refusal> {
-    let mut placer = Placer::new(draft.image(), random);
+    let mut placer = Placer::new(draft, random);
     let mut partitions = Vec::with_capacity(count);
     for _ in 0..count {
         let replicas = placer.place(replication_factor)?;

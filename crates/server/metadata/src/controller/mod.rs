@@ -21,6 +21,7 @@ mod alter_partition;
 mod alter_partition_reassignments;
 mod assign_replicas_to_dirs;
 mod backup_all;
+mod balance;
 mod best_log;
 mod bootstrap;
 mod broker_heartbeat;
@@ -75,6 +76,7 @@ pub use alter_partition_reassignments::{
 pub use assign_replicas_to_dirs::{
     AssignReplicasToDirs, AssignedDirectory, AssignedTopic, DirectoryAssignment, MAX_ASSIGNMENTS, TopicAssignment,
 };
+pub use balance::{BALANCER_DRAIN, BALANCER_ENABLE, Balance, BalanceStep, balancer_feature, drained_ids, has_balancer};
 pub use best_log::{Completeness, LogReport, Missing, ReportedLog};
 pub use bootstrap::{Activate, Activated, Bootstrap};
 pub use broker_heartbeat::{BrokerHeartbeat, HeartbeatReply};

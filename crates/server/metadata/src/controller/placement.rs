@@ -3,12 +3,13 @@
 //! Replicas go round the racks and, within a rack, round its brokers, from random starts that move on with every partition: so
 //! leaders and replicas are spread evenly, and no two replicas of a partition share a rack while another rack has room. The
 //! first replica, the preferred leader, is on an unfenced broker; fenced brokers are used only when a rack has no other left.
-//! Brokers that are leaving, or all of whose directories are cordoned, get nothing.
+//! Brokers that are leaving or being drained, or all of whose directories are cordoned, get nothing.
 
 use std::collections::BTreeMap;
 
 use types::{ErrorCode, NodeId, Str};
 
+use super::draft::Draft;
 use super::partition_change::directory_for_new_replica;
 use super::random::Random;
 use crate::Refusal;
@@ -17,6 +18,7 @@ use crate::image::{ClusterImage, LeaderRecoveryState, Partition};
 /// Hands out the replicas of one partition after the other.
 pub(super) struct Placer<'r> {
     racks: Vec<Rack>,
+    has_draining: bool,
     brokers: usize,
     unfenced: usize,
     /// Which rack begins.
@@ -61,11 +63,12 @@ impl Ring {
 }
 
 impl<'r> Placer<'r> {
-    pub fn new(image: &ClusterImage, random: &'r mut Random) -> Placer<'r> {
+    pub fn new(draft: &Draft<'_>, random: &'r mut Random) -> Placer<'r> {
+        let (image, draining) = (draft.image(), super::balance::draining(draft));
         let mut racks: BTreeMap<Option<&Str>, Rack> = BTreeMap::new();
         let usable =
             image.brokers().values().filter(|broker| !broker.in_controlled_shutdown && broker.takes_new_replicas());
-        for broker in usable {
+        for broker in usable.filter(|broker| !draining.contains(&broker.id)) {
             let rack = racks.entry(broker.rack.as_ref()).or_default();
             let ring = if broker.fenced { &mut rack.fenced } else { &mut rack.unfenced };
             ring.brokers.push(broker.id);
@@ -78,16 +81,18 @@ impl<'r> Placer<'r> {
         let unfenced = racks.iter().map(|rack| rack.unfenced.brokers.len()).sum();
         let fenced: usize = racks.iter().map(|rack| rack.fenced.brokers.len()).sum();
         let start = random.below(racks.len());
-        Placer { racks, brokers: unfenced + fenced, unfenced, start, round: 0, since_shuffle: 0, random }
+        let has_draining = draining.iter().any(|id| image.broker(*id).is_some());
+        Placer { racks, has_draining, brokers: unfenced + fenced, unfenced, start, round: 0, since_shuffle: 0, random }
     }
 
     /// The replicas of the next partition, the preferred leader first.
     pub fn place(&mut self, replication_factor: usize) -> Result<Vec<NodeId>, Refusal> {
+        let or_drained = if self.has_draining { " or being drained" } else { "" };
         if self.unfenced == 0 {
-            return Err(impossible(replication_factor, "all brokers are fenced or cordoned"));
+            return Err(impossible(replication_factor, &format!("all brokers are fenced or cordoned{or_drained}")));
         }
         if replication_factor > self.brokers {
-            let reason = format!("only {} broker(s) are registered and not cordoned", self.brokers);
+            let reason = format!("only {} broker(s) are registered and not cordoned{or_drained}", self.brokers);
             return Err(impossible(replication_factor, &reason));
         }
         if self.since_shuffle == self.unfenced {
@@ -190,5 +195,6 @@ pub(super) fn new_partition(image: &ClusterImage, replicas: Vec<NodeId>) -> Opti
         last_known_elr: Vec::new(),
         clean_since: 0,
         has_doubtful_election: false,
+        balancer_reason: None,
     })
 }

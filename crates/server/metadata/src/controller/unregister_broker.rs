@@ -18,6 +18,7 @@ pub(super) fn unregister(draft: &mut Draft<'_>, soft: &mut Soft, broker_id: Node
     remove_from_in_sync_sets(draft, broker_id, Departure::Unclean);
     let record = UnregisterBrokerRecord { broker_id, broker_epoch: broker.epoch, ..Default::default() };
     draft.push(MetadataRecord::UnregisterBroker(record));
+    super::balance::forget_drain(draft, broker_id);
     soft.forget(broker_id);
     Ok(())
 }

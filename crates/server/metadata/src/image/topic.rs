@@ -89,6 +89,8 @@ pub struct Partition {
     /// The leader of the epoch `clean_since` may have lacked committed records. Otherwise the earlier elections are only
     /// unknown, as after a snapshot of Apache Kafka.
     pub has_doubtful_election: bool,
+    /// The code of the reason, while the running reassignment is the balancer's.
+    pub balancer_reason: Option<i8>,
 }
 
 impl Partition {
@@ -129,6 +131,7 @@ impl Partition {
             last_known_elr: record.last_known_elr.clone().unwrap_or_default(),
             clean_since,
             has_doubtful_election,
+            balancer_reason: record.balancer_reason(),
         };
         partition.directories.resize(partition.replicas.len(), Uuid::DIRECTORY_MIGRATING);
         partition
@@ -158,7 +161,14 @@ impl Partition {
             last_known_elr: or_else(&record.last_known_elr, &self.last_known_elr),
             clean_since: self.clean_since,
             has_doubtful_election: self.has_doubtful_election,
+            balancer_reason: None,
         };
+        // Another client that changes the reassignment takes it over.
+        let is_same_move =
+            record.replicas.is_none() && record.adding_replicas.is_none() && record.removing_replicas.is_none();
+        if changed.is_reassigning() {
+            changed.balancer_reason = record.balancer_reason().or(self.balancer_reason.filter(|_| is_same_move));
+        }
         if clean_elections::is_doubtful(self, record) {
             changed.clean_since = changed.leader_epoch;
             changed.has_doubtful_election = true;
@@ -171,7 +181,7 @@ impl Partition {
     pub fn to_record(&self, topic_id: Uuid, number: i32, version: MetadataVersion) -> PartitionRecord {
         let eligible =
             |ids: &Vec<NodeId>| (version.has_eligible_leader_replicas() && !ids.is_empty()).then(|| ids.clone());
-        PartitionRecord {
+        let mut record = PartitionRecord {
             partition_id: number,
             topic_id,
             replicas: self.replicas.clone(),
@@ -186,6 +196,8 @@ impl Partition {
             eligible_leader_replicas: eligible(&self.eligible_leader_replicas),
             last_known_elr: eligible(&self.last_known_elr),
             ..Default::default()
-        }
+        };
+        record.set_balancer_reason(self.balancer_reason);
+        record
     }
 }

@@ -149,6 +149,11 @@ impl Partition {
         self.meter.bytes[SERVED].fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
+    /// All bytes that [`Partition::count_written`] has counted.
+    pub(super) fn written_bytes(&self) -> u64 {
+        self.meter.bytes[WRITTEN].load(Ordering::Relaxed)
+    }
+
     /// Adds the traffic since the last sample to the history, and forgets what is older than the window.
     pub fn sample_traffic(&self, now: Duration, window: Duration) {
         self.meter.sample(now, window, || self.is_observing());

@@ -4,9 +4,11 @@
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 
 use metadata::image::Partition as Registration;
+use parking_lot::Mutex;
 use types::{LeaderEpoch, NodeId};
 
 use super::Partition;
+use crate::quotas::Credit;
 
 /// The flags of one replica.
 #[derive(Debug, Default)]
@@ -17,10 +19,23 @@ pub(super) struct Placement {
     allows_unclean_election: AtomicBool,
     is_throttled_as_leader: AtomicBool,
     is_throttled_as_follower: AtomicBool,
+    /// Spares the fetches of all other partitions the lock of `balancer_move`.
+    is_balancer_move: AtomicBool,
+    balancer_move: Mutex<Option<Box<BalancerMove>>>,
     awaits_first_fetch: AtomicBool,
     is_confirmed: AtomicBool,
     clean_since: AtomicI32,
     has_doubtful_election: AtomicBool,
+}
+
+/// The balancer's move of this partition, within one leader epoch.
+#[derive(Debug)]
+struct BalancerMove {
+    adding: Vec<NodeId>,
+    is_added_here: bool,
+    /// In bytes on the leader, and in offsets on a new replica.
+    credit: Credit,
+    leader_epoch: LeaderEpoch,
 }
 
 impl Partition {
@@ -35,6 +50,57 @@ impl Partition {
             .store(registration.is_some_and(|it| it.has_doubtful_election), Ordering::Relaxed);
         is_in_isr.store(registration.is_some_and(|it| it.isr.contains(&node)), Ordering::Relaxed);
         has_adding_replicas.store(registration.is_some_and(|it| !it.adding_replicas.is_empty()), Ordering::Relaxed);
+        self.set_balancer_move(node, registration.filter(|it| it.balancer_reason.is_some()));
+    }
+
+    fn set_balancer_move(&self, node: NodeId, registration: Option<&Registration>) {
+        let mut moving = self.placement.balancer_move.lock();
+        let before = moving
+            .take()
+            .zip(registration)
+            .filter(|(before, it)| before.leader_epoch == it.leader_epoch && before.adding == it.adding_replicas);
+        *moving = before.map(|(before, _)| before).or_else(|| {
+            let it = registration?;
+            let (adding, is_added_here) = (it.adding_replicas.clone(), it.adding_replicas.contains(&node));
+            Some(Box::new(BalancerMove {
+                adding,
+                is_added_here,
+                credit: Credit::default(),
+                leader_epoch: it.leader_epoch,
+            }))
+        });
+        self.placement.is_balancer_move.store(moving.is_some(), Ordering::Relaxed);
+    }
+
+    #[inline]
+    fn with_balancer_move<T>(&self, work: impl FnOnce(&mut BalancerMove) -> T) -> Option<T> {
+        let is_moving = self.placement.is_balancer_move.load(Ordering::Relaxed);
+        is_moving.then(|| self.placement.balancer_move.lock().as_deref_mut().map(work)).flatten()
+    }
+
+    /// Does the balancer add this follower?
+    #[inline]
+    pub fn is_balanced_to(&self, follower: NodeId) -> bool {
+        self.with_balancer_move(|it| it.adding.contains(&follower)).unwrap_or(false)
+    }
+
+    /// Does the balancer add this replica?
+    pub(crate) fn is_balanced_here(&self) -> bool {
+        self.with_balancer_move(|it| it.is_added_here).unwrap_or(false)
+    }
+
+    /// The part of the bytes sent to a new replica that counts towards the balancer's throttle.
+    pub fn backlog_in_sent(&self, bytes: usize) -> usize {
+        let written = self.written_bytes();
+        let backlog =
+            self.with_balancer_move(|it| it.credit.spend(written.saturating_mul(it.adding.len() as u64), bytes as u64));
+        backlog.map_or(bytes, |it| it as usize)
+    }
+
+    /// The same on the new replica, which knows the leader's new records only by their offsets.
+    pub(crate) fn backlog_in_fetched(&self, bytes: usize, offsets: u64, high_watermark: u64) -> usize {
+        let backlog = self.with_balancer_move(|it| it.credit.spend(high_watermark, offsets)).unwrap_or(offsets);
+        (bytes as u128 * u128::from(backlog) / u128::from(offsets.max(1))) as usize
     }
 
     /// Applies `leader.replication.throttled.replicas` and `follower.replication.throttled.replicas`.

@@ -26,6 +26,7 @@ use types::Str;
 
 pub use connections::{Connections, Place};
 pub use limits::Client;
+pub(crate) use replication::Credit;
 pub use replication::{Throttle, Throttles};
 
 use limits::Limits;

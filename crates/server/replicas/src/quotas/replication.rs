@@ -22,6 +22,10 @@ pub struct Throttles {
     pub leader: Throttle,
     /// `follower.replication.throttled.rate`.
     pub follower: Throttle,
+    /// `vltava.balancer.bytes.per.second`, for the copies that this broker sends.
+    pub balancer_leader: Throttle,
+    /// The same for those that it fetches.
+    pub balancer_follower: Throttle,
     /// `remote.log.manager.copy.max.bytes.per.second`.
     pub remote_copy: Throttle,
     /// `remote.log.manager.fetch.max.bytes.per.second`.
@@ -33,7 +37,14 @@ impl Throttles {
         let seconds = f64::from(settings.get_int(key!("replication.quota.window.size.seconds")));
         let windows = f64::from(settings.get_int(key!("replication.quota.window.num")));
         let new = || Throttle::new(seconds, windows);
-        let throttles = Throttles { leader: new(), follower: new(), remote_copy: new(), remote_fetch: new() };
+        let throttles = Throttles {
+            leader: new(),
+            follower: new(),
+            balancer_leader: new(),
+            balancer_follower: new(),
+            remote_copy: new(),
+            remote_fetch: new(),
+        };
         throttles.reconfigure(settings);
         throttles
     }
@@ -42,6 +53,9 @@ impl Throttles {
     pub fn reconfigure(&self, settings: &Settings) {
         self.leader.set_rate(settings.get_long(key!("leader.replication.throttled.rate")).max(0) as u64);
         self.follower.set_rate(settings.get_long(key!("follower.replication.throttled.rate")).max(0) as u64);
+        let balancer_rate = settings.get_long(key!("vltava.balancer.bytes.per.second")).max(0) as u64;
+        self.balancer_leader.set_rate(balancer_rate);
+        self.balancer_follower.set_rate(balancer_rate);
         self.remote_copy.set_rate(settings.get_long(key!("remote.log.manager.copy.max.bytes.per.second")) as u64);
         self.remote_fetch.set_rate(settings.get_long(key!("remote.log.manager.fetch.max.bytes.per.second")) as u64);
     }
@@ -108,6 +122,25 @@ impl Throttle {
     }
 }
 
+/// The part of a copy that its throttle does not count: as much as producers have added to the partition meanwhile.
+/// So the copy catches up at the throttle's rate, however fast they write. The unit is the caller's.
+#[derive(Debug, Default)]
+pub(crate) struct Credit {
+    last_total: Option<u64>,
+    balance: u64,
+}
+
+impl Credit {
+    /// `total` grows with what producers add. Returns the part of `copied` that the credit does not cover.
+    pub(crate) fn spend(&mut self, total: u64, copied: u64) -> u64 {
+        let added = total.saturating_sub(self.last_total.replace(total).unwrap_or(total));
+        self.balance = self.balance.saturating_add(added);
+        let covered = self.balance.min(copied);
+        self.balance -= covered;
+        copied - covered
+    }
+}
+
 impl Bucket {
     fn refill(&mut self, rate: f64, window_seconds: f64, now: Duration) -> f64 {
         let elapsed = self.refilled.map_or(window_seconds, |before| now.saturating_sub(before).as_secs_f64());
@@ -137,6 +170,13 @@ mod tests {
             }
         }
         assert_eq!(throttle.total(), 1_000_000);
+    }
+
+    #[test]
+    fn credit_covers_only_what_was_written_since_the_copy_began() {
+        let mut credit = Credit::default();
+        let steps = [(5_000, 100), (5_030, 100), (5_230, 100), (5_230, 150)];
+        assert_eq!(steps.map(|(total, copied)| credit.spend(total, copied)), [100, 70, 0, 50]);
     }
 
     #[test]

@@ -13,6 +13,7 @@
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
 mod applications;
+mod balancer;
 mod clients;
 mod connection;
 mod damage;

@@ -34,10 +34,14 @@ impl LogDirectories {
         self.0.iter().find(|directory| directory.id() == id && !id.is_reserved())
     }
 
-    /// Chooses the directory for a new log: the first online one with the fewest logs, preferring those with enough
-    /// free space for producers. Returns `None` if all are offline.
-    pub fn choose(&self) -> Option<&Arc<LogDirectory>> {
+    /// Chooses the directory for a new log: an online one that is not cordoned, has enough free space for producers,
+    /// and then is the least full and has the fewest logs. `rank` returns whether a directory is cordoned, and how full
+    /// it is. Returns `None` if all are offline.
+    pub fn choose(&self, rank: &dyn Fn(&LogDirectory) -> (bool, u64)) -> Option<&Arc<LogDirectory>> {
         let online = self.0.iter().filter(|directory| directory.failure().is_none());
-        online.min_by_key(|directory| (directory.space_level() >= SpaceLevel::Scarce, directory.log_count()))
+        online.min_by_key(|directory| {
+            let (is_cordoned, fullness) = rank(directory);
+            (is_cordoned, directory.space_level() >= SpaceLevel::Scarce, fullness, directory.log_count())
+        })
     }
 }

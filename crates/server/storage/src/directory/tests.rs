@@ -211,13 +211,13 @@ fn new_logs_go_to_the_directory_with_the_fewest_logs() {
     let directories = LogDirectories::new(vec![open("/a"), open("/b")]).unwrap();
     let mut logs = Vec::new();
     for partition in 0..5 {
-        let directory = directories.choose().unwrap();
+        let directory = directories.choose(&|_| (false, 0)).unwrap();
         logs.push(directory.create_log(TopicPartition::new("t", partition), Uuid::ZERO, Arc::default()));
     }
     assert_eq!(directories.all().iter().map(|directory| directory.log_count()).collect::<Vec<_>>(), [3, 2]);
     let failure = StorageError::io("sync", Path::new("/b/x"), io::Error::other("broken"));
     directories.all()[1].fail(&failure);
-    assert_eq!(directories.choose().unwrap().path(), Path::new("/a"));
+    assert_eq!(directories.choose(&|_| (false, 0)).unwrap().path(), Path::new("/a"));
     let copy = vec![directories.all()[0].clone(), directories.all()[0].clone()];
     assert!(LogDirectories::new(copy).unwrap_err().to_string().contains("copy of the other"));
 }
@@ -279,7 +279,7 @@ fn unreadable_directory_is_listed_as_offline_without_an_id() {
     let offline = || Arc::new(LogDirectory::offline(&disk, Path::new("/d"), Clock::manual(0), &reason));
     let directories = LogDirectories::new(vec![offline(), offline()]).unwrap();
     assert!(directories.all()[0].failure().unwrap().contains("/d/meta.properties"));
-    assert!(directories.choose().is_none() && directories.by_id(Uuid::DIRECTORY_LOST).is_none());
+    assert!(directories.choose(&|_| (false, 0)).is_none() && directories.by_id(Uuid::DIRECTORY_LOST).is_none());
     LogDirectory::format(&disk, Path::new("/e"), "c", 1).unwrap();
     let missing = LogDirectory::open(&disk, Path::new("/f"), "c", 1, Clock::manual(0)).unwrap_err();
     assert!(missing.is_failure(), "a missing directory counts as a disk failure");

@@ -142,6 +142,13 @@ impl<'a> Layout<'a> {
         self.account(partition, true);
     }
 
+    /// Takes back all changes.
+    pub(crate) fn reset(&mut self) {
+        let changed = std::mem::take(&mut self.changed);
+        changed.into_iter().for_each(|(partition, (_, before))| self.assign(partition, before));
+        self.changed.clear();
+    }
+
     /// Moves a replica.
     pub(crate) fn relocate(&mut self, partition: usize, from: usize, to: usize) {
         debug_assert!(self.holds(from, partition) && !self.holds(to, partition));
@@ -207,6 +214,11 @@ impl<'a> Layout<'a> {
         // A broker that is too full must not get back what it has just given away.
         let may_keep = !self.keeps_reserve || load.excess_bytes == 0;
         self.size(partition) < room || (may_keep && self.held(broker, partition))
+    }
+
+    /// Whether the broker has any space above its reserve.
+    pub(crate) fn has_spare_space(&self, broker: usize) -> bool {
+        self.brokers[broker].free_bytes > self.brokers[broker].reserved_bytes
     }
 
     fn ids(&self, partition: usize) -> impl Iterator<Item = NodeId> + '_ {

@@ -1,4 +1,4 @@
-//! The planner of `rebalance` and `drain`.
+//! The planner of `rebalance` and `drain`. The balancer uses its phases one by one.
 //!
 //! A rebalance has six phases. Each keeps what the earlier ones achieved.
 //!
@@ -134,6 +134,8 @@ impl Goal<'_> {
 pub enum Reason {
     /// A client has requested it.
     Requested,
+    /// A replica has been down for too long.
+    Lost,
     /// A replica is on a broker that is drained.
     Drain,
     /// A replica is on a disk that is nearly full.
@@ -151,10 +153,34 @@ pub enum Reason {
 }
 
 impl Reason {
+    /// In the order of their codes, which the metadata log stores.
+    const ALL: [Reason; 9] = [
+        Reason::Requested,
+        Reason::Lost,
+        Reason::Drain,
+        Reason::Disk,
+        Reason::Racks,
+        Reason::Replicas,
+        Reason::Leaders,
+        Reason::Traffic,
+        Reason::Bytes,
+    ];
+
+    /// Its number in the metadata log.
+    pub fn code(self) -> i8 {
+        Reason::ALL.iter().position(|it| *it == self).unwrap_or(0) as i8
+    }
+
+    /// A number of a later version gives `Requested`.
+    pub fn from_code(code: i8) -> Reason {
+        usize::try_from(code).ok().and_then(|it| Reason::ALL.get(it)).copied().unwrap_or(Reason::Requested)
+    }
+
     /// Its name in tables and in JSON.
     pub fn name(self) -> &'static str {
         match self {
             Reason::Requested => "requested",
+            Reason::Lost => "lost",
             Reason::Drain => "drain",
             Reason::Disk => "full-disk",
             Reason::Racks => "racks",

@@ -21,6 +21,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::get("/brokers", list),
         Route::get("/brokers/{node}", broker::show),
         Route::change("/brokers/{node}/config", broker::change),
+        Route::change("/balancer", switch_balancer),
         Route::get("/move-replicas", preview::show),
         Route::change("/move-replicas", preview::start),
     ]
@@ -31,6 +32,7 @@ pub(crate) fn routes() -> Vec<Route> {
 struct List {
     brokers: Vec<Row>,
     busiest: Vec<Busy>,
+    balancer: Option<planner::balancer::Status>,
 }
 
 #[derive(Serialize)]
@@ -75,5 +77,15 @@ async fn list(context: Context) -> Outcome {
         bytes_out_per_sec: it.rates[1].into(),
         bytes: it.bytes,
     });
-    context.page("Brokers", &List { brokers: brokers.collect(), busiest: busiest.collect() })
+    // One broker has nothing to balance.
+    let has_peers = survey.cluster.nodes.len() > 1;
+    let balancer = if has_peers { planner::balancer::status(&context.admin()).await? } else { None };
+    context.page("Brokers", &List { brokers: brokers.collect(), busiest: busiest.collect(), balancer })
+}
+
+async fn switch_balancer(context: Context) -> Outcome {
+    let is_enabled = context.form().is_checked("enable");
+    planner::balancer::set_enabled(&context.admin(), is_enabled).await?;
+    let done = if is_enabled { "The balancer is on." } else { "The balancer is off, and cancels its moves." };
+    context.redirect("brokers", done)
 }

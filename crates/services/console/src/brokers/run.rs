@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use health::finding::some_of;
-use health::snapshot::Snapshot;
+use health::snapshot::{Liveness, Snapshot};
 use parking_lot::Mutex;
 use planner::plan::Move;
 use planner::run::{self, Observer, Progress, Throttle};
@@ -112,6 +112,15 @@ impl Job {
         if self.goal == Goal::Cancel {
             run::cancel(admin, &mut self.moves).await?;
             return throttle.remove(admin, runs).await;
+        }
+        if let Goal::Drain(id) = self.goal
+            && self.snapshot.brokers.get(&id).is_some_and(|it| it.liveness != Liveness::Unlisted)
+            && planner::balancer::is_working(admin).await?
+        {
+            // Otherwise the balancer would fill the broker again. It performs the drain too, also if this node stops.
+            planner::balancer::set_draining(admin, &[id], true).await?;
+            runs.status.lock().title = format!("Hand the drain of broker {id} to the balancer");
+            return Ok(());
         }
         run::execute(admin, runs, &mut throttle, &self.moves, MAX_MOVES, self.goal == Goal::Rebalance).await?;
         let Goal::Drain(id) = self.goal else { return Ok(()) };

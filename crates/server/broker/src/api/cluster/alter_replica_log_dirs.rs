@@ -2,7 +2,8 @@
 //!
 //! Behaviour: a directory that is not one of `log.dirs` is LOG_DIR_NOT_FOUND; an unknown partition is
 //! UNKNOWN_TOPIC_OR_PARTITION, and one without a replica here REPLICA_NOT_AVAILABLE; one that is where it shall be is done. Where a directory or the partition is
-//! offline: KAFKA_STORAGE_ERROR. The answer comes when the moves have begun; DescribeLogDirs tells how far they are. Another directory replaces a
+//! offline: KAFKA_STORAGE_ERROR. A cordoned directory is INVALID_REPLICA_ASSIGNMENT.
+//! The answer comes when the moves have begun; DescribeLogDirs tells how far they are. Another directory replaces a
 //! move that is under way, the present one ends it. Authorization: Alter on the cluster. Skipped: the directory of a replica that this
 //! node is still to get.
 
@@ -39,12 +40,15 @@ pub(crate) async fn handle(context: Context, request: AlterReplicaLogDirsRequest
 fn move_replica(context: &Context, target: Option<usize>, topic: &str, number: i32) -> ErrorCode {
     let Some(target) = target else { return ErrorCode::LogDirNotFound };
     let partition = context.node.broker().partitions.topic(topic).and_then(|topic| topic.partition(number));
+    let directories = &context.node.directories;
+    let is_cordoned = directories.at(target).is_some_and(|it| directories.is_cordoned(it.id()));
     match partition {
         None => match context.node.why_missing(topic, number) {
             // Kafka's reassignment tool retries only this code while it waits for a new replica.
             ErrorCode::NotLeaderOrFollower => ErrorCode::ReplicaNotAvailable,
             code => code,
         },
+        Some(partition) if is_cordoned && partition.directory() != target => ErrorCode::InvalidReplicaAssignment,
         Some(partition) => moves::begin(&context.node.broker().moves, &partition, target),
     }
 }

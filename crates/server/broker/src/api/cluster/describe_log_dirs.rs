@@ -64,6 +64,7 @@ pub(crate) async fn handle(context: Context, request: DescribeLogDirsRequest) ->
             },
             total_bytes: space.map_or(-1, |space| space.total as i64),
             usable_bytes: space.map_or(-1, |space| space.available as i64),
+            is_cordoned: context.node.directories.is_cordoned(directory.id()),
             ..Told::default()
         }
     });

@@ -52,11 +52,27 @@ fn concerned<'k>(context: &Context, keys: impl Iterator<Item = &'k str> + Clone)
     context.node.listener_security.iter().filter(is_concerned).cloned().collect()
 }
 
+/// Only the node knows its `log.dirs`. A value that is stored already must not keep other keys from changing.
+fn check_cordoned(context: &Context, own: &BTreeMap<String, String>) -> Result<(), Refused> {
+    const KEY: &str = "cordoned.log.dirs";
+    let (node, image) = (&context.node, context.node.cluster.image());
+    let stored = image.config(&ConfigResource::broker(node.id), KEY).map(|it| it.as_str());
+    let changed = own.get(KEY).filter(|value| stored != Some(value.as_str()));
+
+    let Some(path) = changed.and_then(|value| node.directories.unknown_path(value.split(','))) else { return Ok(()) };
+    let message = format!(
+        "{KEY} names {path}, which is not among this broker's log.dirs: {}",
+        node.settings.log_dirs().join(",")
+    );
+    Err((ErrorCode::InvalidRequest, message.into()))
+}
+
 async fn of(
     context: &Context,
     listener_security: Vec<Arc<ListenerSecurity>>,
     own: BTreeMap<String, String>,
 ) -> Result<(), Refused> {
+    check_cordoned(context, &own)?;
     if listener_security.is_empty() {
         return Ok(());
     }

@@ -1,6 +1,6 @@
 //! AllocateProducerIds (67), version 0: gives a broker a block of producer ids (KIP-730).
 //!
-//! A request with a tagged field changes a mirror or records the object store instead.
+//! A request with a tagged field changes a mirror, records the object store or calls the balancer instead.
 
 use metadata::controller::AllocateProducerIds;
 use metadata::image::StoreClaim;
@@ -22,6 +22,14 @@ pub(crate) async fn handle(context: Context, request: AllocateProducerIdsRequest
         let error_code = super::code_of(&remember_store(&context, text).await);
         return AllocateProducerIdsResponse { error_code, ..Default::default() };
     }
+    if let Some(json) = request.balancer_call() {
+        let mut response = AllocateProducerIdsResponse::default();
+        match call_balancer(&context, json) {
+            Ok(status) => response.set_balancer_status(status),
+            Err(code) => response.error_code = code.code(),
+        }
+        return response;
+    }
     let command = AllocateProducerIds { broker_id: request.broker_id, broker_epoch: request.broker_epoch };
     let pick = |answer| if let Answer::AllocateProducerIds(result) = answer { Some(result) } else { None };
     let result = super::submit(&context, Command::AllocateProducerIds(command), pick).await;
@@ -32,6 +40,15 @@ pub(crate) async fn handle(context: Context, request: AllocateProducerIdsRequest
         producer_id_len,
         ..Default::default()
     }
+}
+
+fn call_balancer(context: &Context, json: &[u8]) -> Result<Vec<u8>, ErrorCode> {
+    context.require_cluster_action()?;
+    if !context.node.kraft.is_active_here() {
+        return Err(ErrorCode::NotController);
+    }
+    let call = tasks::block_in_place(|| serde_json::from_slice(json)).map_err(|_| ErrorCode::InvalidRequest)?;
+    serde_json::to_vec(&context.node.balancer.respond(call)).map_err(|_| ErrorCode::UnknownServerError)
 }
 
 async fn remember_store(context: &Context, text: &[u8]) -> Result<(), Refusal> {

@@ -10,6 +10,7 @@ use wire::{Records, fetch_response};
 use super::Fetcher;
 use super::backoff::PartitionError;
 use super::referrals::Downloaded;
+use super::throttle::Appended;
 use crate::fetchers::download::TimeSlice;
 use crate::fetchers::{Followed, Key, log_starts, messages};
 use crate::partition::{Diskless, Partition, Tiered};
@@ -38,6 +39,7 @@ impl Fetcher {
                 let stored_end = referrals.get(&key).map_or(NO_OFFSET, |referral| referral.stored_end);
                 let later_sections = resolved.later_sections.remove(&key);
                 let is_downloaded = later_sections.is_some();
+                let end_before = followed.0.is_balanced_here().then(|| followed.0.log_end());
 
                 let result = match ErrorCode::from_code(fetched.error_code) {
                     ErrorCode::None => {
@@ -59,7 +61,7 @@ impl Fetcher {
                 if is_downloaded && matches!(result, Err(PartitionError::Gap { .. })) {
                     self.reject_download();
                 }
-                self.note_partition(&mut appended, key, followed, fetched.high_watermark, result);
+                self.note_partition(&mut appended, key, followed, fetched.high_watermark, end_before, result);
             }
         }
 
@@ -132,13 +134,14 @@ impl Fetcher {
         Ok(records.len())
     }
 
-    /// `result` has the bytes appended.
+    /// `result` has the bytes appended. `end_before` is the earlier log end of a replica that the balancer adds.
     fn note_partition(
         &mut self,
         appended: &mut AppendedResponse,
         key: Key,
         followed: Followed,
         high_watermark: Offset,
+        end_before: Option<Offset>,
         result: Result<usize, PartitionError>,
     ) {
         let (partition, _) = &followed;
@@ -154,7 +157,8 @@ impl Fetcher {
         };
         appended.bytes += bytes;
         self.count_reassignment(partition, bytes);
-        if self.charge_throttle(partition, bytes, lag) {
+        let offsets = end_before.map_or(0, |before| partition.log_end().saturating_sub(before).max(0) as u64);
+        if self.charge_throttle(partition, Appended { bytes, offsets }, high_watermark) {
             appended.throttled.push(key);
         }
 

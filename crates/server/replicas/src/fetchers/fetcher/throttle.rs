@@ -1,53 +1,78 @@
-//! The follower throttle (`follower.replication.throttled.rate`): while it is exceeded, throttled replicas outside the
-//! ISR leave the fetch session.
+//! The follower throttles: `follower.replication.throttled.rate`, and the balancer's for the replicas that it adds.
+//! While one is exceeded, its replicas outside the ISR leave the fetch session.
 
 use std::time::Duration;
+
+use types::Offset;
 
 use super::Fetcher;
 use crate::fetchers::Key;
 use crate::partition::Partition;
+use crate::quotas::{Throttle, Throttles};
+
+/// What a fetch has appended to a replica.
+#[derive(Clone, Copy)]
+pub(super) struct Appended {
+    pub(super) bytes: usize,
+    pub(super) offsets: u64,
+}
+
+/// The time for which this replica must not fetch.
+fn delay_of(throttles: &Throttles, partition: &Partition, now: Duration) -> Option<Duration> {
+    let throttle: &Throttle = match partition.is_balanced_here() {
+        true => &throttles.balancer_follower,
+        false => Some(&throttles.follower).filter(|_| partition.is_throttled_as_follower())?,
+    };
+    throttle.allowance(now).err().filter(|_| !partition.is_in_isr())
+}
 
 impl Fetcher {
-    /// Counts appended bytes towards the throttle. Returns whether the throttle may delay the replica.
-    pub(super) fn charge_throttle(&self, partition: &Partition, bytes: usize, lag: i64) -> bool {
-        if !partition.is_throttled_as_follower() {
+    /// Counts appended bytes towards a throttle. Returns whether the throttle may delay the replica.
+    pub(super) fn charge_throttle(&self, partition: &Partition, appended: Appended, high_watermark: Offset) -> bool {
+        let is_balanced = partition.is_balanced_here();
+        if !is_balanced && !partition.is_throttled_as_follower() {
             return false;
         }
 
-        let is_in_isr = partition.is_in_isr();
-        self.parts.throttles.follower.record(bytes, is_in_isr, self.parts.clock.monotonic());
+        let (throttles, now, is_in_isr) = (&self.parts.throttles, self.parts.clock.monotonic(), partition.is_in_isr());
+        if !is_balanced {
+            throttles.follower.record(appended.bytes, is_in_isr, now);
+        } else if !is_in_isr {
+            let backlog = partition.backlog_in_fetched(appended.bytes, appended.offsets, high_watermark.max(0) as u64);
+            throttles.balancer_follower.record(backlog, false, now);
+        }
         // A replica that has reached the high watermark is about to join the ISR.
-        !is_in_isr && lag > 0
+        !is_in_isr && high_watermark > partition.log_end()
     }
 
-    /// Takes these partitions out of the session if the throttle is exceeded.
+    /// Takes these partitions out of the session if their throttle is exceeded.
     pub(super) fn throttle(&mut self, keys: Vec<Key>) {
-        if keys.is_empty() {
-            return;
-        }
-        let now = self.parts.clock.monotonic();
-        let Err(delay) = self.parts.throttles.follower.allowance(now) else { return };
-
         for key in keys {
+            let now = self.parts.clock.monotonic();
+            let Some((partition, _)) = self.partitions.get(&key) else { continue };
+            let Some(delay) = delay_of(&self.parts.throttles, partition, now) else { continue };
+
+            self.throttled_until =
+                if self.throttled.is_empty() { now + delay } else { self.throttled_until.min(now + delay) };
             self.session.remove(&key);
             self.throttled.insert(key);
         }
-        self.throttled_until = now + delay;
     }
 
     /// Puts throttled partitions back into the session when that is due. Returns the time of the next check.
     pub(super) fn resume_throttled(&mut self, now: Duration) -> Option<Duration> {
         if !self.throttled.is_empty() && now >= self.throttled_until {
-            let delay = self.parts.throttles.follower.allowance(now).err();
+            let mut shortest: Option<Duration> = None;
             self.throttled.retain(|key| {
                 let Some((partition, epoch)) = self.partitions.get(key) else { return false };
-                let stays = delay.is_some() && partition.is_throttled_as_follower() && !partition.is_in_isr();
-                if !stays {
-                    self.session.set(*key, partition.position(*epoch));
+                let delay = delay_of(&self.parts.throttles, partition, now);
+                match delay {
+                    Some(delay) => shortest = Some(shortest.map_or(delay, |it| it.min(delay))),
+                    None => self.session.set(*key, partition.position(*epoch)),
                 }
-                stays
+                delay.is_some()
             });
-            self.throttled_until = now + delay.unwrap_or_default();
+            self.throttled_until = now + shortest.unwrap_or_default();
         }
         (!self.throttled.is_empty()).then_some(self.throttled_until)
     }

@@ -181,9 +181,9 @@ impl World {
 }
 
 /// With an odd seed, the topics change their modes during the run.
-fn run(seed: u64, steps: usize) {
+fn run(shape: Shape, steps: usize) {
+    let (seed, shape) = (shape.seed, with_store(shape));
     eprintln!("seed {seed}");
-    let shape = with_store(Shape::cluster(seed));
     let mut world = World::new(&shape);
     world.settle();
     let mut client = world.client("founder");
@@ -242,11 +242,18 @@ fn run(seed: u64, steps: usize) {
 
 #[test]
 fn diskless_topics_keep_their_invariants_under_faults() {
-    run(0, super::LENGTH / 2);
+    run(Shape::cluster(0), super::LENGTH / 2);
 }
 
 #[test]
 #[ignore = "takes minutes"]
 fn diskless_topics_keep_their_invariants_for_a_long_time() {
-    super::seeds_for_minutes().for_each(|seed| run(seed, super::LENGTH));
+    super::seeds_for_minutes().for_each(|seed| run(Shape::cluster(seed), super::LENGTH));
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn balancer_moves_diskless_topics_for_a_long_time() {
+    super::seeds_for_minutes()
+        .for_each(|seed| run(super::balancer::with_balancer(Shape::cluster(seed)), super::LENGTH));
 }

@@ -24,6 +24,7 @@
 //! | P12 | a leader that was replaced takes no write with `acks=1` for longer than its lease |
 //! | P13 | a leader acknowledges nothing on its own 250 ms after it was cut off or replaced, or after a pause in which it was replaced |
 //! | P14 | without faults all members of the ISR have the same log start offset and the same records |
+//! | B1 | a move of the balancer keeps the replication factor, and its mark ends with it |
 //! | D2 | with `vltava.durability=synced`, a follower acknowledges only what it has fsynced |
 //!
 //! S4 fails when a node ends by itself, or a broker closes a connection because it cannot respond.

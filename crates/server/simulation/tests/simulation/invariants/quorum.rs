@@ -157,6 +157,14 @@ impl Quorum {
                 if !is_consistent {
                     violated(format!("C5: {}-{number} is {it:?}", topic.name));
                 }
+                if it.balancer_reason.is_some() {
+                    let added = it.adding_replicas.iter().filter(|id| !it.removing_replicas.contains(id)).count();
+                    let removed = it.removing_replicas.iter().filter(|id| !it.adding_replicas.contains(id)).count();
+                    if added != removed || !it.is_reassigning() {
+                        violated(format!("B1: {}-{number} is {it:?}", topic.name));
+                    }
+                    self.history.lock().sometimes("the balancer moved a replica");
+                }
                 if image.broker(it.leader).is_some_and(|leader| leader.fenced) {
                     violated(format!("C3: a fenced broker leads {}-{number}: {it:?}", topic.name));
                 }

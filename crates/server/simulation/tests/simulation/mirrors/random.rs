@@ -9,9 +9,13 @@ use crate::script::{COMPACTED, Deed, Step, cluster_script};
 use crate::{LENGTH, script_of, seeds_for_minutes};
 
 fn run(seed: u64) {
+    run_with_target(seed, Shape::cluster(seed ^ 0x3172));
+}
+
+fn run_with_target(seed: u64, target: Shape) {
     println!("seed {seed}");
     let source = if seed % 4 < 2 { Shape::single(seed) } else { Shape::cluster(seed) };
-    let pair = Pair::new(&source, &Shape { breaks: 0, ..Shape::cluster(seed ^ 0x3172) });
+    let pair = Pair::new(&source, &Shape { breaks: 0, ..target });
     pair.source().employ();
     let client_id = if seed % 3 == 1 { OLD_PROTOCOL } else { FORTH };
     pair.create(&[("topics.include", "orders,input,table"), ("client.id", client_id)]);
@@ -124,4 +128,11 @@ fn failover_in_mid_stream_leaves_a_writable_prefix() {
 #[ignore = "takes minutes"]
 fn many_mirrors() {
     seeds_for_minutes().for_each(run);
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn balancer_moves_mirrored_topics_for_a_long_time() {
+    let target = |seed: u64| crate::balancer::with_balancer(Shape::cluster(seed ^ 0x3172));
+    seeds_for_minutes().for_each(|seed| run_with_target(seed, target(seed)));
 }

@@ -137,6 +137,12 @@ fn tiered_topics_keep_their_invariants_under_faults() {
 
 #[test]
 #[ignore = "takes minutes"]
+fn balancer_moves_tiered_topics_for_a_long_time() {
+    super::seeds_for_minutes().for_each(|seed| run(super::balancer::with_balancer(Shape::cluster(seed))));
+}
+
+#[test]
+#[ignore = "takes minutes"]
 fn tiered_topics_keep_their_invariants_for_a_long_time() {
     super::seeds_for_minutes()
         .for_each(|seed| run(if seed % 4 == 0 { Shape::single(seed) } else { Shape::cluster(seed) }));

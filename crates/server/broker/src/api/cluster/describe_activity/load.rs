@@ -1,10 +1,18 @@
-//! The broker's load. It needs Describe on the cluster, and each replica needs Describe on its topic.
+//! The broker's load and the balancer's status. Both need Describe on the cluster, and each replica or move needs
+//! Describe on its topic.
 
+use std::time::Duration;
+
+use balancing::balancer::foreign_node_text;
+use controller::balancer::Balancer;
 use request_path::request::Context;
 use security::{Operation, Resource};
+use traffic::balancer::{Call, Status};
 use traffic::load::{Load, LoadQuery, ReplicaLoad};
 use types::SharedSort;
 
+/// Shorter than the time for which a command waits for a broker.
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_REPLICAS: usize = 50_000;
 /// About the memory of one replica, in the report and as JSON.
 pub(super) const REPLICA_BYTES: usize = 512;
@@ -24,4 +32,28 @@ pub(super) fn report(context: &Context, query: &LoadQuery) -> Option<Load> {
     load.replicas.shared_sort_by(|a, b| weight(b).total_cmp(&weight(a)));
     load.replicas.truncate(query.limit.min(MAX_REPLICAS));
     Some(load)
+}
+
+pub(super) async fn balancer(context: &Context) -> Option<Status> {
+    if !context.would_allow(Operation::Describe, Resource::CLUSTER) {
+        return None;
+    }
+    let node = &context.node;
+    let (settings, foreign) = {
+        let image = node.cluster.image();
+        (node.balancer.settings(&image), Balancer::foreign_controller(&image))
+    };
+    if !settings.is_enabled {
+        return Some(Status::default());
+    }
+    if let Some(id) = foreign {
+        return Some(Status { is_resting: true, ..Status::unknown(settings.draining, foreign_node_text(id)) });
+    }
+
+    let call = node.call_balancer(Call { broker: node.id, load: None });
+    let Some(Ok(mut status)) = tasks::timeout(CONTROLLER_TIMEOUT, call).await else {
+        return Some(Status::unknown(settings.draining, "the active controller does not respond".to_owned()));
+    };
+    status.moves.retain(|it| context.would_allow(Operation::Describe, Resource::topic(&it.topic)));
+    Some(status)
 }

@@ -62,6 +62,7 @@ pub(super) async fn report(context: &Context, query: &Query) -> Report {
         Some(usage) => dependents::find(context, usage).await,
         None => dependents::Found::default(),
     };
+    let balancer = if query.balancer { load::balancer(context).await } else { None };
     query.heartbeat.iter().for_each(|heartbeat| history::note_heartbeat(context, heartbeat));
 
     let image = context.node.cluster.image();
@@ -83,7 +84,7 @@ pub(super) async fn report(context: &Context, query: &Query) -> Report {
     let load = query.load.as_ref().and_then(|it| load::report(context, it));
 
     let is_truncated = builder.is_truncated || lines.len() < query.graphs.len() || omits_clients == Some(true);
-    Report { is_truncated, lines, lags, clients, client_list, usage, changes, backlogs, load, tokens }
+    Report { is_truncated, lines, lags, clients, client_list, usage, changes, backlogs, load, balancer, tokens }
 }
 
 struct Builder<'a> {

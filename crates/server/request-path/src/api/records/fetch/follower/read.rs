@@ -38,7 +38,7 @@ pub(super) fn read_active(fetch: &mut ReplicaFetch<'_>, results: &mut Vec<Partit
         follower: fetch.follower.id,
         max_bytes: fetch.max_bytes,
         download_bytes: fetch.download_bytes,
-        throttled_bytes: 0,
+        throttled_bytes: [0; 2],
         buffer: ReadBuffer::with_limit(copy_budget(node)),
         pass: Pass::default(),
     };
@@ -53,9 +53,10 @@ pub(super) fn read_active(fetch: &mut ReplicaFetch<'_>, results: &mut Vec<Partit
     reader.pass
 }
 
-/// Does the leader throttle apply to this follower of a partition?
+/// Does the leader throttle or the balancer's apply to this follower of a partition?
 pub(super) fn is_throttled(partition: &Partition, follower: NodeId) -> bool {
-    partition.is_throttled_as_leader() && partition.as_leader(|leader| leader.awaits(follower)) == Some(false)
+    (partition.is_throttled_as_leader() || partition.is_balanced_to(follower))
+        && partition.as_leader(|leader| leader.awaits(follower)) == Some(false)
 }
 
 /// The limits and the buffer that the partitions of one read share.
@@ -65,8 +66,8 @@ struct Reader<'n> {
     max_bytes: u32,
     /// What is left of the follower's offer to download.
     download_bytes: Option<u32>,
-    /// The bytes that the leader throttle has let pass.
-    throttled_bytes: usize,
+    /// The bytes that the leader throttle has let pass, and the same for the balancer's.
+    throttled_bytes: [usize; 2],
     buffer: ReadBuffer,
     pass: Pass,
 }
@@ -80,6 +81,7 @@ impl Reader<'_> {
         let partition = &slot.subscription.as_ref().ok_or(ErrorCode::NotLeaderOrFollower)?.partition;
         let offset = slot.wanted.fetch_offset;
         let is_throttled = is_throttled(partition, self.follower);
+        let is_balanced = is_throttled && partition.is_balanced_to(self.follower);
 
         // A download would bypass the throttle, and would have the records that compaction has purged.
         let download =
@@ -88,7 +90,7 @@ impl Reader<'_> {
         slot.referral = referral;
         self.pass.is_urgent |= slot.has_references();
 
-        let may_read = sends_records != Some(false) && (!is_throttled || self.has_throttle_allowance());
+        let may_read = sends_records != Some(false) && (!is_throttled || self.has_throttle_allowance(is_balanced));
         let remaining = self.max_bytes.saturating_sub(self.pass.bytes as u32);
         let max_bytes = if may_read { remaining.min(slot.wanted.max_bytes.max(0) as u32) } else { 0 };
         let at_least_one = may_read && self.pass.bytes == 0;
@@ -96,17 +98,19 @@ impl Reader<'_> {
         let epoch = slot.wanted.current_leader_epoch;
         let read = partition.read_for_follower(epoch, offset, max_bytes, at_least_one, &mut self.buffer)?;
         if is_throttled && let Some(data) = &read.data {
-            self.throttled_bytes += data.length() as usize;
+            self.throttled_bytes[usize::from(is_balanced)] += data.length() as usize;
         }
         Ok(read)
     }
 
     /// May the next throttled partition be read?
-    fn has_throttle_allowance(&mut self) -> bool {
-        match self.node.broker().throttles.leader.allowance(self.node.clock.monotonic()) {
-            Ok(bytes) => self.throttled_bytes < bytes,
+    fn has_throttle_allowance(&mut self, is_balanced: bool) -> bool {
+        let throttles = &self.node.broker().throttles;
+        let throttle = if is_balanced { &throttles.balancer_leader } else { &throttles.leader };
+        match throttle.allowance(self.node.clock.monotonic()) {
+            Ok(bytes) => self.throttled_bytes[usize::from(is_balanced)] < bytes,
             Err(delay) => {
-                self.pass.throttled_for = Some(delay);
+                self.pass.throttled_for = Some(self.pass.throttled_for.map_or(delay, |it| it.min(delay)));
                 false
             }
         }

@@ -99,7 +99,12 @@ impl Builder<'_> {
         {
             metrics.reassignment_bytes_out.add(bytes as u64);
         }
-        if partition.is_throttled_as_leader() {
+        if partition.is_balanced_to(self.follower) {
+            if is_throttled(partition, self.follower) {
+                let backlog = partition.backlog_in_sent(bytes);
+                node.broker().throttles.balancer_leader.record(backlog, false, node.clock.monotonic());
+            }
+        } else if partition.is_throttled_as_leader() {
             let is_exempt = !is_throttled(partition, self.follower);
             node.broker().throttles.leader.record(bytes, is_exempt, node.clock.monotonic());
         }

@@ -1,0 +1,103 @@
+//! `vltava cluster balancer`, and a drain that the balancer performs.
+
+use std::time::Duration;
+
+use clap::Args;
+use planner::balancer::{self, Status};
+use serde_json::json;
+use terminal::exit::Failure;
+use terminal::output::{Report, Table, list, size};
+use types::NodeId;
+use vltava_client::Admin;
+
+use super::progress::{self, counted};
+use super::snapshot::{Parts, read_snapshot, require_brokers};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Show the brokers' load, what the balancer moves, and what it waits for.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava cluster balancer
+  vltava configs alter --broker-defaults --set vltava.balancer.enable=true
+  vltava configs alter --broker-defaults --set vltava.balancer.enable=false      also cancels its moves")]
+pub(super) struct Balancer {}
+
+impl Balancer {
+    pub(super) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        require_brokers(admin)?;
+        let status = balancer::status(admin).await?.ok_or_else(|| {
+            Failure::new(
+                "no broker reports on a balancer: that needs this version of Vltava, and Describe on the cluster",
+            )
+        })?;
+
+        let mut report = Report::new();
+        report.line(format!("the balancer is {}", status.state()));
+        if !status.is_enabled {
+            report
+                .line(format!("to turn it on: vltava configs alter --broker-defaults --set {}=true", balancer::ENABLE));
+        }
+        if !status.draining.is_empty() {
+            report.line(format!("draining: {}", list(&status.draining)));
+        }
+        status.waits.iter().for_each(|wait| report.line(format!("  {}", wait.text)));
+
+        let brokers: Vec<NodeId> = admin.nodes().await?.iter().map(|it| it.id).collect();
+        super::tell_load(&mut report, admin, &brokers).await;
+        tell_moves(&mut report, &status);
+        report.set("state", status.state());
+        report.set("draining", status.draining);
+        report.set("waits", json!(status.waits));
+        Ok(report)
+    }
+}
+
+fn tell_moves(report: &mut Report, status: &Status) {
+    let mut table = Table::new(&["TOPIC", "PARTITION", "FROM", "TO", "SIZE", "REASON"]);
+    for it in &status.moves {
+        let (from, to) = (list(&it.from), list(&it.to));
+        table.row([it.topic.clone(), it.partition.to_string(), from, to, size::format(it.bytes), it.reason.clone()]);
+    }
+    if !status.moves.is_empty() {
+        report.line("");
+        report.table(&table, "");
+    }
+    if status.queued > 0 {
+        report.line(format!("{} will follow", counted(status.queued, "more move")));
+    }
+    report.set("moves", json!(status.moves));
+    report.set("queued", status.queued);
+}
+
+/// Asks the balancer to drain these brokers, and waits until they have no replicas.
+pub(super) async fn drain(admin: &Admin, ids: &[NodeId]) -> Result<(), Failure> {
+    balancer::set_draining(admin, ids, true).await?;
+    let (mut most, mut shown, mut was_listed) = (0, Vec::new(), false);
+    loop {
+        let snapshot = read_snapshot(admin, Parts::default()).await?;
+        let left = snapshot.select(|it| it.replicas.iter().any(|id| ids.contains(id))).len();
+        if left == 0 {
+            return Ok(());
+        }
+        most = left.max(most);
+        progress::show((most - left) as u64, most as u64, &format!("{} left", counted(left, "partition")));
+
+        if let Some(status) = balancer::status(admin).await? {
+            // A broker's metadata can lack the key for a moment.
+            let is_listed = ids.iter().all(|id| status.draining.contains(id));
+            if !status.is_enabled || (was_listed && !is_listed) {
+                return Err(Failure::new("the balancer was turned off, or the drain was cancelled"));
+            }
+            was_listed |= is_listed;
+
+            let waits: Vec<String> = balancer::waits_of(&status, &["drain"]).map(str::to_owned).collect();
+            for text in waits.iter().filter(|it| !shown.contains(*it)) {
+                terminal::end_progress();
+                terminal::warn(text);
+            }
+            shown = waits;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}

@@ -1,0 +1,131 @@
+//! A node's part in balancing: the rounds on a controller, and on a broker the reports and its own log directories.
+//! While the balancer is off, both tasks only wait for the metadata to change.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use balancing::directories::{self, Directory};
+use balancing::plan::Move;
+use balancing::space::Disk;
+use broker_state::node::Node;
+use config::key;
+use controller::balancer::Balancer;
+use log_upkeep::moves;
+use metadata_link::live_config::is_enabled;
+use request_path::request::partition_key;
+use tasks::Group;
+use traffic::balancer::Call;
+use traffic::changes::{Change, kind, outcome};
+
+/// The user of the balancer's entries in the history.
+const USER: &str = "vltava-balancer";
+
+pub(super) fn start(node: &Arc<Node>, group: &Group) {
+    if node.settings.is_controller() {
+        let node = node.clone();
+        group.spawn(async move {
+            let unfit = || node.fitness.describe().reports();
+            node.balancer.clone().run(&unfit, &|it, cancelled| record(&node, it, cancelled)).await;
+        });
+    }
+    if node.broker.is_some() {
+        group.spawn(report(node.clone(), group.clone()));
+    }
+}
+
+fn record(node: &Node, moved: &Move, cancelled: Option<&'static str>) {
+    let (partition, reason) = (&moved.key, moved.reason.name());
+    match cancelled {
+        None => {
+            tracing::info!(%partition, from = ?moved.from, to = ?moved.to, reason, "the balancer moves a partition")
+        }
+        Some(reason) => tracing::info!(%partition, to = ?moved.to, reason, "the balancer has cancelled a move"),
+    }
+    if !node.is_on(key!("vltava.history.enable")) {
+        return;
+    }
+
+    let list = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
+    let (before, after) = if cancelled.is_some() { (&moved.to, &moved.from) } else { (&moved.from, &moved.to) };
+    let (key, now_ms) = (partition_key(partition.partition), node.clock.now_ms());
+    let change = Change {
+        at_ms: now_ms,
+        user: USER.to_owned(),
+        action: "reassign".to_owned(),
+        kind: kind::TOPIC.to_owned(),
+        name: partition.topic.to_string(),
+        outcome: outcome::DONE.to_owned(),
+        before: [(key.clone(), list(before))].into(),
+        after: [(key, list(after)), ("reason".to_owned(), cancelled.unwrap_or(reason).to_owned())].into(),
+        ..Change::default()
+    };
+    node.activity.changes.add(change, true, now_ms);
+}
+
+/// Reports each minute, and at once to a new controller. A heartbeat does not carry it, because it can be megabytes.
+async fn report(node: Arc<Node>, group: Group) {
+    let mut next_relief = Duration::ZERO;
+    loop {
+        node.cluster
+            .wait_for(|image| node.balancer.is_enabled(image) && Balancer::foreign_controller(image).is_none())
+            .await;
+        let (settings, controller) = (node.balancer.settings(&node.cluster.image()), node.kraft.active().get());
+
+        let (worker, now) = (node.clone(), node.clock.monotonic());
+        let measured = group.blocking(move || {
+            if now >= next_relief {
+                relieve_directories(&worker);
+            }
+            worker.load(&mut |_, _| true)
+        });
+        let mut is_reported = false;
+        if let Ok(load) = measured.await {
+            // Until the files of a move are deleted, their directory looks as full as before.
+            if node.broker().moves.count() > 0 {
+                next_relief = now + settings.report_lifetime();
+            }
+            let call = Call { broker: node.id, load: Some(load) };
+            is_reported = node.call_balancer(call).await.is_ok_and(|status| status.is_enabled);
+        }
+
+        // The controller may see the key a moment later than this broker. It drops the report of a fenced one.
+        let pause = if is_reported { settings.report_interval() } else { settings.round_interval() };
+        let was_active = node.cluster.image().is_active(node.id);
+        tokio::select! {
+            biased;
+            () = tasks::sleep(pause) => {}
+            () = node.cluster.wait_for(|it| node.balancer.settings(it) != settings || it.is_active(node.id) != was_active) => {}
+            _ = node.kraft.active().wait_for(|it| *it != controller) => {}
+        }
+    }
+}
+
+/// Moves one replica out of a full log directory.
+fn relieve_directories(node: &Node) {
+    let broker = node.broker();
+    // Copying between directories does not run in a simulation.
+    if node.directories.iter().count() < 2 || broker.moves.count() > 0 || tasks::is_simulated() {
+        return;
+    }
+    let (image, disks) = (node.cluster.image(), node.disks());
+    let mut replicas = vec![Vec::new(); disks.len()];
+    for partition in node.all_partitions() {
+        let is_pinned = is_enabled(&image, &partition.topic_name().into(), "vltava.balancer.pinned");
+        if !is_pinned && !broker.moves.has_left_behind(partition.log().partition()) {
+            replicas[partition.directory()].push(partition);
+        }
+    }
+
+    let described = disks.iter().zip(&replicas).map(|(disk, replicas)| match disk {
+        None => Directory { is_cordoned: true, ..Directory::default() },
+        Some(it) => Directory {
+            disk: Disk { total_bytes: it.total_bytes, free_bytes: it.free_bytes, evictable_bytes: it.evictable_bytes },
+            is_cordoned: it.is_cordoned,
+            sizes: replicas.iter().map(|it| it.size_on_disk()).collect(),
+        },
+    });
+    let Some(relocation) = directories::relieve(&described.collect::<Vec<_>>()) else { return };
+    let partition = &replicas[relocation.from][relocation.replica];
+    let code = moves::begin(&broker.moves, partition, relocation.to);
+    tracing::info!(%partition, %code, "the balancer moves a replica out of a log directory that is nearly full");
+}

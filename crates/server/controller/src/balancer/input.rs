@@ -1,0 +1,124 @@
+//! The balancer's view of the cluster, from the metadata image and the brokers' reports.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use balancing::balancer::{BrokerState, Cluster, DiskReport, PartitionState};
+use balancing::plan::{Reason, Traffic};
+use balancing::space::{Disk, Disks};
+use config::key;
+use metadata::controller::has_balancer;
+use metadata::image::Partition;
+use metadata::{ClusterImage, ConfigResource};
+use metadata_link::live_config::{cluster_long, is_enabled};
+use traffic::load::{Mean, ReplicaLoad};
+use types::{NodeId, TopicPartition};
+use wire::fitness::{Cause, Reports};
+
+use super::{Balancer, Report};
+
+/// The reported replicas by broker, topic and partition. Nothing iterates over it.
+type Replicas<'a> = HashMap<(NodeId, &'a str, i32), &'a ReplicaLoad>;
+
+pub(super) fn cluster(
+    image: &ClusterImage,
+    file: &config::Settings,
+    reports: &BTreeMap<NodeId, Report>,
+    unfit: &Reports,
+    now: Duration,
+) -> Cluster {
+    let reported = reports.iter().flat_map(|(id, (_, load))| load.replicas.iter().map(move |it| (*id, it)));
+    let observed = reported.clone().map(|(_, it)| it.written.seconds).fold(0.0, f32::max);
+    let replicas: Replicas<'_> = reported.map(|(id, it)| ((id, it.topic.as_str(), it.partition), it)).collect();
+    let mut incoming: BTreeMap<NodeId, u64> = BTreeMap::new();
+    let partitions = partitions(image, file, &replicas, &mut incoming);
+
+    let causes = |id: NodeId| unfit.get(&id).into_iter().flat_map(|it| it.established()).map(|it| it.cause);
+    let brokers = image.brokers().values().map(|broker| BrokerState {
+        id: broker.id,
+        rack: broker.rack.as_ref().map(|it| it.to_string()),
+        is_active: broker.is_active(),
+        is_cordoned: !broker.takes_new_replicas(),
+        // A broker without the object store still copies from a leader.
+        is_unfit: causes(broker.id).any(|it| it != Cause::DeniedStore),
+        is_foreign: !has_balancer(&broker.features),
+        report: reports.get(&broker.id).map(|(at, load)| {
+            let disks = load.directories.iter().filter(|it| !it.is_cordoned).map(|it| Disk {
+                total_bytes: it.total_bytes,
+                free_bytes: it.free_bytes,
+                evictable_bytes: it.evictable_bytes,
+            });
+            let incoming_bytes = incoming.get(&broker.id).copied().unwrap_or(0);
+            DiskReport { age: now.saturating_sub(*at), disks: Disks::new(disks.collect()), incoming_bytes }
+        }),
+    });
+
+    Cluster {
+        brokers: brokers.collect(),
+        partitions,
+        foreign_controller: Balancer::foreign_controller(image),
+        observed: Duration::try_from_secs_f32(observed).unwrap_or_default(),
+        is_store_failing: unfit.keys().any(|id| causes(*id).any(|it| it == Cause::DeniedStore)),
+    }
+}
+
+/// Adds to `incoming` what each broker had yet to copy when it reported.
+fn partitions(
+    image: &ClusterImage,
+    file: &config::Settings,
+    replicas: &Replicas<'_>,
+    incoming: &mut BTreeMap<NodeId, u64>,
+) -> Vec<PartitionState> {
+    let default_min_isr = cluster_long(image, file, key!("min.insync.replicas"));
+    let mut all = Vec::with_capacity(image.partition_count());
+    for topic in image.topics() {
+        let name: Arc<str> = topic.name.as_str().into();
+        let is_set = |key| is_enabled(image, &topic.name, key);
+        let is_pinned = is_set("vltava.balancer.pinned");
+        let uses_store = is_set("remote.storage.enable") || is_set("diskless.enable");
+        let own_min_isr = image.config(&ConfigResource::topic(topic.name.clone()), "min.insync.replicas");
+        let min_isr = own_min_isr.and_then(|it| it.trim().parse().ok()).unwrap_or(default_min_isr);
+
+        for (&number, partition) in topic.partitions.iter() {
+            let reported = |id: &NodeId| replicas.get(&(*id, topic.name.as_str(), number)).copied();
+            let loads = || partition.replicas.iter().filter_map(reported);
+            let bytes = loads().map(|it| it.bytes).max().unwrap_or(0);
+            let (mut written, mut served) = (Mean::default(), Mean::default());
+            for load in loads() {
+                written.add(load.written);
+                served.add(load.served);
+            }
+
+            for id in partition.replicas.iter().filter(|id| reported(id).is_none_or(|it| !it.is_in_isr)) {
+                let sum = incoming.entry(*id).or_default();
+                *sum = sum.saturating_add(bytes - reported(id).map_or(0, |it| it.bytes));
+            }
+            all.push(PartitionState {
+                key: TopicPartition::new(name.clone(), number),
+                replicas: partition.replicas.clone(),
+                adding: partition.adding_replicas.clone(),
+                removing: partition.removing_replicas.clone(),
+                offline: offline(image, partition),
+                isr: partition.isr.clone(),
+                min_isr: usize::try_from(min_isr).unwrap_or(1),
+                leader: partition.has_leader().then_some(partition.leader),
+                reason: partition.balancer_reason.map(Reason::from_code),
+                bytes,
+                traffic: Traffic { written: written.rate(), served: served.rate() },
+                is_pinned,
+                uses_store,
+            });
+        }
+    }
+    all
+}
+
+/// The replicas in a failed directory of an active broker.
+fn offline(image: &ClusterImage, partition: &Partition) -> Vec<NodeId> {
+    let replicas = partition.replicas.iter().zip(&partition.directories).filter(|(id, _)| !partition.isr.contains(id));
+    let has_failed = |id: NodeId, directory| {
+        image.broker(id).is_some_and(|it| it.is_active() && !it.has_online_directory(directory))
+    };
+    replicas.filter(|(id, directory)| has_failed(**id, **directory)).map(|(id, _)| *id).collect()
+}

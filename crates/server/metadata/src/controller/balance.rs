@@ -1,0 +1,178 @@
+//! The balancer's moves. They are ordinary reassignments with a private tagged field, which holds the reason.
+//!
+//! The balancer plans on another thread, from an older image. So each change names the partition epoch that it was
+//! planned for, and the rules that protect records are checked again here.
+
+use types::{ErrorCode, NodeId, Str, Uuid};
+
+use super::backup_all::broker_value;
+use super::draft::Draft;
+use super::elections::Election;
+use super::options::ControllerOptions;
+use super::reassignment;
+use crate::Refusal;
+use crate::image::{ClusterImage, ConfigResource, FeatureRange, Partition, Topic};
+
+/// The key that turns the balancer on.
+pub const BALANCER_ENABLE: &str = "vltava.balancer.enable";
+/// The key with the ids of the brokers that it drains.
+pub const BALANCER_DRAIN: &str = "vltava.balancer.drain";
+const FEATURE: &str = "vltava.balancer";
+
+/// The entry for the registration of a node that has the balancer.
+pub fn balancer_feature() -> FeatureRange {
+    FeatureRange { name: Str::from_static(FEATURE), minimum: 0, maximum: 1 }
+}
+
+/// Whether a node with these features has the balancer.
+pub fn has_balancer(features: &[FeatureRange]) -> bool {
+    features.iter().any(|it| it.name == FEATURE)
+}
+
+/// The ids in a value of `vltava.balancer.drain`.
+pub fn drained_ids(value: &str) -> Vec<NodeId> {
+    value.split(',').filter_map(|id| id.trim().parse().ok()).collect()
+}
+
+/// The balancer's change of one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Balance {
+    /// The topic.
+    pub topic_id: Uuid,
+    /// The partition's number.
+    pub partition: i32,
+    /// Its epoch in the image from which the change was planned.
+    pub partition_epoch: i32,
+    /// What changes.
+    pub step: BalanceStep,
+}
+
+/// What the balancer does with a partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BalanceStep {
+    /// Starts a move to these replicas, with the code of its reason.
+    Start(Vec<NodeId>, i8),
+    /// Cancels its own move.
+    Cancel,
+    /// Elects the preferred leader.
+    Elect,
+}
+
+fn is_enabled(image: &ClusterImage, options: &ControllerOptions) -> bool {
+    broker_value(image, options, BALANCER_ENABLE).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
+}
+
+/// The brokers that get no new replicas, because the balancer would move them away again.
+pub(super) fn draining(draft: &Draft<'_>) -> Vec<NodeId> {
+    let (image, options) = (draft.image(), draft.options());
+    if !is_enabled(image, options) {
+        return Vec::new();
+    }
+    drained_ids(&broker_value(image, options, BALANCER_DRAIN).unwrap_or_default())
+}
+
+/// Ends the drain of a broker that is unregistered, so that a later broker with its id gets replicas.
+pub(super) fn forget_drain(draft: &mut Draft<'_>, broker: NodeId) {
+    let cluster = ConfigResource::cluster();
+    let ids = draft.image().config(&cluster, BALANCER_DRAIN).map(|it| drained_ids(it)).unwrap_or_default();
+    if ids.contains(&broker) {
+        let others: Vec<String> = ids.iter().filter(|id| **id != broker).map(NodeId::to_string).collect();
+        let value = (!others.is_empty()).then(|| Str::from(others.join(",")));
+        draft.push_config(&cluster, &Str::from_static(BALANCER_DRAIN), value);
+    }
+}
+
+pub(super) fn balance(draft: &mut Draft<'_>, changes: Vec<Balance>) -> Vec<Result<(), Refusal>> {
+    let (is_enabled, draining) = (is_enabled(draft.image(), draft.options()), draining(draft));
+    let results = changes.into_iter().map(|change| {
+        let topic = draft.image().topic_by_id(change.topic_id).cloned();
+        let found = topic.as_ref().and_then(|topic| Some((topic, topic.partitions.get(&change.partition)?)));
+        let Some((topic, partition)) = found.filter(|(_, it)| it.partition_epoch == change.partition_epoch) else {
+            return Err(Refusal::new(ErrorCode::InvalidUpdateVersion, "The partition has changed since the plan."));
+        };
+        if !partition.has_leader() {
+            return reject("The partition has no leader.");
+        }
+        if partition.is_reassigning() && partition.balancer_reason.is_none() {
+            return reject("Another client reassigns the partition.");
+        }
+
+        match change.step {
+            BalanceStep::Cancel => cancel(draft, topic, change.partition, partition),
+            _ if !is_enabled => reject("The balancer is off."),
+            BalanceStep::Start(target, reason) => {
+                check_target(draft.image(), partition, &target, &draining)?;
+                start(draft, topic, change.partition, partition, &target, reason);
+                Ok(())
+            }
+            BalanceStep::Elect => {
+                let mut election = draft.change(topic, change.partition, partition);
+                election.election = Election::Preferred;
+                let record = election.into_record();
+                draft.push_partition_change(record);
+                Ok(())
+            }
+        }
+    });
+    results.collect()
+}
+
+fn reject(message: &'static str) -> Result<(), Refusal> {
+    Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message))
+}
+
+/// Unlike a client's assignment, it may keep a replica on a cordoned broker.
+fn check_target(
+    image: &ClusterImage,
+    partition: &Partition,
+    target: &[NodeId],
+    draining: &[NodeId],
+) -> Result<(), Refusal> {
+    let staying = partition.replicas.iter().filter(|id| !partition.removing_replicas.contains(id)).count();
+    let has_duplicate = (1..target.len()).any(|index| target[..index].contains(&target[index]));
+    if target.len() != staying || has_duplicate {
+        return reject("The balancer must keep the replication factor.");
+    }
+
+    let takes_replica = |id: &NodeId| {
+        image.broker(*id).is_some_and(|it| it.is_active() && it.takes_new_replicas()) && !draining.contains(id)
+    };
+    if !target.iter().all(|id| partition.replicas.contains(id) || takes_replica(id)) {
+        return reject("A new replica's broker is down, cordoned or being drained.");
+    }
+    Ok(())
+}
+
+fn start(draft: &mut Draft<'_>, topic: &Topic, number: i32, partition: &Partition, target: &[NodeId], reason: i8) {
+    let plan = reassignment::plan(partition, target);
+    let only_reorders = plan.adding.is_empty() && plan.removing.is_empty();
+    let mut change = draft.change(topic, number, partition);
+    change.election = if only_reorders { Election::Preferred } else { Election::Online };
+    change.replicas = plan.replicas;
+    change.adding_replicas = plan.adding;
+    change.removing_replicas = plan.removing;
+
+    let mut record = change.into_record();
+    if let Some(record) = record.as_mut().filter(|_| !only_reorders) {
+        record.set_balancer_reason(reason);
+    }
+    draft.push_partition_change(record);
+}
+
+/// It never elects uncleanly, whatever the topic allows.
+fn cancel(draft: &mut Draft<'_>, topic: &Topic, number: i32, partition: &Partition) -> Result<(), Refusal> {
+    let (replicas, isr, is_unclean) = reassignment::reverted(partition);
+    if !partition.is_reassigning() || is_unclean || isr.is_empty() {
+        return reject("The partition is not moving, or only its new replicas have all records.");
+    }
+    let mut change = draft.change(topic, number, partition);
+    change.election = Election::Online;
+    change.replicas = replicas;
+    change.isr = isr;
+    change.adding_replicas.clear();
+    change.removing_replicas.clear();
+
+    let record = change.into_record();
+    draft.push_partition_change(record);
+    Ok(())
+}

@@ -1,0 +1,55 @@
+//! Cordoned log directories (`cordoned.log.dirs`, KIP-1066), and the choice of a directory for a new log.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use storage::LogDirectory;
+use types::Uuid;
+
+use super::Directories;
+
+/// The entry that cordons all directories.
+const ALL: &str = "*";
+/// Directories whose use differs by less than one of this many parts count as equally full.
+const FULLNESS_STEPS: u64 = 20;
+
+impl Directories {
+    /// The first of these entries that names no log directory of this node.
+    pub fn unknown_path<'e>(&self, entries: impl IntoIterator<Item = &'e str>) -> Option<&'e str> {
+        let is_known = |entry: &str| self.iter().any(|directory| is_named(directory.path(), entry));
+        entries.into_iter().map(str::trim).find(|entry| !entry.is_empty() && !is_known(entry))
+    }
+
+    /// Applies `cordoned.log.dirs`.
+    pub fn set_cordoned(&self, entries: &[String]) {
+        if let Some(path) = self.unknown_path(entries.iter().map(String::as_str)) {
+            tracing::warn!(path, "cordoned.log.dirs names a directory that is not in log.dirs");
+        }
+        let named = self.iter().filter(|directory| entries.iter().any(|entry| is_named(directory.path(), entry)));
+        *self.cordoned.lock() = named.map(|directory| directory.id()).filter(|id| !id.is_reserved()).collect();
+    }
+
+    /// The ids of the directories that take no new replicas.
+    pub fn cordoned(&self) -> Vec<Uuid> {
+        self.cordoned.lock().clone()
+    }
+
+    /// Whether the directory with this id takes no new replicas.
+    pub fn is_cordoned(&self, id: Uuid) -> bool {
+        self.cordoned.lock().contains(&id)
+    }
+
+    /// The online directory for a new log. A cordoned one is the last choice: a replica that the controller has
+    /// assigned must exist somewhere. New partitions are spread by number, and a copy goes to the emptiest disk.
+    pub(super) fn choose(&self, is_copy: bool) -> Option<&Arc<LogDirectory>> {
+        let fullness = |directory: &LogDirectory| {
+            let space = (is_copy && self.all.all().len() > 1).then(|| directory.free_space().ok()).flatten();
+            space.map_or(0, |it| it.total.saturating_sub(it.available) / (it.total / FULLNESS_STEPS).max(1))
+        };
+        self.all.choose(&|directory| (self.is_cordoned(directory.id()), fullness(directory)))
+    }
+}
+
+fn is_named(directory: &Path, entry: &str) -> bool {
+    entry == ALL || Path::new(entry) == directory
+}

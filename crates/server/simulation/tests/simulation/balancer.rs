@@ -1,0 +1,132 @@
+//! The balancer in a simulated cluster: under the random faults, and in directed runs. The crate `balancing` tests its
+//! decisions over days; here its moves copy real records, and all other invariants hold meanwhile.
+
+use std::path::Path;
+use std::time::Duration;
+
+use types::NodeId;
+
+use super::clients::operator;
+use super::scenarios::{A, B, C, TOPIC, WAIT_MS, cluster, shape};
+use super::shape::Shape;
+use super::world::World;
+
+const D: NodeId = 5;
+const MOVED: &str = "the balancer moved a replica";
+
+/// Five brokers, and a broker timeout that many faults outlast.
+pub(super) fn with_balancer(mut shape: Shape) -> Shape {
+    shape.brokers = (shape.brokers[0]..).take(5).collect();
+    shape.settings.extend([("vltava.balancer.enable", "true"), ("vltava.balancer.broker.timeout.ms", "2000")]);
+    shape
+}
+
+#[test]
+fn balancer_keeps_the_invariants_under_faults() {
+    let shapes = (0..16).map(Shape::cluster).map(with_balancer);
+    super::run_all(shapes, if types::test_size::is_short() { 1 } else { 4 }, &[MOVED]);
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn balancer_keeps_the_invariants_for_a_long_time() {
+    super::run_for_minutes(|seed| with_balancer(Shape::cluster(seed)), &[MOVED]);
+}
+
+/// Four brokers, and one partition on the first three. The balancer is off.
+fn four_brokers(settings: &[(&'static str, &'static str)]) -> World {
+    let mut settings = settings.to_vec();
+    settings.extend([("vltava.balancer.broker.timeout.ms", "20000"), ("replica.fetch.max.bytes", "5000")]);
+    cluster(&Shape { brokers: vec![A, B, C, D], settings, ..shape(2) }, &[A, B, C], &[])
+}
+
+impl World {
+    fn set_balancer(&mut self, set: &'static [(&str, &str)]) {
+        let mut client = self.client("operator");
+        assert!(self.complete(async move { operator::configure(&mut client, None, set).await }));
+    }
+
+    fn has_replicas(&self, expected: [NodeId; 3]) -> bool {
+        let mut replicas = self.registration().replicas.clone();
+        replicas.sort_unstable();
+        replicas == expected
+    }
+
+    fn await_move(&mut self) {
+        self.wait_for("the balancer starts no move", WAIT_MS, |it| it.registration().balancer_reason.is_some());
+    }
+}
+
+const DRAIN_C: &[(&str, &str)] = &[("vltava.balancer.enable", "true"), ("vltava.balancer.drain", "4")];
+
+#[test]
+fn lost_broker_is_replaced_only_while_the_balancer_is_on_and_after_the_timeout() {
+    let mut world = four_brokers(&[]);
+    world.write(A, "before");
+    world.kill(C);
+    world.run_for(40_000);
+    assert!(world.has_replicas([A, B, C]));
+
+    world.set_balancer(&[("vltava.balancer.enable", "true")]);
+    world.run_for(19_000);
+    assert!(world.has_replicas([A, B, C]));
+    let status = world.machine(1).node().unwrap().balancer.status();
+    assert!(status.waits.iter().any(|it| it.text.starts_with("broker 4 is down")), "{status:?}");
+
+    world.wait_for("the lost replica is not replaced", 5_000, |world| world.has_replicas([A, B, D]));
+    world.write(world.registration().leader, "after");
+    assert_eq!(world.values(), ["before", "after"]);
+}
+
+#[test]
+fn copy_keeps_to_its_throttle_and_ends_although_producers_write_faster() {
+    for writes_per_second in [0, 8] {
+        let mut world = four_brokers(&[("vltava.balancer.bytes.per.second", "10000")]);
+        let value = "x".repeat(4_900);
+        (0..21).for_each(|_| world.write(A, &value));
+        world.set_balancer(DRAIN_C);
+        world.await_move();
+
+        let began = world.clock.monotonic();
+        while world.registration().is_reassigning() {
+            assert!(world.clock.monotonic() < began + Duration::from_secs(15), "{writes_per_second} writes");
+            (0..writes_per_second / 4).for_each(|_| drop(world.begin(world.send(A, &value))));
+            world.run_for(250);
+        }
+        let took = world.clock.monotonic() - began;
+        assert!((8..13).contains(&took.as_secs()), "104 kB at 10 kB/s took {took:?} with {writes_per_second} writes");
+        assert!(world.has_replicas([A, B, D]));
+    }
+}
+
+#[test]
+fn move_outlives_its_controller_and_is_cancelled_when_the_balancer_is_turned_off() {
+    let mut world = four_brokers(&[("vltava.balancer.bytes.per.second", "1024")]);
+    (0..40).for_each(|_| world.write(A, &"x".repeat(4_900)));
+    world.set_balancer(DRAIN_C);
+    world.await_move();
+    world.kill(1);
+    world.restart(1);
+    world.run_for(5_000);
+    assert!(world.registration().balancer_reason.is_some());
+
+    world.set_balancer(&[("vltava.balancer.enable", "false")]);
+    world.wait_for("the move is not cancelled", 2_000, |world| world.has_replicas([A, B, C]));
+    world.settle();
+    assert_eq!(world.values().len(), 40);
+}
+
+#[test]
+fn cordoned_directory_is_reported_and_gets_no_replica() {
+    let broker_settings =
+        vec![("log.dirs", "/first,/second"), ("metadata.log.dir", "/metadata"), ("cordoned.log.dirs", "/first")];
+    let mut world = cluster(&Shape { broker_settings, ..shape(2) }, &[A, B, C], &[]);
+    world.write(A, "record");
+    for id in [A, B, C] {
+        let has_log =
+            |path: &str| world.machine(id).simulated.disk().exists(&Path::new(path).join(format!("{TOPIC}-0")));
+        assert_eq!([has_log("/first"), has_log("/second")], [false, true]);
+        let registered = world.machine(1).node().unwrap().cluster.image().broker(id).unwrap().clone();
+        assert_eq!(registered.cordoned_log_dirs, world.machine(id).node().unwrap().directories.ids_where(false)[..1]);
+    }
+}

@@ -1,0 +1,52 @@
+//! Cancelling the balancer's own moves. A reassignment of another client is never changed.
+
+use super::{Balancer, Context, PartitionState};
+use crate::plan::Reason;
+
+/// A copy to a broker whose disks are this full is cancelled.
+const CANCEL_PERCENT: u64 = 90;
+
+impl Balancer {
+    pub(super) fn cancel_moves(&self, context: &mut Context<'_>) {
+        for partition in context.cluster.partitions.iter().filter(|it| it.reason.is_some()) {
+            let cause = self.cause_to_cancel(context, partition).filter(|_| is_harmless_to_cancel(partition));
+            context.round.cancels.extend(partition.own_move().zip(cause));
+        }
+    }
+
+    fn cause_to_cancel(&self, context: &Context<'_>, partition: &PartitionState) -> Option<&'static str> {
+        if !context.settings.is_enabled {
+            return Some("the balancer is off");
+        }
+        let is_full = |id| context.report(id).is_some_and(|it| it.disks.sum().used_percent() >= CANCEL_PERCENT);
+        for id in partition.target().filter(|id| partition.adding.contains(id)) {
+            if self.is_lost(context, partition, id) {
+                return Some("its target is lost");
+            } else if context.is_draining(id) {
+                return Some("its target is being drained");
+            } else if is_full(id) && !partition.isr.contains(&id) {
+                return Some("its target's disk is nearly full");
+            }
+        }
+
+        let mut leaving = partition.established().filter(|id| partition.removing.contains(id));
+        match partition.reason? {
+            Reason::Lost => {
+                let is_back = leaving.all(|id| partition.isr.contains(&id) && !context.is_draining(id));
+                is_back.then_some("the lost replica is in the ISR again")
+            }
+            Reason::Drain => {
+                let may_stay = leaving.all(|id| !context.is_draining(id) && !self.is_lost(context, partition, id));
+                may_stay.then_some("the drain was cancelled")
+            }
+            _ => None,
+        }
+    }
+}
+
+/// A cancellation deletes the new replicas. Those in the ISR may be needed for the records, or for further writes.
+/// Such a move continues, and `replace.rs` gives it another target if it has lost one.
+fn is_harmless_to_cancel(partition: &PartitionState) -> bool {
+    let remaining = partition.established().filter(|id| partition.isr.contains(id)).count();
+    partition.leader.is_some() && remaining >= partition.min_isr.min(partition.isr.len()).max(1)
+}

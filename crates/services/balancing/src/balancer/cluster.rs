@@ -1,0 +1,228 @@
+//! What the balancer knows of the cluster, and how that becomes the planner's input.
+
+use std::time::Duration;
+
+use types::{NodeId, TopicPartition};
+
+use super::{Balancer, Context, lacking_racks};
+use crate::plan::{self, Move, Reason, State, Traffic};
+use crate::space::{Disks, FULL_PERCENT, RELIEVED_PERCENT};
+
+/// A replacement for a lost or drained replica fills a disk to this level.
+const REPLACING_PERCENT: u64 = 85;
+
+/// The keys `vltava.balancer.*`. The other times follow from the two here, and are given for their defaults.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Settings {
+    /// `enable`.
+    pub is_enabled: bool,
+    /// `broker.timeout.ms`.
+    pub broker_timeout: Duration,
+    /// `window.ms`.
+    pub window: Duration,
+    /// `drain`.
+    pub draining: Vec<NodeId>,
+}
+
+impl Settings {
+    /// The longest time between two rounds: ten seconds.
+    pub fn round_interval(&self) -> Duration {
+        (self.broker_timeout / 180).clamp(Duration::from_millis(500), Duration::from_secs(10))
+    }
+
+    /// The time between two reports of a broker: a minute.
+    pub fn report_interval(&self) -> Duration {
+        6 * self.round_interval()
+    }
+
+    /// An older report is not used.
+    pub fn report_lifetime(&self) -> Duration {
+        3 * self.report_interval()
+    }
+
+    /// For how long all replicas must have been in sync before any move that can wait: five minutes.
+    pub fn calm(&self) -> Duration {
+        (self.broker_timeout / 6).min(Duration::from_secs(300))
+    }
+
+    /// For how long the traffic must be uneven: an hour.
+    pub fn patience(&self) -> Duration {
+        self.window / 24
+    }
+
+    /// For how long a partition that has moved stays in place, whatever its traffic is: six hours.
+    pub fn cooldown(&self) -> Duration {
+        self.window / 4
+    }
+}
+
+/// The cluster at one moment.
+#[derive(Clone, Debug, Default)]
+pub struct Cluster {
+    /// The registered brokers.
+    pub brokers: Vec<BrokerState>,
+    /// All partitions.
+    pub partitions: Vec<PartitionState>,
+    /// A controller that has no balancer.
+    pub foreign_controller: Option<NodeId>,
+    /// The longest time for which a broker knows the traffic of a replica.
+    pub observed: Duration,
+    /// Whether a broker cannot write to the object store.
+    pub is_store_failing: bool,
+}
+
+/// A registered broker.
+#[derive(Clone, Debug, Default)]
+pub struct BrokerState {
+    /// Its `node.id`.
+    pub id: NodeId,
+    /// Its `broker.rack`.
+    pub rack: Option<String>,
+    /// It is unfenced and not shutting down.
+    pub is_active: bool,
+    /// All its log directories are cordoned.
+    pub is_cordoned: bool,
+    /// Its disk hangs or is full, or its metadata is stale.
+    pub is_unfit: bool,
+    /// It runs Apache Kafka or an earlier version.
+    pub is_foreign: bool,
+    /// Its last report.
+    pub report: Option<DiskReport>,
+}
+
+/// What a broker has reported about the log directories that take new replicas.
+#[derive(Clone, Debug, Default)]
+pub struct DiskReport {
+    /// The time since it arrived.
+    pub age: Duration,
+    /// The disks at that time.
+    pub disks: Disks,
+    /// What the broker's replicas have copied since, or must still copy.
+    pub incoming_bytes: u64,
+}
+
+/// A partition.
+#[derive(Clone, Debug)]
+pub struct PartitionState {
+    /// The topic and the partition number.
+    pub key: TopicPartition,
+    /// All replicas, also those that a reassignment adds or removes.
+    pub replicas: Vec<NodeId>,
+    /// Those that it adds.
+    pub adding: Vec<NodeId>,
+    /// Those that it removes.
+    pub removing: Vec<NodeId>,
+    /// Those in a log directory that has failed.
+    pub offline: Vec<NodeId>,
+    /// The ISR.
+    pub isr: Vec<NodeId>,
+    /// `min.insync.replicas`.
+    pub min_isr: usize,
+    /// The leader.
+    pub leader: Option<NodeId>,
+    /// Present if the reassignment is the balancer's.
+    pub reason: Option<Reason>,
+    /// The size of one replica.
+    pub bytes: u64,
+    /// Its mean traffic.
+    pub traffic: Traffic,
+    /// `vltava.balancer.pinned`.
+    pub is_pinned: bool,
+    /// It is tiered or diskless.
+    pub uses_store: bool,
+}
+
+impl PartitionState {
+    pub(super) fn is_reassigning(&self) -> bool {
+        !self.adding.is_empty() || !self.removing.is_empty()
+    }
+
+    /// The replicas without those that a reassignment is adding.
+    pub(super) fn established(&self) -> impl Iterator<Item = NodeId> {
+        self.replicas.iter().copied().filter(|id| !self.adding.contains(id))
+    }
+
+    /// The replicas when the reassignment, if any, is complete.
+    pub(super) fn target(&self) -> impl Iterator<Item = NodeId> {
+        self.replicas.iter().copied().filter(|id| !self.removing.contains(id))
+    }
+
+    pub(super) fn is_in_sync(&self) -> bool {
+        self.leader.is_some() && self.established().all(|id| self.isr.contains(&id))
+    }
+
+    pub(super) fn own_move(&self) -> Option<Move> {
+        let reason = self.reason.filter(|_| self.is_reassigning())?;
+        let (from, to) = (self.established().collect(), self.target().collect());
+        Some(Move { key: self.key.clone(), from, to, bytes: self.bytes, reason })
+    }
+}
+
+impl Balancer {
+    pub(super) fn planned_brokers(&mut self, context: &mut Context<'_>) -> Vec<plan::Broker> {
+        let cluster = context.cluster;
+        let mut brokers: Vec<plan::Broker> =
+            cluster.brokers.iter().map(|it| self.planned_broker(context, it)).collect();
+        for id in lacking_racks(&brokers) {
+            context.wait(Reason::Requested, format!("broker {id} gets no replicas, because it has no broker.rack"));
+            brokers.iter_mut().filter(|it| it.id == id).for_each(|it| it.state = State::Excluded);
+        }
+        brokers
+    }
+
+    fn planned_broker(&mut self, context: &mut Context<'_>, broker: &BrokerState) -> plan::Broker {
+        let id = broker.id;
+        let mut planned = plan::Broker { id, rack: broker.rack.clone(), state: State::Down, ..plan::Broker::default() };
+        if !broker.is_active {
+            return planned;
+        }
+        planned.state = State::Excluded;
+        let Some(report) = context.report(id) else {
+            context.wait(Reason::Requested, format!("broker {id} has not reported its disks"));
+            return planned;
+        };
+
+        if !broker.is_cordoned && !broker.is_unfit && !context.is_draining(id) {
+            planned.state = State::Available;
+        }
+        let usable = report.disks.free_up_to(REPLACING_PERCENT);
+        planned.free_bytes = usable.saturating_sub(report.incoming_bytes);
+        planned.disk_bytes = report.disks.most_free_up_to(REPLACING_PERCENT);
+        planned.reserved_bytes = usable - report.disks.free_up_to(RELIEVED_PERCENT);
+
+        let sum = report.disks.sum();
+        if sum.used_percent() >= FULL_PERCENT {
+            self.full.insert(id);
+        } else if sum.used_above(RELIEVED_PERCENT) == 0 {
+            self.full.remove(&id);
+        }
+        if self.full.contains(&id) {
+            planned.reserved_bytes = usable;
+            // Until its files are deleted and reported, the disk looks as full as before the last move.
+            if !self.gave_at.contains_key(&id) {
+                planned.excess_bytes = sum.used_above(RELIEVED_PERCENT);
+            }
+        }
+        planned
+    }
+
+    /// In the order of the cluster's partitions.
+    pub(super) fn planned_partitions(&self, context: &Context<'_>) -> Vec<plan::Partition> {
+        let partitions = context.cluster.partitions.iter().map(|it| plan::Partition {
+            has_leader: it.leader.is_some(),
+            traffic: it.traffic,
+            ..plan::Partition::new(it.key.clone(), it.target().collect(), it.bytes)
+        });
+        partitions.collect()
+    }
+
+    /// Marks the partitions that only the replacement of a lost or drained replica may move.
+    pub(super) fn pin(&self, context: &Context<'_>, partitions: &mut [plan::Partition]) {
+        for (planned, it) in partitions.iter_mut().zip(&context.cluster.partitions) {
+            let can_complete = it.leader.is_some() && it.replicas.iter().all(|id| context.is_online(it, *id));
+            let lacks_store = it.uses_store && context.cluster.is_store_failing;
+            planned.is_pinned = it.is_pinned || it.is_reassigning() || !can_complete || lacks_store;
+            planned.is_pinned_for_traffic = self.moved_at.contains_key(&it.key);
+        }
+    }
+}

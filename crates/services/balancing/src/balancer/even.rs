@@ -1,0 +1,166 @@
+//! The phases that even out a cluster: disks, racks, counts and traffic.
+
+use std::time::Duration;
+
+use super::{Balancer, Context, MAX_COPIES, remaining};
+use crate::plan::layout::Layout;
+use crate::plan::traffic::{self, Copying};
+use crate::plan::{self, Reason, disks, leaders, replicas};
+
+/// The traffic is uneven while a broker is this far above the mean.
+const UNEVEN_PERCENT: u64 = 15;
+/// Above this, swapping goes on when a whole window is known, or when partitions may move again.
+const UNFINISHED_PERCENT: u64 = 10;
+/// A round's swaps must take this fraction of its traffic off some broker.
+const MIN_RELIEF_DIVISOR: u64 = 50;
+
+/// How far the phase for traffic has come.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum TrafficPhase {
+    #[default]
+    Even,
+    UnevenSince(Duration),
+    /// It continues until no swap is left, although the traffic soon stops counting as uneven.
+    Swapping,
+}
+
+impl Balancer {
+    pub(super) fn even_out(
+        &mut self,
+        context: &mut Context<'_>,
+        brokers: &[plan::Broker],
+        partitions: &[plan::Partition],
+    ) {
+        let mut layout = Layout::new(brokers, partitions, &[]);
+        (layout.reason, layout.keeps_reserve) = (Reason::Disk, true);
+        for id in disks::relieve(&mut layout) {
+            let text =
+                format!("broker {id} is nearly full, and no other can take enough of its replicas; add a broker");
+            context.wait(Reason::Disk, text);
+        }
+        context.admit(layout.moves());
+        if !context.is_idle() {
+            return;
+        }
+
+        if let Some(text) = self.disturbance(context) {
+            self.traffic = TrafficPhase::Even;
+            return context.wait(Reason::Replicas, text);
+        }
+        layout.reason = Reason::Racks;
+        let obstacles = replicas::spread_over_racks(&mut layout);
+        context.wait_for_obstacles(obstacles.into_iter().map(|(it, _)| (Reason::Racks, it)));
+        context.admit(layout.moves());
+
+        if context.is_idle() {
+            layout.reason = Reason::Replicas;
+            self.even_counts(context, &mut layout, replicas::even_out, Layout::count);
+        }
+        // Leaders depend on where the replicas end up, and traffic on both.
+        if !context.is_idle() || !context.round.running.is_empty() {
+            return;
+        }
+        layout.reason = Reason::Leaders;
+        let even_leaders = |layout: &mut Layout<'_>| leaders::even_out(layout, leaders::Scope::All);
+        self.even_counts(context, &mut layout, even_leaders, |layout, broker| layout.brokers[broker].leaders);
+
+        if context.is_idle() {
+            self.is_evening_counts = false;
+            note_lacking_space(context, &layout);
+            layout.reason = Reason::Traffic;
+            self.even_traffic(context, &mut layout);
+        }
+    }
+
+    /// Why the moves that can wait do wait.
+    fn disturbance(&self, context: &Context<'_>) -> Option<String> {
+        let (cluster, calm) = (context.cluster, context.settings.calm());
+        let Some(calm_since) = self.calm_since else {
+            return Some("balancing waits until all replicas are in sync".to_owned());
+        };
+        if let Some(left) = (calm_since + calm).checked_sub(context.now).filter(|it| !it.is_zero()) {
+            return Some(format!("balancing starts in {}, if all replicas stay in sync", remaining(left)));
+        }
+        if cluster.partitions.iter().any(|it| it.is_reassigning() && it.reason.is_none()) {
+            return Some("balancing waits for another client's reassignments".to_owned());
+        }
+        let mut active = cluster.brokers.iter().filter(|it| it.is_active);
+        let unknown = active.find(|it| it.is_unfit || context.report(it.id).is_none())?;
+        Some(format!("balancing waits until broker {} is fit and reports its load", unknown.id))
+    }
+
+    /// A broker's *share* is what it has after the plan, so it reflects racks, disks and pinned topics.
+    fn even_counts<'l>(
+        &mut self,
+        context: &mut Context<'_>,
+        layout: &mut Layout<'l>,
+        even_out: fn(&mut Layout<'_>),
+        count: fn(&Layout<'l>, usize) -> u64,
+    ) {
+        let counts = |layout: &Layout<'l>| layout.available.iter().map(|&it| count(layout, it)).collect::<Vec<u64>>();
+        let before = counts(layout);
+        even_out(layout);
+
+        let is_off = |(has, share): (u64, u64)| has.abs_diff(share) >= 2 && 10 * has.abs_diff(share) > share;
+        self.is_evening_counts |= before.into_iter().zip(counts(layout)).any(is_off);
+        if self.is_evening_counts {
+            context.admit(layout.moves());
+        } else {
+            layout.reset();
+        }
+    }
+
+    fn even_traffic(&mut self, context: &mut Context<'_>, layout: &mut Layout<'_>) {
+        let (now, settings) = (context.now, context.settings);
+        let busiest = traffic::busiest_above(layout, UNEVEN_PERCENT).map(|it| layout.brokers[it].id);
+        self.traffic = match (self.traffic, busiest) {
+            (TrafficPhase::Swapping, _) => TrafficPhase::Swapping,
+            (_, None) => TrafficPhase::Even,
+            (TrafficPhase::Even, Some(_)) => TrafficPhase::UnevenSince(now),
+            (TrafficPhase::UnevenSince(since), Some(_)) if now >= since + settings.patience() => TrafficPhase::Swapping,
+            (waiting, Some(_)) => waiting,
+        };
+
+        match (self.traffic, busiest) {
+            (TrafficPhase::UnevenSince(since), Some(id)) => {
+                let left = remaining((since + settings.patience()).saturating_sub(now));
+                let text = format!("broker {id} has much more traffic than the mean; swaps are tried in {left}");
+                context.wait(Reason::Traffic, text);
+            }
+            (TrafficPhase::Swapping, _) => {
+                // The mean of a few hours says little about a day. A window lacks up to one of its buckets.
+                let knows_window = context.cluster.observed >= settings.window.mul_f32(0.95);
+                let copying = Copying { max_copies: MAX_COPIES, bytes: 0..=u64::MAX };
+                swap_if_worthwhile(layout, knows_window.then_some(&copying));
+                context.admit(layout.moves());
+
+                // Stopping just below the threshold would let any small change start it again.
+                let will_have_more_swaps = !knows_window || !self.moved_at.is_empty();
+                let continues = will_have_more_swaps && traffic::busiest_above(layout, UNFINISHED_PERCENT).is_some();
+                if context.is_idle() && !continues {
+                    self.traffic = TrafficPhase::Even;
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Where one partition is too busy for any assignment, small swaps would follow the noise for ever.
+fn swap_if_worthwhile(layout: &mut Layout<'_>, copying: Option<&Copying>) {
+    let before: Vec<u64> = layout.brokers.iter().map(|it| it.traffic).collect();
+    traffic::even_out(layout, copying);
+
+    let mut changes = before.into_iter().zip(layout.brokers.iter().map(|it| it.traffic));
+    if !changes.any(|(before, after)| before.saturating_sub(after) > before / MIN_RELIEF_DIVISOR) {
+        layout.reset();
+    }
+}
+
+fn note_lacking_space(context: &mut Context<'_>, layout: &Layout<'_>) {
+    let most = layout.available.iter().map(|&broker| layout.count(broker)).max().unwrap_or(0);
+    for &broker in layout.available.iter().filter(|&&it| layout.count(it) + 1 < most && !layout.has_spare_space(it)) {
+        let id = layout.brokers[broker].id;
+        context.wait(Reason::Replicas, format!("broker {id} has fewer replicas, because its disks are nearly full"));
+    }
+}

@@ -1,0 +1,285 @@
+//! The balancer: it decides when replicas move by themselves. The active controller runs it in rounds.
+//!
+//! Each round plans from the state after the running moves, and starts only the first phase that has work:
+//!
+//! | Phase | Starts when | Ends when | File |
+//! |---|---|---|---|
+//! | Lost replicas, the smallest ISR first | the broker timeout has passed | all are replaced | `replace.rs` |
+//! | Drains | at once | the broker is empty | `replace.rs` |
+//! | Disks | a broker is 80 % full | 75 % | `even.rs` |
+//! | Racks | a partition could use more | none could | `even.rs` |
+//! | Counts | a broker is 10 % and two replicas or leaders off its share | within one | `even.rs` |
+//! | Traffic | a broker is 15 % above the mean for an hour | no swap gains enough | `even.rs` |
+//!
+//! No plan is stored. What it remembers are timers, which start again in a new controller and then only delay it.
+
+mod cancel;
+mod cluster;
+mod even;
+mod replace;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use types::{NodeId, TopicPartition};
+
+pub use self::cluster::{BrokerState, Cluster, DiskReport, PartitionState, Settings};
+use crate::plan::{self, Move, Obstacle, Reason};
+
+/// The replicas that one broker copies at a time.
+pub const MAX_COPIES: usize = 5;
+/// Limits the size of one batch of metadata records.
+const MAX_MOVES_PER_ROUND: usize = 1_000;
+
+/// What a round has decided.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Round {
+    /// Moves to start. One for a partition that is moving already replaces that move.
+    pub starts: Vec<Move>,
+    /// Running moves to cancel, each with its cause.
+    pub cancels: Vec<(Move, &'static str)>,
+    /// Partitions whose move has ended, and whose preferred leader does not lead yet.
+    pub elections: Vec<TopicPartition>,
+    /// The balancer's moves that were running before this round.
+    pub running: Vec<Move>,
+    /// The number of planned moves that wait for others to end.
+    pub queued: usize,
+    /// What keeps it from acting.
+    pub waits: Vec<Wait>,
+    /// A node has no balancer, so nothing starts.
+    pub is_resting: bool,
+}
+
+/// Something that keeps the balancer from acting. It names no topic, so it needs no permission on one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Wait {
+    /// What it would move replicas for.
+    pub reason: Reason,
+    /// Why it does not.
+    pub text: String,
+}
+
+/// The balancer's timers.
+#[derive(Clone, Debug, Default)]
+pub struct Balancer {
+    down_since: BTreeMap<NodeId, Duration>,
+    /// The replicas in the failed directories of active brokers.
+    offline_since: BTreeMap<(TopicPartition, NodeId), Duration>,
+    /// Since when all established replicas have been in sync.
+    calm_since: Option<Duration>,
+    /// When each partition was last seen moving.
+    moved_at: BTreeMap<TopicPartition, Duration>,
+    /// The moves whose leaders may still need an election.
+    unelected: BTreeSet<TopicPartition>,
+    /// When each broker was last seen losing a replica.
+    gave_at: BTreeMap<NodeId, Duration>,
+    /// The brokers that have been 80 % full, and are not down to 75 % yet.
+    full: BTreeSet<NodeId>,
+    is_evening_counts: bool,
+    traffic: even::TrafficPhase,
+}
+
+/// What the phases of one round share.
+struct Context<'a> {
+    now: Duration,
+    settings: &'a Settings,
+    cluster: &'a Cluster,
+    brokers: BTreeMap<NodeId, &'a BrokerState>,
+    /// The replicas that each broker is copying.
+    copies: BTreeMap<NodeId, usize>,
+    round: Round,
+}
+
+impl Balancer {
+    /// Notes which brokers are down now. A standby controller calls this, so that a failover does not delay healing.
+    pub fn observe_outages(&mut self, now: Duration, down: &BTreeSet<NodeId>) {
+        self.down_since.retain(|id, _| down.contains(id));
+        for id in down {
+            self.down_since.entry(*id).or_insert(now);
+        }
+    }
+
+    /// Forgets everything but the outages: another controller is active.
+    pub fn stand_by(&mut self) {
+        *self = Balancer { down_since: std::mem::take(&mut self.down_since), ..Balancer::default() };
+    }
+
+    /// Runs one round. `now` is monotonic.
+    pub fn step(&mut self, now: Duration, settings: &Settings, cluster: &Cluster) -> Round {
+        let mut context = Context::new(now, settings, cluster);
+        self.observe(&context);
+        self.cancel_moves(&mut context);
+        if !settings.is_enabled {
+            return context.round;
+        }
+        if let Some(id) = self.foreign_node(&context) {
+            context.wait(Reason::Requested, foreign_node_text(id));
+            context.round.is_resting = true;
+            return context.round;
+        }
+
+        self.elect_leaders(&mut context);
+        let brokers = self.planned_brokers(&mut context);
+        let mut partitions = self.planned_partitions(&context);
+        self.replace_replicas(&mut context, &brokers, &partitions);
+        if context.is_idle() {
+            self.pin(&context, &mut partitions);
+            self.even_out(&mut context, &brokers, &partitions);
+        }
+
+        for started in &context.round.starts {
+            debug_assert_eq!(started.from.len(), started.to.len(), "the balancer changes no replication factor");
+            self.note_moving(started, now);
+        }
+        context.round
+    }
+
+    fn observe(&mut self, context: &Context<'_>) {
+        let (now, partitions) = (context.now, &context.cluster.partitions);
+        let named = partitions.iter().flat_map(|it| &it.replicas).chain(context.brokers.keys());
+        self.observe_outages(now, &named.copied().filter(|id| !context.is_active(*id)).collect());
+
+        let offline = partitions.iter().flat_map(|it| it.offline.iter().map(|id| (it.key.clone(), *id)));
+        let since = |replica: (TopicPartition, NodeId)| {
+            let since = self.offline_since.get(&replica).copied().unwrap_or(now);
+            (replica, since)
+        };
+        self.offline_since = offline.map(since).collect();
+
+        let is_calm = partitions.iter().all(PartitionState::is_in_sync);
+        self.calm_since = is_calm.then(|| self.calm_since.unwrap_or(now));
+        context.round.running.iter().for_each(|it| self.note_moving(it, now));
+        self.moved_at.retain(|_, at| now < *at + context.settings.cooldown());
+        self.gave_at.retain(|_, at| now < *at + context.settings.report_lifetime());
+    }
+
+    fn note_moving(&mut self, moving: &Move, now: Duration) {
+        self.moved_at.insert(moving.key.clone(), now);
+        self.unelected.insert(moving.key.clone());
+        self.gave_at.extend(moving.from.iter().filter(|id| !moving.to.contains(id)).map(|id| (*id, now)));
+    }
+
+    /// Whether this replica has been down for the broker timeout.
+    fn is_lost(&self, context: &Context<'_>, partition: &PartitionState, id: NodeId) -> bool {
+        let offline = || self.offline_since.get(&(partition.key.clone(), id));
+        let since = self.down_since.get(&id).or_else(|| partition.offline.contains(&id).then(offline).flatten());
+        since.is_some_and(|since| context.has_timed_out(*since))
+    }
+
+    /// A node that would not throttle the balancer's moves, or not look after them. A lost broker does neither harm.
+    fn foreign_node(&self, context: &Context<'_>) -> Option<NodeId> {
+        let is_lost = |id: NodeId| self.down_since.get(&id).is_some_and(|since| context.has_timed_out(*since));
+        let broker = context.cluster.brokers.iter().find(|it| it.is_foreign && !is_lost(it.id));
+        broker.map(|it| it.id).or(context.cluster.foreign_controller)
+    }
+
+    fn elect_leaders(&mut self, context: &mut Context<'_>) {
+        let unelected = std::mem::take(&mut self.unelected);
+        for partition in context.cluster.partitions.iter().filter(|it| unelected.contains(&it.key)) {
+            let preferred = partition.replicas.first().copied();
+            if partition.is_reassigning() {
+                self.unelected.insert(partition.key.clone());
+            } else if partition.leader.is_some() && partition.leader != preferred {
+                context.round.elections.push(partition.key.clone());
+            }
+        }
+    }
+}
+
+impl<'a> Context<'a> {
+    fn new(now: Duration, settings: &'a Settings, cluster: &'a Cluster) -> Context<'a> {
+        let mut copies: BTreeMap<NodeId, usize> = BTreeMap::new();
+        for partition in &cluster.partitions {
+            let copying = partition.adding.iter().filter(|id| !partition.isr.contains(id));
+            copying.for_each(|id| *copies.entry(*id).or_default() += 1);
+        }
+        let running = cluster.partitions.iter().filter_map(PartitionState::own_move).collect();
+        let brokers = cluster.brokers.iter().map(|it| (it.id, it)).collect();
+        Context { now, settings, cluster, brokers, copies, round: Round { running, ..Round::default() } }
+    }
+
+    fn is_active(&self, id: NodeId) -> bool {
+        self.brokers.get(&id).is_some_and(|it| it.is_active)
+    }
+
+    fn is_draining(&self, id: NodeId) -> bool {
+        self.settings.draining.contains(&id)
+    }
+
+    /// Whether this replica can be in the ISR.
+    fn is_online(&self, partition: &PartitionState, id: NodeId) -> bool {
+        self.is_active(id) && !partition.offline.contains(&id)
+    }
+
+    fn has_timed_out(&self, since: Duration) -> bool {
+        self.now.saturating_sub(since) >= self.settings.broker_timeout
+    }
+
+    /// The broker's report of its disks, unless it is out of date.
+    fn report(&self, id: NodeId) -> Option<&'a DiskReport> {
+        self.brokers.get(&id)?.report.as_ref().filter(|it| it.age <= self.settings.report_lifetime())
+    }
+
+    /// Whether no phase has found work in this round.
+    fn is_idle(&self) -> bool {
+        self.round.starts.is_empty() && self.round.queued == 0
+    }
+
+    /// Starts the moves whose targets are not busy with other copies, in this order.
+    fn admit(&mut self, moves: Vec<Move>) {
+        for planned in moves {
+            let is_busy = |id: NodeId| self.copies.get(&id).is_some_and(|copies| *copies >= MAX_COPIES);
+            if planned.added().any(is_busy) || self.round.starts.len() >= MAX_MOVES_PER_ROUND {
+                self.round.queued += 1;
+                continue;
+            }
+            planned.added().for_each(|id| *self.copies.entry(id).or_default() += 1);
+            self.round.starts.push(planned);
+        }
+    }
+
+    fn wait(&mut self, reason: Reason, text: String) {
+        self.round.waits.push(Wait { reason, text });
+    }
+
+    /// One wait for each kind of obstacle.
+    fn wait_for_obstacles(&mut self, obstacles: impl IntoIterator<Item = (Reason, Obstacle)>) {
+        let mut counts: BTreeMap<(Reason, Obstacle), usize> = BTreeMap::new();
+        obstacles.into_iter().for_each(|it| *counts.entry(it).or_default() += 1);
+
+        for ((reason, obstacle), count) in counts {
+            let cause = match obstacle {
+                Obstacle::BrokerDown(id) | Obstacle::KeepsLostReplica(id) => {
+                    format!("a replica on broker {id} is down too; start that broker, or drain it")
+                }
+                Obstacle::KeepsCordonedReplica(id) => format!("broker {id} is cordoned"),
+                Obstacle::MissingRack(id) => format!("broker {id} has no broker.rack"),
+                Obstacle::NoLeader => "there is no leader to copy from".to_owned(),
+                Obstacle::TooFewBrokers => "no other broker can take a replica; add one".to_owned(),
+                Obstacle::TooFewRacks => "a move would leave fewer racks; add a broker in that rack".to_owned(),
+                Obstacle::NoSpace(id) => format!("broker {id} has too little disk space"),
+            };
+            let subject = if count == 1 { "1 partition".to_owned() } else { format!("{count} partitions") };
+            self.wait(reason, format!("{subject} cannot move: {cause}"));
+        }
+    }
+}
+
+/// Why the balancer rests while this node is registered.
+pub fn foreign_node_text(id: NodeId) -> String {
+    format!("node {id} runs Apache Kafka or an earlier version of Vltava; if it is gone, unregister it")
+}
+
+/// A time that has yet to pass, rounded up.
+fn remaining(time: Duration) -> String {
+    let seconds = time.as_millis().div_ceil(1_000);
+    if seconds < 120 { format!("{seconds} s") } else { format!("{} min", seconds.div_ceil(60)) }
+}
+
+/// The brokers that have no rack although others have one. Nothing says which replicas would fail together with theirs.
+fn lacking_racks(brokers: &[plan::Broker]) -> Vec<NodeId> {
+    let missing = plan::missing_racks(brokers, &[]).into_iter();
+    missing.filter_map(|(it, _)| if let Obstacle::MissingRack(id) = it { Some(id) } else { None }).collect()
+}

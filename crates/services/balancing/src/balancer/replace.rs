@@ -1,0 +1,125 @@
+//! Replacing lost replicas, and those on brokers that are drained.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use types::{NodeId, SharedSort};
+
+use super::{Balancer, Context, PartitionState, remaining};
+use crate::plan::layout::Layout;
+use crate::plan::replicas::replacement;
+use crate::plan::{self, Obstacle, Reason};
+
+impl Balancer {
+    pub(super) fn replace_replicas(
+        &self,
+        context: &mut Context<'_>,
+        brokers: &[plan::Broker],
+        partitions: &[plan::Partition],
+    ) {
+        let (states, may_heal) = (&context.cluster.partitions, self.may_heal(context));
+        let is_lost = |state: &PartitionState, id: NodeId| may_heal && self.is_lost(context, state, id);
+        let is_leaving = |state: &PartitionState, id: NodeId| is_lost(state, id) || context.is_draining(id);
+        if !states.iter().any(|it| it.target().any(|id| is_leaving(it, id))) {
+            return;
+        }
+
+        let mut layout = Layout::new(brokers, partitions, &[]);
+        let mut due = Vec::new();
+        for (partition, &origin) in layout.origins.iter().enumerate() {
+            let state = &states[origin];
+            if state.target().any(|id| is_leaving(state, id)) {
+                let reason = if state.target().any(|id| is_lost(state, id)) { Reason::Lost } else { Reason::Drain };
+                due.push((reason, state, partition));
+            }
+        }
+        due.shared_sort_by_key(|(reason, state, _)| (*reason, state.isr.len()));
+
+        let cancelled: BTreeSet<_> = context.round.cancels.iter().map(|(it, _)| &it.key).collect();
+        let (mut moves, mut obstacles, mut of_others) = (Vec::new(), Vec::new(), Vec::new());
+        for (reason, state, partition) in due.into_iter().filter(|(_, it, _)| !cancelled.contains(&it.key)) {
+            if state.is_reassigning() && state.reason.is_none() {
+                of_others.push(reason);
+                continue;
+            }
+            layout.reason = reason;
+            let leaving: Vec<NodeId> = state.target().filter(|id| is_leaving(state, *id)).collect();
+            let replaced = replace(context, &mut layout, partition, state, leaving);
+            obstacles.extend(replaced.err().map(|it| (reason, it)));
+            moves.extend(layout.move_of(partition));
+        }
+
+        context.admit(moves);
+        context.wait_for_obstacles(obstacles);
+        of_others.dedup();
+        for reason in of_others {
+            let text = "another client's reassignments hold partitions; `vltava cluster rebalance --cancel` ends them";
+            context.wait(reason, text.to_owned());
+        }
+    }
+
+    /// With many brokers down, the cause is likely to be the network or a zone, and copying would overload the rest.
+    fn may_heal(&self, context: &mut Context<'_>) -> bool {
+        let partitions = &context.cluster.partitions;
+        if self.down_since.is_empty() && self.offline_since.is_empty() {
+            return true;
+        }
+        let mut holders: BTreeSet<NodeId> = BTreeSet::new();
+        partitions.iter().for_each(|it| holders.extend(&it.replicas));
+        let down = self.down_since.iter().filter(|(id, _)| holders.contains(id));
+
+        let (count, all) = (down.clone().count(), holders.len());
+        if 3 * count > all {
+            let text =
+                format!("{count} of {all} brokers are down, which is over a third; drain those that are gone for good");
+            context.wait(Reason::Lost, text);
+            return false;
+        }
+
+        let left = |since: Duration| (since + context.settings.broker_timeout).checked_sub(context.now);
+        let brokers = down.filter(|(id, _)| !context.is_draining(**id));
+        let brokers = brokers.filter_map(|(id, since)| Some((format!("broker {id}"), left(*since)?)));
+        let directory = self
+            .offline_since
+            .iter()
+            .find_map(|((_, id), since)| Some((format!("a log directory of broker {id}"), left(*since)?)));
+        let pending: Vec<(String, Duration)> = brokers.chain(directory).filter(|(_, left)| !left.is_zero()).collect();
+        for (subject, left) in pending {
+            context.wait(Reason::Lost, format!("{subject} is down, and counts as lost in {}", remaining(left)));
+        }
+        true
+    }
+}
+
+/// Replaces these replicas in one move. After an error, the layout has what can be done nevertheless.
+fn replace(
+    context: &Context<'_>,
+    layout: &mut Layout<'_>,
+    partition: usize,
+    state: &PartitionState,
+    mut leaving: Vec<NodeId>,
+) -> Result<(), Obstacle> {
+    if state.leader.is_none() {
+        return Err(Obstacle::NoLeader);
+    }
+    // A move completes only when all its targets are in the ISR.
+    if let Some(id) = state.target().find(|id| !leaving.contains(id) && !context.is_online(state, *id)) {
+        return Err(Obstacle::KeepsLostReplica(id));
+    }
+    leaving.shared_sort_by_key(|id| context.is_online(state, *id));
+
+    let before = layout.replicas[partition].clone();
+    for id in leaving {
+        let Some(&from) = before.iter().find(|&&broker| layout.brokers[broker].id == id) else { continue };
+        // A replica that is leaving must not be chosen in place of another.
+        match replacement(layout, partition, from, &state.replicas) {
+            Ok(to) => layout.relocate(partition, from, to),
+            Err(obstacle) if context.is_online(state, id) => return Err(obstacle),
+            Err(obstacle) => {
+                layout.assign(partition, before);
+                return Err(obstacle);
+            }
+        }
+    }
+    Ok(())
+}

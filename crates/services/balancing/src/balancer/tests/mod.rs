@@ -1,0 +1,327 @@
+//! The balancer in a model of a cluster: seeded faults, weeks of traffic, and situations in which other balancers have
+//! failed. `model.rs` asserts the safety rules throughout.
+
+mod model;
+
+use std::time::Duration;
+
+use runtime::Random;
+use types::NodeId;
+
+use self::model::{DISK_BYTES, GIB, HOUR, MINUTE, Model};
+use crate::plan::{Reason, Traffic};
+
+fn spread(counts: &[usize]) -> usize {
+    counts.iter().max().unwrap() - counts.iter().min().unwrap()
+}
+
+fn busiest_to_mean(model: &Model) -> f64 {
+    let traffic = model.traffic();
+    (*traffic.iter().max().unwrap() * traffic.len() as u64) as f64 / traffic.iter().sum::<u64>() as f64
+}
+
+fn is_settled(model: &Model) -> bool {
+    model.partitions.iter().all(|it| it.is_in_sync() && !it.is_reassigning()) && model.last.starts.is_empty()
+}
+
+/// A cluster that has been calm for a while.
+fn settled(brokers: NodeId, racks: NodeId, topics: usize) -> Model {
+    let mut model = Model::new(brokers, racks, topics);
+    model.run_for(10 * MINUTE);
+    assert_eq!(model.started, []);
+    model
+}
+
+fn inject_fault(model: &mut Model, random: &Random) {
+    let below = |limit: usize| (random.next_u64() % limit as u64) as usize;
+    let (id, index) = (below(model.machines.len()) as NodeId + 1, below(model.partitions.len()));
+    match below(16) {
+        0..=2 => model.set_running(id, false),
+        3..=6 => model.set_running(id, true),
+        7 => model.fail_over(),
+        8 => model.settings.draining = if below(2) == 0 { vec![id] } else { Vec::new() },
+        9 => model.settings.is_enabled = below(4) > 0,
+        10 => model.machine(id).other_bytes = [0, 0, 600, 700, 850][below(5)] * GIB,
+        11 => {
+            let machine = model.machine(id);
+            (machine.state.is_unfit, machine.state.is_cordoned) = (below(4) == 0, below(4) == 0);
+            (machine.is_silent, machine.state.is_foreign) = (below(4) == 0, below(8) == 0);
+        }
+        12 if model.machines.len() < 9 => {
+            let id = model.machines.len() as NodeId + 1;
+            let rack = model.machines[&(id - 3)].state.rack.clone();
+            model.add(id, rack);
+        }
+        13 if model.partitions[index].isr.len() == 3 => {
+            let failed = model.partitions[index].isr[below(3)];
+            model.partitions[index].offline = vec![failed];
+        }
+        14 if model.partitions[index].isr.len() == 3 && !model.partitions[index].is_reassigning() => {
+            let mut target = model.partitions[index].replicas.clone();
+            if !target.contains(&id) {
+                target[0] = id;
+                model.reassign(index, &target, None);
+            }
+        }
+        _ => model.partitions[index].traffic = Traffic { written: [0, 1 << 20, 8 << 20][below(3)], served: 0 },
+    }
+}
+
+#[test]
+fn safety_rules_hold_under_faults_and_the_cluster_recovers() {
+    let mut reasons = std::collections::BTreeSet::new();
+    for seed in 0..if types::test_size::is_short() { 12 } else { 400 } {
+        let random = Random::seeded(seed);
+        let mut model = Model::new(6, [0, 3][seed as usize % 2], 4);
+        (model.tick, model.bytes_per_tick) = (2 * MINUTE, [GIB, 5 * GIB][seed as usize / 2 % 2]);
+        model.partitions[0].is_pinned = true;
+        for _ in 0..40 {
+            inject_fault(&mut model, &random);
+            model.run_for(MINUTE * [2, 2, 10, 40][random.next_u64() as usize % 4]);
+        }
+
+        (model.settings.is_enabled, model.settings.draining) = (true, vec![1]);
+        for id in 1..=model.machines.len() as NodeId {
+            let rack = model.machine(id).state.rack.clone();
+            model.add(id, rack);
+        }
+        // A directory that has failed stays so, unless another client's move waits for it.
+        model
+            .partitions
+            .iter_mut()
+            .filter(|it| it.leader.is_none() || it.is_reassigning())
+            .for_each(|it| it.offline.clear());
+        model.run_for(5 * HOUR);
+        assert!(is_settled(&model) && model.count(1) == 0, "seed {seed}: {:?}, {:?}", model.counts(), model.last);
+        reasons.extend(model.started.iter().map(|it| it.reason));
+    }
+    let expected = [Reason::Lost, Reason::Drain, Reason::Disk, Reason::Racks, Reason::Replicas, Reason::Leaders];
+    assert!(expected.iter().all(|it| reasons.contains(it)), "the runs had only {reasons:?}");
+}
+
+#[test]
+fn growth_copies_little_more_than_the_share_of_the_new_brokers() {
+    for racks in [0, 3] {
+        let mut model = settled(3, racks, 6);
+        // One after the other, as pods or machines start.
+        for id in 4..=6 {
+            model.add(id, (racks > 0).then(|| (id % racks).to_string()));
+            model.run_for(MINUTE);
+        }
+        model.run_for(3 * HOUR);
+        assert_eq!(model.counts(), [36; 6]);
+        assert!(model.copies() * 10 <= 3 * 36 * 12, "{} copies", model.copies());
+        let leaders: Vec<usize> =
+            (1..=6).map(|id| model.partitions.iter().filter(|it| it.leader == Some(id)).count()).collect();
+        assert_eq!(leaders, [12; 6]);
+    }
+}
+
+#[test]
+fn rolling_restart_moves_nothing() {
+    let mut model = settled(6, 3, 4);
+    for id in 1..=6 {
+        model.set_running(id, false);
+        model.run_for(20 * MINUTE);
+        model.set_running(id, true);
+        model.fail_over();
+        model.run_for(10 * MINUTE);
+    }
+    assert_eq!(model.started, []);
+}
+
+/// The means of a day vary by a few percent. All busy partitions start with one leader.
+#[test]
+fn uneven_traffic_is_corrected_and_then_a_week_moves_nothing() {
+    for seed in 0..if types::test_size::is_short() { 2 } else { 8 } {
+        let (random, mut model) = (Random::seeded(seed), Model::new(6, 0, 4));
+        model.tick = 20 * MINUTE;
+        let mut settled_after = 0;
+        for hour in 0..7 * 24 {
+            for (index, it) in model.partitions.iter_mut().enumerate() {
+                let mean = if index % 6 == 0 { 4 << 20 } else { 1 << 18 };
+                let written = mean / 100 * (96 + random.next_u64() % 9);
+                it.traffic = Traffic { written, served: 2 * written };
+            }
+            let started = model.started.len();
+            model.run_for(HOUR);
+            if model.started.len() > started {
+                settled_after = hour;
+                assert!(hour >= 22 || model.copies() == 0, "seed {seed}: replicas were swapped in hour {hour}");
+            }
+        }
+        assert!((1..48).contains(&settled_after), "seed {seed}: the last move was in hour {settled_after}");
+        assert!(busiest_to_mean(&model) <= 1.15, "seed {seed}: {:?}", model.traffic());
+        assert_eq!(model.counts(), [24; 6]);
+    }
+}
+
+#[test]
+fn lost_broker_is_replaced_after_the_timeout_with_the_smallest_isr_first() {
+    let mut model = settled(6, 0, 6);
+    model.set_running(1, false);
+    model.set_running(2, false);
+    model.run_for(30 * MINUTE);
+    assert!(model.started.is_empty() && model.waits_for("counts as lost in 60 s"), "{:?}", model.last);
+    model.run_for(MINUTE);
+    assert_eq!(model.started[0].added().count(), 2, "one move replaces both");
+    model.run_for(HOUR);
+    assert_eq!(model.counts(), [0, 0, 54, 54, 54, 54]);
+}
+
+#[test]
+fn nothing_heals_while_over_a_third_is_down_but_a_drain_does() {
+    let mut model = settled(5, 0, 5);
+    model.set_running(1, false);
+    model.set_running(3, false);
+    model.run_for(2 * HOUR);
+    assert!(model.started.is_empty() && model.waits_for("2 of 5 brokers are down"));
+    model.settings.draining = vec![1, 3];
+    model.run_for(HOUR);
+    assert_eq!(model.counts(), [0, 60, 0, 60, 60]);
+}
+
+#[test]
+fn lost_rack_is_not_replaced_by_another() {
+    let mut model = settled(6, 3, 2);
+    model.set_running(1, false);
+    model.set_running(4, false);
+    model.run_for(2 * HOUR);
+    assert!(model.started.is_empty() && model.waits_for("24 partitions cannot move: a move would leave fewer racks"));
+}
+
+#[test]
+fn healing_is_cancelled_when_the_replica_returns() {
+    let mut model = settled(4, 0, 1);
+    model.bytes_per_tick = 1;
+    model.set_running(1, false);
+    model.run_for(40 * MINUTE);
+    model.set_running(1, true);
+    model.run_for(MINUTE);
+    assert_eq!((model.cancelled.len(), model.counts()), (9, vec![9; 4]));
+}
+
+#[test]
+fn turning_it_off_cancels_its_moves_and_leaves_those_of_others() {
+    let mut model = settled(4, 0, 2);
+    model.bytes_per_tick = 1;
+    model.reassign(0, &[4, 2, 3], None);
+    model.settings.draining = vec![2];
+    model.run_for(2 * MINUTE);
+    assert!(model.waits_for("another client's reassignments"));
+    model.settings.is_enabled = false;
+    model.run_for(MINUTE);
+    assert_eq!(model.cancelled, vec!["the balancer is off"; model.started.len()]);
+    assert_eq!(model.partitions.iter().filter(|it| it.is_reassigning()).count(), 1);
+}
+
+#[test]
+fn dead_target_stalls_no_other_move() {
+    let mut model = settled(6, 0, 6);
+    model.settings.draining = vec![1];
+    model.run_for(MINUTE);
+    let target = model.started[0].added().next().unwrap();
+    model.set_running(target, false);
+    model.run_for(2 * HOUR);
+    assert!(model.cancelled.contains(&"its target is lost"));
+    assert!(is_settled(&model) && model.count(1) + model.count(target) == 0, "{:?}", model.counts());
+}
+
+#[test]
+fn move_that_cannot_be_cancelled_gets_another_target() {
+    let mut model = settled(9, 0, 3);
+    model.bytes_per_tick = 1;
+    // Of two new replicas, one is in the ISR and keeps the partition writable.
+    model.reassign(0, &[4, 5, 3], Some(Reason::Lost));
+    model.finish_copy(0, 4);
+    [1, 2, 5].into_iter().for_each(|id| model.set_running(id, false));
+    model.run_for(31 * MINUTE);
+    let it = &model.partitions[0];
+    assert!(it.isr.contains(&4) && it.removing.contains(&5), "{it:?}");
+    model.bytes_per_tick = 5 * GIB;
+    model.run_for(HOUR);
+    assert!(is_settled(&model));
+}
+
+#[test]
+fn healing_needs_no_traffic_figures_and_no_report_of_every_broker() {
+    let mut model = settled(6, 0, 2);
+    model.machine(6).is_silent = true;
+    model.set_running(1, false);
+    model.run_for(HOUR);
+    assert!(model.count(1) == 0 && model.count(6) == 12 && model.waits_for("broker 6 has not reported"));
+}
+
+#[test]
+fn copy_is_cancelled_when_its_disk_fills_meanwhile() {
+    let mut model = settled(3, 0, 4);
+    model.bytes_per_tick = 1;
+    model.add(4, None);
+    model.run_for(2 * MINUTE);
+    model.machine(4).other_bytes = 900 * GIB;
+    model.run_for(HOUR);
+    assert_eq!((model.count(4), model.cancelled.len(), model.started.len()), (0, 5, 5));
+    assert!(model.waits_for("broker 4 has fewer replicas"), "{:?}", model.last);
+}
+
+#[test]
+fn full_disk_is_relieved_once() {
+    let mut model = settled(6, 0, 6);
+    model.machine(1).other_bytes = 640 * GIB;
+    model.run_for(6 * HOUR);
+    assert!((730..=750).contains(&(model.bytes(1).0 * 1_000 / DISK_BYTES)), "{:?}", model.counts());
+    assert!(model.started.iter().all(|it| !it.added().any(|id| id == 1)));
+}
+
+#[test]
+fn broker_that_is_added_again_gets_replicas() {
+    let mut model = settled(4, 0, 4);
+    model.settings.draining = vec![4];
+    model.run_for(HOUR);
+    assert_eq!(model.count(4), 0);
+    model.settings.draining.clear();
+    model.run_for(HOUR);
+    assert!(spread(&model.counts()) <= 1, "{:?}", model.counts());
+}
+
+#[test]
+fn new_controller_takes_no_broker_for_lost_at_once() {
+    let mut model = settled(4, 0, 2);
+    model.now += Duration::from_secs(1 << 20);
+    model.set_running(1, false);
+    model.fail_over();
+    model.run_for(29 * MINUTE);
+    assert_eq!(model.started, []);
+}
+
+#[test]
+fn slow_or_silent_broker_gets_nothing_although_it_looks_idle() {
+    for is_unfit in [true, false] {
+        let mut model = settled(3, 0, 2);
+        model.add(4, None);
+        model.machine(4).state.is_unfit = true;
+        model.run_for(MINUTE);
+        model.machine(4).is_silent = !is_unfit;
+        model.run_for(5 * MINUTE);
+        model.machine(4).state.is_unfit = is_unfit;
+        model.run_for(2 * HOUR);
+        assert!(model.started.is_empty() && model.waits_for("until broker 4 is fit"));
+    }
+}
+
+#[test]
+fn it_rests_while_a_broker_runs_apache_kafka() {
+    let mut model = settled(3, 0, 2);
+    model.add(4, None);
+    model.machine(2).state.is_foreign = true;
+    model.run_for(HOUR);
+    assert!(model.started.is_empty() && model.last.is_resting && model.waits_for("node 2 runs Apache Kafka"));
+}
+
+#[test]
+fn codes_of_reasons_never_change() {
+    let names: Vec<&str> = (-1..10).map(|code| Reason::from_code(code).name()).collect();
+    let expected = "requested requested lost drain full-disk racks replica-count leader-count traffic size requested";
+    assert_eq!(names.join(" "), expected);
+    assert!((0..9).all(|code| Reason::from_code(code).code() == code));
+}

@@ -1,0 +1,99 @@
+//! The client's side of the balancer in the active controller.
+
+use health::finding::Finding;
+use traffic::Query;
+pub use traffic::balancer::Status;
+use types::NodeId;
+use vltava_client::{Admin, AdminError, ConfigChange, ConfigResource, Execution};
+
+/// The key that turns it on.
+pub const ENABLE: &str = "vltava.balancer.enable";
+const DRAIN: &str = "vltava.balancer.drain";
+
+/// `None` if no broker has a balancer, or if the caller lacks Describe on the cluster.
+pub async fn status(admin: &Admin) -> Result<Option<Status>, AdminError> {
+    let query = Query { balancer: true, ..Query::default() };
+    let reports = activity::ask_all(admin, &query, |it| it.balancer.is_some()).await?;
+    // A broker that is cut off from the controller knows less than the others.
+    let all = reports.of_brokers.into_values().filter_map(|it| it.balancer);
+    Ok(all.max_by_key(|it| (it.is_enabled, it.is_known)))
+}
+
+/// Whether the balancer would perform a drain. In a cluster with Apache Kafka, the client must.
+pub async fn is_working(admin: &Admin) -> Result<bool, AdminError> {
+    Ok(status(admin).await?.is_some_and(|it| it.is_enabled && !it.is_resting))
+}
+
+/// Turns the balancer on or off.
+pub async fn set_enabled(admin: &Admin, is_enabled: bool) -> Result<(), AdminError> {
+    alter(admin, ConfigChange::set(ENABLE, is_enabled.to_string())).await
+}
+
+/// Starts or cancels the drain of these brokers.
+pub async fn set_draining(admin: &Admin, ids: &[NodeId], is_draining: bool) -> Result<(), AdminError> {
+    let list = ids.iter().map(NodeId::to_string).collect::<Vec<_>>().join(",");
+    alter(admin, if is_draining { ConfigChange::append(DRAIN, list) } else { ConfigChange::subtract(DRAIN, list) })
+        .await
+}
+
+async fn alter(admin: &Admin, change: ConfigChange) -> Result<(), AdminError> {
+    admin.alter_configs([(ConfigResource::brokers(), vec![change])], Execution::Apply).await.into_values().collect()
+}
+
+/// What holds up the moves with one of these reasons.
+pub fn waits_of<'a>(status: &'a Status, reasons: &'a [&str]) -> impl Iterator<Item = &'a str> {
+    let concerned = status.waits.iter().filter(|it| it.reason.as_deref().is_none_or(|it| reasons.contains(&it)));
+    concerned.map(|it| it.text.as_str())
+}
+
+/// The reasons of the moves that would end a finding.
+fn reasons_of(check: &str) -> &'static [&'static str] {
+    match check {
+        "broker-down" => &["lost", "drain"],
+        "disk-low" => &["full-disk"],
+        "shared-rack" => &["racks", "replica-count"],
+        "uneven" => &["replica-count", "leader-count"],
+        _ => &[],
+    }
+}
+
+/// Adds to each finding that the balancer would end what it does about it, or why it cannot act.
+pub async fn explain_findings(admin: &Admin, findings: &mut [Finding]) {
+    if findings.iter().any(|it| !reasons_of(it.check).is_empty())
+        && let Ok(Some(status)) = status(admin).await
+    {
+        add_status(findings, &status);
+    }
+}
+
+fn add_status(findings: &mut [Finding], status: &Status) {
+    for finding in findings.iter_mut().filter(|it| status.is_enabled && !reasons_of(it.check).is_empty()) {
+        let reasons = reasons_of(finding.check);
+        if status.moves.iter().any(|it| reasons.contains(&it.reason.as_str())) {
+            finding.cause += "; the balancer is moving replicas for that";
+        } else if let Some(text) = waits_of(status, reasons).next() {
+            finding.cause += &format!("; the balancer waits: {text}");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use traffic::balancer::{Moving, Wait};
+
+    use super::*;
+
+    #[test]
+    fn findings_say_what_the_balancer_does_about_them() {
+        let status = Status {
+            is_enabled: true,
+            moves: vec![Moving { reason: "full-disk".to_owned(), ..Moving::default() }],
+            waits: vec![Wait { reason: Some("lost".to_owned()), text: "2 min".to_owned() }],
+            ..Status::default()
+        };
+        let mut findings = ["broker-down", "disk-low", "uneven", "offline"].map(|it| Finding::error(it, "").cause("c"));
+        add_status(&mut findings, &status);
+        let expected = ["c; the balancer waits: 2 min", "c; the balancer is moving replicas for that", "c", "c"];
+        assert_eq!(findings.map(|it| it.cause), expected);
+    }
+}
