@@ -1,9 +1,11 @@
-//! Measures the controller alone in a large simulated cluster: its memory, snapshot loading, and a broker's failover.
+//! Measures the controller alone in a large simulated cluster: its memory, snapshot loading, a broker's failover, and
+//! the plan for a tenth more brokers.
 //!
 //! The real state machine runs in this process under a virtual clock, without a disk or a network.
 
 use std::time::{Duration, Instant};
 
+use balancing::plan::{self, Goal, Traffic};
 use bytes::Bytes;
 use clap::Args;
 use ledger::{Ledger, Now};
@@ -11,7 +13,7 @@ use metadata::controller::{Activate, Bootstrap, BrokerHeartbeat, CreateTopics, F
 use metadata::image::Endpoint;
 use metadata::{Answer, ClusterImage, Command, Controller, ControllerOptions, MetadataVersion, Soft};
 use records::MetadataRecord;
-use types::{NodeId, Uuid};
+use types::{NodeId, TopicPartition, Uuid};
 
 use crate::failure::{Failure, Within};
 use crate::machine;
@@ -37,8 +39,10 @@ pub fn run(options: &Options) -> Result<(), Failure> {
     let resident = || machine::resident_bytes(std::process::id());
     let baseline = resident()?;
     let mut cluster = Cluster::new(options.brokers)?;
-    println!("| Partitions | Memory, MB | Snapshot, MB | Snapshot load, ms | Leaders moved | Failover, ms |");
-    println!("|--:|--:|--:|--:|--:|--:|");
+    println!(
+        "| Partitions | Memory, MB | Snapshot, MB | Snapshot load, ms | Leaders moved | Failover, ms | Plan, ms |"
+    );
+    println!("|--:|--:|--:|--:|--:|--:|--:|");
     for &partitions in &options.partitions {
         cluster.grow_to(partitions)?;
         let memory = resident()?.saturating_sub(baseline);
@@ -51,10 +55,41 @@ pub fn run(options: &Options) -> Result<(), Failure> {
             load.as_secs_f64() * 1e3,
             leaders as f64,
             failover.as_secs_f64() * 1e3,
+            plan_growth(cluster.controller.image(), options.brokers)?.as_secs_f64() * 1e3,
         ];
         println!("| {} |", figures.map(number).join(" | "));
     }
     Ok(())
+}
+
+/// Plans a rebalance after brokers have been added. The first topic has half of the traffic.
+fn plan_growth(image: &ClusterImage, brokers: NodeId) -> Result<Duration, Failure> {
+    let broker = |id: NodeId| plan::Broker {
+        id,
+        rack: Some(format!("rack-{}", id % RACKS)),
+        free_bytes: u64::MAX,
+        disk_bytes: u64::MAX,
+        ..plan::Broker::default()
+    };
+    let brokers: Vec<plan::Broker> = (1..=brokers + (brokers / 10).max(1)).map(broker).collect();
+
+    let mut partitions = Vec::new();
+    for (index, topic) in image.topics().enumerate() {
+        let written = if index == 0 { 10_000 * image.topic_count() as u64 } else { 10_000 };
+        partitions.extend(topic.partitions.iter().map(|(number, it)| plan::Partition {
+            traffic: Traffic { written, served: written },
+            ..plan::Partition::new(
+                TopicPartition::new(topic.name.as_str(), *number),
+                it.replicas.clone(),
+                written * 3_600,
+            )
+        }));
+    }
+
+    let began = Instant::now();
+    let planned = plan::plan(&brokers, &partitions, Goal::Rebalance);
+    planned.map_err(|obstacles| Failure::new(format!("no plan exists: {:?}", obstacles.first())))?;
+    Ok(began.elapsed())
 }
 
 struct Cluster {
