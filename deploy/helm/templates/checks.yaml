@@ -42,11 +42,7 @@
   {{- fail (printf "clusterId cannot change after the installation; it is %s" $installed.clusterId) -}}
 {{- end -}}
 
-{{- /* This comes after the check of the voters, so that it never advises to stop one. */ -}}
 {{- $running := include "vltava.lookup" (list . "apps/v1" "StatefulSet" (print $name "-broker")) | fromJson | dig "spec" "replicas" 0 | int -}}
-{{- if lt $brokers $running -}}
-  {{- fail (printf "a step is skipped: brokers.count=%d would stop brokers that may hold the only replicas of a partition. First run `vltava cluster drain ID` for the ids %d to %d, and then `kubectl scale statefulset %s-broker --replicas=%d`" $brokers $brokers (sub $running 1) $name $brokers) -}}
-{{- end -}}
 {{- $minimums := pick $v.config "min.insync.replicas" "transaction.state.log.min.isr" -}}
 {{- if and $installed (gt $running 0) (lt $running 3) (ge $brokers 3) (lt (len $minimums) 2) (contains "\nmin.insync.replicas=1\n" (get ($installed | default dict) "server.properties")) -}}
   {{- fail "a third broker raises the minimum ISR to 2, so the existing topics would reject writes during a restart. Set min.insync.replicas and transaction.state.log.min.isr to 1 under config until all topics have three replicas" -}}

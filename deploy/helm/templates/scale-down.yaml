@@ -1,0 +1,61 @@
+{{- /* A lower brokers.count drains the last brokers before the StatefulSet stops them, and unregisters them afterwards. */ -}}
+{{- $running := include "vltava.lookup" (list . "apps/v1" "StatefulSet" (print (include "vltava.name" .) "-broker")) | fromJson | dig "spec" "replicas" 0 | int -}}
+{{- $ids := untilStep (int .Values.brokers.count) $running 1 | join " " -}}
+{{- if $ids }}
+{{- range $job, $hook := dict "drain" "pre-upgrade" "unregister" "post-upgrade" }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  {{- include "vltava.metadata" (list $ (print "-" $job)) | nindent 2 }}
+  annotations:
+    helm.sh/hook: {{ $hook }}
+    helm.sh/hook-delete-policy: before-hook-creation
+spec:
+  backoffLimit: 1
+  ttlSecondsAfterFinished: 3600
+  template:
+    metadata:
+      labels:
+        {{- include "vltava.selector" $ | nindent 8 }}
+        app.kubernetes.io/component: {{ $job }}
+        {{- with $.Values.podLabels }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+    spec:
+      {{- include "vltava.pod" $ | nindent 6 }}
+      restartPolicy: Never
+      containers:
+        - name: {{ $job }}
+          {{- include "vltava.container" $ | nindent 10 }}
+          command: [bash, -c]
+          args:
+            - |
+              source /etc/vltava/client.sh
+              # The ids that are still registered. An earlier attempt may have removed some.
+              registered() {
+                client cluster describe --fenced | awk -v ids=" {{ $ids }} " '$2 ~ /:/ && index(ids, " " $1 " ") { print $1 }'
+              }
+              {{- if eq $job "drain" }}
+              # A failure stops the upgrade, so no pod with replicas is removed.
+              ids=$(retry registered)
+              if [[ -n $ids ]]; then client cluster drain $ids --keep-voter; fi
+              {{- else }}
+              for id in $(retry registered); do retry client cluster unregister "$id"; done
+              {{- end }}
+          env:
+            {{- include "vltava.connection" (list $ 9094) | nindent 12 }}
+            {{- if $.Values.auth.enabled }}
+            - {name: SASL_MECHANISM, value: PLAIN}
+            - {name: SASL_USER, value: admin}
+            {{- include "vltava.password" (list "SASL_PASSWORD" $.Values.auth.adminSecretName) | nindent 12 }}
+            {{- end }}
+          resources:
+            requests: {cpu: 10m, memory: 32Mi}
+            limits: {memory: 512Mi}
+          volumeMounts:
+            {{- include "vltava.mounts" $ | nindent 12 }}
+      volumes:
+        {{- include "vltava.clientVolumes" $ | nindent 8 }}
+{{- end }}
+{{- end }}
