@@ -54,12 +54,6 @@ vltava.console.listeners.https.ssl.keystore.location: /run/vltava/node.pem
 {{ $name }},{{ $name }}.{{ .Release.Namespace }},{{ $name }}.{{ .Release.Namespace }}.svc,{{ $name }}.{{ include "vltava.domain" . }}
 {{- end }}
 
-{{/* A new release has the balancer, and an upgrade keeps what the release had, so that it moves nothing. */}}
-{{- define "vltava.hasBalancer" -}}
-{{- $installed := (include "vltava.lookup" (list . "v1" "ConfigMap" (include "vltava.name" .)) | fromJson).data -}}
-{{- if $installed }}{{ $installed.balancer | default "false" }}{{ else }}{{ .Release.IsInstall }}{{ end -}}
-{{- end }}
-
 {{/* The keys that `config` may override. */}}
 {{- define "vltava.defaultKeys" -}}
 {{- $replicas := min 3 .Values.brokers.count -}}
@@ -71,9 +65,6 @@ min.insync.replicas: {{ $inSync }}
 transaction.state.log.min.isr: {{ $inSync }}
 share.coordinator.state.topic.replication.factor: {{ $replicas }}
 share.coordinator.state.topic.min.isr: {{ $inSync }}
-{{- if eq (include "vltava.hasBalancer" .) "true" }}
-vltava.balancer.enable: true
-{{- end }}
 {{- if .Values.auth.enabled }}
 sasl.enabled.mechanisms: SCRAM-SHA-512
 super.users: User:admin
