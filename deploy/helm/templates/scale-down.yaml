@@ -32,16 +32,26 @@ spec:
           args:
             - |
               source /etc/vltava/client.sh
-              # The ids that are still registered. An earlier attempt may have removed some.
-              registered() {
-                client cluster describe --fenced | awk -v ids=" {{ $ids }} " '$2 ~ /:/ && index(ids, " " $1 " ") { print $1 }'
+              # The leaving brokers whose state matches a pattern. An earlier attempt may have unregistered some.
+              # A list without any broker is an error, because it would skip the drain.
+              leaving() {
+                client cluster describe --fenced | awk -v ids=" {{ $ids }} " -v state="$1" '
+                  $1 ~ /^[0-9]+$/ && $2 ~ /:/ { listed = 1; if (index(ids, " " $1 " ") && $NF ~ state) print $1 }
+                  END { exit !listed }'
               }
-              {{- if eq $job "drain" }}
-              # A failure stops the upgrade, so no pod with replicas is removed.
-              ids=$(retry registered)
+              {{- if eq $job "unregister" }}
+              # Without --wait, Helm starts this job while the pods still run. One that restarted would register again.
+              have_stopped() {
+                local running
+                running=$(leaving 'alive|controller') && [[ -z $running ]]
+              }
+              retry have_stopped
+              {{- end }}
+              # Before the upgrade, a failure keeps all pods. After it, this moves the partitions that were created meanwhile.
+              ids=$(retry leaving .)
               if [[ -n $ids ]]; then client cluster drain $ids --keep-voter; fi
-              {{- else }}
-              for id in $(retry registered); do retry client cluster unregister "$id"; done
+              {{- if eq $job "unregister" }}
+              for id in $ids; do retry client cluster unregister "$id"; done
               {{- end }}
           env:
             {{- include "vltava.connection" (list $ 9094) | nindent 12 }}
