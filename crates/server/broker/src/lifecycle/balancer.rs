@@ -2,7 +2,6 @@
 //! While the balancer is off, both tasks only wait for the metadata to change.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use balancing::directories::{self, Directory};
 use balancing::plan::Move;
@@ -64,7 +63,8 @@ fn record(node: &Node, moved: &Move, cancelled: Option<&'static str>) {
 
 /// Reports each minute, and at once to a new controller. A heartbeat does not carry it, because it can be megabytes.
 async fn report(node: Arc<Node>, group: Group) {
-    let mut next_relief = Duration::ZERO;
+    let first_delay = node.balancer.settings(&node.cluster.image()).full_disk_delay();
+    let mut next_relief = node.clock.monotonic() + first_delay;
     loop {
         node.cluster
             .wait_for(|image| node.balancer.is_enabled(image) && Balancer::foreign_controller(image).is_none())

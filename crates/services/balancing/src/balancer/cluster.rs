@@ -45,6 +45,12 @@ impl Settings {
         (self.broker_timeout / 6).min(Duration::from_secs(300))
     }
 
+    /// For how long a disk must look full before replicas leave it: five minutes. A broker that has just started does
+    /// not know yet which of its segments are evictable.
+    pub fn full_disk_delay(&self) -> Duration {
+        self.calm().max(self.report_lifetime())
+    }
+
     /// For how long the traffic must be uneven: an hour.
     pub fn patience(&self) -> Duration {
         self.window / 24
@@ -173,7 +179,9 @@ impl Balancer {
     fn planned_broker(&mut self, context: &mut Context<'_>, broker: &BrokerState) -> plan::Broker {
         let id = broker.id;
         let mut planned = plan::Broker { id, rack: broker.rack.clone(), state: State::Down, ..plan::Broker::default() };
+        let filling_since = self.filling_since.remove(&id).unwrap_or(context.now);
         if !broker.is_active {
+            self.full.remove(&id);
             return planned;
         }
         planned.state = State::Excluded;
@@ -192,7 +200,10 @@ impl Balancer {
 
         let sum = report.disks.sum();
         if sum.used_percent() >= FULL_PERCENT {
-            self.full.insert(id);
+            self.filling_since.insert(id, filling_since);
+            if context.now >= filling_since + context.settings.full_disk_delay() {
+                self.full.insert(id);
+            }
         } else if sum.used_above(RELIEVED_PERCENT) == 0 {
             self.full.remove(&id);
         }

@@ -6,7 +6,7 @@
 //! |---|---|---|---|
 //! | Lost replicas, the smallest ISR first | the broker timeout has passed | all are replaced | `replace.rs` |
 //! | Drains | at once | the broker is empty | `replace.rs` |
-//! | Disks | a broker is 80 % full | 75 % | `even.rs` |
+//! | Disks | a broker has been 80 % full for five minutes | 75 % | `even.rs` |
 //! | Racks | a partition could use more | none could | `even.rs` |
 //! | Counts | a broker is 10 % and two replicas or leaders off its share | within one | `even.rs` |
 //! | Traffic | a broker is 15 % above the mean for an hour | no swap gains enough | `even.rs` |
@@ -75,6 +75,8 @@ pub struct Balancer {
     unelected: BTreeSet<TopicPartition>,
     /// When each broker was last seen losing a replica.
     gave_at: BTreeMap<NodeId, Duration>,
+    /// Since when each broker has reported that it is 80 % full.
+    filling_since: BTreeMap<NodeId, Duration>,
     /// The brokers that have been 80 % full, and are not down to 75 % yet.
     full: BTreeSet<NodeId>,
     is_evening_counts: bool,

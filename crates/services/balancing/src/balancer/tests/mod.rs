@@ -273,6 +273,22 @@ fn full_disk_is_relieved_once() {
     assert!(model.started.iter().all(|it| !it.added().any(|id| id == 1)));
 }
 
+/// Until a broker has read the catalog of the object store, it reports its evictable segments as used space.
+#[test]
+fn disk_that_looks_full_after_a_restart_loses_no_replica() {
+    let mut model = settled(6, 0, 6);
+    for _ in 0..3 {
+        model.set_running(1, false);
+        model.run_for(MINUTE);
+        model.set_running(1, true);
+        model.machine(1).other_bytes = 700 * GIB;
+        model.run_for(3 * MINUTE);
+        model.machine(1).other_bytes = 600 * GIB;
+        model.run_for(10 * MINUTE);
+    }
+    assert_eq!(model.started, []);
+}
+
 #[test]
 fn broker_that_is_added_again_gets_replicas() {
     let mut model = settled(4, 0, 4);
