@@ -67,6 +67,8 @@ pub struct Balancer {
     down_since: BTreeMap<NodeId, Duration>,
     /// The replicas in the failed directories of active brokers.
     offline_since: BTreeMap<(TopicPartition, NodeId), Duration>,
+    /// When over a third of the brokers were last seen down.
+    large_outage_at: Option<Duration>,
     /// Since when all established replicas have been in sync.
     calm_since: Option<Duration>,
     /// When each partition was last seen moving.

@@ -12,7 +12,7 @@ use crate::plan::{self, Obstacle, Reason};
 
 impl Balancer {
     pub(super) fn replace_replicas(
-        &self,
+        &mut self,
         context: &mut Context<'_>,
         brokers: &[plan::Broker],
         partitions: &[plan::Partition],
@@ -59,7 +59,7 @@ impl Balancer {
     }
 
     /// With many brokers down, the cause is likely to be the network or a zone, and copying would overload the rest.
-    fn may_heal(&self, context: &mut Context<'_>) -> bool {
+    fn may_heal(&mut self, context: &mut Context<'_>) -> bool {
         let partitions = &context.cluster.partitions;
         if self.down_since.is_empty() && self.offline_since.is_empty() {
             return true;
@@ -73,6 +73,16 @@ impl Balancer {
             let text =
                 format!("{count} of {all} brokers are down, which is over a third; drain those that are gone for good");
             context.wait(Reason::Lost, text);
+            self.large_outage_at = Some(context.now);
+            return false;
+        }
+
+        // After a long outage the brokers return one by one, and the last ones have passed the timeout already.
+        let resumes_at = self.large_outage_at.map_or(Duration::ZERO, |at| at + context.settings.calm());
+        if context.now < resumes_at {
+            let left = remaining(resumes_at - context.now);
+            context
+                .wait(Reason::Lost, format!("over a third of the brokers were down; the rest have {left} to return"));
             return false;
         }
 

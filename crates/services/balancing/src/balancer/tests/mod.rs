@@ -182,6 +182,21 @@ fn nothing_heals_while_over_a_third_is_down_but_a_drain_does() {
 }
 
 #[test]
+fn last_brokers_to_return_from_a_large_outage_keep_their_replicas_for_a_while() {
+    let mut model = settled(6, 0, 2);
+    [1, 3, 5].into_iter().for_each(|id| model.set_running(id, false));
+    model.run_for(2 * HOUR);
+    model.set_running(5, true);
+    model.run_for(3 * MINUTE);
+    assert!(model.started.is_empty() && model.waits_for("the rest have 2 min to return"), "{:?}", model.last);
+
+    model.set_running(3, true);
+    model.run_for(HOUR);
+    assert_eq!(model.count(1), 0);
+    assert!(model.started.iter().all(|it| it.reason != Reason::Lost || it.from.contains(&1)), "{:?}", model.started);
+}
+
+#[test]
 fn lost_rack_is_not_replaced_by_another() {
     let mut model = settled(6, 3, 2);
     model.set_running(1, false);
