@@ -8,7 +8,6 @@ use balancing::plan::Move;
 use balancing::space::Disk;
 use broker_state::node::Node;
 use config::key;
-use controller::balancer::Balancer;
 use log_upkeep::moves;
 use metadata_link::live_config::is_enabled;
 use request_path::request::partition_key;
@@ -66,10 +65,14 @@ async fn report(node: Arc<Node>, group: Group) {
     let first_delay = node.balancer.settings(&node.cluster.image()).full_disk_delay();
     let mut next_relief = node.clock.monotonic() + first_delay;
     loop {
-        node.cluster
-            .wait_for(|image| node.balancer.is_enabled(image) && Balancer::foreign_controller(image).is_none())
-            .await;
+        node.cluster.wait_for(|image| node.balancer.is_enabled(image)).await;
         let (settings, controller) = (node.balancer.settings(&node.cluster.image()), node.kraft.active().get());
+        // A voter's removal does not change the image, so this polls.
+        let has_foreign_controller = node.balancer.foreign_controller(&node.cluster.image()).is_some();
+        if has_foreign_controller {
+            tasks::sleep(settings.round_interval()).await;
+            continue;
+        }
 
         let (worker, now) = (node.clone(), node.clock.monotonic());
         let measured = group.blocking(move || {

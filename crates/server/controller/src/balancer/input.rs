@@ -16,7 +16,7 @@ use traffic::load::{Mean, ReplicaLoad};
 use types::{NodeId, TopicPartition};
 use wire::fitness::{Cause, Reports};
 
-use super::{Balancer, Report};
+use super::Report;
 
 /// The reported replicas by broker, topic and partition. Nothing iterates over it.
 type Replicas<'a> = HashMap<(NodeId, &'a str, i32), &'a ReplicaLoad>;
@@ -26,6 +26,7 @@ pub(super) fn cluster(
     file: &config::Settings,
     reports: &BTreeMap<NodeId, Report>,
     unfit: &Reports,
+    foreign_controller: Option<NodeId>,
     now: Duration,
 ) -> Cluster {
     let reported = reports.iter().flat_map(|(id, (_, load))| load.replicas.iter().map(move |it| (*id, it)));
@@ -57,7 +58,7 @@ pub(super) fn cluster(
     Cluster {
         brokers: brokers.collect(),
         partitions,
-        foreign_controller: Balancer::foreign_controller(image),
+        foreign_controller,
         observed: Duration::try_from_secs_f32(observed).unwrap_or_default(),
         is_store_failing: unfit.keys().any(|id| causes(*id).any(|it| it == Cause::DeniedStore)),
     }

@@ -77,9 +77,10 @@ impl Balancer {
         }
     }
 
-    /// A registered controller that has no balancer, and would reject a broker's report.
-    pub fn foreign_controller(image: &ClusterImage) -> Option<NodeId> {
-        image.controllers().values().find(|it| !has_balancer(&it.features)).map(|it| it.id)
+    /// A voter that has no balancer, and would reject a broker's report.
+    pub fn foreign_controller(&self, image: &ClusterImage) -> Option<NodeId> {
+        let foreign = image.controllers().values().filter(|it| !has_balancer(&it.features));
+        first_voter(foreign.map(|it| it.id), &self.kraft.status().voter_ids())
     }
 
     /// Responds to a broker. For a report, the status says only whether it was taken.
@@ -186,8 +187,10 @@ impl Balancer {
         };
         let (mut taken, now) = (std::mem::take(machine), self.clock.monotonic());
         let (planned_for, planned_with, file) = (image.clone(), settings.clone(), self.file.clone());
+        let foreign_controller = self.foreign_controller(&image);
         let planned = tasks::blocking(move || {
-            let round = taken.step(now, &planned_with, &input::cluster(&planned_for, &file, &reports, &unfit, now));
+            let cluster = input::cluster(&planned_for, &file, &reports, &unfit, foreign_controller, now);
+            let round = taken.step(now, &planned_with, &cluster);
             (taken, round)
         });
         // A panic was reported when it happened. The timers start again.
@@ -245,6 +248,12 @@ impl Balancer {
     }
 }
 
+/// A former voter stays registered, and only `metadata.version` 4.4 can unregister it. If the voters are not known,
+/// each controller counts.
+fn first_voter(mut controllers: impl Iterator<Item = NodeId>, voters: &[NodeId]) -> Option<NodeId> {
+    controllers.find(|id| voters.is_empty() || voters.contains(id))
+}
+
 fn has_own_moves(image: &ClusterImage) -> bool {
     image.topics().flat_map(|topic| topic.partitions.values()).any(|it| it.balancer_reason.is_some())
 }
@@ -252,4 +261,16 @@ fn has_own_moves(image: &ClusterImage) -> bool {
 fn moving(it: Move) -> Moving {
     let (topic, reason) = (it.key.topic.to_string(), it.reason.name().to_owned());
     Moving { topic, partition: it.key.partition, from: it.from, to: it.to, bytes: it.bytes, reason }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn controller_that_has_left_the_quorum_does_not_stop_the_balancer() {
+        assert_eq!(first_voter([1, 2].into_iter(), &[4, 5, 6]), None);
+        assert_eq!(first_voter([1, 2].into_iter(), &[2, 5, 6]), Some(2));
+        assert_eq!(first_voter([1, 2].into_iter(), &[]), Some(1));
+    }
 }

@@ -16,6 +16,7 @@ use super::history::History;
 #[derive(Debug, Default)]
 pub struct Status {
     report: Mutex<Report>,
+    voter_ids: Mutex<Vec<NodeId>>,
     /// When each broker last sent a heartbeat to this controller, on the monotonic clock.
     heartbeats: Mutex<BTreeMap<NodeId, Duration>>,
     /// Records that were fetched from the leader.
@@ -91,6 +92,11 @@ impl Status {
     /// How things stood after the last piece of work.
     pub fn report(&self) -> Report {
         *self.report.lock()
+    }
+
+    /// The voters that this node knows. It is empty on a broker that knows only bootstrap servers.
+    pub fn voter_ids(&self) -> Vec<NodeId> {
+        self.voter_ids.lock().clone()
     }
 
     /// When a broker last sent a heartbeat to this controller.
@@ -216,5 +222,9 @@ impl Notes {
             ..self.report
         };
         *status.report.lock() = self.report;
+
+        let mut voter_ids = status.voter_ids.lock();
+        voter_ids.clear();
+        voter_ids.extend(quorum.voters().ids());
     }
 }

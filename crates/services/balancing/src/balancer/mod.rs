@@ -273,7 +273,8 @@ impl<'a> Context<'a> {
 
 /// Why the balancer rests while this node is registered.
 pub fn foreign_node_text(id: NodeId) -> String {
-    format!("node {id} runs Apache Kafka or an earlier version of Vltava; if it is gone, unregister it")
+    let remedy = "if it is gone, unregister the broker or remove the voter";
+    format!("node {id} runs Apache Kafka or an earlier version of Vltava; {remedy}")
 }
 
 /// A time that has yet to pass, rounded up.

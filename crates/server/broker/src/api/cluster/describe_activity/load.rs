@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use balancing::balancer::foreign_node_text;
-use controller::balancer::Balancer;
 use request_path::request::Context;
 use security::{Operation, Resource};
 use traffic::balancer::{Call, Status};
@@ -41,7 +40,7 @@ pub(super) async fn balancer(context: &Context) -> Option<Status> {
     let node = &context.node;
     let (settings, foreign) = {
         let image = node.cluster.image();
-        (node.balancer.settings(&image), Balancer::foreign_controller(&image))
+        (node.balancer.settings(&image), node.balancer.foreign_controller(&image))
     };
     if !settings.is_enabled {
         return Some(Status::default());
