@@ -51,8 +51,8 @@ pub struct Directories {
     are_claimed: AtomicBool,
     /// Present if a directory ignores case.
     spellings: Option<Spellings>,
-    /// The ids of the directories that take no new replicas.
-    cordoned: Mutex<Vec<Uuid>>,
+    /// The ids of the directories that take no new replicas; `None` until the configuration is known.
+    cordoned: Mutex<Option<Vec<Uuid>>>,
     pub log_reports: LogReports,
     pub replaced: ReplacedLogs,
 }

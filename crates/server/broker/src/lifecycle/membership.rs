@@ -284,7 +284,7 @@ async fn heartbeat(node: &Node, want_shut_down: bool, timeout: Duration) -> Resu
         want_shut_down,
         offline_log_dirs: node.directories.ids_where(true),
         // An older version of the request has no such field.
-        cordoned_log_dirs: has_cordons.then(|| node.directories.cordoned()),
+        cordoned_log_dirs: node.directories.cordoned().filter(|_| has_cordons),
         next_offset: 0,
     };
     let report = if want_shut_down { None } else { log_report::report(node) };

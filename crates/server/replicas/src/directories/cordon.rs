@@ -26,17 +26,18 @@ impl Directories {
             tracing::warn!(path, "cordoned.log.dirs names a directory that is not in log.dirs");
         }
         let named = self.iter().filter(|directory| entries.iter().any(|entry| is_named(directory.path(), entry)));
-        *self.cordoned.lock() = named.map(|directory| directory.id()).filter(|id| !id.is_reserved()).collect();
+        let ids: Vec<Uuid> = named.map(|directory| directory.id()).filter(|id| !id.is_reserved()).collect();
+        *self.cordoned.lock() = Some(ids);
     }
 
-    /// The ids of the directories that take no new replicas.
-    pub fn cordoned(&self) -> Vec<Uuid> {
+    /// The ids of the directories that take no new replicas; `None` until the configuration is known.
+    pub fn cordoned(&self) -> Option<Vec<Uuid>> {
         self.cordoned.lock().clone()
     }
 
     /// Whether the directory with this id takes no new replicas.
     pub fn is_cordoned(&self, id: Uuid) -> bool {
-        self.cordoned.lock().contains(&id)
+        self.cordoned.lock().as_ref().is_some_and(|ids| ids.contains(&id))
     }
 
     /// The online directory for a new log. A cordoned one is the last choice: a replica that the controller has
