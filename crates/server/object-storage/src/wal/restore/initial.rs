@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use metadata::controller::RESTORED_EPOCH_STEP;
+use metadata::controller::{BALANCER_DRAIN, RESTORED_EPOCH_STEP};
 use metadata::features::{FEATURES, KRAFT_VERSION, METADATA_VERSION};
 use metadata_link::checkpoint::Checkpoint;
 use metadata_link::format::Format;
@@ -61,9 +61,9 @@ impl Restore {
 
     /// The old metadata without its nodes. No partition has a leader.
     pub(super) fn initial_records(&self, backup: &Backup) -> Vec<MetadataRecord> {
-        use MetadataRecord::{Partition, ProducerIds, RegisterBroker, RegisterController};
+        use MetadataRecord::{Partition, ProducerIds};
         let mut records = backup.image.to_records();
-        records.retain(|it| !matches!(it, RegisterBroker(_) | RegisterController(_) | ProducerIds(_)));
+        records.retain(|it| !is_about_old_nodes(it));
         let brokers: BTreeSet<NodeId> = self.brokers.iter().copied().collect();
         let partitions = records.iter_mut().filter_map(|it| if let Partition(it) = it { Some(it) } else { None });
         for (index, old) in partitions.enumerate() {
@@ -99,6 +99,16 @@ impl Restore {
     }
 }
 
+/// A drain names brokers by id, and the new cluster's brokers may have the same ids.
+fn is_about_old_nodes(record: &MetadataRecord) -> bool {
+    use MetadataRecord::{Config, ProducerIds, RegisterBroker, RegisterController};
+    match record {
+        RegisterBroker(_) | RegisterController(_) | ProducerIds(_) => true,
+        Config(config) => config.name == BALANCER_DRAIN,
+        _ => false,
+    }
+}
+
 /// Adds where the replicas go, and what is set aside. `records` are the new cluster's metadata. They may come from
 /// another node, whose restore had other `--brokers`.
 pub(super) fn report_with(backup: Backup, records: &[MetadataRecord]) -> Restored {
@@ -123,4 +133,20 @@ pub(super) fn report_with(backup: Backup, records: &[MetadataRecord]) -> Restore
         }
     }
     report
+}
+
+#[cfg(test)]
+mod tests {
+    use metadata::controller::BALANCER_ENABLE;
+    use records::ConfigRecord;
+
+    use super::*;
+
+    #[test]
+    fn restored_cluster_keeps_the_balancer_but_drains_no_broker() {
+        let config =
+            |name: &'static str| MetadataRecord::Config(ConfigRecord { name: name.into(), ..Default::default() });
+        assert!(is_about_old_nodes(&config(BALANCER_DRAIN)));
+        assert!(!is_about_old_nodes(&config(BALANCER_ENABLE)));
+    }
 }
