@@ -26,7 +26,7 @@ pub struct Status {
     pub is_known: bool,
     /// A node has no balancer, so nothing starts.
     pub is_resting: bool,
-    /// `vltava.balancer.drain`.
+    /// `vltava.balancer.drain`. It has no effect while the balancer is off.
     pub draining: Vec<NodeId>,
     /// The running moves, of the topics that the caller may describe.
     pub moves: Vec<Moving>,
@@ -40,6 +40,11 @@ impl Status {
     /// A balancer that is on, and whose state is not known for this reason.
     pub fn unknown(draining: Vec<NodeId>, text: String) -> Status {
         Status { is_enabled: true, draining, waits: vec![Wait { reason: None, text }], ..Status::default() }
+    }
+
+    /// Whether the balancer would perform a drain. In a cluster with Apache Kafka, the client must.
+    pub fn is_working(&self) -> bool {
+        self.is_enabled && !self.is_resting
     }
 
     /// `off`, `moving`, `waiting` or `idle`.

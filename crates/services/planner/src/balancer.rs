@@ -1,5 +1,7 @@
 //! The client's side of the balancer in the active controller.
 
+use std::time::Duration;
+
 use health::finding::Finding;
 use traffic::Query;
 pub use traffic::balancer::Status;
@@ -9,6 +11,10 @@ use vltava_client::{Admin, AdminError, ConfigChange, ConfigResource, Execution};
 /// The key that turns it on.
 pub const ENABLE: &str = "vltava.balancer.enable";
 const DRAIN: &str = "vltava.balancer.drain";
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Why [`drain`] has returned false.
+pub const DRAIN_ENDED: &str = "the balancer was turned off, or the drain was cancelled";
 
 /// `None` if no broker has a balancer, or if the caller lacks Describe on the cluster.
 pub async fn status(admin: &Admin) -> Result<Option<Status>, AdminError> {
@@ -17,11 +23,6 @@ pub async fn status(admin: &Admin) -> Result<Option<Status>, AdminError> {
     // A broker that is cut off from the controller knows less than the others.
     let all = reports.of_brokers.into_values().filter_map(|it| it.balancer);
     Ok(all.max_by_key(|it| (it.is_enabled, it.is_known)))
-}
-
-/// Whether the balancer would perform a drain. In a cluster with Apache Kafka, the client must.
-pub async fn is_working(admin: &Admin) -> Result<bool, AdminError> {
-    Ok(status(admin).await?.is_some_and(|it| it.is_enabled && !it.is_resting))
 }
 
 /// Turns the balancer on or off.
@@ -36,12 +37,51 @@ pub async fn set_draining(admin: &Admin, ids: &[NodeId], is_draining: bool) -> R
         .await
 }
 
+/// Asks the balancer to drain these brokers, and returns true when they have no replicas. `progress` gets the number of
+/// finished partitions and their total.
+pub async fn drain(
+    admin: &Admin,
+    ids: &[NodeId],
+    progress: &dyn Fn(usize, usize),
+    warn: &dyn Fn(&str),
+) -> Result<bool, AdminError> {
+    set_draining(admin, ids, true).await?;
+    let (mut most, mut was_listed) = (0, false);
+    let mut shown: Vec<String> = Vec::new();
+    loop {
+        let topics = admin.describe_all_topics().await?;
+        let partitions = topics.iter().flat_map(|topic| &topic.partitions);
+        let left = partitions.filter(|it| it.replicas.iter().any(|id| ids.contains(id))).count();
+        most = left.max(most);
+        progress(most - left, most);
+        if left == 0 {
+            return Ok(true);
+        }
+
+        if let Some(status) = status(admin).await? {
+            // A broker's metadata can lack the key for a moment.
+            let is_listed = ids.iter().all(|id| status.draining.contains(id));
+            if !status.is_enabled || (was_listed && !is_listed) {
+                return Ok(false);
+            }
+            was_listed |= is_listed;
+
+            let waits: Vec<String> = waits_of(&status, &["drain"]).map(str::to_owned).collect();
+            for text in waits.iter().filter(|it| !shown.contains(*it)) {
+                warn(text);
+            }
+            shown = waits;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
 async fn alter(admin: &Admin, change: ConfigChange) -> Result<(), AdminError> {
     admin.alter_configs([(ConfigResource::brokers(), vec![change])], Execution::Apply).await.into_values().collect()
 }
 
 /// What holds up the moves with one of these reasons.
-pub fn waits_of<'a>(status: &'a Status, reasons: &'a [&str]) -> impl Iterator<Item = &'a str> {
+fn waits_of<'a>(status: &'a Status, reasons: &'a [&str]) -> impl Iterator<Item = &'a str> {
     let concerned = status.waits.iter().filter(|it| it.reason.as_deref().is_none_or(|it| reasons.contains(&it)));
     concerned.map(|it| it.text.as_str())
 }

@@ -21,7 +21,7 @@ pub async fn read(admin: &Admin, snapshot: &mut Snapshot, now_ms: TimestampMs) {
     let reports = activity::ask_all(admin, &query, |it| it.load.is_some()).await.unwrap_or_default();
     let reporting: BTreeSet<NodeId> = reports.of_brokers.keys().copied().collect();
     let statuses = reports.of_brokers.values().filter_map(|it| it.balancer.as_ref());
-    snapshot.draining = statuses.flat_map(|it| it.draining.clone()).collect();
+    snapshot.draining = statuses.filter(|it| it.is_enabled).flat_map(|it| it.draining.clone()).collect();
 
     let mut means: BTreeMap<TopicPartition, [Mean; 2]> = BTreeMap::new();
     for replica in reports.of_brokers.into_values().flat_map(|it| it.load).flat_map(|it| it.replicas) {

@@ -480,3 +480,19 @@ async fn balancer_grows_heals_and_drains_a_cluster_under_load() {
     };
     eventually_eq("each acknowledged record is there once", ends, acknowledged + 10).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn drain_of_the_balancer_rejects_a_throttle_and_can_be_cancelled_while_it_is_off() {
+    let cluster = TestCluster::separate(1, 2).set("vltava.balancer.enable", "true").start().await;
+    let operator = Operator::with_topic(&cluster, &[&[1]]).await;
+    operator.text("drain 2 --throttle 1M", 0).await;
+    cluster.await_metadata().await;
+    assert_eq!(operator.json("balancer", 0).await["draining"], json!([2]));
+    operator.text("drain 2 --throttle 1M", 2).await;
+
+    operator.alter(&cluster, ConfigResource::brokers(), ConfigChange::set("vltava.balancer.enable", "false")).await;
+    assert_eq!(operator.json("balancer", 0).await["draining"], json!([2]));
+    operator.text("drain 2 --cancel", 0).await;
+    cluster.await_metadata().await;
+    assert_eq!(operator.json("balancer", 0).await["draining"], json!([]));
+}

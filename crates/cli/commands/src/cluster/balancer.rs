@@ -1,19 +1,16 @@
 //! `vltava cluster balancer`, and a drain that the balancer performs.
 
-use std::time::Duration;
-
 use clap::Args;
 use planner::balancer::{self, Status};
+use planner::run::Observer;
 use serde_json::json;
 use terminal::exit::Failure;
 use terminal::output::{Report, Table, list, size};
 use types::NodeId;
 use vltava_client::Admin;
 
-use super::progress::{self, counted};
-use super::snapshot::{Parts, read_snapshot, require_brokers};
-
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+use super::progress::{self, Screen, counted};
+use super::snapshot::require_brokers;
 
 /// Show the brokers' load, what the balancer moves, and what it waits for.
 #[derive(Debug, Args)]
@@ -39,7 +36,8 @@ impl Balancer {
                 .line(format!("to turn it on: vltava configs alter --broker-defaults --set {}=true", balancer::ENABLE));
         }
         if !status.draining.is_empty() {
-            report.line(format!("draining: {}", list(&status.draining)));
+            let label = if status.is_enabled { "draining" } else { "it would then drain" };
+            report.line(format!("{label}: {}", list(&status.draining)));
         }
         status.waits.iter().for_each(|wait| report.line(format!("  {}", wait.text)));
 
@@ -72,32 +70,10 @@ fn tell_moves(report: &mut Report, status: &Status) {
 
 /// Asks the balancer to drain these brokers, and waits until they have no replicas.
 pub(super) async fn drain(admin: &Admin, ids: &[NodeId]) -> Result<(), Failure> {
-    balancer::set_draining(admin, ids, true).await?;
-    let (mut most, mut shown, mut was_listed) = (0, Vec::new(), false);
-    loop {
-        let snapshot = read_snapshot(admin, Parts::default()).await?;
-        let left = snapshot.select(|it| it.replicas.iter().any(|id| ids.contains(id))).len();
-        if left == 0 {
-            return Ok(());
-        }
-        most = left.max(most);
-        progress::show((most - left) as u64, most as u64, &format!("{} left", counted(left, "partition")));
-
-        if let Some(status) = balancer::status(admin).await? {
-            // A broker's metadata can lack the key for a moment.
-            let is_listed = ids.iter().all(|id| status.draining.contains(id));
-            if !status.is_enabled || (was_listed && !is_listed) {
-                return Err(Failure::new("the balancer was turned off, or the drain was cancelled"));
-            }
-            was_listed |= is_listed;
-
-            let waits: Vec<String> = balancer::waits_of(&status, &["drain"]).map(str::to_owned).collect();
-            for text in waits.iter().filter(|it| !shown.contains(*it)) {
-                terminal::end_progress();
-                terminal::warn(text);
-            }
-            shown = waits;
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    let show = |done: usize, total: usize| {
+        progress::show(done as u64, total as u64, &format!("{} left", counted(total - done, "partition")));
+    };
+    let warn = |text: &str| Screen.warn(text);
+    let is_empty = balancer::drain(admin, ids, &show, &warn).await?;
+    if is_empty { Ok(()) } else { Err(Failure::new(balancer::DRAIN_ENDED)) }
 }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use types::NodeId;
 use vltava_client::{Admin, AdminError};
 
-use super::findings::{Finding, Outcome, Severity, some_of};
+use super::findings::{Finding, Outcome, Severity, has_error, named, some_of};
 use super::moving::{self, MoveFlags, Run, Status};
 use super::progress::counted;
 use super::snapshot::{Liveness, Parts, STYLE, Snapshot, read_snapshot};
@@ -61,18 +61,9 @@ impl Drain {
         if let [id] = ids {
             offer_replacement(&mut run.findings, &snapshot, *id);
         }
-        let has_balancer = planner::balancer::is_working(admin).await?;
-        // The balancer drains only brokers. Without a registration, nothing would take the id out of its list again.
-        let is_registered = |id: &NodeId| snapshot.brokers.get(id).is_some_and(|it| it.liveness != Liveness::Unlisted);
-        let delegates = has_balancer && ids.iter().all(is_registered) && !self.flags.restricts_placement();
-        let status = if delegates { run.delegate(admin).await? } else { run.execute(admin).await? };
-        if has_balancer && !delegates && status == Status::Done {
-            // Otherwise the balancer would fill them again.
-            let registered: Vec<NodeId> = ids.iter().copied().filter(is_registered).collect();
-            if !registered.is_empty() {
-                planner::balancer::set_draining(admin, &registered, true).await?;
-            }
-        }
+        let balancer = planner::balancer::status(admin).await?.unwrap_or_default();
+        let has_balancer = balancer.is_working();
+        let status = self.move_replicas(admin, &mut run, &snapshot, &balancer).await?;
         if status == Status::Done {
             ensure_empty(admin, ids, &run).await?;
             for id in &removed_voters {
@@ -100,6 +91,47 @@ impl Drain {
         report.set("removes_voter", proceeds && !removed_voters.is_empty());
         report.set("next_steps", all_steps);
         Ok(status.outcome(report))
+    }
+
+    /// Lets the balancer move the replicas if it can. Otherwise the command runs its own plan.
+    async fn move_replicas(
+        &self,
+        admin: &Admin,
+        run: &mut Run<'_>,
+        snapshot: &Snapshot,
+        balancer: &planner::balancer::Status,
+    ) -> Result<Status, Failure> {
+        let listed: Vec<NodeId> = self.ids.iter().copied().filter(|id| balancer.draining.contains(id)).collect();
+        if self.flags.cancel {
+            // Also while the balancer is off: it would continue the drain when it is turned on.
+            if !listed.is_empty() && !self.flags.dry_run && !has_error(&run.findings) {
+                planner::balancer::set_draining(admin, &listed, false).await?;
+            }
+            return run.execute(admin).await;
+        }
+        if !balancer.is_working() {
+            return run.execute(admin).await;
+        }
+        if !listed.is_empty() && self.flags.needs_own_run() {
+            return Err(Failure::usage(format!(
+                "the balancer drains {} already, and would ignore --throttle, --exclude and --ignore-racks; \
+                 omit them, or first end that drain with --cancel",
+                named("broker", &listed)
+            )));
+        }
+
+        // The balancer drains only brokers. Without a registration, nothing would take the id out of its list again.
+        let is_registered = |id: &NodeId| snapshot.brokers.get(id).is_some_and(|it| it.liveness != Liveness::Unlisted);
+        let registered: Vec<NodeId> = self.ids.iter().copied().filter(is_registered).collect();
+        if registered == self.ids && !self.flags.needs_own_run() {
+            return run.delegate(admin).await;
+        }
+        let status = run.execute(admin).await?;
+        if status != Status::Done || registered.is_empty() {
+            return Ok(status);
+        }
+        // Otherwise the balancer would fill them again. It may have begun between two of the command's moves.
+        run.hand_over(admin, &registered).await
     }
 
     fn next_steps(&self, id: NodeId, snapshot: &Snapshot, voters: &Voters, has_balancer: bool) -> Vec<String> {

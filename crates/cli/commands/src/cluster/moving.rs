@@ -43,9 +43,9 @@ pub(super) struct MoveFlags {
 }
 
 impl MoveFlags {
-    /// Whether a flag restricts the plan in a way that the balancer does not know.
-    pub(super) fn restricts_placement(&self) -> bool {
-        !self.exclude.is_empty() || self.ignore_racks
+    /// Whether a flag asks for something that the balancer would ignore.
+    pub(super) fn needs_own_run(&self) -> bool {
+        self.throttle.is_some() || !self.exclude.is_empty() || self.ignore_racks
     }
 }
 
@@ -118,26 +118,25 @@ impl<'a> Run<'a> {
     /// Lets the balancer perform a drain, so that it continues when the command ends. The plan shows only that it is
     /// possible; the balancer may choose other brokers.
     pub(super) async fn delegate(&mut self, admin: &Admin) -> Result<Status, Failure> {
-        let goal = self.goal;
         // The balancer replaces a lost target of its own moves, and may keep a replica on a cordoned broker.
-        self.findings.retain(|it| !matches!(it.check, "stuck-reassignment" | "own-throttle" | "cordoned"));
+        self.findings.retain(|it| !matches!(it.check, "stuck-reassignment" | "cordoned"));
         if has_error(&self.findings) || self.flags.dry_run {
             return self.execute(admin).await;
         }
-        if self.flags.cancel {
-            planner::balancer::set_draining(admin, goal.leaving(), false).await?;
-            return self.execute(admin).await;
-        }
-        if self.flags.throttle.is_some() {
-            terminal::warn("--throttle is ignored: the balancer copies at vltava.balancer.bytes.per.second");
-        }
-
         self.is_delegated = true;
+        let ids = self.goal.leaving().to_vec();
+        self.hand_over(admin, &ids).await
+    }
+
+    /// Adds these brokers to those that the balancer drains, and waits until they are empty.
+    pub(super) async fn hand_over(&mut self, admin: &Admin, ids: &[NodeId]) -> Result<Status, Failure> {
         let mut stop = Stop::new()?;
-        tokio::select! {
-            drained = super::balancer::drain(admin, goal.leaving()) => drained.map(|()| Status::Done),
-            () = stop.asked() => Ok(Status::Interrupted),
-        }
+        let status = tokio::select! {
+            drained = super::balancer::drain(admin, ids) => drained.map(|()| Status::Done)?,
+            () = stop.asked() => Status::Interrupted,
+        };
+        self.is_delegated |= status == Status::Interrupted;
+        Ok(status)
     }
 
     /// Rejects, cancels, shows or runs the plan.

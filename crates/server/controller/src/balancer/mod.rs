@@ -98,7 +98,7 @@ impl Balancer {
     pub fn status(&self) -> Status {
         let settings = self.settings(&self.cluster.image());
         match self.status.lock().clone() {
-            _ if !settings.is_enabled => Status::default(),
+            _ if !settings.is_enabled => Status { draining: settings.draining, ..Status::default() },
             Some(status) => Status { draining: settings.draining, ..status },
             None => Status::unknown(settings.draining, "the balancer is starting".to_owned()),
         }

@@ -210,7 +210,9 @@ pub(super) async fn start(context: Context) -> Outcome {
     if !form.is_valid() {
         return preview(&context, goal, form).await;
     }
-    runs.start(&context, Job { goal, snapshot, moves, rate })?;
+    let has_placement = !form.get("exclude").is_empty() || form.is_checked("ignore_racks");
+    let needs_own_run = has_placement || rate != Some(u64::from(DEFAULT_THROTTLE_MIB) << 20);
+    runs.start(&context, Job { goal, snapshot, moves, rate, needs_own_run })?;
     context.redirect("operations/reassignments", "")
 }
 

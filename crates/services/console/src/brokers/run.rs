@@ -24,6 +24,8 @@ pub(super) struct Job {
     pub(super) snapshot: Snapshot,
     pub(super) moves: Vec<Move>,
     pub(super) rate: Option<u64>,
+    /// The user has chosen a throttle or a placement, which the balancer would ignore.
+    pub(super) needs_own_run: bool,
 }
 
 /// The latest run of this node. It is shown to users who may list the reassignments.
@@ -113,16 +115,26 @@ impl Job {
             run::cancel(admin, &mut self.moves).await?;
             return throttle.remove(admin, runs).await;
         }
+        let mut for_balancer = None;
         if let Goal::Drain(id) = self.goal
             && self.snapshot.brokers.get(&id).is_some_and(|it| it.liveness != Liveness::Unlisted)
-            && planner::balancer::is_working(admin).await?
+            && let Some(balancer) = planner::balancer::status(admin).await?.filter(|it| it.is_working())
         {
-            // Otherwise the balancer would fill the broker again. It performs the drain too, also if this node stops.
-            planner::balancer::set_draining(admin, &[id], true).await?;
-            runs.status.lock().title = format!("Hand the drain of broker {id} to the balancer");
-            return Ok(());
+            // The balancer continues the drain if this node stops.
+            if !self.needs_own_run {
+                return hand_over(admin, runs, id).await;
+            }
+            if balancer.draining.contains(&id) {
+                let text = format!("the balancer drains broker {id} already, with its own throttle and placement");
+                return Err(AdminError::Invalid(text).into());
+            }
+            for_balancer = Some(id);
         }
         run::execute(admin, runs, &mut throttle, &self.moves, MAX_MOVES, self.goal == Goal::Rebalance).await?;
+        if let Some(id) = for_balancer {
+            // Otherwise the balancer would fill the broker again.
+            return hand_over(admin, runs, id).await;
+        }
         let Goal::Drain(id) = self.goal else { return Ok(()) };
         // A broker that is behind on the metadata may still show the old replicas of a moved partition.
         let moved = run::targets(&run::in_progress(&self.snapshot), &self.moves);
@@ -136,6 +148,20 @@ impl Job {
             .into()),
         }
     }
+}
+
+/// Lets the balancer drain a broker. The run is done only when the broker is empty, because the user may then stop it.
+async fn hand_over(admin: &Admin, runs: &Runs, id: i32) -> Result<(), run::Error> {
+    let show = |done: usize, total: usize| {
+        let mut status = runs.status.lock();
+        (status.moves, status.work) = ((done, total), (done as u64, total as u64));
+    };
+    let warn = |text: &str| runs.warn(text);
+    if !planner::balancer::drain(admin, &[id], &show, &warn).await? {
+        return Err(AdminError::Invalid(planner::balancer::DRAIN_ENDED.to_owned()).into());
+    }
+    runs.status.lock().problem = None;
+    Ok(())
 }
 
 impl Observer for Runs {

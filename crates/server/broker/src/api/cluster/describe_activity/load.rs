@@ -43,7 +43,7 @@ pub(super) async fn balancer(context: &Context) -> Option<Status> {
         (node.balancer.settings(&image), node.balancer.foreign_controller(&image))
     };
     if !settings.is_enabled {
-        return Some(Status::default());
+        return Some(Status { draining: settings.draining, ..Status::default() });
     }
     if let Some(id) = foreign {
         return Some(Status { is_resting: true, ..Status::unknown(settings.draining, foreign_node_text(id)) });
