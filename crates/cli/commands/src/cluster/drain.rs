@@ -57,6 +57,9 @@ impl Drain {
 
         let mut run = Run::new(&self.flags, Goal::Drain(ids), &snapshot)?;
         run.findings.extend(ids.iter().filter_map(|id| unknown_node(&snapshot, &voters, *id)));
+        if !self.flags.cancel {
+            run.findings.extend(snapshot.incompleteness(Severity::Error));
+        }
         run.findings.extend(check_voters(admin, &snapshot, &voters, &removed_voters).await?);
         if let [id] = ids {
             offer_replacement(&mut run.findings, &snapshot, *id);
