@@ -445,9 +445,10 @@ async fn balancer_grows_heals_and_drains_a_cluster_under_load() {
     let producer = Producer::new(ProducerConfig::new(operator.servers.as_str())).unwrap();
     let (stop, mut stopped) = tokio::sync::oneshot::channel::<()>();
     let writer = tokio::spawn(async move {
-        let mut acknowledged = 0;
+        let mut acknowledged: i64 = 0;
         while stopped.try_recv().is_err() {
-            let record = ProducerRecord::to(TOPIC).partition((acknowledged % 10) as i32).value("record");
+            let value = format!("{acknowledged}");
+            let record = ProducerRecord::to(TOPIC).partition((acknowledged % 10) as i32).value(value.as_str());
             producer.send(record).await.unwrap().await.unwrap();
             acknowledged += 1;
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -473,12 +474,16 @@ async fn balancer_grows_heals_and_drains_a_cluster_under_load() {
 
     stop.send(()).unwrap();
     let acknowledged: i64 = writer.await.unwrap();
-    let ends = async || {
-        let latest = (0..10).map(|partition| (TopicPartition::new(TOPIC, partition), OffsetSpec::Latest));
-        let ends = operator.admin.list_offsets(latest, IsolationLevel::ReadCommitted).await;
-        ends.values().flatten().filter_map(|it| it.offset).sum::<i64>()
-    };
-    eventually_eq("each acknowledged record is there once", ends, acknowledged + 10).await;
+    for partition in 0..10_i32 {
+        let mut expected = vec!["record".to_owned()];
+        expected.extend((i64::from(partition)..acknowledged).step_by(10).map(|it| it.to_string()));
+        // Broker 1 has a replica of each partition.
+        let read = async || {
+            let mut client = testkit::Client::connect(cluster.address(1)).await;
+            testkit::committed_values(&mut client, TOPIC, partition).await
+        };
+        eventually_eq("each acknowledged record is there once", read, expected).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
