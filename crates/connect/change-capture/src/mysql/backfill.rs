@@ -321,7 +321,10 @@ impl Reader {
         wire.query(&format!("SET lock_wait_timeout = 1, {limit}")).await?;
         // A text that parses without the parentheses cannot close them.
         let filter = job.filter.as_deref().unwrap_or("TRUE");
-        Select::prepare(&mut wire, &format!("SELECT 1 FROM {} WHERE {filter}", name.sql())).await?;
+        if let Err(error) = Select::prepare(&mut wire, &format!("SELECT 1 FROM {} WHERE {filter}", name.sql())).await {
+            // The table may have been dropped just now.
+            return Err(if capture.catalog.tables().await?.contains(&name) { error } else { gone() });
+        }
         let definition = capture.describe(&name).await?.ok_or_else(gone)?;
         let filter = format!("({filter}\n)");
         let table = capture.table(definition)?;
