@@ -91,6 +91,8 @@ MODES: dict[str, Mapping[str, object]] = {
 }
 # Times, positions in the WAL, transaction ids and run ids.
 VARYING = re.compile(r'("(?:ts_[mun]s|lsn|txId)":)\d+|("sequence":)"\[[^]]*]"|("id":)"\d+:\d+"')
+# Only Vltava's schemas distinguish `varbit(n)` from `bit(n)`.
+VARBIT_PARAMETER = ',"__debezium.source.column.type":"VARBIT"'
 
 
 def inserts(first: int) -> str:
@@ -170,6 +172,7 @@ def records(side: Side, lsn: int) -> Observations:
                                                        for key, value in record.headers]))
             for part in ["key", "value"]:
                 text = shown[part] and VARYING.sub(lambda it: f"{it[1] or it[2] or it[3]}0", shown[part])
+                text = text and text.replace(VARBIT_PARAMETER, "")
                 shown[part] = re.sub(r'"id":"\d+"', '"id":0', text) if topic == "transaction" else text
             seen[f"postgres {mode} {topic}: record {counts[topic]}"] = shown
     return seen

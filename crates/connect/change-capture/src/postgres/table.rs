@@ -23,6 +23,8 @@ const UNAVAILABLE: &str = "is an unchanged TOAST value, and its type has no plac
 const MISSING: &str = "is null although its column is required; correct the row or the snapshot's query";
 const NO_OLD_KEY: &str = "the replica identity lacks a column of the key, so deletes have no key and key updates delete \
     nothing; set REPLICA IDENTITY FULL, or name the identity's columns in `message.key.columns`";
+const VARBIT_KEY: &str = "the key has a `varbit(n)` column, which sinks take for `bit(n)` and pad with zeros; create the \
+    copy's column as `varbit` in advance";
 
 /// How a column becomes a field.
 struct Conversion {
@@ -41,6 +43,14 @@ struct Conversion {
     /// Whether the codec can change a value, and has not yet been reported for that.
     checks_loss: AtomicBool,
     is_required: bool,
+}
+
+impl Conversion {
+    /// Debezium gives `varbit(n)` the schema of `bit(n)`. That of `varbit` has the largest length.
+    fn looks_like_fixed_bits(&self) -> bool {
+        matches!(self.codec, Codec::Bits { is_varying: true })
+            && self.field.schema.parameter("length") != Some("2147483647")
+    }
 }
 
 /// The fields of a key or a row.
@@ -82,13 +92,17 @@ impl Table {
         let names: Vec<String> = definition.columns.iter().map(|column| format!("{id}.{}", column.name)).collect();
         let convert =
             |index: usize, mask| Conversion::new(index, &names[index], &definition.columns[index], mask, settings);
-        let mut row = Vec::new();
+        let mut row: Vec<Conversion> = Vec::new();
         for (index, column) in definition.columns.iter().enumerate() {
             let name =
                 selection.rule_name(&definition.schema, &definition.name, &column.name, ids, config.warnings())?;
             if selection.columns.allows(&name)? {
                 row.extend(convert(index, selection.mask(&name)?));
             }
+        }
+        // Keys do not get this parameter, because their bytes decide the partition and what compaction removes.
+        for Conversion { field, .. } in row.iter_mut().filter(|it| it.looks_like_fixed_bits()) {
+            field.schema = field.schema.clone().with_parameter("__debezium.source.column.type", "VARBIT");
         }
         let row = Fields::new(schema_name("Value"), true, row)?;
         for name in definition.unpublished.iter().map(|column| format!("{id}.{column}")) {
@@ -105,6 +119,9 @@ impl Table {
             let message =
                 format!("the key of {id} has a column of an unknown type; set `include.unknown.datatypes=true`");
             return Err(Error::fatal(message));
+        }
+        if key.iter().any(Conversion::looks_like_fixed_bits) {
+            settings.warn(&id, "varbit", VARBIT_KEY);
         }
         let has_old_key = key_columns.iter().all(|index| definition.columns[*index].is_identity);
         if !has_old_key {

@@ -102,6 +102,19 @@ pub(super) fn column_kind(schema: Option<&Schema>, value: &Value) -> Option<Kind
     })
 }
 
+/// Whether it is PostgreSQL's `varbit(n)`, whose schema is otherwise that of `bit(n)`.
+fn is_varbit(schema: Option<&Schema>) -> bool {
+    schema.and_then(|it| it.parameter("__debezium.source.column.type")) == Some("VARBIT")
+}
+
+/// Like [`column_kind`], for one database. MySQL's BIT is a number, so only PostgreSQL's would pad a `varbit(n)`.
+pub(super) fn column_kind_in(dialect: Dialect, schema: Option<&Schema>, value: &Value) -> Option<Kind> {
+    match column_kind(schema, value)? {
+        Kind::Bits(_) if dialect == Dialect::Postgres && is_varbit(schema) => Some(Kind::Bits(None)),
+        kind => Some(kind),
+    }
+}
+
 /// Whether it is a time outside of a day, as MySQL's TIME can be.
 pub(super) fn is_duration(schema: Option<&Schema>, value: &Value) -> bool {
     let Some(((Kind::Time(_), unit), number)) = schema.and_then(named_type).zip(value.as_i64()) else { return false };
@@ -201,7 +214,13 @@ impl Converter<'_> {
                 Value::Struct(_) | Value::Map(_),
             ) if let Some(decimal) = variable_decimal(value) => decimal.to_string().into(),
             (Kind::Bits(length), _) if let Some(bytes) = self.debezium_bits(schema, value) => match is_postgres {
-                true => bit_string(&bytes, *length).into(),
+                true => {
+                    let digits = bit_string(&bytes, *length);
+                    if is_varbit(schema) && digits.len() > 1 && digits.starts_with('0') {
+                        self.has_rounded.set(true);
+                    }
+                    digits.into()
+                }
                 false => bit_number(&bytes),
             },
             (Kind::Geometry, _) if let Some(text) = literals::geometry(value) => text.into(),

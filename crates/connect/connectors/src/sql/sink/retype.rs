@@ -10,7 +10,7 @@ use connect_api::{Error, ErrorKind, Result, Value};
 
 use super::change::{Change, Field, connector_of};
 use super::config::{Settings, TimeUnit};
-use super::convert::column_kind;
+use super::convert::column_kind_in;
 use super::evolve::{Alteration, definitions, digest, former_names, has_own_key, key_after_rename};
 use super::reads::Stage;
 use crate::sql::database::{Column, Database, Kind, TableName, find_column};
@@ -50,7 +50,7 @@ fn has_type(column: &Column, wanted: &Kind, settings: &Settings) -> bool {
 /// The field's column and type, if they differ. Without a schema, a value says too little about its type.
 fn mismatch<'a>(columns: &'a [Column], field: &Field<'_>, settings: &Settings) -> Option<(&'a Column, Kind)> {
     let column = &columns[find_column(columns, field.name)?];
-    let wanted = column_kind(Some(field.schema?), &field.value)?;
+    let wanted = column_kind_in(settings.dialect, Some(field.schema?), &field.value)?;
     // MySQL's spatial columns look like binary ones.
     let is_spatial = column.kind == Kind::Bytes && field.schema?.field_index("wkb").is_some();
     (!is_spatial && !has_type(column, &wanted, settings)).then_some((column, wanted))

@@ -10,7 +10,7 @@ use connector_support::hex::hex;
 
 use super::change::{Change, Field, is_uniform, shared_table};
 use super::config::{Action, Deletes, Settings};
-use super::convert::{Converter, column_kind};
+use super::convert::{Converter, column_kind, column_kind_in};
 use super::key_types::KeyTypes;
 use super::reads::{DUE_ID, Logged, Names, Stage};
 use super::statement::{OldRow, Operation, Table};
@@ -348,7 +348,7 @@ fn missing_columns(columns: &[Column], change: &Change<'_>, settings: &Settings)
         let is_key = index < change.key_count;
         // The source has checked its constraints, and a migration can remove them.
         let nullable = !is_key && (change.may_evolve || field.schema.is_none_or(|schema| schema.optional));
-        let kind = column_kind(field.schema, &field.value)?;
+        let kind = column_kind_in(settings.dialect, field.schema, &field.value)?;
         Some(Column { nullable, is_key, ..Column::new(&settings.naming.fold_case(field.name), kind) })
     })
 }

@@ -20,6 +20,7 @@ const DEFAULT_MODES: &[Case] = &[
     ("bytea", r"'\x00ff'", "bytes", "AP8="),
     ("bit(1)", "'1'", "boolean", "true"),
     ("bit(10)", "'1000000001'", "bytes data.Bits length=10", "AQI="),
+    ("varbit(9)", "'101'", "bytes data.Bits length=9 __debezium.source.column.type=VARBIT", "BQ=="),
     ("varbit", "'0000000001'", "bytes data.Bits length=2147483647", "AQ=="),
     ("numeric(10,2)", "-12.5", "bytes Decimal scale=2 connect.decimal.precision=10", "-12.50"),
     ("numeric(10,2)", "'NaN'", "bytes Decimal scale=2 connect.decimal.precision=10", "null"),

@@ -96,3 +96,12 @@ async fn bits_keep_their_order() {
         assert_eq!(database.rows(&format!("SELECT {number} FROM t")).await, ["1"]);
     }
 }
+
+#[tokio::test]
+async fn varbit_with_a_maximum_length_is_not_padded() {
+    const VARBIT: &str = r#""type":"bytes","name":"io.debezium.data.Bits",
+        "parameters":{"length":"9","__debezium.source.column.type":"VARBIT"}"#;
+    let Some(mut database) = Database::postgres().await else { return };
+    start(&database, &EVOLVING).await.1.put(&[captured(0, VARBIT, r#""BQ==""#)]).await.unwrap();
+    assert_eq!(database.rows("SELECT v::text FROM t").await, ["101"]);
+}
