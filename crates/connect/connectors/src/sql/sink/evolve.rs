@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use connect_api::read::Part;
-use connect_api::{Bytes, Error, Result, Value, json};
+use connect_api::{Bytes, Error, ErrorKind, Result, Value, json};
 use connector_support::hex::hex;
 use md5::{Digest, Md5};
 
@@ -267,11 +267,12 @@ pub(super) async fn follow_key(
     statements.extend(old.iter().map(|(name, index)| drop_index(&change.table, name, index, dialect)));
 
     for sql in statements {
-        // Another task may have done the same. The restarted task sees that.
-        database.execute(&sql, Vec::new()).await.map_err(|error| {
-            Error::failed(format!(
+        // If another task has done the same, this one writes its batch again.
+        database.execute(&sql, Vec::new()).await.map_err(|error| match error.kind {
+            ErrorKind::Retriable => error,
+            _ => Error::failed(format!(
                 "cannot change the table's key: {error}; if rows of the copy do not fit the new key, delete them"
-            ))
+            )),
         })?;
         tracing::info!(sql, "changed the key of a table");
     }

@@ -34,9 +34,23 @@ const PAUSE_FACTOR: u32 = 3;
 const ROUTINE_WAIT: Duration = Duration::from_secs(12);
 /// The status has the results of this many reads.
 const MAX_LAST_READS: usize = 32;
-/// The ends of PostgreSQL's errors for an upsert by columns that have no unique index, and for a missing column.
-const ALTERED_TABLE: [&str; 2] = ["(SQLSTATE 42P10)", "(SQLSTATE 42703)"];
-const MAX_ATTEMPTS: u32 = 4;
+/// Parts of the errors after a concurrent change of a table: an upsert by columns that have no unique index, a missing
+/// column, and a column, an index or a primary key that has already been added or dropped.
+const ALTERED_TABLE: [&str; 11] = [
+    "(SQLSTATE 42P10)",
+    "(SQLSTATE 42703)",
+    "(SQLSTATE 42701)",
+    "(SQLSTATE 42P07)",
+    "(SQLSTATE 42704)",
+    "(SQLSTATE 42P16)",
+    "pg_class_relname_nsp_index",
+    "(error 1060)",
+    "(error 1061)",
+    "(error 1068)",
+    "(error 1091)",
+];
+/// Another task can be first at each step of a key's change.
+const MAX_ATTEMPTS: u32 = 8;
 
 pub(super) struct SqlSinkTask {
     context: TaskContext,
@@ -216,7 +230,7 @@ impl SqlSinkTask {
         for attempt in 1.. {
             match self.write(&now, &later, move_timeout).await {
                 // Another task or a later record has replaced the key or renamed a column. A new session sees that.
-                Err(error) if ALTERED_TABLE.iter().any(|it| error.message.ends_with(it)) && attempt < MAX_ATTEMPTS => {}
+                Err(error) if ALTERED_TABLE.iter().any(|it| error.message.contains(it)) && attempt < MAX_ATTEMPTS => {}
                 outcome => {
                     outcome?;
                     break;

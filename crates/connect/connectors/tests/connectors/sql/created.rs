@@ -105,3 +105,21 @@ async fn varbit_with_a_maximum_length_is_not_padded() {
     start(&database, &EVOLVING).await.1.put(&[captured(0, VARBIT, r#""BQ==""#)]).await.unwrap();
     assert_eq!(database.rows("SELECT v::text FROM t").await, ["101"]);
 }
+
+#[tokio::test]
+async fn two_tasks_follow_a_new_key_at_the_same_time() {
+    let batch = |row: &str| {
+        let mut batch = keyed(&[(row, &event("c", row))]);
+        batch[0].origin.headers.push(read_header("reported"));
+        batch
+    };
+    for mut database in [Database::postgres().await, Database::mariadb().await].into_iter().flatten() {
+        let (_, mut first) = start(&database, &EVOLVING).await;
+        let (_, mut second) = start(&database, &EVOLVING).await;
+        first.put(&batch(r#"{"a":1}"#)).await.unwrap();
+
+        let batches = [batch(r#"{"a":2,"n":1}"#), batch(r#"{"a":2,"n":2}"#)];
+        tokio::try_join!(first.put(&batches[0]), second.put(&batches[1])).unwrap();
+        assert_eq!(database.rows("SELECT n FROM t WHERE a = 2 ORDER BY n").await, ["1", "2"]);
+    }
+}
