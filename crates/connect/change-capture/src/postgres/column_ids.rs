@@ -81,7 +81,10 @@ impl KnownColumns {
         }
 
         let ids: HashSet<String> = captured.iter().map(Listed::id).collect();
-        tables.retain(|id, _| ids.contains(id));
+        // A table that has taken another one's name inherits its exclusions only when it is next described.
+        let has_taken_name = |table: &&Listed| tables.get(&table.id()).is_some_and(|known| known.oid != table.oid);
+        let moved: HashSet<u32> = captured.iter().filter(has_taken_name).map(|table| table.oid).collect();
+        tables.retain(|id, known| ids.contains(id) || moved.contains(&known.oid));
         tables.extend(added);
         Ok(KnownColumns { tables, has_changed: true, encoded: None })
     }

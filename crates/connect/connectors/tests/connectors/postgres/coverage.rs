@@ -98,6 +98,21 @@ async fn renamed_table_keeps_its_exclusions() {
 }
 
 #[tokio::test]
+async fn table_that_replaces_another_while_the_connector_is_stopped_keeps_its_exclusions() {
+    let own = [("column.exclude.list", "public.a.ssn"), ("auto.repair", "true")];
+    let Some(mut fixture) = Fixture::new(TABLES, &own).await else { return };
+    fixture.start().await.unwrap();
+    fixture.take(2).await;
+    fixture.drain().await;
+    fixture.crash().await;
+
+    fixture.db.execute("DROP TABLE b; ALTER TABLE a RENAME TO b; INSERT INTO b VALUES (2, 'secret')").await;
+    fixture.start().await.unwrap();
+    assert!(fixture.take(3).await.iter().all(|record| !at(record, "after").contains("secret")));
+    assert!(warnings(&fixture).contains(&"public.b.ssn (renamed)".to_owned()));
+}
+
+#[tokio::test]
 async fn named_work_table_has_the_exclusions_of_its_original() {
     let sql = format!(
         "{TABLES}; CREATE TABLE _a_new AS TABLE a; CREATE TABLE a_backup AS TABLE a; CREATE TABLE 订单 AS TABLE b"
