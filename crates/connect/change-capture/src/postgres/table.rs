@@ -45,14 +45,6 @@ struct Conversion {
     is_required: bool,
 }
 
-impl Conversion {
-    /// Debezium gives `varbit(n)` the schema of `bit(n)`. That of `varbit` has the largest length.
-    fn looks_like_fixed_bits(&self) -> bool {
-        matches!(self.codec, Codec::Bits { is_varying: true })
-            && self.field.schema.parameter("length") != Some("2147483647")
-    }
-}
-
 /// The fields of a key or a row.
 struct Fields {
     schema: Schema,
@@ -353,5 +345,11 @@ impl Conversion {
             placeholder,
             has_warned: AtomicBool::new(false),
         })
+    }
+
+    /// Debezium gives `varbit(n)` the schema of `bit(n)`. That of `varbit` has the largest length.
+    fn looks_like_fixed_bits(&self) -> bool {
+        matches!(self.codec, Codec::Bits { is_varying: true })
+            && self.field.schema.parameter("length") != Some("2147483647")
     }
 }
