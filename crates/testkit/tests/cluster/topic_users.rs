@@ -56,7 +56,21 @@ async fn users_outlast_a_change_of_leader_a_restart_and_a_crash() {
 
     let orders = usage(&cluster, "orders").await;
     assert_eq!(users(&orders), (1, vec!["flink", "vltava-console", "spark"]));
-    assert_eq!(orders.known_since_ms, before.known_since_ms);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_just_before_a_crash_does_not_leave_its_topic_unused() {
+    testkit::simulate();
+    let mut cluster = combined(1).start().await;
+    create(&cluster, "t", &[1], &[]).await;
+    tokio::time::sleep(Duration::from_secs(100)).await;
+    let minute_ago = now_ms() - 60_000;
+    write(&cluster, 1, "t", &["a"]).await;
+    cluster.kill(1).await;
+    cluster.start(&[1]).await;
+
+    let used = usage(&cluster, "t").await.use_since(minute_ago);
+    assert!(matches!(used, Use::Used | Use::Unknown(_)), "{used:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -76,6 +90,10 @@ async fn a_topic_is_unused_only_while_nobody_polls_it_and_no_history_is_missing(
     assert_eq!(usage(&cluster, "forgotten").await.use_since(minute_ago), Use::Unused);
     assert_eq!(usage(&cluster, "forgotten").await.use_since(hour_ago), Use::New);
 
+    let known_since_ms = usage(&cluster, "forgotten").await.known_since_ms;
+    cluster.restart(2).await;
+    assert_eq!(usage(&cluster, "forgotten").await.known_since_ms, known_since_ms);
+
     cluster.kill(2).await;
     assert_eq!(usage(&cluster, "forgotten").await.use_since(minute_ago), Use::Unknown(Doubt::ShortHistory));
     assert!(
@@ -84,6 +102,9 @@ async fn a_topic_is_unused_only_while_nobody_polls_it_and_no_history_is_missing(
     let (disk, path) = (cluster.disk(2).clone(), cluster.data(2).join("vltava-usage"));
     let earlier = disk.read(&path).unwrap();
     cluster.start(&[2]).await;
+    assert_eq!(usage(&cluster, "forgotten").await.use_since(minute_ago), Use::Unknown(Doubt::ShortHistory));
+    tokio::time::sleep(Duration::from_secs(100)).await;
+    let minute_ago = now_ms() - 60_000;
     assert_eq!(usage(&cluster, "forgotten").await.use_since(minute_ago), Use::Unused);
 
     // The file is now as a run of Apache Kafka would have left it.

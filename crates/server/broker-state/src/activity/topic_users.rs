@@ -72,11 +72,19 @@ impl TopicUsers {
         });
     }
 
-    /// Takes the incarnation id of the registration that this process has replaced.
-    pub fn check_predecessor(&self, incarnation: Option<Uuid>, cluster: &Cluster, now_ms: TimestampMs) {
+    /// Takes the incarnation id of the registration that this process has replaced, and whether that process shut down
+    /// cleanly.
+    pub fn check_predecessor(
+        &self,
+        incarnation: Option<Uuid>,
+        was_clean: bool,
+        cluster: &Cluster,
+        now_ms: TimestampMs,
+    ) {
         // The topics that exist already are then known to be older than a new ledger.
         let mut ledger = if incarnation.is_some() { self.current(cluster, now_ms) } else { self.ledger.lock() };
-        ledger.check_predecessor(incarnation, now_ms);
+        // After a crash the file lacks the last uses, and they can have been of any topic.
+        ledger.check_predecessor(incarnation.filter(|_| was_clean), now_ms);
     }
 
     /// The ledger, with the topics and the active brokers of the present image.

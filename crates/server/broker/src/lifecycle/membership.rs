@@ -123,7 +123,8 @@ pub(super) async fn register_broker(node: &Node, registration: &RegisterBroker) 
             Answer::RegisterBroker(Err(refusal)) if refusal.code == ErrorCode::StaleBrokerEpoch => {}
             Answer::RegisterBroker(Ok(epoch)) => {
                 let replaced = predecessor.as_ref().map(|it| it.incarnation_id);
-                node.activity.topic_users.check_predecessor(replaced, &node.cluster, node.clock.now_ms());
+                let was_clean = registration.previous_broker_epoch == known_epoch;
+                node.activity.topic_users.check_predecessor(replaced, was_clean, &node.cluster, node.clock.now_ms());
                 node.directories.log_reports.set_inherited(inherited);
                 node.cluster.set_broker_epoch(epoch);
                 return Ok(());
