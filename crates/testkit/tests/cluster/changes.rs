@@ -523,3 +523,14 @@ async fn an_override_has_its_own_remedy_and_its_removal_leaves_a_gap() {
     alter(ConfigChange::delete(ON.0)).await;
     lines_until(&admin, "may have been off before this time").await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn true_in_upper_case_turns_the_history_on() {
+    testkit::simulate();
+    let cluster = combined(1).set(ON.0, ON.1).start().await;
+    let admin = admin(&cluster);
+    admin.alter_configs([(ConfigResource::brokers(), vec![ConfigChange::set(ON.0, "TRUE")])], Execution::Apply).await;
+
+    let lines = lines_until(&admin, " gap ").await;
+    assert!(lines.last().unwrap().contains("may have been off before this time"), "{lines:?}");
+}

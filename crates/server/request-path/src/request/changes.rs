@@ -247,7 +247,9 @@ fn gap_of(change: &Change) -> Option<&'static str> {
         }
         _ if change.kind != kind::BROKER && change.kind != kind::CLUSTER => None,
         // The value before may be out of date, so it decides nothing.
-        Some(value) if value == "true" => Some("the history may have been off before this time"),
+        Some(value) if value.trim().eq_ignore_ascii_case("true") => {
+            Some("the history may have been off before this time")
+        }
         Some(_) => Some("the history was turned off"),
         None => change
             .before
