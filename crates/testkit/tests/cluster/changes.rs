@@ -534,3 +534,25 @@ async fn true_in_upper_case_turns_the_history_on() {
     let lines = lines_until(&admin, " gap ").await;
     assert!(lines.last().unwrap().contains("may have been off before this time"), "{lines:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_that_moves_several_groups_forward_has_an_entry_for_each() {
+    testkit::simulate();
+    let cluster = combined(1).set(ON.0, ON.1).set("offsets.topic.num.partitions", "1").start().await;
+    create(&cluster, "t", &[1], &[]).await;
+    let mut client = Client::connect(cluster.address(1)).await;
+    let find = FindCoordinatorRequest { key: "a".into(), ..Default::default() };
+    eventually_eq("there is a coordinator", async || client.ask(3, &find).await.error_code, 0).await;
+
+    for group in ["a", "b", "a", "c"] {
+        let partitions = vec![offset_commit_request::Partition { committed_offset: 5, ..Default::default() }];
+        let topics = vec![offset_commit_request::Topic { name: "t".into(), partitions, ..Default::default() }];
+        let request = OffsetCommitRequest { group_id: group.into(), topics, ..Default::default() };
+        assert_eq!(client.ask(8, &request).await.topics[0].partitions[0].error_code, 0);
+    }
+
+    let admin = admin(&cluster);
+    lines_until(&admin, "set-offsets group c").await;
+    let names = Vec::from_iter(history(&admin).await.into_iter().map(|it| it.name));
+    assert_eq!(names, ["t", "a", "b", "c"]);
+}

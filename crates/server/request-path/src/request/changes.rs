@@ -2,12 +2,14 @@
 //!
 //! The node that the client is connected to records a change. It knows the client, whichever software the controller runs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use broker_state::node::Node;
 use config::key;
+use parking_lot::Mutex;
 use security::{Operation, Resource};
 use traffic::changes::{Change, kind, outcome};
 use types::{CHANGE_HISTORY, ErrorCode};
@@ -20,14 +22,33 @@ const MAX_CHANGES: usize = 20_000;
 const APIS_OF_TOOLS: [Api; 4] =
     [Api::DescribeGroups, Api::ConsumerGroupDescribe, Api::StreamsGroupDescribe, Api::ListGroups];
 
-/// A request that applications repeat all the time, and with which a tool makes a change. Each has an entry if it may
-/// come from a tool, and is only counted otherwise.
-#[derive(Clone, Copy, Debug)]
-pub enum Routine {
-    /// A commit from outside a group.
-    Commit,
-    /// DeleteRecords on a repartition topic of Kafka Streams.
-    Purge,
+/// A connection's further groups and topics have an entry for each request, within the user's budget.
+const MAX_ROUTINES: usize = 1_024;
+
+/// The resources for which a connection has sent a request that applications repeat all the time, and with which a tool
+/// makes a change: a commit from outside a group, or DeleteRecords on a repartition topic of Kafka Streams.
+///
+/// It keeps hashes, because the client chooses the length of a name.
+#[derive(Debug, Default)]
+pub(super) struct Routines(Mutex<BTreeSet<u64>>);
+
+impl Routines {
+    /// Notes such a request, and returns whether it is the first for its resource.
+    fn note(&self, kind: &str, name: &str) -> bool {
+        let hash = hash_of(kind, name);
+        let mut seen = self.0.lock();
+        if seen.len() < MAX_ROUTINES { seen.insert(hash) } else { !seen.contains(&hash) }
+    }
+
+    fn forget(&self, kind: &str, name: &str) {
+        self.0.lock().remove(&hash_of(kind, name));
+    }
+}
+
+fn hash_of(kind: &str, name: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (kind, broker_state::activity::shortened(name)).hash(&mut hasher);
+    hasher.finish()
 }
 
 /// The changes of one request, each under a key by which the response names it.
@@ -73,9 +94,10 @@ impl Context {
             || self.allows(Operation::Alter, Resource::CLUSTER)
     }
 
-    /// Whether such a request is not its connection's first, and the connection has not shown itself to be a tool's.
-    pub fn is_routine(&self, routine: Routine) -> bool {
-        let is_first = self.session.note_routine(routine);
+    /// Whether a request that applications repeat is only counted. It has an entry if it is its connection's first for
+    /// this resource, or the connection has shown itself to be a tool's.
+    pub fn is_routine(&self, kind: &str, name: &str) -> bool {
+        let is_first = self.session.routines().note(kind, name);
         let has_looked_at_groups = APIS_OF_TOOLS.iter().any(|api| self.session.usage().has_used(*api));
         !is_first && !has_looked_at_groups && self.session.caller().is_none()
     }
@@ -199,6 +221,11 @@ impl PendingChanges {
 
     /// Records a change at once.
     pub fn record(&self, change: Change, code: i16) {
+        // A tool repeats its commit when the coordinator has loaded, or the group's members have left.
+        if matches!(ErrorCode::from_code(code), ErrorCode::CoordinatorLoadInProgress | ErrorCode::UnknownMemberId) {
+            self.session.routines().forget(&change.kind, &change.name);
+        }
+
         let outcome = if code != 0 && self.is_repeated() {
             Some(outcome::UNCONFIRMED)
         } else {
@@ -322,5 +349,20 @@ fn outcome_of(code: ErrorCode) -> Option<&'static str> {
 
         // For example, a controller, a coordinator or a leader that loses its role may have appended the change before.
         _ => Some(outcome::UNCONFIRMED),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_is_the_first_again_after_a_rejection_and_always_beyond_the_limit() {
+        let routines = Routines::default();
+        assert!((0..MAX_ROUTINES).all(|number| routines.note(kind::GROUP, &number.to_string())));
+        assert_eq!(["0", "more", "more"].map(|name| routines.note(kind::GROUP, name)), [false, true, true]);
+
+        routines.forget(kind::GROUP, "0");
+        assert_eq!(["0", "0"].map(|name| routines.note(kind::GROUP, name)), [true, false]);
     }
 }

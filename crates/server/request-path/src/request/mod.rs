@@ -15,7 +15,7 @@ mod session;
 mod topic_traffic;
 
 pub use cache::{ClientQuotas, TopicKey, Unavailable};
-pub use changes::{PendingChanges, Routine, partition_key};
+pub use changes::{PendingChanges, partition_key};
 pub use forward::Forwarded;
 pub use mutations::Mutations;
 pub use node_ref::{NodeRef, NodeRefs};

@@ -23,7 +23,7 @@ use traffic::changes::Caller;
 use wire::describe_activity_response::Client;
 
 use super::cache::ConnectionCache;
-use super::changes::Routine;
+use super::changes::Routines;
 use super::peer::PeerState;
 use super::pending_writes::PendingWrites;
 use super::rejected_batches::RejectedBatches;
@@ -71,8 +71,7 @@ pub struct Session {
     was_throttled: AtomicBool,
     /// The client may be in a wait that only a disconnect ends.
     may_hang: AtomicBool,
-    /// A bit for each [`Routine`] that the connection has sent.
-    routines: AtomicU8,
+    routines: Routines,
     peer: PeerState,
     consumer: Mutex<KeptConsumer>,
     alarm: Alarm,
@@ -124,7 +123,7 @@ impl Session {
             postponed: AtomicU8::new(0),
             was_throttled: AtomicBool::new(false),
             may_hang: AtomicBool::new(false),
-            routines: AtomicU8::new(0),
+            routines: Routines::default(),
             peer: PeerState::default(),
             consumer: Mutex::default(),
             alarm: Alarm::default(),
@@ -272,10 +271,8 @@ impl Session {
         self.may_hang.store(may_hang, Ordering::Relaxed);
     }
 
-    /// Notes such a request, and returns whether it is the connection's first.
-    pub(super) fn note_routine(&self, routine: Routine) -> bool {
-        let bit = 1 << routine as u8;
-        self.routines.fetch_or(bit, Ordering::Relaxed) & bit == 0
+    pub(super) fn routines(&self) -> &Routines {
+        &self.routines
     }
 
     /// How many requests have arrived so far.

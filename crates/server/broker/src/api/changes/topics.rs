@@ -1,7 +1,7 @@
 //! Changes of topics, their partitions and their records.
 
 use metadata::ConfigResource;
-use request_path::request::{Context, PendingChanges, Routine, partition_key};
+use request_path::request::{Context, PendingChanges, partition_key};
 use security::{Operation, Resource};
 use traffic::changes::{Change, kind};
 use wire::create_topics_request::Topic as NewTopic;
@@ -131,11 +131,11 @@ impl Administrative for CreatePartitionsRequest {
 /// The values are log start offsets.
 impl Administrative for DeleteRecordsRequest {
     fn describe(&self, context: &Context, pending: &mut PendingChanges) {
-        let is_routine = context.is_routine(Routine::Purge);
         for topic in &self.topics {
             // Kafka Streams deletes what it has read from these topics every 30 seconds, and never all records.
             let is_purge = topic.name.ends_with("-repartition") && topic.partitions.iter().all(|it| it.offset >= 0);
-            if is_routine && is_purge && context.would_allow(Operation::Delete, Resource::topic(&topic.name)) {
+            let is_routine = is_purge && context.is_routine(kind::TOPIC, &topic.name);
+            if is_routine && context.would_allow(Operation::Delete, Resource::topic(&topic.name)) {
                 context.count_routine("delete-records", kind::TOPIC, &topic.name);
                 continue;
             }

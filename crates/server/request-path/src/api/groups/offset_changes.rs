@@ -8,7 +8,7 @@ use traffic::changes::kind;
 use types::{CONSUMER_OFFSETS, ErrorCode, Offset, Str, Uuid};
 use wire::{OffsetCommitRequest, OffsetCommitResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
-use crate::request::{Context, PendingChanges, Routine, partition_key};
+use crate::request::{Context, PendingChanges, partition_key};
 
 const ACTION: &str = "set-offsets";
 
@@ -63,7 +63,7 @@ fn begin_commit(
         |topic: Committed| (image.topic_by_id(topic.id).map_or(topic.name, |it| it.name.clone()), topic.offsets);
     let topics = Vec::from_iter(topics.map(named));
 
-    let mut is_routine = context.is_routine(Routine::Commit);
+    let mut is_routine = context.is_routine(kind::GROUP, group_id);
     for (name, offsets) in &topics {
         is_routine &= offsets.iter().all(|(partition, offset)| Some(*offset) >= committed(name, *partition));
     }
