@@ -195,6 +195,9 @@ pub struct Client {
     pub software_name: String,
     /// The software's version.
     pub software_version: String,
+    /// The names and versions of further software on its connections, such as that of other programs behind one NAT.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub other_software: BTreeSet<(String, String)>,
     /// Whether it is a node of this cluster.
     pub is_node: bool,
     /// The listeners of its open connections.
@@ -222,6 +225,9 @@ pub struct Client {
 }
 
 impl Client {
+    /// A client can send another name on each connection.
+    const MAX_OTHER_SOFTWARE: usize = 16;
+
     /// Bytes produced and fetched, per second.
     pub fn bytes_per_second(&self) -> f32 {
         self.rates[0] + self.rates[1]
@@ -229,9 +235,9 @@ impl Client {
 
     /// Adds further connections of the same client.
     pub fn add(&mut self, other: Client) {
-        if self.software_name.is_empty() {
-            self.software_name = other.software_name;
-            self.software_version = other.software_version;
+        self.add_software(other.software_name, other.software_version);
+        for (name, version) in other.other_software {
+            self.add_software(name, version);
         }
         self.is_node |= other.is_node;
         self.listeners.extend(other.listeners);
@@ -251,5 +257,15 @@ impl Client {
         }
         self.writes.extend(other.writes);
         self.reads.extend(other.reads);
+    }
+
+    fn add_software(&mut self, name: String, version: String) {
+        let is_known = name.is_empty() || (name == self.software_name && version == self.software_version);
+        if self.software_name.is_empty() {
+            self.software_name = name;
+            self.software_version = version;
+        } else if !is_known && self.other_software.len() < Client::MAX_OTHER_SOFTWARE {
+            self.other_software.insert((name, version));
+        }
     }
 }

@@ -220,10 +220,14 @@ pub(crate) fn document(client: &Client) -> Value {
         versions.insert(it.api.to_owned(), it.version.into());
     }
     let known = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+    let others = client.other_software.iter();
+    let other_software: Vec<Value> =
+        others.map(|(name, version)| json!({ "software": name, "software_version": version })).collect();
 
     json!({
         "user": client.principal, "client_id": client.client_id, "address": client.host,
         "software": known(&client.software_name), "software_version": known(&client.software_version),
+        "other_software": other_software,
         "is_node": client.is_node, "connections": client.connections, "requests": client.requests,
         "oldest_versions": versions,
         "bytes_in_per_sec": client.rates[0], "bytes_out_per_sec": client.rates[1], "records_in_per_sec": client.rates[2],

@@ -55,12 +55,19 @@ pub fn is_own_node(client: &Client) -> bool {
     client.is_node && client.software_name == "vltava-node"
 }
 
-/// The software's name and version, or "unknown".
+/// Each software's name and version, such as "librdkafka 2.16.0, 2.6.1", or "unknown".
 pub fn software(client: &Client) -> String {
     if client.software_name.is_empty() {
         return "unknown".to_owned();
     }
-    format!("{} {}", client.software_name, client.software_version)
+
+    let mut text = format!("{} {}", client.software_name, client.software_version);
+    let mut last_name = &client.software_name;
+    for (name, version) in &client.other_software {
+        text += &if name == last_name { format!(", {version}") } else { format!(", {name} {version}") };
+        last_name = name;
+    }
+    text
 }
 
 /// The oldest version in which a client has used one API.
@@ -88,4 +95,27 @@ pub fn oldest_versions(client: &Client) -> Vec<Version> {
     }
     versions.shared_sort_by(|a, b| b.behind.cmp(&a.behind));
     versions
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_has_each_software_of_its_connections_once() {
+        let of_broker = |connections: &[(&str, &str)]| {
+            let mut client = Client::default();
+            for &(name, version) in connections {
+                client.add(Client {
+                    software_name: name.into(),
+                    software_version: version.into(),
+                    ..Client::default()
+                });
+            }
+            client
+        };
+        let mut client = of_broker(&[("", ""), ("librdkafka", "2.16.0"), ("librdkafka", "2.6.1"), ("", "")]);
+        client.add(of_broker(&[("librdkafka", "2.16.0"), ("sarama", "1")]));
+        assert_eq!(software(&client), "librdkafka 2.16.0, 2.6.1, sarama 1");
+    }
 }

@@ -41,6 +41,8 @@ struct Row {
     listener: String,
     software: String,
     software_version: String,
+    /// The name and version of each further software on its connections.
+    other_software: Vec<String>,
     brokers: BTreeSet<i32>,
     connections: i64,
     connected_at_ms: Option<i64>,
@@ -153,6 +155,7 @@ impl Row {
             listener: Vec::from_iter(client.listeners).join(", "),
             software: client.software_name,
             software_version: client.software_version,
+            other_software: client.other_software.iter().map(|(name, version)| format!("{name} {version}")).collect(),
             brokers: client.brokers,
             connections: client.connections.into(),
             connected_at_ms: client.connected_at_ms,
@@ -188,7 +191,7 @@ impl Row {
     fn text(&self) -> String {
         let mut words = vec![&*self.client_id, &self.principal, &self.host, &self.listener];
         words.extend([self.software_name(), &self.software_version]);
-        words.extend(self.topics.iter().map(String::as_str));
+        words.extend(self.other_software.iter().chain(&self.topics).map(String::as_str));
         words.join(" ")
     }
 }
