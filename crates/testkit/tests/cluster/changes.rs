@@ -556,3 +556,23 @@ async fn a_connection_that_moves_several_groups_forward_has_an_entry_for_each() 
     let names = Vec::from_iter(history(&admin).await.into_iter().map(|it| it.name));
     assert_eq!(names, ["t", "a", "b", "c"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_limit_does_not_cut_an_operation_and_the_next_page_starts_before_it() {
+    testkit::simulate();
+    let broker = TestBroker::secured_with(&[ON]).await;
+    let root = admin_of(&broker, "admin");
+    root.create_topics([NewTopic::new("earlier", 1, 1)], Execution::Apply).await;
+    for topic in ["a", "b", "c"] {
+        broker.allow("bob", Operation::Read, ResourceType::Topic, topic).await;
+    }
+    lines_until(&root, "on Topic c").await;
+
+    let query = ChangeQuery { limit: 1, ..ChangeQuery::default() };
+    let newest = activity::history::read_operations(&root, &query, &|_| {}).await.unwrap();
+    assert_eq!(Vec::from_iter(newest.changes.iter().map(|it| it.kind.as_str())), [kind::ACL; 3]);
+
+    let query = ChangeQuery { before_offset: newest.next_offset, ..query };
+    let older = activity::history::read_operations(&root, &query, &|_| {}).await.unwrap();
+    assert_eq!(Vec::from_iter(older.changes.iter().map(|it| it.name.as_str())), ["earlier"]);
+}

@@ -12,11 +12,14 @@ use types::{CHANGE_HISTORY, NodeId, Offset, SharedSort, TimestampMs};
 use vltava_client::{Admin, AdminError};
 
 pub use self::operations::operations;
+use self::operations::{MOVE_PAUSE_MS, missing_steps};
 use crate::Reports;
 use crate::topics::span;
 
 /// The entries that are read to find a number of operations.
 const MAX_STEPS: usize = 100_000;
+/// The entries before a limit that are searched at once for earlier steps of its operations.
+const SEARCHED_STEPS: usize = 1_000;
 
 /// A part of the history.
 #[derive(Debug, Default)]
@@ -41,14 +44,52 @@ pub async fn read(
     read_until(admin, query, on_page, |changes| changes.len()).await
 }
 
-/// The same, but the limit counts [`operations`], of which each can have many entries.
+/// The same, but the limit counts [`operations`], of which each can have many entries. It reads to the start of each,
+/// and so can find further ones in between.
 pub async fn read_operations(
     admin: &Admin,
     query: &ChangeQuery,
     on_page: &(dyn Fn(Offset) + Sync),
 ) -> Result<History, AdminError> {
     let count = |changes: &[Change]| if changes.len() < MAX_STEPS { operations(changes).len() } else { usize::MAX };
-    read_until(admin, query, on_page, count).await
+    let mut history = read_until(admin, query, on_page, count).await?;
+    while history.next_offset.is_some() && history.failure.is_none() && history.changes.len() < MAX_STEPS {
+        if !add_missing_steps(admin, query, on_page, &mut history).await? {
+            break;
+        }
+    }
+    Ok(history)
+}
+
+/// Adds the next older entries, if an operation has steps among them. Returns whether it has.
+async fn add_missing_steps(
+    admin: &Admin,
+    query: &ChangeQuery,
+    on_page: &(dyn Fn(Offset) + Sync),
+    history: &mut History,
+) -> Result<bool, AdminError> {
+    let rest = ChangeQuery { before_offset: history.next_offset, ..query.clone() };
+    let earliest_ms = history.changes.iter().map(|it| it.at_ms.saturating_sub(MOVE_PAUSE_MS)).min();
+    let search = ChangeQuery { since_ms: query.since_ms.max(earliest_ms), limit: SEARCHED_STEPS, ..rest.clone() };
+    let mut older = read(admin, &search, on_page).await?;
+    older.changes.retain(|it| !query.is_later_gap(it));
+    let missing = missing_steps(&history.changes, &older.changes);
+    if missing == 0 {
+        history.failure = older.failure;
+        return Ok(false);
+    }
+
+    // Entries have no offsets, so only a read of exactly these gives the offset of the next page.
+    let mut steps = read(admin, &ChangeQuery { limit: missing, ..rest }, on_page).await?;
+    let known = BTreeSet::from_iter(history.changes.iter().map(|it| it.id.as_str()));
+    steps.changes.retain(|it| !known.contains(it.id.as_str()));
+    steps.notes.retain(|note| !history.notes.contains(note));
+
+    history.changes.extend(steps.changes);
+    history.notes.extend(steps.notes);
+    history.next_offset = steps.next_offset;
+    history.failure = steps.failure;
+    Ok(true)
 }
 
 async fn read_until(

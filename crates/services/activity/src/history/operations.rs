@@ -8,16 +8,37 @@ use std::collections::{BTreeMap, BTreeSet};
 use traffic::changes::{Change, kind, outcome};
 use types::{SharedSort, TimestampMs};
 
+use crate::topics::span;
+
 /// The longest pause between the steps of a move of replicas, and between those of other operations.
-const MOVE_PAUSE_MS: TimestampMs = 3_600_000;
+pub(super) const MOVE_PAUSE_MS: TimestampMs = 3_600_000;
 const PAUSE_MS: TimestampMs = 10_000;
+/// An operation that took this long shows its duration.
+const MIN_SHOWN_DURATION_MS: TimestampMs = 2_000;
 /// Stands for the replicas in the entry of a cancelled reassignment.
 const CANCELLED: &str = "cancelled";
 
 /// The operations that have these entries. Both are ordered with the newest first.
 pub fn operations(changes: &[Change]) -> Vec<Change> {
+    group(changes.iter().rev().collect()).iter().rev().map(|steps| combine(steps)).collect()
+}
+
+/// How many of the `older` entries it takes to have all steps of the operations in `newer`. Both are ordered with the
+/// newest first.
+pub(super) fn missing_steps(newer: &[Change], older: &[Change]) -> usize {
+    let is_newer = |step: &&Change| newer.as_ptr_range().contains(&std::ptr::from_ref::<Change>(step));
+    let mut needed: BTreeSet<*const Change> = BTreeSet::new();
+    for steps in group(newer.iter().chain(older).rev().collect()) {
+        if steps.iter().any(is_newer) {
+            needed.extend(steps.into_iter().map(std::ptr::from_ref));
+        }
+    }
+    older.iter().rposition(|step| needed.contains(&std::ptr::from_ref(step))).map_or(0, |index| index + 1)
+}
+
+/// The steps of each operation. The entries, the operations and their steps are ordered with the oldest first.
+fn group(mut changes: Vec<&Change>) -> Vec<Vec<&Change>> {
     // Each node writes its own entries, so the order of the topic is not quite that of time.
-    let mut changes: Vec<&Change> = changes.iter().rev().collect();
     changes.shared_sort_by_key(|it| it.at_ms);
 
     let mut groups: Vec<Vec<&Change>> = Vec::new();
@@ -44,7 +65,7 @@ pub fn operations(changes: &[Change]) -> Vec<Change> {
             origins.entry((index, &change.name, key)).or_insert(before);
         }
     }
-    groups.iter().rev().map(|steps| combine(steps)).collect()
+    groups
 }
 
 /// The partitions to which an entry gives other replicas, with those before and after.
@@ -94,10 +115,17 @@ fn combine(steps: &[&Change]) -> Change {
     if steps.len() == 1 || first.is_gap() || first.kind == kind::MIRROR {
         return last.clone();
     }
-    if is_move(first) {
-        return combine_moves(steps);
-    }
 
+    let mut all = if is_move(first) { combine_moves(steps) } else { combine_values(steps) };
+    let duration_ms = last.at_ms.saturating_sub(first.at_ms);
+    if duration_ms >= MIN_SHOWN_DURATION_MS {
+        all.after.insert("(duration)".to_owned(), span(duration_ms));
+    }
+    all
+}
+
+fn combine_values(steps: &[&Change]) -> Change {
+    let first = steps[0];
     let mut all = Change { before: BTreeMap::new(), after: BTreeMap::new(), ..first.clone() };
     for (index, step) in steps.iter().enumerate() {
         for (key, before, after) in step.differences() {
@@ -188,7 +216,7 @@ mod tests {
             "disconnect User:risk {connections: 5} {connections: 0}",
             "alter b {retention.ms: 1} {retention.ms: 2}",
             "reassign replicas of 2 topics {a partition 0: 1, b partition 0: 2} \
-             {(entries): 5, (throttle): 100 bytes/s, a partition 0: 4, b partition 0: 3}",
+             {(duration): 61 s, (entries): 5, (throttle): 100 bytes/s, a partition 0: 4, b partition 0: 3}",
         ];
         assert_eq!(Vec::from_iter(operations(&changes).iter().map(line)), expected);
     }
@@ -204,6 +232,13 @@ mod tests {
         let combined = operations(&changes);
         assert_eq!(combined[0].after["topic b leader.replication.throttled.replicas"], "*");
         assert_eq!(combined[1..], changes[2..]);
+    }
+
+    #[test]
+    fn the_missing_steps_of_an_operation_can_lie_behind_the_entries_of_others() {
+        let step = |at_ms, user| entry(at_ms, user, ["create", "acl", "User:shop", "acl", "", "ALLOW"]);
+        let changes = [step(60_002, "ops"), step(60_001, "dev"), step(60_000, "ops"), step(0, "ops")];
+        assert_eq!([1, 2, 3].map(|cut| missing_steps(&changes[..cut], &changes[cut..])), [2, 1, 0]);
     }
 
     #[test]
