@@ -217,15 +217,18 @@ def test_password_is_set_only_if_it_differs(site, flags):
     site.run("users", "set", name, "--password-env=PASSWORD", "--mechanism=SCRAM-SHA-256",
              variables={"PASSWORD": "by hand"})
     await_metadata(site.nodes)
-    output = apply("first")
-    assert "was set by hand" in output if flags else ("~ password" in output) != site.is_kafka
+    command = ["owners", "transfer", f"--user={name}", "--to=compared", "--force-adoption"]
+    if flags:
+        rejection = apply("first", code=1)
+        assert "replaced by hand" in rejection and " ".join(command) in rejection
+        site.run(*command)
+    assert ("~ password" in apply("first")) != site.is_kafka
     site.run("topics", "list", login=(name, "first"))
     if not flags:
         return
 
     assert "whose runs can fail" in site.run("users", "delete", name).stderr
     await_metadata(site.nodes)
-    command = ["owners", "transfer", f"--user={name}", "--to=compared", "--force-adoption"]
     assert " ".join(command) in apply("first", code=1)
     site.run(*command)
     apply("third")

@@ -19,11 +19,8 @@ pub async fn warn_of_password(admin: &Admin, user: &str) {
     let owners = Owners::visible(admin).await;
     let Some(claim) = owners.claim_on(USER, &principal) else { return };
     let warning = if claim.credential == Some(Credential::Password) && !claim.is_orphaned() {
-        let effect = match claim.owner.starts_with("operator:") {
-            true => "which stops reconciling it while the passwords differ",
-            false => "whose next `vltava apply` restores the former password",
-        };
-        Some(format!("user {user} belongs to the owner {}, {effect}; put the new one into its Secret", claim.owner))
+        let owner = &claim.owner;
+        Some(format!("user {user} belongs to the owner {owner}, whose runs fail until its Secret has the new password"))
     } else {
         claim.warning(USER, &principal)
     };

@@ -130,7 +130,6 @@ impl Apply {
             allow_empty: self.allow_empty,
             reject_risky: self.reject_risky,
             issues_certificates: false,
-            is_unattended: false,
             reserved_users: self.reserved_user.clone(),
             deselected: loaded.deselected.into_iter().map(|it| (it.id, it.origin)).collect(),
         })

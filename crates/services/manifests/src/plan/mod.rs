@@ -40,8 +40,6 @@ pub struct Request {
     pub reject_risky: bool,
     /// Whether the caller issues a certificate to each user with the authentication `tls`.
     pub issues_certificates: bool,
-    /// Whether nobody can review or reject a marked step, as in the operator.
-    pub is_unattended: bool,
     /// The names that no user's document may have.
     pub reserved_users: Vec<String>,
     /// The documents that were skipped because of their labels. Their objects are not removed.

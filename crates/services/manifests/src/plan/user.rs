@@ -178,7 +178,7 @@ fn is_set_by_hand(state: &UserState) -> bool {
     state.iterations.iter().any(|it| !OWNER_ITERATIONS.contains(it))
 }
 
-/// Decides which credential the claim records, and rejects a password that may be one that was deleted by hand.
+/// Decides which credential the claim records, and rejects a password that may have been deleted or replaced by hand.
 fn track_credential(
     step: &mut Step,
     id: &ObjectId,
@@ -204,9 +204,11 @@ fn track_credential(
         if is_replaced {
             mark_password(step, "replaces a password that was set by hand, perhaps after a leak");
         }
+        // A dry run without the password cannot tell whether the Secret already has the one that was set by hand.
+        let is_known = password.is_some_and(|it| it.text.is_some());
         if !has_password {
             reject_former_password(step, id, if is_copied { "probably deleted" } else { "deleted" }, desired, request);
-        } else if is_replaced && request.is_unattended {
+        } else if is_replaced && is_known {
             reject_former_password(step, id, "replaced", desired, request);
         }
     }
@@ -229,7 +231,7 @@ fn reject_former_password(step: &mut Step, id: &ObjectId, event: &str, desired: 
             "put a new one into its Secret's key `password`, or delete the Secret; to set the one that it has now, run"
                 .into()
         }
-        None => "make sure that its Secret has a new one, and then run".into(),
+        None => "make sure that its Secret has a new one; if this stays, run".into(),
     };
     let command = guards::forcing_command(id, request);
     let message = format!("its password was {event} by hand, and may have leaked; {remedy} {command}");

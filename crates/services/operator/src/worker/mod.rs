@@ -68,7 +68,6 @@ impl<'a> Worker<'a> {
             owner: Some(settings.owner.clone()),
             reserved_users: settings.reserved_users.clone(),
             issues_certificates: true,
-            is_unattended: true,
             ..Request::default()
         }
     }

@@ -29,13 +29,19 @@ fn owner_restores_its_users_limits_after_a_failover() {
 }
 
 #[test]
-fn unattended_run_does_not_restore_a_password_that_was_replaced_by_hand() {
+fn no_run_restores_a_password_that_was_replaced_by_hand() {
     let mut snapshot = with_claimed_user(Claim { credential: Some(Credential::Password), ..Claim::default() });
-    let mut request = Request { is_unattended: true, ..as_shop(vec![with_password("leaked")]) };
+    let mut request = Request { force_adoption: true, ..as_shop(vec![with_password("leaked")]) };
     for has_same_password in [Some(true), Some(false), None] {
         snapshot.users.get_mut("User:a").unwrap().has_same_password = has_same_password;
         assert_eq!(only_step(&request, &snapshot).problem.is_none(), has_same_password == Some(true));
     }
+
+    if let Spec::User(spec) = &mut request.documents[0].spec {
+        spec.password = Some(Password::UNKNOWN);
+    }
+    let dry_run = only_step(&request, &snapshot);
+    assert!(dry_run.problem.is_none() && dry_run.is_risky());
 
     if let Spec::User(spec) = &mut request.documents[0].spec {
         spec.password = Some(Password::replacing("new".to_owned()));

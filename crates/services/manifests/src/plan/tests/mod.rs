@@ -312,7 +312,7 @@ impl UserWorld {
 }
 
 /// The rule: after a whole run the user has the document's password, the next run sets none that it can compare, and
-/// no run restores a deleted one. Runs are also killed between their phases, and passwords are set by hand.
+/// no run restores one that was deleted or replaced by hand. Runs are also killed between their phases.
 #[test]
 fn password_is_set_exactly_when_it_may_differ() {
     let random = runtime::Random::seeded(1);
@@ -336,7 +336,11 @@ fn password_is_set_exactly_when_it_may_differ() {
             assert!(world.plan(password).problem.unwrap().message.contains("deleted by hand"));
             world.is_set_by_hand = random.next_u64().is_multiple_of(3);
             world.stored = Some(if world.is_set_by_hand { "by hand" } else { password });
-            assert_eq!(world.plan(password).is_risky(), world.is_set_by_hand);
+            assert_eq!(world.plan(password).problem.is_some(), world.is_set_by_hand);
+            if world.is_set_by_hand {
+                // As the command in the message does.
+                world.snapshot.claims.values_mut().for_each(|claim| claim.credential = None);
+            }
         }
     }
 }
