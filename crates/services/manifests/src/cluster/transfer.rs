@@ -29,6 +29,11 @@ impl Cluster {
             }
             let cluster_id = self.cluster_id().await?;
             self.refresh_owners().await?;
+            if transfer == Transfer::Forced {
+                snapshot.cluster_id.clone_from(&cluster_id);
+                snapshot.claims = self.known_claims(Some(ids.iter().collect()));
+                self.read_origin_of_claims(&mut snapshot).await;
+            }
 
             // A super user may have no credential or ACL, and a forced transfer is how an owner gets it.
             for id in ids.iter().filter(|id| id.kind == Kind::User && transfer == Transfer::Checked) {
@@ -56,7 +61,7 @@ impl Cluster {
                     claim.identity = copy.id.to_string();
                 }
                 if id.kind == Kind::User && transfer == Transfer::Forced {
-                    accept_user(&mut claim, &cluster_id, records_ids);
+                    accept_user(&mut claim, &snapshot, records_ids);
                 }
 
                 // The new claim has the old one's rank, and comes first. So the object is never without an owner.
@@ -89,13 +94,30 @@ impl Cluster {
 }
 
 /// Only a user that is named by itself may get a removed credential back.
-fn accept_user(claim: &mut Claim, cluster_id: &str, is_named: bool) {
-    // The password of another cluster was never set in this one.
-    let is_copied = !claim.identity.is_empty() && cluster_id_of(claim) != cluster_id;
+fn accept_user(claim: &mut Claim, snapshot: &Snapshot, is_named: bool) {
+    // A mirror copies claims, but no passwords. A restore has both, so a missing password was deleted.
+    let is_of_other_cluster = !claim.identity.is_empty() && cluster_id_of(claim) != snapshot.cluster_id;
+    let is_copied = is_of_other_cluster && !snapshot.is_restored;
     claim.credential.take_if(|it| match it {
         Credential::Password => is_named || is_copied,
         Credential::RemovedCertificate => is_named,
         Credential::Certificate => false,
     });
-    cluster_id.clone_into(&mut claim.identity);
+    claim.identity.clone_from(&snapshot.cluster_id);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn restored_claim_forgets_its_password_only_if_the_user_is_named() {
+        for (is_restored, is_named, is_kept) in [(true, false, true), (true, true, false), (false, false, false)] {
+            let snapshot = Snapshot { cluster_id: "new".to_owned(), is_restored, ..Snapshot::default() };
+            let credential = Some(Credential::Password);
+            let mut claim = Claim { identity: "old".to_owned(), credential, ..Claim::default() };
+            accept_user(&mut claim, &snapshot, is_named);
+            assert_eq!(claim.credential.is_some(), is_kept, "restored: {is_restored}, named: {is_named}");
+        }
+    }
 }
