@@ -190,6 +190,9 @@ def test_owners_are_shown_and_transferred(site):
 
     assert "owners transfer --topic=moved --to=new" in site.apply(as_stream(documents), "--owner", "new", code=1)
     assert "CN=movd" in site.run("owners", "transfer", "--user=movd", "--to=new", code=1).stderr
+    doubts = site.run("owners", "transfer", "--connector=movd", "--to=operator:shop").stderr
+    assert "may not exist" in doubts and "operator:NAMESPACE/CLUSTER" in doubts
+    site.apply("", "--owner", "operator:shop", "--allow-empty")
     site.run("owners", "transfer", "--from", "leaving", "--to", "new")
     assert "owns nothing" in site.run("owners", "transfer", "--from", "leaving", "--to", "new", code=1).stderr
     await_metadata(site.nodes)

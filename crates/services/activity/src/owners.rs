@@ -189,14 +189,16 @@ impl Claim {
         }
         let Some((namespace, _)) = owner.strip_prefix("operator:").and_then(|it| it.split_once('/')) else {
             return Some(format!(
-                "{start}, whose next `vltava apply` makes it equal to its document again; change the document too"
+                "{start}, whose next `vltava apply` makes it equal to its document again, unless that is paused; \
+                 change the document too"
             ));
         };
 
         let resource = self.resource.as_deref().unwrap_or(name);
         Some(format!(
-            "{start}, which makes it equal to its resource again within minutes; change the resource, or pause it \
-             with `kubectl annotate -n {namespace} kafka{kind} {resource} strimzi.io/pause-reconciliation=true`"
+            "{start}, which makes it equal to its resource again within minutes, unless that is paused; change the \
+             resource, or pause it with `kubectl annotate -n {namespace} kafka{kind} {resource} \
+             strimzi.io/pause-reconciliation=true`"
         ))
     }
 }

@@ -168,6 +168,13 @@ impl Transfer {
         }
 
         let to = &self.to;
+        if to.starts_with("operator:") && !to.contains('/') {
+            terminal::warn(&format!("no operator has the name {to}; an operator's is operator:NAMESPACE/CLUSTER"));
+        }
+        for id in ids.iter().filter(|id| id.kind == Kind::Connector && !claims.contains_key(*id)) {
+            terminal::warn(&visible(&format!("{id} has no owner, and may not exist; check `vltava connect list`")));
+        }
+
         let removable = ids.iter().filter(|id| id.kind != Kind::Topic).count();
         if removable > 0 {
             terminal::note(&format!("once {to} has applied a user or a connector, deleting its document removes it"));

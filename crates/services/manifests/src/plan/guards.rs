@@ -117,12 +117,17 @@ pub(super) fn reject_removal_of_all_users(plan: &mut Plan, request: &Request) {
 
 /// Rejects each step that is marked with `!`, if the request asks for that.
 pub(super) fn reject_risks(plan: &mut Plan, request: &Request) {
-    for step in plan.steps.values_mut().filter(|_| request.reject_risky) {
+    for (id, step) in plan.steps.iter_mut().filter(|_| request.reject_risky) {
         let risks = step.diff.iter().filter_map(|line| Some(format!("`{} {}` {}", line.sign, line.text, line.risk?)));
         let risks: Vec<String> = risks.collect();
         if !risks.is_empty() {
             step.is_rejected_as_risky = step.problem.is_none();
-            step.reject(format!("{}; if this is meant, run it once without --reject-risky", risks.join(", and ")));
+            let mut message = risks.join(", and ");
+            // A document that has moved to another team's files looks like a removal.
+            if step.action == Action::Remove {
+                message += &format!("; if it moves to another owner, run `{}`", transfer_command(id, "OWNER"));
+            }
+            step.reject(format!("{message}; if this is meant, run it once without --reject-risky"));
         }
     }
 }

@@ -68,3 +68,10 @@ fn transferred_user_and_connector_stay_until_their_owner_has_applied_them() {
         }
     }
 }
+
+#[test]
+fn rejected_removal_names_the_transfer() {
+    let request = Request { reject_risky: true, allow_empty: true, ..as_shop(Vec::new()) };
+    let problem = only_step(&request, &with_claimed_user(Claim::default())).problem.unwrap();
+    assert!(problem.message.contains("`vltava owners transfer --user=a --to=OWNER`"), "{}", problem.message);
+}
