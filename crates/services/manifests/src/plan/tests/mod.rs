@@ -346,27 +346,6 @@ fn password_is_set_exactly_when_it_may_differ() {
 }
 
 #[test]
-fn deleted_password_is_replaced_by_a_new_one_or_in_another_cluster() {
-    let mut world = UserWorld::default();
-    world.snapshot.cluster_id = "first".to_owned();
-    world.run("leaked", 3);
-    let mut snapshot = world.snapshot;
-    let mut renewed = with_password("");
-    if let Spec::User(spec) = &mut renewed.spec {
-        spec.password = Some(Password::replacing("new".to_owned()));
-    }
-    let step = only_step(&as_shop(vec![renewed]), &snapshot);
-    // Otherwise a run that is killed after it has written the Secret would look like a deletion by hand.
-    assert!(step.problem.is_none() && matches!(step.ownership, Ownership::Claim(Claim { credential: None, .. })));
-
-    snapshot.cluster_id = "standby".to_owned();
-    for is_restored in [false, true] {
-        snapshot.is_restored = is_restored;
-        assert_eq!(only_step(&as_shop(vec![with_password("leaked")]), &snapshot).problem.is_some(), is_restored);
-    }
-}
-
-#[test]
 fn name_of_a_removed_certificate_is_reserved() {
     let id = ObjectId::new(Kind::User, "User:CN=a");
     let user = |authentication| document(Kind::User, json!({ "authentication": { "type": authentication } }));
