@@ -37,6 +37,26 @@ pub(crate) fn connector_config(text: &str, schedule: &Schedule, topic: &str) -> 
     keys.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
 }
 
+/// What `--replace` sets or removes. The other keys stay, such as credentials, converters and transforms.
+const QUERY_KEYS: [&str; 7] = ["query", "every.ms", "window.ms", "topic", "from", "text.columns", "errors.tolerance"];
+
+/// The worker shows secrets as `[hidden]`, and keeps the stored ones when it gets that back.
+fn replace_query(existing: &serde_json::Value, mut new: BTreeMap<String, String>) -> BTreeMap<String, String> {
+    new.retain(|key, _| QUERY_KEYS.contains(&key.as_str()));
+    let kept = existing.as_object().into_iter().flatten().filter(|(key, _)| !QUERY_KEYS.contains(&key.as_str()));
+    new.extend(kept.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))));
+    new
+}
+
+/// A password in a URL is the caller's own, and does not belong in the configuration of a shared worker.
+fn without_credentials(urls: &str) -> String {
+    let strip = |url: &str| match url.split_once("://").zip(url.rsplit_once('@')) {
+        Some(((scheme, _), (_, address))) => format!("{scheme}://{address}"),
+        None => url.to_owned(),
+    };
+    urls.split(',').map(strip).collect::<Vec<_>>().join(",")
+}
+
 impl Sql {
     pub(super) async fn create_connector(
         &self,
@@ -48,10 +68,7 @@ impl Sql {
     ) -> Result<ExitCode, Failure> {
         let name = self.name.as_deref().unwrap_or(topic);
         let mut config = connector_config(&text, schedule, topic);
-        let local_registry = connection::is_local(settings).then_some(connection::LOCAL_URL);
-        let registry = pairs::value(&settings.registry, URL_KEY).or(local_registry).map(connection::with_schemes);
         let optional = [
-            (URL_KEY, registry),
             ("text.columns", Some(self.text.join(",")).filter(|list| !list.is_empty())),
             ("errors.tolerance", self.skip_errors.then(|| "all".to_owned())),
         ];
@@ -67,6 +84,22 @@ impl Sql {
             if !self.replace {
                 return Err(Failure::new(format!("the connector {name} exists; --replace replaces its query")));
             }
+            config = replace_query(existing, config);
+        }
+
+        let stored_registry = config.get(URL_KEY).map(|urls| without_credentials(urls));
+        let is_local = connection::is_local(settings) && stored_registry.is_none();
+        let registry = pairs::value(&settings.registry, URL_KEY).or(is_local.then_some(connection::LOCAL_URL));
+        if let Some(given) = registry.map(connection::with_schemes) {
+            let urls = without_credentials(&given);
+            if stored_registry.as_ref() != Some(&urls) {
+                if urls != given {
+                    terminal::warn(
+                        "the registry's password is not passed on; set the connector's `basic.auth.user.info`",
+                    );
+                }
+                config.insert(URL_KEY.to_owned(), urls);
+            }
         }
         worker.put_config(name, &config).await.map_err(Failure::new)?;
 
@@ -74,6 +107,12 @@ impl Sql {
         let verb = if existing.is_some() { "Updated" } else { "Created" };
         report.line(format!("{verb} connector {name}, which writes to {topic}."));
         report.line(format!("`vltava connect status {name}` shows how far it is."));
+        if schedule.from_ms.is_some() {
+            report.line(format!(
+                "If a connector {name} has run before, --from has no effect until you stop it and run \
+                 `vltava connect offsets {name} --reset`."
+            ));
+        }
         report.line("A restart can repeat rows, unless the worker has exactly.once.source.support=enabled.");
         report.set("connector", name);
         report.set("config", serde_json::json!(config));
@@ -125,5 +164,32 @@ impl Sql {
             ));
         }
         Ok(worker)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_replaced_query_keeps_credentials_and_converters() {
+        let existing = json!({
+            "query": "SELECT 1", "text.columns": "a",
+            "consumer.override.sasl.jaas.config": "[hidden]", "value.converter": "avro",
+        });
+        let schedule = Schedule { every_ms: 100, window_ms: 200, from_ms: None, position: None };
+        let replaced = replace_query(&existing, connector_config("SELECT 2", &schedule, "out"));
+        let expected = json!({
+            "query": "SELECT 2", "every.ms": "100", "window.ms": "200", "topic": "out",
+            "consumer.override.sasl.jaas.config": "[hidden]", "value.converter": "avro",
+        });
+        assert_eq!(json!(replaced), expected);
+    }
+
+    #[test]
+    fn a_registry_url_loses_its_password() {
+        assert_eq!(without_credentials("https://me:p@ss@a:1/x,http://b"), "https://a:1/x,http://b");
     }
 }
