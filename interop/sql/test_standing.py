@@ -160,3 +160,22 @@ def test_a_connector_reports_each_record_under_kills(sql, folder, is_exactly_onc
         found = catch_up()
         assert set(found) == set(sent)
         assert not is_exactly_once or set(found.values()) == {1}
+
+
+def test_a_connector_shows_each_current_warning_and_keeps_its_keys(sql, folder):
+    def warnings():
+        return json.dumps(worker.request("GET", "/connectors/warned/status").body)
+
+    create_topic(sql.node, "unwritten")
+    create_topic(sql.node, "warned")
+    with Worker(folder, sql.node, "warnings", WORKER_SETTINGS) as worker:
+        flags = ["--every", "200ms", "--into", "warned", "--connect-url", worker.url]
+        assert "waits for its first record" in sql.run("SELECT n FROM unwritten", "--text", "typo", *flags).stderr
+        wait_for("the warning", lambda: "waits for its first record" in warnings())
+        sql.send("unwritten", [Record(None, '{"n": 1}')])
+        wait_for("only the next warning", warnings, until=lambda it: "no table has a field" in it and "waits" not in it)
+
+        path = "/connectors/warned/config"
+        worker.call("PUT", path, {**worker.call("GET", path), "consumer.override.client.id": "own"})
+        assert sql.run("SELECT n + 1 FROM unwritten", *flags, "--replace").returncode == 0
+        assert worker.call("GET", path)["consumer.override.client.id"] == "own"

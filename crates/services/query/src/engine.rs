@@ -154,7 +154,7 @@ impl Engine {
                 let latest = quoted(&format!("{name}{LATEST_SUFFIX}"));
                 self.session.warn(format!("{name} has only the keys in the time range; {latest} has all"))?;
             }
-            if table.topic.is_held_back && !self.is_standing {
+            if !table.topic.held_back.is_empty() && !self.is_standing {
                 self.session
                     .warn(format!("{name} has an open transaction, and is read only up to its first record"))?;
             }

@@ -49,6 +49,8 @@ pub enum Event {
     },
     /// Something that may make the result differ from what the user expects.
     Warning(String),
+    /// The cause of the warning with this text has ended.
+    Resolved(String),
     /// A run has skipped records with unreadable values.
     Skipped {
         /// How many.

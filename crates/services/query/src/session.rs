@@ -104,7 +104,18 @@ impl Session {
 
     /// Blocks while the caller is behind.
     pub(crate) fn send(&self, event: Result<Event>) -> Result<()> {
-        self.events.blocking_send(event).map_err(|_| Error::cancelled())
+        let send = || self.events.blocking_send(event).map_err(|_| Error::cancelled());
+        if self.events.capacity() > 0 { send() } else { self.wait_for_caller(send) }
+    }
+
+    /// This time does not count against the limit. A paused connector takes no rows for as long as it is paused.
+    fn wait_for_caller(&self, wait: impl FnOnce() -> Result<()>) -> Result<()> {
+        let start = self.clock.monotonic();
+        wait()?;
+        if let Some(deadline) = &mut self.run.lock().deadline {
+            *deadline += self.clock.monotonic().saturating_sub(start);
+        }
+        Ok(())
     }
 
     /// Sends a row. After a large one it waits until the caller has taken it, so that the channel holds little memory.
@@ -113,7 +124,8 @@ impl Session {
         self.send(Ok(Event::Row(values)))?;
         if is_large {
             let all = self.events.max_capacity();
-            self.wait(async { self.events.reserve_many(all).await.map(drop).map_err(|_| Error::cancelled()) })?;
+            let taken = async { self.events.reserve_many(all).await.map(drop).map_err(|_| Error::cancelled()) };
+            self.wait_for_caller(|| self.wait(taken))?;
         }
         Ok(())
     }
@@ -131,6 +143,12 @@ impl Session {
         let mut warnings = self.warnings.lock();
         let is_new = warnings.len() < MAX_WARNINGS && warnings.insert(text.clone());
         if is_new { self.send(Ok(Event::Warning(text))) } else { Ok(()) }
+    }
+
+    /// Withdraws a warning, if it was reported. It can then be reported again.
+    pub(crate) fn resolve(&self, text: String) -> Result<()> {
+        let was_reported = self.warnings.lock().remove(&text);
+        if was_reported { self.send(Ok(Event::Resolved(text))) } else { Ok(()) }
     }
 
     /// Enforces the limits and reports progress. All long work calls it often.

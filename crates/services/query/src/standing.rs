@@ -92,8 +92,22 @@ struct Followed {
     topic: Topic,
     /// The time just before `topic` was looked up.
     seen_at_ms: i64,
-    held_back_since_ms: Option<i64>,
+    held_back: HeldBack,
     partitions: BTreeMap<i32, Steps>,
+}
+
+/// Since when an open transaction has kept the readable end of a partition at an offset.
+#[derive(Default)]
+struct HeldBack(BTreeMap<(i32, Offset), i64>);
+
+impl HeldBack {
+    /// Returns whether a partition has been stuck for long. Under a steady stream of transactions, one is always open,
+    /// but the readable end advances.
+    fn update(&mut self, topic: &Topic, now_ms: i64) -> bool {
+        let ends = topic.held_back.iter().map(|partition| (*partition, topic.ranges[partition].end));
+        self.0 = ends.map(|end| (end, self.0.get(&end).copied().unwrap_or(now_ms))).collect();
+        self.0.values().any(|since_ms| now_ms - since_ms >= HELD_BACK_MS)
+    }
 }
 
 impl<'a> Standing<'a> {
@@ -113,24 +127,30 @@ impl<'a> Standing<'a> {
     /// Waits while the statement names a field that a topic without records may still get.
     fn bind(&mut self, text: &str) -> Result<Engine> {
         let session = self.session;
+        let mut waiting: Option<String> = None;
         loop {
             session.start_run();
             let mut engine = Engine::new(session, text.to_owned())?;
             engine.is_standing = true;
             let bound = engine.bind(&self.resumed);
-            if bound.is_ok() || engine.lacks_records {
-                // The position is reported at once, so that a restart misses no record that arrives from now on.
-                self.skip_to_first_record(&engine.tables)?;
-                self.follow(&engine.tables)?;
-                self.scan_past(self.end_ms)?;
-                self.report(&engine.tables, None)?;
-            }
-            match bound {
-                Ok(()) => return Ok(engine),
-                Err(error) if engine.lacks_records => {
-                    session.warn(format!("{error}. The query waits for its first record"))?
-                }
+            let warning = match bound {
+                Ok(()) => None,
+                Err(error) if engine.lacks_records => Some(format!("{error}. The query waits for its first record")),
                 Err(error) => return Err(error),
+            };
+            if warning != waiting {
+                waiting.take().map_or(Ok(()), |text| session.resolve(text))?;
+                warning.clone().map_or(Ok(()), |text| session.warn(text))?;
+                waiting = warning;
+            }
+
+            // The position is reported at once, so that a restart misses no record that arrives from now on.
+            self.skip_to_first_record(&engine.tables)?;
+            self.follow(&engine.tables)?;
+            self.scan_past(self.end_ms)?;
+            self.report(&engine.tables, None)?;
+            if waiting.is_none() {
+                return Ok(engine);
             }
             session.sleep(POLL)?;
         }
@@ -192,7 +212,7 @@ impl<'a> Standing<'a> {
                 (partition, steps)
             };
             let partitions = history.into_iter().map(steps).collect();
-            let followed = Followed { topic, seen_at_ms: i64::MIN, held_back_since_ms: None, partitions };
+            let followed = Followed { topic, seen_at_ms: i64::MIN, held_back: HeldBack::default(), partitions };
             self.topics.insert(table.name.clone(), followed);
         }
         Ok(())
@@ -221,11 +241,11 @@ impl<'a> Standing<'a> {
                 }
             }
 
-            // Under a steady stream of transactions, one is always open, but the readable end advances.
-            let is_stuck = topic.is_held_back && topic.ranges == followed.topic.ranges;
-            followed.held_back_since_ms = is_stuck.then(|| followed.held_back_since_ms.unwrap_or(now_ms));
-            if followed.held_back_since_ms.is_some_and(|since_ms| now_ms - since_ms >= HELD_BACK_MS) {
-                session.warn(format!("an open transaction holds back the new records of {}", topic.name))?;
+            let warning = format!("an open transaction holds back the new records of {}", topic.name);
+            if followed.held_back.update(&topic, now_ms) {
+                session.warn(warning)?;
+            } else {
+                session.resolve(warning)?;
             }
             followed.topic = topic;
             followed.seen_at_ms = now_ms;
@@ -335,4 +355,23 @@ fn from_the_start(range: &Range<Offset>) -> Steps {
 fn warn_of_recreation(session: &Session, topic: &Topic) -> Result<()> {
     let text = format!("{} was deleted and created again; the query reads the new topic from its start", topic.name);
     session.send(Ok(Event::Warning(text)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_stuck_partition_is_noticed_while_others_advance() {
+        let topic = |first_end: Offset, second_end: Offset| Topic {
+            name: "orders".into(),
+            id: String::new(),
+            ranges: Ranges::from([(0, 0..first_end), (1, 0..second_end)]),
+            held_back: vec![0, 1],
+        };
+        let mut held_back = HeldBack::default();
+        assert!(!held_back.update(&topic(5, 10), 0));
+        assert!(held_back.update(&topic(5, 20), HELD_BACK_MS));
+        assert!(!held_back.update(&topic(6, 30), 2 * HELD_BACK_MS));
+    }
 }

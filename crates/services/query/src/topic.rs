@@ -25,8 +25,8 @@ pub(crate) struct Topic {
     pub(crate) id: String,
     /// From the log start offset to the last stable offset, in the partitions that the user has selected.
     pub(crate) ranges: Ranges,
-    /// Whether an open transaction keeps the query from reading a partition to its end.
-    pub(crate) is_held_back: bool,
+    /// The partitions that an open transaction keeps the query from reading to their ends.
+    pub(crate) held_back: Vec<i32>,
 }
 
 impl Topic {
@@ -54,13 +54,13 @@ impl Topic {
         let starts = list(session, &name, partitions, OffsetSpec::Earliest, ISOLATION)?;
         let written = list(session, &name, partitions, OffsetSpec::Latest, IsolationLevel::ReadUncommitted)?;
         let ends = list(session, &name, partitions, OffsetSpec::Latest, ISOLATION)?;
-        let is_held_back = written.iter().any(|(partition, end)| ends.get(partition) < Some(end));
+        let held_back = partitions.iter().copied().filter(|it| ends.get(it) < written.get(it)).collect();
         let range = |partition: &i32| {
             let start = starts.get(partition).copied().unwrap_or(0);
             (*partition, start..ends.get(partition).copied().unwrap_or(0).max(start))
         };
         let ranges = partitions.iter().map(range).collect();
-        Ok(Some(Topic { name, id: described.id.to_string(), ranges, is_held_back }))
+        Ok(Some(Topic { name, id: described.id.to_string(), ranges, held_back }))
     }
 
     /// The same topic as it is now.

@@ -1,5 +1,6 @@
 //! Collects the rows of each step into a batch.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,6 +40,8 @@ pub(super) struct QueryTask {
     row_bytes: usize,
     /// The delay after the previous step.
     behind_ms: i64,
+    /// The delay that the warning names, or 0.
+    warned_behind_ms: i64,
 }
 
 impl QueryTask {
@@ -68,6 +71,7 @@ impl QueryTask {
             rows: Vec::new(),
             row_bytes: 0,
             behind_ms: i64::MAX,
+            warned_behind_ms: 0,
         })
     }
 
@@ -94,7 +98,8 @@ impl QueryTask {
                 }
                 self.rows.push(values);
             }
-            Event::Warning(text) => self.warnings.warn("query", text),
+            Event::Warning(text) => self.warnings.warn(&warning_key(&text), text),
+            Event::Resolved(text) => self.warnings.withdraw(&warning_key(&text)),
             Event::Skipped { count, first } => self.host.skip_at(&"the window", count, &first),
             Event::Step(step) => return self.batch(step).map(Some),
             Event::Table { .. } | Event::Progress { .. } | Event::StepStart(_) => {}
@@ -115,19 +120,36 @@ impl QueryTask {
 
         self.host.set_detail("last_step", selection::time::format(step.position.end_ms).into());
         self.host.set_detail("behind_ms", step.behind_ms.into());
-        // A query that starts in the past and catches up needs nobody.
-        let is_catching_up = step.behind_ms < std::mem::replace(&mut self.behind_ms, step.behind_ms);
-        if !is_catching_up && step.behind_ms >= BEHIND_MS.max(2 * self.schedule.every_ms) {
-            let advice = "if that lasts, raise `every.ms` or lower `window.ms`";
-            self.warnings.warn(BEHIND_KEY, format_args!("the query is {} s behind; {advice}", step.behind_ms / 1_000));
-        } else if step.behind_ms == 0 {
-            self.warnings.withdraw(BEHIND_KEY);
+        // A query that waits for a topic's first record is not too slow.
+        if step.window_ms.is_some() {
+            self.report_delay(step.behind_ms);
         }
 
         let offsets = vec![(offsets::partition(), Some(offsets::write(&step.position)))];
         self.schedule.position = Some(step.position);
         Ok(SourceBatch { records, offsets, ..SourceBatch::default() })
     }
+
+    fn report_delay(&mut self, behind_ms: i64) {
+        // A query that starts in the past and catches up needs no warning.
+        let is_catching_up = behind_ms < std::mem::replace(&mut self.behind_ms, behind_ms);
+        // A delay that has doubled replaces the warning.
+        let limit_ms = BEHIND_MS.max(2 * self.schedule.every_ms).max(2 * self.warned_behind_ms);
+        if !is_catching_up && behind_ms >= limit_ms {
+            let advice = "if that lasts, raise `every.ms` or lower `window.ms`";
+            self.warnings.withdraw(BEHIND_KEY);
+            self.warnings.warn(BEHIND_KEY, format_args!("the query is {} s behind; {advice}", behind_ms / 1_000));
+            self.warned_behind_ms = behind_ms;
+        } else if behind_ms == 0 {
+            self.warnings.withdraw(BEHIND_KEY);
+            self.warned_behind_ms = 0;
+        }
+    }
+}
+
+/// The status keeps only the first warning of a key, so each text has its own.
+fn warning_key(text: &str) -> String {
+    format!("query ({:08x})", BuildHasherDefault::<DefaultHasher>::default().hash_one(text) as u32)
 }
 
 #[async_trait]
