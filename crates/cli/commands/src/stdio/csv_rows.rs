@@ -3,28 +3,24 @@
 //! The header names the columns. Its line also decides the delimiter. What is ambiguous, such as a row with more or fewer
 //! cells than the header, is an error.
 
-use std::collections::VecDeque;
+mod header;
+mod physical_lines;
+#[cfg(test)]
+mod tests;
+
 use std::io::{self, BufRead};
 
-use config::text::excerpt;
 use terminal::output::counted;
 
+use self::header::MAX_TITLE_LINES;
+use self::physical_lines::PhysicalLines;
 use super::cells::{Escape, Notation};
 use super::charset::Charset;
 use super::columns::{Columns, Mapping};
 use super::escapes;
 use super::line_format::Outgoing;
 use super::lines::{Warn, invalid};
-use crate::csv::{self, Cell, Splitter, UNCLOSED_QUOTE};
-
-/// The delimiters. Of two that a header has equally often, the later one is taken.
-const DELIMITERS: [char; 4] = [',', '|', ';', '\t'];
-/// After so many lines with one cell, they are no title, and the file has one column.
-const MAX_TITLE_LINES: usize = 10;
-/// A title without delimiters or `#` may have so many lines.
-const MAX_PLAIN_TITLE_LINES: usize = 2;
-/// The limit for all lines, with the empty ones.
-const MAX_LINES_ABOVE_HEADER: usize = 1_000;
+use crate::csv::{Cell, Splitter, UNCLOSED_QUOTE};
 
 /// The number of a row's first line, and its record or what is wrong with it.
 type Row = (u64, Result<Outgoing, String>);
@@ -57,7 +53,7 @@ impl<'a> CsvRows<'a> {
         mut mapping: Mapping,
         warn: Warn<'a>,
     ) -> io::Result<CsvRows<'a>> {
-        let lines = PhysicalLines { input, limit, charset, warn, ahead: VecDeque::new(), count: 0, has_ended: false };
+        let lines = PhysicalLines::new(input, limit, charset, warn);
         let mut rows = CsvRows {
             lines,
             delimiter: ',',
@@ -106,93 +102,6 @@ impl<'a> CsvRows<'a> {
         let columns = Columns::new(mapping, &names, rows.has_quoted_header, &|message| warn(line, message));
         rows.columns = Some(columns.map_err(|errors| invalid(line, errors.join(&format!("\nline {line}: "))))?);
         Ok(rows)
-    }
-
-    /// Finds the delimiter, and drops the lines above the header: `sep=`, and a title.
-    fn skip_to_header(&mut self) -> io::Result<()> {
-        let mut named = None;
-        let mut above: Vec<(u64, String)> = Vec::new();
-        // A title is set apart by an empty line, or a spreadsheet has filled its row with delimiters.
-        let mut is_title = false;
-        let mut titles = 0;
-        while (titles < MAX_TITLE_LINES || above.iter().all(|(_, text)| text.starts_with('#')))
-            && above.len() < MAX_LINES_ABOVE_HEADER
-            && let Some((line, text)) = self.lines.next()?
-        {
-            let content = text.trim_end_matches(['\n', '\r']);
-            if let Some(delimiter) = csv::named_delimiter(content.trim_matches('"')).filter(|_| line == 1) {
-                named = Some(delimiter);
-                continue;
-            }
-            // The first name may have a line break, and the delimiters then follow it.
-            if above.is_empty() && content.starts_with('"') && content.matches('"').count() % 2 == 1 {
-                let mut text = text;
-                self.add_lines_up_to_quote(line, &mut text)?;
-                self.lines.ahead.push_back((line, text));
-                continue;
-            }
-            let used = DELIMITERS.into_iter().max_by_key(|it| csv::count_delimiters(content, *it));
-            let delimiter = named.or(used).unwrap_or(',');
-            // A line that cannot be split alone starts a header with a line break in a name.
-            let cells = split(content, delimiter, true).map(|cells| match &cells[..] {
-                // The header of one series, whose index has no name.
-                [index, name] if index.text.is_empty() && !name.text.is_empty() => 2,
-                _ => cells.iter().filter(|it| !it.text.is_empty()).count(),
-            });
-            match cells {
-                Ok(0) => {
-                    is_title = true;
-                    // In a file with one column, it is a row.
-                    above.extend((titles > 0).then_some((line, text)));
-                }
-                Ok(1) => {
-                    titles += 1;
-                    is_title = content.ends_with(delimiter) || content.starts_with('#');
-                    above.push((line, text));
-                }
-                // A cell of the only column has a line break.
-                Err(_) if !above.is_empty() && !is_title => {
-                    above.push((line, text));
-                    break;
-                }
-                _ => {
-                    if named.is_none() && delimiter == ',' && csv::count_delimiters(content, ';') > 0 {
-                        let advice = "the header is split at its commas, but also has semicolons; a first line `sep=;` \
-                                      selects those";
-                        (self.lines.warn)(line, advice);
-                    }
-                    self.delimiter = delimiter;
-                    self.lines.ahead.push_back((line, text));
-                    return self.skip_title(&above, is_title, line);
-                }
-            }
-        }
-        self.delimiter = named.unwrap_or(',');
-        self.lines.ahead.extend(above);
-        Ok(())
-    }
-
-    fn skip_title(&self, above: &[(u64, String)], is_title: bool, header_line: u64) -> io::Result<()> {
-        let Some((line, text)) = above.first() else { return Ok(()) };
-        let text = excerpt(text.trim_end());
-        // More lines are rather the rows of a file with one column, one of which is empty.
-        let has_rows = above
-            .iter()
-            .filter(|(_, text)| !text.trim().is_empty() && !text.starts_with('#'))
-            .filter(|(_, text)| !text.trim_end().ends_with(self.delimiter))
-            .count()
-            > MAX_PLAIN_TITLE_LINES;
-        if !is_title || has_rows {
-            return Err(invalid(
-                *line,
-                format!(
-                    "'{text}' has one cell, and line {header_line} has several; add --header-line {header_line}, or \
-                     quote the cells of a file with one column"
-                ),
-            ));
-        }
-        (self.lines.warn)(*line, &format!("'{text}' is skipped as a title; the header is line {header_line}"));
-        Ok(())
     }
 
     /// The next row that has any content. An error ends the file.
@@ -380,227 +289,4 @@ fn split(row: &str, delimiter: char, trims: bool) -> Result<Vec<Cell<'_>>, &'sta
         cells.push(splitter.cell()?);
     }
     Ok(cells)
-}
-
-/// The lines of an input with their ends, which a quoted cell keeps.
-struct PhysicalLines<'a> {
-    input: Box<dyn BufRead + 'a>,
-    limit: usize,
-    charset: Charset,
-    warn: Warn<'a>,
-    /// The lines that the search for the header has put back.
-    ahead: VecDeque<(u64, String)>,
-    count: u64,
-    /// A terminal reports its end only once.
-    has_ended: bool,
-}
-
-impl PhysicalLines<'_> {
-    fn next(&mut self) -> io::Result<Option<(u64, String)>> {
-        if let Some(line) = self.ahead.pop_front() {
-            return Ok(Some(line));
-        }
-        self.count += 1;
-        let mut bytes = Vec::new();
-        while !self.has_ended && !bytes.ends_with(b"\n") {
-            let buffer = self.input.fill_buf()?;
-            self.has_ended = buffer.is_empty();
-            if bytes.ends_with(b"\r") && !buffer.starts_with(b"\n") {
-                break;
-            }
-            let length =
-                buffer.iter().position(|byte| matches!(byte, b'\n' | b'\r')).map_or(buffer.len(), |end| end + 1);
-            bytes.extend_from_slice(&buffer[..length]);
-            self.input.consume(length);
-            if bytes.len() > self.limit {
-                let reason =
-                    format!("the line is longer than {} bytes, a limit that follows `max.request.size`", self.limit);
-                return Err(invalid(self.count, reason));
-            }
-        }
-
-        // DOS ends a file with SUB.
-        bytes.pop_if(|last| *last == 0x1a);
-        if bytes.is_empty() {
-            return Ok(None);
-        }
-        if self.count == 1 && (bytes.starts_with(b"PK\x03\x04") || bytes.starts_with(b"\x1f\x8b")) {
-            return Err(invalid(1, "this is a workbook or a compressed file; save it as CSV"));
-        }
-        let text = self.charset.text(bytes, &|message| (self.warn)(self.count, message));
-        Ok(Some((self.count, text.map_err(|reason| invalid(self.count, reason))?)))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::cell::RefCell;
-
-    use runtime::Random;
-    use serde_json::Value;
-
-    use super::*;
-
-    /// The values or the first error, and the warnings.
-    fn read_with(text: &str, capacity: usize) -> (Result<Vec<String>, String>, String) {
-        read_as(text, capacity, &Notation::default())
-    }
-
-    fn read_as(text: &str, capacity: usize, notation: &Notation) -> (Result<Vec<String>, String>, String) {
-        let mut mapping = Mapping::default();
-        mapping.flags.notation = notation.clone();
-        let warnings = RefCell::new(String::new());
-        let warn = |line: u64, message: &str| *warnings.borrow_mut() += &format!("line {line}: {message}\n");
-        let values = || {
-            let input = Box::new(io::BufReader::with_capacity(capacity, text.as_bytes()));
-            let mut rows = CsvRows::open(input, (Charset::Unknown, false), 1_000, mapping.clone(), &warn)?;
-            let mut values = Vec::new();
-            while let Some((line, record)) = rows.next_row()? {
-                values.push(String::from_utf8(record.map_err(|why| invalid(line, why))?.value.unwrap()).unwrap());
-            }
-            Ok(values)
-        };
-        (values().map_err(|error: io::Error| error.to_string()), warnings.take())
-    }
-
-    fn read(text: &str) -> Result<Vec<String>, String> {
-        read_with(text, 3).0
-    }
-
-    #[test]
-    fn generated_tables_keep_every_cell_however_they_are_saved() {
-        const CELLS: [&str; 12] =
-            ["", "007", "1,5", "a;b", " x ", "5\" disk", "\"", "a\r\nb", "c\nd", "é|😀", "=1", "\tt"];
-        for seed in 0..500 {
-            let random = Random::seeded(seed);
-            let below = |count: usize| random.next_u64() as usize % count;
-            let delimiter = DELIMITERS[below(4)].to_string();
-            let line_end = ["\n", "\r\n", "\r"][below(3)];
-            let padding = delimiter.repeat(below(3));
-            let quotes_all = below(2) == 0;
-            let write = |cells: &[&str]| {
-                let needs_quotes = |cell: &str| quotes_all || cell.contains(&delimiter) || cell.contains(['"', '\n']);
-                let quote = |cell: &&str| match needs_quotes(cell) {
-                    true => format!("\"{}\"", cell.replace('"', "\"\"")),
-                    false => (*cell).to_owned(),
-                };
-                format!("{}{padding}{line_end}", cells.iter().map(quote).collect::<Vec<_>>().join(&delimiter))
-            };
-
-            let names = &["id", "unit price", "z", "a"][..2 + below(3)];
-            let mut text = match below(4) {
-                0 => format!("sep={delimiter}{line_end}"),
-                1 => format!("Orders{line_end}{line_end}"),
-                2 => format!("Orders{delimiter}{line_end}"),
-                _ => String::new(),
-            } + &write(names);
-            let mut expected = Vec::new();
-            for _ in 0..below(6) {
-                let cells: Vec<&str> = names.iter().map(|_| CELLS[below(CELLS.len())]).collect();
-                text += &(write(&cells) + &line_end.repeat(below(2)));
-                let members = names.iter().zip(&cells).map(|(name, cell)| format!("\"{name}\":{}", Value::from(*cell)));
-                if quotes_all || cells.iter().any(|cell| !cell.is_empty()) {
-                    expected.push(format!("{{{}}}", members.collect::<Vec<_>>().join(",")));
-                }
-            }
-            assert_eq!(read_with(&text, 1 + below(9)).0, Ok(expected), "seed {seed}: {text:?}");
-        }
-    }
-
-    #[test]
-    fn generated_dumps_keep_every_cell() {
-        const PIECES: [&str; 9] = ["\\", "N", "n", "\t", "\n", "\"", "NULL", "é", " "];
-        let notation = Notation { escape: Some(Escape::Backslash), null: Some("\\N".into()), ..Notation::default() };
-        for seed in 0..2_000 {
-            let random = Random::seeded(seed);
-            let below = |count: usize| random.next_u64() as usize % count;
-            let cell = || (below(5) > 0).then(|| (0..below(4)).map(|_| PIECES[below(9)]).collect::<String>());
-            let cells = [cell(), cell()];
-            // MySQL's INTO OUTFILE puts a backslash before the character itself.
-            let [tab, line_break] = [["\\t", "\\n"], ["\\\t", "\\\n"]][below(2)];
-            let escaped = |text: String| text.replace('\\', "\\\\").replace('\t', tab).replace('\n', line_break);
-            let row = cells.clone().map(|cell| cell.map_or("\\N".to_owned(), escaped)).join("\t");
-            let [a, b] = cells.map(Value::from);
-            let read = read_as(&format!("a\tb\n{row}\n"), 5, &notation).0;
-            assert_eq!(read, Ok(vec![format!(r#"{{"a":{a},"b":{b}}}"#)]), "seed {seed}: {row:?}");
-        }
-    }
-
-    #[test]
-    fn a_dump_is_not_read_as_csv_silently() {
-        let marked = Notation { null: Some("NULL".into()), ..Notation::default() };
-        let literal = Notation { escape: Some(Escape::None), ..marked.clone() };
-        for row in ["1\tC:\\\\temp\n", "1\t\"open\n2\t5 in\"\n", "1\t\"Big\" Joe\n", "1\t\"open\n"] {
-            let text = format!("id\tname\n{row}");
-            assert!(read_as(&text, 8, &marked).0.unwrap_err().contains("--escape"), "{row}");
-            assert_eq!(read_as(&text, 8, &literal).0.unwrap().len(), row.lines().count(), "{row}");
-        }
-        assert!(read_with("a\tb\n1\t\"Quoted\"\n", 8).1.contains("the quotes around a cell are removed"));
-        assert!(read_with("a\tb\n1\tx\\ny\n", 8).1.contains("a cell has escapes"));
-        assert_eq!(read_with("a\tb\nNULL\tNULL\n", 8).1.matches("--null NULL").count(), 1);
-        assert_eq!(read_as("a\tb\n\tNULL\n", 8, &marked).0.unwrap(), [r#"{"a":"","b":null}"#]);
-    }
-
-    #[test]
-    fn typed_files_and_files_with_one_column_are_read() {
-        assert_eq!(
-            read("id, name\n7, \"a, b\"\n8, c "),
-            Ok(vec![r#"{"id":"7","name":"a, b"}"#.into(), r#"{"id":"8","name":"c"}"#.into()])
-        );
-        assert_eq!(
-            read("name\n\"a, b\"\n\"c\nd\"\n"),
-            Ok(vec![r#"{"name":"a, b"}"#.into(), r#"{"name":"c\nd"}"#.into()])
-        );
-        assert_eq!(read("a\n\"b\nc,d\"\n\"\"\n"), Ok(vec![r#"{"a":"b\nc,d"}"#.into(), r#"{"a":""}"#.into()]));
-        assert_eq!(read("\"a\nb\",c\n1,2\n"), Ok(vec![r#"{"a\nb":"1","c":"2"}"#.into()]));
-        assert!(read_with("a, x;b, y\n1,5;2,5\n", 8).1.contains("`sep=;`"));
-        assert!(read_with("a,b\n'=1,2\n", 8).1.contains("an apostrophe before a formula"));
-        assert_eq!(read(""), Ok(vec![]));
-    }
-
-    #[test]
-    fn no_row_of_a_file_with_one_column_vanishes_silently() {
-        assert_eq!(read("note\n\"\"\nx\n"), Ok(vec![r#"{"note":""}"#.into(), r#"{"note":"x"}"#.into()]));
-        assert!(read_with("note\nx\n\ny\n", 8).1.contains("line 3: empty lines are skipped"));
-        assert!(read_with("a,b\n1,2\n,\n", 8).1.contains("line 3: rows without any value are skipped"));
-    }
-
-    #[test]
-    fn an_ambiguous_file_is_rejected_with_its_line() {
-        for (text, expected) in [
-            ("a,b\n1,2,50\n", "line 2: the row has 3 cells and the header 2"),
-            ("a,b\n\"x\ny\",2\nTotal\n", "line 4: the row has 1 cell and"),
-            (
-                "\"a\",\"b\"\n\"1\",2,3\n",
-                "line 2: the row has 3 cells and the header 2; if it starts with R's row name",
-            ),
-            ("a,b,\n1,2,3\n", "line 2: the row has 3 cells and the header 2; give column 3 a name"),
-            ("a,a\n", "line 1: the header has the column 'a' twice"),
-            ("a,,b\n1,2,3\n", "line 2: column 2: it has a value"),
-            ("note\na\nb\n\nc;d\n", "line 1: 'note' has one cell"),
-            ("price\n1,5\n", "line 1: 'price' has one cell"),
-            ("a,b\n1,\"2\n3,4\n", "line 2: a quote is not closed"),
-            (&format!("a,b\n\"{}", "x\n".repeat(1_000)), "line 2: a quote is not closed within"),
-        ] {
-            assert!(read(text).unwrap_err().starts_with(expected), "{:?}", read(text));
-        }
-    }
-
-    #[test]
-    fn an_unnamed_first_column_gets_a_name_unless_it_is_empty() {
-        let (values, warnings) = read_with(",price\n0,12\n", 8);
-        assert_eq!(values.unwrap(), [r#"{"index":"0","price":"12"}"#]);
-        assert!(warnings.contains("has no name"), "{warnings}");
-        assert_eq!(read(",index\n0,7\n").unwrap(), [r#"{"level_0":"0","index":"7"}"#]);
-        assert_eq!(read_with(",a,b\n,1,2\n", 8), (Ok(vec![r#"{"a":"1","b":"2"}"#.into()]), String::new()));
-    }
-
-    #[test]
-    fn a_title_that_is_as_wide_as_the_table_gets_a_warning() {
-        assert!(read_with("Sales,Europe\nitem,count\ntea,2\n", 8).1.contains("add --header-line 2"));
-        assert!(read("Source,Bank\n\na,b,c\n1,2,3\n").unwrap_err().contains("--header-line 3"));
-        assert_eq!(read(&("# note\n".repeat(30) + "a,b\n1,2\n")).unwrap(), [r#"{"a":"1","b":"2"}"#]);
-        assert!(read_with("a,b\n1,2\n\u{feff}\"a\",b\n", 8).1.contains("line 3: this row repeats the header"));
-        assert_eq!(read_with("item,count\ntea,2\njam,3\n", 8).1, "");
-    }
 }
