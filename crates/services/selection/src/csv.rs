@@ -59,6 +59,11 @@ pub fn loses_digits(number: &str) -> bool {
 }
 
 fn escaped(text: &str, needs_apostrophe: &dyn Fn(usize, &str) -> bool) -> (String, bool) {
+    // A lone dash is text to a spreadsheet. Behind a separator it is not alone, because the next cells follow it.
+    if text == "-" {
+        return (quoted(text), false);
+    }
+
     let mut cell = String::from('"');
     let mut is_escaped = false;
     for (index, piece) in text.split_inclusive(SEPARATORS).enumerate() {
@@ -127,6 +132,14 @@ mod tests {
         for text in ["=1", "+SUM(A1)", "-2+cmd|' /C calc'!A0", "a\n@SUM(A1)", "a;-1+"] {
             assert!(guarded(text).1, "{text}");
         }
+    }
+
+    #[test]
+    fn a_lone_dash_gets_no_apostrophe() {
+        assert_eq!([guarded("-"), cell("-")], [(quoted("-"), false), (quoted("-"), false)]);
+        assert_eq!([guarded("a;-").0, guarded("'-").0], [quoted("a;'-"), quoted("''-")]);
+        // Earlier exports have the apostrophe.
+        assert_eq!(["-", "'-", "''-"].map(unguarded), ["-", "-", "'-"]);
     }
 
     #[test]
