@@ -269,6 +269,10 @@ impl Field {
                 Ok(json) if json.starts_with(['{', '[']) => return Ok(Some(json)),
                 Ok(json) if is_as_written(&json) && (text_type.is_none() || !cell.is_quoted) => return Ok(Some(json)),
                 Ok(json) if text_type.is_some() && notation.is_marked_number(cell, &json) => {
+                    if cell.text.parse::<std::net::Ipv4Addr>().is_ok() {
+                        let remedy = "quote an address, or remove the dots from a number";
+                        return Err(format!("'{}' may be an IP address or a number; {remedy}", cell.text));
+                    }
                     notes.add("a cell with the separators of a number is sent as a number");
                     return Ok(Some(json));
                 }

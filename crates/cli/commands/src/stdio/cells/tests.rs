@@ -165,6 +165,8 @@ fn declared_marks_make_a_grouped_cell_a_number_beside_text() {
     let point = Notation { decimal_point: true, ..Notation::default() };
     assert_eq!([read("1.234,50", &comma), read("12.000", &comma)], ["1234.50", "12000"]);
     assert_eq!([read("\"1,234.50\"", &point), read("\"12\"", &point)], ["1234.50", "\"12\""]);
+    assert!(read("192.168.100.200", &comma).contains("may be an IP address"));
+    assert_eq!(read("\"192.168.100.200\"", &comma), "\"192.168.100.200\"");
     assert_eq!(read("1.2.2026", &comma), "\"1.2.2026\"");
 }
 
@@ -173,4 +175,20 @@ fn the_advice_for_a_number_is_one_that_works() {
     assert!(read(&[Type::Number], "$1,200.50").ends_with("without its currency or percent sign"));
     let seconds = Notation { date_format: vec!["%s".to_owned()], ..Notation::default() };
     assert_eq!(read_with(&[Type::Time(TimeType::DATE)], Null::Allowed, "86400", &seconds), "\"1970-01-02\"");
+}
+
+#[test]
+fn a_date_format_changes_no_time_silently() {
+    let notation = Notation { date_format: vec!["%s".to_owned()], ..Notation::default() };
+    for (text, milliseconds, warnings) in [
+        ("1767225600", 1_767_225_600_000, 0),
+        ("253402300799", 253_402_300_799_000, 1),
+        ("86400000000", 86_400_000_000_000, 1),
+        ("1767225600000", 1_767_225_600_000, 1),
+    ] {
+        let mut notes = Notes::default();
+        assert_eq!(times::timestamp_ms(text, &notation, &mut notes), Ok(milliseconds), "{text}");
+        assert_eq!(notes.take_new().len(), warnings, "{text}");
+    }
+    assert!(times::format("%d.%m.%Y %H:%m").unwrap_err().contains("%M"));
 }

@@ -10,6 +10,7 @@ const DAY: i128 = 86_400_000 * MILLISECOND;
 /// The milliseconds from 1970 to 1973 and to 2200. Today's time in a neighbouring unit is outside.
 const PLAUSIBLE_MS: std::ops::Range<i128> = 100_000_000_000..7_258_118_400_000;
 pub(in crate::stdio) const AS_DATE: &str = "write it as a date, in pandas with to_json(date_format=\"iso\")";
+const FAR_TIME: &str = "a number is a time before 1740 or after 2199; check its unit";
 /// The days from 1970 to the year 10000.
 const MAX_DAYS: i128 = 2_932_897;
 
@@ -30,6 +31,10 @@ pub(crate) struct TimeType {
 
 /// Checks the value of `--date-format`.
 pub(super) fn format(text: &str) -> Result<String, String> {
+    // The second one would replace the month.
+    if text.matches("%m").count() > 1 {
+        return Err("%m, the month, is given twice; minutes are %M".to_owned());
+    }
     let advice = "expected the notation of strptime, such as '%d.%m.%Y %H:%M:%S' for 31.01.2026 12:30:00";
     if text.contains('%') { Ok(text.to_owned()) } else { Err(advice.to_owned()) }
 }
@@ -124,7 +129,18 @@ impl TimeType {
             && notation.date_format.is_empty()
             && text.bytes().all(|byte| byte.is_ascii_digit());
         let parsed = if is_count { None } else { self.parse(text, &notation.date_format) };
-        let Some(time) = parsed else { return self.read_count(text, notation, notes) };
+        let seconds = self.declared_seconds(text, notation);
+        // The parser of `%s` ends a day before the year 9999 does, and that day often stands for no end.
+        let Some(time) = parsed.or_else(|| seconds.filter(|it| it.to_iso().is_some())) else {
+            let time = self.read_count(text, notation, notes)?;
+            if seconds.is_some() {
+                notes.add("a number that is too large for seconds is read in the field's unit");
+            }
+            return Ok(time);
+        };
+        if seconds == Some(time) && (time.nanos / MILLISECOND).abs() >= PLAUSIBLE_MS.end {
+            notes.add(FAR_TIME);
+        }
         match (self.kind, time.has_zone) {
             (TimeKind::Instant, false) => notes.add("a time without a zone is read as UTC"),
             // Seconds since 1970 name no zone.
@@ -134,6 +150,15 @@ impl TimeType {
             _ => {}
         }
         Ok(time)
+    }
+
+    /// An integer as seconds since 1970, if `--date-format %s` is given.
+    fn declared_seconds(self, text: &str, notation: &Notation) -> Option<WrittenTime> {
+        if self.kind == TimeKind::Clock || !notation.date_format.iter().any(|format| format == "%s") {
+            return None;
+        }
+        let seconds = text.parse::<i64>().ok()?;
+        Some(WrittenTime { nanos: i128::from(seconds) * 1_000 * MILLISECOND, has_zone: true })
     }
 
     /// A number for a date or a time of day could be in any unit, and spreadsheets count days from 1900.
@@ -149,7 +174,7 @@ impl TimeType {
                     None => Ok(time),
                     // 9999-12-31 often stands for no end. Today's time in the next finer unit is beyond that.
                     Some(_) if (time.nanos / MILLISECOND).abs() >= PLAUSIBLE_MS.end && time.to_iso().is_some() => {
-                        notes.add("a number is a time before 1740 or after 2199; check its unit");
+                        notes.add(FAR_TIME);
                         Ok(time)
                     }
                     Some(doubt) if PLAUSIBLE_MS.contains(&number.saturating_mul(1_000)) => {
