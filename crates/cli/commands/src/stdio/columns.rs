@@ -243,6 +243,32 @@ impl Mapping {
         (has_types && self.value.is_some() && field.null == Null::Marked).then(|| Field { null, ..Field::inferred() })
     }
 
+    /// Fails for an export of fields such as `value.age`. It quotes its numbers, so only a schema restores its values.
+    fn check_paths(&self, names: &[&str], warn: &dyn Fn(&str)) -> Result<(), String> {
+        if self.value.is_some() || self.flags.value_column.is_some() {
+            return Ok(());
+        }
+        let is_path = |name: &&str| name.starts_with("value.") && self.member_name(name, &|_| false) == Some(*name);
+        let Some(path) = names.iter().copied().find(is_path) else { return Ok(()) };
+        let remedy = "for the original names and numbers, add a schema, or export with --fields 'value.*' or \
+                      'value.NAME as NAME'";
+
+        // R also writes such names, as `value.x`, but beside others. `value.*` writes one if the short name is taken.
+        let is_field = |name: &&str| {
+            let root = name.split(['.', '[']).next().unwrap_or_default();
+            USUAL_EXPORT.contains(&root) || ["topic", "header"].contains(&root)
+        };
+        let is_taken = path.strip_prefix("value.").is_some_and(|short| names.contains(&short));
+        let path = excerpt(path);
+        if names.iter().all(is_field) && !is_taken {
+            return Err(format!(
+                "the column '{path}' would become a member of that name; {remedy}. To keep the name, remove its quotes"
+            ));
+        }
+        warn(&format!("the column '{path}' becomes a member of that name; {remedy}"));
+        Ok(())
+    }
+
     fn role(&self, name: &str, is_index: bool, names: &[&str]) -> Result<Role, String> {
         let flags = &self.flags;
         if let Some(value) = &flags.value_column {
@@ -304,20 +330,13 @@ impl Columns {
             );
         }
 
-        let is_chosen =
-            |name: &&&str| name.starts_with("value.") && mapping.member_name(name, &|_| false) == Some(**name);
-        if let Some(name) = names.iter().find(is_chosen).filter(|_| is_quoted && mapping.value.is_none()) {
-            warn(&format!(
-                "the column '{}' becomes a member of that name; for the original names and numbers, export with \
-                 --fields 'value.*' or 'value.NAME as NAME'",
-                excerpt(name)
-            ));
-        }
-
         let absent = flags.named().filter(|name| !names.contains(&name.as_str()));
         let mut errors: Vec<String> = absent
             .map(|name| format!("the header has no column '{name}', only {}", excerpt(names.join(", "))))
             .collect();
+        if is_quoted {
+            errors.extend(mapping.check_paths(&names, warn).err());
+        }
         if flags.value_column.is_some() && ["key_encoding", "value_encoding"].iter().all(|it| names.contains(it)) {
             errors
                 .push("the console's CSV has encodings of its own; export JSON lines, and use --json-lines".to_owned());
@@ -398,12 +417,6 @@ impl Columns {
 
     pub(super) fn len(&self) -> usize {
         self.columns.len()
-    }
-
-    /// Whether a row has the columns' names, as where one file was appended to another.
-    pub(super) fn is_header(&self, cells: &[Cell<'_>]) -> bool {
-        let has_name = |(column, cell): (&Column, &Cell<'_>)| cell.text.trim_matches(['\u{feff}', '"']) == column.name;
-        cells.len() >= self.columns.len() && self.columns.iter().zip(cells).all(has_name)
     }
 
     /// Whether an empty line is a row. An export writes one for null in its only column, if a schema makes that text.

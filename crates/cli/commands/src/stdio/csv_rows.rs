@@ -38,6 +38,11 @@ pub(super) struct CsvRows<'a> {
     columns: Option<Columns>,
     /// The header's cells, with the empty ones at its end.
     header_cells: usize,
+    /// The header's names as written, without spaces around them.
+    names: Vec<String>,
+    header_line: u64,
+    /// True with `--header-line`, which says that every later row is data.
+    is_header_given: bool,
     rows: u64,
     has_wide_row: bool,
     /// The line of the first row, if that has only words. It is the real header if the next row has a number.
@@ -63,6 +68,9 @@ impl<'a> CsvRows<'a> {
             has_quoted_header: false,
             columns: None,
             header_cells: 0,
+            names: Vec::new(),
+            header_line: 0,
+            is_header_given: mapping.flags.header_line.is_some(),
             rows: 0,
             has_wide_row: false,
             possible_header: None,
@@ -82,9 +90,13 @@ impl<'a> CsvRows<'a> {
         rows.header_cells = cells.len();
         while cells.pop_if(|name| name.text.trim().is_empty()).is_some() {}
         rows.trims = cells.len() > 1 && cells[1..].iter().all(|name| name.text.starts_with(' '));
-        // Spaces around a name count if the schema has them, or an export.
+        rows.names = cells.iter().map(|it| it.text.trim().to_owned()).collect();
+        rows.header_line = line;
+
+        // Spaces around a name count if the schema has them, or an export. In a pipe, only its quotes show an export.
+        let may_be_export = rows.is_guarded || (rows.has_quoted_header && mapping.value.is_none());
         let is_declared = |name: &str| mapping.value.as_ref().is_some_and(|table| table.declared(name).is_some());
-        let is_exact = |name: &str| is_declared(name) || (rows.is_guarded && !is_declared(name.trim()));
+        let is_exact = |name: &str| is_declared(name) || (may_be_export && !is_declared(name.trim()));
         let names: Vec<&str> =
             cells.iter().map(|it| if is_exact(&it.text) { &it.text } else { it.text.trim() }).collect();
         if names
@@ -137,7 +149,9 @@ impl<'a> CsvRows<'a> {
                 continue;
             }
             self.warn_of_layout(line, &cells);
-            if let Err(reason) = self.check_signs_of_dump(line, &cells) {
+            let checked =
+                self.check_repeated_header(line, &cells).and_then(|()| self.check_signs_of_dump(line, &cells));
+            if let Err(reason) = checked {
                 return Ok(Some((line, Err(reason))));
             }
             if self.notation.marks_every_null() {
@@ -146,6 +160,24 @@ impl<'a> CsvRows<'a> {
             return Ok(Some((line, self.record(line, &cells))));
         }
         Ok(None)
+    }
+
+    /// Fails for a row with the header's names, as where one file was appended to another.
+    fn check_repeated_header(&self, line: u64, cells: &[Cell<'_>]) -> Result<(), String> {
+        // A byte-order mark in the middle of a file hides the quotes behind it.
+        let has_name =
+            |(name, cell): (&String, &Cell<'_>)| cell.text.trim_matches(['\u{feff}', '"']).trim() == name.as_str();
+        if self.names.is_empty() || cells.len() < self.names.len() || !self.names.iter().zip(cells).all(has_name) {
+            return Ok(());
+        }
+        if self.is_header_given {
+            (self.lines.warn)(line, "this row repeats the header; with --header-line, it is sent as a record");
+            return Ok(());
+        }
+        Err(format!(
+            "this row repeats the header; remove it, or name each file by itself. If it is data, add --header-line {}",
+            self.header_line
+        ))
     }
 
     fn may_be_dump(&self) -> bool {
@@ -225,9 +257,6 @@ impl<'a> CsvRows<'a> {
     fn warn_of_layout(&mut self, line: u64, cells: &[Cell<'_>]) {
         let warn = self.lines.warn;
         self.rows += 1;
-        if self.columns.as_ref().is_some_and(|columns| columns.is_header(cells)) {
-            warn(line, "this row repeats the header, and is sent as a record; remove it, or name each file by itself");
-        }
         if self.rows == 1 {
             let is_word = |cell: &Cell<'_>| cell.text.len() > 1 && !cell.text.contains(|it: char| it.is_ascii_digit());
             let is_name = |cell: &Cell<'_>| is_word(cell) && !["NA", "NULL", "NaN"].contains(&&*cell.text);

@@ -160,6 +160,29 @@ fn a_title_that_is_as_wide_as_the_table_gets_a_warning() {
     assert!(read_with("Sales,Europe\nitem,count\ntea,2\n", 8).1.contains("add --header-line 2"));
     assert!(read("Source,Bank\n\na,b,c\n1,2,3\n").unwrap_err().contains("--header-line 3"));
     assert_eq!(read(&("# note\n".repeat(30) + "a,b\n1,2\n")).unwrap(), [r#"{"a":"1","b":"2"}"#]);
-    assert!(read_with("a,b\n1,2\n\u{feff}\"a\",b\n", 8).1.contains("line 3: this row repeats the header"));
     assert_eq!(read_with("item,count\ntea,2\njam,3\n", 8).1, "");
+}
+
+#[test]
+fn a_repeated_header_is_rejected_unless_the_header_is_given() {
+    for text in ["a,b\n1,2\n\u{feff}\"a\",b\n", ",a\n0,2\n,a\n", "a, b\n1, 2\na, b\n"] {
+        let error = read(text).unwrap_err();
+        assert!(error.starts_with("line 3: this row repeats the header") && error.ends_with("line 1"), "{error}");
+    }
+
+    let mut mapping = Mapping::default();
+    mapping.flags.header_line = Some(1);
+    let warn = |_: u64, _: &str| {};
+    let input = Box::new("a,b\na,b\n".as_bytes());
+    let mut rows = CsvRows::open(input, (Charset::Unknown, false), 1_000, mapping, &warn).unwrap();
+    let record = rows.next_row().unwrap().unwrap().1.unwrap();
+    assert_eq!(record.value.unwrap(), br#"{"a":"a","b":"b"}"#);
+}
+
+#[test]
+fn an_export_keeps_its_names_or_is_rejected() {
+    assert_eq!(read("\"a \",\"b\"\n\"x\",\"y\"\n").unwrap(), [r#"{"a ":"x","b":"y"}"#]);
+    assert!(read("\"offset\",\"value.age\"\n0,\"22\"\n").unwrap_err().contains("'value.NAME as NAME'"));
+    assert_eq!(read("value.age\n22\n").unwrap(), [r#"{"value.age":"22"}"#]);
+    assert_eq!(read("\"id\",\"value.x\"\n1,2\n").unwrap(), [r#"{"id":"1","value.x":"2"}"#]);
 }
