@@ -176,6 +176,7 @@ def test_a_connector_shows_each_current_warning_and_keeps_its_keys(sql, folder):
         wait_for("only the next warning", warnings, until=lambda it: "no table has a field" in it and "waits" not in it)
 
         path = "/connectors/warned/config"
-        worker.call("PUT", path, {**worker.call("GET", path), "consumer.override.client.id": "own"})
+        changed = worker.call("PUT", path, {**worker.call("GET", path), "consumer.override.client.id": "own"})
+        assert "consumer.override.client.id" not in changed.get("warnings", {})
         assert sql.run("SELECT n + 1 FROM unwritten", *flags, "--replace").returncode == 0
         assert worker.call("GET", path)["consumer.override.client.id"] == "own"

@@ -81,6 +81,8 @@ impl Catalog {
         let Ok(connector) = self.connector(given) else { return Properties::new() };
         let (mut rules, description) = (self.stage_rules(given), connector.description());
         self.add_common_rules(&mut rules, &*connector, &Config::parse(&[], given).unwrap_or_default());
+        // A source that reads topics uses the consumer's keys, whatever the worker does.
+        rules.ineffective.retain(|(pattern, _)| !description.other_keys.contains(pattern));
         let keys = [description.keys, common_keys(connector.connector_type())].concat();
         let own = Config::parse(&keys, given).map(|config| connector.ineffective_keys(&config)).unwrap_or_default();
         rules.ineffective.extend(own.into_iter().map(|it| (it.key, scrub(&it.message))));

@@ -37,7 +37,7 @@ impl Connector for SqlQuery {
             Key::new("bearer.auth.token", KeyType::Password, "A token for the registry."),
         ];
         Description::new(crate::features::SQL_QUERY_NAMES[0], &crate::features::SQL_QUERY_NAMES[1..], keys)
-            .also_reads(&["schema.registry.ssl.*"])
+            .also_reads(&["schema.registry.ssl.*", "consumer.override.*"])
     }
 
     fn connector_type(&self) -> ConnectorType {
