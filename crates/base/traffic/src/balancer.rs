@@ -28,6 +28,8 @@ pub struct Status {
     pub is_resting: bool,
     /// `vltava.balancer.drain`. It has no effect while the balancer is off.
     pub draining: Vec<NodeId>,
+    /// `vltava.balancer.bytes.per.second`. The broker that responds to a client adds it while the balancer works.
+    pub bytes_per_second: u64,
     /// The running moves, of the topics that the caller may describe.
     pub moves: Vec<Moving>,
     /// The number of planned moves that wait for these.

@@ -90,6 +90,20 @@ fn cancellation_never_loses_records_even_if_unclean_elections_are_allowed() {
 }
 
 #[test]
+fn cancellation_keeps_a_new_replica_that_is_eligible_to_lead() {
+    let mut cluster = cluster();
+    cluster.set_config(ConfigResource::topic("t"), "min.insync.replicas", Some("2")).unwrap();
+    start(&mut cluster, &[4, 5, 3]);
+    cluster.alter_isr("t", 0, &[1, 4]).unwrap();
+    cluster.fence(4);
+    assert_eq!(cluster.partition("t", 0).eligible_leader_replicas, [4]);
+    assert_eq!(step(&mut cluster, BalanceStep::Cancel), ErrorCode::InvalidReplicaAssignment);
+
+    cluster.alter_isr("t", 0, &[1, 2]).unwrap();
+    assert_eq!(step(&mut cluster, BalanceStep::Cancel), ErrorCode::None);
+}
+
+#[test]
 fn reordering_elects_the_new_first_replica() {
     let mut cluster = cluster();
     start(&mut cluster, &[2, 1, 3]);

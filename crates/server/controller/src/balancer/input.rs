@@ -102,6 +102,7 @@ fn partitions(
                 removing: partition.removing_replicas.clone(),
                 offline: offline(image, partition),
                 isr: partition.isr.clone(),
+                elr: partition.eligible_leader_replicas.clone(),
                 min_isr: usize::try_from(min_isr).unwrap_or(1),
                 leader: partition.has_leader().then_some(partition.leader),
                 reason: partition.balancer_reason.map(Reason::from_code),

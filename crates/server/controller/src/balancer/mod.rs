@@ -27,7 +27,7 @@ use traffic::load::Load;
 use types::{NodeId, TopicPartition};
 use wire::fitness::Reports;
 
-use crate::kraft::Kraft;
+use crate::kraft::{ActiveController, Kraft};
 
 /// The pause after a round that a move's end has brought forward, and what each partition adds to it.
 const MIN_PAUSE: Duration = Duration::from_millis(100);
@@ -108,6 +108,7 @@ impl Balancer {
     pub async fn run(self: Arc<Self>, unfit: &(dyn Fn() -> Reports + Sync), record: Recorder<'_>) {
         let mut machine = balancing::balancer::Balancer::default();
         let mut last_round = self.clock.monotonic();
+        let mut last_contact = last_round;
         loop {
             let (active, image) = (self.kraft.active().get(), Arc::clone(&self.cluster.image()));
             let (settings, now) = (self.settings(&image), self.clock.monotonic());
@@ -131,11 +132,17 @@ impl Balancer {
                 continue;
             }
 
+            let reaches_controller = self.kraft.reaches_controller();
+            if reaches_controller {
+                last_contact = now;
+            }
             let mut running = Vec::new();
             if is_active {
                 running = self.round(&mut machine, &settings, image.clone(), unfit(), record).await;
             } else {
-                self.stand_by(&mut machine, &image);
+                let is_electing = active == ActiveController::Unknown;
+                let is_current = reaches_controller || is_short_election(is_electing, now - last_contact, &settings);
+                self.stand_by(&mut machine, &image, is_current);
             }
             let pause = MIN_PAUSE + PAUSE_PER_PARTITION * image.partition_count() as u32;
             drop(image);
@@ -160,14 +167,12 @@ impl Balancer {
         *self.status.lock() = None;
     }
 
-    fn stand_by(&self, machine: &mut balancing::balancer::Balancer, image: &ClusterImage) {
+    /// Unless the image is current, a broker may have returned unseen, so its outage is timed again later.
+    fn stand_by(&self, machine: &mut balancing::balancer::Balancer, image: &ClusterImage, is_current: bool) {
         self.forget();
         machine.stand_by();
         let down = image.brokers().values().filter(|it| !it.is_active()).map(|it| it.id);
-        // During an election the metadata does not change. A controller that is cut off does not see that it does.
-        let is_cut_off =
-            !self.kraft.reaches_controller() && self.kraft.active().get() != crate::kraft::ActiveController::Unknown;
-        let down: BTreeSet<NodeId> = down.filter(|_| !is_cut_off).collect();
+        let down: BTreeSet<NodeId> = down.filter(|_| is_current).collect();
         machine.observe_outages(self.clock.monotonic(), &down);
     }
 
@@ -207,10 +212,10 @@ impl Balancer {
             is_enabled: true,
             is_known: true,
             is_resting: round.is_resting,
-            draining: Vec::new(),
             moves: moves.into_iter().map(moving).collect(),
             queued: round.queued,
             waits: waits.collect(),
+            ..Status::default()
         });
         keys
     }
@@ -248,6 +253,11 @@ impl Balancer {
     }
 }
 
+/// During an election the metadata does not change. A controller that knows no leader for longer may be cut off from one.
+fn is_short_election(is_electing: bool, without_contact: Duration, settings: &Settings) -> bool {
+    is_electing && without_contact <= settings.report_interval()
+}
+
 /// A former voter stays registered, and only `metadata.version` 4.4 can unregister it. If the voters are not known,
 /// each controller counts.
 fn first_voter(mut controllers: impl Iterator<Item = NodeId>, voters: &[NodeId]) -> Option<NodeId> {
@@ -266,6 +276,16 @@ fn moving(it: Move) -> Moving {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn standby_without_a_leader_trusts_its_image_only_for_a_minute() {
+        let time = Duration::from_secs;
+        let settings =
+            Settings { is_enabled: true, broker_timeout: time(1_800), window: time(86_400), draining: Vec::new() };
+        assert!(is_short_election(true, time(60), &settings));
+        assert!(!is_short_election(true, time(61), &settings));
+        assert!(!is_short_election(false, time(1), &settings));
+    }
 
     #[test]
     fn controller_that_has_left_the_quorum_does_not_stop_the_balancer() {

@@ -165,6 +165,9 @@ fn cancel(draft: &mut Draft<'_>, topic: &Topic, number: i32, partition: &Partiti
     if !partition.is_reassigning() || is_unclean || isr.is_empty() {
         return reject("The partition is not moving, or only its new replicas have all records.");
     }
+    if partition.adding_replicas.iter().any(|id| partition.eligible_leader_replicas.contains(id)) {
+        return reject("The ISR is below its minimum, and a new replica is an eligible leader replica.");
+    }
     let mut change = draft.change(topic, number, partition);
     change.election = Election::Online;
     change.replicas = replicas;

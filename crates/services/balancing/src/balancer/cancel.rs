@@ -44,9 +44,10 @@ impl Balancer {
     }
 }
 
-/// A cancellation deletes the new replicas. Those in the ISR may be needed for the records, or for further writes.
-/// Such a move continues, and `replace.rs` gives it another target if it has lost one.
+/// A cancellation deletes the new replicas. Those in the ISR or the ELR may be needed for the records, or for further
+/// writes. Such a move continues, and `replace.rs` gives it another target if it has lost one.
 fn is_harmless_to_cancel(partition: &PartitionState) -> bool {
     let remaining = partition.established().filter(|id| partition.isr.contains(id)).count();
-    partition.leader.is_some() && remaining >= partition.min_isr.min(partition.isr.len()).max(1)
+    let deletes_eligible = partition.adding.iter().any(|id| partition.elr.contains(id));
+    partition.leader.is_some() && !deletes_eligible && remaining >= partition.min_isr.min(partition.isr.len()).max(1)
 }

@@ -122,6 +122,8 @@ pub struct PartitionState {
     pub offline: Vec<NodeId>,
     /// The ISR.
     pub isr: Vec<NodeId>,
+    /// The eligible leader replicas (KIP-966).
+    pub elr: Vec<NodeId>,
     /// `min.insync.replicas`.
     pub min_isr: usize,
     /// The leader.

@@ -81,7 +81,7 @@ impl Balancer {
         if let Some(left) = (calm_since + calm).checked_sub(context.now).filter(|it| !it.is_zero()) {
             return Some(format!("balancing starts in {}, if all replicas stay in sync", remaining(left)));
         }
-        if cluster.partitions.iter().any(|it| it.is_reassigning() && it.reason.is_none()) {
+        if self.others_moved_at.is_some_and(|at| context.now < at + calm) {
             return Some("balancing waits for another client's reassignments".to_owned());
         }
         let mut active = cluster.brokers.iter().filter(|it| it.is_active);

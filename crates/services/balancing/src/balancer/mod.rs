@@ -71,6 +71,10 @@ pub struct Balancer {
     large_outage_at: Option<Duration>,
     /// Since when all established replicas have been in sync.
     calm_since: Option<Duration>,
+    /// Each partition's target replicas in the last round.
+    targets: BTreeMap<TopicPartition, Vec<NodeId>>,
+    /// When another client was last seen moving a partition.
+    others_moved_at: Option<Duration>,
     /// When each partition was last seen moving.
     moved_at: BTreeMap<TopicPartition, Duration>,
     /// The moves whose leaders may still need an election.
@@ -155,8 +159,22 @@ impl Balancer {
         let is_calm = partitions.iter().all(PartitionState::is_in_sync);
         self.calm_since = is_calm.then(|| self.calm_since.unwrap_or(now));
         context.round.running.iter().for_each(|it| self.note_moving(it, now));
+        self.observe_other_clients(context);
         self.moved_at.retain(|_, at| now < *at + context.settings.cooldown());
         self.gave_at.retain(|_, at| now < *at + context.settings.report_lifetime());
+    }
+
+    /// A client runs its plan in batches, and a whole batch can begin and end between two rounds.
+    fn observe_other_clients(&mut self, context: &Context<'_>) {
+        let partitions = &context.cluster.partitions;
+        let is_moved_by_others = |it: &PartitionState| {
+            let has_changed = self.targets.get(&it.key).is_some_and(|before| !it.target().eq(before.iter().copied()));
+            (it.is_reassigning() && it.reason.is_none()) || (has_changed && !self.unelected.contains(&it.key))
+        };
+        if partitions.iter().any(is_moved_by_others) {
+            self.others_moved_at = Some(context.now);
+        }
+        self.targets = partitions.iter().map(|it| (it.key.clone(), it.target().collect())).collect();
     }
 
     fn note_moving(&mut self, moving: &Move, now: Duration) {

@@ -1,5 +1,19 @@
 //! The balancer in a model of a cluster: seeded faults, weeks of traffic, and situations in which other balancers have
 //! failed. `model.rs` asserts the safety rules throughout.
+//!
+//! | Failure of another balancer | Scenario |
+//! |---|---|
+//! | A dead target stalls everything | `dead_target_stalls_no_other_move` |
+//! | Throttling a dead broker fails its repair | simulation: `repair_of_a_dead_broker_is_throttled_without_it` |
+//! | Healing waits for metrics | `healing_needs_no_traffic_figures_and_no_report_of_every_broker` |
+//! | A long rebalance fills a disk | `copy_is_cancelled_when_its_disk_fills_meanwhile` |
+//! | A broker that is added again stays empty | `broker_that_is_added_again_gets_replicas` |
+//! | A new controller takes all nodes for dead | `new_controller_takes_no_broker_for_lost_at_once` |
+//! | Old reports cause oscillation | `old_report_of_a_full_disk_moves_nothing_twice` |
+//! | A drain stalls under load | simulation: `copy_keeps_to_its_throttle_and_ends_although_producers_write_faster` |
+//! | A slow broker looks idle, and gets more | `slow_or_silent_broker_gets_nothing_although_it_looks_idle` |
+//! | New partitions land on a leaving broker | metadata: `drained_broker_gets_no_new_partitions_until_it_is_unregistered` |
+//! | Stale loads bounce leaders | `leaders_do_not_follow_loads_that_are_out_of_date` |
 
 mod model;
 
@@ -302,6 +316,73 @@ fn disk_that_looks_full_after_a_restart_loses_no_replica() {
         model.run_for(10 * MINUTE);
     }
     assert_eq!(model.started, []);
+}
+
+#[test]
+fn old_report_of_a_full_disk_moves_nothing_twice() {
+    let mut model = settled(6, 0, 6);
+    model.machine(1).other_bytes = 640 * GIB;
+    model.run_for(6 * MINUTE);
+    assert!(!model.started.is_empty());
+
+    for is_silent in [true, false] {
+        model.machine(1).is_silent = is_silent;
+        model.run_for(HOUR);
+        assert!(model.bytes(1).0 >= 730 * GIB, "{:?}", model.counts());
+    }
+    assert!(model.started.iter().all(|it| !it.added().any(|id| id == 1)));
+}
+
+/// Each half hour, other partitions look busy.
+#[test]
+fn leaders_do_not_follow_loads_that_are_out_of_date() {
+    let mut model = settled(6, 0, 4);
+    for period in 0..12 {
+        for (index, it) in model.partitions.iter_mut().enumerate() {
+            let written = if index % 6 == period % 2 * 3 { 4 << 20 } else { 1 << 18 };
+            it.traffic = Traffic { written, served: 2 * written };
+        }
+        model.run_for(30 * MINUTE);
+        assert!(period >= 2 || model.started.is_empty(), "{:?}", model.started);
+    }
+
+    let swapped: Vec<_> = model.started.iter().filter(|it| it.reason == Reason::Traffic).map(|it| &it.key).collect();
+    let distinct: std::collections::BTreeSet<_> = swapped.iter().collect();
+    assert!(!swapped.is_empty() && distinct.len() == swapped.len(), "{swapped:?}");
+}
+
+#[test]
+fn nothing_starts_between_the_batches_of_another_client() {
+    let mut model = settled(4, 0, 2);
+    model.bytes_per_tick = 5 * GIB;
+    // Each move ends before the next round, so the balancer never sees it running.
+    for index in 0..model.partitions.len() {
+        let replicas = model.partitions[index].replicas.clone();
+        let spare = (1..=4).find(|id| !replicas.contains(id)).unwrap();
+        let target: Vec<NodeId> = replicas.iter().map(|&id| if id == 4 { spare } else { id }).collect();
+        model.reassign(index, &target, None);
+        model.run_for(MINUTE);
+    }
+    assert!(model.started.is_empty() && model.count(4) == 0, "{:?}", model.started);
+
+    model.run_for(HOUR);
+    assert!(spread(&model.counts()) <= 1, "{:?}", model.counts());
+}
+
+#[test]
+fn move_is_not_cancelled_while_a_new_replica_is_in_the_elr() {
+    let mut model = settled(6, 0, 1);
+    model.bytes_per_tick = 1;
+    model.reassign(0, &[1, 4, 5], Some(Reason::Replicas));
+    [2, 3, 4].into_iter().for_each(|id| model.set_running(id, false));
+    model.partitions[0].elr = vec![4];
+    model.settings.is_enabled = false;
+    model.run_for(MINUTE);
+    assert!(model.cancelled.is_empty());
+
+    model.partitions[0].elr.clear();
+    model.run_for(MINUTE);
+    assert_eq!(model.cancelled, ["the balancer is off"]);
 }
 
 #[test]

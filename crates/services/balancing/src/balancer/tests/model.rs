@@ -74,6 +74,7 @@ impl Model {
                 adding: Vec::new(),
                 removing: Vec::new(),
                 offline: Vec::new(),
+                elr: Vec::new(),
                 min_isr: 2,
                 reason: None,
                 bytes: 5 * GIB,
@@ -301,6 +302,7 @@ impl Model {
     fn cancel(&mut self, index: usize, cause: &'static str) {
         let it = &mut self.partitions[index];
         assert!(it.reason.is_some() && it.leader.is_some(), "{it:?}");
+        assert!(it.adding.iter().all(|id| !it.elr.contains(id)), "a cancellation deletes a member of the ELR: {it:?}");
         let (in_sync, established) = (it.isr.len(), it.established().collect());
         end_move(it, established);
         assert!(it.isr.len() >= in_sync.min(it.min_isr).max(1), "a cancellation has shrunk the ISR too far: {it:?}");

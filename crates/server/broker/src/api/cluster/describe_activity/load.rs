@@ -4,6 +4,8 @@
 use std::time::Duration;
 
 use balancing::balancer::foreign_node_text;
+use config::key;
+use metadata_link::live_config::cluster_long;
 use request_path::request::Context;
 use security::{Operation, Resource};
 use traffic::balancer::{Call, Status};
@@ -50,9 +52,12 @@ pub(super) async fn balancer(context: &Context) -> Option<Status> {
     }
 
     let call = node.call_balancer(Call { broker: node.id, load: None });
-    let Some(Ok(mut status)) = tasks::timeout(CONTROLLER_TIMEOUT, call).await else {
-        return Some(Status::unknown(settings.draining, "the active controller does not respond".to_owned()));
+    let mut status = match tasks::timeout(CONTROLLER_TIMEOUT, call).await {
+        Some(Ok(status)) => status,
+        _ => Status::unknown(settings.draining, "the active controller does not respond".to_owned()),
     };
+    let rate = cluster_long(&node.cluster.image(), &node.settings, key!("vltava.balancer.bytes.per.second"));
+    status.bytes_per_second = rate.max(0) as u64;
     status.moves.retain(|it| context.would_allow(Operation::Describe, Resource::topic(&it.topic)));
     Some(status)
 }
