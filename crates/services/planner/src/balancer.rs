@@ -1,5 +1,6 @@
 //! The client's side of the balancer in the active controller.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use health::finding::Finding;
@@ -18,11 +19,34 @@ pub const DRAIN_ENDED: &str = "the balancer was turned off, or the drain was can
 
 /// `None` if no broker has a balancer, or if the caller lacks Describe on the cluster.
 pub async fn status(admin: &Admin) -> Result<Option<Status>, AdminError> {
+    Ok(read_status(admin).await?.0)
+}
+
+/// The status that decides who performs a drain. It fails if no broker responds, because a balancer that is taken for
+/// off would fill the drained broker again.
+pub async fn status_for_drain(admin: &Admin) -> Result<Status, AdminError> {
+    let (status, silent) = read_status(admin).await?;
+    match (status, unresponsive(&silent)) {
+        (None, Some(cause)) => {
+            Err(AdminError::Invalid(format!("cannot tell whether the balancer is on: {cause}; try again")))
+        }
+        (status, _) => Ok(status.unwrap_or_default()),
+    }
+}
+
+/// The first broker's error, unless one has responded that it has no balancer.
+fn unresponsive(silent: &BTreeMap<NodeId, String>) -> Option<String> {
+    let (id, reason) = silent.first_key_value()?;
+    silent.values().all(|it| it.starts_with("did not respond")).then(|| format!("broker {id} {reason}"))
+}
+
+/// Also returns why the other brokers have no status.
+async fn read_status(admin: &Admin) -> Result<(Option<Status>, BTreeMap<NodeId, String>), AdminError> {
     let query = Query { balancer: true, ..Query::default() };
     let reports = activity::ask_all(admin, &query, |it| it.balancer.is_some()).await?;
     // A broker that is cut off from the controller knows less than the others.
     let all = reports.of_brokers.into_values().filter_map(|it| it.balancer);
-    Ok(all.max_by_key(|it| (it.is_enabled, it.is_known)))
+    Ok((all.max_by_key(|it| (it.is_enabled, it.is_known)), reports.silent))
 }
 
 /// Turns the balancer on or off.
@@ -122,6 +146,14 @@ mod tests {
     use traffic::balancer::{Moving, Wait};
 
     use super::*;
+
+    #[test]
+    fn silence_of_all_brokers_does_not_mean_that_the_balancer_is_off() {
+        let mut silent = BTreeMap::from([(1, "did not respond (timed out)".to_owned())]);
+        assert_eq!(unresponsive(&silent).as_deref(), Some("broker 1 did not respond (timed out)"));
+        silent.insert(2, "runs Apache Kafka".to_owned());
+        assert_eq!(unresponsive(&silent), None);
+    }
 
     #[test]
     fn findings_say_what_the_balancer_does_about_them() {

@@ -6,6 +6,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use security::{Operation, ResourceType};
 use serde_json::{Value, json};
 use testkit::{ClosedPort, Proxy, Role, TestBroker, TestCluster, eventually_eq, wait_until};
 use vltava_client::{
@@ -474,12 +475,16 @@ async fn balancer_grows_heals_and_drains_a_cluster_under_load() {
 
     stop.send(()).unwrap();
     let acknowledged: i64 = writer.await.unwrap();
-    for partition in 0..10_i32 {
+    // Only a leader serves consumers, so the leaders must stay in place.
+    operator.alter(&cluster, ConfigResource::brokers(), ConfigChange::set("vltava.balancer.enable", "false")).await;
+    let topic = operator.admin.describe_topics([TOPIC]).await.remove(TOPIC).unwrap().unwrap();
+    assert_eq!(topic.partitions.len(), 10);
+    for described in topic.partitions {
+        let (partition, leader) = (described.partition, described.leader.unwrap());
         let mut expected = vec!["record".to_owned()];
         expected.extend((i64::from(partition)..acknowledged).step_by(10).map(|it| it.to_string()));
-        // Broker 1 has a replica of each partition.
         let read = async || {
-            let mut client = testkit::Client::connect(cluster.address(1)).await;
+            let mut client = testkit::Client::connect(cluster.address(leader)).await;
             testkit::committed_values(&mut client, TOPIC, partition).await
         };
         eventually_eq("each acknowledged record is there once", read, expected).await;
@@ -500,4 +505,21 @@ async fn drain_of_the_balancer_rejects_a_throttle_and_can_be_cancelled_while_it_
     operator.text("drain 2 --cancel", 0).await;
     cluster.await_metadata().await;
     assert_eq!(operator.json("balancer", 0).await["draining"], json!([]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn drain_is_rejected_if_acls_hide_partitions() {
+    let broker = TestBroker::secured_with(&[("super.users", "User:admin;User:ANONYMOUS")]).await;
+    let admin = Admin::new(AdminConfig::new(broker.address().to_string())).unwrap();
+    let created = admin.create_topics([NewTopic::new(TOPIC, 1, 1)], Execution::Apply).await;
+    assert!(created[TOPIC].is_ok(), "{created:?}");
+    for operation in [Operation::Describe, Operation::DescribeConfigs, Operation::Alter] {
+        broker.allow("alice", operation, ResourceType::Cluster, "kafka-cluster").await;
+    }
+
+    let operator = Operator { servers: broker.sasl_address().to_string(), admin };
+    let login = "-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=PLAIN -X sasl.username=alice \
+                 -X sasl.password=alice-secret";
+    let rejected = operator.json(&format!("drain 1 --keep-voter {login}"), 3).await;
+    assert!(errors(&rejected).contains(&"hidden-partitions"), "{rejected}");
 }

@@ -64,7 +64,7 @@ impl Drain {
         if let [id] = ids {
             offer_replacement(&mut run.findings, &snapshot, *id);
         }
-        let balancer = planner::balancer::status(admin).await?.unwrap_or_default();
+        let balancer = planner::balancer::status_for_drain(admin).await?;
         let has_balancer = balancer.is_working();
         let status = self.move_replicas(admin, &mut run, &snapshot, &balancer).await?;
         if status == Status::Done {

@@ -10,7 +10,7 @@ use serde::Serialize;
 use vltava_client::DescribeActivityRequest;
 
 pub(crate) use self::run::{Runs, Status};
-use crate::frame::{Context, Outcome, Route, fmt, url};
+use crate::frame::{Context, Error, Outcome, Route, fmt, url};
 use crate::overview::nodes::{self, Node};
 use crate::survey::Survey;
 
@@ -84,6 +84,13 @@ async fn list(context: Context) -> Outcome {
 }
 
 async fn switch_balancer(context: Context) -> Outcome {
+    let drained = context.form().get("end_drain").to_owned();
+    if !drained.is_empty() {
+        let id: i32 = drained.parse().map_err(|_| Error::invalid("A broker's id is a number."))?;
+        planner::balancer::set_draining(&context.admin(), &[id], false).await?;
+        return context.redirect("brokers", "The drain has ended, and the broker can get replicas again.");
+    }
+
     let is_enabled = context.form().is_checked("enable");
     planner::balancer::set_enabled(&context.admin(), is_enabled).await?;
     let done = if is_enabled { "The balancer is on." } else { "The balancer is off, and cancels its moves." };

@@ -211,8 +211,7 @@ pub(super) async fn start(context: Context) -> Outcome {
         return preview(&context, goal, form).await;
     }
     let has_placement = !form.get("exclude").is_empty() || form.is_checked("ignore_racks");
-    let needs_own_run = has_placement || rate != Some(u64::from(DEFAULT_THROTTLE_MIB) << 20);
-    runs.start(&context, Job { goal, snapshot, moves, rate, needs_own_run })?;
+    runs.start(&context, Job { goal, snapshot, moves, rate, has_placement })?;
     context.redirect("operations/reassignments", "")
 }
 

@@ -24,8 +24,8 @@ pub(super) struct Job {
     pub(super) snapshot: Snapshot,
     pub(super) moves: Vec<Move>,
     pub(super) rate: Option<u64>,
-    /// The user has chosen a throttle or a placement, which the balancer would ignore.
-    pub(super) needs_own_run: bool,
+    /// The user has chosen a placement, which the balancer would ignore.
+    pub(super) has_placement: bool,
 }
 
 /// The latest run of this node. It is shown to users who may list the reassignments.
@@ -112,20 +112,26 @@ impl Job {
     async fn execute(mut self, admin: &Admin, runs: &Runs) -> Result<(), run::Error> {
         let mut throttle = Throttle::new(&self.snapshot, self.rate);
         if self.goal == Goal::Cancel {
+            // First, or the balancer would start the moves again. If that fails, the other moves are still cancelled.
+            let ended = end_drains(admin, &self.snapshot).await;
             run::cancel(admin, &mut self.moves).await?;
-            return throttle.remove(admin, runs).await;
+            throttle.remove(admin, runs).await?;
+            return Ok(ended?);
         }
         let mut for_balancer = None;
         if let Goal::Drain(id) = self.goal
             && self.snapshot.brokers.get(&id).is_some_and(|it| it.liveness != Liveness::Unlisted)
-            && let Some(balancer) = planner::balancer::status(admin).await?.filter(|it| it.is_working())
+            && let Some(balancer) = Some(planner::balancer::status_for_drain(admin).await?).filter(|it| it.is_working())
         {
             // The balancer continues the drain if this node stops.
-            if !self.needs_own_run {
+            if !self.has_placement && self.rate == Some(balancer.bytes_per_second) {
                 return hand_over(admin, runs, id).await;
             }
             if balancer.draining.contains(&id) {
-                let text = format!("the balancer drains broker {id} already, with its own throttle and placement");
+                let text = format!(
+                    "the balancer drains broker {id} already, with its own throttle and placement; \
+                     first end that drain on the page Brokers"
+                );
                 return Err(AdminError::Invalid(text).into());
             }
             for_balancer = Some(id);
@@ -148,6 +154,13 @@ impl Job {
             .into()),
         }
     }
+}
+
+/// Ends the balancer's unfinished drains. A broker that is empty stays drained.
+async fn end_drains(admin: &Admin, snapshot: &Snapshot) -> Result<(), AdminError> {
+    let mut ids = planner::balancer::status_for_drain(admin).await?.draining;
+    ids.retain(|id| snapshot.partitions.iter().any(|it| it.replicas.contains(id)));
+    if ids.is_empty() { Ok(()) } else { planner::balancer::set_draining(admin, &ids, false).await }
 }
 
 /// Lets the balancer drain a broker. The run is done only when the broker is empty, because the user may then stop it.

@@ -94,3 +94,29 @@ async fn a_dynamic_key_is_set_for_one_broker_or_all_and_removed() {
         assert_eq!(browser.post(&format!("{path}/config"), &[("key", key), ("value", value)]).await.status, 422);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn drain_of_the_balancer_runs_until_the_broker_is_empty_and_can_be_ended() {
+    let builder = TestCluster::separate(1, 2).proxied().set("vltava.balancer.enable", "true");
+    let builder = builder.set("vltava.balancer.bytes.per.second", "1048576");
+    let cluster = builder.set("vltava.balancer.broker.timeout.ms", "90000").start().await;
+    support::create_in_cluster(&cluster, NewTopic::assigned("t", BTreeMap::from([(0, vec![1])]))).await;
+    let admin = Admin::new(AdminConfig::new(cluster.bootstrap_servers())).unwrap();
+    let browser = support::start(&cluster.address(1).to_string(), &[]).await;
+    let state = async || browser.json("/operations/reassignments").await["run"]["state"].clone();
+    let draining = async || browser.json("/brokers").await["balancer"]["draining"].clone();
+    let goal = "goal=drain&broker=1";
+
+    cluster.replication_proxy(1).pause();
+    assert_eq!(start(&browser, goal, &preview(&browser, goal).await).await.status, 303);
+    eventually("a move", async || !admin.list_partition_reassignments(None).await.unwrap().is_empty()).await;
+    cluster.await_metadata().await;
+    assert_eq!((state().await, draining().await), (json!("running"), json!([1])));
+    run(&cluster, &browser, "goal=cancel").await;
+    eventually_eq("the drain is cancelled", async || draining().await, json!([])).await;
+
+    cluster.replication_proxy(1).resume();
+    run(&cluster, &browser, goal).await;
+    assert_eq!(browser.post("/balancer", &[("end_drain", "1")]).await.status, 303);
+    eventually_eq("the drain has ended", async || draining().await, json!([])).await;
+}
