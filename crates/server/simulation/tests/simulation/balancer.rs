@@ -100,6 +100,20 @@ fn copy_keeps_to_its_throttle_and_ends_although_producers_write_faster() {
 }
 
 #[test]
+fn repair_of_a_dead_broker_is_throttled_without_it() {
+    let mut world = four_brokers(&[("vltava.balancer.bytes.per.second", "10000")]);
+    (0..21).for_each(|_| world.write(A, &"x".repeat(4_900)));
+    world.kill(C);
+    world.set_balancer(&[("vltava.balancer.enable", "true")]);
+    world.await_move();
+
+    world.run_for(5_000);
+    assert!(world.registration().is_reassigning(), "104 kB at 10 kB/s take longer");
+    world.wait_for("the lost replica is not replaced", 10_000, |world| world.has_replicas([A, B, D]));
+    assert_eq!(world.values().len(), 21);
+}
+
+#[test]
 fn move_outlives_its_controller_and_is_cancelled_when_the_balancer_is_turned_off() {
     let mut world = four_brokers(&[("vltava.balancer.bytes.per.second", "1024")]);
     (0..40).for_each(|_| world.write(A, &"x".repeat(4_900)));
@@ -129,4 +143,21 @@ fn cordoned_directory_is_reported_and_gets_no_replica() {
         let registered = world.machine(1).node().unwrap().cluster.image().broker(id).unwrap().clone();
         assert_eq!(registered.cordoned_log_dirs, world.machine(id).node().unwrap().directories.ids_where(false)[..1]);
     }
+}
+
+#[test]
+fn starting_broker_keeps_its_cordons() {
+    let broker_settings =
+        vec![("log.dirs", "/first,/second"), ("metadata.log.dir", "/metadata"), ("cordoned.log.dirs", "/first")];
+    let mut world = cluster(&Shape { broker_settings, ..shape(2) }, &[A, B, C], &[]);
+    world.kill(C);
+    world.plan_start(C, 0);
+    world.wait_for("R15: a broker does not start", WAIT_MS, |world| {
+        let registered = world.machine(1).node().unwrap().cluster.image().broker(C).unwrap().clone();
+        // A new process registers without cordons, and is fenced until a heartbeat has brought them.
+        assert!(!registered.is_active() || registered.cordoned_log_dirs.len() == 1);
+        let cordoned = world.machine(C).node().and_then(|node| node.directories.cordoned());
+        assert!(cordoned.is_none_or(|ids| ids.len() == 1));
+        world.machine(C).is_serving()
+    });
 }

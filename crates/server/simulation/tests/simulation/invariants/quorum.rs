@@ -149,6 +149,9 @@ impl Quorum {
             }
             return;
         }
+        if let Some((_, before)) = self.images.range(..offset).next_back() {
+            super::balancer::check(before, image);
+        }
         self.images.insert(offset, image.clone());
         for topic in image.topics() {
             for (number, it) in topic.partitions.iter() {
