@@ -14,6 +14,7 @@
 )]
 
 mod authorizer;
+mod balancer;
 mod controller;
 mod failure;
 mod floors;
@@ -67,6 +68,8 @@ enum Verb {
     List,
     /// Measures the cost of an authorization decision with 1, 100 and 10,000 ACLs.
     Authorizer,
+    /// Measures how the balancer grows three brokers to five under load.
+    Balancer(balancer::Options),
     /// Measures the controller alone in a large simulated cluster.
     Controller(controller::Options),
     /// Compares one step at the usual size and at ten times that, for each thing that piles up in a cluster.
@@ -115,6 +118,7 @@ fn perform(verb: Verb) -> Result<(), Failure> {
             Ok(())
         }
         Verb::Authorizer => authorizer::run(),
+        Verb::Balancer(options) => balancer::run(&options),
         Verb::Controller(options) => controller::run(&options),
         Verb::Growth(options) => growth::run(&options),
         Verb::Instructions(options) => instructions::run(&options),

@@ -110,6 +110,27 @@ impl Cluster {
         Cluster::start(&self.nodes[0].program, scratch, Setup::Plain, &certificate)
     }
 
+    /// Starts a further broker, which is no voter, for a cluster with [`Setup::Plain`].
+    pub fn start_broker(&self, id: i32, scratch: &Scratch, more: &str) -> Result<Server, Failure> {
+        let (program, place) = (&self.nodes[0].program, scratch.place("broker")?);
+        let voter = |(id, node): (&i32, &Server)| format!("{id}@127.0.0.1:{}", node.place.controller_port);
+        let voters = NODE_IDS.iter().zip(&self.nodes).map(voter).collect::<Vec<_>>().join(",");
+        let settings = format!(
+            "process.roles=broker\n\
+             node.id={id}\n\
+             listeners=PLAINTEXT://127.0.0.1:{}\n\
+             controller.listener.names=CONTROLLER\n\
+             controller.quorum.voters={voters}\n\
+             log.dirs={}\n\
+             vltava.metrics.listener=\n{more}",
+            place.port,
+            place.data().display()
+        );
+        super::format(program, &place, &settings)?;
+        let mut broker = Server::spawn(program, place)?;
+        broker.await_first_answer(Instant::now()).map(|()| broker)
+    }
+
     /// The disk of [`Setup::SlowDisk`].
     pub fn slow_disk(&self) -> Result<&SlowDisk, Failure> {
         self.disk.as_ref().ok_or_else(|| Failure::new("the cluster has no slow disk"))
