@@ -9,10 +9,11 @@ from decimal import Decimal
 
 import duckdb
 import pytest
+from confluent_kafka import Producer
 
 from connect.servers import Worker
 from harness.environment import IS_LONG, VLTAVA
-from harness.topics import command, create_topic
+from harness.topics import client_settings, command, create_topic
 from harness.waiting import outlasting, wait_for
 from sql.support import SEED, START_MS, Record, comparable, to_json
 
@@ -90,6 +91,27 @@ def test_a_query_waits_for_the_first_record_and_drops_no_late_one(sql, folder):
             query.kill()
 
 
+def test_a_step_waits_for_an_open_transaction_but_not_for_later_ones(sql, folder):
+    sql.fill("paid", [Record(None, "x")], 2)
+    first, second = (Producer({**client_settings(sql.node), "transactional.id": it}) for it in ("first", "second"))
+    for producer in (first, second):
+        producer.init_transactions()
+        producer.begin_transaction()
+    sql.send("paid", [Record(None, "x", partition=1)], first)
+
+    errors = folder / "errors"
+    arguments = sql.command("SELECT count(*) AS n FROM paid", "--every", "1m", "--from", "earliest", "-n", "1", "--json")
+    with errors.open("w") as file, subprocess.Popen(arguments, stdout=subprocess.PIPE, stderr=file, text=True) as query:
+        try:
+            wait_for("the warning", lambda: query.poll() is not None or "an open transaction" in errors.read_text())
+            sql.send("paid", [Record(None, "x", START_MS + 60_000, 1)], second)
+            first.commit_transaction()
+            assert query.communicate(timeout=50)[0] == '{"n":2}\n'
+        finally:
+            query.kill()
+    second.abort_transaction()
+
+
 def test_a_query_reports_silence_and_its_delay(sql):
     create_topic(sql.node, "silent")
     done = sql.run("SELECT count(*) AS n FROM silent", "--every", "1m", "--from", "1h", "--count", "2", "--csv")
@@ -102,6 +124,15 @@ def test_a_past_that_is_out_of_order_gets_a_warning(sql):
     done = sql.run("SELECT count(*) AS n FROM shuffled", "--every", "1m", "--from", "earliest", "--count", "2", "--csv")
     assert done.stdout == '"n"\n1\n2\n'
     assert "out of order" in done.stderr
+
+
+def test_a_skipped_record_counts_once_in_overlapping_windows(sql):
+    values = ['{"n": 1}', "{", '{"n": 2}', '{"n": 3}']
+    sql.fill("broken", [Record(None, value, START_MS + step * 1_000) for step, value in enumerate(values)])
+    done = sql.run("SELECT sum(n) AS n FROM broken", "--every", "1s", "--window", "3s", "--from", "earliest",
+                   "--skip-errors", "--count", "4", "--csv")
+    assert done.stdout == '"n"\n1\n1\n3\n5\n'
+    assert done.stderr.count("skipped 1 record") == 1
 
 
 def test_earliest_is_the_first_record(sql, judge):
@@ -163,15 +194,30 @@ def test_a_connector_reports_each_record_under_kills(sql, folder, is_exactly_onc
 
 
 def test_a_connector_shows_each_current_warning_and_keeps_its_keys(sql, folder):
-    def warnings():
-        return json.dumps(worker.request("GET", "/connectors/warned/status").body)
+    def warnings(name="warned"):
+        return json.dumps(worker.request("GET", f"/connectors/{name}/status").body)
+
+    sql.fill("stuck", [Record(None, "x")])
+    producer = Producer({**client_settings(sql.node), "transactional.id": "stuck", "transaction.timeout.ms": 600_000})
+    producer.init_transactions()
+    producer.begin_transaction()
+    sql.send("stuck", [Record(None, "x")], producer)
 
     create_topic(sql.node, "unwritten")
     create_topic(sql.node, "warned")
     with Worker(folder, sql.node, "warnings", WORKER_SETTINGS) as worker:
+        assert sql.run("SELECT _value FROM stuck", "--every", "1s", "--from", "earliest", "--into", "late",
+                       "--connect-url", worker.url).returncode == 0
         flags = ["--every", "200ms", "--into", "warned", "--connect-url", worker.url]
         assert "waits for its first record" in sql.run("SELECT n FROM unwritten", "--text", "typo", *flags).stderr
         wait_for("the warning", lambda: "waits for its first record" in warnings())
+
+        # The run that has warned fails, and another one finds the record.
+        command(sql.node, "topics", "delete", "unwritten", "--yes")
+        wait_for("the failure", lambda: "last_failure" in warnings())
+        assert "waits for its first record" not in warnings()
+        create_topic(sql.node, "unwritten")
+        wait_for("the warning again", lambda: "waits for its first record" in warnings())
         sql.send("unwritten", [Record(None, '{"n": 1}')])
         wait_for("only the next warning", warnings, until=lambda it: "no table has a field" in it and "waits" not in it)
 
@@ -180,3 +226,7 @@ def test_a_connector_shows_each_current_warning_and_keeps_its_keys(sql, folder):
         assert "consumer.override.client.id" not in changed.get("warnings", {})
         assert sql.run("SELECT n + 1 FROM unwritten", *flags, "--replace").returncode == 0
         assert worker.call("GET", path)["consumer.override.client.id"] == "own"
+
+        wait_for("the condition", lambda: warnings("late"), until=lambda it: "task-degraded" in it and "an open" in it)
+        producer.abort_transaction()
+        wait_for("its end", lambda: warnings("late"), until=lambda it: "task-degraded" not in it and "an open" not in it)

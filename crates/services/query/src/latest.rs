@@ -22,7 +22,7 @@ pub(crate) type Key = (u64, Bytes);
 /// The records are kept undecoded, so a replaced record never fails a query.
 #[derive(Default)]
 pub(crate) struct Latest {
-    topic_id: String,
+    pub(crate) topic_id: String,
     /// Tombstones stay, because another partition may have an older record of their key.
     records: BTreeMap<Key, ConsumerRecord>,
     hasher: RandomState,

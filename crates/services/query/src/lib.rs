@@ -10,7 +10,7 @@
 //! | How is a statement checked, bound to topics and run? | `engine.rs`, `sandbox.rs`, `advice.rs` |
 //! | Which comparisons would mislead, and where does a statement have them? | `operand.rs`; `usages.rs`, `expressions.rs`, `tokens.rs` |
 //! | Which columns does a topic have? | `columns.rs`, `sample.rs` |
-//! | How does a record become a row? | `topic.rs`, `decode.rs`, `scan.rs`, `row.rs` |
+//! | How does a record become a row? | `topic.rs`, `decode.rs`, `scan.rs`, `row.rs`, `skipped.rs` |
 //! | How does SQLite read a table? | `virtual_table.rs`, `plan.rs`, `table.rs`; for joins `join_index.rs` |
 //! | What is in `TOPIC@latest`? | `latest.rs` |
 //! | Which records belong to a step? | `steps.rs`, driven by `standing.rs` |
@@ -34,6 +34,7 @@ mod sample;
 mod sandbox;
 mod scan;
 mod session;
+mod skipped;
 mod standing;
 mod steps;
 mod table;

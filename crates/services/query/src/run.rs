@@ -49,11 +49,13 @@ pub enum Event {
     },
     /// Something that may make the result differ from what the user expects.
     Warning(String),
-    /// The cause of the warning with this text has ended.
+    /// Why a standing query cannot read new records. It holds until [`Event::Resolved`], or until the query ends.
+    Waiting(String),
+    /// The wait with this text has ended.
     Resolved(String),
     /// A run has skipped records with unreadable values.
     Skipped {
-        /// How many.
+        /// How many, without those that the runs of earlier windows have counted.
         count: u64,
         /// The position and the fault of the first.
         first: String,
@@ -71,6 +73,8 @@ pub struct Step {
     pub window_ms: Option<Range<i64>>,
     /// How long ago the following step was due. It is 0 for a query that keeps up.
     pub behind_ms: i64,
+    /// Whether the statement has not run because the step waits for an open transaction.
+    pub is_held_back: bool,
     /// Where the query resumes after these rows.
     pub position: Position,
 }

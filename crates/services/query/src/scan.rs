@@ -48,7 +48,6 @@ pub(crate) struct Scan<'a> {
     new_from: BTreeMap<i32, Offset>,
     /// The timestamps that both the options and the bounds allow.
     times_ms: std::ops::Range<i64>,
-    skipped: u64,
     /// Whether it has no bounds of its own, and has found no record in `times_ms` yet.
     is_empty: bool,
     /// The values of the used fields that a record of an older schema lacks, with their positions in a row.
@@ -114,7 +113,6 @@ impl<'a> Scan<'a> {
             plan,
             new_from,
             times_ms,
-            skipped: 0,
             is_empty: [&bounds.partitions, &bounds.offsets, &bounds.times_ms]
                 .iter()
                 .all(|it| **it == (i64::MIN..i64::MAX)),
@@ -264,16 +262,17 @@ impl<'a> Scan<'a> {
         }
     }
 
-    fn reject(&mut self, record: &ConsumerRecord, column: usize, reason: &str) -> Result<()> {
+    fn reject(&self, record: &ConsumerRecord, column: usize, reason: &str) -> Result<()> {
         let name = &self.table.columns[column].name;
         let fault = || format!("cannot read {name} at offset {} of {}: {reason}", record.offset, record.partition);
         if !self.table.session.options.skips_errors {
             return Err(Error::new(ErrorKind::Record, fault()));
         }
-        self.skipped += 1;
-        let mut state = self.table.state.lock();
-        let (count, _) = state.skipped.get_or_insert_with(|| (0, fault()));
-        *count = self.skipped.max(*count);
-        Ok(())
+
+        let skipped = &mut self.table.state.lock().skipped;
+        let bytes_before = skipped.bytes();
+        skipped.add(record.partition.partition, record.offset, fault);
+        let purpose = || format!("the offsets of the skipped records of {}", self.table.name);
+        self.table.session.reserve(skipped.bytes() - bytes_before, purpose)
     }
 }

@@ -140,12 +140,21 @@ impl Session {
 
     /// Reports a text once.
     pub(crate) fn warn(&self, text: String) -> Result<()> {
-        let mut warnings = self.warnings.lock();
-        let is_new = warnings.len() < MAX_WARNINGS && warnings.insert(text.clone());
-        if is_new { self.send(Ok(Event::Warning(text))) } else { Ok(()) }
+        self.send_once(text, Event::Warning)
     }
 
-    /// Withdraws a warning, if it was reported. It can then be reported again.
+    /// Reports once why a standing query cannot read new records, until [`Session::resolve`].
+    pub(crate) fn warn_of_wait(&self, text: String) -> Result<()> {
+        self.send_once(text, Event::Waiting)
+    }
+
+    fn send_once(&self, text: String, event: fn(String) -> Event) -> Result<()> {
+        let mut warnings = self.warnings.lock();
+        let is_new = warnings.len() < MAX_WARNINGS && warnings.insert(text.clone());
+        if is_new { self.send(Ok(event(text))) } else { Ok(()) }
+    }
+
+    /// Ends a wait, if it was reported. It can then be reported again.
     pub(crate) fn resolve(&self, text: String) -> Result<()> {
         let was_reported = self.warnings.lock().remove(&text);
         if was_reported { self.send(Ok(Event::Resolved(text))) } else { Ok(()) }

@@ -23,8 +23,10 @@ const SEARCH_OFFSETS: i64 = 5_000;
 /// The wait before the next look at a topic whose fields are not known yet. A longer sleep is cut to it too, because
 /// the clock may be set meanwhile.
 const POLL: Duration = Duration::from_secs(1);
-/// A transaction that holds back a topic for this long gets a warning.
-const HELD_BACK_MS: i64 = 60_000;
+/// A transaction that holds back a step for this long gets a warning.
+const HELD_BACK_MS: i64 = 5_000;
+/// The wait before the next look at such a transaction, until the warning.
+const TRANSACTION_POLL: Duration = Duration::from_millis(100);
 
 /// The steps that a position keeps for one table, which its partitions share. The position must fit into one record.
 const STORED_STEPS: usize = 1_000;
@@ -67,6 +69,9 @@ pub(crate) fn run(session: &Arc<Session>, text: &str, schedule: &Schedule) -> Re
             }
             session.start_run();
             standing.scan_past(end_ms)?;
+            if standing.wait_for_transactions(&engine.tables, end_ms)? {
+                continue;
+            }
 
             let is_empty = standing.select(&engine.tables, &window_ms);
             session.now_ms.store(end_ms, Relaxed);
@@ -90,23 +95,40 @@ struct Standing<'a> {
 
 struct Followed {
     topic: Topic,
-    /// The time just before `topic` was looked up.
+    /// The time just before the offsets were first looked up for a step. They serve all steps that were due by then.
     seen_at_ms: i64,
-    held_back: HeldBack,
+    /// The high watermarks at that time which the last stable offsets have not reached yet. They stay fixed, because a
+    /// busy producer always has an open transaction.
+    awaited: BTreeMap<i32, Offset>,
     partitions: BTreeMap<i32, Steps>,
 }
 
-/// Since when an open transaction has kept the readable end of a partition at an offset.
-#[derive(Default)]
-struct HeldBack(BTreeMap<(i32, Offset), i64>);
+impl Followed {
+    /// Looks up the offsets again.
+    fn refresh(&mut self, session: &Session) -> Result<()> {
+        let topic = self.topic.refreshed(session)?;
+        if topic.id != self.topic.id {
+            warn_of_recreation(session, &topic)?;
+            self.partitions.clear();
+            self.awaited.clear();
+        }
+        for (partition, range) in &topic.ranges {
+            let steps = self.partitions.entry(*partition).or_insert_with(|| from_the_start(range));
+            if steps.known_end() > range.end {
+                let message = format!("{}-{partition} was truncated to before the query's position", topic.name);
+                return Err(Error::new(ErrorKind::Deleted, message));
+            }
+        }
 
-impl HeldBack {
-    /// Returns whether a partition has been stuck for long. Under a steady stream of transactions, one is always open,
-    /// but the readable end advances.
-    fn update(&mut self, topic: &Topic, now_ms: i64) -> bool {
-        let ends = topic.held_back.iter().map(|partition| (*partition, topic.ranges[partition].end));
-        self.0 = ends.map(|end| (end, self.0.get(&end).copied().unwrap_or(now_ms))).collect();
-        self.0.values().any(|since_ms| now_ms - since_ms >= HELD_BACK_MS)
+        self.awaited
+            .retain(|partition, end| topic.held_back.contains_key(partition) && topic.ranges[partition].end < *end);
+        self.topic = topic;
+        Ok(())
+    }
+
+    /// Whether records of the step may be in or behind an open transaction. Call it after [`Standing::scan_past`].
+    fn is_held_back(&self, end_ms: i64) -> bool {
+        self.awaited.keys().any(|partition| self.partitions[partition].next_after(end_ms).is_none())
     }
 }
 
@@ -140,7 +162,7 @@ impl<'a> Standing<'a> {
             };
             if warning != waiting {
                 waiting.take().map_or(Ok(()), |text| session.resolve(text))?;
-                warning.clone().map_or(Ok(()), |text| session.warn(text))?;
+                warning.clone().map_or(Ok(()), |text| session.warn_of_wait(text))?;
                 waiting = warning;
             }
 
@@ -212,7 +234,7 @@ impl<'a> Standing<'a> {
                 (partition, steps)
             };
             let partitions = history.into_iter().map(steps).collect();
-            let followed = Followed { topic, seen_at_ms: i64::MIN, held_back: HeldBack::default(), partitions };
+            let followed = Followed { topic, seen_at_ms: i64::MIN, awaited: BTreeMap::new(), partitions };
             self.topics.insert(table.name.clone(), followed);
         }
         Ok(())
@@ -228,29 +250,46 @@ impl<'a> Standing<'a> {
 
         for followed in self.topics.values_mut().filter(|followed| followed.seen_at_ms < due_ms) {
             let now_ms = session.clock.now_ms();
-            let topic = followed.topic.refreshed(session)?;
-            if topic.id != followed.topic.id {
-                warn_of_recreation(session, &topic)?;
-                followed.partitions.clear();
-            }
-            for (partition, range) in &topic.ranges {
-                let steps = followed.partitions.entry(*partition).or_insert_with(|| from_the_start(range));
-                if steps.known_end() > range.end {
-                    let message = format!("{}-{partition} was truncated to before the query's position", topic.name);
-                    return Err(Error::new(ErrorKind::Deleted, message));
-                }
-            }
-
-            let warning = format!("an open transaction holds back the new records of {}", topic.name);
-            if followed.held_back.update(&topic, now_ms) {
-                session.warn(warning)?;
-            } else {
-                session.resolve(warning)?;
-            }
-            followed.topic = topic;
+            followed.refresh(session)?;
+            followed.awaited.clone_from(&followed.topic.held_back);
             followed.seen_at_ms = now_ms;
         }
         Ok(())
+    }
+
+    /// Returns false if the step can run. Otherwise it waits a moment, and looks up the offsets again. Without the records
+    /// of an open transaction, a join would miss them, and a query would report silence.
+    fn wait_for_transactions(&mut self, tables: &[Arc<Table>], end_ms: i64) -> Result<bool> {
+        let session = self.session;
+        let now_ms = session.clock.now_ms();
+        let mut is_waiting = false;
+        let mut is_long = false;
+        for followed in self.topics.values() {
+            let name = &followed.topic.name;
+            let warning =
+                format!("the query waits for an open transaction in {name}; `vltava transactions list` shows it");
+            if !followed.is_held_back(end_ms) {
+                session.resolve(warning)?;
+                continue;
+            }
+            is_waiting = true;
+            if now_ms - followed.seen_at_ms >= HELD_BACK_MS {
+                is_long = true;
+                session.warn_of_wait(warning)?;
+            }
+        }
+        if !is_waiting {
+            return Ok(false);
+        }
+
+        if is_long {
+            self.report(tables, None)?;
+        }
+        session.sleep(if is_long { POLL } else { TRANSACTION_POLL })?;
+        for followed in self.topics.values_mut().filter(|followed| followed.is_held_back(end_ms)) {
+            followed.refresh(session)?;
+        }
+        Ok(true)
     }
 
     /// Reads each partition until a record belongs to a later step than this one, or to its end.
@@ -299,6 +338,7 @@ impl<'a> Standing<'a> {
             let mut state = table.state.lock();
             let partitions = || followed.partitions.iter().map(|(partition, steps)| (*partition, steps));
             let window = |steps: &Steps| steps.offset_after(window_ms.start)..steps.offset_after(window_ms.end);
+            state.topic_id.clone_from(&followed.topic.id);
             state.ranges = partitions().map(|(partition, steps)| (partition, window(steps))).collect();
             state.new_from =
                 partitions().map(|(partition, steps)| (partition, steps.offset_after(self.end_ms))).collect();
@@ -343,7 +383,9 @@ impl<'a> Standing<'a> {
 
         let next_due_ms = end_ms + self.schedule.every_ms + GRACE_MS;
         let behind_ms = (self.session.clock.now_ms() - next_due_ms).max(0);
-        self.session.send(Ok(Event::Step(Step { window_ms, behind_ms, position })))
+        let is_held_back = |followed: &Followed| followed.is_held_back(end_ms + self.schedule.every_ms);
+        let is_held_back = window_ms.is_none() && self.topics.values().any(is_held_back);
+        self.session.send(Ok(Event::Step(Step { window_ms, behind_ms, is_held_back, position })))
     }
 }
 
@@ -355,23 +397,4 @@ fn from_the_start(range: &Range<Offset>) -> Steps {
 fn warn_of_recreation(session: &Session, topic: &Topic) -> Result<()> {
     let text = format!("{} was deleted and created again; the query reads the new topic from its start", topic.name);
     session.send(Ok(Event::Warning(text)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn one_stuck_partition_is_noticed_while_others_advance() {
-        let topic = |first_end: Offset, second_end: Offset| Topic {
-            name: "orders".into(),
-            id: String::new(),
-            ranges: Ranges::from([(0, 0..first_end), (1, 0..second_end)]),
-            held_back: vec![0, 1],
-        };
-        let mut held_back = HeldBack::default();
-        assert!(!held_back.update(&topic(5, 10), 0));
-        assert!(held_back.update(&topic(5, 20), HELD_BACK_MS));
-        assert!(!held_back.update(&topic(6, 30), 2 * HELD_BACK_MS));
-    }
 }

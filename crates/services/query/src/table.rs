@@ -15,6 +15,7 @@ use crate::plan::Plan;
 use crate::sample::Sample;
 use crate::scan::Scan;
 use crate::session::Session;
+use crate::skipped::Skipped;
 use crate::topic::{Ranges, Topic};
 use crate::{Column, Error, Event, Type, Value, advice};
 
@@ -42,14 +43,15 @@ pub(crate) struct Table {
 
 #[derive(Default)]
 pub(crate) struct State {
+    /// The id of the topic that the current run reads. A standing query follows a topic that is created again.
+    pub(crate) topic_id: String,
     /// The offsets that the current run reads.
     pub(crate) ranges: Ranges,
     /// The first offset of the newest step in each partition. Without one, all records are new.
     pub(crate) new_from: BTreeMap<i32, Offset>,
     /// Each plan that SQLite has considered. It refers to one by its position.
     pub(crate) uses: Vec<Use>,
-    /// The most records that one scan of this run has skipped, and the first fault.
-    pub(crate) skipped: Option<(u64, String)>,
+    pub(crate) skipped: Skipped,
     /// Whether a scan without conditions of its own has found no record in the time range.
     pub(crate) has_empty_scan: bool,
     /// The fields that the sample lacks, and that a warning has named.
@@ -101,6 +103,7 @@ impl Table {
         session.send(Ok(Event::Table { topic: topic_name.to_owned(), columns: columns.clone() }))?;
 
         let fields = columns.iter().enumerate().filter_map(|(position, it)| Some((it.field.clone()?, position)));
+        let state = State { topic_id: topic.id.clone(), ranges, ..State::default() };
         Ok(Table {
             session: session.clone(),
             name: name.to_owned(),
@@ -112,7 +115,7 @@ impl Table {
             columns,
             decoder,
             latest: is_latest.then(Mutex::default),
-            state: Mutex::new(State { ranges, ..State::default() }),
+            state: Mutex::new(state),
         })
     }
 
@@ -156,10 +159,17 @@ impl Table {
                 if latest.is_new() {
                     latest.update(&self.session, &self.topic.refreshed(&self.session)?)?;
                 }
-                latest.update(&self.session, &self.topic.refreshed(&self.session)?)?
+                let has_changed = latest.update(&self.session, &self.topic.refreshed(&self.session)?)?;
+                self.state.lock().topic_id.clone_from(&latest.topic_id);
+                has_changed
             }
         };
-        for used in self.state.lock().uses.iter_mut().filter(|used| has_changed || used.index.is_none()) {
+
+        let state = &mut *self.state.lock();
+        let bytes_before = state.skipped.bytes();
+        state.skipped.start_run(&state.topic_id);
+        self.session.release(bytes_before - state.skipped.bytes());
+        for used in state.uses.iter_mut().filter(|used| has_changed || used.index.is_none()) {
             used.first_arguments = None;
             self.drop_index(used);
         }
@@ -171,7 +181,7 @@ impl Table {
     }
 
     pub(crate) fn report_skipped(&self) -> Result<()> {
-        let skipped = self.state.lock().skipped.take();
+        let skipped = self.state.lock().skipped.take_unreported();
         skipped.map_or(Ok(()), |(count, first)| self.session.send(Ok(Event::Skipped { count, first })))
     }
 
@@ -234,6 +244,7 @@ impl Table {
 impl Drop for Table {
     fn drop(&mut self) {
         self.state.lock().uses.iter_mut().for_each(|used| self.drop_index(used));
+        self.session.release(self.state.lock().skipped.bytes());
         self.session.release(self.latest.as_ref().map_or(0, |latest| latest.lock().reserved_bytes));
     }
 }

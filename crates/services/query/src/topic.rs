@@ -25,8 +25,8 @@ pub(crate) struct Topic {
     pub(crate) id: String,
     /// From the log start offset to the last stable offset, in the partitions that the user has selected.
     pub(crate) ranges: Ranges,
-    /// The partitions that an open transaction keeps the query from reading to their ends.
-    pub(crate) held_back: Vec<i32>,
+    /// The partitions that an open transaction keeps the query from reading to their ends, with their high watermarks.
+    pub(crate) held_back: BTreeMap<i32, Offset>,
 }
 
 impl Topic {
@@ -54,7 +54,7 @@ impl Topic {
         let starts = list(session, &name, partitions, OffsetSpec::Earliest, ISOLATION)?;
         let written = list(session, &name, partitions, OffsetSpec::Latest, IsolationLevel::ReadUncommitted)?;
         let ends = list(session, &name, partitions, OffsetSpec::Latest, ISOLATION)?;
-        let held_back = partitions.iter().copied().filter(|it| ends.get(it) < written.get(it)).collect();
+        let held_back = written.into_iter().filter(|(partition, end)| ends.get(partition) < Some(end)).collect();
         let range = |partition: &i32| {
             let start = starts.get(partition).copied().unwrap_or(0);
             (*partition, start..ends.get(partition).copied().unwrap_or(0).max(start))

@@ -136,7 +136,7 @@ impl Sql {
                 Ok(Some(Event::Table { topic, .. })) if topic == target => {
                     break Err(Failure::usage(format!("the query reads {target}, so it cannot write to it")));
                 }
-                Ok(Some(Event::Warning(text))) => terminal::warn(&terminal::visible(&text)),
+                Ok(Some(Event::Warning(text) | Event::Waiting(text))) => terminal::warn(&terminal::visible(&text)),
                 Ok(Some(Event::Step(_)) | None) => break Ok(()),
                 Ok(Some(_)) => {}
             }

@@ -116,7 +116,7 @@ impl Output {
                 self.shows_progress = true;
                 terminal::progress(&format!("{records} of about {} records read", offsets.max(records)));
             }
-            Event::Warning(text) => self.warn(&text),
+            Event::Warning(text) | Event::Waiting(text) => self.warn(&text),
             Event::Skipped { count, first } => self.warn(&format!("skipped {}; {first}", counted(count, "record"))),
             Event::StepStart(end_ms) => self.step_end_ms = Some(end_ms),
             Event::Step(step) => self.end_step(&step),

@@ -1,12 +1,13 @@
 //! Collects the rows of each step into a batch.
 
+use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
 
 use connect_api::{
-    Bytes, Data, Error, Record, Result, SourceBatch, SourceTask, TaskContext, TaskHost, Text, Warnings, async_trait,
-    json,
+    Bytes, Data, Error, Record, Result, Retrying, SourceBatch, SourceTask, TaskContext, TaskHost, Text, Warnings,
+    async_trait, json,
 };
 use formats::client::Client;
 use query::{Cluster, ErrorKind, Event, Limits, Options, Output, Run, Schedule, Step, Task, Value};
@@ -42,6 +43,10 @@ pub(super) struct QueryTask {
     behind_ms: i64,
     /// The delay that the warning names, or 0.
     warned_behind_ms: i64,
+    /// Raises a condition while the delay is long.
+    keeping_up: Retrying,
+    /// The keys of the warnings that say what the run waits for.
+    waits: BTreeSet<String>,
 }
 
 impl QueryTask {
@@ -72,15 +77,26 @@ impl QueryTask {
             row_bytes: 0,
             behind_ms: i64::MAX,
             warned_behind_ms: 0,
+            keeping_up: config.warnings().retrying_in_background("run its steps on time"),
+            waits: BTreeSet::new(),
         })
     }
 
     fn start_run(&mut self) -> Result<Run> {
+        self.end_waits();
         self.rows.clear();
         self.row_bytes = 0;
         let cluster = Cluster { admin: self.admin.clone(), registry: self.registry.clone(), masks: None };
         let task = Task::Standing(self.text.clone(), self.schedule.clone());
-        Run::start(cluster, self.options.clone(), task, true).map_err(explain)
+        // At a low priority, a busy host would delay alerts and make a run exceed its time limit.
+        Run::start(cluster, self.options.clone(), task, false).map_err(explain)
+    }
+
+    /// The status outlives a run and a task, and the next run reports only the waits that it finds itself.
+    fn end_waits(&mut self) {
+        for key in std::mem::take(&mut self.waits) {
+            self.warnings.withdraw(&key);
+        }
     }
 
     /// Returns a batch at the end of a step.
@@ -99,7 +115,16 @@ impl QueryTask {
                 self.rows.push(values);
             }
             Event::Warning(text) => self.warnings.warn(&warning_key(&text), text),
-            Event::Resolved(text) => self.warnings.withdraw(&warning_key(&text)),
+            Event::Waiting(text) => {
+                let key = warning_key(&text);
+                self.warnings.warn(&key, text);
+                self.waits.insert(key);
+            }
+            Event::Resolved(text) => {
+                let key = warning_key(&text);
+                self.warnings.withdraw(&key);
+                self.waits.remove(&key);
+            }
             Event::Skipped { count, first } => self.host.skip_at(&"the window", count, &first),
             Event::Step(step) => return self.batch(step).map(Some),
             Event::Table { .. } | Event::Progress { .. } | Event::StepStart(_) => {}
@@ -121,8 +146,8 @@ impl QueryTask {
         self.host.set_detail("last_step", selection::time::format(step.position.end_ms).into());
         self.host.set_detail("behind_ms", step.behind_ms.into());
         // A query that waits for a topic's first record is not too slow.
-        if step.window_ms.is_some() {
-            self.report_delay(step.behind_ms);
+        if step.window_ms.is_some() || step.is_held_back {
+            self.report_delay(step.behind_ms, step.is_held_back);
         }
 
         let offsets = vec![(offsets::partition(), Some(offsets::write(&step.position)))];
@@ -130,13 +155,22 @@ impl QueryTask {
         Ok(SourceBatch { records, offsets, ..SourceBatch::default() })
     }
 
-    fn report_delay(&mut self, behind_ms: i64) {
+    fn report_delay(&mut self, behind_ms: i64, is_held_back: bool) {
         // A query that starts in the past and catches up needs no warning.
         let is_catching_up = behind_ms < std::mem::replace(&mut self.behind_ms, behind_ms);
-        // A delay that has doubled replaces the warning.
-        let limit_ms = BEHIND_MS.max(2 * self.schedule.every_ms).max(2 * self.warned_behind_ms);
-        if !is_catching_up && behind_ms >= limit_ms {
-            let advice = "if that lasts, raise `every.ms` or lower `window.ms`";
+        let limit_ms = BEHIND_MS.max(2 * self.schedule.every_ms);
+        if behind_ms < limit_ms {
+            self.keeping_up.succeeded();
+        } else if is_held_back || !is_catching_up {
+            self.keeping_up.failed("the query is behind");
+        }
+
+        if is_held_back {
+            // The wait has its own warning, and the query catches up after it.
+            self.behind_ms = i64::MAX;
+        } else if !is_catching_up && behind_ms >= limit_ms.max(2 * self.warned_behind_ms) {
+            // A delay that has doubled replaces the warning.
+            let advice = "if that lasts, give the worker more CPU, raise `every.ms` or lower `window.ms`";
             self.warnings.withdraw(BEHIND_KEY);
             self.warnings.warn(BEHIND_KEY, format_args!("the query is {} s behind; {advice}", behind_ms / 1_000));
             self.warned_behind_ms = behind_ms;
@@ -144,6 +178,13 @@ impl QueryTask {
             self.warnings.withdraw(BEHIND_KEY);
             self.warned_behind_ms = 0;
         }
+    }
+}
+
+impl Drop for QueryTask {
+    fn drop(&mut self) {
+        self.end_waits();
+        self.warnings.withdraw(BEHIND_KEY);
     }
 }
 
