@@ -135,6 +135,33 @@ def test_a_skipped_record_counts_once_in_overlapping_windows(sql):
     assert done.stderr.count("skipped 1 record") == 1
 
 
+@pytest.mark.parametrize("text, window, warning", [
+    ("SELECT count(*) FROM bid WHERE _timestamp > ago('5m')", "2s", "ago reaches back before the window"),
+    ("SELECT price FROM bid", "4s", "each row repeats"),
+    ('SELECT count(*) FROM bid, "side@latest"', "2s", "newer than its window"),
+])
+def test_a_misleading_window_gets_a_warning(sql, judge, text, window, warning):
+    assert warning in sql.run(text, "--every", "2s", "--window", window, "--from", "earliest", "--count", "1").stderr
+
+
+def test_a_query_of_the_past_has_the_time_of_each_step(sql):
+    sql.fill("quiet", [Record(None, "x"), Record(None, "x", START_MS + 600_000)])
+    text = "SELECT unixepoch('now') * 1000 FROM (SELECT count(*) AS n FROM quiet) WHERE n = 0 AND :end / 60000 % 10 = 5"
+    assert sql.rows(text, "--every", "1m", "--from", "earliest", "--count", "1") == [(START_MS + 300_000,)]
+
+
+def test_earliest_includes_a_first_record_from_the_future(sql):
+    sql.fill("skewed", [Record(None, "x"), Record(None, "x", int(time.time() * 1000) + 1_800_000, 1)], 2)
+    assert sql.rows("SELECT count(*) FROM skewed", "--every", "1m", "--from", "earliest", "--count", "1") == [(2,)]
+
+
+def test_records_before_the_start_decide_no_type(sql):
+    records = [Record(None, '{"n": "old"}')] * 600 + [Record(None, '{"n": 1}', START_MS + 60_000)] * 501
+    sql.fill("retyped", [*records, Record(None, '{"n": 1}', START_MS + 120_000)])
+    assert sql.rows("SELECT sum(n) FROM retyped WHERE n > 0", "--every", "1m", "--from", str(START_MS + 60_000),
+                    "--count", "1") == [(501,)]
+
+
 def test_earliest_is_the_first_record(sql, judge):
     assert sql.rows("SELECT :start FROM (SELECT count(*) FROM bid)", "--every", "1m", "--from", "earliest",
                     "--count", "1") == [(START_MS,)]
@@ -204,12 +231,13 @@ def test_a_connector_shows_each_current_warning_and_keeps_its_keys(sql, folder):
     sql.send("stuck", [Record(None, "x")], producer)
 
     create_topic(sql.node, "unwritten")
-    create_topic(sql.node, "warned")
     with Worker(folder, sql.node, "warnings", WORKER_SETTINGS) as worker:
         assert sql.run("SELECT _value FROM stuck", "--every", "1s", "--from", "earliest", "--into", "late",
                        "--connect-url", worker.url).returncode == 0
         flags = ["--every", "200ms", "--into", "warned", "--connect-url", worker.url]
         assert "waits for its first record" in sql.run("SELECT n FROM unwritten", "--text", "typo", *flags).stderr
+        assert "warned" in sql.producer.list_topics().topics
+        assert "from" in worker.call("GET", "/connectors/warned/config")
         wait_for("the warning", lambda: "waits for its first record" in warnings())
 
         # The run that has warned fails, and another one finds the record.

@@ -14,6 +14,8 @@ use crate::topic::{Ranges, Records, Topic};
 
 /// What a record and its entry take besides their bytes.
 const ENTRY_BYTES: usize = size_of::<ConsumerRecord>() + 100;
+/// A transaction that holds back the table for this long gets a warning.
+const HELD_BACK_MS: i64 = 60_000;
 
 /// A record's key, after a number that decides the order of the rows. For a caller with masks that is a hash, because
 /// the order of the keys would tell something about masked ones.
@@ -29,6 +31,23 @@ pub(crate) struct Latest {
     /// Where the next update starts in each partition.
     positions: BTreeMap<i32, Offset>,
     pub(crate) reserved_bytes: usize,
+    /// The largest timestamp that was not in the future when it was read.
+    pub(crate) newest_ms: i64,
+    held_back: HeldBack,
+}
+
+/// Since when an open transaction has kept the readable end of a partition at an offset.
+#[derive(Default)]
+struct HeldBack(BTreeMap<(i32, Offset), i64>);
+
+impl HeldBack {
+    /// Returns whether a partition has been stuck for long. Under a steady stream of transactions, one is always open,
+    /// but the readable end advances.
+    fn update(&mut self, topic: &Topic, now_ms: i64) -> bool {
+        let ends = topic.held_back.keys().map(|partition| (*partition, topic.ranges[partition].end));
+        self.0 = ends.map(|end| (end, self.0.get(&end).copied().unwrap_or(now_ms))).collect();
+        self.0.values().any(|since_ms| now_ms - since_ms >= HELD_BACK_MS)
+    }
 }
 
 impl Latest {
@@ -48,6 +67,14 @@ impl Latest {
             *self = Latest { topic_id: topic.id.clone(), ..Latest::default() };
         }
 
+        let now_ms = session.clock.now_ms();
+        let warning = format!("an open transaction holds back the new values of {}@latest", topic.name);
+        if self.held_back.update(topic, now_ms) {
+            session.warn_of_wait(warning)?;
+        } else {
+            session.resolve(warning)?;
+        }
+
         let end_offset = session.options.offsets().end;
         let end_ms = session.options.times_ms().end;
         let unread = |(partition, range): (&i32, &std::ops::Range<Offset>)| {
@@ -58,6 +85,9 @@ impl Latest {
         let mut records = Records::new(session, &topic.name, &ranges);
         while let Some(chunk) = records.next_chunk(session)? {
             for record in chunk.into_iter().filter(|record| record.timestamp_ms < end_ms) {
+                if record.timestamp_ms <= now_ms {
+                    self.newest_ms = self.newest_ms.max(record.timestamp_ms);
+                }
                 self.add(session, record)?;
             }
         }
@@ -101,5 +131,24 @@ impl Latest {
             self.records.range((after.clone().map_or(Unbounded, Excluded), Unbounded)).take(count).collect();
         *after = Some(page.last()?.0.clone());
         Some(page.into_iter().map(|(_, record)| record).filter(|record| record.value.is_some()).cloned().collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_stuck_partition_is_noticed_while_others_advance() {
+        let topic = |first_end: Offset, second_end: Offset| Topic {
+            name: "orders".into(),
+            id: String::new(),
+            ranges: Ranges::from([(0, 0..first_end), (1, 0..second_end)]),
+            held_back: BTreeMap::from([(0, 100), (1, 100)]),
+        };
+        let mut held_back = HeldBack::default();
+        assert!(!held_back.update(&topic(5, 10), 0));
+        assert!(held_back.update(&topic(5, 20), HELD_BACK_MS));
+        assert!(!held_back.update(&topic(6, 30), 2 * HELD_BACK_MS));
     }
 }

@@ -37,8 +37,8 @@ pub(crate) struct Sample {
     /// The number of values, and of those that are objects.
     pub(crate) values: u64,
     objects: u64,
-    /// The timestamp and offset, the JSON and the codec of the newest value with a schema.
-    newest: Option<((i64, i64), String, Codec)>,
+    /// The schema id, timestamp and offset, the JSON and the codec of the newest value with the newest schema.
+    newest: Option<((u32, i64, i64), String, Codec)>,
     /// Why a value could not be decoded.
     pub(crate) failure: Option<String>,
 }
@@ -110,7 +110,12 @@ impl Sample {
         match &parts[1] {
             Part::Decoded(json, codec) => {
                 self.add_schema(codec);
-                let position = (record.timestamp_ms, record.offset);
+                // During a deployment, old and new producers alternate. The registry's ids ascend.
+                let schema_id = match record.value.as_deref() {
+                    Some(&[0, a, b, c, d, ..]) => u32::from_be_bytes([a, b, c, d]),
+                    _ => 0,
+                };
+                let position = (schema_id, record.timestamp_ms, record.offset);
                 if self.newest.as_ref().is_none_or(|(newest, ..)| *newest < position) {
                     self.newest = Some((position, json.clone(), codec.clone()));
                 }
@@ -170,10 +175,11 @@ impl Sample {
         [columns[KEY].texts, columns[VALUE].texts] = self.part_texts.clone();
     }
 
-    /// Adds a field that an earlier run has used, if this sample lacks it.
+    /// Adds a field that an earlier run has used, if this sample lacks it. A field that had fractions stays a
+    /// double, or `/` would truncate after a restart.
     pub(crate) fn add_known(&mut self, name: &str, kind: Type) {
         let has_values = self.positions.get(name).is_some_and(|position| !self.fields[*position].1.is_empty());
-        if !has_values {
+        if !has_values || kind == Type::Real {
             self.add_field(name, kind);
         }
     }
@@ -256,4 +262,17 @@ fn ends(ranges: &Ranges, records: i64, is_newest: bool) -> Ranges {
         false => range.start..range.end.min(range.start.saturating_add(span)),
     };
     chosen.into_iter().map(|(partition, range)| (**partition, cut(range))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_field_that_had_fractions_stays_a_double() {
+        let mut sample = Sample::default();
+        sample.add_field("used", Type::Integer);
+        sample.add_known("used", Type::Real);
+        assert_eq!(sample.field_types(), [("used".to_owned(), Type::Real)]);
+    }
 }

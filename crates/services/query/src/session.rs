@@ -29,6 +29,10 @@ pub(crate) struct Session {
     events: mpsc::Sender<Result<Event>>,
     /// What `ago` counts back from: the start of the query, or the end of the window.
     pub(crate) now_ms: AtomicI64,
+    /// Where a standing query starts to read, or 0. Older records do not decide the types of its columns.
+    pub(crate) first_ms: AtomicI64,
+    /// The length of the window, if a standing query uses `_timestamp`. Otherwise it is the largest number.
+    pub(crate) max_age_ms: AtomicI64,
     /// Whether a number with more than 15 digits has come from the input. Results are then no longer rounded to 15.
     pub(crate) has_long_numbers: AtomicBool,
     /// Whether the statement may have a division.
@@ -63,6 +67,8 @@ impl Session {
             events,
             now_ms: clock.now_ms().into(),
             clock,
+            first_ms: AtomicI64::default(),
+            max_age_ms: i64::MAX.into(),
             has_long_numbers: AtomicBool::default(),
             divides: AtomicBool::default(),
             records: AtomicU64::default(),

@@ -1,6 +1,6 @@
 //! Runs a statement after each step, over the offsets of its window. Those offsets are its only state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -27,6 +27,28 @@ const POLL: Duration = Duration::from_secs(1);
 const HELD_BACK_MS: i64 = 5_000;
 /// The wait before the next look at such a transaction, until the warning.
 const TRANSACTION_POLL: Duration = Duration::from_millis(100);
+
+/// An `@latest` table with a value from this long after a step's end gets a warning.
+const LATE_VALUE_MS: i64 = 3_000;
+/// A statement that uses the time runs for this many empty windows in a row. More are skipped, with a warning.
+const MAX_EMPTY_STEPS: i64 = 10_000;
+/// With one of these words, the rows of an empty window may depend on its time.
+const TIME_WORDS: [&str; 4] = [":start", ":end", "ago", "now"];
+/// With one of these, a statement may be meant for windows that overlap.
+const WINDOW_WORDS: [&str; 12] = [
+    "_new",
+    "group",
+    "over",
+    "count",
+    "sum",
+    "total",
+    "avg",
+    "min",
+    "max",
+    "group_concat",
+    "json_group_array",
+    "limit",
+];
 
 /// The steps that a position keeps for one table, which its partitions share. The position must fit into one record.
 const STORED_STEPS: usize = 1_000;
@@ -57,6 +79,16 @@ pub(crate) fn run(session: &Arc<Session>, text: &str, schedule: &Schedule) -> Re
     schedule.check().map_err(Error::invalid)?;
     let mut standing = Standing::new(session, schedule);
 
+    let lower_case = text.to_ascii_lowercase();
+    let words: BTreeSet<&str> = lower_case.split(|it: char| !it.is_alphanumeric() && it != '_' && it != ':').collect();
+    let uses_time = TIME_WORDS.iter().any(|word| words.contains(word));
+    if words.contains("_timestamp") {
+        session.max_age_ms.store(schedule.window_ms, Relaxed);
+    }
+    if schedule.window_ms > schedule.every_ms && !uses_time && !WINDOW_WORDS.iter().any(|word| words.contains(word)) {
+        session.warn("the windows overlap, so each row repeats in several steps; add `_new` to WHERE".to_owned())?;
+    }
+
     loop {
         let engine = standing.bind(text)?;
         let mut statement = engine.prepare()?;
@@ -77,7 +109,9 @@ pub(crate) fn run(session: &Arc<Session>, text: &str, schedule: &Schedule) -> Re
             session.now_ms.store(end_ms, Relaxed);
             session.send(Ok(Event::StepStart(end_ms)))?;
             let rows = statement.run(window_ms.clone())?;
-            standing.end_ms = if is_empty && rows == 0 { standing.last_empty_step(end_ms) } else { end_ms };
+            engine.tables.iter().try_for_each(|table| table.warn_if_changed_after(end_ms + LATE_VALUE_MS))?;
+            standing.end_ms =
+                if is_empty && rows == 0 { standing.skip_empty_steps(end_ms, uses_time)? } else { end_ms };
             standing.report(&engine.tables, Some(window_ms))?;
         }
     }
@@ -100,6 +134,9 @@ struct Followed {
     /// The high watermarks at that time which the last stable offsets have not reached yet. They stay fixed, because a
     /// busy producer always has an open transaction.
     awaited: BTreeMap<i32, Offset>,
+    /// After a change of its length, a step can start before the stored position. This is its start, with the offsets
+    /// from then on. The records before the position are in its window, but are not new.
+    split_step: Option<(i64, Ranges)>,
     partitions: BTreeMap<i32, Steps>,
 }
 
@@ -111,6 +148,7 @@ impl Followed {
             warn_of_recreation(session, &topic)?;
             self.partitions.clear();
             self.awaited.clear();
+            self.split_step = None;
         }
         for (partition, range) in &topic.ranges {
             let steps = self.partitions.entry(*partition).or_insert_with(|| from_the_start(range));
@@ -152,6 +190,7 @@ impl<'a> Standing<'a> {
         let mut waiting: Option<String> = None;
         loop {
             session.start_run();
+            session.first_ms.store(self.window_start_ms(), Relaxed);
             let mut engine = Engine::new(session, text.to_owned())?;
             engine.is_standing = true;
             let bound = engine.bind(&self.resumed);
@@ -220,9 +259,17 @@ impl<'a> Standing<'a> {
             if is_recreated {
                 warn_of_recreation(self.session, &topic)?;
             }
+            let mut split_step = None;
+            if stored.is_some() && !is_recreated && self.resumed.end_ms > self.end_ms {
+                let mut ranges = topic.ranges.clone();
+                topic.skip_before(self.session, &mut ranges, self.end_ms)?;
+                split_step = Some((self.end_ms, ranges));
+            }
+
+            let reads_all = self.schedule.position.is_none() && self.schedule.from_ms == Some(0);
             let has_grown = self.schedule.window_ms > self.resumed.window_ms;
             let steps = |(partition, history): (i32, Range<Offset>)| {
-                let steps = match stored.map(|stored| stored.partitions.get(&partition).filter(|_| !is_recreated)) {
+                let mut steps = match stored.map(|stored| stored.partitions.get(&partition).filter(|_| !is_recreated)) {
                     None => Steps::new(history),
                     Some(Some(window)) if has_grown => {
                         let offsets = window.offsets.start.min(history.start)..window.offsets.end;
@@ -231,10 +278,11 @@ impl<'a> Standing<'a> {
                     Some(Some(window)) => Steps::resume(window.clone()),
                     Some(None) => from_the_start(&topic.ranges[&partition]),
                 };
+                steps.reads_all = reads_all;
                 (partition, steps)
             };
             let partitions = history.into_iter().map(steps).collect();
-            let followed = Followed { topic, seen_at_ms: i64::MIN, awaited: BTreeMap::new(), partitions };
+            let followed = Followed { topic, seen_at_ms: i64::MIN, awaited: BTreeMap::new(), split_step, partitions };
             self.topics.insert(table.name.clone(), followed);
         }
         Ok(())
@@ -340,11 +388,30 @@ impl<'a> Standing<'a> {
             let window = |steps: &Steps| steps.offset_after(window_ms.start)..steps.offset_after(window_ms.end);
             state.topic_id.clone_from(&followed.topic.id);
             state.ranges = partitions().map(|(partition, steps)| (partition, window(steps))).collect();
+            if let Some((_, split)) = followed.split_step.as_ref().filter(|(start_ms, _)| *start_ms == window_ms.start)
+            {
+                for (partition, range) in &mut state.ranges {
+                    range.start = split.get(partition).map_or(range.start, |it| it.start.min(range.start));
+                }
+            }
             state.new_from =
                 partitions().map(|(partition, steps)| (partition, steps.offset_after(self.end_ms))).collect();
             is_empty &= state.ranges.values().all(Range::is_empty);
         }
         is_empty
+    }
+
+    /// Returns the end of the last step that need not run.
+    fn skip_empty_steps(&self, end_ms: i64, uses_time: bool) -> Result<i64> {
+        let last_ms = self.last_empty_step(end_ms);
+        if uses_time && (last_ms - end_ms) / self.schedule.every_ms <= MAX_EMPTY_STEPS {
+            return Ok(end_ms);
+        }
+        if uses_time {
+            self.session
+                .warn(format!("the query has skipped more than {MAX_EMPTY_STEPS} past steps without records"))?;
+        }
+        Ok(last_ms)
     }
 
     /// After an empty window without rows, the following empty ones of the past are skipped. A query that starts a

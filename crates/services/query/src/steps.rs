@@ -45,6 +45,8 @@ pub(crate) struct Steps {
     history_end: Offset,
     /// Whether one of those is in a later step than its timestamp.
     pub(crate) has_late_history: bool,
+    /// Whether the query starts at the earliest record, so that none is before its first step.
+    pub(crate) reads_all: bool,
 }
 
 impl Steps {
@@ -56,13 +58,14 @@ impl Steps {
             resumed: Window::default(),
             history_end: history.end,
             has_late_history: false,
+            reads_all: false,
         }
     }
 
     /// For a query that has reported the records up to the end of `window`.
     pub(crate) fn resume(window: Window) -> Steps {
         let Range { start, end } = window.offsets;
-        Steps { starts: VecDeque::new(), scanned: start, resumed: window, history_end: end, has_late_history: false }
+        Steps { resumed: window, ..Steps::new(start..end) }
     }
 
     /// The window after `start_ms`, as far as it has been reported at `end_ms`, with at most `max_steps` steps.
@@ -94,7 +97,7 @@ impl Steps {
         let own_end_ms = if timestamp_ms > times.now_ms { i64::MIN } else { step_end_ms(timestamp_ms, times.every_ms) };
         let end_ms = match offset {
             _ if offset < self.resumed.offsets.end => self.reported_step(offset, own_end_ms, times),
-            _ if offset < self.history_end => own_end_ms,
+            _ if offset < self.history_end && (own_end_ms != i64::MIN || !self.reads_all) => own_end_ms,
             _ => own_end_ms.max(times.open_end_ms),
         };
         let is_history = (self.resumed.offsets.end..self.history_end).contains(&offset) && own_end_ms != i64::MIN;

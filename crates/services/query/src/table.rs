@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use formats::Decoder;
 use parking_lot::Mutex;
@@ -87,7 +88,8 @@ impl Table {
         let offsets = session.options.offsets();
         let within = |range: &std::ops::Range<Offset>| range.start.max(offsets.start)..range.end.min(offsets.end);
         let mut ranges: Ranges = topic.ranges.iter().map(|(partition, range)| (*partition, within(range))).collect();
-        topic.skip_before(session, &mut ranges, session.options.times_ms().start)?;
+        let first_ms = session.options.times_ms().start.max(session.first_ms.load(Relaxed));
+        topic.skip_before(session, &mut ranges, first_ms)?;
 
         let decoder = session.cluster.registry.clone().map(Decoder::new);
         let mut sample =
@@ -183,6 +185,14 @@ impl Table {
     pub(crate) fn report_skipped(&self) -> Result<()> {
         let skipped = self.state.lock().skipped.take_unreported();
         skipped.map_or(Ok(()), |(count, first)| self.session.send(Ok(Event::Skipped { count, first })))
+    }
+
+    /// An `@latest` table is not what it was at the time of a step that runs late.
+    pub(crate) fn warn_if_changed_after(&self, time_ms: i64) -> Result<()> {
+        if self.latest.as_ref().is_none_or(|latest| latest.lock().newest_ms <= time_ms) {
+            return Ok(());
+        }
+        self.session.warn(format!("a step has run late, with values of {} that are newer than its window", self.name))
     }
 
     /// A start or an end applies to every table, so it can empty the one in which a join looks values up.

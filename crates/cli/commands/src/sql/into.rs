@@ -9,6 +9,8 @@ use terminal::connect::settings::{Settings, URL_KEY};
 use terminal::exit::Failure;
 use terminal::output::Report;
 use terminal::pairs;
+use types::ErrorCode;
+use vltava_client::{Execution, NewTopic};
 
 use super::{Sql, explain};
 use crate::schemas::connection;
@@ -85,6 +87,11 @@ impl Sql {
                 return Err(Failure::new(format!("the connector {name} exists; --replace replaces its query")));
             }
             config = replace_query(existing, config);
+        } else {
+            self.create_topic(topic).await?;
+            // The task starts a moment later, and must see what is written once this command has ended.
+            let now = selection::time::format(runtime::Clock::system().now_ms());
+            config.entry("from".to_owned()).or_insert(now);
         }
 
         let stored_registry = config.get(URL_KEY).map(|urls| without_credentials(urls));
@@ -143,6 +150,23 @@ impl Sql {
         };
         run.stop().await;
         outcome
+    }
+
+    /// Without `auto.create.topics.enable`, the task would wait for its topic at the first row.
+    async fn create_topic(&self, topic: &str) -> Result<(), Failure> {
+        let admin = self.connect.admin()?;
+        let mut errors = admin.describe_topics([topic.to_owned()]).await.into_values().filter_map(Result::err);
+        if !errors.any(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition)) {
+            return Ok(());
+        }
+
+        let outcomes = admin.create_topics([NewTopic::with_defaults(topic)], Execution::Apply).await;
+        for error in outcomes.into_values().filter_map(Result::err) {
+            if error.code() != Some(ErrorCode::TopicAlreadyExists) {
+                terminal::warn(&format!("cannot create {topic}: {error}; create it, unless the worker may"));
+            }
+        }
+        Ok(())
     }
 
     /// A worker of another cluster would run the query over other topics.

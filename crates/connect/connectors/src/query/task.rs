@@ -89,7 +89,7 @@ impl QueryTask {
         let cluster = Cluster { admin: self.admin.clone(), registry: self.registry.clone(), masks: None };
         let task = Task::Standing(self.text.clone(), self.schedule.clone());
         // At a low priority, a busy host would delay alerts and make a run exceed its time limit.
-        Run::start(cluster, self.options.clone(), task, false).map_err(explain)
+        Run::start(cluster, self.options.clone(), task, false).map_err(|error| explain(error, &self.schedule))
     }
 
     /// The status outlives a run and a task, and the next run reports only the waits that it finds itself.
@@ -203,7 +203,7 @@ impl SourceTask for QueryTask {
         };
         let batch = loop {
             let event = tokio::select! {
-                event = run.next() => event.map_err(explain)?,
+                event = run.next() => event.map_err(|error| explain(error, &self.schedule))?,
                 () = self.host.interrupted() => break SourceBatch::default(),
             };
             if let Some(batch) = self.take(event.ok_or_else(|| Error::failed("the query has ended"))?)? {
@@ -222,7 +222,7 @@ impl SourceTask for QueryTask {
 }
 
 /// Decides whether the worker tries again, and adds the keys that help.
-fn explain(error: query::Error) -> Error {
+fn explain(error: query::Error, schedule: &Schedule) -> Error {
     match error.kind {
         _ if error.lacks_registry() => Error::fatal(format!("{error}; set `{}`", super::REGISTRY_URL)),
         ErrorKind::Unavailable => Error::retriable(error),
@@ -231,10 +231,16 @@ fn explain(error: query::Error) -> Error {
         ErrorKind::Record => Error::fatal(format!(
             "{error}; `text.columns` reads a column as text, and `errors.tolerance=all` skips and counts such records"
         )),
-        ErrorKind::Deleted => Error::fatal(format!(
-            "{error}. To continue without them, stop the connector, run `vltava connect offsets NAME --reset`, and \
-             resume it. The window must be shorter than the topic's retention"
-        )),
+        ErrorKind::Deleted => {
+            let Some(position) = &schedule.position else { return Error::failed(error) };
+            // A reset would skip or repeat the records of the other partitions.
+            let offset = serde_json::json!({"partition": offsets::partition(), "offset": {"end_ms": position.end_ms}});
+            let file = serde_json::json!({"offsets": [offset]});
+            Error::fatal(format!(
+                "{error}. To continue without them, stop the connector, run `vltava connect offsets NAME --alter FILE` \
+                 with {file} in the file, and resume it. The window must be shorter than the topic's retention"
+            ))
+        }
         ErrorKind::Memory | ErrorKind::Disk | ErrorKind::Time => Error::fatal(format!("{error}; lower `window.ms`")),
     }
 }

@@ -35,7 +35,13 @@ pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusql
 
     let shared = session.clone();
     super::add(connection, "ago", 1..=1, move |arguments| {
-        Ok(Value::Integer(shared.now_ms.load(Relaxed).saturating_sub(duration_ms(&arguments[0])?)))
+        let age_ms = duration_ms(&arguments[0])?;
+        if age_ms > shared.max_age_ms.load(Relaxed) {
+            let warning = "ago reaches back before the window, whose records are the only ones that a step reads; \
+                           to count older ones, make the window longer";
+            shared.warn(warning.to_owned()).map_err(|error| error.to_string())?;
+        }
+        Ok(Value::Integer(shared.now_ms.load(Relaxed).saturating_sub(age_ms)))
     })?;
     super::add(connection, "duration", 1..=1, |arguments| duration_ms(&arguments[0]).map(Value::Integer))?;
     let shared = session.clone();
@@ -106,6 +112,11 @@ fn warn_of_seconds(session: &Session, value: &Value) -> Result<(), String> {
 /// Applies a zone that follows the time. SQLite's functions know only UTC, so they get the zone's clock as if it were.
 fn in_zone(session: &Session, name: &str, position: usize, arguments: &[Value]) -> Result<Vec<Value>, String> {
     let mut arguments = arguments.to_vec();
+    // As for `ago`, the present of a standing query is the end of its window.
+    if matches!(&arguments[position], Value::Text(text) if text.eq_ignore_ascii_case("now")) {
+        let now = time(&Value::Integer(session.now_ms.load(Relaxed)), &TimeZone::UTC)?;
+        arguments[position] = Value::Text(now.to_string());
+    }
     let is_instant = ["julianday", "unixepoch"].contains(&name) || arguments[0] == Value::Text("%s".to_owned());
     // SQLite's modifiers are in lower case, or start with a number.
     let is_zone = |text: &str| text.contains('/') || text == "UTC";
@@ -115,8 +126,7 @@ fn in_zone(session: &Session, name: &str, position: usize, arguments: &[Value]) 
         (value, Some(Value::Text(text))) if is_zone(text) => {
             warn_of_seconds(session, value)?;
             let zone = zone(arguments.get(position + 1))?;
-            let is_now = *value == Value::Text("now".to_owned());
-            let time = time(&if is_now { Value::Integer(session.now_ms.load(Relaxed)) } else { value.clone() }, &zone)?;
+            let time = time(value, &zone)?;
             arguments[position] = Value::Text(zone.to_datetime(time).to_string());
             arguments.remove(position + 1);
         }
