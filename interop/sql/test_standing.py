@@ -100,7 +100,8 @@ def test_a_step_waits_for_an_open_transaction_but_not_for_later_ones(sql, folder
     sql.send("paid", [Record(None, "x", partition=1)], first)
 
     errors = folder / "errors"
-    arguments = sql.command("SELECT count(*) AS n FROM paid", "--every", "1m", "--from", "earliest", "-n", "1", "--json")
+    arguments = sql.command("SELECT count(*) AS n FROM paid", "--every", "1m", "--from", "earliest",
+                            "-n", "1", "--json")
     with errors.open("w") as file, subprocess.Popen(arguments, stdout=subprocess.PIPE, stderr=file, text=True) as query:
         try:
             wait_for("the warning", lambda: query.poll() is not None or "an open transaction" in errors.read_text())
@@ -257,4 +258,5 @@ def test_a_connector_shows_each_current_warning_and_keeps_its_keys(sql, folder):
 
         wait_for("the condition", lambda: warnings("late"), until=lambda it: "task-degraded" in it and "an open" in it)
         producer.abort_transaction()
-        wait_for("its end", lambda: warnings("late"), until=lambda it: "task-degraded" not in it and "an open" not in it)
+        wait_for("its end", lambda: warnings("late"),
+                 until=lambda it: "task-degraded" not in it and "an open" not in it)
