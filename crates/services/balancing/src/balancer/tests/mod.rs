@@ -333,13 +333,14 @@ fn old_report_of_a_full_disk_moves_nothing_twice() {
     assert!(model.started.iter().all(|it| !it.added().any(|id| id == 1)));
 }
 
-/// Each half hour, other partitions look busy.
+/// Each half hour, the partitions of another leader look busy. Only with four brokers do two of the model's leaders
+/// follow each other, which a swap needs.
 #[test]
 fn leaders_do_not_follow_loads_that_are_out_of_date() {
-    let mut model = settled(6, 0, 4);
+    let mut model = settled(4, 0, 4);
     for period in 0..12 {
-        for (index, it) in model.partitions.iter_mut().enumerate() {
-            let written = if index % 6 == period % 2 * 3 { 4 << 20 } else { 1 << 18 };
+        for it in &mut model.partitions {
+            let written = if it.leader == Some(period % 2 + 1) { 4 << 20 } else { 1 << 18 };
             it.traffic = Traffic { written, served: 2 * written };
         }
         model.run_for(30 * MINUTE);
