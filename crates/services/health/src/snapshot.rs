@@ -214,6 +214,7 @@ impl Snapshot {
         let ((count, mut reassignments, topics), ()) =
             tokio::try_join!(replicas, snapshot.read_directories(second, None, style))?;
         topics.into_iter().for_each(|it| snapshot.add_topic(it, &mut reassignments));
+        snapshot.reread_possible_moves(admin).await?;
         snapshot.hidden_partitions = count.saturating_sub(snapshot.partitions.len());
         Ok(snapshot)
     }
@@ -252,6 +253,39 @@ impl Snapshot {
     }
 
     async fn read_partitions(
+        &mut self,
+        admin: &Admin,
+        topics: Vec<String>,
+        reassignments: bool,
+    ) -> Result<(), ReadError> {
+        self.append_partitions(admin, topics, reassignments).await?;
+        if reassignments { self.reread_possible_moves(admin).await } else { Ok(()) }
+    }
+
+    /// A move that has started after the list of reassignments was read looks like a replica that is out of sync.
+    /// In a second reading it is either listed or complete.
+    async fn reread_possible_moves(&mut self, admin: &Admin) -> Result<(), ReadError> {
+        let has_lagging = |it: &Partition| it.replicas.iter().any(|id| !it.isr.contains(id) && self.is_alive(*id));
+        let doubtful: BTreeSet<TopicPartition> =
+            self.select(|it| it.reassignment.is_none() && has_lagging(it)).into_iter().collect();
+        if doubtful.is_empty() {
+            return Ok(());
+        }
+
+        let topics: BTreeSet<String> = doubtful.iter().map(|it| it.topic.to_string()).collect();
+        let count = self.partitions.len();
+        self.append_partitions(admin, topics.into_iter().collect(), true).await?;
+        let newer = self.partitions.split_off(count).into_iter().filter(|it| doubtful.contains(&it.key));
+        let mut newer: BTreeMap<TopicPartition, Partition> = newer.map(|it| (it.key.clone(), it)).collect();
+        for partition in &mut self.partitions {
+            if let Some(it) = newer.remove(&partition.key) {
+                *partition = it;
+            }
+        }
+        Ok(())
+    }
+
+    async fn append_partitions(
         &mut self,
         admin: &Admin,
         topics: Vec<String>,
