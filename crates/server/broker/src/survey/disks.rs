@@ -2,15 +2,18 @@
 //! hours before.
 //!
 //! Retention and uploads make the used space a sawtooth, so the rate comes from its low points. Segments that the object
-//! store has too are no growth, because the broker evicts them when it needs their space.
+//! store has too are no growth, because the broker evicts them when it needs their space. Neither are the
+//! balancer's copies, which it limits itself.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use broker_state::node::Node;
 use conditions::table::cluster::DISK_LOW;
 use conditions::{Condition, DiskUse, Eviction};
+use metadata_link::live_config::is_enabled;
 use object_storage::tier::evict::Cached;
+use types::TopicPartition;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(15);
@@ -27,6 +30,7 @@ const WARNING: Duration = MINUTE.saturating_mul(6 * 60);
 #[derive(Default)]
 pub(super) struct Disks {
     growths: Vec<Growth>,
+    copies: Copies,
     due: Duration,
 }
 
@@ -41,6 +45,9 @@ impl Disks {
         let now = node.clock.monotonic();
         if now >= self.due {
             self.due = now + SAMPLE_INTERVAL;
+            for (directory, bytes) in self.copies.sample(replicas(node)) {
+                self.growths.get_mut(directory).into_iter().for_each(|it| it.disregard(bytes));
+            }
             *node.surveyed.full_in.lock() = self.sample(&measured, now);
         }
 
@@ -92,6 +99,58 @@ fn measure(node: &Node) -> Vec<Option<(DiskUse, u64)>> {
     measured.collect()
 }
 
+/// What [`Copies`] needs to know of a replica.
+#[derive(Clone, Copy)]
+struct Replica {
+    directory: usize,
+    bytes: u64,
+    /// The balancer is adding it, and it is not in the ISR yet.
+    is_copying: bool,
+}
+
+/// The broker's replicas; `None` while the balancer is off. The segments of tiered topics are no growth in any case.
+fn replicas(node: &Node) -> Option<BTreeMap<TopicPartition, Replica>> {
+    let image = node.cluster.image();
+    if !node.balancer.is_enabled(&image) {
+        return None;
+    }
+
+    let mut replicas = BTreeMap::new();
+    for partition in node.all_partitions() {
+        let key = TopicPartition::new(partition.topic_name(), partition.number());
+        let is_moving = image.partition(&key.topic, key.partition).is_some_and(|it| it.balancer_reason.is_some());
+        let is_copying = is_moving && partition.has_adding_replicas() && !partition.is_in_isr();
+        let is_set = |name: &str| is_enabled(&image, &partition.topic_name().into(), name);
+        let bytes =
+            if is_set("remote.storage.enable") || is_set("diskless.enable") { 0 } else { partition.size_on_disk() };
+        replicas.insert(key, Replica { directory: partition.directory(), bytes, is_copying });
+    }
+    Some(replicas)
+}
+
+/// The replicas at the last sample.
+#[derive(Default)]
+struct Copies(Option<BTreeMap<TopicPartition, Replica>>);
+
+impl Copies {
+    /// By log directory, the bytes that were copied since then. A whole copy can lie between two samples, so the size
+    /// of each new replica counts.
+    fn sample(&mut self, replicas: Option<BTreeMap<TopicPartition, Replica>>) -> BTreeMap<usize, u64> {
+        let mut copied: BTreeMap<usize, u64> = BTreeMap::new();
+        if let (Some(before), Some(now)) = (&self.0, &replicas) {
+            for (key, replica) in now {
+                *copied.entry(replica.directory).or_default() += match before.get(key) {
+                    None => replica.bytes,
+                    Some(earlier) if earlier.is_copying => replica.bytes.saturating_sub(earlier.bytes),
+                    Some(_) => 0,
+                };
+            }
+        }
+        self.0 = replicas;
+        copied
+    }
+}
+
 /// The used bytes of one disk at earlier times, the oldest first.
 #[derive(Default)]
 struct Growth(VecDeque<(Duration, u64)>);
@@ -100,6 +159,11 @@ impl Growth {
     fn add(&mut self, now: Duration, used: u64) {
         self.0.push_back((now, used));
         while self.0.pop_front_if(|(time, _)| *time + HISTORY < now).is_some() {}
+    }
+
+    /// Counts these bytes as if they had always been there.
+    fn disregard(&mut self, bytes: u64) {
+        self.0.iter_mut().for_each(|(_, used)| *used += bytes);
     }
 
     /// `None` if the disk is not filling, or if that is not known yet.
@@ -155,6 +219,23 @@ mod tests {
             let all = forecasts(180, |second| 700 * GB + (second + phase) % period * GB / 50);
             assert!(all.iter().flatten().all(|minutes| *minutes > 6 * 60), "{period}, {phase}: {all:?}");
         }
+    }
+
+    #[test]
+    fn copies_of_the_balancer_are_no_growth_but_writes_are() {
+        let forecast = |is_copying| {
+            let (mut growth, mut copies) = (Growth::default(), Copies::default());
+            for step in 0..12 {
+                // One replica grows, and each sample finds a further small one.
+                let replica = |bytes, is_copying| Replica { directory: 0, bytes, is_copying };
+                let mut all = BTreeMap::from([(TopicPartition::new("large", 0), replica(step * GB, is_copying))]);
+                all.extend((0..step).map(|it| (TopicPartition::new("small", it as i32), replica(GB, false))));
+                growth.disregard(copies.sample(Some(all)).values().sum());
+                growth.add(SAMPLE_INTERVAL * step as u32, 2 * step * GB);
+            }
+            growth.time_to_use(100 * GB).map(|it| it.as_secs_f64().round() as u64)
+        };
+        assert_eq!([true, false].map(forecast), [None, Some(1_500)]);
     }
 
     #[test]
