@@ -1,6 +1,6 @@
 //! The client's side of the balancer in the active controller.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use health::finding::Finding;
@@ -13,6 +13,7 @@ use vltava_client::{Admin, AdminError, ConfigChange, ConfigResource, Execution};
 pub const ENABLE: &str = "vltava.balancer.enable";
 const DRAIN: &str = "vltava.balancer.drain";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const TURN_OFF: &str = "vltava configs alter --broker-defaults --set vltava.balancer.enable=false";
 
 /// Why [`drain`] has returned false.
 pub const DRAIN_ENDED: &str = "the balancer was turned off, or the drain was cancelled";
@@ -32,6 +33,22 @@ pub async fn status_for_drain(admin: &Admin) -> Result<Status, AdminError> {
         }
         (status, _) => Ok(status.unwrap_or_default()),
     }
+}
+
+/// The brokers that the balancer keeps empty. There are none if it is off, or if its status cannot be read.
+pub async fn drained_brokers(admin: &Admin) -> Vec<NodeId> {
+    match status(admin).await {
+        Ok(Some(status)) if status.is_enabled => status.draining,
+        _ => Vec::new(),
+    }
+}
+
+/// A warning for a client that is about to cancel all reassignments, if some of them are the balancer's.
+pub async fn warning_for_cancel(admin: &Admin) -> Option<String> {
+    let status = status(admin).await.ok()??;
+    // The moves of a drain that has ended are listed until the next round.
+    let will_restart = status.moves.iter().any(|it| it.reason != "drain" || !status.draining.is_empty());
+    will_restart.then(|| format!("the balancer will start its moves again; to stop it, run `{TURN_OFF}`"))
 }
 
 /// The first broker's error, unless one has responded that it has no balancer.
@@ -123,14 +140,32 @@ fn reasons_of(check: &str) -> &'static [&'static str] {
 
 /// Adds to each finding that the balancer would end what it does about it, or why it cannot act.
 pub async fn explain_findings(admin: &Admin, findings: &mut [Finding]) {
-    if findings.iter().any(|it| !reasons_of(it.check).is_empty())
+    if findings.iter().any(|it| it.check == "reassigning" || !reasons_of(it.check).is_empty())
         && let Ok(Some(status)) = status(admin).await
     {
         add_status(findings, &status);
     }
 }
 
+/// A cancellation does not stop the balancer, so its moves need another remedy.
+fn attribute_moves(finding: &mut Finding, status: &Status) {
+    let own: BTreeSet<(&str, i32)> = status.moves.iter().map(|it| (it.topic.as_str(), it.partition)).collect();
+    let count = finding.partitions.iter().filter(|it| own.contains(&(&*it.topic, it.partition))).count();
+    if count == 0 {
+        return;
+    }
+
+    if count == finding.partitions.len() {
+        finding.cause = "the balancer has started them".to_owned();
+        finding.remedy = format!("wait; `vltava cluster balancer` shows its reasons, and `{TURN_OFF}` stops it");
+    } else {
+        finding.cause = format!("the balancer has started {count} of them, and another client the others");
+        finding.remedy += &format!("; the balancer starts its own again, unless `{TURN_OFF}` stops it");
+    }
+}
+
 fn add_status(findings: &mut [Finding], status: &Status) {
+    findings.iter_mut().filter(|it| it.check == "reassigning").for_each(|it| attribute_moves(it, status));
     for finding in findings.iter_mut().filter(|it| status.is_enabled && !reasons_of(it.check).is_empty()) {
         let reasons = reasons_of(finding.check);
         if status.moves.iter().any(|it| reasons.contains(&it.reason.as_str())) {
@@ -153,6 +188,22 @@ mod tests {
         assert_eq!(unresponsive(&silent).as_deref(), Some("broker 1 did not respond (timed out)"));
         silent.insert(2, "runs Apache Kafka".to_owned());
         assert_eq!(unresponsive(&silent), None);
+    }
+
+    #[test]
+    fn moves_of_the_balancer_get_a_remedy_that_stops_it() {
+        let moves = vec![Moving { topic: "t".to_owned(), partition: 0, ..Moving::default() }];
+        let status = Status { is_enabled: true, moves, ..Status::default() };
+        let commands = |numbers: &[i32]| {
+            let partitions = numbers.iter().map(|it| types::TopicPartition::new("t", *it)).collect();
+            let finding = Finding::warning("reassigning", "").remedy("`vltava cluster rebalance --cancel`");
+            let mut findings = [Finding { partitions, ..finding }];
+            add_status(&mut findings, &status);
+            findings[0].commands().map(str::to_owned).collect::<Vec<_>>()
+        };
+        assert_eq!(commands(&[0]), ["vltava cluster balancer", TURN_OFF]);
+        assert_eq!(commands(&[0, 1]), ["vltava cluster rebalance --cancel", TURN_OFF]);
+        assert_eq!(commands(&[1]), ["vltava cluster rebalance --cancel"]);
     }
 
     #[test]

@@ -12,6 +12,8 @@ use crate::plan::{self, Goal, Obstacle, Obstacles, State, Traffic};
 
 /// A plan leaves this percentage of each disk free.
 const RESERVE_PERCENT: u64 = 5;
+/// The balancer fills a disk to this level with the replicas of a drained broker.
+const BALANCER_FILL_PERCENT: u64 = 85;
 
 /// Where replicas may go.
 #[derive(Debug, Default)]
@@ -110,6 +112,28 @@ pub fn stuck(snapshot: &Snapshot) -> Option<Finding> {
         .cause("they add a replica on a broker that is down")
         .remedy("start that broker, or cancel them with `vltava cluster rebalance --cancel`")
         .affecting(snapshot.select(|it| adding(it).any(|id| !snapshot.is_alive(*id))))
+}
+
+/// An error if the replicas of these brokers do not fit below the balancer's limit, so that its drain would never end.
+pub fn too_full_for_balancer(snapshot: &Snapshot, ids: &[NodeId]) -> Option<Finding> {
+    let (mut brokers, partitions) = planner_input(snapshot, &Placement::default());
+    let incoming = incoming_bytes(snapshot);
+    for broker in &mut brokers {
+        let Some(disks) = disks_of(snapshot, broker.id, &snapshot.brokers[&broker.id]) else { continue };
+        let incoming = incoming.get(&broker.id).copied().unwrap_or(0);
+        broker.free_bytes = disks.free_up_to(BALANCER_FILL_PERCENT).saturating_sub(incoming);
+        broker.disk_bytes = disks.most_free_up_to(BALANCER_FILL_PERCENT);
+    }
+
+    let obstacles = plan::plan(&brokers, &partitions, Goal::Drain(ids)).err()?;
+    let id = obstacles.into_iter().find_map(|(it, _)| if let Obstacle::NoSpace(id) = it { Some(id) } else { None })?;
+    let limit = 100 - RESERVE_PERCENT;
+    let finding = Finding::error("no-space", format!("broker {id} has too little disk space for the balancer"))
+        .cause(format!("the balancer fills a disk to at most {BALANCER_FILL_PERCENT}%"))
+        .remedy(format!(
+            "enlarge its disk, lower the retention, or add a broker; a drain with its own throttle fills disks to {limit}%"
+        ));
+    Some(finding.nodes([id]))
 }
 
 /// Adds a drain to the remedy of each broker that is down, if the drain would be accepted now. `snapshot` has all
@@ -225,6 +249,12 @@ mod tests {
         let found = drain_findings(&cluster([24, 24]));
         assert_eq!((found[0].check, found[0].partitions.len()), ("no-space", 1));
         assert!(found[0].cause.contains("19 GiB"), "{found:?}");
+    }
+
+    #[test]
+    fn drain_by_the_balancer_needs_more_free_space() {
+        let check = |free| too_full_for_balancer(&cluster([free, 0]), &[1]).map(|it| it.check);
+        assert_eq!([26, 34, 36].map(check), [Some("no-space"), Some("no-space"), None]);
     }
 
     #[test]

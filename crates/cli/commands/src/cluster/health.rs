@@ -49,9 +49,13 @@ impl Health {
 }
 
 async fn examine(admin: &Admin, expected_brokers: usize) -> Result<Vec<Finding>, Failure> {
-    let (mut findings, snapshot) = health::checks::examine(admin, STYLE).await.map_err(failure)?;
+    let (mut findings, mut snapshot) = health::checks::examine(admin, STYLE).await.map_err(failure)?;
     findings.extend(health::checks::too_few_brokers(&snapshot, expected_brokers));
-    findings.extend(uneven(&snapshot));
+    if uneven(&snapshot).is_some() {
+        // A drained broker is meant to be empty. Only an uneven cluster needs this further request.
+        snapshot.draining = planner::balancer::drained_brokers(admin).await;
+        findings.extend(uneven(&snapshot));
+    }
     offer_drains(&mut findings, &snapshot);
     planner::balancer::explain_findings(admin, &mut findings).await;
     Ok(findings)

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use planner::placement::{Placement, explain, planner_input, stuck};
+use planner::placement::{Placement, explain, planner_input, stuck, too_full_for_balancer};
 use planner::plan::{self, Goal, Move};
 use planner::run::{self, Load, Throttle};
 use serde_json::{Value, json};
@@ -120,6 +120,9 @@ impl<'a> Run<'a> {
     pub(super) async fn delegate(&mut self, admin: &Admin) -> Result<Status, Failure> {
         // The balancer replaces a lost target of its own moves, and may keep a replica on a cordoned broker.
         self.findings.retain(|it| !matches!(it.check, "stuck-reassignment" | "cordoned"));
+        if !has_error(&self.findings) {
+            self.findings.extend(too_full_for_balancer(self.snapshot, self.goal.leaving()));
+        }
         if has_error(&self.findings) || self.flags.dry_run {
             return self.execute(admin).await;
         }

@@ -25,6 +25,11 @@ impl Rebalance {
     pub(super) async fn run(self, admin: &Admin) -> Result<Outcome, Failure> {
         let snapshot = moving::read(admin).await?;
         let mut run = Run::new(&self.flags, Goal::Rebalance, &snapshot)?;
+        if self.flags.cancel
+            && let Some(warning) = planner::balancer::warning_for_cancel(admin).await
+        {
+            terminal::warn(&warning);
+        }
         let status = run.execute(admin).await?;
         Ok(status.outcome(run.report(status)))
     }

@@ -114,6 +114,9 @@ impl Job {
         if self.goal == Goal::Cancel {
             // First, or the balancer would start the moves again. If that fails, the other moves are still cancelled.
             let ended = end_drains(admin, &self.snapshot).await;
+            if let Some(warning) = planner::balancer::warning_for_cancel(admin).await {
+                runs.warn(&warning);
+            }
             run::cancel(admin, &mut self.moves).await?;
             throttle.remove(admin, runs).await?;
             return Ok(ended?);
@@ -125,6 +128,9 @@ impl Job {
         {
             // The balancer continues the drain if this node stops.
             if !self.has_placement && self.rate == Some(balancer.bytes_per_second) {
+                if let Some(it) = planner::placement::too_full_for_balancer(&self.snapshot, &[id]) {
+                    return Err(AdminError::Invalid(format!("{}: {}; {}", it.problem, it.cause, it.remedy)).into());
+                }
                 return hand_over(admin, runs, id).await;
             }
             if balancer.draining.contains(&id) {
