@@ -494,9 +494,11 @@ async fn balancer_grows_heals_and_drains_a_cluster_under_load() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn drain_of_the_balancer_rejects_a_throttle_and_can_be_cancelled_while_it_is_off() {
     let cluster = TestCluster::separate(1, 2).set("vltava.balancer.enable", "true").start().await;
-    let operator = Operator::with_topic(&cluster, &[&[1]]).await;
+    let operator = Operator::with_topic(&cluster, &[&[1], &[1]]).await;
+    assert!(finding(&operator.json("health --wait 120", 0).await, "uneven").is_some());
     operator.text("drain 2 --throttle 1M", 0).await;
     cluster.await_metadata().await;
+    assert_eq!(finding(&operator.json("health --wait 120", 0).await, "uneven"), None);
     assert_eq!(operator.json("balancer", 0).await["draining"], json!([2]));
     operator.text("drain 2 --throttle 1M", 2).await;
 
@@ -505,6 +507,22 @@ async fn drain_of_the_balancer_rejects_a_throttle_and_can_be_cancelled_while_it_
     operator.text("drain 2 --cancel", 0).await;
     cluster.await_metadata().await;
     assert_eq!(operator.json("balancer", 0).await["draining"], json!([]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn move_of_the_balancer_is_not_under_replicated_and_cancelling_says_how_to_stop_it() {
+    let builder = TestCluster::separate(1, 2).proxied().set("vltava.balancer.enable", "true");
+    let cluster = builder.set("vltava.balancer.broker.timeout.ms", "90000").start().await;
+    let operator = Operator::with_topic(&cluster, &[&[1]]).await;
+    cluster.replication_proxy(1).pause();
+    operator.alter(&cluster, ConfigResource::brokers(), ConfigChange::set("vltava.balancer.drain", "1")).await;
+    eventually_eq("a move has started", async || operator.json("balancer", 0).await["state"].take(), "moving").await;
+    cluster.await_metadata().await;
+    let gauge = |name: &str| cluster.metric(1, &format!("kafka_server_replicamanager_{name}partitions"));
+    assert_eq!(["reassigning", "underreplicated"].map(gauge), [Some(1.0), Some(0.0)]);
+
+    let warning = stderr(&operator.servers, "cluster rebalance --cancel", 0).await;
+    assert!(warning.contains("vltava.balancer.enable=false"), "{warning}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

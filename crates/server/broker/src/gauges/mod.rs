@@ -65,7 +65,7 @@ impl Printer {
         }
         if let Some(broker) = &node.broker {
             partitions::replica_manager(node, &all, page);
-            all.iter().for_each(|partition| partitions::one(partition, page));
+            all.iter().for_each(|partition| partitions::one(node, partition, page));
             partitions::topics(node, page);
             coordinators::groups(node, &self.rates, now, page);
             lag::print(node, page);

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
+use broker_state::activity::is_under_replicated;
 use broker_state::node::Node;
+use metadata::ClusterImage;
 use metadata::image::Topic;
 use observe::Page;
 use replicas::metrics::TopicCounts;
@@ -25,7 +27,7 @@ pub(super) fn replica_manager(node: &Node, partitions: &[Arc<Partition>], page: 
     let led = |test: fn(Replicas) -> bool| move |partition: &Partition| partition.replicas().is_some_and(test);
     gauge("partitioncount", &|_| true);
     gauge("leadercount", &|partition| partition.is_leader());
-    gauge("underreplicatedpartitions", &led(|replicas| replicas.in_sync < replicas.all));
+    gauge("underreplicatedpartitions", &|partition| lacks_replica(&image, partition));
     gauge("underminisrpartitioncount", &led(|replicas| replicas.in_sync < replicas.required));
     gauge("atminisrpartitioncount", &led(|replicas| replicas.in_sync == replicas.required));
     gauge("partitionswithlatetransactionscount", &|partition| partition.has_transaction_before(late));
@@ -50,6 +52,15 @@ pub(super) fn replica_manager(node: &Node, partitions: &[Arc<Partition>], page: 
     page.gauge("vltava_log_damaged", &[], (damaged + node.directories.damaged_count()) as f64);
 }
 
+/// Whether this node leads the partition, and a replica is out of sync that no reassignment is adding.
+pub(super) fn lacks_replica(image: &ClusterImage, partition: &Partition) -> bool {
+    if partition.replicas().is_none_or(|it| it.in_sync >= it.all) {
+        return false;
+    }
+    let registered = image.partition(partition.topic_name(), partition.number());
+    registered.is_none_or(|it| it.adding_replicas.is_empty() || is_under_replicated(it))
+}
+
 /// Replicas that this node should have and could not open, apart from damaged ones: their directory has failed or is missing.
 fn missing(node: &Node) -> usize {
     let image = node.cluster.image();
@@ -61,7 +72,7 @@ fn missing(node: &Node) -> usize {
     image.topics().map(of_topic).sum::<usize>().saturating_sub(node.directories.damaged_count())
 }
 
-pub(super) fn one(partition: &Partition, page: &mut Page) {
+pub(super) fn one(node: &Node, partition: &Partition, page: &mut Page) {
     let number = partition.number().to_string();
     let labels = [("topic", partition.topic_name()), ("partition", number.as_str())];
     let (size, limit) = (partition.size_on_disk() as f64, partition.log().options().retention_bytes as f64);
@@ -78,7 +89,7 @@ pub(super) fn one(partition: &Partition, page: &mut Page) {
     let mut gauge = |name: &str, value: f64| page.gauge(&format!("kafka_cluster_partition_{name}"), &labels, value);
     gauge("replicascount", replicas.all as f64);
     gauge("insyncreplicascount", replicas.in_sync as f64);
-    gauge("underreplicated", f64::from(u8::from(replicas.in_sync < replicas.all)));
+    gauge("underreplicated", f64::from(u8::from(lacks_replica(&node.cluster.image(), partition))));
     gauge("underminisr", f64::from(u8::from(replicas.in_sync < replicas.required)));
     gauge("atminisr", f64::from(u8::from(replicas.in_sync == replicas.required)));
     gauge("laststableoffsetlag", lag.max(0) as f64);

@@ -97,7 +97,7 @@ fn missing_replicas(image: &ClusterImage, partitions: &[Arc<Partition>]) -> Vec<
         if replicas.in_sync < replicas.required {
             add(&mut below_min_isr, partition.topic_name(), partition.number());
         }
-        if replicas.in_sync < replicas.all {
+        if super::partitions::lacks_replica(image, partition) {
             add(&mut under_replicated, partition.topic_name(), partition.number());
         }
     }
