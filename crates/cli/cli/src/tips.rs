@@ -70,7 +70,7 @@ pub(crate) fn improve(mut error: clap::Error, root: &Command, words: &[OsString]
     let text = |kind| error.get(kind).map(ToString::to_string);
     let tip = match error.kind() {
         clap::error::ErrorKind::InvalidSubcommand => {
-            text(ContextKind::InvalidSubcommand).and_then(|word| meant_command(root, &word, path.is_empty()))
+            text(ContextKind::InvalidSubcommand).and_then(|word| meant_command(root, &word, &path))
         }
         clap::error::ErrorKind::UnknownArgument => text(ContextKind::InvalidArg).and_then(|flag| {
             let is_meant = |starts: &[&str]| starts.iter().any(|start| flag.starts_with(start));
@@ -87,9 +87,11 @@ pub(crate) fn improve(mut error: clap::Error, root: &Command, words: &[OsString]
 }
 
 /// The command that has this word at another level, or under another name.
-fn meant_command(root: &Command, word: &str, is_first: bool) -> Option<String> {
+fn meant_command(root: &Command, word: &str, path: &[&str]) -> Option<String> {
+    let is_first = path.is_empty();
     let synonym = SYNONYMS.iter().find(|(words, _)| words.contains(&word)).map(|(_, command)| (*command).to_owned());
-    let is_about_records = |command: &str| ["topics copy", "topics delete-records"].contains(&command);
+    let is_about_records =
+        |command: &str| path == ["topics"] && ["topics copy", "topics delete-records"].contains(&command);
     let paths: Vec<String> = match synonym {
         // Behind a noun, other words are more likely misspelt subcommands of its own.
         Some(command) if is_first || ["produce", "consume"].contains(&&*command) || is_about_records(&command) => {

@@ -118,6 +118,8 @@ fn a_guess_gets_the_command_that_was_meant() {
         let outcome = run(&guess.split(' ').collect::<Vec<_>>());
         assert!(outcome.code == 2 && outcome.err.contains(tip) && !outcome.err.contains("similar"), "{outcome:?}");
     }
+    let outcome = run(&["groups", "purge", "billing"]);
+    assert!(outcome.code == 2 && !outcome.err.contains("delete-records"), "{outcome:?}");
 }
 
 #[test]
