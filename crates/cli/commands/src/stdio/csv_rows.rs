@@ -245,11 +245,11 @@ impl<'a> CsvRows<'a> {
                 }
                 false => format!("end it with a '{delimiter}' for each empty cell, or remove it"),
             };
-            return Err(format!(
-                "the row has {} and the header {}; {advice}",
-                counted(cells.len(), "cell"),
-                columns.len()
-            ));
+            let row = counted(cells.len(), "cell");
+            let is_unnamed = filled > columns.len() && filled <= self.header_cells;
+            let header =
+                if is_unnamed { format!("only {}", counted(columns.len(), "name")) } else { columns.len().to_string() };
+            return Err(format!("the row has {row} and the header {header}; {advice}"));
         }
         columns.record(cells, &|message| (self.lines.warn)(line, message))
     }

@@ -134,7 +134,7 @@ fn an_ambiguous_file_is_rejected_with_its_line() {
         ("a,b\n1,2,50\n", "line 2: the row has 3 cells and the header 2"),
         ("a,b\n\"x\ny\",2\nTotal\n", "line 4: the row has 1 cell and"),
         ("\"a\",\"b\"\n\"1\",2,3\n", "line 2: the row has 3 cells and the header 2; if it starts with R's row name"),
-        ("a,b,\n1,2,3\n", "line 2: the row has 3 cells and the header 2; give column 3 a name"),
+        ("a,b,\n1,2,3\n", "line 2: the row has 3 cells and the header only 2 names; give column 3 a name"),
         ("a,a\n", "line 1: the header has the column 'a' twice"),
         ("a,,b\n1,2,3\n", "line 2: column 2: it has a value"),
         ("note\na\nb\n\nc;d\n", "line 1: 'note' has one cell"),

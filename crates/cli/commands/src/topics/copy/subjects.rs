@@ -30,7 +30,7 @@ impl Subjects {
         let Some(client) = &self.client else {
             if has_schema {
                 terminal::warn(&format!(
-                    "no subject was copied, because no registry is named; {}",
+                    "no subject was copied, because no registry is named; with `--registry URL` in both commands, {}",
                     remedy(source, target, "value")
                 ));
             }
