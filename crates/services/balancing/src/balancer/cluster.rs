@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use types::{NodeId, TopicPartition};
 
-use super::{Balancer, Context, lacking_racks};
+use super::{Balancer, Context, lacking_racks, remaining};
 use crate::plan::{self, Move, Reason, State, Traffic};
 use crate::space::{Disks, FULL_PERCENT, RELIEVED_PERCENT};
 
@@ -203,8 +203,12 @@ impl Balancer {
         let sum = report.disks.sum();
         if sum.used_percent() >= FULL_PERCENT {
             self.filling_since.insert(id, filling_since);
-            if context.now >= filling_since + context.settings.full_disk_delay() {
+            let left = (filling_since + context.settings.full_disk_delay()).saturating_sub(context.now);
+            if left.is_zero() {
                 self.full.insert(id);
+            } else if !self.full.contains(&id) {
+                let (percent, left) = (sum.used_percent(), remaining(left));
+                context.wait(Reason::Disk, format!("broker {id} is {percent} % full; replicas leave it in {left}"));
             }
         } else if sum.used_above(RELIEVED_PERCENT) == 0 {
             self.full.remove(&id);

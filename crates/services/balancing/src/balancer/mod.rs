@@ -201,9 +201,14 @@ impl Balancer {
         let unelected = std::mem::take(&mut self.unelected);
         for partition in context.cluster.partitions.iter().filter(|it| unelected.contains(&it.key)) {
             let preferred = partition.replicas.first().copied();
-            if partition.is_reassigning() {
+            // The controller rejects an election if the partition has changed, so each round asks until it has happened.
+            let is_due = partition.leader != preferred && self.moved_at.contains_key(&partition.key);
+            if partition.is_reassigning() || is_due {
                 self.unelected.insert(partition.key.clone());
-            } else if partition.leader.is_some() && partition.leader != preferred {
+            }
+
+            let can_lead = partition.leader.is_some() && preferred.is_some_and(|id| partition.isr.contains(&id));
+            if is_due && can_lead && !partition.is_reassigning() {
                 context.round.elections.push(partition.key.clone());
             }
         }

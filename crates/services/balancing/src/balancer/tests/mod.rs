@@ -312,10 +312,25 @@ fn disk_that_looks_full_after_a_restart_loses_no_replica() {
         model.set_running(1, true);
         model.machine(1).other_bytes = 700 * GIB;
         model.run_for(3 * MINUTE);
+        assert!(model.waits_for("% full; replicas leave it in"), "{:?}", model.last);
         model.machine(1).other_bytes = 600 * GIB;
         model.run_for(10 * MINUTE);
     }
     assert_eq!(model.started, []);
+}
+
+#[test]
+fn rejected_election_is_repeated() {
+    let mut model = settled(4, 0, 1);
+    model.rejects_elections = true;
+    model.bytes_per_tick = GIB;
+    model.reassign(0, &[4, 1, 2], Some(Reason::Replicas));
+    model.run_for(10 * MINUTE);
+    assert_eq!((&model.partitions[0].replicas[..], model.partitions[0].leader), (&[4, 1, 2][..], Some(1)));
+
+    model.rejects_elections = false;
+    model.run_for(MINUTE);
+    assert_eq!(model.partitions[0].leader, Some(4));
 }
 
 #[test]

@@ -34,6 +34,8 @@ pub(super) struct Model {
     pub(super) partitions: Vec<PartitionState>,
     /// What one new replica copies in a round.
     pub(super) bytes_per_tick: u64,
+    /// The controller rejects the balancer's elections.
+    pub(super) rejects_elections: bool,
     copied: BTreeMap<(usize, NodeId), u64>,
     calm_since: Option<Duration>,
     moved_at: BTreeMap<usize, Duration>,
@@ -55,6 +57,7 @@ impl Model {
             machines: BTreeMap::new(),
             partitions: Vec::new(),
             bytes_per_tick: 3 * GIB,
+            rejects_elections: false,
             copied: BTreeMap::new(),
             calm_since: None,
             moved_at: BTreeMap::new(),
@@ -220,7 +223,8 @@ impl Model {
         round.starts.iter().for_each(|it| self.start(index_of(&it.key), it));
         round.starts.iter().for_each(|it| self.check_limits(it));
         round.cancels.iter().for_each(|(it, cause)| self.cancel(index_of(&it.key), cause));
-        round.elections.iter().for_each(|key| elect(&mut self.partitions[index_of(key)]));
+        let elected = round.elections.iter().filter(|_| !self.rejects_elections);
+        elected.for_each(|key| elect(&mut self.partitions[index_of(key)]));
         self.last = round;
     }
 
