@@ -10,6 +10,7 @@ pub mod conditions;
 pub mod doubts;
 pub mod fitness;
 pub mod lag;
+pub mod metadata_lag;
 pub mod mirrors;
 pub mod problems;
 pub mod remedies;

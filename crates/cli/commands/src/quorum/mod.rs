@@ -5,6 +5,8 @@ pub mod voters;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use health::metadata_lag;
+pub use health::metadata_lag::leader_end;
 use serde_json::{Value, json};
 use terminal::connect::Connect;
 use terminal::exit::Failure;
@@ -54,9 +56,8 @@ impl Describe {
             report.set("leader", quorum.leader);
             report.set("leader_epoch", quorum.leader_epoch);
             report.set("high_watermark", quorum.high_watermark);
-            let end = leader_end(&quorum);
-            report.set("voters", quorum.voters.iter().map(|it| document(it, end)).collect::<Vec<_>>());
-            report.set("observers", quorum.observers.iter().map(|it| document(it, end)).collect::<Vec<_>>());
+            report.set("voters", quorum.voters.iter().map(|it| document(&quorum, it)).collect::<Vec<_>>());
+            report.set("observers", quorum.observers.iter().map(|it| document(&quorum, it)).collect::<Vec<_>>());
             let nodes = quorum.nodes.iter().map(|node| {
                 let listeners = node.listeners.iter();
                 let listeners: Vec<Value> =
@@ -69,17 +70,11 @@ impl Describe {
     }
 }
 
-/// How far the leader's log reaches, against which the others are behind.
-pub fn leader_end(quorum: &QuorumDescription) -> Option<i64> {
-    quorum.voters.iter().find(|it| it.id == quorum.leader).and_then(|leader| leader.log_end_offset)
-}
-
 fn tell(report: &mut Report, quorum: &QuorumDescription) {
     report.line(format!(
         "leader {} in epoch {}, committed to offset {}",
         quorum.leader, quorum.leader_epoch, quorum.high_watermark
     ));
-    let end = leader_end(quorum);
     let mut table = Table::new(&["NODE", "ROLE", "LOG END", "LAG", "LAST FETCH", "LAST CAUGHT UP", "DIRECTORY"]);
     let voters = quorum.voters.iter().map(|it| (if it.id == quorum.leader { "leader" } else { "voter" }, it));
     for (role, it) in voters.chain(quorum.observers.iter().map(|it| ("observer", it))) {
@@ -87,7 +82,7 @@ fn tell(report: &mut Report, quorum: &QuorumDescription) {
             it.id.to_string(),
             role.to_owned(),
             dash(it.log_end_offset),
-            dash(lag(it, end)),
+            dash(metadata_lag::of(quorum, it)),
             dash(it.last_fetch_ms.map(time::format)),
             dash(it.last_caught_up_ms.map(time::format)),
             it.directory_id.to_string(),
@@ -96,13 +91,10 @@ fn tell(report: &mut Report, quorum: &QuorumDescription) {
     report.table(&table, "nobody");
 }
 
-fn lag(replica: &QuorumReplica, end: Option<i64>) -> Option<i64> {
-    Some(end? - replica.log_end_offset?)
-}
-
-fn document(replica: &QuorumReplica, end: Option<i64>) -> Value {
+fn document(quorum: &QuorumDescription, replica: &QuorumReplica) -> Value {
     json!({
         "id": replica.id, "directory_id": replica.directory_id.to_string(), "log_end_offset": replica.log_end_offset,
-        "lag": lag(replica, end), "last_fetch_ms": replica.last_fetch_ms, "last_caught_up_ms": replica.last_caught_up_ms,
+        "lag": metadata_lag::of(quorum, replica), "last_fetch_ms": replica.last_fetch_ms,
+        "last_caught_up_ms": replica.last_caught_up_ms,
     })
 }

@@ -115,7 +115,7 @@ fn add_quorum(nodes: &mut BTreeMap<i32, Node>, quorum: &QuorumDescription) {
     }
     for replica in quorum.voters.iter().chain(&quorum.observers) {
         if let Some(node) = nodes.get_mut(&replica.id) {
-            node.metadata_lag = replica.log_end_offset.map(|end| (quorum.high_watermark - end).max(0));
+            node.metadata_lag = health::metadata_lag::of(quorum, replica);
         }
     }
 }
