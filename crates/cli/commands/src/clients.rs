@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 
-use activity::clients::{Client, is_own_node, oldest_versions, software};
+use activity::clients::{Client, Version, is_own_node, oldest_versions, software};
 use clap::{Args, ValueEnum};
 use serde_json::{Map, Value, json};
 use terminal::connect::Connect;
@@ -27,7 +27,7 @@ const EXPENDABLE: [&str; 7] = ["OLDEST APIS", "THROTTLED", "CONNS", "TOPICS", "S
 /// List the clients: user, client id, address, software, API versions, rates and topics.
 #[derive(Debug, Args)]
 #[command(after_help = "A row is all connections with one user, client id and address. Rates are bytes per \
-second of the last 10 to 20 seconds. OLDEST APIS are the requests whose versions are furthest behind. A terminal \
+second of the last 10 to 20 seconds. OLDEST APIS are Produce, Fetch and Metadata in the versions of an old library. A terminal \
 gets the columns that fit, and the one by which you sort. Without Describe on the cluster, \
 you see only your own user's clients.
 
@@ -82,14 +82,14 @@ enum Order {
 
 impl Order {
     fn compare(self, a: &Client, b: &Client) -> Ordering {
-        let behind = |client: &Client| oldest_versions(client).first().map(|it| it.behind);
+        let age = |client: &Client| oldest_versions(client).first().map(Version::age);
         match self {
             Order::Traffic => b.bytes_per_second().total_cmp(&a.bytes_per_second()),
             Order::Produced => b.rates[0].total_cmp(&a.rates[0]),
             Order::Fetched => b.rates[1].total_cmp(&a.rates[1]),
             Order::Connections => b.connections.cmp(&a.connections),
             Order::Throttled => b.throttled_ms.cmp(&a.throttled_ms),
-            Order::Versions => behind(b).cmp(&behind(a)),
+            Order::Versions => age(b).cmp(&age(a)),
             Order::User => a.principal.cmp(&b.principal),
             Order::ClientId => a.client_id.cmp(&b.client_id),
         }
@@ -178,7 +178,7 @@ fn row(client: &Client) -> [String; 10] {
     let versions = oldest_versions(client);
     let versions: Vec<String> = versions
         .iter()
-        .filter(|it| it.behind > 0)
+        .filter(|it| it.is_old)
         .take(SHOWN_VERSIONS)
         .map(|it| format!("{} v{}", it.api, it.version))
         .collect();

@@ -79,9 +79,24 @@ pub struct Version {
     pub version: i16,
     /// How many newer versions this program knows.
     pub behind: i16,
+    /// Whether the version shows that the client's library is old.
+    pub is_old: bool,
 }
 
-/// The APIs that a client has used, those furthest behind first.
+impl Version {
+    /// The larger, the older.
+    pub fn age(&self) -> (bool, i16) {
+        (self.is_old, self.behind)
+    }
+}
+
+/// Even the newest libraries keep early versions of most APIs, because they need none of the later features. They do
+/// follow these three, whose flexible versions (KIP-482) came with Kafka 2.4 to 2.8.
+fn is_old(api: Api, version: i16) -> bool {
+    matches!(api, Api::Produce | Api::Fetch | Api::Metadata) && Some(version) < api.flexible_since()
+}
+
+/// The APIs that a client has used: the old ones first, and then those furthest behind.
 pub fn oldest_versions(client: &Client) -> Vec<Version> {
     let mut versions = Vec::new();
     for (&key, &version) in &client.oldest_versions {
@@ -91,15 +106,28 @@ pub fn oldest_versions(client: &Client) -> Vec<Version> {
             api: api.name(),
             version,
             behind: api.stable_versions().end().saturating_sub(version),
+            is_old: is_old(api, version),
         });
     }
-    versions.shared_sort_by(|a, b| b.behind.cmp(&a.behind));
+    versions.shared_sort_by(|a, b| b.age().cmp(&a.age()));
     versions
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn early_versions_that_current_libraries_use_are_not_old() {
+        let old = |fetch_version| {
+            let librdkafka = [(Api::SaslAuthenticate, 1), (Api::FindCoordinator, 2), (Api::JoinGroup, 5)];
+            let used = librdkafka.into_iter().chain([(Api::Produce, 10), (Api::Fetch, fetch_version)]);
+            let versions = used.map(|(api, version)| (api.code(), version)).collect();
+            let listed = oldest_versions(&Client { oldest_versions: versions, ..Client::default() });
+            Vec::from_iter(listed.iter().take_while(|it| it.is_old).map(|it| it.api))
+        };
+        assert_eq!([old(12), old(11)], [vec![], vec!["Fetch"]]);
+    }
 
     #[test]
     fn a_client_has_each_software_of_its_connections_once() {

@@ -55,8 +55,11 @@ struct Row {
     topics: BTreeSet<String>,
     writes: BTreeSet<String>,
     reads: BTreeSet<String>,
-    /// Those furthest behind first.
+    /// The oldest first.
     oldest_versions: Vec<Version>,
+    /// That of the first.
+    #[serde(skip)]
+    age: Option<(bool, i16)>,
 }
 
 /// The oldest version in which a client has used an API.
@@ -66,6 +69,7 @@ struct Version {
     version: i16,
     /// The number of newer versions.
     behind: i16,
+    is_old: bool,
 }
 
 pub(super) async fn list(context: Context) -> Outcome {
@@ -101,7 +105,7 @@ fn sort(rows: &mut [Row], column: &str) {
     let key: fn(&Row) -> f64 = match column {
         "principal" => return rows.shared_sort_by(|a, b| a.principal.cmp(&b.principal)),
         "software" => return rows.shared_sort_by(|a, b| a.software.cmp(&b.software)),
-        "versions" => |row| row.oldest_versions.first().map_or(-1.0, |it| it.behind.into()),
+        "versions" => return rows.shared_sort_by_key(|row| row.age),
         "traffic" => Row::bytes_per_second,
         "in" => |row| row.bytes_in_per_second,
         "out" => |row| row.bytes_out_per_second,
@@ -144,10 +148,12 @@ fn clients_of(context: &Context, survey: &Survey) -> clients::Clients {
 
 impl Row {
     fn new(client: Client, now_ms: i64) -> Row {
-        let versions = clients::oldest_versions(&client).into_iter();
+        let versions = clients::oldest_versions(&client);
         Row {
+            age: versions.first().map(clients::Version::age),
             oldest_versions: versions
-                .map(|it| Version { api: it.api, version: it.version, behind: it.behind })
+                .into_iter()
+                .map(|it| Version { api: it.api, version: it.version, behind: it.behind, is_old: it.is_old })
                 .collect(),
             client_id: client.client_id,
             principal: client.principal,
