@@ -36,6 +36,7 @@ pub(crate) fn add_to_document(document: &mut Value, topic: &TopicUsage) {
     document["last_written_ms"] = topic.last.written_ms.into();
     document["last_read_ms"] = topic.last.read_ms.into();
     document["use_known_since_ms"] = topic.known_since_ms.into();
+    document["use_observed_since_ms"] = topic.observed_since_ms.unwrap_or(topic.known_since_ms).into();
 }
 
 /// Prints the writers and readers of a topic, and adds them to its document.

@@ -64,10 +64,7 @@ pub async fn preview(admin: &Admin, names: &[String]) -> Preview {
 
         let mut users = [client_lines(&topic, usage.now_ms), limited(topic.dependent_lines(), "dependents")].concat();
         match used {
-            Use::Unknown(Doubt::ShortHistory) => {
-                let known = span(usage.now_ms - topic.known_since_ms);
-                users.push(format!("the brokers know its clients only for the last {known}"));
-            }
+            Use::Unknown(Doubt::ShortHistory) => users.push(topic.history_limit(usage.now_ms)),
             // The lines of the dependents have that reason.
             Use::Unknown(Doubt::HiddenDependent) | Use::Used | Use::Unused | Use::New => {}
             Use::Unknown(doubt) => users.push(doubt.text().to_owned()),

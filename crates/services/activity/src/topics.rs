@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use traffic::usage::{Dependent, LastUse, User};
-use traffic::usage::{TopicUse, UsageQuery, UsageReport, known_since};
+pub use traffic::usage::{Cause, Dependent, LastUse, User};
+use traffic::usage::{Crashes, TopicUse, UsageQuery, UsageReport, known_since};
 use traffic::{Query, Values};
 use types::{NodeId, SharedSort, TimestampMs};
 use vltava_client::{Admin, AdminError};
@@ -39,7 +39,11 @@ pub struct TopicUsage {
     pub last: LastUse,
     /// An earlier use may be missing, or the topic did not exist before.
     pub known_since_ms: TimestampMs,
-    /// Whether the topic existed before that time.
+    /// Why, if the topic existed before.
+    pub cause: Cause,
+    /// After a crash: from when the brokers know all uses but those just before a crash.
+    pub observed_since_ms: Option<TimestampMs>,
+    /// Whether the topic existed before `known_since_ms`.
     pub predates_history: bool,
     /// The writers and readers of the last 30 days, the latest first. Empty unless they were requested.
     pub users: Vec<User>,
@@ -91,7 +95,8 @@ impl TopicUsage {
     pub fn use_since(&self, start_ms: TimestampMs) -> Use {
         let knows_whole_time = self.known_since_ms <= start_ms;
         // A group without members may have read the topic before the brokers' history starts.
-        let mut dependents = self.dependents.iter().filter(|it| !it.is_idle() || !knows_whole_time).peekable();
+        let counts_idle = self.observed_since_ms.unwrap_or(self.known_since_ms) > start_ms;
+        let mut dependents = self.dependents.iter().filter(|it| !it.is_idle() || counts_idle).peekable();
         let has_dependents = dependents.peek().is_some();
 
         if self.last.latest_ms() >= Some(start_ms) || dependents.any(|it| it.name.is_some()) {
@@ -108,6 +113,19 @@ impl TopicUsage {
             Use::Unknown(Doubt::ShortHistory)
         } else {
             Use::New
+        }
+    }
+
+    /// Why the brokers know no more than they do, as a clause.
+    pub fn history_limit(&self, now_ms: TimestampMs) -> String {
+        let known = span(now_ms - self.known_since_ms);
+        match self.cause {
+            Cause::Start => format!("the brokers have recorded uses only for {known}"),
+            Cause::Absent(id) => format!("broker {id} served clients until {known} ago, and does not report them"),
+            Cause::NewLedger(id) => format!("broker {id} has a complete record of its clients only for {known}"),
+            Cause::Crash(id) => {
+                format!("broker {id} restarted after a crash {known} ago, and may have lost the uses just before it")
+            }
         }
     }
 
@@ -132,6 +150,7 @@ impl TopicUsage {
             Use::Used => "in use".to_owned(),
             Use::Unused => "unused".to_owned(),
             Use::New => "new and unused".to_owned(),
+            Use::Unknown(Doubt::ShortHistory) => format!("may be in use ({})", self.history_limit(now_ms)),
             Use::Unknown(doubt) => format!("may be in use ({})", doubt.text()),
         };
         format!("{verdict}: {}", self.summary(now_ms))
@@ -302,9 +321,11 @@ pub fn combine(reports: &mut Reports) -> Usage {
             .notes
             .push("other users' clients are hidden, because listing them needs Describe on the cluster".to_owned());
     }
-    // The others may not have noticed a silent broker yet.
     let is_complete = reports.silent.is_empty();
-    let since_ms = known_since(&parts).filter(|_| is_complete).unwrap_or(usage.now_ms);
+    // The others may not have noticed a silent broker yet.
+    let silent = reports.silent.keys().next().map(|id| (usage.now_ms, Cause::Absent(*id)));
+    let since = silent.or_else(|| known_since(&parts)).unwrap_or((usage.now_ms, Cause::Start));
+    let crashes = Crashes::of(&parts);
     let views = BTreeSet::from_iter(parts.values().map(|part| part.leader_epochs));
     usage.has_dependents = is_complete && views.len() == 1 && parts.values().all(|part| part.has_dependents);
     let lacks_dependents = !usage.has_dependents;
@@ -320,7 +341,11 @@ pub fn combine(reports: &mut Reports) -> Usage {
         };
         usage.topics.entry(part.topic.clone()).or_insert_with(empty).add(part);
     }
-    for topic in usage.topics.values_mut() {
+    for (name, topic) in &mut usage.topics {
+        let (since_ms, cause) = crashes.limit(name, since);
+        let observed_since_ms = topic.known_since_ms.max(since.0);
+        topic.cause = cause;
+        topic.observed_since_ms = (observed_since_ms < since_ms).then_some(observed_since_ms);
         topic.predates_history = topic.known_since_ms <= since_ms;
         topic.known_since_ms = topic.known_since_ms.max(since_ms);
         order(&mut topic.dependents);
@@ -371,6 +396,24 @@ mod tests {
 
         let mixed = Reports { silent: [(3, "runs Apache Kafka".to_owned())].into(), ..reports(0, [None, None]) };
         assert_eq!(use_in_last_week(mixed), Use::Unknown(Doubt::MissingDependents));
+    }
+
+    #[test]
+    fn a_crash_makes_only_the_topics_of_its_broker_unknown() {
+        let usage = |spared_since_ms| {
+            let mut reports = reports(0, [None, None]);
+            let report = reports.of_brokers.get_mut(&2).and_then(|it| it.usage.as_mut()).unwrap();
+            (report.started_ms, report.since_ms) = (Some(0), NOW_MS - 3 * DAY_MS);
+            report.topics[0].spared_since_ms = spared_since_ms;
+            let idle = Dependent { kind: Dependent::GROUP.into(), name: Some("old".into()), members: 0 };
+            report.topics[0].dependents.push(idle);
+            combine(&mut reports).topics.remove("t").unwrap()
+        };
+        assert_eq!(usage(Some(0)).use_since(NOW_MS - 7 * DAY_MS), Use::Unused);
+        assert_eq!(usage(None).use_since(NOW_MS - 2 * DAY_MS), Use::Unused);
+        assert_eq!(usage(None).observed_since_ms, Some(0));
+        let verdict = usage(None).verdict(NOW_MS);
+        assert!(verdict.starts_with("may be in use (broker 2 restarted after a crash 3 days ago"), "{verdict}");
     }
 
     #[test]

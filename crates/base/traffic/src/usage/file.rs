@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use types::{NodeId, TimestampMs, Uuid};
 
-use super::ledger::{Ledger, Stored};
+use super::ledger::{Ledger, Placement, Stored};
 use super::{LastUse, Span, User};
 
 const FORMAT: u32 = 1;
@@ -22,11 +22,14 @@ const MIN_REPLACED_BYTES: usize = 1 << 20;
 enum Line {
     /// The format and the ledger's start.
     Header(u32, TimestampMs),
+    /// The last start after a crash. It precedes the runs, so a truncated file that lacks it has no known predecessor.
+    Crash(TimestampMs),
     /// The incarnation id of a process.
     Run(String),
     Broker(NodeId, Span),
     /// The topic's id, when it was first seen, its last use, and the last use of a displaced user.
     Topic(String, TimestampMs, LastUse, Option<TimestampMs>),
+    Placement(String, Placement),
     User(String, User),
     Sizes(TimestampMs, Vec<(String, u64)>),
 }
@@ -66,6 +69,7 @@ impl Ledger {
         let checked = |at_ms: TimestampMs| (0..1 << 50).contains(&at_ms).then_some(at_ms);
         match line {
             Line::Header(..) => return None,
+            Line::Crash(at_ms) => self.crashed_ms = Some(checked(at_ms)?),
             Line::Run(id) => self.note_run(id.parse().ok()?),
             Line::Broker(id, span) => {
                 let now = Span { first_ms: checked(span.first_ms)?, last_ms: checked(span.last_ms)?, ..span };
@@ -77,6 +81,7 @@ impl Ledger {
                 topic.last.now.add(last);
                 topic.omitted_ms = topic.omitted_ms.max(omitted_ms);
             }
+            Line::Placement(id, placement) => self.topics.get_mut(&id.parse().ok()?)?.placement.now = placement,
             Line::User(id, user) => {
                 self.note_user(id.parse().ok()?, [&user.principal, &user.client_id, &user.host], user.last);
             }
@@ -106,6 +111,9 @@ impl Ledger {
     pub fn save_all(&mut self) -> Save {
         let mut content = Vec::new();
         write_line(&Line::Header(FORMAT, self.since_ms), &mut content);
+        if let Some(at_ms) = self.crashed_ms {
+            write_line(&Line::Crash(at_ms), &mut content);
+        }
         for id in &self.runs {
             write_line(&Line::Run(id.to_string()), &mut content);
         }
@@ -130,12 +138,18 @@ impl Ledger {
         }
 
         for (id, topic) in &mut self.topics {
-            if writes_all || is_outdated(topic.last.saved, topic.last.now) {
+            let saved = topic.placement.saved.replace(topic.placement.now).filter(|_| !writes_all);
+            let has_placement = topic.placement.now != saved.unwrap_or_default();
+            // A placement claims that the file has the topic's exact times.
+            if writes_all || has_placement || is_outdated(topic.last.saved, topic.last.now) {
                 topic.last.saved = Some(topic.last.now);
                 write_line(
                     &Line::Topic(id.to_string(), topic.first_seen_ms, topic.last.now, topic.omitted_ms),
                     content,
                 );
+            }
+            if has_placement {
+                write_line(&Line::Placement(id.to_string(), topic.placement.now), content);
             }
             for user in topic.users.iter_mut().filter(|user| writes_all || is_outdated(user.saved, user.now.last)) {
                 user.saved = Some(user.now.last);

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use serde::{Deserialize, Serialize};
 use types::{NodeId, SharedSort, TimestampMs, Uuid};
 
 use super::{HandedOver, LastUse, Span, TopicUse, UsageHandover, UsageReport, User};
@@ -42,6 +43,21 @@ pub(super) struct Topic {
     pub(super) users: Vec<Stored<User, LastUse>>,
     /// The last use of the latest user that a limit has displaced.
     pub(super) omitted_ms: Option<TimestampMs>,
+    pub(super) placement: Stored<Placement>,
+    /// The last argument of [`Ledger::note_placement`].
+    pub(super) noted_epochs: Option<i64>,
+    /// The value of [`Placement::spared_since_ms`] if the placement has not changed across the crash.
+    pub(super) unconfirmed_ms: Option<TimestampMs>,
+}
+
+/// What shows that a crash has lost no use of a topic.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Placement {
+    /// The topic's epochs at a time at which this broker had no replica, and the ledger had all earlier uses. While they
+    /// stay the same, the broker has served no further use.
+    pub(super) epochs: Option<i64>,
+    /// See [`TopicUse::spared_since_ms`].
+    pub(super) spared_since_ms: Option<TimestampMs>,
 }
 
 /// The bytes of this broker's replicas of each topic at one time.
@@ -56,6 +72,8 @@ pub(super) struct Sizes {
 #[derive(Debug)]
 pub struct Ledger {
     pub(super) since_ms: TimestampMs,
+    /// The last start after a crash.
+    pub(super) crashed_ms: Option<TimestampMs>,
     /// The incarnation ids of the last processes that have kept this ledger, the oldest first.
     pub(super) runs: Vec<Uuid>,
     pub(super) brokers: BTreeMap<NodeId, Stored<Span>>,
@@ -72,6 +90,7 @@ impl Ledger {
     pub fn new(since_ms: TimestampMs) -> Ledger {
         Ledger {
             since_ms,
+            crashed_ms: None,
             runs: Vec::new(),
             brokers: BTreeMap::new(),
             topics: BTreeMap::new(),
@@ -99,7 +118,41 @@ impl Ledger {
     /// Keeps what the ledger has, but no longer claims that it is complete before this time.
     pub fn claim_only_since(&mut self, now_ms: TimestampMs) {
         self.since_ms = now_ms;
+        self.crashed_ms = None;
         self.file_bytes = None;
+    }
+
+    /// Notes that the last process did not save its last uses. They can have been of any topic, until
+    /// [`Ledger::note_placement`] shows otherwise.
+    pub fn note_crash(&mut self, now_ms: TimestampMs) {
+        for topic in self.topics.values_mut() {
+            let spared_ms = topic.placement.now.spared_since_ms.take();
+            topic.unconfirmed_ms = Some(self.crashed_ms.map_or(0, |at_ms| spared_ms.unwrap_or(at_ms)));
+        }
+        self.crashed_ms = self.crashed_ms.max(Some(now_ms));
+        self.file_bytes = None;
+    }
+
+    /// Notes where a topic is. `epochs` grows with each change of its partitions, and is `None` if this broker has a
+    /// replica. The metadata must be newer than this process's registration, and the ledger must have all uses so far.
+    pub fn note_placement(&mut self, topic: Uuid, epochs: Option<i64>) {
+        let Some(topic) = self.topics.get_mut(&topic) else { return };
+        let placement = &mut topic.placement.now;
+        if let Some(since_ms) = topic.unconfirmed_ms.take()
+            && epochs.is_some()
+            && epochs == placement.epochs
+        {
+            placement.spared_since_ms = Some(since_ms);
+        }
+
+        // A request to a replica that has just been removed may not have been counted yet.
+        if std::mem::replace(&mut topic.noted_epochs, epochs) == epochs {
+            placement.epochs = epochs;
+        }
+    }
+
+    fn complete_since_ms(&self) -> TimestampMs {
+        self.since_ms.max(self.crashed_ms.unwrap_or(self.since_ms))
     }
 
     /// Notes that another broker is active with this epoch.
@@ -121,7 +174,7 @@ impl Ledger {
             let part = topics.split_off(topics.len() - HANDOVER_TOPICS);
             requests.push(UsageHandover { broker, topics: part, ..UsageHandover::default() });
         }
-        let complete = Some(HandedOver { epoch, since_ms: self.since_ms });
+        let complete = Some(HandedOver { epoch, since_ms: self.complete_since_ms() });
         requests.push(UsageHandover { broker, topics, brokers: self.report().brokers, complete });
         requests
     }
@@ -239,7 +292,8 @@ impl Ledger {
 
     /// A report without topics.
     pub fn report(&self) -> UsageReport {
-        let mut report = UsageReport { since_ms: self.since_ms, ..UsageReport::default() };
+        let started_ms = self.crashed_ms.map(|_| self.since_ms);
+        let mut report = UsageReport { since_ms: self.complete_since_ms(), started_ms, ..UsageReport::default() };
         for (id, span) in &self.brokers {
             report.brokers.insert(*id, span.now);
         }
@@ -252,6 +306,7 @@ impl Ledger {
         let users = topic.users.iter().map(|user| &user.now);
         Some(TopicUse {
             first_seen_ms: topic.first_seen_ms,
+            spared_since_ms: topic.placement.now.spared_since_ms,
             last: topic.last.now,
             users: users.filter(|user| is_listed(user)).cloned().collect(),
             omits_users: topic.omitted_ms.is_some(),

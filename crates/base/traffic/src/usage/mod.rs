@@ -2,7 +2,7 @@
 //!
 //! Each broker keeps a [`Ledger`] of what it has served, and stores it in a file. A caller asks all brokers, so a former
 //! leader still reports the clients that it had. A broker that stops gives the others a [`UsageHandover`].
-//! [`known_since`] says from when their reports together are complete.
+//! [`known_since`] and [`Crashes`] say from when their reports together are complete.
 
 mod file;
 mod ledger;
@@ -40,8 +40,11 @@ pub struct UsageQuery {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct UsageReport {
-    /// When the broker started its ledger.
+    /// From when the ledger is complete: its start, or the broker's last start after a crash.
     pub since_ms: TimestampMs,
+    /// The ledger's start, if the broker has crashed since. A crash loses only the uses that were not saved yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub started_ms: Option<TimestampMs>,
     /// When it has seen each other broker serve, also one that has been removed.
     pub brokers: BTreeMap<NodeId, Span>,
     /// The topics that the caller may describe.
@@ -80,7 +83,7 @@ pub struct UsageHandover {
 pub struct HandedOver {
     /// The epoch with which that broker stopped.
     pub epoch: i64,
-    /// When that broker had started its ledger.
+    /// From when that broker's ledger was complete.
     pub since_ms: TimestampMs,
 }
 
@@ -193,6 +196,10 @@ pub struct TopicUse {
     pub topic: String,
     /// When the ledger first had the topic.
     pub first_seen_ms: TimestampMs,
+    /// The broker's crashes after this time have lost no use of the topic, because it had no replica. Absent if the
+    /// last one may have.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spared_since_ms: Option<TimestampMs>,
     /// The last use by anyone. It outlasts the users.
     pub last: LastUse,
     /// The users of the last 30 days.
@@ -213,25 +220,78 @@ pub struct TopicUse {
     pub growth_per_day: Option<i64>,
 }
 
-/// The time from which these reports contain every use of every topic. `None` without a report.
+/// Why earlier uses are unknown.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Cause {
+    /// No broker recorded uses before.
+    #[default]
+    Start,
+    /// This broker served clients until then, and does not report them.
+    Absent(NodeId),
+    /// This broker served clients before its ledger starts.
+    NewLedger(NodeId),
+    /// This broker started then after a crash.
+    Crash(NodeId),
+}
+
+/// The time from which these reports contain every use of every topic, except those that a broker had not saved when
+/// it crashed (see [`Crashes`]). `None` without a report.
 ///
 /// A broker without a report may have served clients until the others last saw it, unless it has handed over its uses.
 /// One whose ledger is younger than the others' memory of it has lost its disk, or has run another version.
-pub fn known_since(reports: &BTreeMap<NodeId, UsageReport>) -> Option<TimestampMs> {
+pub fn known_since(reports: &BTreeMap<NodeId, UsageReport>) -> Option<(TimestampMs, Cause)> {
     let mut spans: BTreeMap<NodeId, Span> = BTreeMap::new();
     for (broker, span) in reports.values().flat_map(|report| &report.brokers) {
         spans.entry(*broker).or_insert(*span).add(*span);
     }
 
-    let mut since_ms = reports.values().map(|report| report.since_ms).min()?;
+    let start_of = |report: &UsageReport| report.started_ms.unwrap_or(report.since_ms);
+    let mut since = (reports.values().map(start_of).min()?, Cause::Start);
     for (broker, span) in spans {
         let handed_over = span.handed_over.filter(|it| it.epoch >= span.epoch);
-        let ledger_since_ms = reports.get(&broker).map(|it| it.since_ms).or(handed_over.map(|it| it.since_ms));
+        let ledger_since_ms = reports.get(&broker).map(start_of).or(handed_over.map(|it| it.since_ms));
         match ledger_since_ms {
-            None => since_ms = since_ms.max(span.last_ms),
-            Some(start_ms) if start_ms > span.first_ms + START_SLACK_MS => since_ms = since_ms.max(start_ms),
+            None => since = since.max((span.last_ms, Cause::Absent(broker))),
+            Some(start_ms) if start_ms > span.first_ms + START_SLACK_MS => {
+                since = since.max((start_ms, Cause::NewLedger(broker)));
+            }
             Some(_) => {}
         }
     }
-    Some(since_ms)
+    Some(since)
+}
+
+/// The crashes of the brokers that report.
+#[derive(Debug)]
+pub struct Crashes(Vec<Crashed>);
+
+#[derive(Debug)]
+struct Crashed {
+    broker: NodeId,
+    restarted_ms: TimestampMs,
+    /// [`TopicUse::spared_since_ms`] by topic.
+    spared: BTreeMap<String, TimestampMs>,
+}
+
+impl Crashes {
+    /// Finds them in the reports.
+    pub fn of(reports: &BTreeMap<NodeId, UsageReport>) -> Crashes {
+        let mut crashes = Vec::new();
+        for (broker, report) in reports.iter().filter(|(_, report)| report.started_ms.is_some()) {
+            let spared = report.topics.iter().filter_map(|it| it.spared_since_ms.map(|ms| (it.topic.clone(), ms)));
+            crashes.push(Crashed { broker: *broker, restarted_ms: report.since_ms, spared: spared.collect() });
+        }
+        Crashes(crashes)
+    }
+
+    /// Moves the result of [`known_since`] behind the last crash that may have lost a use of this topic.
+    pub fn limit(&self, topic: &str, mut since: (TimestampMs, Cause)) -> (TimestampMs, Cause) {
+        for crashed in &self.0 {
+            let complete_ms = crashed.spared.get(topic).copied().unwrap_or(crashed.restarted_ms);
+            if complete_ms > since.0 {
+                since = (complete_ms, Cause::Crash(crashed.broker));
+            }
+        }
+        since
+    }
 }

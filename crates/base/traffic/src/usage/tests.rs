@@ -38,6 +38,15 @@ fn write(save: Option<Save>, file: &mut Vec<u8>) {
     }
 }
 
+/// Random numbers below a limit.
+fn numbers(seed: u64) -> impl FnMut(usize) -> usize {
+    let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    move |limit| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (state >> 33) as usize % limit
+    }
+}
+
 #[derive(Default)]
 struct Broker {
     /// Absent while the broker is down.
@@ -51,11 +60,7 @@ fn reports_contain_every_use_since_they_claim_to_be_complete() {
     const TOPICS: usize = 40;
     let mut checked_uses = 0;
     for seed in 1..=20_u64 {
-        let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let mut below = |limit: usize| {
-            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            (state >> 33) as usize % limit
-        };
+        let mut below = numbers(seed);
         let mut brokers: Vec<Broker> = (0..4).map(|_| Broker::default()).collect();
         let mut last_uses = [None; TOPICS];
         let mut now_ms = START_MS;
@@ -108,7 +113,7 @@ fn reports_contain_every_use_since_they_claim_to_be_complete() {
             }
 
             let ledgers = || running.iter().filter_map(|id| Some((*id as NodeId, brokers[*id].ledger.as_ref()?)));
-            let since_ms = known_since(&ledgers().map(|(id, ledger)| (id, ledger.report())).collect()).unwrap();
+            let (since_ms, _) = known_since(&ledgers().map(|(id, it)| (id, it.report())).collect()).unwrap();
             for (number, used_ms) in last_uses.iter().enumerate() {
                 let Some(used_ms) = used_ms.filter(|used_ms| *used_ms > since_ms) else { continue };
                 let reported =
@@ -122,20 +127,80 @@ fn reports_contain_every_use_since_they_claim_to_be_complete() {
 }
 
 #[test]
+fn a_crash_spares_only_the_topics_whose_uses_were_all_saved() {
+    const TOPICS: usize = 8;
+    let mut spared_uses = 0;
+    for seed in types::test_size::seeds(0..40) {
+        let mut below = numbers(seed + 1);
+        let (mut ledger, mut file) = (with_topics(TOPICS), Vec::new());
+        // A topic has a replica here while its epochs are odd.
+        let mut epochs = [1_i64; TOPICS];
+        let mut last_uses = [None; TOPICS];
+        let mut run = topic(100);
+        ledger.note_run(run);
+
+        for step in 1..=500 {
+            let (now_ms, chosen) = (START_MS + 1_000 * step, below(TOPICS));
+            match below(16) {
+                0..=1 => epochs[chosen] += 1,
+                2..=7 if epochs[chosen] % 2 == 1 => {
+                    ledger.note_use(topic(chosen), written(now_ms));
+                    last_uses[chosen] = Some(now_ms);
+                }
+                8..=11 => {
+                    for (number, epochs) in epochs.iter().enumerate() {
+                        ledger.note_placement(topic(number), Some(*epochs).filter(|it| it % 2 == 0));
+                    }
+                }
+                12..=14 => write(ledger.save(), &mut file),
+                15 => {
+                    // A power failure also loses the file's end.
+                    let lost = if below(4) == 0 { below(file.len() + 1) } else { 0 };
+                    file.truncate(file.len() - lost);
+                    ledger = Ledger::load(&file, now_ms);
+                    let predecessor = std::mem::replace(&mut run, topic(100 + step as usize));
+                    ledger.note_run(run);
+                    write(ledger.save(), &mut file);
+                    ledger.set_topics(&mut (0..TOPICS).map(topic), now_ms);
+                    ledger.note_crash(now_ms);
+                    ledger.check_predecessor(Some(predecessor), now_ms);
+                }
+                _ => {}
+            }
+
+            let mut report = ledger.report();
+            for number in 0..TOPICS {
+                let used = ledger.topic(topic(number), &|_| true).unwrap();
+                report.topics.push(TopicUse { topic: number.to_string(), ..used });
+            }
+            let reports = BTreeMap::from([(1, report)]);
+            for (used, last_ms) in reports[&1].topics.iter().zip(last_uses) {
+                let (since_ms, _) = Crashes::of(&reports).limit(&used.topic, known_since(&reports).unwrap());
+                if last_ms > Some(since_ms) {
+                    assert_eq!(used.last.written_ms, last_ms, "seed {seed}, step {step}, topic {}", used.topic);
+                    spared_uses += usize::from(last_ms < Some(reports[&1].since_ms));
+                }
+            }
+        }
+    }
+    assert!(spared_uses > 500, "{spared_uses}");
+}
+
+#[test]
 fn a_new_broker_shortens_no_history_and_a_removed_one_does_unless_it_has_handed_over() {
     let (mut old, mut new) = (Ledger::new(START_MS), Ledger::new(START_MS + DAY_MS));
     for at_ms in [START_MS + DAY_MS, START_MS + 3 * DAY_MS] {
         old.note_broker(2, 7, at_ms);
         new.note_broker(1, 5, at_ms);
     }
-    assert_eq!(known_since(&[(1, old.report()), (2, new.report())].into()), Some(START_MS));
-    assert_eq!(known_since(&[(1, old.report())].into()), Some(START_MS + 3 * DAY_MS));
+    assert_eq!(known_since(&[(1, old.report()), (2, new.report())].into()), Some((START_MS, Cause::Start)));
+    assert_eq!(known_since(&[(1, old.report())].into()), Some((START_MS + 3 * DAY_MS, Cause::Absent(2))));
 
     assert!(new.hand_over(2, 7).iter().all(|request| old.take_over(1, request, START_MS + 3 * DAY_MS)));
-    assert_eq!(known_since(&[(1, old.report())].into()), Some(START_MS));
+    assert_eq!(known_since(&[(1, old.report())].into()), Some((START_MS, Cause::Start)));
     // It has run again since.
     old.note_broker(2, 8, START_MS + 4 * DAY_MS);
-    assert_eq!(known_since(&[(1, old.report())].into()), Some(START_MS + 4 * DAY_MS));
+    assert_eq!(known_since(&[(1, old.report())].into()), Some((START_MS + 4 * DAY_MS, Cause::Absent(2))));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use activity::topics::{Doubt, TopicUsage, Usage, Use, span};
+use activity::topics::{Cause, Doubt, TopicUsage, Usage, Use, span};
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 use terminal::exit::Failure;
@@ -168,8 +168,10 @@ fn keep_unused(topics: &mut Vec<Listed>, usage: &Usage, duration_ms: i64, keeps_
         let used = known.map_or(Use::Unknown(Doubt::MissingDependents), |it| it.use_since(usage.now_ms - duration_ms));
         let reason = match used {
             Use::Used | Use::Unused => None,
-            Use::New | Use::Unknown(Doubt::ShortHistory) => {
-                Some(format!("the brokers know less than {} of it", span(duration_ms)))
+            Use::New => Some(format!("created within the last {}", span(duration_ms))),
+            Use::Unknown(Doubt::ShortHistory) => {
+                let remedy = if keeps_unknown { "; until then, judge by LAST USE and delete by name" } else { "" };
+                known.map(|it| short_history(it, duration_ms, usage.now_ms) + remedy)
             }
             Use::Unknown(doubt) => Some(doubt.text().to_owned()),
         };
@@ -182,14 +184,31 @@ fn keep_unused(topics: &mut Vec<Listed>, usage: &Usage, duration_ms: i64, keeps_
         used == Use::Unused || (used != Use::Used && keeps_unknown)
     });
 
-    let remedy = if keeps_unknown { "" } else { "; --long lists them" };
+    let remedy = if keeps_unknown { "" } else { "; --long lists them with their last known use" };
     let note = |(reason, count)| format!("the use of {} is unknown: {reason}{remedy}", counted(count, "topic"));
     unknown.into_iter().map(note).collect()
+}
+
+/// The cause, and when it ends. It suggests no shorter period, because that would list topics that are used rarely.
+fn short_history(topic: &TopicUsage, duration_ms: i64, now_ms: i64) -> String {
+    let end = match topic.cause {
+        Cause::Absent(_) => "when that broker reports again, or ",
+        Cause::Start | Cause::NewLedger(_) | Cause::Crash(_) => "",
+    };
+    let wait = span(duration_ms - (now_ms - topic.known_since_ms));
+    format!("{}; this ends {end}in {wait}", topic.history_limit(now_ms))
 }
 
 fn last_use(topic: Option<&TopicUsage>, used: Option<Use>, now_ms: i64) -> String {
     let Some(topic) = topic else { return "unknown".to_owned() };
     let quiet_ms = now_ms - topic.known_since_ms;
+    if let Some(since_ms) = topic.observed_since_ms.filter(|_| used == Some(Use::Unknown(Doubt::ShortHistory))) {
+        // An older use may not be the last one.
+        return match topic.last.latest_ms().filter(|at_ms| *at_ms >= since_ms) {
+            Some(at_ms) => format!("unknown (crash; seen {} ago)", span(now_ms - at_ms)),
+            None => format!("unknown (crash; not seen in {})", span(now_ms - since_ms)),
+        };
+    }
     match (used, topic.last.latest_ms()) {
         (Some(Use::New | Use::Unknown(Doubt::ShortHistory)), _) => format!("unknown (known for {})", span(quiet_ms)),
         (Some(Use::Unknown(doubt)), _) => format!("unknown ({})", doubt.text()),

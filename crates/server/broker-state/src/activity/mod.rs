@@ -134,7 +134,11 @@ impl RecentActivity {
         });
         drop(ledger);
 
-        if self.topic_users.take_due(now_ms) || has_new {
+        let is_due = self.topic_users.take_due(now_ms);
+        if is_due {
+            self.topic_users.note_placements(&mut self.current_users(cluster, now_ms), cluster);
+        }
+        if is_due || has_new {
             self.topic_users.maintain(partitions, now_ms);
         }
     }

@@ -1,6 +1,6 @@
 //! This broker's ledger of who has used each topic, and its file `vltava-usage` in the metadata log's directory.
 //!
-//! The file is never fsynced, and an error only delays it: no request waits for it.
+//! The file is fsynced only at a shutdown, and an error only delays it: no request waits for it.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -66,7 +66,7 @@ impl TopicUsers {
 
     /// Stores that this process keeps the ledger. Waits for the disk.
     pub fn begin_run(&self, incarnation: Uuid) {
-        self.write(|ledger| {
+        self.write(false, |ledger| {
             ledger.note_run(incarnation);
             ledger.save()
         });
@@ -83,8 +83,27 @@ impl TopicUsers {
     ) {
         // The topics that exist already are then known to be older than a new ledger.
         let mut ledger = if incarnation.is_some() { self.current(cluster, now_ms) } else { self.ledger.lock() };
-        // After a crash the file lacks the last uses, and they can have been of any topic.
-        ledger.check_predecessor(incarnation.filter(|_| was_clean), now_ms);
+        if !was_clean {
+            ledger.note_crash(now_ms);
+        }
+        ledger.check_predecessor(incarnation, now_ms);
+    }
+
+    /// Notes the topics without a replica on this broker, whose uses a crash cannot lose. The ledger must have all uses.
+    pub(super) fn note_placements(&self, ledger: &mut Ledger, cluster: &Cluster) {
+        let image = cluster.image();
+        // An older image may lack a replica that the previous process had.
+        if image.broker(self.node).is_none_or(|it| it.epoch != cluster.broker_epoch()) {
+            return;
+        }
+
+        for topic in image.topics() {
+            // A follower serves consumers too.
+            let epochs = topic.partitions.values().try_fold(0, |sum: i64, partition| {
+                (!partition.replicas.contains(&self.node)).then(|| sum + 1 + i64::from(partition.partition_epoch))
+            });
+            ledger.note_placement(topic.id, epochs);
+        }
     }
 
     /// The ledger, with the topics and the active brokers of the present image.
@@ -119,21 +138,21 @@ impl TopicUsers {
             }
             self.ledger.lock().note_sizes(sizes, now_ms);
         }
-        self.write(|ledger| {
+        self.write(false, |ledger| {
             ledger.expire(now_ms);
             ledger.save()
         });
     }
 
-    /// Writes the exact times, before the node stops.
+    /// Writes the exact times, before the node stops. The next start trusts the file, also after a power failure.
     pub fn close(&self) {
-        self.write(|ledger| Some(ledger.save_all()));
+        self.write(true, |ledger| Some(ledger.save_all()));
     }
 
-    fn write(&self, prepare: impl FnOnce(&mut Ledger) -> Option<Save>) {
+    fn write(&self, is_durable: bool, prepare: impl FnOnce(&mut Ledger) -> Option<Save>) {
         let _writing = self.writing.lock();
         let Some(save) = prepare(&mut self.ledger.lock()) else { return };
-        if let Err(error) = self.perform(save) {
+        if let Err(error) = self.perform(save, is_durable) {
             self.ledger.lock().save_failed();
             // Even a full disk allows this, and the next start must not trust the file.
             let _ = self.disk.rename(&self.path, &self.path.with_file_name(STALE_FILE));
@@ -142,10 +161,14 @@ impl TopicUsers {
         }
     }
 
-    fn perform(&self, save: Save) -> io::Result<()> {
+    fn perform(&self, save: Save, is_durable: bool) -> io::Result<()> {
         match save {
             Save::Replace(content) => {
-                self.disk.write_replacing(&self.path, &content)?;
+                if is_durable {
+                    self.disk.write_durably(&self.path, &content)?;
+                } else {
+                    self.disk.write_replacing(&self.path, &content)?;
+                }
                 let stale = self.path.with_file_name(STALE_FILE);
                 if self.disk.exists(&stale) { self.disk.remove_file(&stale) } else { Ok(()) }
             }

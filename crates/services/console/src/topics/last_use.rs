@@ -29,6 +29,9 @@ pub(crate) struct LastUse {
     pub(crate) used_at_ms: Option<i64>,
     /// For how long the brokers have seen every use. `None` while one of them does not report.
     pub(crate) known_for_ms: Option<i64>,
+    /// Why they have not for longer, unless the topic is that young.
+    #[serde(skip)]
+    limit: Option<String>,
     /// Whether the brokers know that no client has used it for a week, and that nothing depends on it.
     pub(crate) is_unused: bool,
     /// What needs it even without traffic.
@@ -67,6 +70,7 @@ impl Uses {
         LastUse {
             used_at_ms: usage.last.latest_ms(),
             known_for_ms: Some(self.now_ms - usage.known_since_ms).filter(|ms| *ms > 0),
+            limit: usage.predates_history.then(|| usage.history_limit(self.now_ms)),
             is_unused: used == Use::Unused,
             dependents: usage.dependent_lines().into_iter().take(MAX_DEPENDENTS).collect(),
             is_in_use: used == Use::Used,
@@ -87,10 +91,11 @@ impl LastUse {
 
     /// How far back the brokers can tell.
     pub(crate) fn coverage(&self) -> String {
-        match self.known_for_ms {
-            Some(ms) => format!("The brokers know every use of the last {}. Earlier ones may be missing.", span(ms)),
-            None => "Not every broker reports the use of this topic, so any use may be missing.".to_owned(),
-        }
+        let Some(ms) = self.known_for_ms else {
+            return "Not every broker reports the use of this topic, so any use may be missing.".to_owned();
+        };
+        let reason = self.limit.as_ref().map(|it| format!(": {it}")).unwrap_or_default();
+        format!("The brokers know every use of the last {}. Earlier ones may be missing{reason}.", span(ms))
     }
 }
 
