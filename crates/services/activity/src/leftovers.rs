@@ -94,6 +94,12 @@ pub async fn of_user(admin: &Admin, name: &str) -> Leftovers {
     leftovers.add("clients", "connected clients", clients(admin, &principal).await);
     leftovers.add("topics", "topics", topics(admin, &principal, allowed).await);
     leftovers.add("groups", "groups", groups(admin, allowed).await);
+
+    let has_groups = async || admin.list_groups(&GroupFilter::default()).await.is_ok_and(|it| !it.found.is_empty());
+    if acls.as_ref().is_ok_and(|acls| acls.is_empty()) && has_groups().await {
+        let note = "the user's groups and unwritten topics are unknown, because only ACLs show them and it has none";
+        leftovers.notes.push(note.to_owned());
+    }
     leftovers
 }
 
@@ -118,7 +124,12 @@ async fn quotas(admin: &Admin, name: &str) -> Result<BTreeSet<String>, AdminErro
     let mut found = BTreeSet::new();
     for (entity, quotas) in admin.describe_client_quotas(&QuotaFilter::default()).await? {
         if entity.0.get(&QuotaEntityKind::User).is_some_and(|user| user.as_deref() == Some(name)) {
-            found.extend(quotas.iter().map(|(key, value)| format!("{key}={value}")));
+            let client = match entity.0.get(&QuotaEntityKind::ClientId) {
+                Some(Some(id)) => format!(" for client id '{id}'"),
+                Some(None) => " for the default client id".to_owned(),
+                None => String::new(),
+            };
+            found.extend(quotas.iter().map(|(key, value)| format!("{key}={value}{client}")));
         }
     }
     Ok(found)

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use activity::topics::{Doubt, TopicUsage, Use};
+use activity::topics::{Cause, Doubt, TopicUsage, Use};
 use security::{Operation, ResourceType};
 use testkit::{Client, TestBroker, TestCluster, eventually_eq, now_ms, produce_request, wait_until};
 use vltava_client::{
     CommittedOffset, Consumer, Execution, NewDelegationToken, NewTopic, Producer, ProducerConfig, ProducerRecord,
+    QuotaEntity, QuotaEntityKind,
 };
 use wire::{FindCoordinatorRequest, JoinGroupRequest, join_group_request};
 
@@ -80,6 +81,7 @@ async fn a_topic_is_unused_only_while_nobody_polls_it_and_no_history_is_missing(
     for topic in ["polled", "forgotten"] {
         create(&cluster, topic, &[1], &[]).await;
     }
+    create(&cluster, "followed", &[1, 2], &[]).await;
     let mut waiting = reader(&cluster, "patient", "polled");
     for _ in 0..100 {
         assert!(waiting.poll(Duration::from_secs(1)).await.unwrap().is_empty());
@@ -102,10 +104,14 @@ async fn a_topic_is_unused_only_while_nobody_polls_it_and_no_history_is_missing(
     let (disk, path) = (cluster.disk(2).clone(), cluster.data(2).join("vltava-usage"));
     let earlier = disk.read(&path).unwrap();
     cluster.start(&[2]).await;
-    assert_eq!(usage(&cluster, "forgotten").await.use_since(minute_ago), Use::Unknown(Doubt::ShortHistory));
+    // The crash can have lost only the uses of a topic with a replica on that broker.
+    let verdict = async || usage(&cluster, "forgotten").await.use_since(minute_ago);
+    eventually_eq("the other topics are known", verdict, Use::Unused).await;
+    let followed = usage(&cluster, "followed").await;
+    assert_eq!((followed.use_since(minute_ago), followed.cause), (Use::Unknown(Doubt::ShortHistory), Cause::Crash(2)));
     tokio::time::sleep(Duration::from_secs(100)).await;
     let minute_ago = now_ms() - 60_000;
-    assert_eq!(usage(&cluster, "forgotten").await.use_since(minute_ago), Use::Unused);
+    assert_eq!(usage(&cluster, "followed").await.use_since(minute_ago), Use::Unused);
 
     // The file is now as a run of Apache Kafka would have left it.
     cluster.stop(2).await;
@@ -301,9 +307,25 @@ async fn the_leftovers_of_a_user_count_hidden_tokens_and_omit_topics_that_it_onl
     broker.allow("alice", Operation::Describe, ResourceType::Cluster, "kafka-cluster").await;
     broker.allow("alice", Operation::Describe, ResourceType::Topic, "*").await;
 
+    let quotas = ["etl", "web"].map(|id| {
+        let entity = [(QuotaEntityKind::User, "bob"), (QuotaEntityKind::ClientId, id)];
+        let entity = QuotaEntity(entity.map(|(kind, name)| (kind, Some(name.to_owned()))).into());
+        (entity, vec![("producer_byte_rate".to_owned(), Some(1e6))])
+    });
+    root.alter_client_quotas(quotas, Execution::Apply).await;
+    let found = activity::leftovers::of_user(&root, "bob").await.found;
+    assert_eq!(
+        found.iter().find(|it| it.kind == "quotas").unwrap().names,
+        ["etl", "web"].map(|id| format!("producer_byte_rate=1000000 for client id '{id}'"))
+    );
+
     let leftovers = activity::leftovers::of_user(&alice, "bob").await;
     assert!(leftovers.notes.iter().any(|it| it.starts_with("1 of the user's tokens")), "{leftovers:?}");
     assert_eq!(leftovers.found.iter().find(|it| it.kind == "topics").unwrap().names, ["own"]);
+
+    root.alter_group_offsets("g", [(partition("own"), CommittedOffset::new(0))]).await.unwrap();
+    let without_acls = activity::leftovers::of_user(&root, "carol").await.notes;
+    assert!(without_acls.iter().any(|it| it.starts_with("the user's groups")), "{without_acls:?}");
 
     assert!(alice.expire_delegation_token(&token.hmac, None).await.is_err());
     root.expire_delegation_token(&token.hmac, None).await.unwrap();
