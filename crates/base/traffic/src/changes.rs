@@ -190,6 +190,13 @@ impl Change {
         self.kind == kind::GAP
     }
 
+    /// The topic of each offset that a group's deletion has removed. Their keys are "TOPIC:PARTITION".
+    fn topics_of_deleted_group(&self) -> impl Iterator<Item = &str> {
+        let is_deletion = self.kind == kind::GROUP && self.action == "delete";
+        let keys = is_deletion.then(|| self.before.keys()).into_iter().flatten();
+        keys.filter_map(|key| key.split_once(':')).map(|(topic, _)| topic)
+    }
+
     /// Adds a key, unless its value stays as it is.
     pub fn set(&mut self, key: &str, before: Option<String>, after: Option<String>) {
         if before != after {
@@ -298,6 +305,7 @@ impl ChangeQuery {
         let mut summed = change.after.keys().filter_map(|key| split_sum_key(key));
         let has_resource = is_resource(&change.kind, &change.name)
             || change.topic.as_ref().is_some_and(|topic| is_resource(kind::TOPIC, topic))
+            || change.topics_of_deleted_group().any(|topic| is_resource(kind::TOPIC, topic))
             || self.name.as_ref().is_some_and(|name| self.is_about(name, change))
             || (change.is_sum() && summed.any(|[_, kind, name]| is_resource(kind, name)));
         let mut users = std::iter::once(&change.user).chain(&change.claimed_user).chain(&change.reported_by);
@@ -350,6 +358,8 @@ pub struct ChangePage {
     pub is_enabled: bool,
     /// Whether that is set for this broker alone, so that the default of all brokers has no effect.
     pub is_overridden: bool,
+    /// Whether the broker has changes that it fails to write.
+    pub is_stalled: bool,
     /// Whether the topic exists.
     pub exists: bool,
     /// Whether this broker leads the topic. If not, the page is empty.
@@ -386,7 +396,11 @@ mod tests {
         let query = ChangeQuery { kind: Some("topic".into()), name: Some("orders".into()), ..ChangeQuery::default() };
         let offsets = Change { topic: Some("orders".into()), ..Change::new("set-offsets", kind::GROUP, "billing") };
         assert!(query.matches(&offsets) && query.matches(&Change::gap("a crash", 0)));
-        assert!(!query.matches(&Change::new("delete", kind::GROUP, "orders")));
+        let mut deletion = Change::new("delete", kind::GROUP, "orders");
+        deletion.set("orders-2:0", Some("7".into()), None);
+        assert!(!query.matches(&deletion));
+        deletion.set("orders:0", Some("7".into()), None);
+        assert!(query.matches(&deletion));
     }
 
     #[test]

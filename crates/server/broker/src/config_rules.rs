@@ -14,7 +14,7 @@ use object_storage::catalog_topic::{self, CATALOG_TOPIC};
 use object_storage::topic_rules;
 use security::jaas::LoginModule;
 use security::sasl::Mechanism;
-use types::{ErrorCode, SharedSort, Str};
+use types::{CHANGE_HISTORY, ErrorCode, SharedSort, Str};
 
 /// A longer default is not told to who makes a topic: only padding makes one so long, and the answer would repeat it for every topic.
 const LONGEST_DEFAULT: usize = 512;
@@ -153,6 +153,20 @@ fn check_alone(resource: &ConfigResource, name: &Str, value: &Str) -> Result<(),
     }
 }
 
+/// The history's records have no keys, so compaction would remove them all. A removed policy could inherit it.
+fn check_history_policy(resource: &ConfigResource, present: &Configs, configs: &Configs) -> Result<(), Refusal> {
+    let is_history = resource.kind == ResourceType::TOPIC && resource.name.as_str() == CHANGE_HISTORY;
+    let (before, after) = (present.get("cleanup.policy"), configs.get("cleanup.policy"));
+    if is_history && before != after && after.is_none_or(|policy| policy.contains("compact")) {
+        let message = format!(
+            "{CHANGE_HISTORY} needs cleanup.policy=delete, because compaction would remove all its entries; to keep \
+             them for ever, set retention.ms=-1"
+        );
+        return Err(Refusal::new(ErrorCode::InvalidConfig, message));
+    }
+    Ok(())
+}
+
 /// The configs without those that are invalid by themselves.
 fn valid_part(resource: &ConfigResource, configs: &Configs) -> Configs {
     let mut valid = configs.clone();
@@ -176,6 +190,7 @@ impl ConfigRules for KeyTable {
         for (name, value) in changed() {
             check_alone(resource, name, value)?;
         }
+        check_history_policy(resource, present, configs)?;
         let valid = valid_part(resource, configs);
         let Some(scope) = scope else { return Subscription::parse(&resource.name, &valid).map(drop) };
 

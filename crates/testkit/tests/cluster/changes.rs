@@ -23,7 +23,7 @@ use wire::{
 
 use crate::cluster::support::*;
 
-const ON: (&str, &str) = ("vltava.history.enable", "true");
+pub(crate) const ON: (&str, &str) = ("vltava.history.enable", "true");
 
 pub(crate) fn admin_of(broker: &TestBroker, user: &str) -> Admin {
     Admin::new(AdminConfig::new(client_of(broker, user))).expect("a valid configuration")
@@ -72,7 +72,7 @@ async fn routine_counts(admin: &Admin) -> BTreeMap<String, String> {
     entries.into_iter().filter(|it| it.action == action::ROUTINE).flat_map(|it| it.after).collect()
 }
 
-async fn set_retention(cluster: &TestCluster, broker: i32, value: u64) -> bool {
+pub(crate) async fn set_retention(cluster: &TestCluster, broker: i32, value: u64) -> bool {
     let config = incremental_alter_configs_request::Config {
         name: "retention.ms".into(),
         value: Some(value.to_string().into()),

@@ -14,6 +14,7 @@ mod lag;
 mod librdkafka_restarts;
 mod listeners;
 mod logs;
+mod missing_changes;
 mod offsets;
 mod peer_limits;
 mod probes;

@@ -30,6 +30,10 @@ pub struct Changes {
     added: Notify,
     /// Whether this process has taken over the file in which a process leaves changes to the next one.
     pub owns_file: AtomicBool,
+    /// Whether this broker's previous process is not known to have shut down cleanly.
+    pub follows_crash: AtomicBool,
+    /// Whether the writes of the queue keep failing.
+    pub is_stalled: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -54,7 +58,15 @@ struct Instance {
 
 impl Changes {
     pub fn new(node: NodeId, incarnation: Uuid) -> Changes {
-        Changes { node, incarnation, state: Mutex::default(), added: Notify::new(), owns_file: AtomicBool::new(false) }
+        Changes {
+            node,
+            incarnation,
+            state: Mutex::default(),
+            added: Notify::new(),
+            owns_file: AtomicBool::new(false),
+            follows_crash: AtomicBool::new(false),
+            is_stalled: AtomicBool::new(false),
+        }
     }
 
     /// Adds a user's change, within that user's budget.

@@ -30,11 +30,20 @@ const MAX_FILE_BYTES: usize = 64 << 20;
 const BATCH_BYTES: usize = 128 << 10;
 const TIMEOUT: Duration = Duration::from_secs(10);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
+/// Readers are warned of writes that have failed for this long. An election takes less.
+const STALLED_AFTER: Duration = Duration::from_secs(5);
 /// How long a broker that stops tries to write the rest. It may never start again.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Leaves the gap for a crash before the node takes its first request.
 pub(super) async fn prepare(node: &Arc<Node>, group: &Group) {
+    // The file is missing after a clean stop, but also on the empty disk that replaces a lost one.
+    let follows_crash = node.activity.changes.follows_crash.load(Ordering::Relaxed);
+    if follows_crash && node.cluster.image().topic(CHANGE_HISTORY).is_some() {
+        let worker = node.clone();
+        let _ = group.blocking(move || leave_gap(&worker)).await;
+    }
+
     if is_enabled(node) {
         let worker = node.clone();
         let _ = group.blocking(move || take_over_file(&worker)).await;
@@ -60,10 +69,16 @@ pub(super) async fn write(node: Arc<Node>, group: Group) {
     let brokers = BrokerClient::new(node.peers.clone(), node.cluster.clone(), &node.settings);
     let mut retry = node.conditions.retry(BACKOFF);
     let mut has_checked_topic = false;
+    let mut failing_since = None;
     loop {
         changes.wait(&node.clock).await;
         let oldest = changes.oldest(BATCH_BYTES);
+        let started = failing_since.unwrap_or_else(tasks::now);
         let appended = tasks::timeout(TIMEOUT, append(&node, &brokers, &oldest)).await;
+
+        let has_failed = !matches!(appended, Some(Ok(())));
+        failing_since = has_failed.then_some(started);
+        changes.is_stalled.store(has_failed && tasks::now() >= started + STALLED_AFTER, Ordering::Relaxed);
 
         match appended.unwrap_or_else(|| Err(format!("{CHANGE_HISTORY} did not take the changes in time"))) {
             Ok(()) => {
@@ -172,7 +187,7 @@ fn take_over_file(node: &Node) {
     }
 }
 
-/// Adds a gap to the file of a node that runs without the history.
+/// Adds a gap to the file, unless it ends with one.
 fn leave_gap(node: &Node) {
     let (disk, path) = file(node);
     let content = match disk.read_bounded(&path, MAX_FILE_BYTES) {
@@ -181,7 +196,7 @@ fn leave_gap(node: &Node) {
         Err(_) => Vec::new(),
     };
     if let Err(error) = disk.write_durably(&path, &content) {
-        tracing::debug!(path = %path.display(), %error, "cannot note that the history is off");
+        tracing::debug!(path = %path.display(), %error, "cannot note a gap in the history");
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use broker_state::node::Node;
@@ -125,6 +126,7 @@ pub(super) async fn register_broker(node: &Node, registration: &RegisterBroker) 
                 let replaced = predecessor.as_ref().map(|it| it.incarnation_id);
                 let was_clean = registration.previous_broker_epoch == known_epoch;
                 node.activity.topic_users.check_predecessor(replaced, was_clean, &node.cluster, node.clock.now_ms());
+                node.activity.changes.follows_crash.store(replaced.is_some() && !was_clean, Ordering::Relaxed);
                 node.directories.log_reports.set_inherited(inherited);
                 node.cluster.set_broker_epoch(epoch);
                 return Ok(());

@@ -183,6 +183,10 @@ fn take_leaders_page(reports: &mut Reports) -> Option<(NodeId, ChangePage)> {
 
 fn notes(reports: &Reports) -> Vec<String> {
     let mut notes = reports.notes("changes that it receives may be missing");
+    for (id, _) in pages(reports).filter(|(_, page)| page.is_stalled && page.is_enabled) {
+        notes.push(format!("broker {id} cannot write its last changes yet; see `vltava cluster conditions`"));
+    }
+
     let mut by_scope: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (id, page) in pages(reports).filter(|(_, page)| !page.is_enabled) {
         let scope = if page.is_overridden { format!("--broker {id}") } else { "--broker-defaults".to_owned() };

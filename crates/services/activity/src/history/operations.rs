@@ -107,7 +107,9 @@ fn is_move(change: &Change) -> bool {
 }
 
 fn is_throttle(key: &str) -> bool {
-    key.starts_with("leader.replication.throttled.") || key.starts_with("follower.replication.throttled.")
+    key.starts_with("leader.replication.throttled.")
+        || key.starts_with("follower.replication.throttled.")
+        || key == "replica.alter.log.dirs.io.max.bytes.per.second"
 }
 
 fn combine(steps: &[&Change]) -> Change {
@@ -219,6 +221,15 @@ mod tests {
              {(duration): 61 s, (entries): 5, (throttle): 100 bytes/s, a partition 0: 4, b partition 0: 3}",
         ];
         assert_eq!(Vec::from_iter(operations(&changes).iter().map(line)), expected);
+    }
+
+    #[test]
+    fn the_removal_of_the_throttle_between_directories_is_a_step_of_a_move() {
+        let changes = [
+            entry(1, "ops", ["alter", "broker", "1", "replica.alter.log.dirs.io.max.bytes.per.second", "5", ""]),
+            entry(0, "ops", ["reassign", "topic", "a", "partition 0", "1", "2"]),
+        ];
+        assert_eq!(operations(&changes).len(), 1);
     }
 
     #[test]

@@ -7,6 +7,7 @@ mod reports;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use batch::{BatchView, Records};
 use config::key;
@@ -30,6 +31,7 @@ pub(super) async fn page(context: &Context, query: &ChangeQuery) -> ChangePage {
     let exists = image.topic(CHANGE_HISTORY).is_some();
     let is_overridden = image.config(&ConfigResource::broker(context.node.id), key!("vltava.history.enable")).is_some();
     let mut page = ChangePage { is_enabled: context.keeps_history(), is_overridden, exists, ..ChangePage::default() };
+    page.is_stalled = context.node.activity.changes.is_stalled.load(Ordering::Relaxed);
     let topic = context.node.broker().partitions.topic(CHANGE_HISTORY);
     let Some(partition) = topic.and_then(|topic| topic.partition(0)).filter(|it| it.is_leader()) else { return page };
 
