@@ -222,7 +222,9 @@ def test_top_sorts_by_a_key_and_ends_with_q(vltava):
         with contextlib.suppress(BlockingIOError):
             shown.extend(os.read(screen, 1 << 16))
         screens = shown.decode(errors="replace").split("\x1b[2J")
-        rows = [re.findall(r"(?m)^top-\w+", text) for text in screens if f"sorted by {order};" in text]
+        # The list of partitions comes first, and names the topics too.
+        lists = [re.split(r"TOPIC\s+IN/S", text)[-1] for text in screens if f"sorted by {order};" in text]
+        rows = [re.findall(r"(?m)^top-\w+", text) for text in lists]
         return [first, second] in rows
 
     with subprocess.Popen([VLTAVA, "top", "--rows", "20"], env=vltava.environment, stdin=device, stdout=device,
