@@ -3,7 +3,7 @@
 use data::{Field, Logical, Schema, Type};
 
 use super::avro_schema::LOGICAL_TYPE;
-use super::protobuf_schema::{ENUM, LENGTH, NAME, TAG, TYPE, UNION};
+use super::protobuf_schema::{ENUM, LENGTH, NAME, SOURCE_TYPE, TAG, TYPE, UNION};
 use super::{Budget, Options, PRECISION};
 use crate::protobuf::prost_reflect::{FieldDescriptor, Kind, MapKey, MessageDescriptor, OneofDescriptor};
 
@@ -92,7 +92,9 @@ impl Mapper {
         Some(self.plain(field)?.with(|parts| {
             parts.name = meta(field, NAME).map(Into::into).or(parts.name.take());
             parts.parameters.extend(
-                [LENGTH, LOGICAL_TYPE].into_iter().filter_map(|key| Some((key.into(), meta(field, key)?.into()))),
+                [LENGTH, LOGICAL_TYPE, SOURCE_TYPE]
+                    .into_iter()
+                    .filter_map(|key| Some((key.into(), meta(field, key)?.into()))),
             );
         }))
     }

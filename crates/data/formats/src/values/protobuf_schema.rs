@@ -19,6 +19,8 @@ pub(super) const ENUM: &str = "io.confluent.connect.protobuf.Enum";
 /// The keys in `confluent.field_meta` for the name of one of Debezium's types, and for the length of its bit strings.
 pub(super) const NAME: &str = "connect.name";
 pub(super) const LENGTH: &str = "length";
+/// The key, and the parameter, that distinguishes PostgreSQL's `varbit(n)` from `bit(n)`.
+pub(super) const SOURCE_TYPE: &str = "__debezium.source.column.type";
 /// Starts the name of a struct that has one optional field for each member of a oneof.
 pub(super) const UNION: &str = "io.confluent.connect.protobuf.Union.";
 
@@ -147,6 +149,8 @@ impl Mapper {
             parameters.extend(
                 meaning.into_iter().filter(|(key, _)| earlier.as_ref().is_none_or(|it| meta(it, key).is_some())),
             );
+            // An existing field gets this one too, because a sink would pad its values otherwise.
+            parameters.push((SOURCE_TYPE, own.and(schema.parameter(SOURCE_TYPE)).filter(|it| *it == "VARBIT")));
         }
         let parameter = |(key, value): (&str, Option<&str>)| Some(format!("{{ key: {key:?}, value: {:?} }}", value?));
         let parameters = parameters.into_iter().filter_map(parameter).collect::<Vec<_>>().join(", ");

@@ -353,3 +353,17 @@ async fn a_changed_null_gives_a_warning_with_its_key() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn protobuf_keeps_the_source_type_of_a_varbit_also_in_an_existing_field() {
+    const SOURCE_TYPE: &str = "__debezium.source.column.type";
+    let stage = Stage::start().await;
+    let mut converter = stage.converter("protobuf", &[]);
+    let fixed = Schema::of(Type::Bytes).named("io.debezium.data.Bits").with_parameter("length", "9");
+    for (schema, wanted) in [(fixed.clone(), None), (fixed.with_parameter(SOURCE_TYPE, "VARBIT"), Some("VARBIT"))] {
+        let data = row("Value", vec![("v", schema, Bytes::from_static(b"\x05").into())]);
+        let bytes = converter.encode("t", &data).await.unwrap();
+        let read = converter.decode(&bytes).await.unwrap().schema.unwrap();
+        assert_eq!(read.fields()[0].schema.parameter(SOURCE_TYPE), wanted);
+    }
+}
