@@ -95,6 +95,9 @@ pub(crate) struct Progress {
     /// The top-level columns in which no live row has had a value since that read.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) empty_columns: BTreeSet<i32>,
+    /// Bit strings start with their highest byte. The tables of earlier releases keep Debezium's order until a reset.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) reorders_bits: bool,
 }
 
 /// Why an upsert table may have rows of deleted keys, until it has been reconciled with the log.
@@ -163,6 +166,7 @@ impl Progress {
             read: None,
             last_read: None,
             empty_columns: BTreeSet::new(),
+            reorders_bits: true,
         }
     }
 
@@ -264,15 +268,19 @@ impl Progress {
         }
     }
 
+    /// Whether the table may still have rows from before the service wrote to it.
+    pub(crate) fn has_adopted_rows(&self, table: &Table) -> bool {
+        !self.was_reset && table.metadata.properties.contains_key(ADOPTED_ROWS_PROPERTY)
+    }
+
     /// Why the topic may lack the records of some rows. `None` if it can rebuild the table.
     pub(crate) fn loss(&self, table: &Table, topic: &Topic) -> Option<String> {
         let is_trimmed = (0..).zip(&topic.logs).any(|(partition, log)| {
             log.is_some_and(|log| log.start > self.emptied_below.get(&partition).copied().unwrap_or(0))
         });
         let is_compacted = topic.tombstone_retention_ms.is_some();
-        let has_adopted_rows = !self.was_reset && table.metadata.properties.contains_key(ADOPTED_ROWS_PROPERTY);
         let causes = [
-            (has_adopted_rows, "it had rows before the service wrote to it"),
+            (self.has_adopted_rows(table), "it had rows before the service wrote to it"),
             (is_trimmed, "the topic's oldest records have been deleted"),
             (is_compacted && Mode::of(table) == Some(Mode::Append), "the topic is compacted"),
             (
@@ -321,6 +329,7 @@ impl Progress {
         let initial = Progress {
             was_resumed: true,
             was_reset: self.was_reset,
+            reorders_bits: self.reorders_bits,
             columns_commit: self.columns_commit.clone(),
             renames: self.renames.clone(),
             key_names: self.key_names.clone(),

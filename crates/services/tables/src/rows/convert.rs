@@ -42,6 +42,8 @@ fn push_converted(column: &mut Column, kind: Kind, shape: &Shape, datum: &Datum<
         (Datum::Bytes(bytes), Kind::Binary, Kind::Fixed(size)) if bytes.len() == usize::from(size) => {
             column.push_bytes(bytes)
         }
+        // The bytes of a bit string are no text.
+        _ if shape.bits_width.is_some() => return None,
         _ => return push_text(column, kind, &text_of(shape, datum)?),
     }
     Some(Fit::Exact)

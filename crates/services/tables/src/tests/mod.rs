@@ -2,6 +2,7 @@
 //!
 //! Tables are read back with the `parquet` crate's own row reader, which shares no code with the writer.
 
+mod bits;
 mod choices;
 mod formats;
 mod histories;

@@ -68,7 +68,11 @@ fn shape_of(schema: &AvroSchema, id: NodeId, path: &mut Vec<NodeId>, budget: &mu
     path.pop();
     let connect_name = node.properties().find(|(key, _)| *key == "connect.name").map(|(_, name)| name);
     let name = connect_name.as_deref().map_or(node.label(), |name| name.trim_matches('"'));
-    connect::with_logical_name(shape, name)
+    let parameter = |key: &str| {
+        let (_, text) = node.properties().find(|(key, _)| *key == "connect.parameters")?;
+        serde_json::from_str::<Json>(&text).ok()?[key].as_str().map(str::to_owned)
+    };
+    connect::with_logical_name(shape, name, &parameter)
 }
 
 /// Nanoseconds stay a long, because a table of format version 2 has only microseconds.

@@ -6,7 +6,7 @@ use data::json::{Scanner, UNION};
 use data::{Logical, Result, Schema, Type};
 use iceberg::Kind;
 
-use super::{Budget, Datum, Encoding, Shape, scanner};
+use super::{Budget, Datum, Encoding, Shape, bits, scanner};
 
 pub(super) fn shape(schema: &Schema) -> Shape {
     shape_of(schema, 0, &mut Budget::default())
@@ -42,11 +42,11 @@ fn shape_of(schema: &Schema, depth: usize, budget: &mut Budget) -> Shape {
             Shape::nested(Kind::Struct, fields.iter().map(|it| inner(&it.schema).named(&it.name)))
         }
     };
-    with_logical_name(shape, name)
+    with_logical_name(shape, name, &|key| schema.parameter(key).map(str::to_owned))
 }
 
-/// Applies Debezium's logical types, which every format carries as a name.
-pub(super) fn with_logical_name(shape: Shape, name: &str) -> Shape {
+/// Applies Debezium's logical types, which every format carries as a name and parameters.
+pub(super) fn with_logical_name(shape: Shape, name: &str, parameter: &dyn Fn(&str) -> Option<String>) -> Shape {
     let is_variable_scale = name.ends_with("VariableScaleDecimal")
         && (shape.position("scale"), shape.position("value"), shape.children.len()) == (Some(0), Some(1), 2);
     match (name.strip_prefix("io.debezium.time.").unwrap_or_default(), shape.kind) {
@@ -56,6 +56,9 @@ pub(super) fn with_logical_name(shape: Shape, name: &str) -> Shape {
         ("MicroTimestamp", Some(Kind::Long)) => Shape::of(Kind::Timestamp),
         ("MicroTime", Some(Kind::Long)) => Shape::of(Kind::Time),
         ("ZonedTimestamp", Some(Kind::String)) => Shape::encoded(Kind::TimestampTz, Encoding::Iso),
+        (_, Some(Kind::Binary)) if name == "io.debezium.data.Bits" => {
+            Shape { bits_width: Some(bits::width(parameter)), has_bits: true, ..shape }
+        }
         // Each value has its own scale, so only text can hold them all.
         _ if is_variable_scale => Shape { kind: Some(Kind::String), encoding: Encoding::VariableScale, ..shape },
         _ => shape,

@@ -219,6 +219,10 @@ impl Placeholder {
         Placeholder { variants: [text.to_owned(), STANDARD.encode(text), hex, hstore, Guid(uuid).to_string()] }
     }
 
+    pub(super) fn is_bytes(&self, bytes: &[u8]) -> bool {
+        bytes == self.variants[0].as_bytes()
+    }
+
     /// Whether a field of the last row is the placeholder.
     pub(crate) fn is_last_of(&self, field: &Field, columns: &[Column]) -> bool {
         let leaf = if matches!(field.kind, Kind::List | Kind::Map) { &field.children[0] } else { field };

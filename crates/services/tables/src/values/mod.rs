@@ -4,6 +4,7 @@
 //! a [`Shape`], so that one set of rules puts them into columns.
 
 mod avro;
+pub(crate) mod bits;
 mod connect;
 pub(crate) mod debezium;
 mod json_schema;
@@ -49,6 +50,10 @@ pub(crate) struct Shape {
     pub(crate) is_copy: bool,
     /// It is from a JSON Schema with open types. Its field keeps a column whose type was inferred from the values.
     pub(crate) is_inferred_too: bool,
+    /// For Debezium's `Bits`, their [`bits::width`].
+    pub(crate) bits_width: Option<usize>,
+    /// Whether it or one of its parts has that.
+    pub(crate) has_bits: bool,
 }
 
 /// How a datum differs from the column's values.
@@ -122,7 +127,8 @@ impl Shape {
     }
 
     fn nested(kind: Kind, children: impl IntoIterator<Item = Shape>) -> Shape {
-        Shape { children: children.into_iter().map(Arc::new).collect(), ..Shape::of(kind) }
+        let children = Vec::from_iter(children.into_iter().map(Arc::new));
+        Shape { has_bits: children.iter().any(|child| child.has_bits), children, ..Shape::of(kind) }
     }
 
     fn named(self, name: &str) -> Shape {

@@ -114,7 +114,8 @@ fn item_shape(field: &FieldDescriptor, path: &mut Vec<MessageDescriptor>, budget
         Proto::Message(message) => message_shape(&message, Some(field), path, budget),
     };
     let message_name = field.kind().as_message().map(|message| message.name().to_owned());
-    connect::with_logical_name(shape, &parameter(field, "connect.name").or(message_name).unwrap_or_default())
+    let name = parameter(field, "connect.name").or(message_name).unwrap_or_default();
+    connect::with_logical_name(shape, &name, &|key| parameter(field, key))
 }
 
 /// A parameter in the option `confluent.field_meta`.

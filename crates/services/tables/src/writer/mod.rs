@@ -52,7 +52,7 @@ use crate::rows::{Errors, Full, Rows};
 use crate::service_topics;
 use crate::topics::Topic;
 use crate::values::debezium::{self, Event};
-use crate::values::{Decoder, Value};
+use crate::values::{Decoder, Value, bits};
 
 /// The buffered rows become a file at this size.
 const MAX_BUFFER_BYTES: usize = 16 << 20;
@@ -135,6 +135,9 @@ struct Target {
     key_forms: Vec<KeyForm>,
     /// It has followed no column ids yet, so an earlier release may have ignored those of its change events.
     needs_id_search: bool,
+    /// See [`Progress::reorders_bits`].
+    reorders_bits: bool,
+    has_warned_of_bits: bool,
 }
 
 impl Writer {
@@ -448,6 +451,9 @@ impl Target {
             doubt: (None, None),
             key_forms: Vec::new(),
             needs_id_search,
+            // Another sink has written Debezium's bytes as they are.
+            reorders_bits: committed.reorders_bits && !committed.has_adopted_rows(table),
+            has_warned_of_bits: false,
         })
     }
 
@@ -472,7 +478,26 @@ impl Target {
 
     /// Returns false if the record's row has an error.
     #[inline]
-    fn append(&mut self, record: &ConsumerRecord, value: Value<'_>, lake: &Lake) -> std::result::Result<bool, Full> {
+    fn append(
+        &mut self,
+        record: &ConsumerRecord,
+        mut value: Value<'_>,
+        lake: &Lake,
+    ) -> std::result::Result<bool, Full> {
+        if let Value::Typed(datum, shape) = &mut value
+            && shape.has_bits
+        {
+            if self.reorders_bits {
+                bits::reorder(shape, datum, &lake.placeholder);
+            } else if !std::mem::replace(&mut self.has_warned_of_bits, true) {
+                tracing::warn!(
+                    topic = &*record.partition.topic,
+                    "the table keeps the lowest byte of each bit string first, as in its earlier rows; after \
+                     `vltava tables rebuild` it has the source's order"
+                );
+            }
+        }
+
         let event = match self.mode {
             Mode::Append => return self.rows.append(record, &value),
             Mode::Upsert | Mode::UpsertByPartition => Event::Plain(value),
