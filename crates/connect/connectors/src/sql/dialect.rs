@@ -178,7 +178,8 @@ impl Dialect {
             (Kind::Bits(Some(length)), Dialect::Postgres) | (Kind::Bits(Some(length @ ..=64)), Dialect::MySql) => {
                 return format!("BIT({length})");
             }
-            (Kind::Bits(_), _) => ["VARBIT", "LONGBLOB", "BLOB"],
+            // Binary digits keep the length, and have no byte order.
+            (Kind::Bits(_), _) => ["VARBIT", "LONGTEXT", "TEXT"],
             (Kind::Boolean, _) => ["BOOLEAN", "TINYINT", "BOOLEAN"],
             (Kind::Integer(..=8), _) => ["SMALLINT", "TINYINT", "INTEGER"],
             (Kind::Integer(..=16), _) => ["SMALLINT", "SMALLINT", "INTEGER"],

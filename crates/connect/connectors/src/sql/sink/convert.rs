@@ -12,6 +12,7 @@ use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 
+use super::bits::{self, is_bits, is_varbit};
 use super::config::{BinaryFormat, DecimalFormat, Settings, TimeUnit};
 use super::literals;
 use crate::sql::database::Kind;
@@ -48,11 +49,7 @@ fn named_type(schema: &Schema) -> Option<(Kind, i128)> {
         "time.NanoTimestamp" | "local-timestamp-nanos" => (timestamp(false), 1),
         "time.ZonedTimestamp" => (timestamp(true), MILLI),
         "time.MicroDuration" => (Kind::Interval, MICRO),
-        "data.Bits" => {
-            // The largest length stands for none.
-            let length = schema.parameter("length").and_then(|it| it.parse().ok());
-            (Kind::Bits(length.filter(|it| (1..i32::MAX as usize).contains(it))), 0)
-        }
+        "data.Bits" => (Kind::Bits(bits::declared_length(schema)), 0),
         "data.Json" => (Kind::Json, 0),
         "data.Uuid" => (Kind::Uuid, 0),
         "data.VariableScaleDecimal" => (Kind::Decimal(None), 0),
@@ -100,11 +97,6 @@ pub(super) fn column_kind(schema: Option<&Schema>, value: &Value) -> Option<Kind
         Value::Map(_) if variable_decimal(value).is_some() => Kind::Decimal(None),
         Value::Array(_) | Value::Map(_) | Value::Struct(_) => Kind::Json,
     })
-}
-
-/// Whether it is PostgreSQL's `varbit(n)`, whose schema is otherwise that of `bit(n)`.
-fn is_varbit(schema: Option<&Schema>) -> bool {
-    schema.and_then(|it| it.parameter("__debezium.source.column.type")) == Some("VARBIT")
 }
 
 /// Like [`column_kind`], for one database. MySQL's BIT is a number, so only PostgreSQL's would pad a `varbit(n)`.
@@ -215,14 +207,23 @@ impl Converter<'_> {
             ) if let Some(decimal) = variable_decimal(value) => decimal.to_string().into(),
             (Kind::Bits(length), _) if let Some(bytes) = self.debezium_bits(schema, value) => match is_postgres {
                 true => {
-                    let digits = bit_string(&bytes, *length);
+                    let digits = bits::digits(&bytes, *length);
                     if is_varbit(schema) && digits.len() > 1 && digits.starts_with('0') {
                         self.has_rounded.set(true);
                     }
                     digits.into()
                 }
-                false => bit_number(&bytes),
+                false => bits::for_mysql(&bytes),
             },
+            (Kind::Text, Value::Bytes(bytes)) if is_bits(schema) => {
+                let length = schema.filter(|_| !is_varbit(schema)).and_then(bits::declared_length);
+                bits::digits(bytes, length).into()
+            }
+            (Kind::Integer(_) | Kind::Decimal(_) | Kind::Float | Kind::Double, Value::Bytes(bytes))
+                if is_bits(schema) =>
+            {
+                bits::number(bytes).ok_or_else(|| Error::data("the bit string is too long for a number; use text"))?
+            }
             (Kind::Geometry, _) if let Some(text) = literals::geometry(value) => text.into(),
             // MySQL's spatial columns take the SRID and then the WKB.
             (Kind::Bytes, Value::Struct(_) | Value::Map(_)) if let Some((srid, wkb)) = spatial(value) => {
@@ -306,9 +307,7 @@ impl Converter<'_> {
     /// The bytes of Debezium's `Bits`, which start with the lowest.
     fn debezium_bits(&self, schema: Option<&Schema>, value: &Value) -> Option<Bytes> {
         match (schema, value) {
-            (Some(schema), Value::Bytes(bytes)) if schema.name.as_deref() == Some("io.debezium.data.Bits") => {
-                Some(bytes.clone())
-            }
+            (_, Value::Bytes(bytes)) if is_bits(schema) => Some(bytes.clone()),
             (None, Value::String(text)) if self.is_event => base64(text),
             _ => None,
         }
@@ -464,20 +463,6 @@ fn hstore(value: &Value) -> Option<String> {
         format!("{}=>{}", quoted(key), if value.is_null() { "NULL".to_owned() } else { quoted(value) })
     };
     Some(entries.iter().map(pair).collect::<Vec<_>>().join(","))
-}
-
-/// Binary digits, with as many leading zeros as `length` needs.
-fn bit_string(little_endian: &[u8], length: Option<usize>) -> String {
-    let digits: String = little_endian.iter().rev().map(|byte| format!("{byte:08b}")).collect();
-    let digits = digits.trim_start_matches('0');
-    "0".repeat(length.unwrap_or(1).saturating_sub(digits.len())) + digits
-}
-
-/// The parameter for MySQL's BIT, which a condition compares as a number.
-fn bit_number(little_endian: &[u8]) -> Value {
-    let bytes: Bytes = little_endian.iter().rev().copied().collect();
-    let number = bytes.iter().try_fold(0_i64, |number, byte| Some(number.checked_mul(256)? + i64::from(*byte)));
-    number.map_or(Value::Bytes(bytes), Value::Int64)
 }
 
 /// `HH:MM:SS.ffffff`, which in MySQL may be negative or longer than a day.

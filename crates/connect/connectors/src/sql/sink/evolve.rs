@@ -12,15 +12,19 @@ use md5::{Digest, Md5};
 
 use super::change::{Change, Field};
 use super::config::{Action, KeyMode, Settings};
-use super::convert::{column_kind, is_duration};
+use super::convert::{column_kind_in, is_duration};
 use super::key_types::KeyTypes;
 use super::reads::Stage;
 use super::retype;
-use crate::sql::database::{Column, Database, Kind, TableName, all_rows, find_column, postgres_literal};
+use crate::sql::database::{
+    Column, Database, Kind, TableName, all_rows, available_rows, find_column, postgres_literal,
+};
 use crate::sql::dialect::Dialect;
 
 /// The name of the unique index that stands for a new key, until a read has given all rows its columns.
 const INDEX_PREFIX: &str = "vltava_key_";
+/// After this time the batch is retried, so that the status shows the wait.
+const KEY_LOCK_TIMEOUT_SECONDS: u32 = 60;
 const FORMER_NAMES: &str = "__vltava.former.names";
 
 /// What a column needs.
@@ -215,6 +219,40 @@ pub(super) async fn follow_key(
     change: &Change<'_>,
     settings: &Settings,
 ) -> Result<bool> {
+    // Each primary key in MySQL has the same name, so a task that has seen the old one could drop another task's new one.
+    let lock = (settings.dialect == Dialect::MySql).then(|| key_lock(&change.table));
+    if let Some(lock) = &lock {
+        let cells = available_rows(database, &format!("SELECT GET_LOCK({lock}, {KEY_LOCK_TIMEOUT_SECONDS})")).await?;
+        if cells.concat().first().is_some_and(|cell| cell.as_str() != Some("1")) {
+            return Err(Error::retriable("another task is still changing the table's key"));
+        }
+    }
+
+    let mut outcome = replace_key(database, columns, change, settings).await;
+    // No sweep follows that could make the new key the primary one.
+    if let (Ok(fits), Stage::Emptied) = (&outcome, change.logged.stage) {
+        let fits = *fits;
+        outcome = finish_key(database, &change.table, settings.dialect).await.map(|()| fits);
+    }
+
+    if let Some(lock) = &lock {
+        available_rows(database, &format!("SELECT RELEASE_LOCK({lock})")).await?;
+    }
+    outcome
+}
+
+/// An expression for the name of a table's lock. The names are those of the whole server.
+fn key_lock(table: &TableName) -> String {
+    let schema = table.schema.as_deref().map_or("DATABASE()".to_owned(), |name| format!("x'{}'", hex(name.as_bytes())));
+    format!("CONCAT('{INDEX_PREFIX}{}', CRC32({schema}))", digest(&table.name))
+}
+
+async fn replace_key(
+    database: &mut dyn Database,
+    columns: &[Column],
+    change: &Change<'_>,
+    settings: &Settings,
+) -> Result<bool> {
     let dialect = settings.dialect;
     let key = &change.fields[..change.key_count];
     let wanted = BTreeSet::from_iter(key.iter().map(|field| field.name.to_lowercase()));
@@ -236,7 +274,7 @@ pub(super) async fn follow_key(
     // The new index comes first, so that a failure leaves the table with its old key. The earlier rows may lack its columns.
     let table = dialect.table(&change.table);
     let column_of = |field: &Field<'_>| {
-        let kind = column_kind(field.schema, &field.value).unwrap_or(Kind::Text);
+        let kind = column_kind_in(dialect, field.schema, &field.value).unwrap_or(Kind::Text);
         let existing = find_column(columns, field.name).map(|position| columns[position].clone());
         Column { is_key: true, ..existing.unwrap_or_else(|| Column::new(&settings.naming.fold_case(field.name), kind)) }
     };

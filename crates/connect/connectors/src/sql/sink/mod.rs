@@ -8,6 +8,7 @@
 //! After a migration of a captured table, [`evolve`] and [`retype`] alter its copy, and [`reads`] and [`sweep`]
 //! remove the stale rows.
 
+mod bits;
 pub(crate) mod change;
 mod config;
 mod conflicts;

@@ -67,7 +67,8 @@ pub(super) fn choice(columns: &[Column], field: &Field<'_>, settings: &Settings)
     use Kind::*;
     let (column, wanted) = mismatch(columns, field, settings)?;
     let is_possible = match (&column.kind, &wanted) {
-        (Integer(_) | Float | Double | Boolean, Text) => false,
+        // Earlier versions created binary columns for bit strings.
+        (Integer(_) | Float | Double | Boolean, Text) | (Bytes, Bits(_)) => false,
         (_, Text) | (Boolean, Integer(..=16)) | (Json, Array(_)) | (Uuid, Bytes) | (Interval, Time(_)) => true,
         (own, _) => contains(own, &wanted),
     };
@@ -104,7 +105,7 @@ fn contains(wide: &Kind, narrow: &Kind) -> bool {
         (Timestamp { .. }, Date) | (Timestamp { has_zone: true, .. }, Timestamp { .. }) => true,
         (Array(wide), Array(narrow)) => contains(wide, narrow),
         (Bits(more), Bits(length)) => more.is_none() || (length.is_some() && more >= length),
-        (Text, _) => !matches!(narrow, Bytes | Bits(_)),
+        (Text, _) => *narrow != Bytes,
         _ => *wide == Bytes,
     }
 }
@@ -120,6 +121,10 @@ pub(super) fn widening<'a>(columns: &'a [Column], change: &Change<'_>, settings:
     change.fields.iter().enumerate().find_map(|(position, field)| {
         let (column, wanted) = new_type(columns, field, change, settings)?;
         let own = &column.kind;
+        // MySQL would not convert the earlier values to binary digits. It rejects a value that is too long instead.
+        if matches!((settings.dialect, own, &wanted), (Dialect::MySql, Kind::Bits(_), Kind::Bits(None | Some(65..)))) {
+            return None;
+        }
         let candidates = [own.clone(), wanted.clone(), Kind::Decimal(None), Kind::Text, Kind::Bytes];
         let holds = |kind: &Kind, other: &Kind| kind == other || contains(kind, other);
         let common = candidates.into_iter().find(|kind| holds(kind, own) && holds(kind, &wanted))?;

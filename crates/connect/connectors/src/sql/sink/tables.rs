@@ -14,7 +14,7 @@ use super::convert::{Converter, column_kind, column_kind_in};
 use super::key_types::KeyTypes;
 use super::reads::{DUE_ID, Logged, Names, Stage};
 use super::statement::{OldRow, Operation, Table};
-use super::{evolve, retype};
+use super::{bits, evolve, retype};
 use crate::sql::database::{
     Column, Database, Kind, TableName, all_rows, available_rows, find_column, postgres_literal,
 };
@@ -26,6 +26,9 @@ const MAX_COLUMNS: usize = 1000;
 /// After this many consecutive records without a schema that have a field without a column, the table is at fault.
 const MAX_MISFITS: usize = 3;
 const NO_COLUMN: &str = "there is no column";
+const REVERSED_BITS: &str = "this binary column has a bit string's lowest byte first; replace it by a bit or text \
+    column, and run `vltava connect snapshot CONNECTOR TABLE --replace --wait`. With `auto.create` and `auto.evolve`, \
+    that command also replaces the column, except in SQLite";
 
 /// The first topic that was written to each table.
 #[derive(Default)]
@@ -104,10 +107,6 @@ impl Tables {
         };
         report_rename(&columns, change, settings);
         let fits = evolve::follow_key(database, &columns, change, settings).await?;
-        // No sweep follows that could make the new key the primary one.
-        if change.logged.stage == Stage::Emptied {
-            evolve::finish_key(database, &change.table, settings.dialect).await?;
-        }
         self.keys.insert(change.table.clone(), (key, part, fits));
         Ok(fits)
     }
@@ -476,6 +475,9 @@ fn bind(table: Arc<Table>, change: &Change<'_>, index: usize, settings: &Setting
         {
             let message = "a value was rounded, truncated or padded to the column's type; use a wider type, or text";
             settings.warnings.copy_differs(&format!("{}.{name} (rounded)", change.table), None, message);
+        }
+        if matches!(kind, Kind::Bytes | Kind::Any) && bits::is_reversed(field.schema, &field.value) {
+            warn("reversed", REVERSED_BITS);
         }
         // MySQL's upsert matches rows by the table's keys, whatever the record's key is.
         if settings.dialect == Dialect::MySql && change.action != Action::Insert && expected < change.key_count {

@@ -573,7 +573,8 @@ impl SqlSinkTask {
                     (&record.origin.partition, record.origin.offset);
                 let message = format_args!(
                     "the row of {topic}-{partition} at offset {offset} was inserted without an unchanged TOAST value; \
-                     set REPLICA IDENTITY FULL on the source table"
+                     run `vltava connect snapshot CONNECTOR TABLE --replace --wait` for its source. REPLICA IDENTITY FULL \
+                     on that table prevents this"
                 );
                 settings.warnings.copy_differs(&format!("{} (incomplete)", operation.table.quoted_name), None, message);
             }

@@ -1,10 +1,16 @@
 //! The columns that the sink creates hold each key and value of their source.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use connect_api::{Data, Header, SinkRecord};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Barrier;
 
 use super::Database;
 use super::sink::{event, keyed, start};
-use crate::sinks::{record, rejected, typed};
+use crate::sinks::{self, record, rejected, typed};
 
 const EVOLVING: [(&str, &str); 5] = [
     ("insert.mode", "upsert"),
@@ -122,4 +128,112 @@ async fn two_tasks_follow_a_new_key_at_the_same_time() {
         tokio::try_join!(first.put(&batches[0]), second.put(&batches[1])).unwrap();
         assert_eq!(database.rows("SELECT n FROM t WHERE a = 2 ORDER BY n").await, ["1", "2"]);
     }
+}
+
+#[tokio::test]
+async fn bit_string_without_a_bit_type_becomes_its_digits() {
+    let long = format!("{:070b}", 258);
+    let cases = [
+        (r#""length":"2147483647""#, "100000010"),
+        (r#""length":"70","__debezium.source.column.type":"VARBIT""#, "100000010"),
+        (r#""length":"70""#, &*long),
+    ];
+    for mut database in Database::each().await {
+        for (parameters, wanted) in cases {
+            let kind = format!(r#""type":"bytes","name":"io.debezium.data.Bits","parameters":{{{parameters}}}"#);
+            let mut batch =
+                [(0, "AgE="), (1, "AQI="), (2, "AQI=")].map(|(at, it)| captured(at, &kind, &format!("{it:?}")));
+            batch[2].record.value = Data::NULL;
+            start(&database, &EVOLVING).await.1.put(&batch).await.unwrap();
+            assert_eq!(database.rows("SELECT v FROM t").await, [wanted]);
+            database.execute("DROP TABLE t").await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn bit_string_is_a_number_in_a_numeric_column_and_is_reported_in_a_binary_one() {
+    const BITS: &str = r#""type":"bytes","name":"io.debezium.data.Bits","parameters":{"length":"70"}"#;
+    let Some(mut database) = Database::mariadb().await else { return };
+    for (kind, shown, wanted) in [("BIGINT", "v", "12594"), ("VARBINARY(9)", "hex(v)", "3231")] {
+        database.execute(&format!("DROP TABLE IF EXISTS t; CREATE TABLE t (v {kind} PRIMARY KEY)")).await;
+        let (host, mut task) = start(&database, &EVOLVING).await;
+        task.put(&[captured(0, BITS, r#""MjE=""#)]).await.unwrap();
+        assert_eq!(database.rows(&format!("SELECT {shown} FROM t")).await, [wanted]);
+        assert_eq!(host.warnings().messages().contains_key("t.v (reversed)"), kind != "BIGINT");
+    }
+}
+
+/// The URL of a relay to MariaDB. Before it passes on the first `DROP INDEX`, it waits twice at the barrier.
+async fn relay(url: &str, barrier: Arc<Barrier>) -> String {
+    let server = url.split('/').nth(2).unwrap().to_owned();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = url.replace(&server, &listener.local_addr().unwrap().to_string()) + "&sslMode=DISABLED";
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            let (mut requests, mut to_client) = client.into_split();
+            let (mut responses, mut to_server) = TcpStream::connect(&server).await.unwrap().into_split();
+            let mut barrier = Some(barrier.clone());
+            tokio::spawn(async move { tokio::io::copy(&mut responses, &mut to_client).await });
+            tokio::spawn(async move {
+                let mut buffer = vec![0; 1 << 16];
+                while let Ok(length @ 1..) = requests.read(&mut buffer).await {
+                    let is_drop = String::from_utf8_lossy(&buffer[..length]).contains("DROP INDEX");
+                    if let Some(barrier) = barrier.take_if(|_| is_drop) {
+                        barrier.wait().await;
+                        barrier.wait().await;
+                    }
+                    to_server.write_all(&buffer[..length]).await.unwrap();
+                }
+            });
+        }
+    });
+    url
+}
+
+#[tokio::test]
+async fn slow_task_keeps_the_primary_key_that_another_adds_after_an_empty_read() {
+    let Some(mut database) = Database::mariadb().await else { return };
+    let mut due = captured(0, r#""type":"int32""#, "1");
+    due.origin.key = Some(Default::default());
+    due.origin.headers.push(read_header("due"));
+    start(&database, &EVOLVING).await.1.put(&[due]).await.unwrap();
+    // This is what a read without rows leaves.
+    database.execute("DELETE FROM t; UPDATE vltava_reads SET read_id = 1, end_offset = 1").await;
+
+    let barrier = Arc::new(Barrier::new(2));
+    let url = relay(&database.url(), barrier.clone()).await;
+    let keys = [&EVOLVING[..], &[("connection.url", &*url)]].concat();
+    let mut slow = sinks::sink(sinks::start(&Arc::default(), "sql-sink", &keys).await.unwrap());
+    let (_, mut quick) = start(&database, &EVOLVING).await;
+    let batches = [1, 2].map(|n| {
+        let row = format!(r#"{{"n":{n}}}"#);
+        let mut batch = keyed(&[(&row, &event("c", &row))]);
+        batch[0].origin.key = Some(Default::default());
+        batch
+    });
+
+    let overtake = async {
+        const WAITING: &str =
+            "SELECT 1 FROM information_schema.processlist WHERE db = database() AND state = 'User lock'";
+        barrier.wait().await;
+        let mut put = quick.put(&batches[1]);
+        let is_waiting = async {
+            while database.rows(WAITING).await.is_empty() {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        let early = tokio::select! {
+            outcome = &mut put => Some(outcome),
+            () = is_waiting => None,
+        };
+        barrier.wait().await;
+        if let Some(outcome) = early { outcome } else { put.await }
+    };
+    tokio::try_join!(slow.put(&batches[0]), overtake).unwrap();
+
+    let indexes = "SELECT index_name, column_name FROM information_schema.statistics \
+        WHERE table_schema = database() AND table_name = 't'";
+    assert_eq!(database.rows(indexes).await, ["PRIMARY|n"]);
+    assert_eq!(database.rows("SELECT n FROM t ORDER BY n").await, ["1", "2"]);
 }
