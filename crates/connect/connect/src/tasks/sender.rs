@@ -141,7 +141,8 @@ impl Sender {
     /// Writes a record to each partition of its topic. It waits for all deliveries but the last, which it returns.
     async fn broadcast(&mut self, record: &Record, now_ms: i64) -> Result<Option<Delivery>, Failure> {
         if let Some(creator) = self.creator.as_mut().filter(|creator| !creator.knows(&record.topic)) {
-            creator.ensure(&record.topic).await.map_err(produce_failure)?;
+            // Such a record does not show whether the others have keys.
+            creator.ensure(&record.topic, true).await.map_err(produce_failure)?;
         }
         let count = self.producer.partitions_for(&record.topic).await.map_err(|error| send_failure(&error))?;
         let mut copy = record.clone();
@@ -170,7 +171,7 @@ impl Sender {
             self.check_name(&record.topic)?;
         }
         if let Some(creator) = self.creator.as_mut().filter(|creator| !creator.knows(&record.topic)) {
-            Box::pin(creator.ensure(&record.topic)).await.map_err(produce_failure)?;
+            Box::pin(creator.ensure(&record.topic, !record.key.value.is_null())).await.map_err(produce_failure)?;
         }
         let (key, value, headers) = self.pipeline.bytes(encoded);
         let headers: Vec<_> = headers
@@ -242,7 +243,10 @@ pub(super) fn send_failure(error: &SendError) -> Failure {
             "{error}; check the time zone of the timestamp, or raise the topic's `message.timestamp.after.max.ms` or \
              `message.timestamp.before.max.ms`"
         )),
-        Some(InvalidRecord) => Error::data(format!("{error}; if the topic is compacted, add a key with ValueToKey")),
+        Some(InvalidRecord) => Error::data(format!(
+            "{error}; if the topic is compacted, add a key with ValueToKey, or run \
+             `vltava configs alter --topic TOPIC --set cleanup.policy=delete` and restart the task"
+        )),
         Some(ErrorCode::UnknownTopicOrPartition) => Error::failed(format!(
             "{error}; create the topic, or set `topic.creation.default.partitions` and \
              `topic.creation.default.replication.factor`"

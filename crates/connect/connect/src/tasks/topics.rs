@@ -118,12 +118,22 @@ impl TopicCreator {
         self.known.contains(topic)
     }
 
-    pub async fn ensure(&mut self, topic: &str) -> Result<()> {
+    /// `has_key` is about the topic's first record.
+    pub async fn ensure(&mut self, topic: &str, has_key: bool) -> Result<()> {
         if partition_count(&self.admin, topic).await?.is_none()
             && let Some(group) = self.groups.iter().find(|group| group.matches(topic)).or(self.groups.last())
         {
-            create_topic(&self.admin, NewTopic { name: topic.to_owned(), ..group.template.clone() }, &group.prefix)
-                .await?;
+            let mut new = NewTopic { name: topic.to_owned(), ..group.template.clone() };
+            // A compacted topic would reject the record. Without `delete`, the user has asked for no retention limit.
+            if let Some(policy) = new.configs.get_mut("cleanup.policy").filter(|it| !has_key && it.contains("compact"))
+            {
+                if !std::mem::replace(policy, "delete".to_owned()).contains("delete") {
+                    new.configs
+                        .extend(["retention.ms", "retention.bytes"].map(|key| (key.to_owned(), "-1".to_owned())));
+                }
+                tracing::warn!(topic, "creating the topic without compaction, because its first record has no key");
+            }
+            create_topic(&self.admin, new, &group.prefix).await?;
         }
         if self.known.len() >= MAX_KNOWN_TOPICS {
             self.known.clear();

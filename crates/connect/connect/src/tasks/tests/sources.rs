@@ -245,3 +245,18 @@ async fn secrets_are_masked_in_nested_details() {
     let _task = rig.spawn(0, &source(&[]));
     assert_eq!(rig.world.status(TaskState::Running).await.details["logins"], json!([{ "password": "***" }]));
 }
+
+#[tokio::test(start_paused = true)]
+async fn topic_for_records_without_keys_is_created_without_compaction() {
+    testkit::simulate();
+    let rig = Rig::new(&[]).await;
+    let config = source(&[
+        ("topic.creation.default.partitions", "1"),
+        ("topic.creation.default.replication.factor", "1"),
+        ("topic.creation.default.cleanup.policy", "compact"),
+    ]);
+    rig.world.append(&["a"]);
+    let _task = rig.spawn(0, &config);
+    stored(&rig, 1).await;
+    assert_eq!(Vec::from_iter(rig.records("lines").await.iter().map(|record| record.key.is_none())), [true]);
+}
