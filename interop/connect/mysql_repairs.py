@@ -66,6 +66,19 @@ def restored(it: Pipeline) -> None:
     expect(len(it.events("kept")) == len(it.events("new")) == 1, "a table with logged DDL was read")
 
 
+def dropped(it: Pipeline) -> None:
+    """A table that is dropped as its read begins has no difference. A new default of a key causes a read."""
+    it.sql("CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE u LIKE t; INSERT INTO t VALUES (1)")
+    it.stream({"auto.repair": "true"})
+    waiting = "SELECT 1 FROM information_schema.processlist WHERE user = 'capture' AND state LIKE '%metadata lock'"
+    with Session(it.server.port, it.name) as session:
+        session("TRUNCATE t; LOCK TABLES t WRITE")
+        wait_for("the read", lambda: it.sql(waiting), max_delay=0.1)
+        session("DROP TABLE t; UNLOCK TABLES; ALTER TABLE u ALTER id SET DEFAULT 0")
+    await_reads(it, "u")
+    expect("has not read" not in str(it.task()), str(it.task()))
+
+
 def busy_log(it: Pipeline) -> None:
     """A table without a key is read beside its writers, and the other tables get no lock."""
     def write() -> None:
@@ -104,4 +117,4 @@ def indexes(it: Pipeline) -> None:
     it.fails("indexes.t: DDL may have changed")
 
 
-SCENARIOS: list[Callable[[Pipeline], None]] = [busy_log]
+SCENARIOS: list[Callable[[Pipeline], None]] = [dropped, busy_log]

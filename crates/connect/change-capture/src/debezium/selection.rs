@@ -4,14 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 
 use aws_lc_rs::digest;
-use connect_api::{Config, ConfigError, Pattern, Result, Schema, Type, Value, Warnings};
+use connect_api::{Config, ConfigError, Error, Pattern, Result, Schema, Type, Value, Warnings};
 use connector_support::hex::hex;
 
 use super::column_ids::ColumnIds;
+use crate::incremental::AUTO_REPAIR;
 
 const MAX_MASK_CHARS: usize = 1 << 20;
 const MAX_LOGGED_TABLES: usize = 1024;
 const MAX_HIDDEN_NAMES: usize = 4096;
+const HIDDEN_KEY: &str = "this column is excluded or masked, but the records' keys have it in the clear; name the \
+    table's key in `message.key.columns`, with this column to accept that, or leave the table out";
 
 /// Whether a tool fills a table with this name while it rebuilds another one. Applications use a leading `_` too.
 pub(crate) fn is_work_table(schema: &str, table: &str) -> bool {
@@ -191,6 +194,58 @@ impl Selection {
         Ok(self.columns.exclude.matches(column)? || self.mask(column)?.is_some())
     }
 
+    /// Whether a pattern excludes or masks a column. A mask for any column of a table means only its strings.
+    fn hides(&self, name: &str, is_string: bool) -> Result<bool> {
+        let is_masked =
+            |name: &str| Ok::<_, Error>(self.mask(name)?.is_some_and(|it| !matches!(it, Mask::Truncate(_))));
+        let table = name.rsplit_once('.').map_or(name, |(table, _)| table);
+        Ok(self.columns.exclude.matches(name)?
+            || (is_masked(name)? && (is_string || !is_masked(&format!("{table}.?"))?)))
+    }
+
+    /// Whether rows may have the column `own`, whose [rule](Selection::rule_name) has a mask for strings only.
+    pub(crate) fn admits(&self, own: &str, rule: &str, schema: &Schema, warnings: &Warnings) -> Result<bool> {
+        if schema.kind == Type::String || self.mask(rule)?.is_none_or(|mask| matches!(mask, Mask::Truncate(_))) {
+            return Ok(true);
+        }
+        let is_hidden = self.hides(rule, false)?;
+        let (kind, message) = match is_hidden {
+            true => ("left out", "records lack this column, because masks apply only to strings; exclude it instead"),
+            false => ("not masked", "masks apply only to strings; exclude the column instead"),
+        };
+        warnings.warn(&format!("{own} ({kind})"), message);
+        Ok(!is_hidden)
+    }
+
+    /// Checks a column of a key that the user has not chosen. `auto.repair` could publish all its values by itself.
+    pub(crate) fn check_key(&self, own: &str, rule: &str, schema: &Schema, config: &Config) -> Result<()> {
+        if !self.hides(rule, schema.kind == Type::String)? {
+            return Ok(());
+        } else if config.flag(AUTO_REPAIR) {
+            return Err(Error::fatal(format!("{own}: {HIDDEN_KEY}")));
+        }
+        config.warnings().warn(&format!("{own} (in key)"), HIDDEN_KEY);
+        Ok(())
+    }
+
+    /// The name of a column in the table with the strictest rule for it, among those that contain its own.
+    fn inherited_rule(&self, ancestors: &[String], column: &str, ids: Option<&ColumnIds>) -> Option<String> {
+        let names_in = |table: &String| {
+            let earlier = ids.map(|ids| ids.earlier_columns(table, column)).unwrap_or_default();
+            let prefix = format!("{table}.");
+            [format!("{prefix}{column}")]
+                .into_iter()
+                .chain(earlier.into_iter().filter(move |it| it.starts_with(&prefix)))
+        };
+        let names = ancestors.iter().flat_map(names_in).filter(|name| self.has_rule(name) != Ok(false));
+        names.min_by_key(|name| self.laxness(name))
+    }
+
+    /// An exclusion is stricter than a mask, and that is stricter than anything else.
+    fn laxness(&self, name: &str) -> u8 {
+        u8::from(self.columns.allows(name) == Ok(true)) + u8::from(self.hides(name, true) == Ok(false))
+    }
+
     /// Remembers the name of a column of a captured `SCHEMA.TABLE` if its values are hidden.
     pub(super) fn note_column(&self, table: &str, column: &str) -> Result<()> {
         let own = format!("{table}.{column}");
@@ -207,12 +262,14 @@ impl Selection {
 
     /// The `SCHEMA.TABLE.COLUMN` whose lists and masks apply to a column.
     ///
-    /// A renamed column or table keeps its rules, and a work table such as `_users_new` gets those of `users`. Any other table gets a
-    /// warning if it looks like a copy: by its name, such as `users_backup`, or by that of the column.
+    /// A renamed column or table keeps its rules, a partition gets those of its `ancestors`, and a work table such as
+    /// `_users_new` gets those of `users`. Any other table gets a warning if it looks like a copy: by its name, such as
+    /// `users_backup`, or by that of the column.
     pub(crate) fn rule_name(
         &self,
         schema: &str,
         table: &str,
+        ancestors: &[String],
         column: &str,
         ids: Option<&ColumnIds>,
         warnings: &Warnings,
@@ -220,8 +277,13 @@ impl Selection {
         let id = format!("{schema}.{table}");
         let own = format!("{id}.{column}");
         self.note_column(&id, column)?;
-        if !self.columns.allows(&own)? || self.has_rule(&own)? {
+        if !self.columns.allows(&own)? {
             return Ok(own);
+        }
+        match (self.inherited_rule(ancestors, column, ids), self.has_rule(&own)?) {
+            (Some(name), has_own) if !has_own || self.laxness(&name) < self.laxness(&own) => return Ok(name),
+            (_, true) => return Ok(own),
+            _ => {}
         }
 
         let mut earlier = ids.into_iter().flat_map(|ids| ids.earlier_columns(&id, column));

@@ -23,7 +23,7 @@ use connect_api::{Config, ConfigError, Key, KeyType};
 
 pub(crate) use queue::{GONE, Job, OFFSET_KEY, Progress, Queue};
 pub use queue::{replaced_topics, snapshot_outcome};
-pub(crate) use repairs::{Cause, Effect, Gap, Repairs, check_size};
+pub(crate) use repairs::{Cause, Effect, Gap, KEY_DEFAULT, Repairs, check_size};
 pub(crate) use signal::{Action, Signal};
 pub(crate) use window::Window;
 

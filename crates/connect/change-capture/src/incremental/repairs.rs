@@ -23,6 +23,10 @@ const MAX_DELAY: Duration = Duration::from_secs(120);
 const MAX_BURST: u32 = 30;
 const READ_INTERVAL: Duration = Duration::from_secs(600);
 
+/// A key's schema has the defaults of its columns, and most formats put the schema or its id into the key.
+pub(crate) const KEY_DEFAULT: &str = "a column of the key has another default, so the keys may have other bytes, and \
+    compaction then keeps deleted rows; if the topic is compacted, take a snapshot with --replace";
+
 /// What a change has done to the copies of a table.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]

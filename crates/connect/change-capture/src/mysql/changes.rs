@@ -16,14 +16,14 @@ use super::events::Source;
 use super::input::{Input, malformed, text};
 use super::offset::{Cursor, Position};
 use super::rows::{self, Layout};
-use super::statement::{Ddl, Query, Statement};
+use super::statement::{Ddl, Query, Statement, altered_defaults};
 use super::table::Table;
 use super::table_map::{self, TableMap};
 use super::{history, schema_changes, signals, unlogged};
 use crate::debezium::envelopes::SKIPPED_TRUNCATE;
 use crate::debezium::selection::is_work_table;
 use crate::debezium::time::SECOND_US;
-use crate::incremental::{Cause, Effect};
+use crate::incremental::{Cause, Effect, KEY_DEFAULT};
 
 const PARTIAL_UPDATE_ROWS: u8 = 39;
 const USE_ROWS: &str = "give all sessions binlog_format = ROW";
@@ -441,6 +441,14 @@ impl<'a> Changes<'a> {
                 Some(changes_key) => changes_rows = changes_key,
                 None => self.report_ddl(name, "key", UNSURE_KEY, sql, Effect::Unsure).await?,
             }
+        }
+        let defaults = first.filter(|_| !changes_rows).map(|name| (name, altered_defaults(sql)));
+        if let Some((name, defaults)) = defaults.filter(|(_, defaults)| !defaults.is_empty())
+            && settings.captures(name)?
+            && let Some(table) = self.capture.catalog.describe(name).await?
+            && table.key.iter().any(|index| defaults.contains(&table.columns[*index].name.to_lowercase()))
+        {
+            self.report_ddl(name, "key", KEY_DEFAULT, sql, Effect::Unsure).await?;
         }
         for name in ddl.names.iter().filter(|_| changes_rows) {
             let has_copies = match name.table.is_empty() {

@@ -309,6 +309,13 @@ fn is_harmless(clause: &[Token<'_>]) -> bool {
     }
 }
 
+/// The columns whose default this ALTER TABLE sets or drops.
+pub(super) fn altered_defaults(sql: &str) -> Vec<String> {
+    let all = Vec::from_iter(tokens(sql));
+    let clauses = all.windows(3).filter(|it| is(&it[1], "SET DROP") && is(&it[2], "DEFAULT"));
+    clauses.map(|it| it[0].0.to_lowercase()).collect()
+}
+
 /// Whether a foreign key in this DDL changes rows by itself.
 pub(super) fn has_cascade(ddl: &str) -> bool {
     Parser { rest: ddl, database: "" }.has_pair(|event, action| is(event, "DELETE UPDATE") && is(action, "CASCADE SET"))

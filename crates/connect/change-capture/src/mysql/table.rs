@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use connect_api::{Data, Error, Field, Header, Result, Schema, Struct, Text, Type, Value};
+use connect_api::{Data, Error, Field, Header, Result, Schema, Struct, Text, Value};
 
 use super::catalog::{Column, Definition};
 use super::config::Settings;
@@ -65,7 +65,14 @@ impl Table {
             (definition.name.to_string(), topic(&definition.name.database, &definition.name.table, config));
         let names: Vec<String> = columns.iter().map(|column| format!("{id}.{}", column.name)).collect();
         let rule = |column: &Column| {
-            selection.rule_name(&definition.name.database, &definition.name.table, &column.name, ids, config.warnings())
+            selection.rule_name(
+                &definition.name.database,
+                &definition.name.table,
+                &[],
+                &column.name,
+                ids,
+                config.warnings(),
+            )
         };
         let rules = columns.iter().map(rule).collect::<Result<Vec<_>>>()?;
         let fields = |indexes: &[usize], is_key: bool| -> Result<Fields> {
@@ -75,8 +82,8 @@ impl Table {
                 let mut codec = Codec::new(column, settings.is_boolean(name, column)?, config);
                 let mask = selection.mask(&rules[index])?.filter(|_| !is_key);
                 if let Some(mask) = &mask {
-                    if codec.schema.kind != Type::String && !matches!(mask, Mask::Truncate(_)) {
-                        settings.warn(name, "not masked", "masks apply only to strings; exclude the column instead");
+                    if !selection.admits(name, &rules[index], &codec.schema, config.warnings())? {
+                        continue;
                     }
                     codec.schema = mask.describe(codec.schema, column.length.unwrap_or(usize::MAX));
                 }
@@ -116,6 +123,9 @@ impl Table {
             fields(if configured.is_empty() { &definition.key } else { &configured }, true)?,
             fields(&captured, false)?,
         );
+        for Conversion { index, codec, .. } in key.conversions.iter().filter(|_| configured.is_empty()) {
+            selection.check_key(&names[*index], &rules[*index], &codec.schema, config)?;
+        }
         Ok(Table {
             column_headers: ids.map(|ids| ids.headers(&row.schema, config)).unwrap_or_default(),
             envelope: envelopes.envelope(&row.schema).named(schema_name(config, &topic, "Envelope")),

@@ -54,6 +54,13 @@ const UNIQUE_KEYS: &str = "
     GROUP BY c.relname, i.indisprimary, i.indisreplident
     ORDER BY i.indisprimary DESC, i.indisreplident DESC, c.relname";
 
+const ANCESTORS: &str = "
+    WITH RECURSIVE up (oid) AS (
+        SELECT inhparent FROM pg_inherits WHERE inhrelid = $1
+        UNION SELECT inhparent FROM pg_inherits JOIN up ON inhrelid = up.oid)
+    SELECT n.nspname || '.' || c.relname FROM up JOIN pg_class c ON c.oid = up.oid
+    JOIN pg_namespace n ON n.oid = c.relnamespace ORDER BY 1";
+
 const TYPE: &str = "
     SELECT typname::text, typtype::text, typbasetype, typtypmod, typinput = 'array_in'::regproc, typelem,
         ARRAY(SELECT enumlabel::text FROM pg_enum WHERE enumtypid = t.oid ORDER BY enumsortorder)
@@ -135,6 +142,8 @@ pub(super) struct Definition {
     pub oid: u32,
     pub schema: String,
     pub name: String,
+    /// Each `SCHEMA.TABLE` of which it is a partition, or from which it inherits.
+    pub ancestors: Vec<String>,
     pub columns: Vec<Column>,
     /// The positions of the key's columns.
     pub key: Vec<usize>,
@@ -324,7 +333,15 @@ impl Catalog {
             b'd' => key.is_primary,
             kind => kind == b'i' && key.is_replica_identity,
         });
+        let ancestors: Vec<String> = if rows.is_empty() {
+            // The table has been dropped since. A partition's name usually starts with that of its root.
+            let roots = relation.name.match_indices('_').map(|(end, _)| &relation.name[..end]);
+            roots.map(|root| format!("{}.{root}", relation.schema)).collect()
+        } else {
+            self.query(ANCESTORS, &[&relation.oid]).await?.iter().map(|row| get(row, 0)).collect::<Result<_>>()?
+        };
         Ok(Definition {
+            ancestors,
             oid: relation.oid,
             schema: relation.schema.clone(),
             name: relation.name.clone(),

@@ -11,7 +11,7 @@ use super::catalog::{Catalog, Definition, Listed, get};
 use super::config::Settings;
 use super::pgoutput::Relation;
 use super::publication;
-use crate::incremental::Effect;
+use crate::incremental::{Effect, KEY_DEFAULT};
 
 /// One row for each table. `$1` and `$2` pair it with itself and with its partitions. The query locks no table.
 ///
@@ -215,6 +215,8 @@ impl Fingerprint {
 
         let width = |it: &Column| INTEGERS.iter().position(|kind| *kind == it.kind);
         let is_text = |it: &Column| matches!(&*it.kind, "text" | "character varying");
+        let has_new_default =
+            before.version != column.version && [before, column].iter().any(|it| it.version.starts_with('d'));
         if before.labels.iter().any(|(oid, label)| column.labels.get(oid).is_some_and(|new| new != label)) {
             Some((Effect::Differs, "a label of the column's enum was renamed"))
         } else if width(before).is_some() && width(before) < width(column) {
@@ -226,6 +228,8 @@ impl Fingerprint {
             && !(is_text(before) && is_text(column))
         {
             Some((Effect::Followed, "the column has another type"))
+        } else if has_new_default && self.key.contains(&number) {
+            Some((Effect::Unsure, KEY_DEFAULT))
         } else if before.name != column.name {
             Some((Effect::Followed, "the column was renamed"))
         } else {

@@ -85,11 +85,17 @@ impl Table {
         let convert =
             |index: usize, mask| Conversion::new(index, &names[index], &definition.columns[index], mask, settings);
         let mut row: Vec<Conversion> = Vec::new();
-        for (index, column) in definition.columns.iter().enumerate() {
-            let name =
-                selection.rule_name(&definition.schema, &definition.name, &column.name, ids, config.warnings())?;
-            if selection.columns.allows(&name)? {
-                row.extend(convert(index, selection.mask(&name)?));
+        let rule = |column: &Column| {
+            let Definition { schema, name, ancestors, .. } = &definition;
+            selection.rule_name(schema, name, ancestors, &column.name, ids, config.warnings())
+        };
+        let rules = definition.columns.iter().map(rule).collect::<Result<Vec<_>>>()?;
+        for (index, rule) in rules.iter().enumerate() {
+            if selection.columns.allows(rule)?
+                && let Some(conversion) = convert(index, selection.mask(rule)?)
+                && selection.admits(&names[index], rule, &conversion.field.schema, config.warnings())?
+            {
+                row.push(conversion);
             }
         }
         // Keys do not get this parameter, because their bytes decide the partition and what compaction removes.
@@ -111,6 +117,9 @@ impl Table {
             let message =
                 format!("the key of {id} has a column of an unknown type; set `include.unknown.datatypes=true`");
             return Err(Error::fatal(message));
+        }
+        for Conversion { index, field, .. } in key.iter().filter(|_| configured.is_empty()) {
+            selection.check_key(&names[*index], &rules[*index], &field.schema, config)?;
         }
         if key.iter().any(Conversion::looks_like_fixed_bits) {
             settings.warn(&id, "varbit", VARBIT_KEY);
@@ -318,9 +327,6 @@ impl Conversion {
             && matches!(&column.sql, SqlType::Named(name) if name == "varchar" || name == "bpchar");
         let length = usize::try_from(column.modifier - 4).ok().filter(|_| has_length).unwrap_or(usize::MAX);
         if let Some(mask) = &mask {
-            if schema.kind != Type::String && !matches!(mask, Mask::Truncate(_)) {
-                settings.warn(id, "not masked", "masks apply only to strings; exclude the column instead");
-            }
             schema = mask.describe(schema, length);
         }
         let default =

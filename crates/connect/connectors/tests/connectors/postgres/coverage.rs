@@ -113,6 +113,49 @@ async fn table_that_replaces_another_while_the_connector_is_stopped_keeps_its_ex
 }
 
 #[tokio::test]
+async fn partitions_have_the_rules_of_their_root_and_a_mask_hides_any_type() {
+    let sql = "CREATE TABLE t (id int PRIMARY KEY, ip text, mail text, phone bigint) PARTITION BY RANGE (id);
+        CREATE TABLE low PARTITION OF t FOR VALUES FROM (0) TO (9); INSERT INTO t VALUES (1, 'a', 'b', 7)";
+    let own = [
+        ("column.exclude.list", "public.t.ip"),
+        ("column.mask.with.2.chars", "public.t.mail,public.t.phone"),
+        ("column.truncate.to.9.chars", "public.low.ip"),
+    ];
+    let Some(mut fixture) = Fixture::new(sql, &own).await else { return };
+    fixture.start().await.unwrap();
+    let mut records = fixture.take(1).await;
+    fixture.db.execute("CREATE TABLE high PARTITION OF t DEFAULT; INSERT INTO t VALUES (10, 'a', 'b', 7)").await;
+    records.extend(fixture.take(1).await);
+    assert_eq!(
+        Vec::from_iter(records.iter().map(|it| at(it, "after"))),
+        ["Struct{id=1,mail=**}", "Struct{id=10,mail=**}"]
+    );
+    assert!(warnings(&fixture).contains(&"public.low.phone (left out)".to_owned()));
+}
+
+#[tokio::test]
+async fn hidden_column_is_in_keys_only_with_a_warning_or_by_the_users_choice() {
+    let own = [("column.exclude.list", "public.a.id"), ("table.include.list", "public.a")];
+    let Some(mut fixture) = Fixture::new(TABLES, &own).await else { return };
+    fixture.start().await.unwrap();
+    fixture.take(1).await;
+    assert_eq!(warnings(&fixture), ["public.a.id (in key)"]);
+    fixture.drain().await;
+    fixture.crash().await;
+
+    fixture.db.execute("INSERT INTO a VALUES (2)").await;
+    fixture.set(&[("auto.repair", "true")]);
+    fixture.start().await.unwrap();
+    let error = fixture.failure().await;
+    assert!(error.kind == ErrorKind::Fatal && error.message.contains("message.key.columns"), "{error}");
+    fixture.crash().await;
+
+    fixture.set(&[("message.key.columns", "public.a:id")]);
+    fixture.start().await.unwrap();
+    assert_eq!(fixture.take(1).await[0].key.value.to_string(), "Struct{id=2}");
+}
+
+#[tokio::test]
 async fn named_work_table_has_the_exclusions_of_its_original() {
     let sql = format!(
         "{TABLES}; CREATE TABLE _a_new AS TABLE a; CREATE TABLE a_backup AS TABLE a; CREATE TABLE 订单 AS TABLE b"

@@ -7,12 +7,13 @@ use connect_api::read::{END_HEADER, End, PART_HEADER};
 use super::*;
 
 /// For each table: its definition beyond the key, and a migration after which its copies differ.
-const MIGRATIONS: [(&str, &str, &str); 9] = [
+const MIGRATIONS: [(&str, &str, &str); 10] = [
     ("filled", "", "ALTER TABLE filled ADD v int DEFAULT 1; ALTER TABLE filled ALTER v DROP DEFAULT"),
     ("volatile", "", "ALTER TABLE volatile ADD v float8 DEFAULT random(); ALTER TABLE volatile ALTER v DROP DEFAULT"),
     ("rewritten", ", v int DEFAULT 1", "ALTER TABLE rewritten ALTER v TYPE int USING v + 1"),
     ("labeled", ", v mood DEFAULT 'sad'", "ALTER TYPE mood RENAME VALUE 'sad' TO 'blue'"),
     ("rekeyed", ", v serial", "ALTER TABLE rekeyed DROP CONSTRAINT rekeyed_pkey, ADD PRIMARY KEY (v, id)"),
+    ("numbered", "", "ALTER TABLE numbered ALTER id SET DEFAULT 0"),
     ("truncated", "", "TRUNCATE truncated"),
     ("parted", ") PARTITION BY RANGE (id", "TRUNCATE parted_low"),
     ("renamed", "", "DROP TABLE renamed; ALTER TABLE other RENAME TO renamed"),
