@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use activity::history::ChangeQuery;
+use traffic::Query;
+use traffic::changes::Heartbeat;
 use types::{CHANGE_HISTORY, ErrorCode};
 use vltava_client::{ConfigChange, ConfigResource, Execution};
 
-use crate::cluster::changes::{ON, lines_until, set_retention};
+use crate::cluster::changes::{ON, history, lines_until, set_retention};
 use crate::cluster::support::*;
 
 #[tokio::test(start_paused = true)]
@@ -53,4 +55,29 @@ async fn a_broker_that_returns_with_an_empty_disk_leaves_a_gap() {
     cluster.replace_disk(2, &cluster_id);
     cluster.start(&[2]).await;
     lines_until(&admin(&cluster), "node 2 crashed").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_of_all_brokers_leaves_a_gap_only_for_a_crashed_service() {
+    testkit::simulate();
+    let mut cluster = brokers(2).set(ON.0, ON.1).set("offsets.topic.replication.factor", "2").start().await;
+    create(&cluster, "t", &[1], &[]).await;
+    let admin = admin(&cluster);
+    lines_until(&admin, "create topic t").await;
+
+    let send = async |instance, is_leaving| {
+        let query = Query { heartbeat: Some(Heartbeat { instance, sequence: 0, is_leaving }), ..Query::default() };
+        activity::ask_all(&admin, &query, |_| true).await.unwrap();
+    };
+    send(1, false).await;
+    send(2, false).await;
+    // The first instance has crashed, and the second leaves while broker 1 is down.
+    cluster.stop(1).await;
+    send(2, true).await;
+    cluster.start(&[1]).await;
+    cluster.restart(2).await;
+
+    tokio::time::sleep(Duration::from_secs(200)).await;
+    let gaps = Vec::from_iter(history(&admin).await.into_iter().filter(|it| it.reported_by.is_some()));
+    assert!(gaps.len() == 1 && gaps[0].is_gap() && gaps[0].id.contains("0000000000000001-timeout"), "{gaps:?}");
 }

@@ -54,6 +54,8 @@ struct Instance {
     service: String,
     sequence: u64,
     heard_ms: TimestampMs,
+    /// The highest epoch of an active broker at that time. The brokers up to it have heard the instance too.
+    heard_epoch: i64,
 }
 
 impl Changes {
@@ -202,10 +204,11 @@ impl Changes {
         timeouts_ms.chain(state.budgets.next_due_ms()).min()
     }
 
-    /// Notes that an instance of a service runs or stops. `id` identifies the instance on all brokers.
-    pub fn note_heartbeat(&self, id: String, service: String, heartbeat: &Heartbeat, now_ms: TimestampMs) {
+    /// Notes that an instance of a service runs or stops. `id` identifies the instance on all brokers, and `epoch` is
+    /// the highest of an active broker.
+    pub fn note_heartbeat(&self, id: String, service: String, heartbeat: &Heartbeat, epoch: i64, now_ms: TimestampMs) {
         let instances = &mut self.state.lock().instances;
-        let heard = Instance { service, sequence: heartbeat.sequence, heard_ms: now_ms };
+        let heard = Instance { service, sequence: heartbeat.sequence, heard_ms: now_ms, heard_epoch: epoch };
         if heartbeat.is_leaving {
             instances.remove(&id);
         } else if let Some(instance) = instances.get_mut(&id) {
@@ -216,6 +219,14 @@ impl Changes {
             instances.insert(id, heard);
             self.added.notify_one();
         }
+    }
+
+    /// The id, principal and sequence of each instance whose crash no other broker would notice. `oldest_epoch` is the
+    /// lowest of another active broker.
+    pub fn heard_only_here(&self, oldest_epoch: Option<i64>) -> Vec<(String, String, u64)> {
+        let state = self.state.lock();
+        let own = state.instances.iter().filter(|(_, it)| oldest_epoch.is_none_or(|oldest| oldest > it.heard_epoch));
+        own.map(|(id, it)| (id.clone(), it.service.clone(), it.sequence)).collect()
     }
 
     /// The oldest changes, up to the one that reaches this size. They stay in the queue.
@@ -316,7 +327,7 @@ mod tests {
 
     fn heartbeat(changes: &Changes, id: &str, is_leaving: bool, now_ms: TimestampMs) {
         let heartbeat = Heartbeat { instance: 0, sequence: now_ms as u64, is_leaving };
-        changes.note_heartbeat(id.into(), "User:a".into(), &heartbeat, now_ms);
+        changes.note_heartbeat(id.into(), "User:a".into(), &heartbeat, 0, now_ms);
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! Writes this node's administrative changes to `__vltava_history`, which has one partition.
 //!
 //! The file `vltava-history` has what the node's next process must write, one change on each line. While a node runs,
-//! that is a gap, because a crash loses the queue. A clean stop replaces it with the rest of the queue.
+//! that is a gap, because a crash loses the queue. A clean stop replaces it with the rest of the queue, and with the
+//! running services that no other broker has heard. Otherwise a restart of all brokers would hide a service's crash.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use replicas::peers::BrokerClient;
 use runtime::Disk;
 use storage::Origin;
 use tasks::Group;
-use traffic::changes::Change;
+use traffic::changes::{Change, Heartbeat};
 use types::{Backoff, CHANGE_HISTORY, ErrorCode, NodeId, Uuid};
 use wire::ProduceRequest;
 use wire::produce_request::{PartitionData, TopicData};
@@ -177,6 +178,11 @@ fn take_over_file(node: &Node) {
     // A gap is an empty line. An empty file is also what a power failure can leave of any other.
     if let Ok(content) = disk.read_bounded(&path, MAX_FILE_BYTES) {
         for line in content.split(|byte| *byte == b'\n') {
+            if let Ok((id, service, sequence)) = serde_json::from_slice(line) {
+                let heartbeat = Heartbeat { sequence, ..Heartbeat::default() };
+                node.activity.changes.note_heartbeat(id, service, &heartbeat, -1, now_ms);
+                continue;
+            }
             let change = serde_json::from_slice(line).unwrap_or_else(|_| Change::gap(&crash, now_ms));
             node.activity.changes.restore(change);
         }
@@ -217,7 +223,13 @@ pub(super) fn close(node: &Node) {
     }
     let (disk, path) = file(node);
     changes.add_sums(node.clock.now_ms());
-    let rest = changes.oldest(usize::MAX);
+    let mut rest = changes.oldest(usize::MAX);
+    let image = node.cluster.image();
+    let others = image.brokers().values().filter(|it| it.id != node.id && it.is_active());
+    for instance in changes.heard_only_here(others.map(|it| it.epoch).min()) {
+        rest.push(serde_json::to_vec(&instance).expect("an instance has only numbers and text"));
+    }
+
     let closed = if rest.is_empty() { disk.remove_file(&path) } else { disk.write_durably(&path, &rest.join(&b'\n')) };
     if let Err(error) = closed {
         tracing::debug!(path = %path.display(), %error, "cannot update a file, so the history will show a gap");

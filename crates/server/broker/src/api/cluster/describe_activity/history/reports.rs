@@ -37,7 +37,14 @@ pub(crate) fn note_heartbeat(context: &Context, heartbeat: &Heartbeat) {
     if context.keeps_history() && may_report(context) {
         let id = own_id(context, &format!("{:016x}", heartbeat.instance));
         let node = &context.node;
-        node.activity.changes.note_heartbeat(id, reporter(context), heartbeat, node.clock.now_ms());
+        let epoch = node.cluster.image().brokers().values().filter(|it| it.is_active()).map(|it| it.epoch).max();
+        node.activity.changes.note_heartbeat(
+            id,
+            reporter(context),
+            heartbeat,
+            epoch.unwrap_or(-1),
+            node.clock.now_ms(),
+        );
     }
 }
 
