@@ -86,11 +86,15 @@ def test_killed_runs_end_in_the_second_state(site, folder):
 
     old = State()
     kills = 0
+    undeclared = set()
     for number in range(ROUNDS):
         new = next_state(rng, "team", old, brokers)
         deletes = rng.random() < 0.5
         words = ["apply", "-f", write_files(rng, new, folder / str(number)), "--owner", "team"]
         words += ["--delete-topics"] if deletes else []
+        # A topic whose document returns is adopted again, and its new keys may delete records.
+        words += ["--force-adoption"] if undeclared & new.topics.keys() else []
+        undeclared = set() if deletes else old.topics.keys() - new.topics.keys()
         if not deletes:
             new.topics = old.topics | new.topics
         print(f"seed {SEED}, round {number}:\n{site.run(*words, '--dry-run', code=3).stdout}")
