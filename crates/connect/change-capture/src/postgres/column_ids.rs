@@ -101,7 +101,16 @@ impl KnownColumns {
             }
             self.has_changed = true;
         }
-        self.tables.get_mut(&id).expect("it has an entry")
+
+        let known = self.tables.get_mut(&id).expect("it has an entry");
+        // A partition keeps the exclusions and masks of its root after it is detached or dropped.
+        for ancestor in &definition.ancestors {
+            if !known.ids.former_tables.contains_key(ancestor) {
+                known.ids.inherit(ancestor, &ColumnIds::default());
+                self.has_changed = true;
+            }
+        }
+        known
     }
 
     pub(super) fn ids(&self, table: &Definition) -> Option<&ColumnIds> {

@@ -131,6 +131,9 @@ async fn partitions_have_the_rules_of_their_root_and_a_mask_hides_any_type() {
         ["Struct{id=1,mail=**}", "Struct{id=10,mail=**}"]
     );
     assert!(warnings(&fixture).contains(&"public.low.phone (left out)".to_owned()));
+
+    fixture.db.execute("ALTER TABLE t DETACH PARTITION high; INSERT INTO high VALUES (11, 'a', 'b', 7)").await;
+    assert_eq!(at(&fixture.take(1).await[0], "after"), "Struct{id=11,mail=**}");
 }
 
 #[tokio::test]
