@@ -115,6 +115,10 @@ fn receipts_cover_the_last_upload_before_a_leader_change() {
         world.roll(A);
         world.write(A, "active");
         world.run_for(300);
+        // The pause before an upload and the store's latency can add up to more than that.
+        let is_uploaded =
+            |it: &String| !older.contains_key(it) && (it.contains("/wal/") || it.ends_with(MANIFEST_SUFFIX));
+        world.wait_for("nothing is uploaded", 6_000, |world| world.bucket.objects().keys().any(is_uploaded));
         if is_killed {
             world.kill(A);
         } else {
