@@ -60,6 +60,9 @@ async fn survive_on(disk: Option<SmallDisk>, durability: &str, seed: u64, time: 
 
     let load = Load::start(&clients, seed, python);
     let done = Faults::new(seed).run(&mut process, &proxy, disk.as_ref(), time).await;
+    // On a busy machine, the faults can end before the first transaction is aborted.
+    let has_abort = async || clients.recorder.history().0.iter().any(|it| it.outcome == Outcome::Failed);
+    testkit::wait_until("a transaction is aborted", has_abort, |it| *it).await;
     load.finish().await;
     let seen = clients.read_everything().await;
     println!("seed {seed}: {done:?}");
@@ -116,7 +119,6 @@ async fn all_clients_see_no_anomaly_under_kills_pauses_and_cut_connections() {
         testkit::skipped("librdkafka is not installed: run `interop/run --prepare histories`");
         return;
     };
-    // On a busy machine, ten seconds can pass before the first transaction is aborted.
     survive_on(None, "replicated-or-synced", 30, Duration::from_secs(25), Some(&python)).await;
 }
 
