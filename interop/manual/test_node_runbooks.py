@@ -117,7 +117,7 @@ def test_upgrade(machines):
     machines.follow("how-to/security.md")
     acknowledged = fill_orders(machines)
     before = running_programs(machines)
-    (machines.root(WORKSTATION) / "vltava_0.2.0_amd64.deb").write_text(str(VLTAVA))
+    (machines.root(WORKSTATION) / "vltava_0.3.0_amd64.deb").write_text(str(VLTAVA))
 
     machines.follow("how-to/upgrading.md#steps")
     machines.follow("how-to/upgrading.md#check-the-result")
