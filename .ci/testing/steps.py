@@ -81,10 +81,6 @@ class Step:
         return is_due and options.covers(self.areas)
 
 
-def command(*words: str) -> Callable[[Run, Result], object]:
-    return lambda _, result: result.check(words)
-
-
 def formatting(run: Run, result: Result) -> None:
     result.check(["cargo", "fmt", *rust.selection(run.options, "--all"), "--check"])
 
@@ -188,6 +184,14 @@ def manual(_: Run, result: Result) -> None:
         result.check(["python3", "-B", ".ci/manual/check", "--site"])
     else:
         result.skip("mdBook is not installed; run `./test --only tools`")
+
+
+def dependencies(_: Run, result: Result) -> None:
+    result.check([".ci/dependencies"])
+    if shutil.which("cargo-deny"):
+        result.check(["cargo-deny", "--locked", "check", "licenses", "sources"])
+    else:
+        result.skip("cargo-deny is not installed; run `./test --only tools`")
 
 
 def python_package(run: Run, result: Result) -> None:
@@ -317,7 +321,7 @@ STEPS = (
     Step("canaries", "injected bugs and clock jumps", canaries, SERVER, When.LONG),
     Step("macos", "compile check for macOS", elsewhere("aarch64-apple-darwin"), WHOLE_TREE, When.LONG),
     Step("arm", "compile check for Linux on ARM", elsewhere("aarch64-unknown-linux-gnu"), WHOLE_TREE, When.LONG),
-    Step("dependencies", "licenses and duplicate crates", command(".ci/dependencies")),
+    Step("dependencies", "licenses and duplicate crates", dependencies),
     Step("kubernetes", "the image and the chart on a Kubernetes node", deployment, WHOLE_TREE, When.NAMED),
 )
 

@@ -102,6 +102,7 @@ TOOLS = (
     Tool("openssl", ("openssl",), SUITE_AREAS, debian=("openssl",), unpacks=True),
     Tool("cargo-nextest", ("cargo-nextest",), conda=("cargo-nextest",), folder="cargo-nextest"),
     Tool("mdBook", ("mdbook",), conda=("mdbook=0.5.2",), folder="mdbook"),
+    Tool("cargo-deny", ("cargo-deny",), conda=("cargo-deny=0.19.0",), folder="cargo-deny"),
     Tool("iproute2", ("ip",), BROKERS, debian=("iproute2",), unpacks=True),
     Tool("nftables", ("nft",), BROKERS, debian=("nftables",), unpacks=True),
     Tool("haproxy", ("haproxy",), (*BROKERS, "services"), debian=("haproxy",), unpacks=True),
