@@ -25,7 +25,7 @@ FILES = {
     "share/vltava/three-nodes/server.properties": "deploy/three-nodes/server.properties",
 }
 # Messages name pages of the manual, so it is installed too.
-DOCUMENTS = ("README.md", "CHANGELOG.md", "LICENSE", "docs")
+DOCUMENTS = ("README.md", "CHANGELOG.md", "SECURITY.md", "LICENSE", "docs")
 
 
 def write(file: Path, content: str | bytes, mode: int = 0o644) -> None:
