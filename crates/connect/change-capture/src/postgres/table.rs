@@ -23,8 +23,8 @@ const UNAVAILABLE: &str = "is an unchanged TOAST value, and its type has no plac
 const MISSING: &str = "is null although its column is required; correct the row or the snapshot's query";
 const NO_OLD_KEY: &str = "the replica identity lacks a column of the key, so deletes have no key and key updates delete \
     nothing; set REPLICA IDENTITY FULL, or name the identity's columns in `message.key.columns`";
-const VARBIT_KEY: &str = "the key has a `varbit(n)` column, which sinks take for `bit(n)` and pad with zeros; create the \
-    copy's column as `varbit` in advance";
+const VARBIT_KEY: &str = "the rows lack a `varbit(n)` column of the key, so sinks take it for `bit(n)` and pad it with \
+    zeros; include the column, or create it as `varbit` in the copy";
 
 /// How a column becomes a field.
 struct Conversion {
@@ -99,6 +99,7 @@ impl Table {
             }
         }
         // Keys do not get this parameter, because their bytes decide the partition and what compaction removes.
+        // Sinks find it in the row's field of the same name.
         for Conversion { field, .. } in row.iter_mut().filter(|it| it.looks_like_fixed_bits()) {
             field.schema = field.schema.clone().with_parameter("__debezium.source.column.type", "VARBIT");
         }
@@ -121,7 +122,8 @@ impl Table {
         for Conversion { index, field, .. } in key.iter().filter(|_| configured.is_empty()) {
             selection.check_key(&names[*index], &rules[*index], &field.schema, config)?;
         }
-        if key.iter().any(Conversion::looks_like_fixed_bits) {
+        let is_in_row = |index: usize| row.conversions.iter().any(|it| it.index == index);
+        if key.iter().any(|it| it.looks_like_fixed_bits() && !is_in_row(it.index)) {
             settings.warn(&id, "varbit", VARBIT_KEY);
         }
         let has_old_key = key_columns.iter().all(|index| definition.columns[*index].is_identity);

@@ -31,6 +31,11 @@ pub(super) fn digits(little_endian: &[u8], length: Option<usize>) -> String {
     "0".repeat(length.unwrap_or(1).saturating_sub(digits.len())) + digits
 }
 
+/// Whether [`digits`] has added leading zeros.
+pub(super) fn is_padded(digits: &str) -> bool {
+    digits.len() > 1 && digits.starts_with('0')
+}
+
 /// The parameter for a numeric column. `None` if the number has more than 128 bits.
 pub(super) fn number(little_endian: &[u8]) -> Option<Value> {
     let append = |number: u128, byte: &u8| Some(number.checked_mul(256)? + u128::from(*byte));

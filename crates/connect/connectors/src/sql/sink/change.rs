@@ -8,9 +8,11 @@ use connect_api::read::{END_HEADER, End, PART_HEADER, Part};
 use connect_api::{ConfigError, Error, Record, Result, Schema, SinkRecord, Value};
 use md5::{Digest, Md5};
 
+use super::bits::{is_bits, is_varbit};
 use super::config::{Action, Deletes, KeyMode, Naming, Settings};
+use super::convert::column_kind_in;
 use super::reads::Logged;
-use crate::sql::database::TableName;
+use crate::sql::database::{Kind, TableName};
 use crate::sql::dialect::Dialect;
 
 /// The placeholders of `table.name.format`.
@@ -23,6 +25,18 @@ pub(super) struct Field<'a> {
     pub name: &'a str,
     pub schema: Option<&'a Schema>,
     pub value: Cow<'a, Value>,
+    /// Whether the row's schema shows this key field to be a `varbit(n)`. The key's own schema is that of `bit(n)`.
+    pub is_varbit_key: bool,
+}
+
+impl Field<'_> {
+    /// The type of a new column for this field.
+    pub(super) fn new_column_kind(&self, dialect: Dialect) -> Option<Kind> {
+        if self.is_varbit_key && dialect == Dialect::Postgres {
+            return Some(Kind::Bits(None));
+        }
+        column_kind_in(dialect, self.schema, &self.value)
+    }
 }
 
 #[derive(Clone)]
@@ -80,6 +94,9 @@ impl<'a> Change<'a> {
             && !settings.has_full_rows
         {
             check_old_key(&record.record, &fields)?;
+        }
+        for field in fields.iter_mut().filter(|it| is_bits(it.schema) && !is_varbit(it.schema)) {
+            field.is_varbit_key = is_varbit(field_schema(row, field.name));
         }
         let (key_count, mut is_complete) = (fields.len(), true);
         if !matches!(action, Action::Delete | Action::Truncate) {
@@ -159,9 +176,14 @@ fn operation(value: &Value) -> Option<&str> {
     .then_some(operation)
 }
 
+fn field_schema<'a>(row: &'a Value, name: &str) -> Option<&'a Schema> {
+    let Value::Struct(row) = row else { return None };
+    row.schema.fields().iter().find(|field| *field.name == *name).map(|field| &field.schema)
+}
+
 /// The fields of a struct, or of a map whose keys are strings.
 fn fields_of(value: &Value) -> Option<Vec<Field<'_>>> {
-    let field = |name, schema, value| Field { name, schema, value: Cow::Borrowed(value) };
+    let field = |name, schema, value| Field { name, schema, value: Cow::Borrowed(value), is_varbit_key: false };
     match value {
         Value::Struct(row) => {
             let pairs = row.schema.fields().iter().zip(&row.values);
@@ -179,7 +201,12 @@ fn key_fields<'a>(record: &'a SinkRecord, row: &'a Value, settings: &'a Settings
         KeyMode::Kafka => {
             let origin = &record.origin;
             let values = [(*origin.partition.topic).into(), origin.partition.partition.into(), origin.offset.into()];
-            let field = |(name, value): (&'a String, Value)| Field { name, schema: None, value: Cow::Owned(value) };
+            let field = |(name, value): (&'a String, Value)| Field {
+                name,
+                schema: None,
+                value: Cow::Owned(value),
+                is_varbit_key: false,
+            };
             return Ok(names.iter().zip(values).map(field).collect());
         }
         KeyMode::RecordValue if !row.is_null() => (row, "value"),
@@ -188,7 +215,7 @@ fn key_fields<'a>(record: &'a SinkRecord, row: &'a Value, settings: &'a Settings
     let mut fields = match (fields_of(source), &names[..]) {
         (Some(fields), _) => fields,
         (None, [name]) if place == "key" => {
-            vec![Field { name, schema: key.schema.as_ref(), value: Cow::Borrowed(source) }]
+            vec![Field { name, schema: key.schema.as_ref(), value: Cow::Borrowed(source), is_varbit_key: false }]
         }
         (None, _) if source.is_null() && is_captured(&record.record) && place == "key" => {
             return Err(Error::data(NO_KEY));

@@ -208,7 +208,7 @@ impl Converter<'_> {
             (Kind::Bits(length), _) if let Some(bytes) = self.debezium_bits(schema, value) => match is_postgres {
                 true => {
                     let digits = bits::digits(&bytes, *length);
-                    if is_varbit(schema) && digits.len() > 1 && digits.starts_with('0') {
+                    if is_varbit(schema) && bits::is_padded(&digits) {
                         self.has_rounded.set(true);
                     }
                     digits.into()

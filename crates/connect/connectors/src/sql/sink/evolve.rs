@@ -12,7 +12,7 @@ use md5::{Digest, Md5};
 
 use super::change::{Change, Field};
 use super::config::{Action, KeyMode, Settings};
-use super::convert::{column_kind_in, is_duration};
+use super::convert::is_duration;
 use super::key_types::KeyTypes;
 use super::reads::Stage;
 use super::retype;
@@ -274,7 +274,7 @@ async fn replace_key(
     // The new index comes first, so that a failure leaves the table with its old key. The earlier rows may lack its columns.
     let table = dialect.table(&change.table);
     let column_of = |field: &Field<'_>| {
-        let kind = column_kind_in(dialect, field.schema, &field.value).unwrap_or(Kind::Text);
+        let kind = field.new_column_kind(dialect).unwrap_or(Kind::Text);
         let existing = find_column(columns, field.name).map(|position| columns[position].clone());
         Column { is_key: true, ..existing.unwrap_or_else(|| Column::new(&settings.naming.fold_case(field.name), kind)) }
     };

@@ -8,6 +8,7 @@
 
 use connect_api::{Error, ErrorKind, Result, Value};
 
+use super::bits::is_bits;
 use super::change::{Change, Field, connector_of};
 use super::config::{Settings, TimeUnit};
 use super::convert::column_kind_in;
@@ -77,6 +78,14 @@ pub(super) fn choice(columns: &[Column], field: &Field<'_>, settings: &Settings)
     is_possible.then_some(-1 - hash)
 }
 
+/// Whether the field may be a `varbit(n)` key, and its column holds that without padding. A tombstone has no row to show
+/// whether its key is a `bit(n)`.
+pub(super) fn keeps_varbit_key(columns: &[Column], field: &Field<'_>, change: &Change<'_>) -> bool {
+    let may_be_varbit = field.is_varbit_key || (change.record.value.value.is_null() && is_bits(field.schema));
+    let is_unpadded = |position: usize| matches!(columns[position].kind, Kind::Bits(None) | Kind::Decimal(_));
+    may_be_varbit && find_column(columns, field.name).is_some_and(is_unpadded)
+}
+
 /// Like [`mismatch`], unless a user has chosen the column's type.
 fn new_type<'a>(
     columns: &'a [Column],
@@ -84,6 +93,9 @@ fn new_type<'a>(
     change: &Change<'_>,
     settings: &Settings,
 ) -> Option<(&'a Column, Kind)> {
+    if keeps_varbit_key(columns, field, change) {
+        return None;
+    }
     let is_chosen = || choice(columns, field, settings).is_some_and(|id| change.logged.choices.contains(&id));
     // The sink makes the column of MySQL's TIME an interval when a value needs that.
     let has_durations = |(column, wanted): &(&Column, Kind)| {

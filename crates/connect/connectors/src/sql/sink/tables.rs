@@ -10,7 +10,7 @@ use connector_support::hex::hex;
 
 use super::change::{Change, Field, is_uniform, shared_table};
 use super::config::{Action, Deletes, Settings};
-use super::convert::{Converter, column_kind, column_kind_in};
+use super::convert::{Converter, column_kind};
 use super::key_types::KeyTypes;
 use super::reads::{DUE_ID, Logged, Names, Stage};
 use super::statement::{OldRow, Operation, Table};
@@ -29,6 +29,8 @@ const NO_COLUMN: &str = "there is no column";
 const REVERSED_BITS: &str = "this binary column has a bit string's lowest byte first; replace it by a bit or text \
     column, and run `vltava connect snapshot CONNECTOR TABLE --replace --wait`. With `auto.create` and `auto.evolve`, \
     that command also replaces the column, except in SQLite";
+const PADDED_KEY: &str = "would pad a `varbit` key with zeros; empty the table, give the column the type `varbit` \
+    (DECIMAL in MySQL and SQLite), restart the task, and run `vltava connect snapshot CONNECTOR TABLE --replace --wait`";
 
 /// The first topic that was written to each table.
 #[derive(Default)]
@@ -151,6 +153,9 @@ impl Tables {
                     || cached.as_ref().is_some_and(|table| retype::fits(&table.columns, field, settings))
             };
             for field in change.fields.iter().filter(has_old_type) {
+                if retype::keeps_varbit_key(&columns, field, change) {
+                    continue;
+                }
                 let id = retype::choice(&columns, field, settings).filter(|id| !logged.choices.contains(id));
                 let Some(id) = id else { continue };
                 match names.log(database, id, &[field.name], dialect).await {
@@ -347,7 +352,7 @@ fn missing_columns(columns: &[Column], change: &Change<'_>, settings: &Settings)
         let is_key = index < change.key_count;
         // The source has checked its constraints, and a migration can remove them.
         let nullable = !is_key && (change.may_evolve || field.schema.is_none_or(|schema| schema.optional));
-        let kind = column_kind_in(settings.dialect, field.schema, &field.value)?;
+        let kind = field.new_column_kind(settings.dialect)?;
         Some(Column { nullable, is_key, ..Column::new(&settings.naming.fold_case(field.name), kind) })
     })
 }
@@ -466,6 +471,9 @@ fn bind(table: Arc<Table>, change: &Change<'_>, index: usize, settings: &Setting
         }
         let parameter = converter.parameter(field.schema, &field.value, kind);
         let parameter = parameter.map_err(|error| error.context(format_args!("column `{name}`")))?;
+        if field.is_varbit_key && parameter.as_str().is_some_and(bits::is_padded) {
+            return Err(Error::fatal(format!("the column `{name}` {PADDED_KEY}")));
+        }
         let limited =
             if matches!(kind, Kind::Array(item) if **item != Kind::Interval) { &*field.value } else { &parameter };
         let exceeds_limit = limit.is_some_and(|limit| limit.changes(limited));

@@ -112,6 +112,45 @@ async fn varbit_with_a_maximum_length_is_not_padded() {
     assert_eq!(database.rows("SELECT v::text FROM t").await, ["101"]);
 }
 
+/// As in a captured table, only the row's schema shows that the key is a `varbit(9)`.
+fn with_varbit_key(offset: i64, value: &str) -> SinkRecord {
+    const BITS: &str = r#""type":"bytes","name":"io.debezium.data.Bits","parameters":{"length":"9"}"#;
+    let varying = BITS.replace('}', r#","__debezium.source.column.type":"VARBIT"}"#);
+    let mut next = captured(offset, &varying, value);
+    next.record.key = captured(offset, BITS, value).record.key;
+    next.origin.key = Some(Default::default());
+    next
+}
+
+#[tokio::test]
+async fn varbit_key_is_not_padded_even_when_a_read_is_due() {
+    let Some(mut database) = Database::postgres().await else { return };
+    let (_, mut task) = start(&database, &EVOLVING).await;
+    task.put(&[with_varbit_key(0, r#""BQ==""#)]).await.unwrap();
+
+    let mut batch = [with_varbit_key(1, r#""Ag==""#), with_varbit_key(2, r#""Aw==""#), with_varbit_key(3, r#""Aw==""#)];
+    batch[0].origin.headers.push(read_header("due"));
+    batch[2].record.value = Data::NULL;
+    task.put(&batch).await.unwrap();
+    assert_eq!(database.rows("SELECT v::text FROM t ORDER BY 1").await, ["10", "101"]);
+}
+
+#[tokio::test]
+async fn column_that_would_pad_a_varbit_key_fails_the_task() {
+    let batch = [with_varbit_key(0, r#""BQ==""#)];
+    for mut database in Database::each().await {
+        let padding = if matches!(database, Database::Postgres(_)) { "BIT(9)" } else { "VARCHAR(9)" };
+        database.execute(&format!("CREATE TABLE t (v {padding} PRIMARY KEY)")).await;
+        let error = start(&database, &EVOLVING).await.1.put(&batch).await.unwrap_err();
+        assert!(error.message.contains("would pad a `varbit` key"), "{error}");
+
+        database.execute("DROP TABLE t").await;
+        database.execute("CREATE TABLE t (v DECIMAL PRIMARY KEY)").await;
+        start(&database, &EVOLVING).await.1.put(&batch).await.unwrap();
+        assert_eq!(database.rows("SELECT v FROM t").await, ["5"]);
+    }
+}
+
 #[tokio::test]
 async fn two_tasks_follow_a_new_key_at_the_same_time() {
     let batch = |row: &str| {
