@@ -1,5 +1,5 @@
-//! Tells consumers which column a field is. In Debezium's events, a rename looks like a dropped and an added column, and
-//! a replaced column looks like the old one.
+//! Identifies the column behind each field for consumers. In Debezium's events, a rename looks like a dropped and an
+//! added column, and a replaced column looks like the old one.
 //!
 //! A column's id is its first name with a number, which is 0 unless an earlier column had that name. So the events of most
 //! tables need no header, and the header of the others has only the fields whose id is not their name with 0.
@@ -24,7 +24,7 @@ pub(crate) const OFFSET_KEY: &str = "vltava_columns";
 const MAX_STORED_BYTES: usize = 64 << 10;
 /// A table with more renamed or dropped names starts a new lineage.
 const MAX_NAMES: usize = 4096;
-/// A copy has no more columns.
+/// The column limit of a copy.
 const MAX_ABSENT_FIELDS: usize = 1000;
 
 pub(crate) type ColumnId = (String, i64);
@@ -38,14 +38,15 @@ pub(crate) struct ColumnIds {
     pub version: i64,
     /// The id that a column with this name has, or gets when it is added.
     pub by_name: BTreeMap<String, ColumnId>,
-    /// By present name. An id has only the first of them.
+    /// The former names of each column, by its present name. An id contains only the first name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     former_names: BTreeMap<String, Vec<String>>,
-    /// The names that have passed between the columns of this MySQL table. If it replaces another table, they may mean
-    /// other columns than they did there.
+    /// The names that have moved from one column of this MySQL table to another. If this table replaces another one,
+    /// these names may refer to different columns than they did in the replaced table.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub moved_names: BTreeSet<String>,
-    /// The table's earlier names, each with the former names of its columns at that time. Their exclusions and masks stay.
+    /// The table's earlier names, each with the former names of its columns at that time. Their exclusions and masks
+    /// still apply.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub former_tables: BTreeMap<String, BTreeMap<String, Vec<String>>>,
 }
@@ -79,7 +80,7 @@ impl ColumnIds {
         names
     }
 
-    /// Notes that this table has been `table`, with the ids `earlier`.
+    /// Records that this table was earlier named `table`, and had the ids `earlier`.
     pub(crate) fn inherit(&mut self, table: &str, earlier: &ColumnIds) {
         self.former_tables.extend(earlier.former_tables.clone().into_iter().take(MAX_FORMER_TABLES));
         self.former_tables.insert(table.to_owned(), earlier.former_names.clone());
@@ -97,8 +98,8 @@ impl ColumnIds {
         tables.flat_map(|table| names.iter().map(move |name| format!("{table}.{name}"))).collect()
     }
 
-    /// Gives these names to new columns. That is safe where nobody can tell which columns they are, because no value then
-    /// joins those of another column. Copies need a new read to fill them.
+    /// Assigns new column ids to these names. That is safe if the columns cannot be identified, because their values
+    /// are then never mixed with those of another column. Copies need a new read to fill the new columns.
     pub(crate) fn replace<'a>(&mut self, names: impl IntoIterator<Item = &'a String>) {
         self.alter(&Vec::from_iter(names.into_iter().map(|name| (name.clone(), None))));
     }

@@ -24,7 +24,8 @@ impl Names {
     }
 }
 
-/// Shows the selection the columns that it hides, so that it can warn of others with their names.
+/// Passes the excluded and masked columns to the selection, so that it can warn about other columns with the same
+/// names.
 pub(crate) fn note_hidden(selection: &Selection, tables: &[Names]) -> Result<()> {
     for Names([_, table, columns]) in tables {
         columns.iter().try_for_each(|column| selection.note_column(&table[0], &column[table[0].len() + 1..]))?;
@@ -44,8 +45,8 @@ pub(crate) fn lists(config: &Config, namespace: &str) -> String {
     serde_json::json!(given).to_string()
 }
 
-/// The positions of the tables of which the lists capture more than when `offset` was stored.
-/// Debezium's offsets have no lists.
+/// The positions of the tables for which the lists now capture more than when `offset` was stored. Debezium's offsets
+/// have no lists.
 pub(crate) fn added<'a>(
     offset: &SourceOffset,
     config: &Config,
@@ -74,7 +75,7 @@ pub(crate) fn added<'a>(
     Ok((0..tables.len()).filter(|index| is_added[*index]).collect())
 }
 
-/// Reports a table of which the lists capture more than its snapshot has read.
+/// Reports a table for which the lists capture more than its snapshot has read.
 pub(crate) fn report_added(config: &Config, repairs: &mut Repairs, queue: &mut Queue, table: &str) {
     const ADDED: &str = "the table, or a column of it, was added to the lists after the snapshot, so copies lack it for the existing rows";
     if config.text("snapshot.mode") == "initial_only" {

@@ -28,7 +28,7 @@ pub(crate) fn decompress<T: DeserializeOwned>(offset: &SourceOffset, key: &str) 
     serde_json::from_slice(&text).ok()
 }
 
-/// For a text of which an offset needs only to show a change.
+/// A checksum, for a text that an offset stores only to detect a change.
 pub(crate) fn checksum(text: &str) -> u32 {
     let mut crc = flate2::Crc::new();
     crc.update(text.as_bytes());

@@ -109,14 +109,14 @@ pub(crate) struct Selection {
     /// For each column of `message.key.columns`, the patterns of its table and of itself.
     keys: Vec<(Patterns, Patterns)>,
     masks: Vec<(Patterns, Mask)>,
-    /// By its name in lower case, the first column that a captured table has had excluded or masked.
+    /// The first excluded or masked column of a captured table with each name, by that name in lower case.
     hidden: Mutex<BTreeMap<String, String>>,
-    /// The work tables that the log has named.
+    /// The work tables that have been logged.
     skipped: Mutex<BTreeSet<String>>,
 }
 
 impl Selection {
-    /// `namespace` is the word of the keys for what contains tables: `schema` or `database`.
+    /// `namespace` is the term that the configuration keys use for a container of tables: `schema` or `database`.
     pub(crate) fn new(config: &Config, namespace: &str) -> Result<Selection, ConfigError> {
         let mut masks = Vec::new();
         for key in config.properties().keys() {

@@ -343,8 +343,8 @@ impl Queue {
         }
     }
 
-    /// The queue for a starting task. Its first rows can be repeated ones, which copies count again. So if the worker may
-    /// drop records, they could take a read for whole that is not.
+    /// The queue for a starting task. The task may repeat its first rows, and copies count those again. If the worker
+    /// may drop records, copies could then mistake an incomplete read for a complete one.
     pub(crate) fn resume(offset: &SourceOffset, config: &Config) -> Result<Queue> {
         let mut queue = Queue::read(offset)?;
         if may_drop_records(config) {
@@ -397,7 +397,7 @@ impl Queue {
         }
         // A copy that has missed rows of the read prints these arguments of `vltava connect snapshot`.
         let arguments = [config.text("name"), &job.table].map(shell_word).join(" ");
-        // Only if the topic has got all rows can a copy put a short count down to compaction.
+        // A copy may attribute missing rows to compaction only if the topic has received all rows.
         let count = if may_drop_records(config) { "upper bound" } else { "exact" };
         let connector = [("name", config.text("topic.prefix")), ("snapshot", &arguments), ("count", count)];
         let source =

@@ -48,7 +48,7 @@ pub(crate) struct Cause {
     key: String,
     pub message: String,
     pub effect: Effect,
-    /// The read stands for a snapshot that `snapshot.mode` requests, so `auto.repair.max.bytes` does not apply.
+    /// The read replaces a snapshot that `snapshot.mode` requests, so `auto.repair.max.bytes` does not apply.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_snapshot: bool,
 }
@@ -241,7 +241,7 @@ impl Repairs {
     }
 }
 
-/// Why a table's read needs a person.
+/// Why a user must request a table's read.
 fn find_obstacle(routes: &Routes<'_>, selection: &Selection, table: &str) -> Result<Option<&'static str>> {
     let is_left_out = !selection.snapshots(table)?;
     Ok(routes.obstacle(table).or(is_left_out.then_some("`snapshot.include.collection.list` leaves it out")))

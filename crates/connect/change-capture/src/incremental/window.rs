@@ -1,4 +1,4 @@
-//! The rows of a chunk that wait for their place in the stream.
+//! The rows of a chunk, buffered until the stream reaches the position at which they can be emitted.
 
 use std::collections::HashMap;
 

@@ -37,7 +37,7 @@ const MAX_RESTARTS_WITHOUT_LOCK: u32 = 3;
 
 struct Chunk {
     window: Window<(Vec<Cell>, usize)>,
-    /// The stream has passed all that the chunk contains when it is here.
+    /// At this position, the stream has passed every change that the chunk contains.
     end: Position,
     /// The progress after it.
     progress: Progress,
@@ -68,7 +68,7 @@ pub(super) struct Backfill {
     xa_commits: VecDeque<String>,
     reader: Option<Reader>,
     next_attempt: Instant,
-    /// The end of the binlog at a time. The reads that were requested before begin when the stream is there.
+    /// The end of the binlog at some time. Reads that were requested before that time begin when the stream reaches it.
     start: Option<(i64, Position)>,
     restarts: u32,
     /// Whether [`Backfill::view`] has the transaction that is being streamed.
@@ -329,7 +329,7 @@ impl Reader {
         let filter = format!("({filter}\n)");
         let table = capture.table(definition)?;
         let definition = &table.definition;
-        // Only the end of a read tells the new rows of a table without a key from the old ones.
+        // In a table without a key, copies can distinguish new rows from old ones only at the end of a read.
         let key = if job.replaces && !table.has_key() { Vec::new() } else { key(definition, job)? };
         if job.cause.is_some() {
             let sql = format!("SELECT data_length FROM information_schema.tables WHERE {}", name.condition());

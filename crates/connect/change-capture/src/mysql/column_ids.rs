@@ -1,7 +1,8 @@
-//! Keeps the ids of the columns of those captured tables in which the stream's DDL has renamed or dropped some.
+//! Tracks the column ids of captured tables in which streamed DDL has renamed or dropped columns.
 //!
-//! A table that replaces another one, as in an online schema change, continues its ids by name. If names have passed between
-//! its own columns, the binlog does not show how its rows were copied. So those names get new ids.
+//! A table that replaces another one, as in an online schema change, inherits that table's ids by column name. If a
+//! name has moved from one column of the replacement to another, the binlog does not show which values were copied to
+//! it. Such names get new ids.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,7 +64,7 @@ impl AlteredColumns {
         }
     }
 
-    /// Whether a statement adds a column with a name that an earlier one had, whose values a copy still has.
+    /// Whether a statement adds a column with the name of an earlier column, whose values a copy still has.
     pub(super) fn reuses_name(&self, name: &Name, sql: &str) -> bool {
         let Some(ids) = self.get(name) else { return false };
         let is_filler =
@@ -87,7 +88,8 @@ impl AlteredColumns {
         }
     }
 
-    /// Notes the names that a statement has passed between the columns of a table, which need not be captured.
+    /// Records the names that a statement has moved from one column of a table to another. The table need not be
+    /// captured.
     pub(super) fn note_moved_names(&mut self, name: &Name, moved: BTreeSet<String>, time_us: i64) {
         if moved.is_empty() {
             return;

@@ -1,5 +1,5 @@
 //! Derives a table's [`Shape`] from CREATE TABLE and ALTER TABLE. The server has accepted these statements, so this
-//! checks no syntax. It returns `None` where it is not certain, and the catalog has to help.
+//! checks no syntax. It returns `None` if the result is uncertain, and the shape must then come from the catalog.
 
 use std::collections::BTreeSet;
 

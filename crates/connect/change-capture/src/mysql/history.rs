@@ -206,7 +206,7 @@ pub(super) async fn apply(
         let shape = match shape {
             Some(shape) if name.table.is_empty() => with_charset(capture, &name, shape, source, end).await?,
             Some(shape) if server.settings.reads(&name) => match shape.columns.is_empty() {
-                // The catalog can help only until the next DDL, so it is asked now.
+                // The catalog is valid for this position only until the next DDL, so query it now.
                 true => {
                     let current = definition_after(capture, &name, source).await?;
                     Some(current.filter(|it| check_labels(it).is_ok()).map_or(shape, |it| Shape::of(&it)))
@@ -240,7 +240,7 @@ async fn with_charset(
     Ok(Some(shape))
 }
 
-/// Whether the binlog after `source` is short enough to search it without need.
+/// Whether the binlog after `source` is short enough for a search that is not required.
 async fn is_near_end(capture: &mut Capture, source: &Source) -> Result<bool> {
     let end = capture.server.end(&mut capture.catalog.wire).await?;
     Ok(end.file == source.file && end.pos <= source.begin + MAX_LOOKAHEAD_BYTES)

@@ -45,7 +45,7 @@ pub(super) struct Table {
     pub name: Text,
     pub topic: Text,
     pub envelope: Schema,
-    /// The headers of its events, if a name has passed from one column to another or was changed.
+    /// The headers of its events, if a column was renamed or has taken the name of another.
     pub column_headers: [Option<Header>; 2],
     key: Fields,
     row: Fields,

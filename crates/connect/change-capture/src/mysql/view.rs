@@ -39,7 +39,7 @@ pub(super) enum Locking {
     /// For a trial.
     Never,
     AsConfigured,
-    /// The last lock has brought no progress. A lasting error must not block the server at each restart.
+    /// The task made no progress after the last lock. A persistent error must not block the server at each restart.
     IfUnavoidable,
 }
 

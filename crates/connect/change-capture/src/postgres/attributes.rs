@@ -131,7 +131,7 @@ fn possible(
     Some(numbers)
 }
 
-/// For each column, its numbers in all assignments that keep the order. `may_lack` also learns whether the attribute
+/// For each column, its numbers in all assignments that keep the order. `may_lack` also receives whether the attribute
 /// follows the last column.
 fn assign(
     columns: &[&str],

@@ -30,7 +30,7 @@ pub(super) struct Backfill {
     reader: Option<Reader>,
     chunk: Option<Chunk>,
     next_attempt: Instant,
-    /// The end of the WAL at a time. The reads that were requested before begin when the stream is there.
+    /// The end of the WAL at some time. Reads that were requested before that time begin when the stream reaches it.
     start: Option<(i64, Lsn)>,
 }
 

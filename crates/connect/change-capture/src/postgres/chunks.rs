@@ -35,7 +35,7 @@ pub(super) type Row = (Vec<Cell>, usize);
 pub(super) struct Chunk {
     pub window: Window<Row>,
     pub visibility: Visibility,
-    /// The stream has passed all that the chunk contains when it is here.
+    /// At this position, the stream has passed every change that the chunk contains.
     pub end: Lsn,
     /// The progress after it. `moved` has the keys that it covers.
     pub progress: Progress,
@@ -118,7 +118,7 @@ impl Reader {
         let Scan { table, mut select, order } =
             Scan::new(capture, &listed, subset, omitted, key.clone().ok(), None).await?;
         let (key, positions) = match key {
-            // Only the end of a read tells the new rows of a table without a key from the old ones.
+            // In a table without a key, copies can distinguish new rows from old ones only at the end of a read.
             _ if job.replaces && !table.is_keyed() => Default::default(),
             Err(error) => return Err(error),
             Ok(_) => order.ok_or_else(|| Error::data("the publication lacks a column of the table's key"))?,
@@ -250,7 +250,7 @@ impl Reader {
         if let Some(last) = &progress.last {
             range += &format!(" AND ({columns}) > {}", row_literal(&self.key, last));
         }
-        // The additional row shows whether the table goes on, and whether the last key is unique.
+        // The additional row shows whether the table has more rows, and whether the last key is unique.
         self.start(&format!("{range} ORDER BY {columns} LIMIT {}", self.limit + 1)).await?;
         let mut kept = 0;
         progress.is_at_end = true;

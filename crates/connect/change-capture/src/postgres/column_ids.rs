@@ -1,6 +1,7 @@
-//! Keeps the ids of the captured tables' columns. It finds renames and drops by comparing the names of column numbers.
+//! Tracks the column ids of the captured tables. It detects renames and drops by comparing the name of each column
+//! number.
 //!
-//! A column whose number is unknown gets a new id, so that its values join those of no other column.
+//! A column whose number is unknown gets a new id, so that its values are not mixed with those of another column.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -20,7 +21,7 @@ pub(super) const UNKNOWN: &str = "columns were dropped and added, and the catalo
 const UNSAFE: &str = "a column was dropped and another one added, which copies follow unless a concurrent migration has \
     reused its name; then take a snapshot with --replace";
 
-/// It follows the name in the key of the last table that has lost that name to another one.
+/// When a table takes over the name of another, the replaced table is stored under that name with this suffix.
 const REPLACED: &str = " (replaced)";
 
 /// The position of a transaction's commit, and that of the last change within it.
@@ -161,7 +162,7 @@ impl KnownColumns {
         let columns = columns_of(definition);
         let numbers = attributes::number(&columns, &attributes, &previous);
 
-        // The first message of a table has no earlier columns that its own could be taken for.
+        // In the first message of a table, the columns cannot be confused with earlier ones.
         let is_first = known.ids.version == 0 && previous == Numbers::default();
         let is_certain = numbers.unknown.is_empty();
         let doubt = match is_certain {
@@ -267,7 +268,7 @@ impl Known {
         true
     }
 
-    /// The ids for names from before `position`. Version 0 keeps consumers from taking them for the present names.
+    /// The ids for names from before `position`. Version 0 keeps consumers from treating them as the present names.
     fn ids_before(&self, numbers: &Numbers) -> ColumnIds {
         let mut ids = ColumnIds::new(self.ids.lineage);
         ids.former_tables.clone_from(&self.ids.former_tables);

@@ -1,4 +1,4 @@
-//! The fingerprint of a table: all that the catalog says of it, apart from what is known to be harmless.
+//! The fingerprint of a table: its whole definition in the catalog, except for the parts that are known to be harmless.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -186,8 +186,8 @@ impl Fingerprint {
         changes
     }
 
-    /// Finds new columns with a name that an earlier one had, whose values a copy still has. `vacated` holds the names that
-    /// the table has lost, and this updates it.
+    /// Finds new columns with the name of an earlier column, whose values a copy still has. `vacated` holds the names
+    /// that the table no longer has, and this function updates it.
     pub(super) fn reused_names(&self, old: &Fingerprint, vacated: &mut Vec<String>) -> Vec<Change> {
         let has_name = |table: &Fingerprint, name: &str| table.columns.values().any(|it| it.name == name);
         let mut changes = Vec::new();
@@ -295,7 +295,7 @@ pub(super) struct Fingerprints {
     pub max_oid: u32,
 }
 
-/// What one look at the catalog has found.
+/// The result of one read of the catalog.
 pub(super) struct Observation {
     pub began: Instant,
     pub fingerprints: Fingerprints,

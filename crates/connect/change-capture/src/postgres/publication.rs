@@ -212,7 +212,7 @@ pub(super) async fn plan(catalog: &Catalog, settings: &Settings) -> Result<Resul
             altered.push(table.clone());
         }
     }
-    // The new identity must also suit the publications of others.
+    // The new identity must also work with other publications.
     if !altered.is_empty() {
         for row in catalog.query("SELECT pubname::text FROM pg_publication", &[]).await? {
             let Some(other) = find(catalog, &get::<String>(&row, 0)?).await? else { continue };
