@@ -1,4 +1,5 @@
-//! The worker's plug-ins, and what it takes to use a connector's configuration with them. None of it needs the cluster.
+//! The worker's plug-ins, and the functions that apply a connector's configuration to them. None of this needs the
+//! cluster.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -9,7 +9,7 @@ use vltava_client::ErrorCode;
 /// Only the start of an error is searched. The search blocks a thread that also sends the worker's heartbeats.
 const MAX_SEARCHED_BYTES: usize = 32 << 10;
 
-/// What operating systems, TLS, HTTP servers and databases say, in lower case.
+/// Phrases in the errors of operating systems, TLS, HTTP servers and databases, in lower case.
 #[rustfmt::skip]
 const PHRASES: &[&str] = &[
     "connection refused", "connection reset", "connection closed", "broken pipe", "unreachable", "timed out",
@@ -23,7 +23,7 @@ const PHRASES: &[&str] = &[
     "schema registry", "too large", "panicked",
 ];
 
-/// What converters and the worker say, in lower case, and what it means.
+/// Phrases in the errors of converters and the worker, in lower case, each with its meaning.
 const REASONS: &[(&str, &str)] = &[
     ("invalid json", "the data is not JSON"),
     ("the first byte is 0", "the data starts like Avro, Protobuf or JSON Schema"),
@@ -63,7 +63,7 @@ fn mentions(text: &str, phrase: &str) -> bool {
     })
 }
 
-/// `what` has happened, followed by what is safe to show of `error`.
+/// The text `what`, followed by the parts of `error` that are safe to show.
 pub(crate) fn summary(what: &str, error: &str) -> String {
     let error = &error[..error.floor_char_boundary(MAX_SEARCHED_BYTES)];
     let symptoms = symptoms(error);

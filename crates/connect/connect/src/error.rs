@@ -63,7 +63,7 @@ impl From<HttpError> for ApiError {
     }
 }
 
-/// Why a worker does not start or cannot go on, or why it rejects a connector.
+/// Why a worker does not start or cannot continue, or why it rejects a connector.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum WorkerError {

@@ -52,7 +52,7 @@ pub(crate) async fn check_replicas(
             _ => continue,
         };
         let Some(factor) = value.trim().parse::<usize>().ok().filter(|factor| *factor > 1) else { continue };
-        // Without a response there is no verdict, and the task reports what fails.
+        // Without a response, the result is unknown. The task reports any failure later.
         let Ok(admin) = settings.admin(properties).map(|admin| admin.within(BROKERS_TIMEOUT)) else { break };
         let Ok(cluster) = admin.describe_cluster(true).await else { break };
         let brokers = cluster.nodes.len();

@@ -37,7 +37,8 @@ impl Catalog {
         warnings
     }
 
-    /// What would make a task fail now. It is no error, because the operator may put it right before a record arrives.
+    /// Problems that would make a task fail now. They are not errors, because the operator may fix them before a record
+    /// arrives.
     async fn advice(&self, given: &Properties) -> Vec<ConfigError> {
         let Ok(connector) = self.connector(given) else { return Vec::new() };
         let direction = connector.connector_type();

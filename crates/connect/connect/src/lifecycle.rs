@@ -16,7 +16,7 @@ use crate::{Mode, WorkerError};
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 const SESSION_KEY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Runs a worker until `setup.stop`. It fails only for what needs the operator.
+/// Runs a worker until `setup.stop`. It fails only on errors that the operator must fix.
 pub(crate) async fn run(setup: Setup) -> Result<(), WorkerError> {
     let mut probe = Probe::new(&setup.config).map_err(WorkerError::config)?;
     let owner = Owner::Group(setup.config.owner_group().to_owned());

@@ -45,7 +45,8 @@ impl<T> SchemaCache<T> {
     }
 }
 
-/// The recently used ones of the schemas that a stage builds for each record, so that later stages can cache by identity.
+/// The recently used schemas of a stage that builds one for each record. Reusing them lets later stages cache by
+/// identity.
 #[derive(Default)]
 pub(crate) struct Interned(Vec<Schema>);
 

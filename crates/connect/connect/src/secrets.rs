@@ -28,7 +28,7 @@ impl Masker {
         self.0.unmask(config, stored).iter().map(|key| ConfigError::new(key, &problem)).collect()
     }
 
-    /// The secrets that stand in `config`.
+    /// The secrets that `config` contains.
     pub(crate) fn secrets(&self, config: &Properties) -> Secrets {
         let mut secrets = Secrets::default();
         for (key, value) in config {

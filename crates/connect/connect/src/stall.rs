@@ -15,7 +15,7 @@ pub(crate) const KAFKA_PATIENCE: Duration = Duration::from_secs(7);
 /// An operation is stalled when it fails this long after its first failure.
 const RETRY_PATIENCE: Duration = Duration::from_secs(4);
 
-/// Awaits `work`, and holds a condition from the end of `patience` until it returns.
+/// Awaits `work`. If that takes longer than the timeout `patience`, it raises a condition until `work` returns.
 pub(crate) async fn watch<T>(
     conditions: &Conditions,
     patience: Duration,

@@ -138,7 +138,7 @@ impl Worker {
         }
     }
 
-    /// Completes when the worker cannot go on. An unavailable cluster is no such failure. It is safe to cancel.
+    /// Completes when the worker has a fatal error. An unavailable cluster is not fatal. It is safe to cancel.
     pub async fn failed(&self) -> WorkerError {
         match self.outcome.clone().wait_for(Option::is_some).await.as_deref() {
             Ok(Some(Err(error))) => error.clone(),

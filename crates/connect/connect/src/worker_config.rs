@@ -113,8 +113,8 @@ impl AdminRoutes {
             return AdminRoutes::Nowhere;
         }
 
-        // Apache's worker takes `admin.listeners.https.*` or else `ssl.*`. The keys of the other listeners apply only if
-        // that leaves no demand for certificates unmet.
+        // Apache's worker uses `admin.listeners.https.*` or else `ssl.*`. The keys of the other listeners apply only if
+        // they would not bypass a requirement for client certificates.
         let has_own_keys = given.keys().any(|key| key.starts_with("admin.listeners.https."));
         let wants_certificates = given
             .get("ssl.client.auth")

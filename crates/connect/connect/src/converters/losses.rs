@@ -42,7 +42,7 @@ impl<C> Reporting<C> {
         Ok((converted, has_replaced_null))
     }
 
-    /// Stores a difference if the null was in a captured row. The old row of a delete has nulls that stand for nothing.
+    /// Stores a difference if the null was in a captured row. The nulls in the old row of a delete are not real values.
     #[cold]
     fn check_captured_row(&mut self, topic: &str, data: &Data, headers: &[RawHeader]) {
         let Some((key, value)) = self.null_setting else { return };

@@ -108,7 +108,7 @@ impl Member {
         WORKER_STALLED.because(cause).group(self.herder.config.group())
     }
 
-    /// Forgets what only an uninterrupted leader may rely on.
+    /// Clears the state that is valid only while this worker remains the leader.
     fn resign(&self) {
         self.herder.configs.forget_claim();
         *self.assignor.lock() = Assignor::new(self.herder.config.max_rebalance_delay());
@@ -128,7 +128,7 @@ impl Member {
             match timeout_at(expiry, self.group.heartbeat()).await {
                 Ok(Ok(())) => {
                     self.confirm(sent);
-                    // The session counts from the request, so a held response must not postpone the next one.
+                    // The session counts from the request, so a delayed response must not postpone the next request.
                     delay = delay.saturating_sub(sent.elapsed());
                 }
                 // The generation also ends while the response to this worker's own JoinGroup is under way.

@@ -27,7 +27,7 @@ const SUBMIT_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long a connector may take to divide its work.
 const GENERATE_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// What the connector is started again for when it changes: the offset of its configuration, and its target state.
+/// The offset of the connector's configuration, and its target state. A change of either restarts the connector.
 fn version(state: &ConfigState, name: &str) -> Option<(i64, TargetState)> {
     Some((state.connectors.get(name)?.version, state.target(name)))
 }

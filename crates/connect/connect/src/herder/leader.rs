@@ -84,7 +84,8 @@ impl Herder {
 
     async fn write(&self, records: Vec<ConfigRecord>) -> ApiResult<()> {
         self.configs.write(records).await.map_err(|error| {
-            // Another leader may have fenced this one. A rebalance settles that, and reads what was written.
+            // Another leader may have fenced this one. A rebalance determines the leader, and reads the records that
+            // were written.
             self.rejoin.notify_one();
             error.context("cannot write to the config topic").into()
         })

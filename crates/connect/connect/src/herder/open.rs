@@ -25,7 +25,7 @@ use crate::stores::status::StatusStore;
 use crate::tasks::TaskEnvironment;
 use crate::{Mode, WorkerConfig};
 
-/// How often a worker on a standby asks whether the switch has happened.
+/// How often a worker on a standby checks whether the switch has happened.
 const STANDBY_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
@@ -43,7 +43,7 @@ pub(crate) struct Setup {
     pub(crate) killed: CancellationToken,
 }
 
-/// Waits for the cluster, and on a standby for the switch. It fails only for what needs the operator.
+/// Waits for the cluster, and on a standby for the switch. It fails only on errors that the operator must fix.
 pub(crate) async fn open_with_retries(setup: &Setup, probe: &mut Probe) -> Result<Herder> {
     let mut retry = setup.conditions.retry(Backoff::constant(RETRY_DELAY));
     let standby = setup.conditions.raiser();

@@ -1,4 +1,4 @@
-//! Asks the cluster whether the worker can use it, and whether it is a standby.
+//! Checks whether the worker can use the cluster, and whether the cluster is a standby.
 //!
 //! On a standby, the internal topics are read-only copies with the connectors of the primary. Running them would make each
 //! sink write everything twice. So would running them in the rehearsal of a failover or of a restore.
@@ -18,7 +18,7 @@ use crate::metrics::ClientKind;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 const INTERVAL: Duration = Duration::from_secs(2);
-/// How often a cluster that does not name the mirrors of topics is asked again. It may have been upgraded.
+/// How often the check is repeated for a cluster that does not report the mirrors of topics. It may have been upgraded.
 const UNSUPPORTED_INTERVAL: Duration = Duration::from_secs(600);
 
 pub(crate) struct Probe {

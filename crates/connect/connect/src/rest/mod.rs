@@ -162,7 +162,7 @@ async fn respond(service: Arc<Service>, routes: Routes, request: Request) -> Rep
     let body = Body::from_request(Request::from_parts(parts, body), &()).await?;
     let query = Query::parse(uri.query().unwrap_or_default());
     let call = Call { service, caller, method, uri, headers, query, body };
-    // A write goes on when its client disconnects, so that it does not stop halfway.
+    // A write continues when its client disconnects, so that it does not stop halfway.
     let handling = tokio::spawn(timeout(REQUEST_TIMEOUT, async move { call.handle(&segments).await }));
     let handled = handling.await.map_err(|_| ApiError::internal("Internal error; see the worker's log"))?;
     handled.map_err(|_| ApiError::internal("Request timed out"))?

@@ -70,12 +70,12 @@ impl Control {
         self.wait_for(|target| *target != current).await
     }
 
-    /// Waits until the task is told to stop.
+    /// Waits for a request to stop the task.
     pub async fn stopped(&self) {
         self.wait_for(|target| *target == Target::Stop).await;
     }
 
-    /// Sleeps. Returns false as soon as the task is told to stop.
+    /// Sleeps. Returns false as soon as the task receives a request to stop.
     pub async fn sleep(&self, delay: Duration) -> bool {
         tokio::time::timeout(delay, self.stopped()).await.is_err()
     }

@@ -42,7 +42,7 @@ impl Stage {
         }
     }
 
-    /// What lets a record pass this stage without losing it.
+    /// The remedy that lets a record pass this stage without being lost.
     pub fn remedy(&self) -> String {
         match self {
             Stage::Converter(_) => format!("Make `{self}` and its keys fit the data"),
@@ -160,8 +160,9 @@ impl Codec {
         }
     }
 
-    /// The end of a read is no row, so its schemas must not join the topic's subjects. If the converter cannot write a
-    /// string, the text goes as it is: a compacted topic rejects a null key, and removes a null value.
+    /// The end of a read is not a row, so its schemas must not be registered under the topic's subjects. If the
+    /// converter cannot write a string, the text is written unconverted: a compacted topic rejects a null key, and
+    /// removes a null value.
     #[cold]
     async fn encode_read_end<'a>(
         &mut self,

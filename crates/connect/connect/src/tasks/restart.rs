@@ -56,7 +56,7 @@ pub(crate) async fn catch_panic<T>(future: impl Future<Output = Result<T>>) -> R
     })
 }
 
-/// Runs a task until it is told to stop.
+/// Runs a task until it receives a request to stop.
 pub(super) async fn supervise(
     environment: Arc<TaskEnvironment>,
     spec: Arc<TaskSpec>,
@@ -197,7 +197,7 @@ fn report_failure(spec: &TaskSpec, control: &Control, error: &Error, delay: Opti
     });
 }
 
-/// Starts the task and runs it. `Ok` means that it was told to stop.
+/// Starts the task and runs it. `Ok` means that it has stopped on request.
 async fn run_once(
     environment: &Arc<TaskEnvironment>,
     spec: &TaskSpec,

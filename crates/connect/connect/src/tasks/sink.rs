@@ -238,7 +238,7 @@ impl Sink {
         })
     }
 
-    /// Runs until the task fails or is told to stop.
+    /// Runs until the task fails or receives a request to stop.
     pub async fn run(mut self) -> Result<()> {
         let outcome = catch_panic(async {
             let outcome = self.consume().await;

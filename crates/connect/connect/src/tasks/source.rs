@@ -76,7 +76,7 @@ pub(super) struct Shared {
 
 impl Shared {
     pub fn notify(&self, notice: Notice) {
-        // The loop has ended if nobody receives it.
+        // The send fails only if the loop has ended.
         let _ = self.notices.send(notice);
     }
 }
@@ -149,12 +149,12 @@ impl Source {
         })
     }
 
-    /// Runs until the task fails or is told to stop.
+    /// Runs until the task fails or receives a request to stop.
     pub async fn run(mut self) -> Result<()> {
         let mut outcome = self.poll_and_send().await;
         match outcome {
             Ok(()) => outcome = self.commit().await,
-            // Storing what has been delivered spares the next start from writing it again.
+            // Storing the offsets of the delivered records keeps the next start from writing them again.
             Err(_) => drop(tokio::time::timeout(CLEANUP_TIMEOUT, self.commit_delivered()).await),
         }
         if let Guarantee::ExactlyOnce(transactions) = &mut self.guarantee {

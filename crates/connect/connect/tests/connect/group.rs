@@ -65,7 +65,7 @@ async fn fewer_tasks_start_only_after_the_previous_ones_are_fenced() {
     let api = Api::joined(broker.address(), &[("exactly.once.source.support", "enabled")]).await;
     api.expect(201, "PUT /connectors/c/config", counter(json!({"tasks.max": 2, "count": 1}))).await;
     api.until_offsets(2, 1).await;
-    // This producer stands for a second task that goes on somewhere, with an open transaction.
+    // This producer simulates a second task that is still running elsewhere, with an open transaction.
     let address = broker.address().to_string();
     let zombie =
         Producer::new(ProducerConfig::new(address.as_str()).transactional_id("connect-cluster-c-1".to_owned()))

@@ -102,7 +102,7 @@ async fn each_change_and_each_denial_is_recorded_once_and_without_secrets() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_forwarded_change_names_its_caller_and_a_claimed_origin_hides_nobody() {
+async fn forwarded_change_names_its_caller_even_with_a_claimed_origin() {
     let broker = TestBroker::in_memory_with(&[QUICK_GROUPS[0], QUICK_GROUPS[1], HISTORY]).await;
     let leader = Api::joined(broker.address(), &[]).await;
     let follower = Api::joined(broker.address(), &[]).await;
