@@ -15,7 +15,7 @@ pub fn overwrites(config: &Config) -> bool {
     config.text(KEY) == "overwrite"
 }
 
-/// `existing` is the document or object in the way. `remedy` keeps both it and the new records.
+/// `existing` is the conflicting document or object. `remedy` keeps both it and the new records.
 pub fn failure(existing: impl Display, remedy: &str) -> Error {
     Error::fatal(format!(
         "{existing} exists and is not known to have the same records, as after the topic was recreated or the sink's \
