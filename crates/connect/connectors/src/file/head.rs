@@ -1,4 +1,4 @@
-//! The first bytes of a file, which tell it from another file with the same name.
+//! The first bytes of a file, which distinguish it from another file with the same name.
 //!
 //! An inode number would not: it is reused, and it changes when a file is restored or moves to another worker.
 

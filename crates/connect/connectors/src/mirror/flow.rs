@@ -53,7 +53,7 @@ pub(super) fn interval(config: &Config, name: &str) -> Option<Duration> {
     config.flag(&format!("{name}.enabled")).then(|| Duration::from_secs(seconds.max(1).into()))
 }
 
-/// Deals `items` out to at most `max_tasks` tasks, as a JSON list under `key`.
+/// Distributes `items` among at most `max_tasks` tasks, as a JSON list under `key`.
 pub(super) fn deal(key: &str, items: Vec<String>, max_tasks: usize) -> Vec<Properties> {
     let count = items.len().min(max_tasks);
     let share = |task| serde_json::Value::from_iter(items.iter().skip(task).step_by(count).cloned());

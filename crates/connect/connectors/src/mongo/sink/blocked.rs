@@ -22,7 +22,7 @@ use crate::mongo::client::{failure, first_document};
 use crate::mongo::{ID, Namespace};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// How long a write waits before its document makes way, and how long the document is absent.
+/// How long a write waits before its document is temporarily deleted, and how long the document stays absent.
 const YIELD_TIME: Duration = Duration::from_millis(1500);
 /// Beyond these, the writes that still fail are rejected at once.
 const MAX_WRITES: usize = 10_000;
@@ -30,7 +30,7 @@ const MAX_BYTES: usize = 32 << 20;
 
 /// A collection, and the bytes of the query for a document.
 type Key = (Namespace, Vec<u8>);
-/// A record whose write has failed for good.
+/// A record whose write has failed permanently.
 pub(super) type Rejected = (Arc<Route>, SinkRecord, Error);
 
 /// The writes of one document.

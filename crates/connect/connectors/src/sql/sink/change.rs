@@ -1,4 +1,4 @@
-//! Reads what a record asks of the database. A value is a struct, a map or Debezium's change event.
+//! Converts a record to a change of a table. A value is a struct, a map or Debezium's change event.
 
 use std::borrow::Cow;
 use std::collections::HashMap;

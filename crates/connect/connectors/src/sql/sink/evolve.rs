@@ -211,8 +211,8 @@ fn drop_index(table: &TableName, name: &str, index: &UniqueIndex, dialect: Diale
     }
 }
 
-/// Gives the table the change's key if a read follows or is requested. Returns false for a late change with the previous key, whose row
-/// that read brings.
+/// Gives the table the change's key if a read follows or is requested. Returns false for a late change with the
+/// previous key, because that read will write its row.
 pub(super) async fn follow_key(
     database: &mut dyn Database,
     columns: &[Column],
@@ -290,7 +290,7 @@ async fn replace_key(
     }
     if !is_usable {
         let names = Vec::from_iter(key.iter().map(|column| dialect.quote(&column.name))).join(", ");
-        // The source has at most one of the rows that share a new key, and the read brings that one.
+        // The source has at most one of the rows that share a new key, and the read writes that one again.
         if change.is_mirrored && change.part.is_some_and(|part| part != Part::Reported) {
             let shared = format!("SELECT {names} FROM {table} GROUP BY {names} HAVING COUNT(*) > 1");
             statements.push(format!("DELETE FROM {table} WHERE ({names}) IN (SELECT * FROM ({shared}) q)"));

@@ -1,5 +1,5 @@
-//! The types of a key's columns. MySQL indexes only strings of a limited length, and its default collations would make one
-//! row of keys that differ in case or in trailing spaces.
+//! The types of a key's columns. MySQL indexes only strings of a limited length, and its default collations would merge
+//! the rows of keys that differ only in case or in trailing spaces.
 
 use crate::sql::database::{Column, Database, Kind};
 use crate::sql::dialect::Dialect;
@@ -7,7 +7,7 @@ use crate::sql::limit::Limit;
 
 /// InnoDB's limit.
 const MAX_KEY_BYTES: usize = 3072;
-/// It lets a key gain a few numbers while its strings keep their length.
+/// Reserved so that a few numeric columns can be added to a key without shortening its strings.
 const MIN_RESERVED_BYTES: usize = 64;
 const BYTES_PER_CHARACTER: usize = 4;
 

@@ -1,5 +1,5 @@
-//! Notes which rows a connector's [new read](connect_api::read) of a source table has had, so that [`super::sweep`] can
-//! remove the others.
+//! Records which rows a connector's [new read](connect_api::read) of a source table contained, so that [`super::sweep`]
+//! can remove the others.
 //!
 //! The notes are in the database, because several tasks write one table, and any of them can be killed. Each read has a
 //! row in the table [`LOG`], and a side table with a row for each of its records. A record is noted before it is applied,

@@ -18,13 +18,13 @@ use crate::sql::database::{Column, Database, Kind, TableName, find_column};
 use crate::sql::dialect::Dialect;
 use crate::sql::limit::Limit;
 
-/// It leaves space for the suffix of a further column within PostgreSQL's 63 bytes.
+/// The limit leaves space for the suffix of a further column within PostgreSQL's 63 bytes.
 const MAX_STEM_BYTES: usize = 40;
 
 pub(super) const DEPENDENT_REMEDY: &str =
     "if a view, an index or a constraint in the copy uses the column, drop that until the column has its new type";
 
-/// What the names of a column's further columns start with.
+/// The common prefix of the names of a column's further columns.
 fn prefix(column: &str) -> String {
     format!("{}_vltava_{}", &column[..column.floor_char_boundary(MAX_STEM_BYTES)], &digest(column)[..6])
 }
@@ -48,7 +48,7 @@ fn has_type(column: &Column, wanted: &Kind, settings: &Settings) -> bool {
     }
 }
 
-/// The field's column and type, if they differ. Without a schema, a value says too little about its type.
+/// The field's column and type, if they differ. A value without a schema does not determine a type.
 fn mismatch<'a>(columns: &'a [Column], field: &Field<'_>, settings: &Settings) -> Option<(&'a Column, Kind)> {
     let column = &columns[find_column(columns, field.name)?];
     let wanted = column_kind_in(settings.dialect, Some(field.schema?), &field.value)?;
@@ -155,8 +155,9 @@ pub(super) fn further_names(columns: &[Column], change: &Change<'_>, settings: &
     change.fields.iter().enumerate().map(name).collect()
 }
 
-/// The next change that needs no further column. An empty table takes the change's types, which a read without rows has not
-/// shown. A column follows a rename in case only, because it still matches its field.
+/// The next alteration that needs no further column. An empty table takes the change's types, because a read without
+/// rows could not provide them. A column is renamed if its field's name has changed only in case, because the two still
+/// match.
 pub(super) fn adaptation<'a>(
     columns: &'a [Column],
     change: &Change<'_>,

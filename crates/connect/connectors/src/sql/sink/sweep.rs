@@ -17,7 +17,7 @@ use crate::sql::dialect::Dialect;
 /// The kinds of the differences of a table, and of a topic, that a whole read ends.
 const TABLE_KINDS: [&str; 5] = ["read", "renamed", "created", "replaced", "incomplete"];
 const TOPIC_KINDS: [&str; 4] = ["read", "truncate", "key update", "gap"];
-/// Those of the records that the sink has skipped for the sake of a read.
+/// The kinds of difference for records that the sink has skipped because a read replaces them.
 const SKIPPED_KINDS: [&str; 2] = ["skipped", "no key"];
 
 /// One read of one table.
@@ -125,7 +125,8 @@ impl<'a> Sweep<'a> {
         self.end.source.iter().find(|(own, _)| own == name).map(|(_, value)| value.as_str())
     }
 
-    /// Whether only compaction can have taken rows of the read. A later record then replaces each of those.
+    /// Whether compaction is the only possible cause of missing rows in the read. A later record then replaces each of
+    /// them.
     async fn may_lack_rows(&self, host: &dyn TaskHost) -> Result<bool> {
         let is_exact = self.end.has_key && self.member("count") == Some("exact") && !self.settings.may_drop_rows;
         let topic = &self.record.origin.partition.topic;

@@ -69,7 +69,8 @@ pub(super) struct Tables {
     misfits: HashMap<TableName, usize>,
     /// The tables that [`check_cascades`] has seen. Its query is too slow to repeat after [`Tables::forget`].
     checked: HashSet<TableName>,
-    /// For each table whose primary key is not its records', their last key and the result of [`evolve::follow_key`].
+    /// For each table whose primary key differs from that of its records: their last key, and the result of
+    /// [`evolve::follow_key`].
     keys: HashMap<TableName, (Vec<String>, Option<Part>, bool)>,
     logged: HashMap<TableName, Logged>,
     /// Set when [`Tables::prepare`] has created a table.
@@ -132,7 +133,8 @@ impl Tables {
         Box::pin(self.prepare_with_types(database, change, is_marked, index, settings)).await
     }
 
-    /// Reads the log. It adds the types that a user has chosen, and that a read is due, so that the other tasks know both.
+    /// Reads the log. It adds entries for the types that a user has chosen and for a due read, so that the other tasks
+    /// see both.
     async fn examine(
         &mut self,
         database: &mut dyn Database,
@@ -147,7 +149,7 @@ impl Tables {
 
         if logged.stage == Stage::Steady {
             let columns = database.table(&change.table).await?.unwrap_or_default();
-            // A field of a marked record has kept its type if that is the one with which the session knew its column.
+            // A field of a marked record has kept its type if that type fits the column that the session has cached.
             let has_old_type = |field: &&Field<'_>| {
                 change.part.is_none()
                     || cached.as_ref().is_some_and(|table| retype::fits(&table.columns, field, settings))
@@ -159,7 +161,7 @@ impl Tables {
                 let id = retype::choice(&columns, field, settings).filter(|id| !logged.choices.contains(id));
                 let Some(id) = id else { continue };
                 match names.log(database, id, &[field.name], dialect).await {
-                    // A user who may not create the log gets no read applied either.
+                    // Without the permission to create the log, the sink cannot apply a read either.
                     Err(error) if error.kind != ErrorKind::Retriable => tracing::debug!(%error, "cannot log a type"),
                     outcome => outcome?,
                 }
@@ -188,7 +190,7 @@ impl Tables {
             Some(logged) => logged.clone(),
             None => {
                 let logged = self.examine(database, &change, is_marked, settings).await?;
-                // A delete shows only the key's types, so the next whole row looks again.
+                // A delete contains only the key's types, so the check is repeated for the next whole row.
                 let stage = if logged.stage == Stage::Pending { Stage::Pending } else { Stage::Steady };
                 let known = Logged { stage, has_seen_row: change.has_whole_row(), ..logged.clone() };
                 self.logged.insert(change.table.clone(), known);

@@ -49,7 +49,7 @@ const ALTERED_TABLE: [&str; 11] = [
     "(error 1068)",
     "(error 1091)",
 ];
-/// Another task can be first at each step of a key's change.
+/// At each step of a key change, another task may be faster and cause a retry.
 const MAX_ATTEMPTS: u32 = 8;
 
 pub(super) struct SqlSinkTask {

@@ -35,7 +35,7 @@ impl Identity {
         Ok(Identity { table: table.clone(), oid, contents, is_unsent: false, was_missing: false })
     }
 
-    /// Whether the table, which `exists` or not, is another one than at the last call.
+    /// Whether the table has been replaced since the last call. `exists` says whether it exists now.
     pub(super) async fn has_changed(
         &mut self,
         exists: bool,

@@ -305,7 +305,7 @@ async fn recreated_table_that_has_passed_the_offset_is_reported() {
 }
 
 #[tokio::test]
-async fn recreated_table_without_an_oid_is_told_from_an_altered_one() {
+async fn recreated_table_without_an_oid_is_distinguished_from_an_altered_one() {
     const TABLE: &str = "DROP TABLE IF EXISTS t; CREATE TABLE t (id INT PRIMARY KEY, v TEXT)";
     let is_reported = |host: &TestHost| host.warnings().messages().keys().any(|key| key.ends_with("t (recreated)"));
     for mut database in [Database::mariadb().await, Some(Database::sqlite())].into_iter().flatten() {

@@ -85,7 +85,7 @@ async fn table_that_someone_has_replaced_is_reported_after_a_restart() {
 }
 
 #[tokio::test]
-async fn replaced_table_without_an_oid_is_told_from_an_altered_one() {
+async fn replaced_table_without_an_oid_is_distinguished_from_an_altered_one() {
     const TABLE: &str = "DROP TABLE IF EXISTS t; CREATE TABLE t (id INT PRIMARY KEY)";
     let restored = format!("{TABLE}; INSERT INTO t VALUES (-3), (-2), (-1)");
     let steps = [(TABLE, false), ("ALTER TABLE t ADD n INT", false), (&*restored, true), (TABLE, true)];
