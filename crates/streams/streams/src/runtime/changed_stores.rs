@@ -8,7 +8,7 @@ use super::instance::Instance;
 use super::lost_state::{Commits, reset_command};
 use crate::topology::Definition;
 
-/// The metadata of a commit has 3072 bytes before Base64. This leaves room for the other entries.
+/// The metadata of a commit has 3072 bytes before Base64. This leaves space for the other entries.
 const MAX_DEFINITION_BYTES: usize = 2800;
 /// A store's mark, its position and its stream time.
 const STORE_OVERHEAD_BYTES: usize = 110;
@@ -32,7 +32,7 @@ pub(super) fn check_application(instance: &Instance, commits: &Commits) -> Resul
     }
     let old_names: BTreeSet<&str> = saved.iter().map(|it| it.store.as_str()).collect();
     let new_names: BTreeSet<&str> = current.iter().map(|it| it.store.as_str()).collect();
-    // A commit from version 0.1, or one without room for a store's definition, still has its mark.
+    // A commit from version 0.1, or one without space for a store's definition, still has its mark.
     let is_new = |store: &&str| !old_names.contains(*store) && metadata.iter().all(|it| mark(it, store).is_none());
     let removed = Vec::from_iter(old_names.difference(&new_names).copied()).join(", ");
     let added = Vec::from_iter(new_names.iter().copied().filter(is_new)).join(", ");

@@ -42,7 +42,7 @@ pub(super) async fn check(
     let inputs: BTreeSet<&str> = instance.subtopologies.iter().flat_map(topics::inputs).map(String::as_str).collect();
     let own = || commits.iter().filter(|(input, _)| inputs.contains(&*input.topic));
     let origins: Vec<Origin> = own().filter_map(|(_, commit)| Origin::read(&commit.metadata)).collect();
-    // The loss id tells the local stores of a rehearsal from those of a later failover to the same cluster.
+    // The loss id distinguishes the local stores of a rehearsal from those of a later failover to the same cluster.
     let step = 1 + loss_id.as_ref().map_or(0, |id| i64::from(murmur2(id.as_bytes())));
     let moves =
         origins.iter().map(|it| it.moves.saturating_add(if it.cluster_id == cluster_id { 0 } else { step })).max();

@@ -354,7 +354,7 @@ impl Task {
         result
     }
 
-    /// Runs operators. An error or a panic stops the task for good, because its state may be half updated.
+    /// Runs operators. An error or a panic stops the task permanently, because its state may be half updated.
     fn guarded<T>(&mut self, now: i64, run: impl FnOnce(&mut Task) -> Flow<T>) -> Flow<T> {
         if self.has_failed {
             return Err(TaskError::Stopped);

@@ -116,7 +116,7 @@ async fn read_tail(
     let mut has_ended = false;
     log.scan(position.offset.max(log.range.start)..log.range.end, |entry| {
         match entry {
-            // Beyond the commit's own marker. The log cleaner removes old tombstones without a trace.
+            // Beyond the commit's own marker. The log cleaner removes old tombstones completely.
             Entry::Gap(before) if before > end.saturating_add(1) => {
                 return Err(impossible(log, "may have had later records, and was compacted after the commit"));
             }

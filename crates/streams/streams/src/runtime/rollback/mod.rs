@@ -235,8 +235,8 @@ async fn write(instance: &Instance, producer: &Producer, plan: &Plan<'_>, mut co
         }
     }
     for (input, records) in &plan.repartitions {
-        // No task reads this record. Its stamp lets a second rollback tell the copies from their originals, and a
-        // standby that is not switched yet rejects it.
+        // No task reads this record. Its stamp lets a second rollback distinguish the copies from their originals, and
+        // a standby that is not switched yet rejects it.
         let headers = vec![(Stamp::HEADER.to_owned(), Some(plan.stamp.to_bytes()))];
         let first = Record { key: None, value: None, timestamp: instance.clock.now_ms(), headers };
         let offset = log::append(producer, input, &[first]).await? + 1;

@@ -1,4 +1,4 @@
-//! State that does not fit the topology or the committed offsets, and the ways out that the errors name.
+//! State that does not fit the topology or the committed offsets, and the remedies that the errors name.
 
 use vltava_client::CommittedOffset;
 use vltava_streams::codec::Json;
@@ -118,7 +118,7 @@ impl App {
 }
 
 #[tokio::test(flavor = "local", start_paused = true)]
-async fn changed_store_fails_the_start_on_a_new_machine_until_a_way_out_is_taken() {
+async fn changed_store_fails_the_start_on_a_new_machine_until_a_remedy_is_applied() {
     simulate();
     let app = App::with_line().await;
     app.count(app.config("a"), "x x y").await;
