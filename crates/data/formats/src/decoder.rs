@@ -113,7 +113,7 @@ impl Decoder {
     }
 
     /// Whether a subject that is named after the topic has this schema for its keys or its values. It is false if the
-    /// registry does not tell. The result is not cached.
+    /// registry does not provide that information. The result is not cached.
     pub async fn is_of_topic(&self, id: SchemaId, topic: &str, is_key: bool) -> bool {
         let context = self.context.as_deref();
         let Ok(definition) = self.client.schema(id, context).await else { return false };

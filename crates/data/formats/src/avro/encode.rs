@@ -230,7 +230,7 @@ impl<'a> Encoder<'a> {
 }
 
 /// Whether a string is the bytes of a decimal, as in Avro's JSON encoding. Text such as `n/a` would be valid bytes too,
-/// but nobody who types it means that number.
+/// but a user who types it does not mean that number.
 fn is_binary(text: &str) -> bool {
     text.contains(|character: char| character.is_control() && !matches!(character, '\t' | '\n' | '\r'))
 }

@@ -137,7 +137,8 @@ impl Mapper {
             (_, Type::Int8 | Type::Int16) => vec![("connect.type", Some(schema.kind.name()))],
             _ => Vec::new(),
         };
-        // A field that the subject has without these stays so: its readers' types and the ids in keys must not change.
+        // A field that the subject has without these parameters does not get them: its readers' types and the schema
+        // ids in keys must not change.
         if !matches!(schema.kind, Type::Map(..)) {
             let own = schema.name.as_deref().filter(|name| name.starts_with("io.debezium."));
             let meaning = [
