@@ -1,7 +1,7 @@
 //! The files of a table, by their URLs.
 //!
-//! Whoever can write a table's metadata can put any URL into it. So a table reaches only what is below its own location,
-//! and no table may overlap a reserved location, such as the cluster's backup.
+//! A principal that can write a table's metadata can put any URL into it. So a table can access only files below its
+//! own location, and no table may overlap a reserved location, such as the cluster's backup.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};

@@ -49,7 +49,7 @@ impl BuiltIn {
         metadata.map(|metadata| self.table(name, &files, version, metadata)).transpose()
     }
 
-    /// Whoever can write the metadata must not be able to point the writer to another table's files.
+    /// Write access to the metadata must not allow redirecting the writer to another table's files.
     fn table(&self, name: &str, files: &Files, version: u64, metadata: Metadata) -> Result<Table> {
         let table = super::table(&self.warehouse, name, metadata, Some(path(files, version)))?;
         if table.files.url != files.url {

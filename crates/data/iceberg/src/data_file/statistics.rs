@@ -66,7 +66,7 @@ fn range(leaf: &Field, statistics: &Statistics) -> Option<[Bound; 2]> {
             _ => match leaf.kind {
                 Kind::Decimal { .. } => Some(Bound::Integer(i128::from_be_bytes(widen_decimal(bytes)?))),
                 Kind::String if std::str::from_utf8(bytes).is_ok() => Some(Bound::Bytes(bytes.to_vec())),
-                // Readers disagree about the order of bytes, and nobody filters raw values by range.
+                // Readers disagree about the order of bytes, and queries rarely filter raw values by range.
                 _ => None,
             },
         }
