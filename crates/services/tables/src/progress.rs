@@ -317,7 +317,7 @@ impl Progress {
                 "offsets {offset} to {last} of partition {partition} were deleted before they were written"
             ));
         }
-        // A later leader can say where its log diverges, and the consumer asks it.
+        // A later leader can report where its log diverges, and the consumer queries it for that.
         let order = log.leader_epoch.zip(epoch).map(|(leader, stored)| leader.cmp(&stored));
         let is_ahead = order.is_some_and(|it| it.is_lt()) || (offset > log.end && !order.is_some_and(|it| it.is_gt()));
         is_ahead

@@ -18,11 +18,12 @@ use crate::options::{Options, PREFIX};
 use crate::progress::Progress;
 use crate::{Shared, service_topics};
 
-/// The pause between two looks at the cluster. Each topic adds to it, because each look describes all their keys.
+/// The pause between two listings of the topics. It grows with their number, because each listing describes all their
+/// keys.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 const INTERVAL_PER_TOPIC: Duration = Duration::from_millis(5);
 const MAX_INTERVAL: Duration = Duration::from_secs(30);
-/// A look may be late by this much, and by one more pause. After that, the keys may have changed and changed back.
+/// A listing may be late by this much, and by one more pause. After that, the keys may have changed and changed back.
 const MAX_LOOK_DELAY: Duration = Duration::from_secs(5);
 const TOPICS_PER_REQUEST: usize = 100;
 /// The topic's ids in the clusters from which it was mirrored.
@@ -163,7 +164,7 @@ impl Shared {
         let mut topics: Topics = topics.into_iter().map(|topic| (topic.name.clone(), Arc::new(topic))).collect();
         let (previous, mut cause) = (self.topics.borrow().clone(), None);
         for (name, error) in failures {
-            // A principal may see topics that are none of its business.
+            // A principal may see topics that are unrelated to this service.
             let is_denied = error.code() == Some(ErrorCode::TopicAuthorizationFailed);
             let selection = &self.config.selection;
             let is_selected = selection.matches(&name) && !selection.is_of_own_service(&name);

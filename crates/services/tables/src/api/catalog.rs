@@ -63,7 +63,7 @@ impl From<HttpError> for Failure {
 }
 
 impl From<iceberg::Error> for Failure {
-    /// An engine deletes its files after a conflict, so every doubt about a commit must be a server error.
+    /// An engine deletes its files after a conflict, so a commit with an unknown outcome must return a server error.
     fn from(error: iceberg::Error) -> Failure {
         match error {
             iceberg::Error::Conflict(_) => Failure(StatusCode::CONFLICT, "CommitFailedException", error.to_string()),
@@ -130,7 +130,7 @@ fn require_on_table(
     Err(HttpError::new(403, format!("the table {name} has the ACLs of its topic, which do not allow this")).into())
 }
 
-/// Whoever gives a table to a topic must be allowed to create that topic's table.
+/// A caller that assigns a table to a topic must be allowed to create that topic's table.
 fn require_on_new_topic(caller: &Caller, properties: &BTreeMap<String, String>) -> Result<(), Failure> {
     properties.get(TOPIC_PROPERTY).map_or(Ok(()), |topic| require_creation(caller, topic))
 }
@@ -247,7 +247,8 @@ async fn commit(shared: State, caller: Login, path: TablePath, body: Body) -> Ou
         return created(catalog.create_from(&path.1, &commit).await);
     }
 
-    // The requirements decide, so a version that another commit has taken meanwhile is no conflict yet.
+    // Only the requirements determine a conflict. Another commit that has taken the version meanwhile is not one by
+    // itself.
     let (mut attempts, mut tried) = (0, None);
     loop {
         let table = find(&shared, &caller, Operation::Alter, &path).await?;

@@ -44,9 +44,9 @@ const HEAP_CHECK_BYTES: usize = 256 << 10;
 /// While this many tables are busy, no records are read.
 const MAX_JOBS: usize = 8;
 const TICK: Duration = Duration::from_millis(200);
-/// The records between two looks at the jobs and the clock.
+/// The number of records between two checks of the jobs and the clock.
 const MAX_BURST: usize = 2000;
-/// How often a stopped or dormant table is looked at.
+/// How often a stopped or dormant table is checked.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A table that has records to read and gets none for this long is stalled.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
@@ -227,7 +227,7 @@ impl Engine {
         };
         self.memory = self.memory - slot.memory + writer.memory();
         slot.memory = writer.memory();
-        // The time of a job is no time without records.
+        // The duration of a job does not count as time without records.
         slot.moved.0 += slot.worked.elapsed();
         slot.worked = Instant::now();
         if slot.partitions.is_empty() {
@@ -257,7 +257,8 @@ impl Engine {
                 slot.recover();
                 RECHECK_INTERVAL
             }
-            // The topic is described before the table is loaded, so one look can be wrong while another writer commits.
+            // The topic is described before the table is loaded, so a single check can be wrong while another writer
+            // commits.
             Error::Stopped(_) if !was_stopped => TICK,
             // Only the cause has the remedy. After the `drop` that `table-stopped` offers, the table would stop again.
             Error::Stopped(cause) if cause.starts_with(crate::writer::UNPROVEN) => {

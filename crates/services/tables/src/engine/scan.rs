@@ -17,7 +17,7 @@ use crate::Shared;
 use crate::error::{Error, Result};
 use crate::writer::{LogKeys, LogScan, Writer};
 
-/// The pause after a scan, as a multiple of its duration. It limits the cost of doubts that keep coming back.
+/// The pause after a scan, as a multiple of its duration. It limits the cost if scans are needed repeatedly.
 const PAUSE_FACTOR: u32 = 9;
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 

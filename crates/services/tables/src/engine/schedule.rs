@@ -15,7 +15,7 @@ use crate::lake::TableState;
 use crate::progress::Position;
 use crate::writer::Need;
 
-/// Scheduled jobs leave room for those that records need, so that reading goes on.
+/// Scheduled jobs leave slots free for the jobs that records need, so that reading continues.
 const MAX_SCHEDULED_JOBS: usize = MAX_JOBS - 2;
 /// A new writer commits soon, whatever its interval: the table appears, or a failure turns out to be over.
 const FIRST_COMMIT_DELAY: Duration = Duration::from_secs(1);

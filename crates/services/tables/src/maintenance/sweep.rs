@@ -37,7 +37,8 @@ pub(crate) async fn sweep(lake: &Lake, state: &TableState, name: &str) -> Result
     }
     table.remove_referenced(&mut orphans).await?;
     let snapshot_ms = table.metadata.snapshot().map_or(0, |snapshot| snapshot.timestamp_ms);
-    // The empty snapshot leaves a manifest list behind. So only data is worth one, or an idle table would never rest.
+    // The empty snapshot leaves a manifest list behind. So only data justifies one. Otherwise an idle table would keep
+    // getting snapshots.
     let has_recent_data = orphans.iter().any(|path| path.ends_with(".parquet") && !is_old_at(path, snapshot_ms));
     let is_fenced = has_recent_data && {
         let _writer_waits = state.index.lock().await;

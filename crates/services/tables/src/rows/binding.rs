@@ -170,7 +170,7 @@ impl Binder<'_> {
 
     fn fits(&self, column: &Field, shape: &Shape, way: Way) -> bool {
         has_types(column, shape, &|leaf, kind| match way {
-            // A promotion makes room for the value that the leaf could not hold.
+            // After a promotion, the leaf can hold the value that did not fit.
             Way::Promoted if kind != leaf.kind && kind.includes(leaf.kind) => true,
             _ if self.terms.excluded.contains(&(leaf.id, leaf.kind)) => false,
             Way::Exact => leaf.kind == kind,

@@ -104,7 +104,7 @@ impl Rows {
         self.declared = declared.to_vec();
         for column in declared {
             if let Location::After(change) = locate(self.schema.root(), column) {
-                // A declaration is the way out of a full table, so the limit on columns does not apply.
+                // A declaration is the remedy for a full table, so the limit on columns does not apply.
                 self.evolve_within(vec![change], usize::MAX).expect("there are no rows to fill");
             }
         }

@@ -230,7 +230,7 @@ impl Draft<'_> {
         for index in new {
             let column = &mut parent.children[index];
             let mut former: Vec<String> = sources::former_names(column).collect();
-            // An old name replaces a known one only in a real rename, so aliases cannot take turns without end.
+            // An old name replaces a known one only in a real rename, so that aliases cannot alternate indefinitely.
             if former.len() < MAX_FORMER_NAMES && !former.iter().any(|name| name == from) {
                 former.push(from.to_owned());
             }

@@ -1,4 +1,5 @@
-//! Keeps each column with its field of the change events when another engine passes names between columns.
+//! Keeps each column linked to its field of the change events when another engine moves names from one column to
+//! another.
 //!
 //! Such an engine has mostly repeated a swap of the source. If the columns were found by their new names, the swap's event
 //! would swap them again. So the table remembers the field of each column by the column's Iceberg id.
@@ -28,7 +29,7 @@ fn last_written_schema(table: &Table) -> Option<Schema> {
 }
 
 impl Rows {
-    /// Links the columns between which an engine has passed a name to the fields that they had before.
+    /// Links the columns whose names an engine has moved to the fields that they had before.
     pub(crate) fn keep_fields(&mut self, table: &Table) {
         if !self.has_valid_types {
             return;

@@ -88,7 +88,7 @@ impl Rows {
         let path = [vec![root], sources::path_to(root, id)].concat();
         let found = JsonType::of(new.kind);
 
-        // A declaration makes later values errors, but takes no column from those that had one.
+        // A declaration turns later values into errors, but values of a type that had a column keep it.
         if self.layout.is_chosen(id) {
             return self.is_replayed && self.former_types.had(&path, found);
         }

@@ -230,7 +230,8 @@ impl Rows {
 
             // A column that loses its name without getting another has been dropped.
             if let Some(holder) = before.holder(name).filter(|holder| header.ids.values().all(|id| id != holder)) {
-                // Mostly, a column that the table has not seen has never existed. It leaves the plain name to others.
+                // Usually, a column that the table has not seen has never existed. The plain name stays free for other
+                // columns.
                 let dropped = self.name_for_dropped(name, if has_columns(self, name) { 1 } else { 2 });
                 self.renames.lineages[index].set(&holder, &dropped);
 
@@ -256,7 +257,7 @@ impl Rows {
         }
 
         let is_clear = |(old, new): &(String, String)| !header.ids.contains_key(old) && !has_columns(self, new);
-        // The header of former names may have taken a column only a part of the way.
+        // The header of former names may have applied only some of a column's renames.
         let is_halfway = |(old, new): &(String, String)| {
             header.ids.contains_key(new) && self.renames.migrated_name(old).is_some_and(|name| name != new.as_str())
         };

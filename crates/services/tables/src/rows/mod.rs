@@ -200,7 +200,7 @@ pub(crate) struct Rows {
     pub(crate) difference: Option<String>,
 }
 
-/// What has become of a value.
+/// The result of writing a value.
 enum Outcome {
     /// It is in the data columns, apart from the field that this error names. The flag says that the row needs the raw
     /// value even without an error.
@@ -231,7 +231,7 @@ struct Row<'a> {
     found: Option<(JsonType, Option<Kind>)>,
     /// The columns lack a detail that is no error, such as nanoseconds.
     keeps_raw: bool,
-    /// What would make more of the record fit.
+    /// The schema changes that would make more of the record fit.
     changes: Vec<SchemaChange>,
     /// The columns that could not hold a JSON value, each with a type that can. The values may be stray ones.
     further: Vec<(i32, Field)>,

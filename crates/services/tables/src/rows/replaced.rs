@@ -1,5 +1,5 @@
-//! After a change of a field's type, a new read of the source writes all its values to a further column. That column then
-//! takes the field's name, and the earlier ones go.
+//! After a change of a field's type, a new read of the source writes all its values to a further column. That column
+//! then takes the field's name, and the earlier columns are removed.
 
 use std::collections::BTreeSet;
 

@@ -122,7 +122,7 @@ async fn table_that_is_dropped_right_after_it_was_disabled_stays_dropped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn row_goes_although_its_tombstone_has_expired_while_no_service_ran() {
+async fn row_is_deleted_although_its_tombstone_expired_while_no_service_ran() {
     let broker = TestBroker::in_memory_with(&[QUICK_GROUPS[0], ("log.cleaner.backoff.ms", "50")]).await;
     let (servers, directory) = (broker.address().to_string(), tempfile::tempdir().unwrap());
     let configs = [

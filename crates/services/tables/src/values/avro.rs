@@ -49,7 +49,7 @@ fn shape_of(schema: &AvroSchema, id: NodeId, path: &mut Vec<NodeId>, budget: &mu
         Avro::String | Avro::Enum(_) => Shape::of(Kind::String),
         Avro::Array(item) => Shape::nested(Kind::List, [inner(*item)]),
         Avro::Map(value) => Shape::nested(Kind::Map, [Shape::of(Kind::String), inner(*value)]),
-        // Only its presence says something, as in a union of markers.
+        // Only its presence carries information, as in a union of markers.
         Avro::Record(record) if record.fields.is_empty() && !is_root => Shape::of(Kind::Boolean),
         Avro::Record(record) => {
             let fields =

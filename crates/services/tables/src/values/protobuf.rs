@@ -70,7 +70,7 @@ fn message_shape(
         Some(WellKnown::Json) => Shape::of(Kind::String),
         // Columns cannot nest without end.
         None if path.contains(message) => Shape::of(Kind::String),
-        // Only its presence says something, as in the arms of a `oneof`.
+        // Only its presence carries information, as in the arms of a `oneof`.
         None if message.fields().len() == 0 && !path.is_empty() => Shape::of(Kind::Boolean),
         None => {
             path.push(message.clone());

@@ -156,7 +156,7 @@ impl Writer {
         progress.foreign_rows = stored.as_ref().and_then(|stored| stored.foreign_rows);
         progress.is_edited = stored.map_or(Some(false), |stored| stored.is_edited);
         if has_deletes {
-            // The rows with which a table was adopted, and those that `resume` has accepted, are no news.
+            // The rows with which a table was adopted, and those that `resume` has accepted, are already known.
             let foreign_rows = Some(index.foreign_rows()).filter(|rows| *rows > 0);
             if foreign_rows > progress.foreign_rows && progress.is_edited == Some(true) {
                 progress.difference.get_or_insert_with(|| FOREIGN_ROWS.to_owned());

@@ -27,7 +27,7 @@ const FRAME_BYTES: usize = 5;
 /// The schemas of the keys that a table has seen. They are committed with the offsets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KeyTypes {
-    /// Compaction has left none of a read's rows, so the first key after its end shows the schema that they had.
+    /// Compaction has removed all rows of a read, so the first key after its end shows the schema that they had.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) awaits_key_after_read: bool,
     schemas: Vec<KeySchema>,

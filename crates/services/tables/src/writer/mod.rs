@@ -113,7 +113,7 @@ pub(crate) struct Writer {
     has_differed: bool,
 }
 
-/// An existing table, and what is on its way into it.
+/// An existing table, and the data that is not yet committed to it.
 struct Target {
     uuid: String,
     schema_id: i32,
@@ -212,7 +212,7 @@ impl Writer {
         })
     }
 
-    /// What frees the most memory.
+    /// The action that frees the most memory.
     pub(crate) fn relief(&self) -> Need {
         if self.target.as_ref().is_some_and(|it| 4 * it.rows.bytes > self.memory()) {
             Need::Flush

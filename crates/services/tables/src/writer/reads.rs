@@ -45,7 +45,8 @@ pub(crate) struct Read {
     /// The arguments of `vltava connect snapshot` for its table, from the end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     snapshot: Option<String>,
-    /// Only compaction can have taken its rows, so a later record replaces each one that the table has not had.
+    /// Compaction is the only possible cause of missing rows, so a later record replaces each row that the table has
+    /// not received.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     may_lack_rows: bool,
     /// A record after its start has made the table differ.
@@ -69,7 +70,7 @@ impl Read {
         self.end.as_ref().is_some_and(|(partitions, ..)| self.ends.len() >= *partitions)
     }
 
-    /// Retention or a transform may have taken rows. Their old versions must then stay.
+    /// Retention or a transform may have removed rows. Their old versions must then stay.
     pub(super) fn replaces_rows(&self) -> bool {
         self.may_lack_rows || self.is_whole()
     }
@@ -197,7 +198,7 @@ impl Writer {
             };
             read.connector = member("name");
             read.snapshot = member("snapshot");
-            // Records that retention has taken stop the table until it is resumed.
+            // If retention has deleted records, the table stops until it is resumed.
             let has_skipped = self.progress.was_resumed || !self.progress.lost_below.is_empty();
             let is_compacted = self.topic.tombstone_retention_ms.is_some();
             let is_exact = member("count").is_some_and(|count| count == "exact");

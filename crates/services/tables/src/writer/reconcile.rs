@@ -35,7 +35,8 @@ use crate::values::{Decoder, Value};
 
 /// The rows that are looked up together.
 const MAX_LOOKUP_ROWS: usize = 1 << 16;
-/// `delete.retention.ms` may have been lower between two descriptions. So a gap is doubted after this time in any case.
+/// `delete.retention.ms` may have been lower between two descriptions. So after this time, a gap always counts as a
+/// possible missed tombstone.
 const MAX_TRUSTED_DELAY_MS: i64 = 600_000;
 /// For a writer that is less behind, a gap before a placeholder is taken for a transaction marker.
 const MIN_COMPACTION_DELAY_MS: i64 = 30_000;
@@ -111,7 +112,7 @@ impl Writer {
         if delay_ms > MIN_COMPACTION_DELAY_MS {
             self.progress.compacted_below.extend(log.map(|log| (partition, log.end)));
         }
-        // Without the whole log, a doubt can end in a condition, so a mere possibility is not enough.
+        // Without the whole log, a scan can end by raising a condition, so a merely possible miss does not start one.
         let is_whole = log.is_some_and(|log| log.start == 0) && !self.progress.lost_below.contains_key(&partition);
         if delay_ms > if is_whole { retention_ms.min(MAX_TRUSTED_DELAY_MS) } else { retention_ms } {
             self.add_gap(partition, true);

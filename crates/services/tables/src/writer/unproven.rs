@@ -71,7 +71,7 @@ fn doubt_of(header: &[u8]) -> Option<Doubt> {
 }
 
 impl Writer {
-    /// Fails at an event that is on the other side of such a change than the table's rows.
+    /// Fails at an event from before such a change if the table's rows are from after it, and the reverse.
     #[inline]
     pub(super) fn check_proven(&mut self, record: &ConsumerRecord) -> std::result::Result<(), Need> {
         let Some(target) = self.target.as_mut().filter(|target| target.mode.has_change_events()) else { return Ok(()) };
