@@ -205,7 +205,7 @@ impl Store {
         }
         if !decision.records.is_empty() {
             // If the commit fails or is cancelled, its outcome is unknown. The slot then stays empty, and the next
-            // write takes over again, which settles that outcome.
+            // write takes over again, which completes or aborts the transaction.
             let producer = slot.take().ok_or(Failure::Fenced)?;
             let change = changes::made(origin, &state, command, &decision.records);
             self.commit(&producer, &decision.records, &[], change).await?;
