@@ -1,8 +1,9 @@
 //! The memory budget for request bodies, records on their way to the brokers, fetched records and unsent responses.
 //!
 //! Large requests can fill three quarters of it. The rest is kept for small ones, so slow uploads do not stop other
-//! clients. Readers can fill half of it, and their pages shrink before they get there. Writers do not count what readers
-//! hold, because a slow reader holds it for minutes. So readers give way to writers, and never the reverse.
+//! clients. Readers can fill half of it, and their pages shrink before they reach that limit. The check for a writer
+//! ignores the readers' memory, because a slow reader holds it for minutes. So writers can delay readers, but not the
+//! reverse.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -170,7 +171,7 @@ mod tests {
     use crate::ProxyConfig;
 
     #[tokio::test]
-    async fn whatever_readers_hold_a_writer_gets_its_memory_and_a_reader_its_page() {
+    async fn memory_of_readers_blocks_neither_a_writer_nor_a_page() {
         const LIMIT: usize = 64 << 20;
         let (config, _) = ProxyConfig::from_properties([("client.id", "test")]).unwrap();
         // The monitor must not report to a cluster.

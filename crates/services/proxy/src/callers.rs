@@ -23,7 +23,7 @@ const VERIFY_INTERVAL: Duration = Duration::from_secs(1);
 /// A full set of known topics is emptied.
 const MAX_KNOWN_TOPICS: usize = 10_000;
 
-/// Who acts in the cluster for a caller.
+/// The identity with which a caller's requests reach the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Acting {
     /// The proxy, because it has no authentication.
@@ -34,8 +34,8 @@ pub(crate) enum Acting {
     Delegated,
 }
 
-/// Whom an instance or a job belongs to. It includes the token's groups and `Acting`, so that a caller never gets a
-/// client that has other permissions than its own.
+/// The owner of an instance or a job. It includes the token's groups and `Acting`, so that a caller never gets a client
+/// that has other permissions than its own.
 pub(crate) type Owner = (Principal, BTreeSet<Principal>, Acting);
 
 #[derive(Clone, Debug)]
@@ -91,7 +91,7 @@ impl Who {
 pub(crate) struct Clients {
     pub(crate) producer: Producer,
     pub(crate) admin: Admin,
-    /// The producer has failed for good, so the next request replaces these clients.
+    /// The producer has failed permanently, so the next request replaces these clients.
     pub(crate) is_broken: AtomicBool,
     consumer: ConsumerConfig,
     registry: ClientOptions,

@@ -128,7 +128,7 @@ impl Endpoints {
     pub(crate) fn lists_allow(&self, name: &str) -> bool {
         let family = family_of(name);
         let is_in = |list: &BTreeSet<String>| list.contains(name) || list.contains(&family);
-        // A list that was written to keep callers from reading cannot know these endpoints.
+        // A list that was written to block reads for Confluent's proxy does not name these endpoints.
         let is_new_way_to_read =
             matches!(name.strip_prefix("api.v2.consumers."), Some("receive" | "events" | "consume-string"));
         let blocks_reading =

@@ -97,7 +97,7 @@ pub(crate) async fn follow(call: Call) -> Result<Response> {
     stream.write_id(&mut first);
     first.push(b'\n');
     let (sender, mut receiver) = mpsc::channel(1);
-    // The new channel has room.
+    // The new channel has free capacity.
     let _ = sender.try_send(Bytes::from(first));
     let shared = stream.call.shared.clone();
     let stopping = shared.stopping.clone();

@@ -1,4 +1,4 @@
-//! The password or token with which an instance or a queue's member logs in.
+//! The password or token with which an instance or a queue's member authenticates.
 //!
 //! Such a consumer outlives the request that created it, and belongs to the caller rather than to one token. So each
 //! request passes its credentials on. If they expire between two requests, the consumer keeps its state and waits.

@@ -1,4 +1,5 @@
-//! What an instance has fetched and its caller has not received. No commit passes these records.
+//! The ledger: the records that an instance has fetched and its caller has not received. No commit passes these
+//! records.
 //!
 //! ```text
 //!  offsets ─▶   received   │   unconfirmed   │   buffered   │   not fetched

@@ -40,7 +40,7 @@ const MAX_WAITING: usize = 16;
 /// The header of a read's response that the caller returns as the query parameter `cursor`.
 const CURSOR: &str = "vltava-cursor";
 
-/// Each principal has its own names, so that nobody can find or take the names of others.
+/// Each principal has its own namespace, so that it cannot discover or take the names of other principals.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Key {
     owner: Owner,

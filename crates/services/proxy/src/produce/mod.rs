@@ -110,7 +110,8 @@ impl InFlight {
         InFlight { clients, monitor, results, charge, failure: None, partitions: None, written: 0 }
     }
 
-    /// Sends the drafts in order, and queues their results. It fails only if the producer has no room for the first.
+    /// Sends the drafts in order, and queues their results. It fails only if the producer has no buffer space for the
+    /// first.
     async fn send_all(&mut self, topic: &str, mut drafts: &[Draft], timestamp_ms: i64, buffer: &[u8]) -> Result<()> {
         loop {
             // Most records fit into an open batch, which takes many under one lock.
@@ -178,7 +179,7 @@ impl InFlight {
         match cause {
             SendError::BufferFull(_) => return self.monitor.at_limit("producer.buffer.memory"),
             SendError::Transaction(_) => self.clients.is_broken.store(true, Ordering::Relaxed),
-            // The cause names a topic, which those who see the condition may not be allowed to know.
+            // The cause names a topic, and principals that see the condition may lack the permission to see that name.
             SendError::TimedOut { .. } => self.monitor.failing("deliver records", "deliveries time out"),
             SendError::Metadata { error, .. } if error.is_retriable() => self.monitor.failing("deliver records", error),
             _ => {}
@@ -212,7 +213,7 @@ impl Drop for InFlight {
         let held = (self.clients.clone(), self.charge.take());
         runtime.spawn(async move {
             for delivery in results.into_iter().flatten() {
-                // The caller has left, so nobody needs the result.
+                // The caller has disconnected, so the result is not needed.
                 let _ = delivery.await;
             }
             drop(held);
