@@ -72,7 +72,7 @@ impl Listener {
     }
 }
 
-/// What clients can make a server hold or wait for.
+/// The limits on the memory and the time that clients can make a server use.
 #[derive(Clone, Debug)]
 pub struct Limits {
     /// Open connections (`http.max.connections`). At the limit, the server closes the one that has been idle longest.

@@ -1,4 +1,4 @@
-//! Reports what became of a response, for a service that must not count a lost response as received.
+//! Reports whether a response was delivered, for a service that must not count a lost response as received.
 //!
 //! TCP cannot prove that a client has read a response. It does prove two kinds of loss: the connection ends before the
 //! response is written, or the client's kernel never acknowledges it. A reset after the acknowledgement proves nothing. It

@@ -211,7 +211,7 @@ async fn slow_clients_are_disconnected() {
 }
 
 #[tokio::test]
-async fn an_idle_connection_makes_room_for_a_new_one() {
+async fn idle_connection_is_closed_for_a_new_one() {
     let server = serve(Router::new(), &[("http.max.connections", "1")]).await;
     let idle = send(&server, "").await;
     assert!(call(&server, "GET /", "", "").await.ends_with("ok"));
