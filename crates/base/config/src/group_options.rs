@@ -1,7 +1,8 @@
-//! The keys of a group as typed values: its own settings over the broker's.
+//! A group's configuration as typed values. The group's overrides take precedence over the broker's settings.
 
 use std::collections::BTreeMap;
 
+use crate::iso_duration::iso_duration;
 use crate::key::Scope;
 use crate::layered::Layered;
 
@@ -30,58 +31,16 @@ impl OffsetReset {
         if !word.eq_ignore_ascii_case("by_duration") {
             return None;
         }
-        iso_duration_ms(duration).map(OffsetReset::ByDuration)
+        i64::try_from(iso_duration(duration)?.as_millis()).ok().map(OffsetReset::ByDuration)
     }
 }
 
-/// An ISO 8601 duration of days, hours, minutes and seconds, each at most once and in this order, in milliseconds.
-fn iso_duration_ms(text: &str) -> Option<i64> {
-    let text = text.to_ascii_uppercase();
-    let mut rest = text.strip_prefix('P')?;
-    let mut units: &[(char, i64)] = &[('D', 86_400_000), ('T', 0), ('H', 3_600_000), ('M', 60_000), ('S', 1000)];
-    let mut total = 0_i64;
-    let mut expects_more = true;
-    let mut in_time = false;
-    while !rest.is_empty() {
-        let number = rest.split(|character: char| !character.is_ascii_digit() && character != '.').next()?;
-        let letter = rest[number.len()..].chars().next()?;
-        let place = units.iter().position(|(unit, _)| *unit == letter)?;
-        if letter == 'T' {
-            if !number.is_empty() {
-                return None;
-            }
-            in_time = true;
-        } else {
-            let is_time = letter != 'D';
-            total = total.checked_add(milliseconds(number, units[place].1, letter == 'S')?)?;
-            if is_time != in_time {
-                return None;
-            }
-        }
-        expects_more = letter == 'T';
-        units = &units[place + 1..];
-        rest = &rest[number.len() + 1..];
-    }
-    (!expects_more).then_some(total)
-}
-
-/// A count of units in milliseconds; only seconds may have a fraction, of up to nine digits.
-fn milliseconds(number: &str, unit_ms: i64, may_have_fraction: bool) -> Option<i64> {
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
-    let in_digits = |text: &str| !text.is_empty() && text.len() <= 18 && text.bytes().all(|byte| byte.is_ascii_digit());
-    if !in_digits(whole) || !in_digits(fraction) || (number.contains('.') && !may_have_fraction) || fraction.len() > 9 {
-        return None;
-    }
-    let thousandths: i64 = format!("{fraction:0<3}")[..3].parse().ok()?;
-    whole.parse::<i64>().ok()?.checked_mul(unit_ms)?.checked_add(thousandths)
-}
-
-/// Which records a share group is given.
+/// Which records are delivered to a share group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IsolationLevel {
-    /// All of them.
+    /// All records.
     ReadUncommitted,
-    /// Those of committed transactions and those without one.
+    /// Records of committed transactions, and non-transactional records.
     ReadCommitted,
 }
 
@@ -92,25 +51,25 @@ pub struct GroupOptions {
     pub consumer_assignment_interval_ms: i32,
     /// How often members of a consumer group send heartbeats.
     pub consumer_heartbeat_interval_ms: i32,
-    /// How long a member of a consumer group may be silent.
+    /// How long a member of a consumer group stays in it without a heartbeat.
     pub consumer_session_timeout_ms: i32,
     /// The shortest time between two assignments of a share group.
     pub share_assignment_interval_ms: i32,
     /// Where a new share group begins.
     pub share_auto_offset_reset: OffsetReset,
-    /// How often a record is delivered before it is given up.
+    /// The maximum number of delivery attempts for a record.
     pub share_delivery_count_limit: i32,
     /// How often members of a share group send heartbeats.
     pub share_heartbeat_interval_ms: i32,
-    /// Which records a share group is given.
+    /// Which records are delivered to a share group.
     pub share_isolation_level: IsolationLevel,
-    /// The most records of one partition out for delivery at once.
+    /// The maximum number of in-flight records of one partition.
     pub share_partition_max_record_locks: i32,
-    /// How long a member may hold a record.
+    /// The duration of a record's acquisition lock.
     pub share_record_lock_duration_ms: i32,
-    /// Whether a member may prolong its hold on a record.
+    /// Whether a member may renew an acquisition lock.
     pub share_renew_acknowledge_enable: bool,
-    /// How long a member of a share group may be silent.
+    /// How long a member of a share group stays in it without a heartbeat.
     pub share_session_timeout_ms: i32,
     /// The shortest time between two assignments of a streams group.
     pub streams_assignment_interval_ms: i32,
@@ -118,15 +77,15 @@ pub struct GroupOptions {
     pub streams_heartbeat_interval_ms: i32,
     /// How long an empty streams group waits for more members.
     pub streams_initial_rebalance_delay_ms: i32,
-    /// How many warm copies of each task a streams group keeps.
+    /// How many standby replicas of each task a streams group keeps.
     pub streams_num_standby_replicas: i32,
-    /// How long a member of a streams group may be silent.
+    /// How long a member of a streams group stays in it without a heartbeat.
     pub streams_session_timeout_ms: i32,
     /// The dead-letter topic of a share group; empty for none.
     pub errors_deadletterqueue_topic_name: String,
     /// Whether a dead letter contains the original key and value.
     pub errors_deadletterqueue_copy_record_enable: bool,
-    /// The longest hold of a heartbeat; 0 for none.
+    /// The maximum delay of a heartbeat response; 0 for none.
     pub vltava_heartbeat_hold_ms: i32,
     /// The delay before the second delivery of a record; 0 for none.
     pub vltava_share_retry_backoff_ms: i64,
@@ -137,8 +96,8 @@ pub struct GroupOptions {
 }
 
 impl GroupOptions {
-    /// The settings of a group that has these of its own, on a node whose broker keys have these values (defaults
-    /// included, as `BrokerLayers::value` gives them). A value that its row does not allow is passed over.
+    /// The settings of a group with these overrides, on a node whose broker keys have these values (defaults
+    /// included, as `BrokerLayers::value` returns them). An invalid value is ignored.
     pub fn resolve(
         overrides: &BTreeMap<String, String>,
         broker_value: impl Fn(&str) -> Option<String>,
@@ -174,7 +133,7 @@ impl GroupOptions {
 }
 
 impl Default for GroupOptions {
-    /// The settings of a group where nobody set anything.
+    /// The settings of a group when all keys have their defaults.
     fn default() -> GroupOptions {
         GroupOptions::resolve(&BTreeMap::new(), |_| None)
     }
@@ -204,18 +163,19 @@ mod tests {
     }
 
     #[test]
-    fn a_share_group_begins_where_it_is_told() {
+    fn offset_reset_accepts_names_and_durations() {
         assert_eq!(OffsetReset::parse("earliest"), Some(OffsetReset::Earliest));
         assert_eq!(OffsetReset::parse("LATEST"), Some(OffsetReset::Latest));
         let by = |text: &str| OffsetReset::parse(&format!("by_duration:{text}"));
         assert_eq!(by("PT1H"), Some(OffsetReset::ByDuration(3_600_000)));
         assert_eq!(by("P1DT2H3M4.5S"), Some(OffsetReset::ByDuration(93_784_500)));
         assert_eq!(by("pt0.001s"), Some(OffsetReset::ByDuration(1)));
+        assert_eq!(by("PT1.5M"), Some(OffsetReset::ByDuration(90_000)));
         assert_eq!(by("P2D"), Some(OffsetReset::ByDuration(172_800_000)));
     }
 
     #[test]
-    fn what_is_no_duration_is_refused() {
+    fn invalid_offset_reset_is_rejected() {
         let by = |text: &str| OffsetReset::parse(&format!("by_duration:{text}"));
         for text in [
             "",
@@ -225,7 +185,6 @@ mod tests {
             "P1H",
             "PT1D",
             "PT1M1H",
-            "PT1.5M",
             "PT-1H",
             "P1DT",
             "PTT1H",

@@ -27,7 +27,7 @@ impl Setting for OffsetReset {
             "earliest" => Some(OffsetReset::Earliest),
             "latest" => Some(OffsetReset::Latest),
             "none" => Some(OffsetReset::None),
-            lower => iso_duration(lower.strip_prefix("by_duration:")?).map(OffsetReset::ByDuration),
+            lower => config::iso_duration(lower.strip_prefix("by_duration:")?).map(OffsetReset::ByDuration),
         }
     }
 }
@@ -41,32 +41,6 @@ impl Setting for IsolationLevel {
             _ => None,
         }
     }
-}
-
-/// Parses an unsigned, lower-case ISO 8601 duration, such as `p1dt2h3m4.5s`.
-fn iso_duration(text: &str) -> Option<Duration> {
-    let (days, time) = match text.strip_prefix('p')?.split_once('t') {
-        Some((days, time)) if !time.is_empty() => (days, time),
-        Some(_) => return None,
-        None => (text.strip_prefix('p')?, ""),
-    };
-    let mut total = Duration::ZERO;
-    let mut any = false;
-    for (part, units) in [(days, &[('d', 86_400)][..]), (time, &[('h', 3_600), ('m', 60), ('s', 1)][..])] {
-        let mut rest = part;
-        for (unit, seconds) in units {
-            if let Some((number, after)) = rest.split_once(*unit) {
-                let number: f64 = number.parse().ok().filter(|number| *number >= 0.0 && *number <= 1e9)?;
-                total += Duration::from_secs_f64(number * f64::from(*seconds));
-                rest = after;
-                any = true;
-            }
-        }
-        if !rest.is_empty() {
-            return None;
-        }
-    }
-    any.then_some(total)
 }
 
 /// A client-side partition assignor of the classic group protocol.
