@@ -121,11 +121,6 @@ impl Conditions {
         Conditions(Arc::new(Board { clock, random, state, reports, deferred }))
     }
 
-    /// Changes the name of the process, for a service that learns its address late.
-    pub fn set_reporter(&self, reporter: &str) {
-        reporter.clone_into(&mut self.0.state.lock().reporter);
-    }
-
     /// Gives a placeholder its value in all conditions that are raised from now on. On a node, `{file}` is the argument
     /// with which commands find its configuration.
     pub fn set_value(&self, name: &'static str, value: &str) {

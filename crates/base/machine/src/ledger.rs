@@ -59,11 +59,6 @@ impl<Record, Answer> Decision<Record, Answer> {
         self.answers.extend(other.answers);
         self
     }
-
-    /// Nothing to write and nobody to answer?
-    pub fn is_nothing(&self) -> bool {
-        self.records.is_empty() && self.answers.is_empty()
-    }
 }
 
 /// State that is rebuilt from its own log.

@@ -101,11 +101,6 @@ impl GroupCoordinator {
     pub fn offset_records(&self) -> Vec<GroupRecord> {
         self.offsets.iter().map(|(group, topic, number, it)| GroupRecord::offset(group, topic, number, it)).collect()
     }
-
-    /// Is there an offset of this partition whose transaction is still open?
-    pub fn is_unstable(&self, group_id: &str, topic: &str, partition: i32) -> bool {
-        self.pending.is_open(group_id, topic, partition)
-    }
 }
 
 impl Ledger for GroupCoordinator {

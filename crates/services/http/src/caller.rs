@@ -9,7 +9,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, header};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use security::{Authorizer, Operation, Principal, Resource, ResourceType};
+use security::{Authorizer, Operation, Principal, Resource};
 
 use crate::HttpError;
 use crate::connection::Connection;
@@ -112,11 +112,6 @@ impl Caller {
     /// Whether the ACLs allow the operation.
     pub fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.grant.authorizer.allows(&self.grant.principal, self.address, operation, resource)
-    }
-
-    /// Whether the ACLs allow the operation on at least one topic.
-    pub fn may_on_any_topic(&self, operation: Operation) -> bool {
-        self.grant.authorizer.allows_any(&self.grant.principal, self.address, operation, ResourceType::Topic)
     }
 
     /// Fails with 403 unless the ACLs allow the operation. The message names the missing permission.

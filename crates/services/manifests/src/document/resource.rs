@@ -43,14 +43,6 @@ impl Document {
     }
 }
 
-impl ObjectId {
-    /// The object that a resource names, even if its other fields are invalid.
-    pub fn of_json(resource: &Value) -> Option<ObjectId> {
-        let node = Node::from_json(resource);
-        Some(object_of(kind_of(&node)?, &node, node.text_at(&["metadata", "name"])?))
-    }
-}
-
 pub(super) fn kind_of(node: &Node) -> Option<Kind> {
     let name = node.text_at(&["kind"])?;
     Kind::ALL.into_iter().find(|kind| kind.resource_kind() == name)
