@@ -50,8 +50,12 @@ impl Prefix {
     }
 
     /// Adds whole batches to the current segment.
+    ///
+    /// # Panics
+    ///
+    /// If no segment is open, because the batches would be lost.
     pub fn write(&mut self, batches: &[u8]) -> Result<(), StorageError> {
-        let Some(open) = &mut self.open else { return Ok(()) };
+        let open = self.open.as_mut().expect("`begin_segment` is called before `write`");
         Batches::stored(batches).try_for_each(|batch| open.add(batch?.bytes(), IO_BYTES))
     }
 
