@@ -1,12 +1,12 @@
-//! Cells of CSV files that a spreadsheet never runs as a formula, and the values that it would change.
+//! Writes CSV cells: quoting, apostrophes against formulas, and detection of values that a spreadsheet would change.
 
 use std::borrow::Cow;
 
 /// Without it, Excel does not read a file as UTF-8.
 pub const BYTE_ORDER_MARK: &str = "\u{feff}";
-/// A spreadsheet that splits at one of these ignores the quotes, so a cell can also start behind it.
+/// A spreadsheet that splits at one of these ignores the quotes, so a cell can also start after it.
 const SEPARATORS: [char; 4] = [';', '\t', '\r', '\n'];
-/// A spreadsheet keeps so many digits of a number.
+/// A spreadsheet keeps this many digits of a number.
 const SPREADSHEET_DIGITS: usize = 15;
 
 /// A quoted cell, and whether apostrophes were added to it. Each place where a formula could start gets one.
@@ -34,6 +34,15 @@ pub fn quoted(text: &str) -> String {
     format!("\"{}\"", text.replace('"', "\"\""))
 }
 
+/// A cell with exactly this text, quoted where Kafka's tools quote it: if it is long or has a character up to the
+/// comma. A semicolon and other white space are quoted too, because a spreadsheet may split at the first and a reader
+/// may trim the second.
+pub fn quoted_if_needed(text: &str) -> String {
+    const MAX_UNQUOTED_BYTES: usize = 24;
+    let is_special = |it: char| it <= ',' || it == ';' || it.is_whitespace();
+    if text.len() > MAX_UNQUOTED_BYTES || text.contains(is_special) { quoted(text) } else { text.to_owned() }
+}
+
 /// Whether a spreadsheet would show other characters for this text, because it takes it for a number, a date or a formula.
 pub fn is_changed_by_spreadsheets(text: &str) -> bool {
     let looks_numeric = text.contains(|it: char| it.is_ascii_digit())
@@ -59,21 +68,21 @@ pub fn loses_digits(number: &str) -> bool {
 }
 
 fn escaped(text: &str, needs_apostrophe: &dyn Fn(usize, &str) -> bool) -> (String, bool) {
-    // A lone dash is text to a spreadsheet. Behind a separator it is not alone, because the next cells follow it.
+    // A lone dash is text to a spreadsheet. After a separator it is not alone, because the next cells follow it.
     if text == "-" {
         return (quoted(text), false);
     }
 
-    let mut cell = String::from('"');
+    let mut cell = String::with_capacity(text.len());
     let mut is_escaped = false;
     for (index, piece) in text.split_inclusive(SEPARATORS).enumerate() {
         if needs_apostrophe(index, piece) {
             cell.push('\'');
             is_escaped = true;
         }
-        cell += &piece.replace('"', "\"\"");
+        cell += piece;
     }
-    (cell + "\"", is_escaped)
+    (quoted(&cell), is_escaped)
 }
 
 /// Skips the apostrophes that the text has itself, so that removing one from each such place restores it.
@@ -132,6 +141,13 @@ mod tests {
         for text in ["=1", "+SUM(A1)", "-2+cmd|' /C calc'!A0", "a\n@SUM(A1)", "a;-1+"] {
             assert!(guarded(text).1, "{text}");
         }
+    }
+
+    #[test]
+    fn only_long_text_and_special_characters_need_quotes() {
+        let cells = ["", "a-b.c", "a b", "a;b", "a\"b"].map(quoted_if_needed);
+        assert_eq!(cells, ["", "a-b.c", "\"a b\"", "\"a;b\"", "\"a\"\"b\""]);
+        assert_eq!([24, 25].map(|length| quoted_if_needed(&"a".repeat(length)).len()), [24, 27]);
     }
 
     #[test]

@@ -4,6 +4,7 @@
 
 use config::text::{decode, excerpt};
 use config::units::{has_comment, without_separators};
+use selection::csv::quoted_if_needed;
 use types::{TopicPartition, validate_topic_name};
 
 use crate::csv::{self, Splitter};
@@ -155,21 +156,11 @@ fn is_formula(text: &str) -> bool {
 
 /// A row as a line, without its end. A topic name needs no apostrophe: it cannot contain a function call.
 pub fn line(group: Option<&str>, key: &TopicPartition, offset: i64) -> String {
-    let row = format!("{},{},{offset}", quoted(&key.topic), key.partition);
+    let row = format!("{},{},{offset}", quoted_if_needed(&key.topic), key.partition);
     match group {
-        Some(group) if is_formula(group) => format!("{},{row}", quoted(&format!("'{group}"))),
-        Some(group) => format!("{},{row}", quoted(group)),
+        Some(group) if is_formula(group) => format!("{},{row}", quoted_if_needed(&format!("'{group}"))),
+        Some(group) => format!("{},{row}", quoted_if_needed(group)),
         None => row,
-    }
-}
-
-/// Quotes a field where Kafka's tool does: if it is long or has a character up to the comma. A semicolon and other
-/// white space are quoted too, because a spreadsheet may split at the first and the reader trims the second.
-fn quoted(text: &str) -> String {
-    const LONG: usize = 24;
-    match text.len() > LONG || text.chars().any(|it| it <= ',' || it == ';' || it.is_whitespace()) {
-        true => format!("\"{}\"", text.replace('"', "\"\"")),
-        false => text.to_owned(),
     }
 }
 
