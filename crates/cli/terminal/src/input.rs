@@ -63,15 +63,15 @@ pub fn document(bytes: &[u8]) -> Result<String, String> {
 
 /// Replaces the `//` and `/* */` comments of JSON text by spaces, so that errors keep their line and column.
 pub fn without_comments(text: &str) -> String {
-    let (mut kept, mut rest, mut is_in_string) = (String::with_capacity(text.len()), text, false);
+    let (mut kept, mut rest) = (String::with_capacity(text.len()), text);
+    let mut nesting = data::json::Nesting::default();
     while let Some(first) = rest.chars().next() {
-        let (length, is_comment) = match (is_in_string, rest.as_bytes()) {
+        let (length, is_comment) = match (nesting.is_in_string(), rest.as_bytes()) {
             (false, [b'/', b'/', ..]) => (rest.find(['\n', '\r']).unwrap_or(rest.len()), true),
             (false, [b'/', b'*', ..]) => rest[2..].find("*/").map_or((rest.len(), false), |end| (end + 4, true)),
-            (true, [b'\\', b'"' | b'\\', ..]) => (2, false),
             _ => (first.len_utf8(), false),
         };
-        is_in_string ^= first == '"';
+        nesting.advance(rest.as_bytes()[0]);
         kept.extend(rest[..length].chars().map(|c| if is_comment && c != '\n' { ' ' } else { c }));
         rest = &rest[length..];
     }

@@ -3,14 +3,14 @@
 /// The result of a plug-in's method.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// What the worker does about an error.
+/// How the worker handles an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorKind {
     /// The same call may succeed later. The worker repeats it.
     Retriable,
-    /// One record is invalid. `errors.tolerance` decides whether the task goes on.
+    /// One record is invalid. `errors.tolerance` decides whether the task continues.
     Data,
-    /// The task cannot go on. The worker restarts it with back-off, from the stored offsets.
+    /// The task cannot continue. The worker restarts it with back-off, from the stored offsets.
     Failed,
     /// A restart cannot help, such as after a lost replication slot. The task stays failed until a user restarts it.
     Fatal,
@@ -20,7 +20,7 @@ pub enum ErrorKind {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {
-    /// What the worker does about it.
+    /// How the worker handles the error.
     pub kind: ErrorKind,
     /// What happened, and the remedy.
     pub message: String,

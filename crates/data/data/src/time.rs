@@ -21,7 +21,7 @@ pub enum TimeUnit {
     Nanos,
 }
 
-/// What a number counts.
+/// The meaning and unit of a date or time value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[allow(missing_docs, reason = "the names are Avro's")]

@@ -5,12 +5,14 @@ const MAX_LINE_PAIRS: usize = 1 << 31;
 
 /// Puts each member of a JSON text on its own line. Order and digits are kept, and the syntax is not checked.
 pub fn indent_json(text: &str) -> String {
-    let (mut out, mut depth, mut is_in_string, mut is_escaped) = (String::new(), 0_usize, false, false);
+    let (mut out, mut depth) = (String::new(), 0_usize);
+    let mut nesting = data::json::Nesting::default();
     let mut previous = ' ';
     for character in text.chars() {
-        if is_in_string {
-            is_in_string = is_escaped || character != '"';
-            is_escaped = !is_escaped && character == '\\';
+        let was_in_string = nesting.is_in_string();
+        // Only ASCII characters change the nesting.
+        nesting.advance(u8::try_from(character).unwrap_or(u8::MAX));
+        if was_in_string {
             out.push(character);
             continue;
         }
@@ -26,7 +28,7 @@ pub fn indent_json(text: &str) -> String {
             out.push(' ');
         }
         out.push(character);
-        (is_in_string, previous) = (character == '"', character);
+        previous = character;
     }
     out
 }

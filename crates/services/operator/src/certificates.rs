@@ -18,7 +18,7 @@ const CLOCK_SKEW_SECONDS: i64 = 300;
 const MAX_SECONDS: i64 = 253_402_300_799;
 /// X.509's limit on a common name.
 const MAX_NAME_LENGTH: usize = 64;
-/// The password is random and stands beside the store, so more rounds would add nothing.
+/// The password is random and is in the same Secret as the key store, so more rounds add no security.
 const KEY_STORE_ROUNDS: u32 = 2048;
 
 /// The CA that signs users' certificates.

@@ -1,7 +1,7 @@
 //! Reads and writes the Secrets of a batch of users.
 //!
 //! A Secret is read before the plan, which needs the password. It is written only when the plan has accepted the
-//! resource, and before Kafka changes, so that no password is set that nobody knows.
+//! resource, and before Kafka changes, so that each password in Kafka is also in a Secret.
 
 use manifests::{Authentication, Password, User};
 use reqwest::Method;

@@ -65,7 +65,7 @@ impl Column {
         parse::columns(text)
     }
 
-    /// The name behind `as`, or else the field as it was typed.
+    /// The name after `as`, or else the field as it was typed.
     pub fn name(&self) -> &str {
         &self.name
     }

@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use data::json::{string_length, value_length};
+
 /// One step of a path.
 #[derive(Clone, Debug)]
 pub(super) enum Step {
@@ -73,37 +75,8 @@ pub fn members(json: &[u8]) -> Option<Vec<Member<'_>>> {
 
 /// The value at the start of `json`, and what follows it after any white space.
 fn split_value(json: &[u8]) -> Option<(&[u8], &[u8])> {
-    let length = match json.first()? {
-        b'"' => string_length(json)?,
-        b'{' | b'[' => container_length(json)?,
-        _ => json.iter().position(|byte| matches!(byte, b',' | b'}' | b']' | ..=b' ')).filter(|length| *length > 0)?,
-    };
+    let length = value_length(json)?;
     Some((&json[..length], json[length..].trim_ascii_start()))
-}
-
-fn string_length(json: &[u8]) -> Option<usize> {
-    let mut at = 1;
-    loop {
-        at += memchr::memchr2(b'"', b'\\', json.get(at..)?)?;
-        if json[at] == b'"' {
-            return Some(at + 1);
-        }
-        at += 2;
-    }
-}
-
-fn container_length(json: &[u8]) -> Option<usize> {
-    let (mut at, mut depth) = (0, 0_usize);
-    loop {
-        match json.get(at)? {
-            b'"' => at += string_length(&json[at..])? - 1,
-            b'{' | b'[' => depth += 1,
-            b'}' | b']' if depth == 1 => return Some(at + 1),
-            b'}' | b']' => depth -= 1,
-            _ => {}
-        }
-        at += 1;
-    }
 }
 
 /// The content of a string, the text of any other value, or `None` for null.

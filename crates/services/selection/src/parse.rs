@@ -27,7 +27,7 @@ const MAX_PATTERN_BYTES: usize = 512 << 10;
 
 const FIELDS: [&str; 6] = ["key", "value", "header", "partition", "offset", "timestamp"];
 
-/// An operator stands before those that are its prefixes.
+/// Longer operators come first, so that `<=` is not parsed as `<`.
 const OPERATORS: [(&str, Operator); 7] = [
     ("==", Operator::Equal),
     ("=", Operator::Equal),

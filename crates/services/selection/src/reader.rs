@@ -53,7 +53,7 @@ impl Pending {
         self.ranges.front().map(|range| range.start)
     }
 
-    /// Forgets the offsets before `offset`.
+    /// Drops the offsets before `offset`.
     fn advance(&mut self, offset: Offset) {
         while let Some(range) = self.ranges.front_mut() {
             range.start = range.start.max(offset);

@@ -1,11 +1,13 @@
 //! Splits an input into JSON values, for `vltava produce --json-values`.
 //!
-//! Values follow each other with any white space, and the items of an outermost array count as values. One value is in
-//! memory at a time. It loses only the white space between its tokens, so numbers keep their digits and members their order.
+//! Any white space may separate the values, and each item of an outermost array counts as a value. One value is in
+//! memory at a time. Only the white space between tokens is removed, so numbers keep their digits and members their
+//! order.
 
 use std::io::{self, BufRead};
 
 use config::text::excerpt;
+use data::json::Nesting;
 use serde_json::value::RawValue;
 
 use super::charset::Charset;
@@ -22,7 +24,7 @@ enum Place {
 
 pub(super) struct JsonValues<'a> {
     input: Box<dyn BufRead + 'a>,
-    /// The most bytes of a value.
+    /// The maximum size of a value in bytes.
     limit: usize,
     warn: Warn<'a>,
     place: Place,
@@ -64,12 +66,12 @@ impl<'a> JsonValues<'a> {
 
     fn value(&mut self) -> io::Result<(u64, String)> {
         let first_line = self.line;
-        let mut scanner = Scanner::default();
+        let mut splitter = Splitter::default();
         let mut bytes = Vec::new();
         let mut is_complete = false;
         while !is_complete && !self.buffer()?.is_empty() {
             let buffer = self.input.fill_buf()?;
-            let end = scanner.end_in(buffer);
+            let end = splitter.end_in(buffer);
             let length = end.unwrap_or(buffer.len());
             bytes.extend_from_slice(&buffer[..length]);
             self.input.consume(length);
@@ -113,32 +115,28 @@ impl<'a> JsonValues<'a> {
 
 /// Finds the end of a value. It does not validate the value.
 #[derive(Default)]
-struct Scanner {
-    depth: usize,
-    is_in_string: bool,
-    is_escaped: bool,
+struct Splitter {
+    nesting: Nesting,
     /// In an outermost number or word, which ends before the next delimiter.
     is_in_word: bool,
 }
 
-impl Scanner {
+impl Splitter {
     /// The number of these next bytes that belong to the value, if it ends in them.
     fn end_in(&mut self, bytes: &[u8]) -> Option<usize> {
         for (at, &byte) in bytes.iter().enumerate() {
-            match byte {
-                _ if self.is_escaped => self.is_escaped = false,
-                // A missing quote would otherwise take in the following lines.
-                b'\n' if self.is_in_string => return Some(at + 1),
-                b'\\' if self.is_in_string => self.is_escaped = true,
-                b'"' if self.is_in_string => self.is_in_string = false,
-                _ if self.is_in_string => {}
-                ..=b' ' | b',' | b'"' | b'[' | b']' | b'{' | b'}' if self.is_in_word => return Some(at),
-                b'"' => self.is_in_string = true,
-                b'{' | b'[' => self.depth += 1,
-                b'}' | b']' => self.depth = self.depth.saturating_sub(1),
-                _ => self.is_in_word = self.depth == 0,
+            // A string ends with its line. Otherwise a missing quote would consume the following lines.
+            if byte == b'\n' && self.nesting.is_in_string() && !self.nesting.is_escaped() {
+                return Some(at + 1);
             }
-            if self.depth == 0 && !self.is_in_string && !self.is_in_word {
+            if self.is_in_word && matches!(byte, ..=b' ' | b',' | b'"' | b'[' | b']' | b'{' | b'}') {
+                return Some(at);
+            }
+
+            let is_outside_strings = self.nesting.advance(byte);
+            let is_outermost = self.nesting.depth() == 0 && !self.nesting.is_in_string();
+            self.is_in_word = is_outermost && is_outside_strings && !matches!(byte, b'}' | b']');
+            if is_outermost && !self.is_in_word {
                 return Some(at + 1);
             }
         }
@@ -149,22 +147,8 @@ impl Scanner {
 /// Valid JSON without the white space between its tokens.
 pub(super) fn compact(json: &str) -> String {
     let mut compact = String::with_capacity(json.len());
-    let mut kept_from = 0;
-    let mut is_in_string = false;
-    let mut is_escaped = false;
-    for (at, &byte) in json.as_bytes().iter().enumerate() {
-        match byte {
-            _ if is_escaped => is_escaped = false,
-            b'\\' => is_escaped = true,
-            b'"' => is_in_string = !is_in_string,
-            ..=b' ' if !is_in_string => {
-                compact.push_str(&json[kept_from..at]);
-                kept_from = at + 1;
-            }
-            _ => {}
-        }
-    }
-    compact + &json[kept_from..]
+    data::json::compact(json, |piece| compact.push_str(piece));
+    compact
 }
 
 #[cfg(test)]

@@ -4,13 +4,17 @@
 //! Parsed strings share the input's buffer unless they contain escapes. All errors are of the kind
 //! [`Data`](crate::ErrorKind::Data).
 
+mod nesting;
 mod read;
 mod scan;
+#[cfg(test)]
+mod scan_tests;
 mod schema;
 #[cfg(test)]
 mod tests;
 mod write;
 
+pub use nesting::{Nesting, compact, string_length, value_length};
 pub use read::{float, items, members, parse, parse_instance, parse_payload};
 pub use scan::{Scanner, Syntax};
 pub use schema::{parse_schema, write_schema};

@@ -274,7 +274,7 @@ impl Reader<'_> {
         let fields = schema.fields();
         let in_field = |index: usize, error: Error| error.context(format_args!("field `{}`", fields[index].name));
         let mut values = Vec::with_capacity(fields.len());
-        // Members usually come in the schema's order. The others wait here.
+        // Members usually come in the schema's order. Those that do not are buffered here.
         let mut displaced = Vec::new();
         let mut more = self.scanner.open(b'}')?;
         while more {

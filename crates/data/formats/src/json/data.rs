@@ -118,11 +118,6 @@ pub(crate) fn compact(json: &[u8], out: &mut Vec<u8>) -> Result<(), DataError> {
     let text = std::str::from_utf8(json).map_err(|_| DataError::new("the JSON text is not UTF-8"))?;
     let mut scanner = data::json::Scanner::new(text, data::json::Syntax::Strict, MAX_VALIDATION_DEPTH);
     scanner.skip().and_then(|_| scanner.finish()).map_err(DataError::new)?;
-    let (mut is_in_string, mut is_escaped) = (false, false);
-    out.extend(json.iter().filter(|&&byte| {
-        is_in_string ^= byte == b'"' && !is_escaped;
-        is_escaped = byte == b'\\' && !is_escaped;
-        is_in_string || !byte.is_ascii_whitespace()
-    }));
+    data::json::compact(text, |piece| out.extend_from_slice(piece.as_bytes()));
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use data::json::Nesting;
 use formats::schema::SchemaType;
 use formats::wire::SchemaId;
 use selection::content::{integer, printable};
@@ -36,10 +37,10 @@ impl Detail {
 
 /// JSON is not indented if that could make it longer than this, as deep nesting does.
 const MAX_INDENTED_BYTES: usize = 2 << 20;
-/// How much of a key or a value unfolds in a list.
+/// The maximum text that a cell in a list shows when it is expanded.
 const MAX_UNFOLDED_BYTES: usize = 16 << 10;
 const BYTES_PER_DUMP_LINE: usize = 16;
-/// The headers that a list shows.
+/// The number of headers that a list shows.
 const LISTED_HEADERS: usize = 4;
 const LISTED_HEADER: Detail = Detail { max_text_bytes: 60, max_binary_bytes: 8, is_multiline: false };
 const ESCAPE: char = '\u{1b}';
@@ -286,16 +287,13 @@ fn readable(bytes: &[u8]) -> Result<&str, String> {
 
 /// Whether the spaces that indentation adds stay within [`MAX_INDENTED_BYTES`].
 pub(super) fn can_indent(json: &str) -> bool {
-    let (mut depth, mut spaces, mut is_in_string, mut is_escaped) = (0_usize, 0, false, false);
+    let mut nesting = Nesting::default();
+    let mut spaces = 0;
     for byte in json.bytes() {
-        match byte {
-            _ if is_escaped => is_escaped = false,
-            b'\\' => is_escaped = true,
-            b'"' => is_in_string = !is_in_string,
-            _ if is_in_string => {}
-            b'{' | b'[' => (depth, spaces) = (depth + 1, spaces + 4 * depth),
-            b'}' | b']' => depth = depth.saturating_sub(1),
-            b',' => spaces += 2 * depth,
+        let depth = nesting.depth();
+        match (nesting.advance(byte), byte) {
+            (true, b'{' | b'[') => spaces += 4 * depth,
+            (true, b',') => spaces += 2 * depth,
             _ => {}
         }
     }

@@ -228,7 +228,7 @@ impl Inventory {
         self.forget(&key, now);
         let object = (resource.kind, resource.object.clone());
         self.wake_claimants(&object, now);
-        // The sweep takes back the record of the deletion, even if the new resource is paused or invalid.
+        // The sweep clears the record of the deletion, even if the new resource is paused or invalid.
         self.unrecorded.remove(&object);
         if self.removals.remove(&object).is_some() | self.doubted.remove(&object) {
             self.sweeps.insert(resource.kind, now);

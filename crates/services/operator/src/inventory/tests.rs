@@ -103,7 +103,7 @@ struct World {
     /// The inputs of each resource at its last task.
     reconciled: BTreeMap<String, u64>,
     owned: BTreeSet<String>,
-    /// The owned objects that a sweep has spared.
+    /// The owned objects that a sweep has kept.
     orphaned: BTreeSet<String>,
     /// Whether all resources were gone at some time since the last sweep.
     was_empty: bool,

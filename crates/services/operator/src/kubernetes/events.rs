@@ -11,7 +11,7 @@ const MAX_MESSAGE_BYTES: usize = 1024;
 const COMPONENT: &str = "vltava-operator";
 
 impl Api {
-    /// Creates an Event. A failure does not matter, because the status and the log say the same.
+    /// Creates an Event. A failure does not matter, because the status and the log have the same information.
     pub(crate) async fn report(&self, resource: &Value, is_warning: bool, reason: &str, message: &str) {
         let metadata = &resource["metadata"];
         let now = format!("{:.0}", crate::now());

@@ -1,4 +1,7 @@
 //! Requests to the Kubernetes API server, within one namespace.
+//!
+//! This module uses the workspace's HTTP client instead of the `kube` crate, so that the operator adds no library to
+//! the build.
 
 mod events;
 pub(crate) mod lease;

@@ -1,6 +1,7 @@
-//! Cuts deep nesting out of JSON text. The API server accepts far more levels than the 128 of `serde_json`, and one such
-//! resource must not make a whole listing unreadable.
+//! Removes deep nesting from JSON text. The API server accepts far more levels than the 128 of `serde_json`, and one
+//! such resource must not make a whole listing unreadable.
 
+use data::json::Nesting;
 use serde_json::Value;
 
 const MAX_DEPTH: usize = 64;
@@ -10,20 +11,11 @@ const MARKER: &str = r#""\u0000nested too deeply""#;
 /// Replaces each array and object below [`MAX_DEPTH`] with a marker.
 pub(super) fn truncate(json: &[u8]) -> Vec<u8> {
     let mut kept = Vec::with_capacity(json.len());
-    let mut depth = 0_usize;
-    let mut is_in_string = false;
-    let mut is_escaped = false;
+    let mut nesting = Nesting::default();
     for &byte in json {
-        let was_kept = depth <= MAX_DEPTH;
-        match byte {
-            _ if is_escaped => is_escaped = false,
-            b'\\' => is_escaped = true,
-            b'"' => is_in_string = !is_in_string,
-            b'[' | b'{' if !is_in_string => depth += 1,
-            b']' | b'}' if !is_in_string => depth = depth.saturating_sub(1),
-            _ => {}
-        }
-        match (was_kept, depth <= MAX_DEPTH) {
+        let was_kept = nesting.depth() <= MAX_DEPTH;
+        nesting.advance(byte);
+        match (was_kept, nesting.depth() <= MAX_DEPTH) {
             (true, true) => kept.push(byte),
             (true, false) => kept.extend_from_slice(MARKER.as_bytes()),
             (false, _) => {}
@@ -32,7 +24,7 @@ pub(super) fn truncate(json: &[u8]) -> Vec<u8> {
     kept
 }
 
-/// Whether a part of the value was cut out.
+/// Whether a part of the value was removed.
 pub(crate) fn is_truncated(value: &Value) -> bool {
     value.to_string().contains(MARKER)
 }

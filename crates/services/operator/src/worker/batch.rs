@@ -18,11 +18,11 @@ use crate::users::{Draft, Secrets};
 /// Each concurrent status update needs a connection to the API server.
 const CONCURRENT_UPDATES: usize = 8;
 
-/// A resource on its way through a batch.
+/// The state of one resource while its batch is reconciled.
 struct Item {
     task: Task,
     json: Value,
-    /// What goes into the plan.
+    /// The resource's input to the plan.
     document: Option<Document>,
     secret: Option<Draft>,
     outcome: Outcome,
@@ -125,7 +125,7 @@ impl Worker<'_> {
         let step = step_of(&document.id);
         let outcome = &mut item.outcome;
         let notes = step.map_or(&document.notes, |it| &it.notes);
-        // Some notes are about a change. The next task shows which of them last.
+        // Some notes describe only this change. The next task shows which notes still apply.
         if step.is_some_and(|it| it.differs() && it.notes != document.notes) {
             item.next = Next::Retry;
         }

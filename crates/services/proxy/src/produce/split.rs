@@ -1,49 +1,37 @@
-//! Finds the ends of JSON objects that arrive in pieces. It looks at each byte once, and leaves the syntax to the parser.
+//! Finds the ends of JSON objects that arrive in pieces. It reads each byte once. The parser checks the syntax.
 
+use data::json::Nesting;
 use vltava_http::MAX_JSON_DEPTH;
 
 use crate::error::{Code, Result};
 
 #[derive(Default)]
 pub(super) struct Splitter {
-    depth: usize,
-    is_in_string: bool,
-    is_escaped: bool,
+    nesting: Nesting,
 }
 
 impl Splitter {
     pub(super) fn is_between_objects(&self) -> bool {
-        self.depth == 0
+        self.nesting.depth() == 0
     }
 
     /// Consumes bytes up to the end of an object, and returns their number. `None` if the object continues.
     pub(super) fn find_end(&mut self, bytes: &[u8]) -> Result<Option<usize>> {
-        let mut position = 0;
-        while let Some(byte) = bytes.get(position) {
+        let mut position = self.nesting.skip_string(bytes);
+        while let Some(&byte) = bytes.get(position) {
             position += 1;
+            if self.is_between_objects() && byte != b'{' && !byte.is_ascii_whitespace() {
+                return Err(Code::BadRequest.with("invalid JSON: expected an object"));
+            }
+
+            self.nesting.advance(byte);
             match byte {
-                _ if std::mem::take(&mut self.is_escaped) => {}
-                b'\\' if self.is_in_string => self.is_escaped = true,
-                b'"' if self.is_in_string => self.is_in_string = false,
-                _ if self.is_in_string => {
-                    let rest = &bytes[position..];
-                    position += memchr::memchr2(b'"', b'\\', rest).unwrap_or(rest.len());
-                }
-                b'{' | b'[' if self.depth == MAX_JSON_DEPTH => {
+                b'"' => position += self.nesting.skip_string(&bytes[position..]),
+                b'{' | b'[' if self.nesting.depth() > MAX_JSON_DEPTH => {
                     let text = format_args!("the JSON nests deeper than the limit of {MAX_JSON_DEPTH}");
                     return Err(Code::BadRequest.with(text));
                 }
-                b'{' => self.depth += 1,
-                _ if byte.is_ascii_whitespace() => {}
-                _ if self.depth == 0 => return Err(Code::BadRequest.with("invalid JSON: expected an object")),
-                b'[' => self.depth += 1,
-                b'"' => self.is_in_string = true,
-                b'}' | b']' => {
-                    self.depth -= 1;
-                    if self.depth == 0 {
-                        return Ok(Some(position));
-                    }
-                }
+                b'}' | b']' if self.is_between_objects() => return Ok(Some(position)),
                 _ => {}
             }
         }
