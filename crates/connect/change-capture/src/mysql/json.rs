@@ -23,12 +23,8 @@ pub(super) fn to_text(binary: &[u8]) -> Option<Vec<u8>> {
 
 /// The server's text without its spaces between tokens.
 pub(super) fn compact(text: &str) -> Text {
-    let (mut in_string, mut is_escaped, mut compact) = (false, false, text.to_owned());
-    compact.retain(|letter| {
-        in_string ^= letter == '"' && !is_escaped;
-        is_escaped = letter == '\\' && !is_escaped;
-        in_string || letter != ' '
-    });
+    let mut compact = String::with_capacity(text.len());
+    connect_api::json::compact(text, |piece| compact.push_str(piece));
     compact.into()
 }
 
