@@ -9,9 +9,9 @@ from manual.machines import TO_PRODUCTION, Machines
 
 
 @pytest.fixture
-def machines(rebalance_folder):
+def machines(balancer_folder):
     """Machines that have only the packages, and an empty bucket."""
-    with Minio(rebalance_folder) as minio, closing(Machines(rebalance_folder, minio)) as installed:
+    with Minio(balancer_folder) as minio, closing(Machines(balancer_folder, minio)) as installed:
         yield installed
 
 

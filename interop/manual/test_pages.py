@@ -1,5 +1,6 @@
 """Follows the operator's pages to a secured, monitored, backed-up cluster, and then maintains it."""
 
+import json
 import socket
 import urllib.request
 from contextlib import closing
@@ -10,16 +11,35 @@ from harness.expectations import CheckError
 from harness.node import SLOW_FAILOVER
 from harness.pages import Shell, Step, missing_line, steps
 from harness.ports import reserve_port
-from harness.waiting import TIMEOUT_SECONDS
+from harness.waiting import TIMEOUT_SECONDS, outlasting, wait_for
 from manual.incidents import replace_machine, survive_bucket_outage
-from manual.machines import AWAIT_METADATA, NETWORK, TO_PRODUCTION
+from manual.machines import AWAIT_METADATA, NETWORK, SPARE, TO_PRODUCTION
 from manual.rehearsal import rehearse
 
-MAINTENANCE = ["resize-and-restart.md#add-a-broker", "resize-and-restart.md#remove-a-node",
-               "size-and-tune.md", "run-connect.md", "resize-and-restart.md#changing-the-voters"]
+MAINTENANCE = ["resize-and-restart.md#remove-a-node", "size-and-tune.md", "run-connect.md",
+               "resize-and-restart.md#changing-the-voters"]
 RUNBOOKS = ["replace-a-machine.md", "replace-a-disk.md", "full-disk.md", "repair-the-quorum.md", "power-cut.md",
             "upgrading.md", "rotate-certificates.md", "restore.md", "rehearse-a-restore.md", "fail-over.md",
             "fail-back.md", "lagging-group.md", "bucket-outage.md"]
+
+
+def await_balancer(machines):
+    """Waits until the new broker has a replica, so that its drain has work.
+
+    If neither the disk nor the shared memory has space for that, the balancer must say so.
+    """
+    def has_acted(status):
+        has_replica = any(it["id"] == SPARE and it["replicas"] > 0 for it in status.get("load", []))
+        return has_replica or any("nearly full" in it["text"] for it in status["waits"])
+
+    def status():
+        return json.loads(machines.run(Step("command vltava cluster balancer --json 2>/dev/null\n")))
+
+    # This also shortens the five minutes for which all replicas must have been in sync.
+    key = "vltava.balancer.broker.timeout.ms"
+    machines.run(Step(f"vltava configs alter --broker-defaults --set {key}={outlasting(6000)}\n"))
+    wait_for("the balancer to fill the new broker", status, until=has_acted)
+    machines.run(Step(f"vltava configs alter --broker-defaults --delete {key}\n"))
 
 
 def test_operator(machines, checks):
@@ -41,6 +61,9 @@ def test_operator(machines, checks):
     machines.wipe(4)
     certificates = steps("how-to/security.md")[1].commands
     machines.run(Step(certificates.replace("node-1.example node-2.example node-3.example", "node-4.example")))
+    with checks.step("resize-and-restart.md#add-a-broker"):
+        machines.follow("how-to/resize-and-restart.md#add-a-broker")
+        await_balancer(machines)
     for page in MAINTENANCE:
         with checks.step(page):
             machines.follow(f"how-to/{page}")
