@@ -68,6 +68,8 @@ pub mod outcome {
 pub const HIDDEN: &str = "[hidden]";
 /// The earlier value of a key that a request has removed, if the node knew none.
 pub const NOT_SET: &str = "[not set]";
+/// The key in [`Change::after`] that says why the balancer has started or cancelled a move.
+pub const REASON_KEY: &str = "reason";
 
 const MAX_NAME_CHARS: usize = 512;
 const MAX_VALUE_CHARS: usize = 2_048;

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use traffic::changes::{Change, kind, outcome};
+use traffic::changes::{Change, REASON_KEY, kind, outcome};
 use types::{SharedSort, TimestampMs};
 
 use crate::topics::span;
@@ -78,7 +78,8 @@ fn continues(steps: &[&Change], next: &Change) -> bool {
     let last = steps[steps.len() - 1];
     let pause_ms = next.at_ms.saturating_sub(last.at_ms);
     if is_move(last) && is_move(next) {
-        return pause_ms <= MOVE_PAUSE_MS;
+        // An operation shows one reason for all its moves.
+        return pause_ms <= MOVE_PAUSE_MS && last.after.get(REASON_KEY) == next.after.get(REASON_KEY);
     }
 
     let is_same =
@@ -221,6 +222,22 @@ mod tests {
              {(duration): 61 s, (entries): 5, (throttle): 100 bytes/s, a partition 0: 4, b partition 0: 3}",
         ];
         assert_eq!(Vec::from_iter(operations(&changes).iter().map(line)), expected);
+    }
+
+    #[test]
+    fn another_reason_of_the_balancer_starts_another_operation() {
+        let step = |at_ms, key, reason: &str| {
+            let mut change = entry(at_ms, "vltava-balancer", ["reassign", "topic", "a", key, "1", "2"]);
+            change.after.insert(REASON_KEY.to_owned(), reason.to_owned());
+            change
+        };
+        let changes =
+            [step(2, "partition 2", "traffic"), step(1, "partition 1", "drain"), step(0, "partition 0", "drain")];
+
+        let combined = operations(&changes);
+        assert_eq!(combined.len(), 2);
+        assert_eq!(combined[0], changes[0]);
+        assert_eq!(combined[1].after["a reason"], "drain");
     }
 
     #[test]
