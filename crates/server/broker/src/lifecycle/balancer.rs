@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use balancing::directories::{self, Directory};
-use balancing::plan::Move;
+use balancing::plan::{Move, Reason};
 use balancing::space::Disk;
 use broker_state::node::Node;
 use config::key;
@@ -13,7 +13,8 @@ use metadata_link::live_config::is_enabled;
 use request_path::request::partition_key;
 use tasks::Group;
 use traffic::balancer::Call;
-use traffic::changes::{Change, kind, outcome};
+use traffic::changes::{Change, REASON_KEY, kind, outcome};
+use types::{ErrorCode, NodeId, TopicPartition};
 
 /// The user of the balancer's entries in the history.
 const USER: &str = "vltava-balancer";
@@ -39,25 +40,39 @@ fn record(node: &Node, moved: &Move, cancelled: Option<&'static str>) {
         }
         Some(reason) => tracing::info!(%partition, to = ?moved.to, reason, "the balancer has cancelled a move"),
     }
-    if !node.is_on(key!("vltava.history.enable")) {
-        return;
-    }
 
     let list = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
     let (before, after) = if cancelled.is_some() { (&moved.to, &moved.from) } else { (&moved.from, &moved.to) };
-    let (key, now_ms) = (partition_key(partition.partition), node.clock.now_ms());
-    let change = Change {
-        at_ms: now_ms,
+    add_to_history(
+        node,
+        history_entry("reassign", partition, [list(before), list(after)], cancelled.unwrap_or(reason)),
+    );
+}
+
+/// The entry has the action and the key of a client's request for the same move.
+fn history_entry(action: &str, partition: &TopicPartition, [before, after]: [String; 2], reason: &str) -> Change {
+    let key = partition_key(partition.partition);
+    Change {
         user: USER.to_owned(),
-        action: "reassign".to_owned(),
-        kind: kind::TOPIC.to_owned(),
-        name: partition.topic.to_string(),
         outcome: outcome::DONE.to_owned(),
-        before: [(key.clone(), list(before))].into(),
-        after: [(key, list(after)), ("reason".to_owned(), cancelled.unwrap_or(reason).to_owned())].into(),
-        ..Change::default()
-    };
-    node.activity.changes.add(change, true, now_ms);
+        before: [(key.clone(), before)].into(),
+        after: [(key, after), (REASON_KEY.to_owned(), reason.to_owned())].into(),
+        ..Change::new(action, kind::TOPIC, &partition.topic)
+    }
+}
+
+/// Brokers usually have the same paths, so the entry names the broker.
+fn relocation_entry(broker: NodeId, partition: &TopicPartition, paths: [String; 2]) -> Change {
+    let mut change = history_entry("move-replicas", partition, paths, Reason::Disk.name());
+    change.after.insert("broker".to_owned(), broker.to_string());
+    change
+}
+
+fn add_to_history(node: &Node, change: Change) {
+    if node.is_on(key!("vltava.history.enable")) {
+        let now_ms = node.clock.now_ms();
+        node.activity.changes.add(Change { at_ms: now_ms, ..change }, true, now_ms);
+    }
 }
 
 /// Reports each minute, and at once to a new controller. A heartbeat does not carry it, because it can be megabytes.
@@ -130,5 +145,28 @@ fn relieve_directories(node: &Node) {
     let Some(relocation) = directories::relieve(&described.collect::<Vec<_>>()) else { return };
     let partition = &replicas[relocation.from][relocation.replica];
     let code = moves::begin(&broker.moves, partition, relocation.to);
-    tracing::info!(%partition, %code, "the balancer moves a replica out of a log directory that is nearly full");
+    if code != ErrorCode::None {
+        tracing::warn!(%partition, %code, "the balancer cannot move a replica out of a log directory that is nearly full");
+        return;
+    }
+
+    tracing::info!(%partition, "the balancer moves a replica out of a log directory that is nearly full");
+    let path = |index: usize| node.directories.at(index).map(|it| it.path().display().to_string()).unwrap_or_default();
+    let paths = [path(relocation.from), path(relocation.to)];
+    add_to_history(node, relocation_entry(node.id, partition.log().partition(), paths));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn move_between_directories_names_its_broker_paths_and_reason() {
+        let change = relocation_entry(2, &TopicPartition::new("t", 7), ["/a".to_owned(), "/b".to_owned()]);
+        assert_eq!([&change.user, &change.action, &change.name], [USER, "move-replicas", "t"]);
+
+        let expected =
+            [("broker", None, Some("2")), ("partition 7", Some("/a"), Some("/b")), ("reason", None, Some("full-disk"))];
+        assert_eq!(Vec::from_iter(change.differences()), expected);
+    }
 }
