@@ -4,6 +4,8 @@
 pub const FULL_PERCENT: u64 = 80;
 /// It does so until they are this full. A move that only evens out the load fills a disk no further.
 pub const RELIEVED_PERCENT: u64 = 75;
+/// The balancer fills a disk to this level with the replacements of lost and drained replicas.
+pub const REPLACING_PERCENT: u64 = 85;
 
 /// Log directories of one broker whose size is equal, and whose free space differs by less, share a file system.
 const SAME_DISK_BYTES: u64 = 64 << 20;

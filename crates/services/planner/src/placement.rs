@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use balancing::space::{Disk, Disks, FULL_PERCENT, RELIEVED_PERCENT};
+use balancing::space::{Disk, Disks, FULL_PERCENT, RELIEVED_PERCENT, REPLACING_PERCENT};
 use health::finding::Finding;
 use health::snapshot::{Broker, Partition, Snapshot};
 use health::voters::majority;
@@ -12,8 +12,6 @@ use crate::plan::{self, Goal, Obstacle, Obstacles, State, Traffic};
 
 /// A plan leaves this percentage of each disk free.
 const RESERVE_PERCENT: u64 = 5;
-/// The balancer fills a disk to this level with the replicas of a drained broker.
-const BALANCER_FILL_PERCENT: u64 = 85;
 
 /// Where replicas may go.
 #[derive(Debug, Default)]
@@ -121,15 +119,15 @@ pub fn too_full_for_balancer(snapshot: &Snapshot, ids: &[NodeId]) -> Option<Find
     for broker in &mut brokers {
         let Some(disks) = disks_of(snapshot, broker.id, &snapshot.brokers[&broker.id]) else { continue };
         let incoming = incoming.get(&broker.id).copied().unwrap_or(0);
-        broker.free_bytes = disks.free_up_to(BALANCER_FILL_PERCENT).saturating_sub(incoming);
-        broker.disk_bytes = disks.most_free_up_to(BALANCER_FILL_PERCENT);
+        broker.free_bytes = disks.free_up_to(REPLACING_PERCENT).saturating_sub(incoming);
+        broker.disk_bytes = disks.most_free_up_to(REPLACING_PERCENT);
     }
 
     let obstacles = plan::plan(&brokers, &partitions, Goal::Drain(ids)).err()?;
     let id = obstacles.into_iter().find_map(|(it, _)| if let Obstacle::NoSpace(id) = it { Some(id) } else { None })?;
     let limit = 100 - RESERVE_PERCENT;
     let finding = Finding::error("no-space", format!("broker {id} has too little disk space for the balancer"))
-        .cause(format!("the balancer fills a disk to at most {BALANCER_FILL_PERCENT}%"))
+        .cause(format!("the balancer fills a disk to at most {REPLACING_PERCENT}%"))
         .remedy(format!(
             "enlarge its disk, lower the retention, or add a broker; a drain with its own throttle fills disks to {limit}%"
         ));

@@ -6,10 +6,7 @@ use types::{NodeId, TopicPartition};
 
 use super::{Balancer, Context, lacking_racks, remaining};
 use crate::plan::{self, Move, Reason, State, Traffic};
-use crate::space::{Disks, FULL_PERCENT, RELIEVED_PERCENT};
-
-/// A replacement for a lost or drained replica fills a disk to this level.
-const REPLACING_PERCENT: u64 = 85;
+use crate::space::{Disks, FULL_PERCENT, RELIEVED_PERCENT, REPLACING_PERCENT};
 
 /// The keys `vltava.balancer.*`. The other times follow from the two here, and are given for their defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,7 +49,7 @@ impl Settings {
     }
 
     /// For how long the traffic must be uneven: an hour.
-    pub fn patience(&self) -> Duration {
+    pub fn uneven_traffic_delay(&self) -> Duration {
         self.window / 24
     }
 

@@ -112,18 +112,19 @@ impl Balancer {
 
     fn even_traffic(&mut self, context: &mut Context<'_>, layout: &mut Layout<'_>) {
         let (now, settings) = (context.now, context.settings);
+        let delay = settings.uneven_traffic_delay();
         let busiest = traffic::busiest_above(layout, UNEVEN_PERCENT).map(|it| layout.brokers[it].id);
         self.traffic = match (self.traffic, busiest) {
             (TrafficPhase::Swapping, _) => TrafficPhase::Swapping,
             (_, None) => TrafficPhase::Even,
             (TrafficPhase::Even, Some(_)) => TrafficPhase::UnevenSince(now),
-            (TrafficPhase::UnevenSince(since), Some(_)) if now >= since + settings.patience() => TrafficPhase::Swapping,
+            (TrafficPhase::UnevenSince(since), Some(_)) if now >= since + delay => TrafficPhase::Swapping,
             (waiting, Some(_)) => waiting,
         };
 
         match (self.traffic, busiest) {
             (TrafficPhase::UnevenSince(since), Some(id)) => {
-                let left = remaining((since + settings.patience()).saturating_sub(now));
+                let left = remaining((since + delay).saturating_sub(now));
                 let text = format!("broker {id} has much more traffic than the mean; swaps are tried in {left}");
                 context.wait(Reason::Traffic, text);
             }
