@@ -265,9 +265,7 @@ impl Snapshot {
     /// A move that has started after the list of reassignments was read looks like a replica that is out of sync.
     /// In a second reading it is either listed or complete.
     async fn reread_possible_moves(&mut self, admin: &Admin) -> Result<(), ReadError> {
-        let has_lagging = |it: &Partition| it.replicas.iter().any(|id| !it.isr.contains(id) && self.is_alive(*id));
-        let doubtful: BTreeSet<TopicPartition> =
-            self.select(|it| it.reassignment.is_none() && has_lagging(it)).into_iter().collect();
+        let doubtful = self.possible_moves();
         if doubtful.is_empty() {
             return Ok(());
         }
@@ -275,6 +273,19 @@ impl Snapshot {
         let topics: BTreeSet<String> = doubtful.iter().map(|it| it.topic.to_string()).collect();
         let count = self.partitions.len();
         self.append_partitions(admin, topics.into_iter().collect(), true).await?;
+        self.apply_second_reading(count, &doubtful);
+        Ok(())
+    }
+
+    /// The partitions without a known reassignment that have a replica outside the ISR on a running broker.
+    fn possible_moves(&self) -> BTreeSet<TopicPartition> {
+        let has_lagging = |it: &Partition| it.replicas.iter().any(|id| !it.isr.contains(id) && self.is_alive(*id));
+        self.select(|it| it.reassignment.is_none() && has_lagging(it)).into_iter().collect()
+    }
+
+    /// The partitions from `count` on are the second reading. Only the doubtful ones are taken from it, because
+    /// another move may have started during that reading too.
+    fn apply_second_reading(&mut self, count: usize, doubtful: &BTreeSet<TopicPartition>) {
         let newer = self.partitions.split_off(count).into_iter().filter(|it| doubtful.contains(&it.key));
         let mut newer: BTreeMap<TopicPartition, Partition> = newer.map(|it| (it.key.clone(), it)).collect();
         for partition in &mut self.partitions {
@@ -282,7 +293,6 @@ impl Snapshot {
                 *partition = it;
             }
         }
-        Ok(())
     }
 
     async fn append_partitions(
@@ -523,5 +533,27 @@ impl Snapshot {
             documentation: None,
             synonyms: Vec::new(),
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn move_that_starts_during_a_reading_is_no_further_replica() {
+        let mut snapshot = Snapshot::example(4, &[(&[2, 1], &[1], 1), (&[1], &[1], 1), (&[1, 4], &[1], 1)]);
+        snapshot.brokers.get_mut(&4).unwrap().liveness = Liveness::Fenced;
+        let doubtful = snapshot.possible_moves();
+        assert_eq!(doubtful, BTreeSet::from([TopicPartition::new("t", 0)]));
+
+        // The second reading lists the move of partition 0, and misses that of partition 1.
+        let mut second = Snapshot::example(4, &[(&[2, 1], &[1], 1), (&[3, 1], &[1], 1), (&[1, 4], &[1], 1)]).partitions;
+        second[0].reassignment = Some(Reassignment { replicas: vec![2, 1], adding: vec![2], removing: vec![1] });
+        snapshot.partitions.extend(second);
+        snapshot.apply_second_reading(3, &doubtful);
+
+        assert_eq!(Vec::from_iter(snapshot.partitions.iter().map(Partition::target)), [vec![2], vec![1], vec![1, 4]]);
+        assert!(snapshot.possible_moves().is_empty());
     }
 }
