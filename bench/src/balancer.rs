@@ -2,7 +2,6 @@
 //! to the producer's latency. Only the records from before the growth count as copied, as for the throttle.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -12,7 +11,7 @@ use vltava_client::{
 };
 
 use crate::failure::Failure;
-use crate::scratch::Scratch;
+use crate::scratch::ScratchOptions;
 use crate::servers::Program;
 use crate::servers::certificate::Certificate;
 use crate::servers::cluster::{Cluster, NODE_IDS, Setup};
@@ -40,18 +39,14 @@ pub struct Options {
     /// `vltava.balancer.bytes.per.second`, in MiB.
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..))]
     throttle_mib: u16,
-    /// Where the brokers keep their data.
-    #[arg(long, default_value = "target/bench")]
-    data: PathBuf,
-    /// The first port.
-    #[arg(long, default_value_t = 19092)]
-    port: u16,
+    #[command(flatten)]
+    scratch: ScratchOptions,
 }
 
 /// Runs the benchmark and prints a table. Fails if a figure misses its target.
 pub fn run(options: &Options) -> Result<(), Failure> {
     let program = Program::Vltava(options.binary.measured()?);
-    let scratch = Scratch::create(&options.data, options.port, None)?;
+    let scratch = options.scratch.create()?;
     let certificate = Certificate::create(&scratch.place("certificate")?.directory)?;
     // The short timeout shortens the wait before the first move. Without the history, only one topic has replicas.
     let settings = format!(

@@ -5,7 +5,6 @@
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -17,7 +16,7 @@ use crate::loads::now_ms;
 use crate::machine;
 use crate::raw::produce::{self, Acks, ProduceFrames};
 use crate::raw::topics;
-use crate::scratch::Scratch;
+use crate::scratch::ScratchOptions;
 use crate::servers::vltava::BinaryOptions;
 use crate::servers::{Program, Server};
 
@@ -42,18 +41,14 @@ pub struct Options {
     /// The measured minutes.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
-    /// Where the broker keeps its data.
-    #[arg(long, default_value = "target/bench")]
-    data: PathBuf,
-    /// The first port.
-    #[arg(long, default_value_t = 19092)]
-    port: u16,
+    #[command(flatten)]
+    scratch: ScratchOptions,
 }
 
 /// Runs the benchmark and prints a table. Fails if the mean misses the target.
 pub fn run(options: &Options) -> Result<(), Failure> {
     let program = Program::Vltava(options.binary.measured()?);
-    let scratch = Scratch::create(&options.data, options.port, None)?;
+    let scratch = options.scratch.create()?;
     let place = scratch.place("lag")?;
     // This broker has no TLS listener, so that port is free.
     let metrics_port = place.tls_port;

@@ -7,6 +7,8 @@ use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
+use clap::Args;
+
 use crate::failure::{Failure, Within};
 use crate::machine;
 
@@ -52,6 +54,24 @@ impl Place {
     /// `log.dirs`.
     pub fn data(&self) -> PathBuf {
         self.directory.join("data")
+    }
+}
+
+/// The flags for the directory and the ports of a run.
+#[derive(Args, Debug)]
+pub struct ScratchOptions {
+    /// Where the brokers keep their data.
+    #[arg(long, default_value = "target/bench")]
+    data: PathBuf,
+    /// The first port.
+    #[arg(long, default_value_t = 19092)]
+    port: u16,
+}
+
+impl ScratchOptions {
+    /// A new directory, whose servers are not pinned to a CPU.
+    pub fn create(&self) -> Result<Scratch, Failure> {
+        Scratch::create(&self.data, self.port, None)
     }
 }
 
