@@ -12,6 +12,7 @@ STEP = 30
 FAULT = 360
 END = 1080
 FENCED, ACTIVE = 10, 30
+REASSIGNING = "kafka_server_replicamanager_reassigningpartitions"
 
 
 def labels(**values):
@@ -77,6 +78,7 @@ class Cluster:
             state = FENCED if broker in fenced else ACTIVE
             yield "kafka_controller_kafkacontroller_brokerregistrationstate", {"broker": broker}, state
         yield "kafka_log_log_logendoffset", partition, 1
+        yield REASSIGNING, {}, 0
         if in_sync:
             yield "kafka_cluster_partition_insyncreplicascount", partition, in_sync
             yield "kafka_server_replicamanager_underreplicatedpartitions", {}, int(in_sync < len(self.nodes))
@@ -189,6 +191,8 @@ CASES = {
     "all pods deleted": ([Cluster().stop(1).stop(2).stop(3).without_targets()], [alert("NoQuorum")]),
     "a dead single node": ([Cluster(1).stop(1)], [node_down(1)]),
     "a dead node and a slow replica": ([with_dead_third().lag(2)], [THIRD_DOWN, alert("UnderReplicated")]),
+    "a dead node and the copy that replaces its replica": (
+        [with_dead_third(4).lag(4).report(1, REASSIGNING)], [THIRD_DOWN]),
     "a dead node and its offline partition": (
         [with_dead_third().report(1, OFFLINE).report(2, OFFLINE).effect(1, "offline", "broker-down")], [THIRD_DOWN]),
     "a dead node and another offline partition": (

@@ -81,12 +81,13 @@ kinds! {
     /// Replicas are outside the ISR.
     UNDER_REPLICATED = Kind::error("under-replicated")
         // Beside a broker that is down or starting, it fires only if a partition has more logs on the other brokers than
-        // replicas in its ISR.
+        // replicas in its ISR. A move adds such a log, so there must be more of these partitions than moves.
         .source(Cluster(Some(
             "sum by ($CLUSTER) (kafka_server_replicamanager_underreplicatedpartitions{} $UNLESS_EFFECT) > 0 \
-             unless on ($CLUSTER) (($DOWN or $STARTING) unless on ($CLUSTER) (\
+             unless on ($CLUSTER) (($DOWN or $STARTING) unless on ($CLUSTER) (count by ($CLUSTER) (\
              count by ($CLUSTER, topic, partition) (kafka_log_log_logendoffset{} unless on ($TARGET) ($DOWN_TARGETS or $STARTING)) \
-             > max by ($CLUSTER, topic, partition) (kafka_cluster_partition_insyncreplicascount{})))",
+             > max by ($CLUSTER, topic, partition) (kafka_cluster_partition_insyncreplicascount{})) \
+             > sum by ($CLUSTER) (kafka_server_replicamanager_reassigningpartitions{})))",
         )))
         .problem("cluster {cluster} has under-replicated partitions: {count}")
         .remedy(
