@@ -47,10 +47,13 @@ spec:
               }
               retry have_stopped
               {{- end }}
-              # Before the upgrade, a failure keeps all pods. After it, this moves the partitions that were created meanwhile.
               ids=$(retry leaving .)
+              {{- if eq $job "drain" }}
+              # A failure keeps all pods.
               if [[ -n $ids ]]; then client cluster drain $ids --keep-voter; fi
-              {{- if eq $job "unregister" }}
+              {{- else }}
+              # This moves the partitions that were created meanwhile. The other brokers may be restarting.
+              if [[ -n $ids ]]; then retry client cluster drain $ids --keep-voter; fi
               for id in $ids; do retry client cluster unregister "$id"; done
               {{- end }}
           env:
