@@ -275,9 +275,12 @@ impl<'a> Context<'a> {
     fn wait_for_obstacles(&mut self, obstacles: impl IntoIterator<Item = (Reason, Obstacle)>) {
         let mut counts: BTreeMap<(Reason, Obstacle), usize> = BTreeMap::new();
         obstacles.into_iter().for_each(|it| *counts.entry(it).or_default() += 1);
+        let lacks_report = self.cluster.brokers.iter().any(|it| it.is_active && self.report(it.id).is_none());
 
         for ((reason, obstacle), count) in counts {
             let cause = match obstacle {
+                // That broker may be able to take the replicas, and another wait names it.
+                Obstacle::TooFewBrokers | Obstacle::TooFewRacks if lacks_report => continue,
                 Obstacle::BrokerDown(id) | Obstacle::KeepsLostReplica(id) => {
                     format!("a replica on broker {id} is down too; start that broker, or drain it")
                 }

@@ -282,6 +282,16 @@ fn healing_needs_no_traffic_figures_and_no_report_of_every_broker() {
 }
 
 #[test]
+fn missing_reports_are_no_reason_to_add_a_broker() {
+    let mut model = settled(4, 0, 2);
+    (1..=4).for_each(|id| model.machine(id).is_silent = true);
+    model.run_for(10 * MINUTE);
+    model.settings.draining = vec![4];
+    model.run_for(MINUTE);
+    assert!(model.waits_for("broker 1 has not reported") && !model.waits_for("cannot move"), "{:?}", model.last);
+}
+
+#[test]
 fn copy_is_cancelled_when_its_disk_fills_meanwhile() {
     let mut model = settled(3, 0, 4);
     model.bytes_per_tick = 1;
