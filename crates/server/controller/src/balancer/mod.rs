@@ -27,7 +27,7 @@ use traffic::load::Load;
 use types::{NodeId, TopicPartition};
 use wire::fitness::Reports;
 
-use crate::kraft::{ActiveController, Kraft};
+use crate::kraft::Kraft;
 
 /// The pause after a round that a move's end has brought forward, and what each partition adds to it.
 const MIN_PAUSE: Duration = Duration::from_millis(100);
@@ -132,17 +132,14 @@ impl Balancer {
                 continue;
             }
 
-            let reaches_controller = self.kraft.reaches_controller();
-            if reaches_controller {
+            if self.kraft.reaches_controller() {
                 last_contact = now;
             }
             let mut running = Vec::new();
             if is_active {
                 running = self.round(&mut machine, &settings, image.clone(), unfit(), record).await;
             } else {
-                let is_electing = active == ActiveController::Unknown;
-                let is_current = reaches_controller || is_short_election(is_electing, now - last_contact, &settings);
-                self.stand_by(&mut machine, &image, is_current);
+                self.stand_by(&mut machine, &image, trusts_image(now - last_contact, &settings));
             }
             let pause = MIN_PAUSE + PAUSE_PER_PARTITION * image.partition_count() as u32;
             drop(image);
@@ -253,9 +250,10 @@ impl Balancer {
     }
 }
 
-/// During an election the metadata does not change. A controller that knows no leader for longer may be cut off from one.
-fn is_short_election(is_electing: bool, without_contact: Duration, settings: &Settings) -> bool {
-    is_electing && without_contact <= settings.report_interval()
+/// A failover leaves a standby without contact for a moment, first to the old leader and then during the election.
+/// One that has none for longer may be cut off from a leader, and miss a broker's return.
+fn trusts_image(without_contact: Duration, settings: &Settings) -> bool {
+    without_contact <= settings.report_interval()
 }
 
 /// A former voter stays registered, and only `metadata.version` 4.4 can unregister it. If the voters are not known,
@@ -282,9 +280,8 @@ mod tests {
         let time = Duration::from_secs;
         let settings =
             Settings { is_enabled: true, broker_timeout: time(1_800), window: time(86_400), draining: Vec::new() };
-        assert!(is_short_election(true, time(60), &settings));
-        assert!(!is_short_election(true, time(61), &settings));
-        assert!(!is_short_election(false, time(1), &settings));
+        assert!(trusts_image(time(60), &settings));
+        assert!(!trusts_image(time(61), &settings));
     }
 
     #[test]

@@ -79,6 +79,24 @@ fn lost_broker_is_replaced_only_while_the_balancer_is_on_and_after_the_timeout()
 }
 
 #[test]
+fn election_does_not_restart_the_timeout_of_a_lost_broker() {
+    let settings = vec![("vltava.balancer.enable", "true"), ("vltava.balancer.broker.timeout.ms", "180000")];
+    let separate = Shape { controllers: vec![1, 2, 3], brokers: vec![4, 5, 6, 7], settings, ..shape(2) };
+    let mut world = cluster(&separate, &[4, 5, 6], &[]);
+    let has_lost_replica = |world: &World| {
+        let image = world.machine(4).node().unwrap().cluster.image();
+        image.partition(TOPIC, 0).unwrap().replicas.contains(&6)
+    };
+    world.kill(6);
+    world.run_for(150_000);
+    assert!(has_lost_replica(&world));
+
+    let active = world.active_controller().unwrap();
+    world.kill(active);
+    world.wait_for("the lost replica is not replaced", 90_000, |world| !has_lost_replica(world));
+}
+
+#[test]
 fn copy_keeps_to_its_throttle_and_ends_although_producers_write_faster() {
     for writes_per_second in [0, 8] {
         let mut world = four_brokers(&[("vltava.balancer.bytes.per.second", "10000")]);
