@@ -146,7 +146,7 @@ fn relieve_directories(node: &Node) {
     let partition = &replicas[relocation.from][relocation.replica];
     let code = moves::begin(&broker.moves, partition, relocation.to);
     if code != ErrorCode::None {
-        tracing::warn!(%partition, %code, "the balancer cannot move a replica out of a log directory that is nearly full");
+        tracing::warn!(%partition, %code, "the balancer cannot move a replica out of a nearly full log directory");
         return;
     }
 
