@@ -1,8 +1,8 @@
-//! The authorizer: allowed or denied, and why.
+//! The authorizer, which allows or denies an operation and reports the reason.
 //!
-//! The rules are those of Kafka's `StandardAuthorizer`: super users may do everything; an entry that denies wins over all that
-//! allow; what no entry allows is denied, unless there is no entry for the resource at all and
-//! `allow.everyone.if.no.acl.found` is set.
+//! It follows Kafka's `StandardAuthorizer`. Super users may do everything. A DENY takes precedence over every ALLOW. An
+//! operation that no ACL allows is denied, unless the resource has no ACL at all and `allow.everyone.if.no.acl.found`
+//! is set.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -15,50 +15,51 @@ use crate::{DecisionCache, Operation, Principal, Resource, ResourceType};
 /// Decides what a principal may do.
 #[derive(Clone, Debug, Default)]
 pub enum Authorizer {
-    /// Everybody may do everything: no authorizer is configured.
+    /// No authorizer is configured, so every operation is allowed.
     #[default]
     AllowEveryone,
     /// Access control lists decide.
     Standard(StandardAuthorizer),
 }
 
-/// Access control lists, and what holds beside them.
+/// The ACLs and the settings that apply with them.
 #[derive(Clone, Debug, Default)]
 pub struct StandardAuthorizer {
     /// `super.users`.
     pub super_users: Arc<HashSet<Principal>>,
     /// `allow.everyone.if.no.acl.found`.
     pub allow_without_acl: bool,
-    /// The entries.
+    /// The ACLs.
     pub acls: Arc<AclIndex>,
-    /// The number of these rules: whoever changes one of them gives another number, so that nobody goes by what was decided before.
+    /// The version of the other fields. Code that changes one of them must change the epoch too, which invalidates
+    /// cached decisions.
     pub epoch: u64,
 }
 
-/// An answer of the authorizer.
+/// The result of an authorization.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Decision<'a> {
-    /// Allowed or denied?
+    /// Whether the operation is allowed.
     pub allowed: bool,
-    /// By what.
+    /// The reason for the result.
     pub reason: Reason<'a>,
 }
 
-/// What decided; it prints as Kafka's audit lines do.
+/// The reason for a [`Decision`], which displays it in the format of Kafka's authorizer log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason<'a> {
     /// There is no authorizer.
     NoAuthorizer,
     /// The principal is a super user.
     SuperUser,
-    /// An entry.
+    /// This ACL matched.
     Acl(&'a Acl),
-    /// No entry.
+    /// No ACL matched.
     Default,
 }
 
 impl Authorizer {
-    /// May `principal`, who comes from `host`, do `operation` to `resource`? And why?
+    /// Decides whether `principal`, connected from `host`, may perform `operation` on `resource`, and gives the reason.
     pub fn decide(
         &self,
         principal: &Principal,
@@ -81,7 +82,7 @@ impl Authorizer {
         }
     }
 
-    /// May `principal`, who comes from `host`, do `operation` to `resource`?
+    /// Whether `principal`, connected from `host`, may perform `operation` on `resource`.
     pub fn allows(&self, principal: &Principal, host: IpAddr, operation: Operation, resource: Resource<'_>) -> bool {
         self.decide(principal, host, operation, resource).allowed
     }
@@ -100,7 +101,7 @@ impl Authorizer {
         is_named && self.allows(principal, host, operation, resource)
     }
 
-    /// [`Authorizer::allows`] for a connection, which remembers what it may do. The cache belongs to one principal who comes from one host.
+    /// Like [`Authorizer::allows`], but with a connection's cache. Use each cache for only one principal and host.
     pub fn allows_cached(
         &self,
         cache: &mut DecisionCache,
@@ -113,16 +114,16 @@ impl Authorizer {
         cache.allows(standard.epoch, operation, resource, || self.allows(principal, host, operation, resource))
     }
 
-    /// The operations that `principal` may do to `resource`, as the bits that answers carry.
+    /// The operations that `principal` may perform on `resource`, as the authorized-operations bit field of a response.
     pub fn allowed_bits(&self, principal: &Principal, host: IpAddr, resource: Resource<'_>) -> i32 {
         let allowed = resource.kind.operations().iter().filter(|&&op| self.allows(principal, host, op, resource));
         allowed.fold(0, |bits, operation| bits | operation.bit())
     }
 
-    /// May `principal` do `operation` to at least one resource of this kind?
+    /// Whether `principal` may perform `operation` on at least one resource of this type.
     pub fn allows_any(&self, principal: &Principal, host: IpAddr, operation: Operation, kind: ResourceType) -> bool {
         let Authorizer::Standard(standard) = self else { return true };
-        // A resource that nobody has named: allowed to super users, and where what has no entry is allowed.
+        // Try an arbitrary name first. That covers super users and `allow.everyone.if.no.acl.found`.
         let unnamed = Resource { kind, name: "hardcode" };
         self.allows(principal, host, operation, unnamed) || standard.acls.allows_any(principal, host, operation, kind)
     }

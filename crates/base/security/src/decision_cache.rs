@@ -1,20 +1,20 @@
-//! `DecisionCache`: what one connection may do, as far as it was decided, for as long as the rules stay as they are.
+//! `DecisionCache`: the operations that one connection has been allowed since the ACLs last changed.
 //!
-//! A connection keeps its principal and its address for life, and gets a new cache when its groups change. So a decision
-//! depends on operation and resource alone. The rules carry a
-//! number ([`StandardAuthorizer::epoch`](crate::StandardAuthorizer::epoch)); under another number everything is forgotten. Denials are
-//! not remembered: clients could think of any number of names that they may not touch.
+//! A connection's principal and address never change, and it gets a new cache when its groups change. So a decision
+//! depends only on the operation and the resource. A new
+//! [`StandardAuthorizer::epoch`](crate::StandardAuthorizer::epoch) invalidates the whole cache. Denials are not cached,
+//! because a client can invent any number of names that it may not access.
 
 use foldhash::{HashMap, HashSet};
 
 use crate::{Operation, Resource, ResourceType};
 
-/// So much is remembered, which is some seven hundred topics with names of the usual length. What comes then begins anew.
-const MOST_BYTES: usize = 64 * 1024;
-/// About what a name takes beside its letters.
-const NAME_BYTES: usize = 64;
+/// The size limit, enough for about 700 topic names of typical length. A full cache is cleared.
+const MAX_BYTES: usize = 64 * 1024;
+/// The approximate memory overhead of each cached name.
+const NAME_OVERHEAD_BYTES: usize = 64;
 
-/// What a connection may do.
+/// The cached authorizations of one connection.
 #[derive(Debug, Default)]
 pub struct DecisionCache {
     epoch: u64,
@@ -23,12 +23,12 @@ pub struct DecisionCache {
 }
 
 impl DecisionCache {
-    /// About how much memory it takes, in bytes.
+    /// The approximate memory usage, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Is it allowed under the rules of this epoch? `decide` is asked where that is not remembered.
+    /// Whether the operation is allowed in this epoch. Calls `decide` on a cache miss.
     pub(crate) fn allows(
         &mut self,
         epoch: u64,
@@ -48,12 +48,12 @@ impl DecisionCache {
     }
 
     fn remember(&mut self, epoch: u64, operation: Operation, resource: Resource<'_>) {
-        let bytes = NAME_BYTES + resource.name.len();
-        // The name of a group may have any length.
-        if bytes > MOST_BYTES {
+        let bytes = NAME_OVERHEAD_BYTES + resource.name.len();
+        // A group id can be larger than the whole cache.
+        if bytes > MAX_BYTES {
             return;
         }
-        if self.epoch != epoch || self.bytes + bytes > MOST_BYTES {
+        if self.epoch != epoch || self.bytes + bytes > MAX_BYTES {
             *self = DecisionCache { epoch, ..DecisionCache::default() };
         }
         self.bytes += bytes;
@@ -65,8 +65,8 @@ impl DecisionCache {
 mod tests {
     use super::*;
 
-    /// Had the rules to be asked? They say `allowed`.
-    fn asks(cache: &mut DecisionCache, epoch: u64, resource: Resource<'_>, allowed: bool) -> bool {
+    /// Returns true on a cache miss, in which case the authorizer's result is `allowed`.
+    fn is_miss(cache: &mut DecisionCache, epoch: u64, resource: Resource<'_>, allowed: bool) -> bool {
         let mut asked = false;
         let told = cache.allows(epoch, Operation::Read, resource, || {
             asked = true;
@@ -77,35 +77,35 @@ mod tests {
     }
 
     #[test]
-    fn rules_are_asked_once_for_each_thing_until_they_change() {
+    fn decision_is_cached_until_the_epoch_changes() {
         let mut cache = DecisionCache::default();
         let (topic, group) = (Resource::topic("orders"), Resource::group("orders"));
-        assert!(asks(&mut cache, 0, topic, true) && !asks(&mut cache, 0, topic, true));
-        assert!(asks(&mut cache, 0, group, true) && !asks(&mut cache, 0, group, true));
-        assert!(asks(&mut cache, 1, topic, true) && !asks(&mut cache, 1, topic, true));
-        assert!(asks(&mut cache, 1, group, true), "nothing is left of the rules before");
+        assert!(is_miss(&mut cache, 0, topic, true) && !is_miss(&mut cache, 0, topic, true));
+        assert!(is_miss(&mut cache, 0, group, true) && !is_miss(&mut cache, 0, group, true));
+        assert!(is_miss(&mut cache, 1, topic, true) && !is_miss(&mut cache, 1, topic, true));
+        assert!(is_miss(&mut cache, 1, group, true), "the old epoch is cleared");
     }
 
     #[test]
-    fn what_was_denied_takes_no_memory() {
+    fn denials_are_not_cached() {
         let mut cache = DecisionCache::default();
         let topic = Resource::topic("secret");
-        assert!(asks(&mut cache, 0, topic, false) && asks(&mut cache, 0, topic, false));
+        assert!(is_miss(&mut cache, 0, topic, false) && is_miss(&mut cache, 0, topic, false));
         assert!(cache.allowed.is_empty());
     }
 
     #[test]
-    fn however_many_names_come_and_however_long_they_are_the_limit_holds() {
+    fn size_limit_holds_for_many_or_long_names() {
         let mut cache = DecisionCache::default();
         let held = |cache: &DecisionCache| -> usize {
-            cache.allowed.values().flatten().map(|name| NAME_BYTES + name.len()).sum()
+            cache.allowed.values().flatten().map(|name| NAME_OVERHEAD_BYTES + name.len()).sum()
         };
         for number in 0..4_000 {
-            asks(&mut cache, 0, Resource::topic(&format!("topic-{number}")), true);
-            assert!(held(&cache) <= MOST_BYTES);
+            is_miss(&mut cache, 0, Resource::topic(&format!("topic-{number}")), true);
+            assert!(held(&cache) <= MAX_BYTES);
         }
         assert!(held(&cache) > 0);
-        asks(&mut cache, 0, Resource::group(&"g".repeat(MOST_BYTES)), true);
-        assert!(held(&cache) <= MOST_BYTES);
+        is_miss(&mut cache, 0, Resource::group(&"g".repeat(MAX_BYTES)), true);
+        assert!(held(&cache) <= MAX_BYTES);
     }
 }

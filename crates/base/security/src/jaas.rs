@@ -1,13 +1,13 @@
-//! Lines of `sasl.jaas.config`: `class flag option="value" … ;`, as Java's login configuration has them, and files of such lines in sections:
-//! `KafkaServer { … };`.
+//! Parses Java's login configuration: the entries of `sasl.jaas.config` (`class flag option="value" … ;`), and JAAS
+//! files, which group such entries in sections (`KafkaServer { … };`).
 //!
-//! Values stand in double or single quotes, with a backslash before a quote, or are words. Comments are `//` and `/* */`. Neither an
-//! error nor `Debug` shows a value: it may be a password.
+//! A value is a bare word, or is enclosed in double or single quotes with backslash escapes. Comments are `//` and
+//! `/* */`. Errors and `Debug` never show a value, because it may be a password.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The longest text that is read, in bytes.
+/// The maximum length of a configuration, in bytes.
 pub const MAX_LENGTH: usize = 256 * 1024;
 
 /// Kafka's login module for users and passwords (PLAIN).
@@ -24,34 +24,35 @@ pub const IAM_LOGIN_MODULE: &str = "software.amazon.msk.auth.iam.IAMLoginModule"
 /// One login module and its options.
 #[derive(Clone, PartialEq, Eq)]
 pub struct LoginModule {
-    /// The class's name.
+    /// The class name.
     pub class: String,
     /// Its options.
     pub options: BTreeMap<String, String>,
 }
 
-/// The text is no login configuration.
+/// An invalid login configuration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JaasError {
-    /// There is nothing in it.
+    /// The configuration has no login module.
     #[error("no login module is specified")]
     Empty,
     /// It is longer than `MAX_LENGTH`.
     #[error("the text is longer than {MAX_LENGTH} bytes")]
     TooLong,
-    /// Behind the class comes no flag.
+    /// The class name is not followed by a control flag.
     #[error("the class {0} must be followed by required, requisite, sufficient or optional")]
     Flag(String),
     /// An option has no value.
     #[error("the option {0} has no value")]
     Value(String),
-    /// Something stands behind a value that is no option and no entry. It is not named, for it may be the rest of a password.
+    /// A value is followed by text that is neither an option nor an entry. The error omits the text, because it may be
+    /// the rest of a password.
     #[error("a value that contains spaces, semicolons or equals signs must be quoted")]
     Quotes,
-    /// The entry does not end.
+    /// The entry is not terminated.
     #[error("the entry does not end with a semicolon")]
     Unterminated,
-    /// A file does not consist of sections, or names one twice.
+    /// A file does not consist of sections, or has two sections with the same name.
     #[error("expected sections with unique names: NAME {{ login modules }};")]
     Section,
 }
@@ -75,7 +76,7 @@ enum Token {
 }
 
 impl LoginModule {
-    /// Reads the entries of a text; there is at least one.
+    /// Parses the entries of `sasl.jaas.config`. Returns at least one.
     pub fn parse(text: &str) -> Result<Vec<LoginModule>, JaasError> {
         if text.len() > MAX_LENGTH {
             return Err(JaasError::TooLong);
@@ -89,7 +90,7 @@ impl LoginModule {
         if modules.is_empty() { Err(JaasError::Empty) } else { Ok(modules) }
     }
 
-    /// The entry as `sasl.jaas.config` has it. Passwords are in it.
+    /// Formats the entry for `sasl.jaas.config`. The result contains passwords.
     pub fn to_text(&self) -> String {
         let options: String =
             self.options.iter().map(|(name, value)| format!(" {}={}", in_quotes(name), in_quotes(value))).collect();
@@ -97,7 +98,7 @@ impl LoginModule {
     }
 }
 
-/// The sections of a file as Java's `java.security.auth.login.config` names it, each with its login modules.
+/// Parses a JAAS file (`java.security.auth.login.config`) into the login modules of each section.
 pub fn sections(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, JaasError> {
     if text.len() > MAX_LENGTH {
         return Err(JaasError::TooLong);
@@ -122,7 +123,8 @@ pub fn sections(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, JaasEr
     Ok(sections)
 }
 
-/// The rest of an entry, behind its class. Before the first one there are no values, so what it is called can be told.
+/// Parses the rest of an entry after its class name. Errors show only the first entry's class name, because a later one
+/// may be the rest of an unquoted password.
 fn module(class: String, tokens: &mut impl Iterator<Item = Token>, is_first: bool) -> Result<LoginModule, JaasError> {
     match tokens.next() {
         Some(Token::Word(flag)) if is_flag(&flag) => Ok(LoginModule { class, options: options(tokens, is_first)? }),
@@ -158,17 +160,17 @@ fn tokens(text: &str, has_sections: bool) -> Result<Vec<Token>, JaasError> {
     let mut tokens = Vec::new();
     let mut rest = text;
     while let Some(first) = rest.chars().next() {
-        let behind = &rest[first.len_utf8()..];
+        let after = &rest[first.len_utf8()..];
         rest = match first {
-            _ if first.is_whitespace() => behind,
-            '/' if behind.starts_with('/') => behind.split_once('\n').map_or("", |(_, later)| later),
-            '/' if behind.starts_with('*') => behind[1..].split_once("*/").map_or("", |(_, later)| later),
-            '=' => push(&mut tokens, Token::Equals, behind),
-            ';' => push(&mut tokens, Token::End, behind),
-            '{' if has_sections => push(&mut tokens, Token::Open, behind),
-            '}' if has_sections => push(&mut tokens, Token::Close, behind),
+            _ if first.is_whitespace() => after,
+            '/' if after.starts_with('/') => after.split_once('\n').map_or("", |(_, later)| later),
+            '/' if after.starts_with('*') => after[1..].split_once("*/").map_or("", |(_, later)| later),
+            '=' => push(&mut tokens, Token::Equals, after),
+            ';' => push(&mut tokens, Token::End, after),
+            '{' if has_sections => push(&mut tokens, Token::Open, after),
+            '}' if has_sections => push(&mut tokens, Token::Close, after),
             '"' | '\'' => {
-                let (word, later) = quoted(first, behind)?;
+                let (word, later) = quoted(first, after)?;
                 push(&mut tokens, Token::Word(word), later)
             }
             _ => {
@@ -216,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_of_kafkas_documentation_is_read() {
+    fn example_from_kafka_documentation_parses() {
         let text = r#"org.apache.kafka.common.security.plain.PlainLoginModule required
             username="admin" password="admin-secret" user_admin="admin-secret" user_alice='it\'s; "x"' ;"#;
         let modules = LoginModule::parse(text).unwrap();
@@ -228,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn options_may_be_words_and_comments_are_passed_over() {
+    fn options_may_be_unquoted_and_comments_are_skipped() {
         let text = "a.B REQUIRED // why\n serviceName=kafka-x /* no */ debug=true;c.D optional;";
         let modules = LoginModule::parse(text).unwrap();
         assert_eq!(modules[0].options["serviceName"], "kafka-x");
@@ -256,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_reads_as_the_same() {
+    fn formatted_entry_round_trips() {
         let options = [("user_a b", r#"\"{;}=\n"#), ("password", "it's\ntwo lines")];
         let options = options.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         let module = LoginModule { class: PLAIN_LOGIN_MODULE.to_owned(), options };
@@ -264,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_named_and_values_are_not() {
+    fn errors_name_the_missing_part_but_no_value() {
         let refused = |text| LoginModule::parse(text).unwrap_err().to_string();
         assert_eq!(LoginModule::parse(" "), Err(JaasError::Empty));
         assert!(refused("a.B username=x;").contains("a.B"));
@@ -274,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rest_of_a_password_without_quotes_is_not_named() {
+    fn error_omits_the_rest_of_an_unquoted_password() {
         let wrong = ["password=my secret;", "user=a password=my secret;", "password=my;secret;", "password=my=secret;"];
         for options in wrong.map(|options| format!("a.B required {options}")) {
             let refused = LoginModule::parse(&options).unwrap_err();

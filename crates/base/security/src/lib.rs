@@ -1,18 +1,19 @@
-//! Who is there, and who may do what: SASL mechanisms, principals, access control lists, and the authorizer that every handler asks.
+//! Authentication and authorization: SASL mechanisms, principals, ACLs, and the authorizer that every request handler
+//! calls.
 //!
-//! | question | file |
+//! | topic | file |
 //! |---|---|
-//! | what can be done, and to what | `operation.rs`, `resource.rs` |
-//! | what an access control entry says | `acl/mod.rs`, of addresses `acl/host.rs`; which entries a request means: `acl/filter.rs` |
-//! | allowed or denied, and by which entry | `authorizer.rs`, over the index in `acl/index.rs` |
-//! | what a connection remembers of that | `decision_cache.rs` |
-//! | how a password is checked | `sasl/plain.rs`, `sasl/scram/server.rs` |
-//! | whom the token of an identity provider stands for | `jwt/mod.rs`, carried by `sasl/bearer.rs` |
-//! | what the options of Strimzi's OAuth classes mean | `strimzi.rs` |
-//! | what the secret of a delegation token is | `token.rs` |
-//! | what `sasl.jaas.config` says, or a file of logins | `jaas.rs` |
+//! | operations and resources | `operation.rs`, `resource.rs` |
+//! | ACLs, their hosts, and filters | `acl/mod.rs`, `acl/host.rs`, `acl/filter.rs` |
+//! | authorization decisions | `authorizer.rs`, with the index in `acl/index.rs` |
+//! | the per-connection cache of decisions | `decision_cache.rs` |
+//! | password verification | `sasl/plain.rs`, `sasl/scram/server.rs` |
+//! | OAUTHBEARER and token validation | `sasl/bearer.rs`, `jwt/mod.rs` |
+//! | the options of Strimzi's OAuth classes | `strimzi.rs` |
+//! | the HMAC of a delegation token | `token.rs` |
+//! | `sasl.jaas.config` and JAAS files | `jaas.rs` |
 //!
-//! Everything is pure: bytes in, bytes out; nonces are arguments. Numbers and names are Kafka's (`AclOperation`, `ResourceType`).
+//! The crate does no I/O, and callers supply the nonces. Codes and names are Kafka's (`AclOperation`, `ResourceType`).
 //! A node without an authorizer allows everything, as Kafka does when `authorizer.class.name` is empty.
 
 mod acl;

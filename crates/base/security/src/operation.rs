@@ -1,4 +1,4 @@
-//! What can be done to a resource, with Kafka's numbers.
+//! The operations of ACLs, with Kafka's codes.
 
 /// An operation (`AclOperation`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -21,7 +21,7 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Every operation, in the order of the numbers.
+    /// Every operation, ordered by code.
     pub const ALL: [Operation; 13] = [
         Operation::Read,
         Operation::Write,
@@ -38,17 +38,17 @@ impl Operation {
         Operation::TwoPhaseCommit,
     ];
 
-    /// The number on the wire.
+    /// The wire code.
     pub const fn code(self) -> i8 {
         self as i8
     }
 
-    /// The operation with Kafka's number; none for the numbers that stand for several or for none.
+    /// The operation with this wire code. `None` for ANY, ALL and unknown codes.
     pub fn from_code(code: i8) -> Option<Operation> {
         Operation::ALL.into_iter().find(|operation| operation.code() == code)
     }
 
-    /// Kafka's name for it, as it stands in audit lines.
+    /// The name in Kafka's authorizer log.
     pub const fn name(self) -> &'static str {
         match self {
             Operation::Read => "READ",
@@ -67,7 +67,7 @@ impl Operation {
         }
     }
 
-    /// The bit that stands for it in the "authorized operations" of an answer.
+    /// The operation's bit in the authorized-operations field of a response.
     pub const fn bit(self) -> i32 {
         1 << self.code()
     }

@@ -1,4 +1,4 @@
-//! Who is on the other side of a connection.
+//! `Principal`: the identity of a connection's peer.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -9,10 +9,10 @@ use std::sync::Arc;
 /// The principal type of the ACLs that apply to the members of a group.
 const GROUP: &str = "Group";
 
-/// A user, as Kafka writes it: `User:alice`.
+/// A principal in Kafka's form, such as `User:alice`.
 ///
 /// It also carries the groups of the token that it authenticated with, so that every authorization sees them. They are
-/// no part of its identity: comparisons and hashes ignore them. Do not cache a decision under a principal alone.
+/// not part of its identity: comparisons and hashes ignore them. Do not cache a decision under a principal alone.
 #[derive(Clone)]
 pub struct Principal {
     kind: Arc<str>,
@@ -20,28 +20,28 @@ pub struct Principal {
     groups: Option<Arc<Vec<Principal>>>,
 }
 
-/// A text that names no principal.
+/// Text that is not of the form `type:name`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not a valid principal: use the form type:name, such as User:alice")]
 pub struct MalformedPrincipal(pub String);
 
 impl Principal {
-    /// A user of this name.
+    /// The principal `User:name`.
     pub fn user(name: &str) -> Principal {
         Principal::new("User", name)
     }
 
-    /// A principal of this kind and name.
+    /// The principal with this type and name.
     pub fn new(kind: &str, name: &str) -> Principal {
         Principal { kind: kind.into(), name: name.into(), groups: None }
     }
 
-    /// Whoever connects to a listener without authentication.
+    /// The principal of a connection to a listener without authentication.
     pub fn anonymous() -> Principal {
         Principal::user("ANONYMOUS")
     }
 
-    /// Reads `kind:name`; the name may have further colons.
+    /// Parses `type:name`. The name may contain more colons.
     pub fn parse(text: &str) -> Result<Principal, MalformedPrincipal> {
         match text.split_once(':') {
             Some((kind, name)) => Ok(Principal::new(kind, name)),
@@ -49,17 +49,17 @@ impl Principal {
         }
     }
 
-    /// What it is; `User` for almost all.
+    /// The principal type, which is usually `User`.
     pub fn kind(&self) -> &str {
         &self.kind
     }
 
-    /// The name without the kind.
+    /// The name without the type.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// In an access control entry: every principal there is, whatever its kind (`User:*`).
+    /// Whether this is `User:*`, which in an ACL matches every principal of any type.
     pub fn is_everyone(&self) -> bool {
         &*self.kind == "User" && &*self.name == "*"
     }
@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_principal_is_a_kind_and_a_name() {
+    fn principal_is_a_type_and_a_name() {
         assert_eq!(Principal::parse("User:alice").unwrap(), Principal::user("alice"));
         assert_eq!(Principal::parse("User:CN=a:b,O=c").unwrap().name(), "CN=a:b,O=c");
         assert!(Principal::parse("alice").is_err());

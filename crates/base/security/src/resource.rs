@@ -1,11 +1,11 @@
-//! What can be protected, with Kafka's numbers.
+//! The resources that ACLs protect, with Kafka's codes.
 
 use crate::Operation;
 
 /// The name of the one cluster resource.
 pub const CLUSTER_NAME: &str = "kafka-cluster";
 
-/// A kind of resource (`ResourceType`).
+/// A resource type (`ResourceType`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(i8)]
 #[allow(missing_docs)]
@@ -19,7 +19,7 @@ pub enum ResourceType {
 }
 
 impl ResourceType {
-    /// Every kind, in the order of the numbers.
+    /// Every resource type, ordered by code.
     pub const ALL: [ResourceType; 6] = [
         ResourceType::Topic,
         ResourceType::Group,
@@ -29,17 +29,17 @@ impl ResourceType {
         ResourceType::User,
     ];
 
-    /// The number on the wire.
+    /// The wire code.
     pub const fn code(self) -> i8 {
         self as i8
     }
 
-    /// The kind with Kafka's number; none for the numbers that stand for several or for none.
+    /// The resource type with this wire code. `None` for ANY and unknown codes.
     pub fn from_code(code: i8) -> Option<ResourceType> {
         ResourceType::ALL.into_iter().find(|kind| kind.code() == code)
     }
 
-    /// Kafka's name for it, as it stands in audit lines.
+    /// The name in Kafka's authorizer log.
     pub const fn name(self) -> &'static str {
         match self {
             ResourceType::Topic => "Topic",
@@ -51,7 +51,7 @@ impl ResourceType {
         }
     }
 
-    /// The operations that mean something for this kind.
+    /// The operations that apply to this resource type.
     pub fn operations(self) -> &'static [Operation] {
         use Operation::*;
         match self {
@@ -70,9 +70,9 @@ impl ResourceType {
 /// One resource, borrowed from the request that names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Resource<'a> {
-    /// Its kind.
+    /// The resource type.
     pub kind: ResourceType,
-    /// Its name.
+    /// The resource name.
     pub name: &'a str,
 }
 

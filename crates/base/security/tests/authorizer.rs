@@ -1,4 +1,4 @@
-//! The authorizer against Kafka's rules: by example, and against a model that looks at every entry.
+//! Checks the authorizer against Kafka's rules, with examples and with a model that scans every ACL.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -50,7 +50,7 @@ fn altering_configurations_implies_describing_them() {
 }
 
 #[test]
-fn denying_wins_and_implies_nothing() {
+fn deny_takes_precedence_and_implies_nothing() {
     let denied = Acl { permission: Permission::Deny, ..allow("orders", Operation::Read) };
     let prefixed = Acl { pattern: PatternType::Prefixed, operation: Granted::All, ..allow("or", Operation::Read) };
     let authorizer = authorizer([prefixed, denied]);
@@ -71,16 +71,16 @@ fn a_prefix_does_not_hide_another_prefix() {
 }
 
 #[test]
-fn what_nobody_speaks_of_is_denied_unless_configured() {
+fn resource_without_acls_is_denied_unless_configured() {
     let acls = Arc::new(AclIndex::new([Acl { principal: "User:bob".into(), ..allow("orders", Operation::Read) }]));
     let open = Authorizer::Standard(StandardAuthorizer { allow_without_acl: true, acls, ..Default::default() });
     assert!(may(&open, Operation::Read, "free"));
-    assert!(!may(&open, Operation::Read, "orders"), "an entry for somebody else closes the resource");
+    assert!(!may(&open, Operation::Read, "orders"), "an ACL for another principal disables the default");
     assert!(!may(&authorizer([]), Operation::Read, "free"));
 }
 
 #[test]
-fn super_users_are_asked_nothing() {
+fn super_users_bypass_acls() {
     let deny = acl(PatternType::Literal, "*", "User:*", "*", Granted::All, Permission::Deny);
     let super_users = Arc::new([Principal::user("alice")].into_iter().collect());
     let acls = Arc::new(AclIndex::new([deny]));
@@ -91,7 +91,7 @@ fn super_users_are_asked_nothing() {
 }
 
 #[test]
-fn hosts_narrow_an_entry() {
+fn acl_applies_only_to_its_host() {
     let authorizer = authorizer([Acl { host: "10.0.0.1".into(), ..allow("orders", Operation::Read) }]);
     let from = |host| authorizer.allows(&Principal::user("alice"), host, Operation::Read, Resource::topic("orders"));
     assert!(from(HOST) && from("::ffff:10.0.0.1".parse().unwrap()) && !from(OTHER_HOST));
@@ -114,7 +114,7 @@ fn any_resource_takes_dominant_denials_into_account() {
 }
 
 #[test]
-fn decisions_read_like_kafkas_audit_lines() {
+fn decisions_display_as_in_kafkas_authorizer_log() {
     let authorizer = authorizer([allow("orders", Operation::Read)]);
     let alice = Principal::user("alice");
     let read = authorizer.decide(&alice, HOST, Operation::Read, Resource::topic("orders"));
@@ -127,7 +127,7 @@ fn decisions_read_like_kafkas_audit_lines() {
 }
 
 #[test]
-fn allowed_operations_are_bits_by_number() {
+fn authorized_operations_have_one_bit_per_code() {
     let authorizer = authorizer([allow("orders", Operation::Read)]);
     assert_eq!(
         authorizer.allowed_bits(&Principal::user("alice"), HOST, Resource::topic("orders")),
@@ -154,11 +154,11 @@ fn group_wildcard_applies_to_each_principal_with_a_group() {
     assert_eq!([&member, &other].map(|it| index.denied_group_of(it).is_some()), [true, false]);
 }
 
-/// Every entry is looked at, and Kafka's rules are spelled out.
+/// A reference implementation of Kafka's rules that scans every ACL.
 mod model {
     use super::*;
 
-    fn speaks(acl: &Acl, principal: &str, host: IpAddr) -> bool {
+    fn applies_to(acl: &Acl, principal: &str, host: IpAddr) -> bool {
         (*acl.principal == *principal || *acl.principal == *"User:*")
             && (*acl.host == *"*" || *acl.host == *host.to_string())
     }
@@ -181,7 +181,9 @@ mod model {
         let about: Vec<&Acl> =
             acls.iter().filter(|acl| acl.kind == ResourceType::Topic && acl.is_about(topic)).collect();
         let fitting = |permission| {
-            about.iter().any(|acl| acl.permission == permission && speaks(acl, principal, host) && fits(acl, operation))
+            about
+                .iter()
+                .any(|acl| acl.permission == permission && applies_to(acl, principal, host) && fits(acl, operation))
         };
         !fitting(Permission::Deny) && (fitting(Permission::Allow) || (about.is_empty() && open))
     }
@@ -210,7 +212,7 @@ fn arbitrary_acl() -> impl Strategy<Value = Acl> {
 
 proptest! {
     #[test]
-    fn the_index_decides_as_looking_at_every_entry_does(
+    fn index_agrees_with_a_scan_of_all_acls(
         acls in proptest::collection::vec(arbitrary_acl(), 0..12),
         open: bool,
         topic in "[ab]{1,4}",
@@ -253,7 +255,7 @@ proptest! {
     }
 
     #[test]
-    fn a_connection_that_remembers_is_told_what_the_rules_say_through_all_their_changes(
+    fn cached_decisions_follow_every_acl_change(
         rules in proptest::collection::vec((proptest::collection::vec(arbitrary_acl(), 0..8), any::<bool>()), 1..4),
         questions in proptest::collection::vec(
             (

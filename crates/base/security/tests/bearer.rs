@@ -1,4 +1,4 @@
-//! Signed tokens: what is accepted, and each reason to refuse one.
+//! Signed tokens: the valid cases, and each reason for a rejection.
 
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ fn tokens_of_the_provider_are_accepted() {
         assert_eq!(accepted, Ok(expected), "{}", key.algorithm());
         assert_eq!(expires_at_ms(&key.sign(CLAIMS)), Ok(1_700_000_060_000));
     }
-    // Without the name of its key, where only one can be meant.
+    // A token needs no `kid` if only one key matches.
     assert!(rules().judge(&rsa.sign_with(r#"{"alg":"RS256"}"#, CLAIMS), &known, NOW_MS).is_ok());
     let another_claim = SignedRules { subject_claim: "client".to_owned(), ..rules() };
     let token = ec.sign(&CLAIMS.replace("sub", "client"));
@@ -43,7 +43,7 @@ fn tokens_of_the_provider_are_accepted() {
 }
 
 #[test]
-fn whatever_is_wrong_with_the_claims_is_a_reason() {
+fn each_invalid_claim_has_its_error() {
     let key = SigningKey::ec("a");
     let known = keys(&[&key]);
     let claim = |name: &str| TokenError::Claim(name.to_owned());
@@ -72,7 +72,7 @@ fn whatever_is_wrong_with_the_claims_is_a_reason() {
 }
 
 #[test]
-fn nobody_else_can_sign() {
+fn forged_signatures_are_rejected() {
     let (rsa, ec) = (SigningKey::rsa("a"), SigningKey::ec("b"));
     let known = keys(&[&rsa, &ec]);
     let judge = |token: &str| rules().judge(token, &known, NOW_MS);
@@ -85,21 +85,21 @@ fn nobody_else_can_sign() {
         Err(TokenError::Algorithm)
     );
 
-    // Signed with what everybody knows: the public key as the secret of an HMAC.
+    // An HMAC whose secret is the public key.
     let signed = format!("{}.{}", encode(r#"{"alg":"HS256","kid":"a"}"#), encode(CLAIMS));
     let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, rsa.public_key()), signed.as_bytes());
     assert_eq!(judge(&format!("{signed}.{}", URL_SAFE_NO_PAD.encode(tag.as_ref()))), Err(TokenError::Algorithm));
 
-    // A key that the token brings along, or says where to find.
-    let stranger = SigningKey::ec("b");
-    let own = stranger.jwk();
+    // The token embeds its own key, or a URL for it.
+    let untrusted = SigningKey::ec("b");
+    let own = untrusted.jwk();
     for header in [
         format!(r#"{{"alg":"ES256","kid":"b","jwk":{own}}}"#),
         r#"{"alg":"ES256","kid":"b","jku":"https://evil.test/keys"}"#.to_owned(),
     ] {
-        assert_eq!(judge(&stranger.sign_with(&header, CLAIMS)), Err(TokenError::Signature), "{header}");
+        assert_eq!(judge(&untrusted.sign_with(&header, CLAIMS)), Err(TokenError::Signature), "{header}");
     }
-    let elsewhere = stranger.sign_with(r#"{"alg":"ES256","kid":"../../../etc/passwd"}"#, CLAIMS);
+    let elsewhere = untrusted.sign_with(r#"{"alg":"ES256","kid":"../../../etc/passwd"}"#, CLAIMS);
     assert_eq!(judge(&elsewhere), Err(TokenError::UnknownKey));
 
     for key in [&rsa, &ec] {
@@ -119,7 +119,7 @@ fn nobody_else_can_sign() {
 }
 
 #[test]
-fn a_key_is_for_its_algorithm_and_goes_by_its_name() {
+fn key_is_selected_by_algorithm_and_key_id() {
     let (rsa, ec) = (SigningKey::rsa("a"), SigningKey::ec("b"));
     let known = keys(&[&rsa, &ec]);
     let judge = |token: &str| rules().judge(token, &known, NOW_MS);
@@ -142,7 +142,7 @@ fn a_key_is_for_its_algorithm_and_goes_by_its_name() {
 }
 
 #[test]
-fn what_is_no_token_is_refused_whatever_its_length() {
+fn malformed_token_of_any_length_is_rejected() {
     let key = SigningKey::ec("a");
     let known = keys(&[&key]);
     let judge = |token: &str| rules().judge(token, &known, NOW_MS).unwrap_err();
@@ -160,7 +160,7 @@ fn what_is_no_token_is_refused_whatever_its_length() {
 
 proptest::proptest! {
     #[test]
-    fn no_bytes_are_too_strange(bytes: Vec<u8>, header in ".{0,40}", claims in ".{0,40}") {
+    fn arbitrary_input_does_not_panic(bytes: Vec<u8>, header in ".{0,40}", claims in ".{0,40}") {
         let _ = security::sasl::token_of(&[b"n,,\x01auth=Bearer ", &bytes[..], b"\x01\x01"].concat());
         let _ = KeySet::parse(&bytes);
         let token = format!("{}.{}.AA", URL_SAFE_NO_PAD.encode(&header), URL_SAFE_NO_PAD.encode(&claims));

@@ -1,6 +1,6 @@
-//! Secrets are compared by `same_secret`, which takes as long whatever they are, and nowhere by `==` (CVE-2021-38153).
+//! Checks that secrets are compared in constant time by `same_secret`, and never with `==` (CVE-2021-38153).
 
-/// What sees passwords, proofs and the keys that follow from them.
+/// The source files that handle passwords, proofs and derived keys.
 const SOURCES: [(&str, &str); 3] = [
     ("plain.rs", include_str!("../src/sasl/plain.rs")),
     ("scram/client.rs", include_str!("../src/sasl/scram/client.rs")),
@@ -8,7 +8,7 @@ const SOURCES: [(&str, &str); 3] = [
 ];
 const SECRETS: [&str; 7] = ["password", "proof", "stored_key", "server_key", "client_key", "signature", "nonce"];
 
-/// Is a secret compared by its bytes in this line? Its length is none.
+/// Whether this line compares the bytes of a secret. Comparing its length is allowed.
 fn compares_a_secret(line: &str) -> bool {
     let is_secret = |word: &str| !word.contains("len()") && SECRETS.iter().any(|secret| word.contains(secret));
     let words: Vec<&str> = line.split_whitespace().collect();
@@ -16,7 +16,7 @@ fn compares_a_secret(line: &str) -> bool {
 }
 
 #[test]
-fn no_secret_is_compared_by_its_bytes() {
+fn secrets_are_only_compared_in_constant_time() {
     assert!(compares_a_secret("if last.proof == expected {") && compares_a_secret("a != self.stored_key"));
     assert!(include_str!("../src/sasl/mod.rs").contains("constant_time::verify_slices_are_equal(one, two)"));
     for (name, source) in SOURCES {
@@ -28,8 +28,8 @@ fn no_secret_is_compared_by_its_bytes() {
 }
 
 #[test]
-fn who_does_not_exist_is_found_out_after_all_that_a_wrong_password_takes() {
+fn unknown_user_is_detected_only_after_the_password_check() {
     let (name, source) = SOURCES[2];
     let place = |words: &str| source.find(words).unwrap_or_else(|| panic!("{name} has no `{words}`"));
-    assert!(place("self.hash.digest(&client_key)") < place("is_of_nobody()"));
+    assert!(place("self.hash.digest(&client_key)") < place("is_decoy()"));
 }

@@ -1,4 +1,4 @@
-//! SCRAM: the vectors of the RFC, and what must be refused.
+//! SCRAM: the RFC's test vectors, and the messages that must be rejected.
 
 use security::sasl::*;
 
@@ -15,7 +15,7 @@ fn server(hash: ScramHash) -> ScramServer {
     ScramServer::new(hash, SERVER_NONCE.to_owned(), [7; 16])
 }
 
-/// The server's answers to two messages.
+/// Sends two messages to a server and returns its final result.
 fn exchange(hash: ScramHash, first: &[u8], last: impl FnOnce(&[u8]) -> Vec<u8>) -> Result<Step, Refused> {
     let mut server = server(hash);
     let find = |hash: ScramHash, name: ScramName<'_>| {
@@ -29,7 +29,7 @@ fn exchange(hash: ScramHash, first: &[u8], last: impl FnOnce(&[u8]) -> Vec<u8>) 
 }
 
 #[test]
-fn the_exchange_of_rfc_7677_comes_out_to_the_letter() {
+fn exchange_matches_the_rfc_7677_test_vector() {
     let mut client = ScramClient::new(ScramHash::Sha256, "user", "pencil", CLIENT_NONCE);
     let mut server = server(ScramHash::Sha256);
     assert_eq!(client.first(), b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
@@ -84,20 +84,20 @@ fn a_wrong_password_and_an_unknown_user_look_alike() {
 }
 
 #[test]
-fn who_does_not_exist_looks_like_those_who_do() {
+fn decoy_credential_resembles_a_real_one() {
     let letters = &b"1k3jv8ajpz2yq7m6c4x0w9t5b"[..];
-    let nobody =
+    let decoy =
         |user: &str, secret: &[u8]| ScramCredential::of_nobody(ScramHash::Sha256, user, secret, Some((letters, 8192)));
-    let (salt, iterations) = (nobody("a", b"secret").salt, nobody("a", b"secret").iterations);
+    let (salt, iterations) = (decoy("a", b"secret").salt, decoy("a", b"secret").iterations);
     assert_eq!((salt.len(), iterations), (letters.len(), 8192));
     assert!(salt.iter().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit()), "as Kafka's tools make them");
-    assert!(salt != nobody("b", b"secret").salt && salt != nobody("a", b"another").salt);
+    assert!(salt != decoy("b", b"secret").salt && salt != decoy("a", b"another").salt);
     let long = ScramCredential::of_nobody(ScramHash::Sha256, "a", b"secret", Some((&[0xff; 100][..], 4096)));
     assert_eq!(long.salt.len(), 100);
 
     let mut server = server(ScramHash::Sha256);
     let mut client = ScramClient::new(ScramHash::Sha256, "a", "pencil", CLIENT_NONCE);
-    let Ok(Step::Challenge(challenge)) = server.respond(&client.first(), |_, _| Some(nobody("a", b"secret"))) else {
+    let Ok(Step::Challenge(challenge)) = server.respond(&client.first(), |_, _| Some(decoy("a", b"secret"))) else {
         panic!("no challenge")
     };
     let refused = server.respond(&client.prove(&challenge).unwrap(), |_, _| None).unwrap_err();
@@ -105,7 +105,7 @@ fn who_does_not_exist_looks_like_those_who_do() {
 }
 
 #[test]
-fn another_nonce_header_or_proof_is_refused() {
+fn wrong_nonce_header_or_proof_is_rejected() {
     let first = b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO";
     let proven = |challenge: &[u8]| {
         let mut client = ScramClient::new(ScramHash::Sha256, "user", "pencil", CLIENT_NONCE);
@@ -127,7 +127,7 @@ fn another_nonce_header_or_proof_is_refused() {
     }
 }
 
-/// CVE-2024-56128: Kafka compared the server's half of the nonce alone.
+/// CVE-2024-56128: Kafka compared only the server's half of the nonce.
 #[test]
 fn the_whole_nonce_is_compared() {
     for half in ["r=", "r=another"] {
@@ -141,7 +141,7 @@ fn the_whole_nonce_is_compared() {
 }
 
 #[test]
-fn nobody_acts_for_another_and_no_token_passes_for_a_user() {
+fn authorization_id_must_match_and_a_token_is_not_a_user() {
     let refused = exchange(ScramHash::Sha256, b"n,a=other,n=user,r=abc", |_| Vec::new()).unwrap_err();
     assert!(refused.may_be_told && refused.reason.contains("authorization id"));
     for (user, passes) in [("token", true), ("user", false)] {
@@ -152,14 +152,14 @@ fn nobody_acts_for_another_and_no_token_passes_for_a_user() {
 }
 
 #[test]
-fn an_exchange_that_is_over_stays_over() {
+fn finished_exchange_rejects_further_messages() {
     let mut server = server(ScramHash::Sha256);
     assert!(server.respond(b"nonsense", |_, _| None).is_err());
     assert!(server.respond(b"n,,n=user,r=abc", |hash, _| Some(credential(hash))).is_err());
 }
 
 #[test]
-fn a_client_believes_no_server_that_cheats() {
+fn client_rejects_invalid_server_messages() {
     let mut client = ScramClient::new(ScramHash::Sha256, "user", "pencil", "abc");
     assert_eq!(client.prove(b"r=abX,s=AAAA,i=4096"), Err(ScramError::Nonce));
     assert_eq!(client.prove(b"r=abc,s=AAAA,i=4096"), Err(ScramError::Nonce));

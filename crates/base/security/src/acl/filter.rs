@@ -1,4 +1,4 @@
-//! Which entries a request means (`AclBindingFilter`): every part that is given must fit.
+//! ACL filters (`AclBindingFilter`). An ACL matches a filter if it matches every field that the filter sets.
 
 use std::collections::BTreeSet;
 
@@ -6,9 +6,9 @@ use super::{Acl, Granted, PatternType, Permission, WILDCARD};
 use crate::ResourceType;
 use types::Str;
 
-/// Kafka's number for "any" in every part of a filter.
+/// Kafka's code for "any" in every field of a filter.
 const ANY: i8 = 1;
-/// Kafka's number for patterns that would match a name, whatever their type.
+/// Kafka's code for the pattern type MATCH, which selects the patterns of any type that match a name.
 const MATCH: i8 = 2;
 /// The longest name whose prefixes [`AclFilter::names`] lists. No topic's name is longer.
 const MAX_LISTED_NAME: usize = 255;
@@ -29,12 +29,12 @@ pub struct AclFilter {
 enum Pattern {
     #[default]
     Any,
-    /// What an authorizer would look at for a resource of the filter's name.
+    /// Every pattern that applies to a resource with the filter's name: literal, wildcard or prefixed.
     Match,
     Exactly(PatternType),
 }
 
-/// The numbers and names of a filter, as requests carry them.
+/// The fields of a filter in their wire format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RawFilter {
     /// `ResourceType`.
@@ -54,7 +54,7 @@ pub struct RawFilter {
 }
 
 impl AclFilter {
-    /// Reads what a request carries; the name of the first part that has a number nobody knows is the error.
+    /// Parses the filter of a request. The error names a field that has an unknown code.
     pub fn read(raw: RawFilter) -> Result<AclFilter, &'static str> {
         fn part<T>(code: i8, known: impl Fn(i8) -> Option<T>, name: &'static str) -> Result<Option<T>, &'static str> {
             if code == ANY { Ok(None) } else { known(code).map(Some).ok_or(name) }
@@ -75,7 +75,7 @@ impl AclFilter {
         })
     }
 
-    /// Does it mean this entry?
+    /// Whether the filter matches this ACL.
     pub fn matches(&self, acl: &Acl) -> bool {
         self.kind.is_none_or(|kind| kind == acl.kind)
             && self.matches_name(acl)
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn match_finds_what_would_decide_and_the_others_what_is_written() {
+    fn match_filter_finds_applicable_acls_and_other_filters_compare_names() {
         let all =
             [acl(PatternType::Literal, "orders"), acl(PatternType::Prefixed, "or"), acl(PatternType::Literal, "*")];
         let found = |filter: AclFilter| all.iter().map(|acl| filter.matches(acl)).collect::<Vec<_>>();
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_nobody_knows_are_refused_by_name() {
+    fn unknown_code_is_rejected_with_the_field_name() {
         let raw = RawFilter {
             resource_type: 1,
             resource_name: None,

@@ -1,4 +1,4 @@
-//! `AclIndex`: the ACLs of a cluster, found by principal and resource without looking at others.
+//! `AclIndex`: the ACLs of a cluster, indexed by principal and resource.
 //!
 //! ```text
 //!  principal ─┐                  ┌─▶ literal name, and "*" ─▶ rules
@@ -6,8 +6,8 @@
 //!  User:*    ─┘                  └─▶ prefixes              ─▶ rules
 //! ```
 //!
-//! The prefixes that may match a name are found with one look-up for each length that prefixes have. All maps are
-//! `SharedMap`s, so a clone costs nothing, and a change copies only the paths to its ACL.
+//! Finding the prefixes that match a name takes one look-up for each distinct prefix length. All maps are `SharedMap`s,
+//! so a clone is cheap, and a change copies only the paths to its ACL.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub struct AclIndex {
     len: usize,
     /// The number of denials for each group.
     denied_groups: SharedMap<Principal, usize>,
-    /// `Group:*` is one of them.
+    /// Whether `denied_groups` contains `Group:*`.
     denies_every_group: bool,
 }
 
@@ -40,7 +40,7 @@ struct Patterns<T>(SharedMap<ResourceType, Names<T>>);
 struct Names<T> {
     literal: SharedMap<Str, T>,
     prefixed: SharedMap<Str, T>,
-    /// Each length that prefixes have, in ascending order, with their number.
+    /// Each distinct prefix length and the number of prefixes that have it, in ascending order of length.
     prefix_lengths: Vec<(usize, usize)>,
 }
 
@@ -53,7 +53,7 @@ struct Rule {
     host: AclHost,
 }
 
-/// A map's value, which is removed when nothing is left in it.
+/// A map value that is removed from its map when it becomes empty.
 trait Slot: Clone + Default {
     fn is_vacant(&self) -> bool;
 }
@@ -99,7 +99,8 @@ fn update<K: Ord + Clone, T: Slot>(map: &mut SharedMap<K, T>, key: &K, change: i
 }
 
 impl AclIndex {
-    /// An index of these ACLs. One whose principal is malformed matches nobody, but counts as an ACL of its resource.
+    /// Indexes these ACLs. An ACL with a malformed principal matches no principal, but still counts as an ACL of its
+    /// resource.
     pub fn new(acls: impl IntoIterator<Item = Acl>) -> AclIndex {
         let mut index = AclIndex::default();
         for acl in acls {
@@ -151,27 +152,28 @@ impl AclIndex {
         }
     }
 
-    /// How many entries there are.
+    /// The number of ACLs.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Is there none?
+    /// Whether there are no ACLs.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Whether any ACL denies a group something.
+    /// Whether any DENY ACL names a group.
     pub fn has_group_denials(&self) -> bool {
         !self.denied_groups.is_empty()
     }
 
-    /// A group of this principal that an ACL denies something. A node that ignores groups could allow it too much.
+    /// A group of this principal that a DENY ACL applies to. A node that ignores groups could grant the principal too
+    /// much.
     pub fn denied_group_of<'a>(&self, principal: &'a Principal) -> Option<&'a Principal> {
         principal.groups().iter().find(|group| self.denies_every_group || self.denied_groups.contains_key(*group))
     }
 
-    /// The ACL that decides: one that denies comes before all that allow.
+    /// The ACL that decides the request. A DENY takes precedence over every ALLOW.
     pub(crate) fn find(
         &self,
         principal: &Principal,
@@ -210,14 +212,14 @@ impl AclIndex {
         false
     }
 
-    /// Is there an ACL for this resource, for any principal?
+    /// Whether any principal has an ACL for this resource.
     pub(crate) fn covers(&self, resource: Resource<'_>) -> bool {
         self.counts.0.get(&resource.kind).is_some_and(|names| names.matching(resource.name).next().is_some())
     }
 
-    /// May the principal do this to at least one resource of the kind? Names that an entry allows and another denies
-    /// as a whole do not count. Implied operations do not count either, as in Kafka
-    /// (`Authorizer.authorizeByResourceType`).
+    /// Whether the principal may perform the operation on at least one resource of this type. An ALLOW does not count
+    /// if a DENY covers all of its names. As in Kafka (`Authorizer.authorizeByResourceType`), implied operations do not
+    /// count either.
     pub(crate) fn allows_any(
         &self,
         principal: &Principal,
@@ -226,25 +228,25 @@ impl AclIndex {
         kind: ResourceType,
     ) -> bool {
         let all: Vec<&Names<Rules>> = self.names_of(principal, kind).collect();
-        let states = |rules: &Rules, permission: Permission| {
-            rules.iter().any(|rule| rule.states(host, operation) && rule.acl.permission == permission)
+        let has_rule = |rules: &Rules, permission: Permission| {
+            rules.iter().any(|rule| rule.matches_explicitly(host, operation) && rule.acl.permission == permission)
         };
-        let literal_states = |name: &str, permission: Permission| {
-            all.iter().filter_map(|names| names.literal.get(name)).any(|rules| states(rules, permission))
+        let has_literal_rule = |name: &str, permission: Permission| {
+            all.iter().filter_map(|names| names.literal.get(name)).any(|rules| has_rule(rules, permission))
         };
-        if literal_states(WILDCARD, Permission::Deny) {
+        if has_literal_rule(WILDCARD, Permission::Deny) {
             return false;
         }
-        if literal_states(WILDCARD, Permission::Allow) {
+        if has_literal_rule(WILDCARD, Permission::Allow) {
             return true;
         }
 
         let is_open = |name: &str, rules: &Rules| {
             let mut prefixes = all.iter().flat_map(|names| names.prefixes_of(name));
-            states(rules, Permission::Allow) && !prefixes.any(|rules| states(rules, Permission::Deny))
+            has_rule(rules, Permission::Allow) && !prefixes.any(|rules| has_rule(rules, Permission::Deny))
         };
         all.iter().any(|names| {
-            names.literal.iter().any(|(name, rules)| is_open(name, rules) && !literal_states(name, Permission::Deny))
+            names.literal.iter().any(|(name, rules)| is_open(name, rules) && !has_literal_rule(name, Permission::Deny))
                 || names.prefixed.iter().any(|(name, rules)| is_open(name, rules))
         })
     }
@@ -299,8 +301,8 @@ impl Rule {
         self.acl.operation.covers(self.acl.permission, operation) && self.host.admits(host)
     }
 
-    /// As `fits`, but without what the operation implies.
-    fn states(&self, host: IpAddr, operation: Operation) -> bool {
+    /// Like `fits`, but ignores implied operations.
+    fn matches_explicitly(&self, host: IpAddr, operation: Operation) -> bool {
         (self.acl.operation == Granted::All || self.acl.operation == Granted::One(operation)) && self.host.admits(host)
     }
 }

@@ -1,4 +1,4 @@
-//! Access control entries (ACLs): one permission of one principal on one pattern of resources.
+//! ACLs. Each one allows or denies one principal an operation on a resource pattern.
 
 mod filter;
 mod host;
@@ -14,57 +14,57 @@ pub use index::AclIndex;
 
 use crate::{Operation, Principal, ResourceType};
 
-/// The name or host that means every one.
+/// The wildcard that matches every resource name or host.
 pub(crate) const WILDCARD: &str = "*";
 
-/// How the name in an entry is meant (`PatternType`).
+/// How an ACL's name is matched against resource names (`PatternType`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(i8)]
 pub enum PatternType {
-    /// This name; `*` is every name.
+    /// Matches exactly this name. `*` matches every name.
     Literal = 3,
-    /// Every name that begins so.
+    /// Matches every name that starts with this prefix.
     Prefixed = 4,
 }
 
-/// May it or may it not (`AclPermissionType`)?
+/// Whether an ACL allows or denies its operation (`AclPermissionType`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(i8)]
 pub enum Permission {
-    /// It may not, whatever other entries say.
+    /// Denies the operation, regardless of other ACLs.
     Deny = 2,
-    /// It may, unless another entry denies it.
+    /// Allows the operation, unless another ACL denies it.
     Allow = 3,
 }
 
-/// What an entry is about.
+/// The operations that an ACL allows or denies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Granted {
     /// Every operation.
     All,
-    /// This one.
+    /// A single operation.
     One(Operation),
 }
 
 impl PatternType {
-    /// The number on the wire.
+    /// The wire code.
     pub const fn code(self) -> i8 {
         self as i8
     }
 
-    /// The pattern type with Kafka's number, if it is one that entries can have.
+    /// The pattern type with this wire code. `None` if the code is not valid in an ACL.
     pub fn from_code(code: i8) -> Option<PatternType> {
         [PatternType::Literal, PatternType::Prefixed].into_iter().find(|pattern| pattern.code() == code)
     }
 }
 
 impl Permission {
-    /// The number on the wire.
+    /// The wire code.
     pub const fn code(self) -> i8 {
         self as i8
     }
 
-    /// The permission with Kafka's number, if it is one that entries can have.
+    /// The permission with this wire code. `None` if the code is not valid in an ACL.
     pub fn from_code(code: i8) -> Option<Permission> {
         [Permission::Deny, Permission::Allow].into_iter().find(|permission| permission.code() == code)
     }
@@ -73,7 +73,7 @@ impl Permission {
 impl Granted {
     const ALL_CODE: i8 = 2;
 
-    /// The number on the wire.
+    /// The wire code.
     pub const fn code(self) -> i8 {
         match self {
             Granted::All => Granted::ALL_CODE,
@@ -81,13 +81,13 @@ impl Granted {
         }
     }
 
-    /// What Kafka's number says, if entries can say it.
+    /// The operations with this wire code. `None` if the code is not valid in an ACL.
     pub fn from_code(code: i8) -> Option<Granted> {
         if code == Granted::ALL_CODE { Some(Granted::All) } else { Operation::from_code(code).map(Granted::One) }
     }
 
-    /// Whoever may read, write, delete or alter a thing may also describe it; so it is with configurations. What is denied implies
-    /// nothing else.
+    /// Whether an ACL with this permission applies to `wanted`. Allowing Read, Write, Delete or Alter implies Describe,
+    /// and allowing AlterConfigs implies DescribeConfigs. A DENY implies nothing.
     pub(crate) fn covers(self, permission: Permission, wanted: Operation) -> bool {
         use Operation::*;
         let Granted::One(granted) = self else { return true };
@@ -101,24 +101,24 @@ impl Granted {
 /// One access control entry (`AclBinding`).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Acl {
-    /// The kind of resource.
+    /// The resource type.
     pub kind: ResourceType,
-    /// How its name is meant.
+    /// How `name` is matched.
     pub pattern: PatternType,
-    /// Its name, or the beginning of it.
+    /// The resource name or prefix.
     pub name: Str,
-    /// Who, as `kind:name`.
+    /// The principal, as `type:name`.
     pub principal: Str,
-    /// From where: an address, a range of them, or `*`.
+    /// The client host: an address, a CIDR range or `*`.
     pub host: Str,
-    /// What.
+    /// The operation that is allowed or denied.
     pub operation: Granted,
-    /// May it or may it not?
+    /// ALLOW or DENY.
     pub permission: Permission,
 }
 
 impl Acl {
-    /// Is this resource of the entry's kind one that the entry is about?
+    /// Whether the ACL's pattern matches this resource name. The resource type is not checked.
     pub fn is_about(&self, name: &str) -> bool {
         match self.pattern {
             PatternType::Literal => self.name == WILDCARD || *self.name == *name,
@@ -126,18 +126,18 @@ impl Acl {
         }
     }
 
-    /// Who it speaks of; an error for a text that names no principal.
+    /// The parsed principal. `None` if it is malformed.
     pub fn principal(&self) -> Option<Principal> {
         Principal::parse(&self.principal).ok()
     }
 
-    /// The group that this ACL denies something, if it is such an ACL.
+    /// The ACL's principal, if this is a DENY for a group.
     pub fn denied_group(&self) -> Option<Principal> {
         (self.permission == Permission::Deny).then(|| self.principal()).flatten().filter(Principal::is_group)
     }
 }
 
-/// As Kafka writes it in audit lines.
+/// The format of Kafka's authorizer log.
 impl fmt::Display for Acl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = match self.kind {
@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_kafkas_and_those_of_filters_are_no_entries() {
+    fn codes_match_kafka_and_filter_codes_are_invalid_in_acls() {
         assert_eq!(Granted::from_code(2), Some(Granted::All));
         assert_eq!(Granted::from_code(3), Some(Granted::One(Operation::Read)));
         assert_eq!((Granted::from_code(0), Granted::from_code(1), Granted::from_code(16)), (None, None, None));

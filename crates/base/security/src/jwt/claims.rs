@@ -1,4 +1,4 @@
-//! `Claims`: what a token says, read by name and form.
+//! `Claims`: typed access to the claims of a token.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 
 use super::{TokenError, json};
 
-/// What a token says: its claims, and its header just as well.
+/// The claims of a token, or the fields of its header.
 pub(super) struct Claims(Map<String, Value>);
 
 impl Claims {
@@ -22,43 +22,46 @@ impl Claims {
         self.0.get(name)
     }
 
-    /// A text that is not blank. One with blanks around it is none: others could take it for the one without.
+    /// A non-empty string. Surrounding white space is an error, because other code could confuse the value with the
+    /// trimmed one.
     pub(super) fn text(&self, name: &str) -> Result<&str, TokenError> {
         let text = self.0.get(name).and_then(Value::as_str);
-        text.filter(|text| !text.is_empty() && text.trim() == *text).ok_or_else(|| wrong(name))
+        text.filter(|text| !text.is_empty() && text.trim() == *text).ok_or_else(|| invalid_claim(name))
     }
 
-    /// One text, or a list of them (RFC 7519 §4.1.3); none where the claim is missing or null.
+    /// One string or an array of strings (RFC 7519 §4.1.3). Empty if the claim is missing or null.
     pub(super) fn texts(&self, name: &str) -> Result<Vec<&str>, TokenError> {
         match self.0.get(name) {
             None | Some(Value::Null) => Ok(Vec::new()),
             Some(Value::String(text)) => Ok(vec![text]),
-            Some(Value::Array(items)) => items.iter().map(|item| item.as_str().ok_or_else(|| wrong(name))).collect(),
-            Some(_) => Err(wrong(name)),
+            Some(Value::Array(items)) => {
+                items.iter().map(|item| item.as_str().ok_or_else(|| invalid_claim(name))).collect()
+            }
+            Some(_) => Err(invalid_claim(name)),
         }
     }
 
-    /// A time in milliseconds since 1970. Tokens count seconds, also broken ones.
+    /// A time in milliseconds since 1970. The claim is in seconds and may have a fraction.
     pub(super) fn time_ms(&self, name: &str) -> Result<i64, TokenError> {
         let seconds = self.0.get(name).and_then(Value::as_f64).filter(|seconds| *seconds >= 0.0);
-        seconds.map(|seconds| (seconds * 1_000.0).round() as i64).ok_or_else(|| wrong(name))
+        seconds.map(|seconds| (seconds * 1_000.0).round() as i64).ok_or_else(|| invalid_claim(name))
     }
 
-    /// For how long the token is valid from now on; clocks may differ by `skew`.
+    /// The token's remaining lifetime, allowing for a clock skew of `skew`.
     pub(super) fn valid_for(&self, now_ms: i64, skew: Duration) -> Result<Duration, TokenError> {
         let skew_ms = i64::try_from(skew.as_millis()).unwrap_or(i64::MAX);
         if self.has("nbf") && self.time_ms("nbf")? > now_ms.saturating_add(skew_ms) {
             return Err(TokenError::NotYet);
         }
         let end_ms = self.time_ms("exp")?;
-        // Whoever's clock is behind gets the rest of what the clocks may differ by.
+        // A token that expired less than `skew` ago is valid for the rest of the skew.
         let ends = [end_ms, end_ms.saturating_add(skew_ms)].map(|end_ms| end_ms.saturating_sub(now_ms));
         let left_ms = ends.into_iter().find_map(|left| u64::try_from(left).ok().filter(|left| *left > 0));
         left_ms.map(Duration::from_millis).ok_or(TokenError::Expired)
     }
 }
 
-fn wrong(name: &str) -> TokenError {
+fn invalid_claim(name: &str) -> TokenError {
     TokenError::Claim(name.to_owned())
 }
 
@@ -71,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_seconds_and_may_be_broken() {
+    fn times_are_seconds_and_may_be_fractional() {
         let claims = claims(r#"{"a":1.5,"b":1.7E9,"c":"1","d":-1,"e":1e300}"#);
         assert_eq!((claims.time_ms("a"), claims.time_ms("b")), (Ok(1_500), Ok(1_700_000_000_000)));
         assert_eq!(claims.time_ms("e"), Ok(i64::MAX));
@@ -79,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_lasts_until_its_end_and_a_little_for_clocks_that_differ() {
+    fn token_is_valid_until_expiry_plus_clock_skew() {
         let claims = claims(r#"{"nbf":100,"exp":200}"#);
         let valid_for = |now_ms| claims.valid_for(now_ms, Duration::from_secs(30));
         assert_eq!(valid_for(69_999), Err(TokenError::NotYet));
@@ -90,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_not_blank_and_lists_hold_nothing_else() {
+    fn strings_must_not_be_blank_and_arrays_must_contain_strings() {
         let claims = claims(r#"{"a":"x","b":" x","c":"","d":["x","y"],"e":["x",1],"f":7}"#);
         assert_eq!(claims.text("a"), Ok("x"));
         assert!(["b", "c", "d", "f", "g"].iter().all(|name| claims.text(name).is_err()));

@@ -1,6 +1,6 @@
 //! `GroupsClaim`: the claim that lists a token's groups, for ACLs with the principal `Group:NAME`.
 //!
-//! A group that is overlooked would escape its denials. So a token is rejected if its groups cannot all be read.
+//! An overlooked group would escape its DENY ACLs, so a token is rejected unless all of its groups can be read.
 
 use serde_json::Value;
 
@@ -10,7 +10,7 @@ use super::{Claims, Jwt, TokenError};
 /// The most groups that a token may have. Each one costs a look-up in every authorization that is not cached.
 pub const MAX_GROUPS: usize = 1_000;
 
-/// Where tokens list their groups.
+/// The claim in which tokens list their groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupsClaim {
     path: ClaimPath,

@@ -1,11 +1,12 @@
-//! JSON in which a name stands once in an object: of two, one reader could believe the first and another the last (RFC 7515 §4).
+//! A JSON parser that rejects duplicate keys, because one reader could use the first value and another the last (RFC
+//! 7515 §4).
 
 use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
-/// The object that a text holds; none where it is something else, or a name stands somewhere twice.
+/// Parses a JSON object. `None` for any other input, or if there is a duplicate key at any depth.
 pub(super) fn object(bytes: &[u8]) -> Option<Map<String, Value>> {
     match serde_json::from_slice(bytes) {
         Ok(Unambiguous(Value::Object(object))) => Some(object),
@@ -78,13 +79,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_object_is_read_as_it_stands() {
+    fn object_parses_unchanged() {
         let text = br#"{"a":1,"b":[true,null,-2,1.5,"x"],"c":{"a":"y"}}"#;
         assert_eq!(Value::Object(object(text).unwrap()), serde_json::from_slice::<Value>(text).unwrap());
     }
 
     #[test]
-    fn a_name_that_stands_twice_makes_it_worthless() {
+    fn duplicate_key_is_rejected() {
         let deep = "[".repeat(100_000);
         for wrong in [r#"{"a":1,"a":1}"#, r#"{"a":{"b":1,"\u0062":2}}"#, r#"[{"a":1}]"#, "{", "", "{} {}", &deep] {
             assert_eq!(object(wrong.as_bytes()), None, "{}", &wrong[..wrong.len().min(30)]);

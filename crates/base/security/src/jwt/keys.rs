@@ -1,7 +1,8 @@
-//! `KeySet`: the public keys of an identity provider (JWK Set, RFC 7517), and the algorithms that signatures are checked with (RFC 7518).
+//! `KeySet`: the public keys of an identity provider (JWK Set, RFC 7517), and the supported signature algorithms (RFC
+//! 7518).
 //!
-//! The algorithms are those in which only the owner of the private key can sign. `none` and the HMACs are missing on purpose: with an HMAC the
-//! public key would be the secret.
+//! Only asymmetric algorithms are supported. `none` and the HMACs are excluded on purpose: with an HMAC, the public key
+//! would serve as the secret.
 
 use std::fmt;
 
@@ -12,7 +13,7 @@ use serde_json::Value;
 
 use super::{Jwt, TokenError, json};
 
-/// An algorithm by which tokens may be signed.
+/// A supported signature algorithm.
 struct Algorithm {
     name: &'static str,
     family: Family,
@@ -20,7 +21,7 @@ struct Algorithm {
 
 enum Family {
     Rsa(&'static RsaParameters),
-    /// On this curve.
+    /// The name of the elliptic curve, and its verification algorithm.
     Curve(&'static str, &'static dyn VerificationAlgorithm),
 }
 
@@ -53,7 +54,7 @@ pub enum KeyUse {
     Any,
 }
 
-/// The answer of an identity provider holds no keys.
+/// The identity provider's response is not a JWK Set with a usable key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("it is not a JWK Set with a usable signature verification key")]
 pub struct MalformedKeys;
@@ -61,7 +62,7 @@ pub struct MalformedKeys;
 #[derive(PartialEq, Eq)]
 struct Key {
     id: Option<String>,
-    /// The only algorithm that it is for, where that is said.
+    /// The only algorithm that may use this key, if the JWK has `alg`.
     algorithm: Option<String>,
     public: Public,
 }
@@ -79,7 +80,7 @@ impl fmt::Debug for KeySet {
 }
 
 impl KeySet {
-    /// Reads a JWK Set. Keys for something else, or of kinds that are not served, are passed over, as RFC 7517 §5 asks.
+    /// Parses a JWK Set. As RFC 7517 §5 recommends, it skips keys of unsupported types and keys for other uses.
     pub fn parse(bytes: &[u8]) -> Result<KeySet, MalformedKeys> {
         Some(KeySet::parse_allowing_empty(bytes)?).filter(|keys| !keys.is_empty()).ok_or(MalformedKeys)
     }
@@ -96,7 +97,7 @@ impl KeySet {
         Ok(KeySet(keys.iter().filter_map(|jwk| Key::of(jwk, key_use)).collect()))
     }
 
-    /// Does it have no key?
+    /// Whether the set has no usable key.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -106,12 +107,12 @@ impl KeySet {
         self.0.len()
     }
 
-    /// Could a newer set hold the key of this token? Only for one that names a key which is not here.
+    /// Whether the token needs a key that this set lacks, so that refreshing the set could help.
     pub fn may_lack_key_of(&self, token: &str) -> bool {
         Jwt::parse(token).is_ok_and(|jwt| self.find(&jwt).is_err_and(|error| error == TokenError::UnknownKey))
     }
 
-    /// Has the owner of the key that the token names signed it?
+    /// Verifies the token's signature with the key that its header selects.
     pub(super) fn verify(&self, jwt: &Jwt<'_>) -> Result<(), TokenError> {
         let (algorithm, key) = self.find(jwt)?;
         let (signed, signature) = (jwt.signed.as_bytes(), jwt.signature.as_slice());
@@ -157,11 +158,11 @@ impl Key {
         }
         let public = match text("kty")? {
             "RSA" => Public::Rsa {
-                // Some providers leave the sign of Java's numbers in (RFC 7518, 6.3.1.1).
+                // Some providers include the leading zero byte of Java's `BigInteger` (RFC 7518, 6.3.1.1).
                 modulus: bytes("n")?.into_iter().skip_while(|byte| *byte == 0).collect(),
                 exponent: bytes("e")?,
             },
-            // Uncompressed, as SEC 1 writes it.
+            // The uncompressed point format of SEC 1.
             "EC" => {
                 Public::Point { curve: text("crv")?.to_owned(), point: [vec![4], bytes("x")?, bytes("y")?].concat() }
             }
@@ -171,7 +172,7 @@ impl Key {
         Some(Key { id: text("kid").map(str::to_owned), algorithm: text("alg").map(str::to_owned), public })
     }
 
-    /// A key is for one algorithm (RFC 8725 §3.1).
+    /// Whether the key may be used with this algorithm (RFC 8725 §3.1).
     fn fits(&self, algorithm: &Algorithm) -> bool {
         self.algorithm.as_ref().is_none_or(|own| own == algorithm.name)
             && match (&algorithm.family, &self.public) {

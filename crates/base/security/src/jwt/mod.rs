@@ -1,19 +1,19 @@
-//! Tokens of identity providers: JSON Web Tokens (RFC 7519) in compact form, judged as RFC 8725 advises.
+//! JSON Web Tokens (RFC 7519) in compact form, validated as RFC 8725 recommends.
 //!
 //! ```text
 //!  header . claims . signature          each in Base64 without padding
 //!    alg,kid  iss,aud,exp,sub   over the first two parts as they came
 //! ```
 //!
-//! | question | file |
+//! | topic | file |
 //! |---|---|
-//! | which signed tokens are accepted | `signed.rs` |
-//! | with which keys and algorithms signatures are checked | `keys.rs` |
+//! | validation of signed tokens | `signed.rs` |
+//! | keys and signature algorithms | `keys.rs` |
 //! | Kafka's unsigned tokens, for development | `unsecured.rs` |
-//! | what a claim may look like | `claims.rs`, over `json.rs` |
-//! | where a nested claim is | `path.rs` |
-//! | which groups a token names | `groups.rs` |
-//! | which tokens Strimzi's validator accepts | `strimzi.rs`, with `claim_check.rs` and `comparison.rs` |
+//! | typed access to claims | `claims.rs`, `json.rs` |
+//! | paths of nested claims | `path.rs` |
+//! | the groups claim | `groups.rs` |
+//! | Strimzi's validation rules | `strimzi.rs`, with `claim_check.rs` and `comparison.rs` |
 
 mod claim_check;
 mod claims;
@@ -39,52 +39,52 @@ pub use signed::SignedRules;
 pub use strimzi::StrimziRules;
 pub use unsecured::{UnsecuredOption, UnsecuredRules, unsecured_token};
 
-/// The longest token that is read, in bytes.
+/// The maximum length of a token, in bytes.
 pub const MAX_TOKEN_BYTES: usize = 64 * 1024;
 
-/// A token is not accepted. No message shows anything of it.
+/// The reason why a token was rejected. No message shows any part of the token.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// It is longer than `MAX_TOKEN_BYTES`.
     #[error("the token is longer than {MAX_TOKEN_BYTES} bytes")]
     TooLong,
-    /// It has not three parts in Base64, or they hold no JSON, or a name stands in an object twice.
+    /// The token does not have three Base64 parts, or its JSON is invalid or has a duplicate key.
     #[error("the token is not a valid JWT")]
     Malformed,
-    /// It demands that something is understood that is not (`crit`).
+    /// The header requires extensions (`crit`), and none is supported.
     #[error("the token requires unsupported critical extensions")]
     Extensions,
-    /// It is not signed, or by an algorithm with which whoever can check could sign too.
+    /// The algorithm is not accepted. For signed tokens, this includes `none` and the HMACs.
     #[error("the token's algorithm is not accepted")]
     Algorithm,
     /// The identity provider has no such key.
     #[error("the identity provider has no key that matches the token")]
     UnknownKey,
-    /// It does not say with which of several keys it is signed.
+    /// The token has no `kid`, and several keys match its algorithm.
     #[error("the token does not identify which of the identity provider's keys signed it")]
     WhichKey,
-    /// Somebody else has signed it, or changed it.
+    /// The token was signed with another key, or was modified.
     #[error("the token's signature is invalid")]
     Signature,
-    /// A claim is missing, or is not what it should be.
+    /// A claim is missing or malformed.
     #[error("the token's claim `{0}` is missing or malformed")]
     Claim(String),
-    /// Somebody else has issued it.
+    /// `iss` is not the expected issuer.
     #[error("the token's issuer is not the expected issuer; even a trailing slash must match")]
     Issuer,
-    /// It is meant for somebody else.
+    /// `aud` contains no expected audience.
     #[error("the token's audience is not an expected audience")]
     Audience,
-    /// Its time is over.
+    /// The time in `exp` has passed.
     #[error("the token has expired")]
     Expired,
-    /// Its time has not begun.
+    /// The time in `nbf` is in the future.
     #[error("the token is not valid yet; synchronize the clocks of the broker and the identity provider")]
     NotYet,
-    /// It does not reach as far as is asked for.
+    /// The token lacks a required scope.
     #[error("the token lacks the scope `{0}`")]
     Scope(String),
-    /// It is no access token.
+    /// The token is not an access token.
     #[error(
         "the token's claim `typ` is not `Bearer`; if the provider omits it, set oauth.check.access.token.type=false"
     )]
@@ -100,21 +100,21 @@ pub enum TokenError {
     StaleKeys,
 }
 
-/// What an accepted token says.
+/// The result of validating a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Accepted {
-    /// Whom it stands for.
+    /// The user name.
     pub subject: String,
-    /// For how long.
+    /// The token's remaining lifetime.
     pub valid_for: Duration,
 }
 
-/// A token that was read and not yet judged.
+/// A token that has been parsed but not validated.
 struct Jwt<'a> {
     algorithm: String,
     key_id: Option<String>,
     claims: Claims,
-    /// What the signature is over.
+    /// The signed input: the encoded header and claims.
     signed: &'a str,
     signature: Vec<u8>,
 }
@@ -146,7 +146,8 @@ impl Jwt<'_> {
     }
 }
 
-/// When a token ends, by its own words, in milliseconds since 1970. Its signature is not looked at: for those who only carry it.
+/// The token's `exp`, in milliseconds since 1970. The signature is not verified, so this is only for clients that
+/// present the token.
 pub fn expires_at_ms(token: &str) -> Result<i64, TokenError> {
     Jwt::parse(token)?.claims.time_ms("exp")
 }
@@ -156,7 +157,7 @@ pub fn is_jwt(text: &str) -> bool {
     Jwt::parse(text).is_ok()
 }
 
-/// A part of a token. One that holds a dot has too many parts, and does not pass here either.
+/// Decodes one part of a token. This also rejects a token with too many parts, because a dot is not valid Base64.
 fn decode(part: &str) -> Result<Vec<u8>, TokenError> {
     URL_SAFE_NO_PAD.decode(part).map_err(|_| TokenError::Malformed)
 }

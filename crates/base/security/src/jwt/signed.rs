@@ -9,9 +9,9 @@ use super::{Accepted, Jwt, KeySet, TokenError};
 pub struct SignedRules {
     /// The required `iss`. If it is empty, the claim is not checked.
     pub issuer: String,
-    /// For whom it must be: one of these must stand in `aud`.
+    /// The accepted audiences. `aud` must contain one of them.
     pub audiences: Vec<String>,
-    /// How far clocks may differ.
+    /// The allowed clock skew.
     pub clock_skew: Duration,
     /// The claim that names the user.
     pub subject_claim: String,
@@ -20,7 +20,7 @@ pub struct SignedRules {
 }
 
 impl SignedRules {
-    /// Whom a token stands for, if it is signed with one of these keys and everything about it is as it must be.
+    /// Verifies the token's signature with `keys`, validates its claims and returns its user.
     pub fn judge(&self, token: &str, keys: &KeySet, now_ms: i64) -> Result<Accepted, TokenError> {
         self.validate(token, keys, now_ms, true)
     }

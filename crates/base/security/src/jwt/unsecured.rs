@@ -1,6 +1,7 @@
-//! Kafka's unsigned tokens (`alg: none`): whoever writes one is whom he says. For development, and only where somebody asks for them by name.
+//! Kafka's unsigned tokens (`alg: none`), with which any client can claim any principal. They are for development, and
+//! are accepted only if explicitly configured.
 //!
-//! Both sides are configured by options of the login module, whose names are Kafka's.
+//! Both the client and the server are configured by Kafka's login module options.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,10 +12,10 @@ use serde_json::{Map, Value, json};
 
 use super::{Accepted, Jwt, TokenError};
 
-/// How long a token is valid where nothing is said, in seconds.
+/// The default lifetime of a token, in seconds.
 const DEFAULT_LIFETIME_SECONDS: u32 = 3_600;
 
-/// An option of the login module does not fit.
+/// The name of a login module option that has an invalid value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the option {0} has an invalid value")]
 pub struct UnsecuredOption(pub String);
@@ -29,7 +30,7 @@ pub struct UnsecuredRules {
 }
 
 impl UnsecuredRules {
-    /// The rules that the options `unsecuredValidator…` of a login module state.
+    /// Reads the rules from a login module's `unsecuredValidator…` options.
     pub fn of(options: &BTreeMap<String, String>) -> Result<UnsecuredRules, UnsecuredOption> {
         let option = |name: &str| options.get(&format!("unsecuredValidator{name}")).map(|value| value.trim());
         let claim = |name: &str, default: &str| option(name).filter(|it| !it.is_empty()).unwrap_or(default).to_owned();
@@ -44,7 +45,7 @@ impl UnsecuredRules {
         })
     }
 
-    /// Whom a token says it stands for.
+    /// Validates the token's claims and returns the user that it names.
     pub fn judge(&self, token: &str, now_ms: i64) -> Result<Accepted, TokenError> {
         let Jwt { algorithm, claims, signature, .. } = Jwt::parse(token)?;
         if algorithm != "none" || !signature.is_empty() {
@@ -59,22 +60,22 @@ impl UnsecuredRules {
     }
 }
 
-/// The token that the options `unsecuredLogin…` of a login module describe.
+/// Builds a token from a login module's `unsecuredLogin…` options.
 pub fn unsecured_token(options: &BTreeMap<String, String>, now_ms: i64) -> Result<String, UnsecuredOption> {
-    let wrong = |name: &str| UnsecuredOption(name.to_owned());
+    let invalid = |name: &str| UnsecuredOption(name.to_owned());
     let mut claims = Map::new();
     for (name, value) in options {
         let Some(option) = name.strip_prefix("unsecuredLogin") else { continue };
         let (kind, claim) = option.split_once("Claim_").unwrap_or((option, ""));
         let value: Value = match kind {
             "String" => value.as_str().into(),
-            "Number" => value.parse::<f64>().map_err(|_| wrong(name))?.into(),
-            // The first character separates the others.
+            "Number" => value.parse::<f64>().map_err(|_| invalid(name))?.into(),
+            // The first character is the delimiter.
             "List" => value.chars().next().map_or(Vec::new(), |by| value.split(by).skip(1).collect()).into(),
             _ => continue,
         };
         if claim.is_empty() || matches!(claim, "iat" | "exp") {
-            return Err(wrong(name));
+            return Err(invalid(name));
         }
         claims.insert(claim.to_owned(), value);
     }
@@ -82,11 +83,11 @@ pub fn unsecured_token(options: &BTreeMap<String, String>, now_ms: i64) -> Resul
     let seconds = options.get(lifetime).map_or(Ok(DEFAULT_LIFETIME_SECONDS), |text| text.trim().parse());
     let now = now_ms as f64 / 1_000.0;
     claims.insert("iat".to_owned(), now.into());
-    claims.insert("exp".to_owned(), (now + f64::from(seconds.map_err(|_| wrong(lifetime))?)).into());
+    claims.insert("exp".to_owned(), (now + f64::from(seconds.map_err(|_| invalid(lifetime))?)).into());
     let subject = "unsecuredLoginPrincipalClaimName";
     let claim = options.get(subject).map_or("sub", |name| name.trim());
     if claims.get(claim).and_then(Value::as_str).is_none_or(|name| name.trim().is_empty()) {
-        return Err(wrong(&format!("unsecuredLoginStringClaim_{claim}")));
+        return Err(invalid(&format!("unsecuredLoginStringClaim_{claim}")));
     }
     let encode = |part: Value| URL_SAFE_NO_PAD.encode(part.to_string());
     Ok(format!("{}.{}.", encode(json!({ "alg": "none" })), encode(Value::Object(claims))))
@@ -103,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_side_writes_the_other_accepts() {
+    fn validator_accepts_a_generated_token() {
         let login = options(&[
             ("unsecuredLoginStringClaim_sub", "alice"),
             ("unsecuredLoginListClaim_scope", "|read|write"),
@@ -123,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn options_that_do_not_fit_are_named() {
+    fn error_names_the_invalid_option() {
         let refused = |pairs: &[(&str, &str)]| unsecured_token(&options(pairs), NOW_MS).unwrap_err().0;
         assert_eq!(refused(&[]), "unsecuredLoginStringClaim_sub");
         assert_eq!(refused(&[("unsecuredLoginNumberClaim_a", "x")]), "unsecuredLoginNumberClaim_a");

@@ -1,10 +1,11 @@
-//! OAUTHBEARER (RFC 7628): a token of an identity provider instead of a password; beside it extensions, which are texts with a name (KIP-342).
+//! OAUTHBEARER (RFC 7628): the client sends an identity provider's token instead of a password, optionally with
+//! extensions, which are name-value pairs (KIP-342).
 //!
 //! ```text
 //!  client ── n,,^Aauth=Bearer TOKEN^Aname=value^A^A ─▶
 //!         ◀──────────────────── (nothing) ──────────── server    accepted
-//!         ◀─────────── {"status":"invalid_token"} ─────           refused:
-//!         ── ^A ────────────────────────────────────▶             the client has taken note, and the exchange fails
+//!         ◀─────────── {"status":"invalid_token"} ─────           rejected:
+//!         ── ^A ────────────────────────────────────▶             the client acknowledges, and the exchange fails
 //! ```
 
 use std::collections::BTreeMap;
@@ -13,57 +14,57 @@ use super::scram::{OTHER_AUTHORIZATION_ID, authorization_id_of};
 use super::{Refused, Step};
 use crate::jwt::{Accepted, TokenError};
 
-/// What a client answers to a refusal.
+/// The message with which a client acknowledges the server's error.
 pub const BEARER_NOTED: &[u8] = b"\x01";
 
-/// Stands between the parts of a message.
+/// Separates the parts of a message.
 const SEPARATOR: char = '\x01';
-/// The name of the part with the token.
+/// The key of the part that contains the token.
 const TOKEN: &str = "auth";
 
-/// What a client sends.
+/// The client's initial response.
 #[derive(Debug, PartialEq, Eq)]
 struct ClientFirst<'a> {
     authorization_id: String,
     token: &'a str,
 }
 
-/// An extension cannot be sent.
+/// The name of an invalid SASL extension.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the extension `{0}` is invalid: a name must consist of letters and must not be `auth`, and a value must be printable ASCII"
 )]
 pub struct MalformedExtension(pub String);
 
-/// The token in a client's first message, if it is one.
+/// The token in a client's first message. `None` if the message is malformed.
 pub fn token_of(message: &[u8]) -> Option<&str> {
     client_first(message).map(|first| first.token)
 }
 
-/// Takes the client's only message. `judge` says whom a token stands for.
+/// Handles the client's initial response. `validate` checks the token and returns its user.
 pub(super) fn respond(
     message: &[u8],
-    judge: impl FnOnce(&str) -> Result<Accepted, TokenError>,
+    validate: impl FnOnce(&str) -> Result<Accepted, TokenError>,
 ) -> Result<Step, Refused> {
-    let first = client_first(message).ok_or(Refused::quietly("the first message is malformed"))?;
-    match judge(first.token) {
+    let first = client_first(message).ok_or(Refused::log_only("the first message is malformed"))?;
+    match validate(first.token) {
         Ok(Accepted { subject, .. }) if !["", &subject].contains(&first.authorization_id.as_str()) => {
             Err(OTHER_AUTHORIZATION_ID)
         }
         Ok(Accepted { subject, valid_for }) => {
             Ok(Step::Done { token: Vec::new(), user: subject, by_token: false, valid_for: Some(valid_for) })
         }
-        Err(error) => Ok(Step::Refuse { answer: refusal(&error), reason: error.to_string() }),
+        Err(error) => Ok(Step::Refuse { answer: error_response(&error), reason: error.to_string() }),
     }
 }
 
-/// RFC 7628 §3.2.2. The scope is one that the node's configuration names.
-fn refusal(error: &TokenError) -> String {
-    let told = match error {
+/// The error response of RFC 7628 §3.2.2. The scope comes from the node's configuration, not from the token.
+fn error_response(error: &TokenError) -> String {
+    let response = match error {
         TokenError::Scope(scope) => serde_json::json!({ "status": "insufficient_scope", "scope": scope }),
         _ => serde_json::json!({ "status": "invalid_token" }),
     };
-    told.to_string()
+    response.to_string()
 }
 
 fn client_first(message: &[u8]) -> Option<ClientFirst<'_>> {
@@ -93,7 +94,7 @@ fn is_extension(name: &str, value: &str) -> bool {
     is_name && !value.is_empty() && value.bytes().all(printable)
 }
 
-/// What a client sends, with extensions by name.
+/// Builds the client's initial response from a token and SASL extensions.
 pub fn bearer_token(token: &str, extensions: &BTreeMap<String, String>) -> Result<Vec<u8>, MalformedExtension> {
     let mut message = format!("n,,\x01{TOKEN}=Bearer {token}\x01");
     for (name, value) in extensions {
@@ -112,7 +113,7 @@ mod tests {
 
     use super::*;
 
-    fn judge(token: &str) -> Result<Accepted, TokenError> {
+    fn validate(token: &str) -> Result<Accepted, TokenError> {
         match token {
             "good" => Ok(Accepted { subject: "alice".to_owned(), valid_for: Duration::from_secs(7) }),
             "narrow" => Err(TokenError::Scope("write".to_owned())),
@@ -121,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_is_accepted_is_enough() {
+    fn valid_token_authenticates() {
         let extensions = BTreeMap::from([("traceId".to_owned(), "1 = one".to_owned())]);
         let done = Step::Done {
             token: vec![],
@@ -129,23 +130,23 @@ mod tests {
             by_token: false,
             valid_for: Some(Duration::from_secs(7)),
         };
-        assert_eq!(respond(&bearer_token("good", &extensions).unwrap(), judge).unwrap(), done);
-        assert_eq!(respond(b"n,a=alice,\x01auth=bearer  good\x01\x01", judge).unwrap(), done);
-        assert_eq!(respond(b"n,a=bob,\x01auth=Bearer good\x01\x01", judge), Err(OTHER_AUTHORIZATION_ID));
+        assert_eq!(respond(&bearer_token("good", &extensions).unwrap(), validate).unwrap(), done);
+        assert_eq!(respond(b"n,a=alice,\x01auth=bearer  good\x01\x01", validate).unwrap(), done);
+        assert_eq!(respond(b"n,a=bob,\x01auth=Bearer good\x01\x01", validate), Err(OTHER_AUTHORIZATION_ID));
     }
 
     #[test]
-    fn a_refusal_is_said_in_the_mechanisms_own_words() {
-        let told = |token: &str| match respond(&bearer_token(token, &BTreeMap::new()).unwrap(), judge) {
+    fn invalid_token_gets_the_rfc_7628_error_response() {
+        let response = |token: &str| match respond(&bearer_token(token, &BTreeMap::new()).unwrap(), validate) {
             Ok(Step::Refuse { answer, .. }) => answer,
             other => panic!("{other:?}"),
         };
-        assert_eq!(told("bad"), r#"{"status":"invalid_token"}"#);
-        assert!(told("narrow").contains("insufficient_scope") && told("narrow").contains("write"));
+        assert_eq!(response("bad"), r#"{"status":"invalid_token"}"#);
+        assert!(response("narrow").contains("insufficient_scope") && response("narrow").contains("write"));
     }
 
     #[test]
-    fn what_has_another_form_is_refused() {
+    fn malformed_message_is_rejected() {
         for wrong in [
             &b""[..],
             b"\x01",
@@ -161,7 +162,7 @@ mod tests {
             b"n,b=alice,\x01auth=Bearer good\x01\x01",
             b"n,,\x01auth=Bearer good\xff\x01\x01",
         ] {
-            assert!(respond(wrong, judge).is_err(), "{}", wrong.escape_ascii());
+            assert!(respond(wrong, validate).is_err(), "{}", wrong.escape_ascii());
         }
         for (name, value) in [("auth", "x"), ("trace-id", "x"), ("", "x"), ("a", ""), ("a", "\x01auth=Bearer x")] {
             assert!(bearer_token("good", &BTreeMap::from([(name.to_owned(), value.to_owned())])).is_err(), "{name}");

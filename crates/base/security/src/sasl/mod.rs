@@ -1,7 +1,7 @@
-//! SASL mechanisms: state machines from bytes to bytes (RFC 4422).
+//! SASL mechanisms (RFC 4422), as state machines that do no I/O.
 //!
-//! A server is made for one exchange. It is given what the client sends and says what to send back, until it knows who the client is
-//! or refuses it. Secrets are compared in constant time, and no error shows one.
+//! A server handles one exchange. It takes each client message and returns the response, until it has authenticated or
+//! rejected the client. Secrets are compared in constant time, and no error shows one.
 
 mod bearer;
 mod plain;
@@ -22,23 +22,23 @@ use crate::jaas::{
 };
 use crate::jwt::{Accepted, TokenError};
 
-/// A mechanism that is served.
+/// A supported SASL mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Mechanism {
-    /// Name and password in the clear (RFC 4616): for encrypted connections.
+    /// A user name and a cleartext password (RFC 4616). Use it only on encrypted connections.
     Plain,
     /// A salted challenge and response (RFC 5802, RFC 7677).
     Scram(ScramHash),
-    /// A token of an identity provider (RFC 7628): for encrypted connections.
+    /// An identity provider's token (RFC 7628). Use it only on encrypted connections.
     OAuthBearer,
-    /// A Kerberos ticket (RFC 4752). The crate `kerberos` has its exchange.
+    /// A Kerberos ticket (RFC 4752). The crate `kerberos` implements the exchange.
     Gssapi,
     /// A request that is signed with AWS credentials. Only clients support it, because only AWS can verify it.
     AwsMskIam,
 }
 
 impl Mechanism {
-    /// Every mechanism that is served.
+    /// Every mechanism that a listener supports.
     pub const ALL: [Mechanism; 5] = [
         Mechanism::Plain,
         Mechanism::Scram(ScramHash::Sha256),
@@ -92,61 +92,62 @@ impl fmt::Display for Mechanism {
     }
 }
 
-/// What a server says to a token.
+/// The server's result for one client message.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
-    /// The exchange goes on.
+    /// The exchange continues with this challenge.
     Challenge(Vec<u8>),
-    /// The client is who it says it is.
+    /// The client is authenticated.
     Done {
-        /// What the client hears last.
+        /// The server's final message.
         token: Vec<u8>,
         /// The user's name, or the id of a delegation token.
         user: String,
-        /// Is it a delegation token?
+        /// Whether the client authenticated with a delegation token.
         by_token: bool,
-        /// For how long that holds, where the credential itself has an end.
+        /// The credential's remaining lifetime, if it expires.
         valid_for: Option<Duration>,
     },
-    /// The mechanism has its own words for a refusal. The client hears them, says that it has, and the exchange fails.
+    /// The mechanism has its own error message. The server sends it, the client acknowledges it, and then the exchange
+    /// fails.
     Refuse {
-        /// What the client hears, now and once more when the exchange fails.
+        /// The error message for the client. It is sent now, and again when the exchange fails.
         answer: String,
-        /// For the log.
+        /// The reason to log.
         reason: String,
     },
 }
 
-/// Who says that he is there, by SCRAM.
+/// The identity that a SCRAM client claims.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScramName<'a> {
     /// A user.
     User(&'a str),
-    /// Somebody with a delegation token of this id (`tokenauth=true`).
+    /// The id of a delegation token (`tokenauth=true`).
     Token(&'a str),
 }
 
-/// The client is not who it says it is, or does not follow the mechanism.
+/// An authentication failure: the credentials are invalid, or the client violated the mechanism.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub struct Refused {
-    /// For the log: what was wrong. Without secrets.
+    /// The reason to log. It contains no secrets.
     pub reason: &'static str,
-    /// May the client hear the reason? Else it hears only that its credentials are invalid.
+    /// Whether the client may see the reason. Otherwise it learns only that its credentials are invalid.
     pub may_be_told: bool,
 }
 
 impl Refused {
-    pub(crate) const fn quietly(reason: &'static str) -> Refused {
+    pub(crate) const fn log_only(reason: &'static str) -> Refused {
         Refused { reason, may_be_told: false }
     }
 
-    pub(crate) const fn aloud(reason: &'static str) -> Refused {
+    pub(crate) const fn client_visible(reason: &'static str) -> Refused {
         Refused { reason, may_be_told: true }
     }
 }
 
-/// A server's side of one exchange.
+/// The server side of one exchange.
 #[derive(Debug)]
 pub enum SaslServer {
     /// PLAIN.
@@ -158,23 +159,23 @@ pub enum SaslServer {
 }
 
 impl SaslServer {
-    /// Takes a token of the client. `credential` finds the SCRAM credential of a user or a delegation token, `judge` says whom the token
-    /// of an identity provider stands for.
+    /// Handles one client message. `credential` looks up the SCRAM credential of a user or a delegation token.
+    /// `validate` checks an OAUTHBEARER token and returns its user.
     pub fn respond(
         &mut self,
         token: &[u8],
         credential: impl FnOnce(ScramHash, ScramName<'_>) -> Option<ScramCredential>,
-        judge: impl FnOnce(&str) -> Result<Accepted, TokenError>,
+        validate: impl FnOnce(&str) -> Result<Accepted, TokenError>,
     ) -> Result<Step, Refused> {
         match self {
             SaslServer::Plain(server) => server.respond(token),
             SaslServer::Scram(server) => server.respond(token, credential),
-            SaslServer::OAuthBearer => bearer::respond(token, judge),
+            SaslServer::OAuthBearer => bearer::respond(token, validate),
         }
     }
 }
 
-/// Are the secrets the same? Takes as long whatever the bytes are.
+/// Compares two secrets in constant time.
 fn same_secret(one: &[u8], two: &[u8]) -> bool {
     aws_lc_rs::constant_time::verify_slices_are_equal(one, two).is_ok()
 }

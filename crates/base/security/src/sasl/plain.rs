@@ -9,12 +9,12 @@ use aws_lc_rs::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use super::{Refused, Step, same_secret};
 use crate::jaas::LoginModule;
 
-/// Options of the login module that are users begin so.
+/// The prefix of the login module options that define users.
 const USER_OPTION: &str = "user_";
-/// A second password of a user, for the time in which the password is rotated. Apache Kafka ignores this option.
+/// The prefix for a user's second password, which is used during a rotation. Apache Kafka ignores this option.
 const ALTERNATE_OPTION: &str = "alternate_user_";
 
-/// Users and digests of their passwords: the passwords themselves are not kept.
+/// Users and the digests of their passwords. The passwords themselves are not stored.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct PlainUsers(BTreeMap<String, [[u8; SHA256_OUTPUT_LEN]; 2]>);
 
@@ -30,8 +30,8 @@ impl PlainUsers {
         PlainUsers(digests.collect())
     }
 
-    /// Is this the user's password? A user that does not exist takes as long as one that does.
-    fn knows(&self, user: &str, password: &[u8]) -> bool {
+    /// Whether the password is valid for the user. The check takes the same time for an unknown user.
+    fn is_valid_password(&self, user: &str, password: &[u8]) -> bool {
         let given = digest_of(password);
         let known = self.0.get(user);
         let [first, second] = known.unwrap_or(&[[0; SHA256_OUTPUT_LEN]; 2]);
@@ -52,36 +52,36 @@ fn digest_of(password: &[u8]) -> [u8; SHA256_OUTPUT_LEN] {
     bytes
 }
 
-/// The server's side of one exchange.
+/// The server side of one exchange.
 #[derive(Debug)]
 pub struct PlainServer {
     users: Arc<PlainUsers>,
 }
 
 impl PlainServer {
-    /// A server that knows these users.
+    /// Creates a server that authenticates these users.
     pub fn new(users: Arc<PlainUsers>) -> PlainServer {
         PlainServer { users }
     }
 
-    /// Takes the client's only token.
+    /// Handles the client's only message.
     pub fn respond(&mut self, token: &[u8]) -> Result<Step, Refused> {
-        const SHAPE: Refused = Refused::aloud("Invalid SASL/PLAIN response: expected 3 tokens");
-        let text = std::str::from_utf8(token).map_err(|_| SHAPE)?;
+        const MALFORMED: Refused = Refused::client_visible("Invalid SASL/PLAIN response: expected 3 tokens");
+        let text = std::str::from_utf8(token).map_err(|_| MALFORMED)?;
         let mut parts = text.split('\0');
         let (Some(authorization_id), Some(user), Some(password), None) =
             (parts.next(), parts.next(), parts.next(), parts.next())
         else {
-            return Err(SHAPE);
+            return Err(MALFORMED);
         };
         if user.is_empty() {
-            return Err(Refused::aloud("Authentication failed: username not specified"));
+            return Err(Refused::client_visible("Authentication failed: username not specified"));
         }
         if password.is_empty() {
-            return Err(Refused::aloud("Authentication failed: password not specified"));
+            return Err(Refused::client_visible("Authentication failed: password not specified"));
         }
-        if !self.users.knows(user, password.as_bytes()) {
-            return Err(Refused::aloud("Authentication failed: Invalid username or password"));
+        if !self.users.is_valid_password(user, password.as_bytes()) {
+            return Err(Refused::client_visible("Authentication failed: Invalid username or password"));
         }
         if !authorization_id.is_empty() && authorization_id != user {
             return Err(super::scram::OTHER_AUTHORIZATION_ID);
@@ -90,7 +90,7 @@ impl PlainServer {
     }
 }
 
-/// What a client sends.
+/// Builds the client's message.
 pub fn plain_token(user: &str, password: &str) -> Vec<u8> {
     format!("\0{user}\0{password}").into_bytes()
 }
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn the_right_password_is_enough_and_needed() {
+    fn only_the_correct_password_authenticates() {
         let done = Step::Done { token: Vec::new(), user: "alice".to_owned(), by_token: false, valid_for: None };
         assert_eq!(answer(&plain_token("alice", "secret")).unwrap(), done);
         assert_eq!(answer(b"alice\0alice\0secret").unwrap(), done);
@@ -120,18 +120,22 @@ mod tests {
     fn an_alternate_password_is_valid_for_its_own_user_only() {
         let line = "x required user_a=old alternate_user_a=new user_b=other alternate_user_c=new;";
         let users = PlainUsers::of(&LoginModule::parse(line).unwrap()[0]);
-        assert!(users.knows("a", b"old") && users.knows("a", b"new"));
-        assert!(!users.knows("a", b"other") && !users.knows("b", b"new") && !users.knows("c", b"new"));
+        assert!(users.is_valid_password("a", b"old") && users.is_valid_password("a", b"new"));
+        assert!(
+            !users.is_valid_password("a", b"other")
+                && !users.is_valid_password("b", b"new")
+                && !users.is_valid_password("c", b"new")
+        );
     }
 
     #[test]
-    fn nobody_acts_for_another() {
+    fn authorization_id_must_match_the_user() {
         let refused = answer(b"bob\0alice\0secret").unwrap_err();
         assert!(refused.reason.contains("authorization id"), "{refused}");
     }
 
     #[test]
-    fn what_is_not_three_parts_is_refused() {
+    fn message_without_three_parts_is_rejected() {
         for token in [&b""[..], b"alice", b"\0alice", b"\0alice\0secret\0", b"\0\xff\0x", b"\0\0secret", b"\0alice\0"] {
             assert!(answer(token).is_err(), "{token:?}");
         }

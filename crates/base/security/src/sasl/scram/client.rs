@@ -1,13 +1,13 @@
-//! The client's side of SCRAM.
+//! The client side of SCRAM.
 
 use super::messages::{encode, escaped, server_final, server_first};
 use super::{MIN_ITERATIONS, ScramError, ScramHash, xor};
 use crate::sasl::same_secret;
 
-/// The most iterations that a client goes through: each costs a hash, and the server says how many.
-pub(super) const MOST_ITERATIONS: u32 = 1_000_000;
+/// The maximum iteration count that a client accepts. The server chooses the count, and each iteration costs a hash.
+pub(super) const MAX_CLIENT_ITERATIONS: u32 = 1_000_000;
 
-/// The client's side of one exchange: `first`, then `prove`, then `check`.
+/// The client side of one exchange. Call `first`, then `prove`, then `check`.
 pub struct ScramClient {
     hash: ScramHash,
     password: String,
@@ -29,7 +29,7 @@ impl ScramClient {
         ScramClient { hash, password: password.to_owned(), nonce: nonce.to_owned(), first_bare, expected: Vec::new() }
     }
 
-    /// The user is a delegation token's id, and the password its secret.
+    /// Authenticates with a delegation token: the user name is the token's id, and the password is its HMAC.
     #[must_use]
     pub fn with_token(self) -> ScramClient {
         ScramClient { first_bare: format!("{},tokenauth=true", self.first_bare), ..self }
@@ -40,13 +40,13 @@ impl ScramClient {
         format!("n,,{}", self.first_bare).into_bytes()
     }
 
-    /// The answer to the server's first message.
+    /// Builds the client-final message from the server-first message.
     pub fn prove(&mut self, server_message: &[u8]) -> Result<Vec<u8>, ScramError> {
         let first = server_first(server_message).ok_or(ScramError::Malformed)?;
         if !first.nonce.starts_with(&self.nonce) || first.nonce.len() == self.nonce.len() {
             return Err(ScramError::Nonce);
         }
-        if !(MIN_ITERATIONS..=MOST_ITERATIONS).contains(&first.iterations) {
+        if !(MIN_ITERATIONS..=MAX_CLIENT_ITERATIONS).contains(&first.iterations) {
             return Err(ScramError::Iterations(first.iterations));
         }
         let salted = self.hash.salted_password(&self.password, &first.salt, first.iterations);
@@ -59,7 +59,7 @@ impl ScramClient {
         Ok(format!("{without_proof},p={}", encode(&xor(&client_key, &signature))).into_bytes())
     }
 
-    /// Is the server the one that knows the credential?
+    /// Verifies the signature in the server-final message, which proves that the server has the credential.
     pub fn check(&self, server_message: &[u8]) -> Result<(), ScramError> {
         let signature = server_final(server_message).ok_or(ScramError::Malformed)?;
         if !self.expected.is_empty() && same_secret(&signature, &self.expected) {

@@ -1,15 +1,15 @@
-//! The four messages of SCRAM: attributes `letter=value`, separated by commas, which no value contains.
+//! The four SCRAM messages. Each is a comma-separated list of `letter=value` attributes, and no value contains a comma.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-/// The longest message that is read, in bytes.
+/// The maximum length of a message, in bytes.
 const MAX_LENGTH: usize = 8 * 1024;
 
 /// `n,,n=user,r=nonce`.
 #[derive(Debug, PartialEq)]
 pub(super) struct ClientFirst<'a> {
-    /// The part before the message proper, which the client repeats at the end.
+    /// The GS2 header, which the client repeats in its final message.
     pub gs2_header: &'a str,
     pub authorization_id: String,
     pub user: String,
@@ -42,7 +42,7 @@ pub(super) fn client_first(message: &[u8]) -> Option<ClientFirst<'_>> {
     let text = text(message)?;
     let (flag, rest) = text.split_once(',')?;
     let (authorization_id, bare) = rest.split_once(',')?;
-    // `p=` asks for a binding to the channel, which none of the mechanisms here has.
+    // `p=` requests channel binding, which none of these mechanisms supports.
     if !matches!(flag, "n" | "y") {
         return None;
     }
@@ -55,7 +55,7 @@ pub(super) fn client_first(message: &[u8]) -> Option<ClientFirst<'_>> {
     Some(ClientFirst { gs2_header, authorization_id, user, nonce, by_token, bare })
 }
 
-/// Whom a client wants to act for: `a=name`, or nothing (RFC 5801 §4).
+/// Parses the authorization id of a GS2 header, which is `a=name` or empty (RFC 5801 §4).
 pub(in crate::sasl) fn authorization_id_of(part: &str) -> Option<String> {
     match part {
         "" => Some(String::new()),
@@ -85,7 +85,7 @@ pub(super) fn server_final(message: &[u8]) -> Option<Vec<u8>> {
     decode(first.strip_prefix("v=")?)
 }
 
-/// A user's name as it stands in a message.
+/// Escapes a user name for a message.
 pub(super) fn escaped(name: &str) -> String {
     name.replace('=', "=3D").replace(',', "=2C")
 }
@@ -109,7 +109,7 @@ fn printable(nonce: &str) -> Option<&str> {
     (!nonce.is_empty() && nonce.bytes().all(|byte| (0x21..=0x7e).contains(&byte))).then_some(nonce)
 }
 
-/// A name out of a message: `=2C` is a comma, `=3D` an equals sign, and nothing else begins with one.
+/// Unescapes a name: `=2C` is a comma and `=3D` is an equals sign. Any other `=` is invalid.
 fn name(escaped: &str) -> Option<String> {
     let mut name = String::with_capacity(escaped.len());
     let mut parts = escaped.split('=');
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_survive_their_escapes() {
+    fn escaped_names_round_trip() {
         for user in ["alice", "a,b", "a=b", "=2C", "ä,=", "=="] {
             let message = format!("n,,n={},r=x", escaped(user));
             assert_eq!(client_first(message.as_bytes()).unwrap().user, user);
@@ -142,14 +142,14 @@ mod tests {
     }
 
     #[test]
-    fn the_header_is_kept_as_it_came() {
+    fn gs2_header_is_kept_verbatim() {
         let first = client_first(b"n,a=bob,n=bob,r=abc,tokenauth=true").unwrap();
         assert_eq!((first.gs2_header, first.bare), ("n,a=bob,", "n=bob,r=abc,tokenauth=true"));
         assert!(first.by_token && first.authorization_id == "bob" && first.nonce == "abc");
     }
 
     #[test]
-    fn what_has_another_form_is_nothing() {
+    fn malformed_messages_do_not_parse() {
         for wrong in [
             "",
             "n",

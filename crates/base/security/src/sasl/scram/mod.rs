@@ -1,4 +1,4 @@
-//! SCRAM (RFC 5802; SHA-256 by RFC 7677): neither side shows the password, and both prove that they know it.
+//! SCRAM (RFC 5802, and RFC 7677 for SHA-256): mutual authentication that does not send the password.
 //!
 //! ```text
 //!  client ── n,,n=user,r=C ─────────────────▶
@@ -7,8 +7,8 @@
 //!         ◀──────────────────── v=signature ──
 //! ```
 //!
-//! The server keeps salt, iterations, `StoredKey` and `ServerKey`: enough to check a proof, not to make one. Kafka's records hold
-//! the same four.
+//! The server stores the salt, the iteration count, `StoredKey` and `ServerKey`, as Kafka's metadata records do. These
+//! suffice to verify a proof, but not to create one.
 
 mod client;
 mod decoy;
@@ -26,15 +26,16 @@ pub use server::ScramServer;
 
 use super::{Refused, same_secret};
 
-/// The fewest iterations that a credential may have, as in Kafka.
+/// The minimum iteration count of a credential, as in Kafka.
 pub const MIN_ITERATIONS: u32 = 4_096;
-/// The most iterations that a credential may have, as in Kafka.
+/// The maximum iteration count of a credential, as in Kafka.
 pub const MAX_ITERATIONS: u32 = 16_384;
-/// What Kafka's tools choose.
+/// The default iteration count of Kafka's tools.
 pub const DEFAULT_ITERATIONS: u32 = 4_096;
 
-pub(super) const OTHER_AUTHORIZATION_ID: Refused =
-    Refused::aloud("Authentication failed: Client requested an authorization id that is different from username");
+pub(super) const OTHER_AUTHORIZATION_ID: Refused = Refused::client_visible(
+    "Authentication failed: Client requested an authorization id that is different from username",
+);
 
 /// The hash of a SCRAM mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -45,24 +46,24 @@ pub enum ScramHash {
     Sha512,
 }
 
-/// An exchange that cannot go on.
+/// The reason why a client aborts an exchange.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScramError {
-    /// A message does not have the form that RFC 5802 asks for.
+    /// A server message does not follow RFC 5802.
     #[error("the server's SCRAM message is malformed")]
     Malformed,
-    /// The server asks for too few or too many rounds.
-    #[error("the server requires {0} iterations; between {MIN_ITERATIONS} and {limit} are accepted", limit = client::MOST_ITERATIONS)]
+    /// The server's iteration count is out of range.
+    #[error("the server requires {0} iterations; between {MIN_ITERATIONS} and {limit} are accepted", limit = client::MAX_CLIENT_ITERATIONS)]
     Iterations(u32),
-    /// The server did not take up the client's nonce.
+    /// The server's nonce does not extend the client's nonce.
     #[error("the server's nonce does not begin with the client's nonce")]
     Nonce,
-    /// The server does not know the password's keys: it is not the one it says it is.
+    /// The server failed to prove that it has the credential, so it may be an impostor.
     #[error("the server's signature is invalid: the server does not have the credential")]
     Signature,
 }
 
-/// What a server keeps of a password.
+/// The data that a server stores instead of a password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ScramCredential {
     /// The salt.
@@ -71,17 +72,17 @@ pub struct ScramCredential {
     pub stored_key: Vec<u8>,
     /// `ServerKey`.
     pub server_key: Vec<u8>,
-    /// The rounds of PBKDF2.
+    /// The PBKDF2 iteration count.
     pub iterations: u32,
 }
 
 impl ScramCredential {
-    /// The credential of a password.
+    /// Derives the credential from a password.
     pub fn of_password(hash: ScramHash, password: &str, salt: &[u8], iterations: u32) -> ScramCredential {
         ScramCredential::of_salted_password(hash, &hash.salted_password(password, salt, iterations), salt, iterations)
     }
 
-    /// The credential of a password that somebody else has salted.
+    /// Derives the credential from a password that is already salted.
     pub fn of_salted_password(hash: ScramHash, salted: &[u8], salt: &[u8], iterations: u32) -> ScramCredential {
         ScramCredential {
             salt: salt.to_vec(),
@@ -109,7 +110,7 @@ impl fmt::Debug for ScramCredential {
 }
 
 impl ScramHash {
-    /// Kafka's number (`ScramMechanism`).
+    /// The wire code (`ScramMechanism`).
     pub const fn code(self) -> i8 {
         match self {
             ScramHash::Sha256 => 1,
@@ -117,7 +118,7 @@ impl ScramHash {
         }
     }
 
-    /// The hash with Kafka's number.
+    /// The hash with this wire code.
     pub const fn from_code(code: i8) -> Option<ScramHash> {
         match code {
             1 => Some(ScramHash::Sha256),
@@ -126,7 +127,7 @@ impl ScramHash {
         }
     }
 
-    /// The password as it goes into keys: PBKDF2 over `iterations` rounds. 0 rounds count as 1.
+    /// Computes `SaltedPassword` with PBKDF2. An iteration count of 0 counts as 1.
     pub fn salted_password(self, password: &str, salt: &[u8], iterations: u32) -> Vec<u8> {
         let (algorithm, length) = match self {
             ScramHash::Sha256 => (pbkdf2::PBKDF2_HMAC_SHA256, digest::SHA256_OUTPUT_LEN),

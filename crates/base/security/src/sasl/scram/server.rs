@@ -1,14 +1,14 @@
-//! The server's side of SCRAM.
+//! The server side of SCRAM.
 //!
-//! A user that does not exist is asked for a proof all the same, under a salt that always is the same for this name, and refused at
-//! the end: from outside nobody learns which users there are. For users `ScramCredential::of_nobody` has such a salt; that of a
-//! delegation token is made up here, and lasts as long as the process, as do those of tokens that exist.
+//! To prevent user enumeration, the server also challenges an unknown user, with a salt that is stable for that name,
+//! and rejects it only at the end. For users, the caller supplies that salt with `ScramCredential::of_nobody`. For
+//! delegation tokens it is generated here, and lasts as long as the process, like the salts of real tokens.
 
 use super::messages::{client_final, client_first, encode};
 use super::{MIN_ITERATIONS, OTHER_AUTHORIZATION_ID, ScramCredential, ScramHash, xor};
 use crate::sasl::{Refused, ScramName, Step, same_secret};
 
-/// The server's side of one exchange.
+/// The server side of one exchange.
 pub struct ScramServer {
     hash: ScramHash,
     nonce: String,
@@ -31,7 +31,7 @@ enum State {
 struct Exchange {
     user: String,
     by_token: bool,
-    /// None: there is no such user.
+    /// A decoy if the user does not exist.
     credential: ScramCredential,
     gs2_header: String,
     client_first_bare: String,
@@ -40,13 +40,13 @@ struct Exchange {
 }
 
 impl ScramServer {
-    /// `nonce` must be new and unpredictable, printable and without commas. `decoy_secret` must be one of this process's own, always
-    /// the same.
+    /// `nonce` must be new and unpredictable, printable and without commas. `decoy_secret` must be private to this
+    /// process and the same for all of its exchanges.
     pub fn new(hash: ScramHash, nonce: String, decoy_secret: [u8; 16]) -> ScramServer {
         ScramServer { hash, nonce, decoy_secret, state: State::First }
     }
 
-    /// Takes a message of the client. `credential` finds that of a user or a delegation token.
+    /// Handles one client message. `credential` looks up the credential of a user or a delegation token.
     pub fn respond(
         &mut self,
         message: &[u8],
@@ -60,7 +60,7 @@ impl ScramServer {
                 Ok(Step::Challenge(challenge))
             }
             State::Final(exchange) => self.finish(*exchange, message),
-            State::Over => Err(Refused::quietly("the exchange has already ended")),
+            State::Over => Err(Refused::log_only("the exchange has already ended")),
         }
     }
 
@@ -69,7 +69,7 @@ impl ScramServer {
         message: &[u8],
         credential: impl FnOnce(ScramHash, ScramName<'_>) -> Option<ScramCredential>,
     ) -> Result<Exchange, Refused> {
-        let first = client_first(message).ok_or(Refused::quietly("the first message is malformed"))?;
+        let first = client_first(message).ok_or(Refused::log_only("the first message is malformed"))?;
         if !first.authorization_id.is_empty() && first.authorization_id != first.user {
             return Err(OTHER_AUTHORIZATION_ID);
         }
@@ -77,7 +77,7 @@ impl ScramServer {
         let credential = credential(self.hash, name)
             .unwrap_or_else(|| ScramCredential::of_nobody(self.hash, &first.user, &self.decoy_secret, None));
         if credential.iterations < MIN_ITERATIONS {
-            return Err(Refused::quietly("the user's credential has too few iterations"));
+            return Err(Refused::log_only("the user's credential has too few iterations"));
         }
         let nonce = format!("{}{}", first.nonce, self.nonce);
         Ok(Exchange {
@@ -92,23 +92,23 @@ impl ScramServer {
     }
 
     fn finish(&self, exchange: Exchange, message: &[u8]) -> Result<Step, Refused> {
-        let last = client_final(message).ok_or(Refused::quietly("the final message is malformed"))?;
-        // The whole nonce counts, not only the server's part of it (CVE-2024-56128).
+        let last = client_final(message).ok_or(Refused::log_only("the final message is malformed"))?;
+        // Compare the whole nonce, not only the server's part (CVE-2024-56128).
         if !same_secret(last.nonce.as_bytes(), exchange.nonce.as_bytes()) {
-            return Err(Refused::quietly("the nonce in the final message does not match"));
+            return Err(Refused::log_only("the nonce in the final message does not match"));
         }
-        // Java's client repeats an empty header whatever it sent.
+        // Java's client always repeats the default header `n,,`, whichever header it sent.
         if last.channel_binding != exchange.gs2_header.as_bytes() && last.channel_binding != b"n,," {
-            return Err(Refused::quietly("the GS2 header in the final message does not match"));
+            return Err(Refused::log_only("the GS2 header in the final message does not match"));
         }
         let credential = exchange.credential;
         let signed = format!("{},{},{}", exchange.client_first_bare, exchange.server_first, last.without_proof);
         let signature = self.hash.hmac(&credential.stored_key, signed.as_bytes());
         let client_key = xor(&last.proof, &signature);
-        // All of this is done for a user that does not exist, too: no proof fits him, and he takes as long as a wrong password.
+        // An unknown user also gets this far, so that its rejection takes as long as that of a wrong password.
         if last.proof.len() != signature.len() || !same_secret(&self.hash.digest(&client_key), &credential.stored_key) {
-            let is_of_nobody = credential.is_of_nobody();
-            return Err(Refused::quietly(if is_of_nobody {
+            let is_decoy = credential.is_decoy();
+            return Err(Refused::log_only(if is_decoy {
                 "the user does not exist"
             } else {
                 "the client proof is invalid"
