@@ -1,4 +1,4 @@
-//! What a client expects of a server, and shows it.
+//! The TLS configuration of a client.
 
 use std::sync::Arc;
 
@@ -9,20 +9,20 @@ use crate::trust::server_verifier;
 use crate::version_1::certified;
 use crate::{Choice, Identity, Roots, TlsError};
 
-/// What a client's TLS is made of.
+/// A client's TLS settings.
 #[derive(Debug)]
 pub struct ClientTls {
-    /// Its own key and certificates, where the server asks for them.
+    /// The key and certificate chain to present if the server requests them.
     pub identity: Option<Identity>,
-    /// Whom it trusts.
+    /// The trusted certificates.
     pub roots: Roots,
-    /// Must the certificate name the host that was connected to (`ssl.endpoint.identification.algorithm=https`)?
+    /// Whether to verify the server's host name (`ssl.endpoint.identification.algorithm=https`).
     pub checks_name: bool,
     /// Protocols and cipher suites.
     pub choice: Choice,
 }
 
-/// Settings for rustls.
+/// Builds the rustls configuration of a client.
 pub fn client_config(tls: ClientTls) -> Result<Arc<ClientConfig>, TlsError> {
     let provider = tls.choice.provider.clone();
     let verifier = server_verifier(&tls.roots, tls.checks_name, provider.clone())?;

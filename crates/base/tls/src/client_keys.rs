@@ -1,4 +1,5 @@
-//! A client's TLS as Kafka's keys `ssl.*` describe it, wherever they stand: in its configuration, or in the options of a login module.
+//! Builds a client's TLS configuration from Kafka's `ssl.*` keys, which come from its properties or from the options of
+//! a login module.
 
 use std::sync::Arc;
 
@@ -6,12 +7,12 @@ use rustls::ClientConfig;
 
 use crate::{Choice, ClientTls, Identity, Roots, StoreKind, client_config, store};
 
-const TRUSTED: &str = "ssl.truststore.location";
-const OWN: &str = "ssl.keystore.location";
+const TRUSTSTORE_LOCATION: &str = "ssl.truststore.location";
+const KEYSTORE_LOCATION: &str = "ssl.keystore.location";
 
-/// Where a client's keys `ssl.*` stand. No error shows a password or a key.
+/// The source of a client's `ssl.*` keys. No error shows a password or a private key.
 pub struct ClientKeys<V, R> {
-    /// The text of a key, if it is set.
+    /// Returns the value of a key, if it is set.
     pub value: V,
     /// Reads a file that a key names.
     pub read: R,
@@ -22,21 +23,22 @@ where
     V: Fn(&str) -> Option<&'a str>,
     R: Fn(&str) -> Result<Vec<u8>, String>,
 {
-    /// Settings for rustls. `usual` says whom to trust where no key does.
+    /// Builds the rustls configuration. `default_roots` supplies the trusted certificates if no trust store is
+    /// configured.
     pub fn client_config(
         &self,
         choice: Choice,
-        usual: impl FnOnce() -> Option<Roots>,
+        default_roots: impl FnOnce() -> Option<Roots>,
     ) -> Result<Arc<ClientConfig>, String> {
         let identification = (self.value)("ssl.endpoint.identification.algorithm");
-        // Off only by Java's word for it, which is no word, or by librdkafka's.
+        // Only Java's empty string and librdkafka's `none` disable host name verification.
         let checks_name =
             identification.is_none_or(|algorithm| !algorithm.is_empty() && !algorithm.eq_ignore_ascii_case("none"));
         let roots = match self.roots()? {
             Some(roots) => roots,
-            None => {
-                usual().ok_or_else(|| format!("`{TRUSTED}` is not set: a TLS client needs trusted CA certificates"))?
-            }
+            None => default_roots().ok_or_else(|| {
+                format!("`{TRUSTSTORE_LOCATION}` is not set: a TLS client needs trusted CA certificates")
+            })?,
         };
         let tls = ClientTls { identity: self.identity()?, roots, checks_name, choice };
         client_config(tls).map_err(|error| format!("`ssl.keystore.*`, `ssl.truststore.*`: {error}"))
@@ -47,11 +49,11 @@ where
             let roots = store::roots_of_pem(text.as_bytes());
             return roots.map(Some).map_err(|error| format!("`ssl.truststore.certificates`: {error}"));
         }
-        let Some(location) = (self.value)(TRUSTED) else { return Ok(None) };
+        let Some(location) = (self.value)(TRUSTSTORE_LOCATION) else { return Ok(None) };
         let kind = self.kind("ssl.truststore.type")?;
         let password = (self.value)("ssl.truststore.password");
-        let roots = store::roots(&self.file(TRUSTED, location)?, kind, password);
-        roots.map(Some).map_err(|error| format!("`{TRUSTED}` {location}: {error}"))
+        let roots = store::roots(&self.file(TRUSTSTORE_LOCATION, location)?, kind, password);
+        roots.map(Some).map_err(|error| format!("`{TRUSTSTORE_LOCATION}` {location}: {error}"))
     }
 
     fn identity(&self) -> Result<Option<Identity>, String> {
@@ -62,11 +64,11 @@ where
             let identity = store::identity_of_pem(own.as_bytes(), chain.as_bytes(), key_password);
             return identity.map(Some).map_err(|error| format!("`ssl.keystore.key`: {error}"));
         }
-        let Some(location) = (self.value)(OWN) else { return Ok(None) };
+        let Some(location) = (self.value)(KEYSTORE_LOCATION) else { return Ok(None) };
         let kind = self.kind("ssl.keystore.type")?;
         let password = (self.value)("ssl.keystore.password");
-        let identity = store::identity(&self.file(OWN, location)?, kind, password, key_password);
-        identity.map(Some).map_err(|error| format!("`{OWN}` {location}: {error}"))
+        let identity = store::identity(&self.file(KEYSTORE_LOCATION, location)?, kind, password, key_password);
+        identity.map(Some).map_err(|error| format!("`{KEYSTORE_LOCATION}` {location}: {error}"))
     }
 
     fn kind(&self, key: &str) -> Result<StoreKind, String> {

@@ -1,4 +1,5 @@
-//! DER (X.690), as far as stores and certificates are looked into here: elements one after the other, each with a tag, a length and its content.
+//! The subset of DER (X.690) that is needed to inspect stores and certificates. An element consists of a tag, a length
+//! and the content.
 
 /// SEQUENCE.
 pub(crate) const SEQUENCE: u8 = 0x30;
@@ -11,7 +12,7 @@ pub(crate) const OBJECT_IDENTIFIER: u8 = 0x06;
 /// `[0] EXPLICIT`.
 pub(crate) const EXPLICIT: u8 = 0xa0;
 
-/// An element of these parts.
+/// Encodes an element whose content is the concatenation of `parts`.
 pub(crate) fn tlv(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let content = parts.concat();
     let digits = content.len().to_be_bytes();
@@ -22,7 +23,7 @@ pub(crate) fn tlv(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     }
 }
 
-/// The first element: its tag, its content, and what stands behind it.
+/// Splits off the first element. Returns its tag, its content and the remaining bytes.
 pub(crate) fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (&tag, rest) = der.split_first()?;
     let (&first, rest) = rest.split_first()?;
@@ -38,7 +39,7 @@ pub(crate) fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     Some((tag, content, rest))
 }
 
-/// The content of the first element, if it has this tag, and what stands behind it.
+/// Returns the content of the first element and the remaining bytes, if the element has this tag.
 pub(crate) fn content(der: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
     element(der).filter(|(found, ..)| *found == tag).map(|(_, content, rest)| (content, rest))
 }
@@ -56,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_reads_as_the_same() {
+    fn encoded_element_round_trips() {
         for (length, head) in [(0, 2), (0x7f, 2), (0x80, 3), (0xff, 3), (0x100, 4), (0x1_0000, 5)] {
             let written = tlv(SEQUENCE, &[&vec![7; length]]);
             assert_eq!(element(&written), Some((SEQUENCE, &written[head..], &[][..])), "{length}");
@@ -64,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_longer_than_the_text_is_none() {
+    fn length_beyond_the_input_is_rejected() {
         for wrong in
             [&b""[..], &[0x30], &[0x30, 1], &[0x30, 0x80], &[0x30, 0x84, 0xff, 0xff, 0xff, 0xff], &[0x30, 0x85]]
         {

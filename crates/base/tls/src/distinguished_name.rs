@@ -1,13 +1,13 @@
-//! The subject of a certificate as Java writes it (RFC 2253, `X500Principal.getName`): access control entries hold such names.
+//! Formats a certificate's subject as Java does (RFC 2253, `X500Principal.getName`), because ACLs contain such names.
 //!
-//! The parts stand from the most specific on: `CN=alice,OU=sales,O=Example,C=CZ`. A part whose kind has no short name stands as its number and the
-//! bytes of its value: `1.2.840.113549.1.9.1=#1613…`.
+//! The most specific attribute comes first: `CN=alice,OU=sales,O=Example,C=CZ`. An attribute without a short name is
+//! written as its OID and its hex-encoded value: `1.2.840.113549.1.9.1=#1613…`.
 
 use std::fmt::Write;
 
 use x509_parser::x509::AttributeTypeAndValue;
 
-/// Kinds with a short name, as RFC 2253 has them.
+/// The attribute types that have a short name in RFC 2253.
 const SHORT_NAMES: &[(&str, &str)] = &[
     ("2.5.4.3", "CN"),
     ("2.5.4.6", "C"),
@@ -20,7 +20,7 @@ const SHORT_NAMES: &[(&str, &str)] = &[
     ("0.9.2342.19200300.100.1.25", "DC"),
 ];
 
-/// Types of values that are texts, by their tags.
+/// The tags of the ASN.1 string types.
 const UTF8_STRING: u32 = 0x0c;
 const PRINTABLE_STRING: u32 = 0x13;
 const T61_STRING: u32 = 0x14;
@@ -28,7 +28,7 @@ const IA5_STRING: u32 = 0x16;
 const GENERAL_STRING: u32 = 0x1b;
 const BMP_STRING: u32 = 0x1e;
 
-/// The subject of a certificate (DER); nothing if it cannot be read.
+/// The subject of a DER certificate. `None` if it cannot be parsed.
 pub fn subject(certificate: &[u8]) -> Option<String> {
     let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
     let parts: Vec<_> = certificate.subject().iter_rdn().collect();
@@ -55,7 +55,7 @@ fn write_attribute(text: &mut String, attribute: &AttributeTypeAndValue<'_>) -> 
     match short.and_then(|_| text_of(tag, bytes)) {
         Some(value) => write_escaped(text, &value),
         None => {
-            // The value as it stands in the certificate: tag, length, bytes.
+            // Write the DER encoding of the value in hex: tag, length and content.
             write!(text, "#{tag:02x}").ok()?;
             length_of(bytes)?.iter().chain(bytes).try_for_each(|byte| write!(text, "{byte:02x}")).ok()?;
         }
@@ -63,7 +63,7 @@ fn write_attribute(text: &mut String, attribute: &AttributeTypeAndValue<'_>) -> 
     Some(())
 }
 
-/// A value as text, if it is of a type that Java takes for one.
+/// Decodes a value, if Java treats its type as a string.
 fn text_of(tag: u32, bytes: &[u8]) -> Option<String> {
     match tag {
         UTF8_STRING => String::from_utf8(bytes.to_vec()).ok(),
@@ -78,7 +78,7 @@ fn text_of(tag: u32, bytes: &[u8]) -> Option<String> {
     }
 }
 
-/// The length of a DER element, as it stands before its content.
+/// Encodes the length field of a DER element.
 fn length_of(content: &[u8]) -> Option<Vec<u8>> {
     Some(match u16::try_from(content.len()).ok()?.to_be_bytes() {
         [0, length @ ..=0x7f] => vec![length],
@@ -87,7 +87,8 @@ fn length_of(content: &[u8]) -> Option<Vec<u8>> {
     })
 }
 
-/// RFC 2253, section 2.4, and what Java escapes beside that: every `=` and `#`, every blank at the edges, and NUL.
+/// Escapes as in RFC 2253, section 2.4. Like Java, it also escapes every `=` and `#`, all leading and trailing blanks,
+/// and NUL.
 fn write_escaped(text: &mut String, value: &str) {
     let is_solid = |character: char| !matches!(character, ' ' | '\r');
     let (first, last) = (value.find(is_solid).unwrap_or(value.len()), value.rfind(is_solid).unwrap_or(0));
@@ -120,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn the_most_specific_part_stands_first() {
+    fn most_specific_attribute_comes_first() {
         let parts = vec![
             (DnType::CountryName, "CZ"),
             (DnType::OrganizationName, "Example"),
@@ -141,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn other_kinds_stand_as_numbers_and_bytes() {
+    fn other_attributes_are_written_as_oid_and_hex() {
         let email = DnType::CustomDnType(vec![1, 2, 840, 113549, 1, 9, 1]);
         let text = subject_of(vec![(email, "a@b"), (DnType::CommonName, "alice")]);
         assert_eq!(text, "CN=alice,1.2.840.113549.1.9.1=#0c03614062");
@@ -150,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn old_certificates_have_other_types_of_text() {
+    fn legacy_string_types_are_decoded() {
         let wide = DnValue::BmpString(BmpString::try_from("žluť").unwrap());
         let narrow = DnValue::TeletexString(TeletexString::try_from("kun").unwrap());
         let text = subject_of(vec![(DnType::OrganizationName, narrow), (DnType::CommonName, wide)]);
@@ -158,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_certificate_has_no_subject() {
+    fn malformed_certificate_has_no_subject() {
         assert_eq!(subject(b""), None);
         assert_eq!(subject(&[0x30, 0x82, 0xff, 0xff]), None);
     }

@@ -1,16 +1,17 @@
-//! TLS by Kafka's keys: stores in PEM, PKCS#12 and JKS, protocols and ciphers by Java's names, principals of certificates.
+//! TLS configured by Kafka's `ssl.*` keys: PEM, PKCS#12 and JKS stores, Java's names for protocols and cipher suites,
+//! and the principals of certificates.
 //!
-//! | question | file |
+//! | topic | file |
 //! |---|---|
-//! | what stands in a key store or trust store | `store/mod.rs`, one file a format |
-//! | what a listener offers | `server.rs` |
-//! | what a client expects | `client.rs`, by Kafka's keys `client_keys.rs` |
-//! | whose certificate is believed | `trust.rs`; without extensions `version_1.rs` |
-//! | which protocols and ciphers | `names.rs` |
-//! | how a certificate becomes a name | `distinguished_name.rs`, `mapping.rs` |
-//! | until when a certificate is valid, and how that is said | `validity.rs` |
+//! | key stores and trust stores | `store/mod.rs`, and one file per format |
+//! | a listener's configuration | `server.rs` |
+//! | a client's configuration | `client.rs`; from Kafka's keys: `client_keys.rs` |
+//! | certificate verification | `trust.rs`; for X.509 version 1: `version_1.rs` |
+//! | protocols and cipher suites | `names.rs` |
+//! | mapping a certificate to a user name | `distinguished_name.rs`, `mapping.rs` |
+//! | certificate expiry and its messages | `validity.rs` |
 //!
-//! Nothing here reads files or opens sockets: bytes come in, settings for rustls come out. The cryptography is aws-lc-rs.
+//! The crate does no I/O: it turns bytes into rustls configurations. The cryptography comes from aws-lc-rs.
 
 mod client;
 mod client_keys;
@@ -34,10 +35,10 @@ pub use server::{ClientAuth, ServerTls, Shared, server_config};
 pub use store::{Identity, Roots, StoreError, StoreKind};
 pub use validity::{day, first_expiring_issuer, reason, valid_until};
 
-/// Settings that rustls cannot work with.
+/// Settings from which no rustls configuration can be built.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// The key does not belong to the certificate, or is of a kind that is not served.
+    /// The private key does not match the certificate, or its type is not supported.
     #[error("the private key does not match the certificate chain: {0}")]
     Identity(rustls::Error),
     /// No certificate is trusted.
@@ -46,10 +47,10 @@ pub enum TlsError {
     /// A certificate of the trust store cannot be used.
     #[error("a certificate in the trust store cannot be used: {0}")]
     Root(rustls::Error),
-    /// Protocols and ciphers leave nothing over.
+    /// None of the configured protocols or cipher suites is supported.
     #[error(transparent)]
     Names(#[from] NamesError),
-    /// The protocols and ciphers chosen do not go together.
+    /// The enabled protocols and cipher suites are incompatible.
     #[error("the enabled protocols and cipher suites are incompatible: {0}")]
     Versions(rustls::Error),
 }

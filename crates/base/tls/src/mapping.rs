@@ -1,7 +1,7 @@
-//! `ssl.principal.mapping.rules`: how a distinguished name becomes a user's name (KIP-371).
+//! `ssl.principal.mapping.rules`: maps a distinguished name to a user name (KIP-371).
 //!
-//! `RULE:pattern/replacement/L` applies where the pattern fits the whole name; `$1` in the replacement is what the first group holds, `L` and `U`
-//! change the case. `DEFAULT` takes the name as it is. The first rule that applies counts.
+//! `RULE:pattern/replacement/L` applies if the pattern matches the whole name. `$1` in the replacement is the first
+//! capture group, and `L` or `U` changes the case. `DEFAULT` keeps the name. The first rule that applies is used.
 //!
 //! Existing ACLs name the principals that these rules give, so two differences from Kafka must stay. The replacement is
 //! expanded once, where Kafka makes `guestguest` of `RULE:.*/guest/`. And `\w`, `\d` and `\s` match all of Unicode.
@@ -9,7 +9,7 @@
 use config::java_pattern::{JavaPattern, Replacement, UnknownGroup};
 use regex::Regex;
 
-/// A rule cannot be read.
+/// The text of an invalid rule.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the rule `{0}` is invalid: use DEFAULT or RULE:pattern/replacement/ with an optional L or U at the end; patterns \
@@ -17,7 +17,7 @@ use regex::Regex;
 )]
 pub struct MappingRulesError(pub String);
 
-/// Rules, in their order.
+/// An ordered list of mapping rules.
 #[derive(Clone, Debug)]
 pub struct MappingRules(Vec<Rule>);
 
@@ -35,17 +35,17 @@ enum Case {
 }
 
 impl MappingRules {
-    /// Reads the rules of a text; they are separated by commas.
+    /// Parses a comma-separated list of rules.
     pub fn parse(text: &str) -> Result<MappingRules, MappingRulesError> {
         let mut rules = Vec::new();
         let mut rest = text.trim();
         while !rest.is_empty() {
-            let (rule, behind) = rule(rest).ok_or_else(|| MappingRulesError(rest.to_owned()))?;
+            let (rule, after) = rule(rest).ok_or_else(|| MappingRulesError(rest.to_owned()))?;
             rules.push(rule);
-            let behind = behind.trim_start();
-            rest = match behind.strip_prefix(',') {
+            let after = after.trim_start();
+            rest = match after.strip_prefix(',') {
                 Some(next) => next.trim_start(),
-                None if behind.is_empty() => behind,
+                None if after.is_empty() => after,
                 None => return Err(MappingRulesError(rest.to_owned())),
             };
         }
@@ -55,7 +55,7 @@ impl MappingRules {
         Ok(MappingRules(rules))
     }
 
-    /// The user's name; nothing where no rule applies.
+    /// Maps a distinguished name to a user name. `None` if no rule applies.
     pub fn apply(&self, name: &str) -> Option<String> {
         self.0.iter().find_map(|rule| match rule {
             Rule::Default => Some(name.to_owned()),
@@ -73,7 +73,7 @@ impl MappingRules {
     }
 }
 
-/// The first rule of a text, and what follows it.
+/// Parses the first rule, and returns it with the remaining text.
 fn rule(text: &str) -> Option<(Rule, &str)> {
     if let Some(rest) = text.strip_prefix("DEFAULT") {
         return Some((Rule::Default, rest));
@@ -86,12 +86,12 @@ fn rule(text: &str) -> Option<(Rule, &str)> {
         _ => (Case::Kept, rest),
     };
     let pattern = JavaPattern::with_unicode_classes(pattern).matcher()?;
-    // A misspelt name would give everybody the same principal.
+    // A misspelt group name is an error, because it would map every client to the same principal.
     let replacement = Replacement::parse(replacement, &Vec::from_iter(pattern.capture_names()), UnknownGroup::Literal)?;
     Some((Rule::Pattern { pattern, replacement, case }, rest))
 }
 
-/// What stands before the next slash that no backslash protects, and what stands behind it.
+/// Splits the text at the next unescaped slash.
 fn up_to_slash(text: &str) -> Option<(&str, &str)> {
     let mut escaped = false;
     for (index, byte) in text.bytes().enumerate() {
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_rule_that_fits_the_whole_name_counts() {
+    fn first_rule_that_matches_the_whole_name_applies() {
         let rules = "RULE:^CN=(.*?),OU=ServiceUsers.*$/$1/, RULE:^CN=(.*?),OU=(.*?),O=(.*?),L=(.*?),ST=(.*?),C=(.*?)$/$1@$2/L, \
                      RULE:^.*[Cc][Nn]=([a-zA-Z0-9.]*).*$/$1/U, DEFAULT";
         assert_eq!(map(rules, "CN=Duke,OU=ServiceUsers,O=Org,C=US").as_deref(), Some("Duke"));
@@ -150,14 +150,14 @@ mod tests {
     }
 
     #[test]
-    fn groups_that_do_not_exist_stand_as_they_are() {
+    fn references_to_missing_groups_stay_literal() {
         assert_eq!(map("RULE:CN=(.*)/$1@$2/", "CN=a").as_deref(), Some("a@$2"));
         assert_eq!(map("RULE:CN=(.*)/$12/", "CN=a").as_deref(), Some("a2"));
         assert_eq!(map("RULE:CN=(.*)\\/b/\\$1/", "CN=a/b").as_deref(), Some("$1"));
     }
 
     #[test]
-    fn what_is_no_rule_is_refused() {
+    fn invalid_rule_is_rejected() {
         for wrong in ["RULE:a", "RULE:a/b", "RULE:(/b/", "default", "DEFAULT DEFAULT", "RULE:a/b/Lx", "RULE:a)|(b/c/"] {
             assert!(MappingRules::parse(wrong).is_err(), "{wrong}");
         }

@@ -1,4 +1,4 @@
-//! Protocols and cipher suites by the names that Java and Kafka's files give them.
+//! Selects protocols and cipher suites by the names that Java and Kafka's configuration use.
 
 use std::sync::Arc;
 
@@ -6,29 +6,29 @@ use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::version::{TLS12, TLS13};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 
-/// Names that mean nothing here.
+/// A list of names that contains no supported one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NamesError {
-    /// None of the protocols is served.
+    /// None of the protocols is supported.
     #[error("none of the protocols {0} is supported: use TLSv1.3 or TLSv1.2")]
     Protocols(String),
-    /// None of the cipher suites is served.
+    /// None of the cipher suites is supported.
     #[error("none of the cipher suites {0} is supported: use suites with AES-GCM or ChaCha20 and forward secrecy")]
     Ciphers(String),
 }
 
-/// Which protocols and cipher suites may be used.
+/// The enabled protocols and cipher suites.
 #[derive(Clone, Debug)]
 pub struct Choice {
     pub(crate) provider: Arc<CryptoProvider>,
     pub(crate) versions: Vec<&'static SupportedProtocolVersion>,
-    /// Names that were passed over because they are not served.
+    /// The configured names that were skipped because they are not supported.
     pub passed_over: Vec<String>,
 }
 
 impl Choice {
-    /// Reads `ssl.enabled.protocols` and `ssl.cipher.suites`; no cipher suites mean all that are safe. Names that are not served are
-    /// passed over while one is left.
+    /// Parses `ssl.enabled.protocols` and `ssl.cipher.suites`. An empty list of cipher suites enables all secure ones.
+    /// Unsupported names are skipped, provided that a supported one remains.
     pub fn read(protocols: &[String], ciphers: &[String]) -> Result<Choice, NamesError> {
         let mut passed_over = Vec::new();
         let mut versions = Vec::new();
@@ -60,14 +60,14 @@ impl Choice {
         Ok(Choice { provider: Arc::new(provider), versions, passed_over })
     }
 
-    /// Everything that is safe.
+    /// All supported protocols and cipher suites.
     pub fn all() -> Choice {
         let provider = Arc::new(aws_lc_rs::default_provider());
         Choice { provider, versions: vec![&TLS13, &TLS12], passed_over: Vec::new() }
     }
 }
 
-/// The registered name (IANA); rustls has names of its own for the suites of TLS 1.3.
+/// The IANA name of a suite. rustls uses different names for the TLS 1.3 suites.
 fn suite_name(suite: &SupportedCipherSuite) -> String {
     let name = format!("{:?}", suite.suite());
     match name.strip_prefix("TLS13_") {
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn what_leaves_nothing_over_is_refused() {
+    fn list_without_a_supported_name_is_rejected() {
         assert!(matches!(Choice::read(&names(&["TLSv1.1"]), &[]), Err(NamesError::Protocols(_))));
         let ciphers = names(&["TLS_RSA_WITH_AES_128_CBC_SHA"]);
         assert!(matches!(Choice::read(&names(&["TLSv1.3"]), &ciphers), Err(NamesError::Ciphers(_))));

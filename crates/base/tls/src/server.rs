@@ -1,4 +1,4 @@
-//! What a listener offers.
+//! The TLS configuration of a listener.
 
 use std::sync::Arc;
 
@@ -11,23 +11,23 @@ use crate::trust::client_verifier;
 use crate::version_1::certified;
 use crate::{Choice, Identity, Roots, TlsError};
 
-/// Sessions that can be resumed without the whole handshake, where clients show no certificates.
-const SESSIONS: usize = 10_000;
+/// The size of the session resumption cache. Only listeners without client authentication have one.
+const SESSION_CACHE_SIZE: usize = 10_000;
 
-/// Must clients show a certificate (`ssl.client.auth`)?
+/// Whether clients must present a certificate (`ssl.client.auth`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClientAuth {
-    /// They are not asked.
+    /// No certificate is requested.
     #[default]
     None,
-    /// They are asked, and need none; one that is shown must be good.
+    /// A certificate is requested but optional. If the client presents one, it must be valid.
     Requested,
-    /// They must.
+    /// A valid certificate is required.
     Required,
 }
 
 impl ClientAuth {
-    /// Reads Kafka's word.
+    /// Parses the value of `ssl.client.auth`.
     pub fn parse(text: &str) -> Option<ClientAuth> {
         match text {
             "none" => Some(ClientAuth::None),
@@ -38,20 +38,20 @@ impl ClientAuth {
     }
 }
 
-/// What a listener's TLS is made of.
+/// A listener's TLS settings.
 #[derive(Debug)]
 pub struct ServerTls {
-    /// Its own key and certificates.
+    /// The listener's private key and certificate chain.
     pub identity: Identity,
-    /// Whom it trusts; needed where clients are asked for certificates.
+    /// The trusted certificates. They are needed only for client authentication.
     pub roots: Roots,
-    /// Are clients asked?
+    /// Whether clients must present a certificate.
     pub client_auth: ClientAuth,
     /// Protocols and cipher suites.
     pub choice: Choice,
 }
 
-/// Settings for rustls.
+/// Builds the rustls configuration of a listener.
 pub fn server_config(tls: ServerTls) -> Result<Arc<ServerConfig>, TlsError> {
     let provider = tls.choice.provider.clone();
     let builder = ServerConfig::builder_with_provider(provider.clone())
@@ -65,29 +65,31 @@ pub fn server_config(tls: ServerTls) -> Result<Arc<ServerConfig>, TlsError> {
     let mut config =
         builder.with_client_cert_verifier(verifier).with_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
     config.session_storage = match tls.client_auth {
-        ClientAuth::None => ServerSessionMemoryCache::new(SESSIONS),
-        // Whoever resumes a session shows no certificate again: one that has expired meanwhile would open the door for ever.
+        ClientAuth::None => ServerSessionMemoryCache::new(SESSION_CACHE_SIZE),
+        // Disable resumption. A resumed session skips certificate verification, so an expired certificate could keep
+        // its access indefinitely.
         ClientAuth::Requested | ClientAuth::Required => Arc::new(NoServerSessionStorage {}),
     };
     Ok(Arc::new(config))
 }
 
-/// The settings in force: connections take those of the moment in which they begin, and keep them. Clones share them.
+/// A listener's current configuration, which all clones share. A connection keeps the configuration that it started
+/// with.
 #[derive(Clone, Debug)]
 pub struct Shared(Arc<ArcSwap<ServerConfig>>);
 
 impl Shared {
-    /// These settings.
+    /// Starts with this configuration.
     pub fn new(config: Arc<ServerConfig>) -> Shared {
         Shared(Arc::new(ArcSwap::new(config)))
     }
 
-    /// The settings for a connection that begins now.
+    /// The configuration for a new connection.
     pub fn now(&self) -> Arc<ServerConfig> {
         self.0.load_full()
     }
 
-    /// Connections that begin from now on get these settings.
+    /// Replaces the configuration for new connections.
     pub fn replace(&self, config: Arc<ServerConfig>) {
         self.0.store(config);
     }

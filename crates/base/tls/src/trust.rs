@@ -1,7 +1,9 @@
-//! Whose certificate is believed: those that a trusted authority has signed, and trusted certificates themselves.
+//! Certificate verification. A certificate is accepted if a trusted CA signed it, or if it is in the trust store
+//! itself.
 //!
-//! Java believes a certificate that stands in the trust store even where it is nobody's authority; people put the self-signed
-//! certificate of a client or a broker there. The usual verifier wants an authority, so such a certificate is looked for first.
+//! Java accepts a certificate from the trust store even if it is not a CA, and users put the self-signed certificates
+//! of clients and brokers there. The webpki verifier requires a CA, so when it fails, the certificate is looked up in
+//! the trust store.
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,7 +22,7 @@ use crate::validity::check_dates;
 use crate::version_1::Version1;
 use crate::{Roots, TlsError};
 
-/// The trusted certificates as the usual verifier wants them. One that it cannot use as an authority is left to the comparison.
+/// Builds the trust anchors for webpki. A certificate that is not a usable CA can only match in `is_trusted_itself`.
 fn root_store(roots: &Roots) -> Result<Arc<RootCertStore>, TlsError> {
     let mut store = RootCertStore::empty();
     let mut last = None;
@@ -30,7 +32,8 @@ fn root_store(roots: &Roots) -> Result<Arc<RootCertStore>, TlsError> {
         } else if !parse_x509_certificate(root).is_ok_and(|(_, root)| is_authority(&root))
             && let Some(anchor) = store.roots.last_mut()
         {
-            // Its name stays, for clients choose their certificates by it. Without a key it vouches for nobody.
+            // Keep the name, because clients select their certificates by it. Clear the key, so that it verifies no
+            // other certificate.
             anchor.subject_public_key_info = Vec::new().into();
         }
     }
@@ -41,68 +44,68 @@ fn root_store(roots: &Roots) -> Result<Arc<RootCertStore>, TlsError> {
     }
 }
 
-/// Believes clients.
+/// Builds the verifier of client certificates.
 pub(crate) fn client_verifier(
     roots: &Roots,
     required: bool,
     provider: Arc<CryptoProvider>,
 ) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
-    let served = provider.signature_verification_algorithms;
+    let supported = provider.signature_verification_algorithms;
     let builder = WebPkiClientVerifier::builder_with_provider(root_store(roots)?, provider);
     let builder = if required { builder } else { builder.allow_unauthenticated() };
-    let usual = builder.build().map_err(|error| TlsError::Identity(Error::General(error.to_string())))?;
-    Ok(Arc::new(Clients { usual, trusted: roots.clone(), served }))
+    let webpki = builder.build().map_err(|error| TlsError::Identity(Error::General(error.to_string())))?;
+    Ok(Arc::new(ClientVerifier { webpki, trusted: roots.clone(), supported }))
 }
 
-/// Believes servers; with `names` only under the name that was connected to.
+/// Builds the verifier of server certificates. With `checks_name`, it also verifies the host name.
 pub(crate) fn server_verifier(
     roots: &Roots,
-    names: bool,
+    checks_name: bool,
     provider: Arc<CryptoProvider>,
 ) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
-    let served = provider.signature_verification_algorithms;
+    let supported = provider.signature_verification_algorithms;
     let builder = WebPkiServerVerifier::builder_with_provider(root_store(roots)?, provider);
-    let usual = builder.build().map_err(|error| TlsError::Identity(Error::General(error.to_string())))?;
-    Ok(Arc::new(Servers { usual, trusted: roots.clone(), served, names }))
+    let webpki = builder.build().map_err(|error| TlsError::Identity(Error::General(error.to_string())))?;
+    Ok(Arc::new(ServerVerifier { webpki, trusted: roots.clone(), supported, checks_name }))
 }
 
-struct Clients {
-    usual: Arc<dyn ClientCertVerifier>,
+struct ClientVerifier {
+    webpki: Arc<dyn ClientCertVerifier>,
     trusted: Roots,
-    served: WebPkiSupportedAlgorithms,
+    supported: WebPkiSupportedAlgorithms,
 }
 
-impl fmt::Debug for Clients {
+impl fmt::Debug for ClientVerifier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Clients({} trusted)", self.trusted.len())
     }
 }
 
-impl ClientCertVerifier for Clients {
+impl ClientCertVerifier for ClientVerifier {
     fn offer_client_auth(&self) -> bool {
-        self.usual.offer_client_auth()
+        self.webpki.offer_client_auth()
     }
 
     fn client_auth_mandatory(&self) -> bool {
-        self.usual.client_auth_mandatory()
+        self.webpki.client_auth_mandatory()
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.usual.root_hint_subjects()
+        self.webpki.root_hint_subjects()
     }
 
     fn verify_client_cert(
         &self,
-        own: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verdict = match Version1::of(own) {
-            Some(own) => own.verify(&self.trusted, &self.served, now).map(|()| ClientCertVerified::assertion()),
-            None => self.usual.verify_client_cert(own, others, now),
+        let verdict = match Version1::of(leaf) {
+            Some(leaf) => leaf.verify(&self.trusted, &self.supported, now).map(|()| ClientCertVerified::assertion()),
+            None => self.webpki.verify_client_cert(leaf, intermediates, now),
         };
         match verdict {
-            Err(_) if is_trusted_itself(own, &self.trusted, now) => Ok(ClientCertVerified::assertion()),
+            Err(_) if is_trusted_itself(leaf, &self.trusted, now) => Ok(ClientCertVerified::assertion()),
             verdict => verdict,
         }
     }
@@ -114,8 +117,8 @@ impl ClientCertVerifier for Clients {
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         match Version1::of(certificate) {
-            Some(certificate) => certificate.verify_tls12_signature(message, signed, &self.served),
-            None => self.usual.verify_tls12_signature(message, certificate, signed),
+            Some(certificate) => certificate.verify_tls12_signature(message, signed, &self.supported),
+            None => self.webpki.verify_tls12_signature(message, certificate, signed),
         }
     }
 
@@ -126,47 +129,47 @@ impl ClientCertVerifier for Clients {
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         match Version1::of(certificate) {
-            Some(certificate) => certificate.verify_tls13_signature(message, signed, &self.served),
-            None => self.usual.verify_tls13_signature(message, certificate, signed),
+            Some(certificate) => certificate.verify_tls13_signature(message, signed, &self.supported),
+            None => self.webpki.verify_tls13_signature(message, certificate, signed),
         }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.usual.supported_verify_schemes()
+        self.webpki.supported_verify_schemes()
     }
 }
 
 #[derive(Debug)]
-struct Servers {
-    usual: Arc<WebPkiServerVerifier>,
+struct ServerVerifier {
+    webpki: Arc<WebPkiServerVerifier>,
     trusted: Roots,
-    served: WebPkiSupportedAlgorithms,
-    names: bool,
+    supported: WebPkiSupportedAlgorithms,
+    checks_name: bool,
 }
 
-impl ServerCertVerifier for Servers {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
-        own: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let verdict = match Version1::of(own) {
-            Some(own) => own.verify(&self.trusted, &self.served, now).and_then(|()| match own.names(name) {
+        let verdict = match Version1::of(leaf) {
+            Some(leaf) => leaf.verify(&self.trusted, &self.supported, now).and_then(|()| match leaf.names(name) {
                 true => Ok(ServerCertVerified::assertion()),
                 false => Err(CertificateError::NotValidForName.into()),
             }),
-            None => self.usual.verify_server_cert(own, others, name, ocsp, now),
+            None => self.webpki.verify_server_cert(leaf, intermediates, name, ocsp, now),
         };
         let Err(error) = verdict else { return verdict };
-        let forgiven = match &error {
-            // The chain was good, and nobody asks for the name (an empty ssl.endpoint.identification.algorithm).
-            error if is_about_name(error) => !self.names,
-            _ => is_trusted_itself(own, &self.trusted, now) && (!self.names || is_named(own, name)),
+        let is_accepted = match &error {
+            // The chain is valid. The name is irrelevant if `ssl.endpoint.identification.algorithm` is empty.
+            error if is_name_mismatch(error) => !self.checks_name,
+            _ => is_trusted_itself(leaf, &self.trusted, now) && (!self.checks_name || is_named(leaf, name)),
         };
-        if forgiven { Ok(ServerCertVerified::assertion()) } else { Err(error) }
+        if is_accepted { Ok(ServerCertVerified::assertion()) } else { Err(error) }
     }
 
     fn verify_tls12_signature(
@@ -176,8 +179,8 @@ impl ServerCertVerifier for Servers {
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         match Version1::of(certificate) {
-            Some(certificate) => certificate.verify_tls12_signature(message, signed, &self.served),
-            None => self.usual.verify_tls12_signature(message, certificate, signed),
+            Some(certificate) => certificate.verify_tls12_signature(message, signed, &self.supported),
+            None => self.webpki.verify_tls12_signature(message, certificate, signed),
         }
     }
 
@@ -188,35 +191,36 @@ impl ServerCertVerifier for Servers {
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         match Version1::of(certificate) {
-            Some(certificate) => certificate.verify_tls13_signature(message, signed, &self.served),
-            None => self.usual.verify_tls13_signature(message, certificate, signed),
+            Some(certificate) => certificate.verify_tls13_signature(message, signed, &self.supported),
+            None => self.webpki.verify_tls13_signature(message, certificate, signed),
         }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.usual.supported_verify_schemes()
+        self.webpki.supported_verify_schemes()
     }
 }
 
-fn is_about_name(error: &Error) -> bool {
+fn is_name_mismatch(error: &Error) -> bool {
     use CertificateError::{NotValidForName, NotValidForNameContext};
     matches!(error, Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. }))
 }
 
-/// One of version 1 cannot say so and counts as one, as in Java.
+/// Whether a trusted certificate is a CA. A version 1 certificate has no extension to state that, and counts as a CA,
+/// as in Java.
 pub(crate) fn is_authority(root: &X509Certificate<'_>) -> bool {
     let signs = root.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()));
     root.version() == x509_parser::x509::X509Version::V1 || (root.is_ca() && signs)
 }
 
-/// Does this very certificate stand in the trust store, and has it not expired?
-fn is_trusted_itself(own: &CertificateDer<'_>, trusted: &Roots, now: UnixTime) -> bool {
-    trusted.iter().any(|root| root.as_ref() == own.as_ref())
-        && parse_x509_certificate(own).is_ok_and(|(_, own)| check_dates(&own, now).is_ok())
+/// Whether this exact certificate is in the trust store and within its validity period.
+fn is_trusted_itself(leaf: &CertificateDer<'_>, trusted: &Roots, now: UnixTime) -> bool {
+    trusted.iter().any(|root| root.as_ref() == leaf.as_ref())
+        && parse_x509_certificate(leaf).is_ok_and(|(_, leaf)| check_dates(&leaf, now).is_ok())
 }
 
-fn is_named(own: &CertificateDer<'_>, name: &ServerName<'_>) -> bool {
-    let parsed = rustls::server::ParsedCertificate::try_from(own);
+fn is_named(leaf: &CertificateDer<'_>, name: &ServerName<'_>) -> bool {
+    let parsed = rustls::server::ParsedCertificate::try_from(leaf);
     parsed.is_ok_and(|parsed| rustls::client::verify_server_name(&parsed, name).is_ok())
-        || Version1::of(own).is_some_and(|own| own.names(name))
+        || Version1::of(leaf).is_some_and(|leaf| leaf.names(name))
 }

@@ -1,4 +1,4 @@
-//! Until when a certificate is valid, in words for those who must replace it.
+//! Certificate expiry dates, and readable messages about them for operators.
 
 use std::time::Duration;
 
@@ -8,14 +8,14 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::ParsedExtension;
 use x509_parser::time::ASN1Time;
 
-/// The end of a certificate (DER), in seconds since 1970; nothing if it cannot be read.
+/// The expiry time of a DER certificate, in seconds since 1970. `None` if it cannot be parsed.
 pub fn valid_until(certificate: &[u8]) -> Option<i64> {
     let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
     Some(certificate.validity().not_after.timestamp())
 }
 
-/// The name and the end of the CA that expires first, of those from a certificate up to its root. `known` has the
-/// certificates of the chain and of the trust store. All certificates are DER.
+/// The name and expiry time of the CA that expires first, among those between a certificate and its root. `known` has
+/// the certificates of the chain and of the trust store. All certificates are DER.
 pub fn first_expiring_issuer(certificate: &[u8], known: &[&[u8]]) -> Option<(String, i64)> {
     let parse = |der| x509_parser::parse_x509_certificate(der).ok().map(|(_, parsed)| parsed);
     let end = |it: &X509Certificate<'_>| it.validity().not_after.timestamp();
@@ -48,7 +48,7 @@ fn is_issuer_of(issuer: &X509Certificate<'_>, signed: &X509Certificate<'_>) -> b
     issuer.subject().as_raw() == signed.issuer().as_raw() && !has_other_key
 }
 
-/// Is a certificate valid at this time?
+/// Checks that `time` is within the certificate's validity period.
 pub(crate) fn check_dates(certificate: &X509Certificate<'_>, time: UnixTime) -> Result<(), Error> {
     let moment = |it: ASN1Time| UnixTime::since_unix_epoch(Duration::from_secs(it.timestamp().max(0).unsigned_abs()));
     let (not_before, not_after) = (moment(certificate.validity().not_before), moment(certificate.validity().not_after));
@@ -61,7 +61,7 @@ pub(crate) fn check_dates(certificate: &X509Certificate<'_>, time: UnixTime) -> 
     }
 }
 
-/// The day of a moment in seconds since 1970, as `2026-01-31` (UTC).
+/// Formats seconds since 1970 as a UTC date, such as `2026-01-31`.
 pub fn day(seconds: i64) -> String {
     match ASN1Time::from_timestamp(seconds) {
         Ok(time) => time.to_datetime().date().to_string(),
@@ -70,7 +70,7 @@ pub fn day(seconds: i64) -> String {
     }
 }
 
-/// Why a handshake failed. What rustls says of a certificate that has expired holds seconds since 1970 only.
+/// Describes a handshake failure. An expiry is shown as a date, where rustls would show seconds since 1970.
 pub fn reason(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. }) => {
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_a_certificate_is_a_day() {
+    fn expiry_is_formatted_as_a_date() {
         let mut params = rcgen::CertificateParams::default();
         params.not_after = rcgen::date_time_ymd(2020, 2, 29);
         let certificate = params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap();

@@ -1,8 +1,8 @@
 //! Certificates of X.509 version 1: a name, a key, dates and a signature, without extensions (RFC 5280, 4.1.2.1).
 //!
-//! OpenSSL before 3.2 makes them where no extension is asked for, as in most guides to Kafka's TLS, and Java believes them. rustls does not read
-//! them. One is believed here if an authority of the trust store has signed it: no chain is built, and an authority that may vouch for some
-//! names only vouches for none of these.
+//! OpenSSL before 3.2 creates them if no extension is requested, as in most guides to TLS for Kafka. Java accepts them,
+//! but rustls does not parse them. This module accepts one if a CA in the trust store signed it directly. It builds no
+//! chain, and ignores CAs that have name constraints.
 
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
@@ -17,7 +17,7 @@ use crate::trust::is_authority;
 use crate::validity::check_dates;
 use crate::{Identity, Roots};
 
-/// Such a certificate.
+/// A parsed X.509 version 1 certificate.
 pub(crate) struct Version1<'a> {
     parsed: X509Certificate<'a>,
     /// The content of the AlgorithmIdentifier of its signature.
@@ -25,23 +25,23 @@ pub(crate) struct Version1<'a> {
 }
 
 impl<'a> Version1<'a> {
-    /// Nothing for any other certificate, and for what is none.
+    /// Parses a version 1 certificate. `None` for another version or for malformed input.
     pub(crate) fn of(der: &'a [u8]) -> Option<Version1<'a>> {
         let (rest, parsed) = x509_parser::parse_x509_certificate(der).ok()?;
         let (parts, _) = content(der, SEQUENCE)?;
-        let (_, behind_the_signed) = content(parts, SEQUENCE)?;
-        let (signed_with, _) = content(behind_the_signed, SEQUENCE)?;
+        let (_, after_tbs_certificate) = content(parts, SEQUENCE)?;
+        let (signed_with, _) = content(after_tbs_certificate, SEQUENCE)?;
         let is_one = parsed.version() == X509Version::V1 && parsed.extensions().is_empty();
         let is_whole = rest.is_empty() && parsed.signature == parsed.signature_algorithm;
         let has_name = parsed.subject().iter().next().is_some();
         (is_one && is_whole && has_name).then_some(Version1 { parsed, signed_with })
     }
 
-    /// Has a trusted authority signed it, and is it valid now?
+    /// Checks that a trusted CA signed the certificate and that it is valid at `now`.
     pub(crate) fn verify(
         &self,
         trusted: &Roots,
-        served: &WebPkiSupportedAlgorithms,
+        supported: &WebPkiSupportedAlgorithms,
         now: UnixTime,
     ) -> Result<(), Error> {
         let roots = trusted.iter().filter_map(|root| Some(x509_parser::parse_x509_certificate(root).ok()?.1));
@@ -51,7 +51,7 @@ impl<'a> Version1<'a> {
                 && matches!(root.name_constraints(), Ok(None))
         });
         let (signed, signature) = (self.parsed.tbs_certificate.as_ref(), self.parsed.signature_value.data.as_ref());
-        let algorithms = || served.all.iter().filter(|it| it.signature_alg_id().as_ref() == self.signed_with);
+        let algorithms = || supported.all.iter().filter(|it| it.signature_alg_id().as_ref() == self.signed_with);
         if algorithms().next().is_none() {
             return Err(Error::General(
                 "the certificate is signed with an unsupported algorithm, such as SHA-1".to_owned(),
@@ -63,20 +63,21 @@ impl<'a> Version1<'a> {
         check_dates(&self.parsed, now)
     }
 
-    /// Is this host its last common name? It has no other place for one, and Java looks there too (RFC 2818, 3.1).
+    /// Whether the host equals the last common name. Version 1 has no subject alternative names, and Java also falls
+    /// back to the common name (RFC 2818, 3.1).
     pub(crate) fn names(&self, host: &ServerName<'_>) -> bool {
         let own = self.parsed.subject().iter_common_name().last().and_then(|name| name.as_str().ok());
         matches!((own, host), (Some(own), ServerName::DnsName(host)) if own.eq_ignore_ascii_case(host.as_ref()))
     }
 
-    /// Has the owner of its key signed this handshake of TLS 1.2?
+    /// Verifies a TLS 1.2 handshake signature with the certificate's key.
     pub(crate) fn verify_tls12_signature(
         &self,
         message: &[u8],
         signed: &DigitallySignedStruct,
-        served: &WebPkiSupportedAlgorithms,
+        supported: &WebPkiSupportedAlgorithms,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let of_scheme = served.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
+        let of_scheme = supported.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
         let (_, algorithms) = of_scheme.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
         match has_signed(&self.parsed, algorithms.iter(), message, signed.signature()) {
             true => Ok(HandshakeSignatureValid::assertion()),
@@ -84,14 +85,14 @@ impl<'a> Version1<'a> {
         }
     }
 
-    /// The same for TLS 1.3.
+    /// Verifies a TLS 1.3 handshake signature with the certificate's key.
     pub(crate) fn verify_tls13_signature(
         &self,
         message: &[u8],
         signed: &DigitallySignedStruct,
-        served: &WebPkiSupportedAlgorithms,
+        supported: &WebPkiSupportedAlgorithms,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature_with_raw_key(message, &self.parsed.public_key().raw.into(), signed, served)
+        verify_tls13_signature_with_raw_key(message, &self.parsed.public_key().raw.into(), signed, supported)
     }
 }
 
@@ -106,7 +107,7 @@ fn has_signed<'a>(
     algorithms.any(|algorithm| key.verify_signature(*algorithm, message, signature).is_ok())
 }
 
-/// One's own key with its chain of any version, if they belong together.
+/// Pairs a private key with its chain, and checks that the key matches the leaf certificate of any X.509 version.
 pub(crate) fn certified(Identity { chain, key }: Identity, provider: &CryptoProvider) -> Result<CertifiedKey, Error> {
     let Some(own) = chain.first().and_then(|own| Version1::of(own)) else {
         return CertifiedKey::from_der(chain, key, provider);

@@ -1,4 +1,4 @@
-//! Stores that Java's keytool wrote, whole and damaged.
+//! Stores written by Java's keytool, intact and corrupted.
 
 use tls::StoreError;
 use tls::store::{StoreKind::Java, identity, roots};
@@ -24,7 +24,7 @@ fn keys_open_with_their_passwords_only() {
 }
 
 #[test]
-fn trusted_certificates_come_out() {
+fn trusted_certificates_are_read() {
     let from_p12 = roots(TRUST_P12, Java, Some("store-secret")).unwrap();
     assert_eq!(from_p12, roots(TRUST_JKS, Java, Some("store-secret")).unwrap());
     assert_eq!(from_p12, roots(TRUST_JKS, Java, None).unwrap(), "certificates are not secret");
@@ -44,20 +44,20 @@ fn a_store_need_not_be_protected() {
     assert_eq!(identity(include_bytes!("data/open.p12"), Java, None, None).unwrap().chain.len(), 1);
 }
 
-/// Every store with every prefix of it, and with each byte changed: an error or the same, never a panic.
+/// Truncating a store or changing a byte gives an error or the same result, and never a panic.
 #[test]
-fn damaged_stores_are_refused() {
+fn corrupt_stores_are_rejected() {
     for store in [KEYS_P12, KEYS_JKS, TRUST_P12, TRUST_JKS] {
         for length in (0..store.len()).step_by(7) {
             assert!(identity(&store[..length], Java, Some("store-secret"), Some("key-secret")).is_err());
             assert!(roots(&store[..length], Java, Some("store-secret")).is_err());
         }
     }
-    // Without a password nothing checks the whole: what is read must still have a form.
+    // Without a password the digest is not verified, so the parser itself must handle corrupt input.
     for index in (0..TRUST_JKS.len()).step_by(3) {
-        let mut damaged = TRUST_JKS.to_vec();
-        damaged[index] ^= 0x41;
-        let _ = roots(&damaged, Java, None);
-        assert!(roots(&damaged, Java, Some("store-secret")).is_err(), "byte {index}");
+        let mut corrupt = TRUST_JKS.to_vec();
+        corrupt[index] ^= 0x41;
+        let _ = roots(&corrupt, Java, None);
+        assert!(roots(&corrupt, Java, Some("store-secret")).is_err(), "byte {index}");
     }
 }

@@ -1,11 +1,12 @@
-//! JKS: the format of Java's key stores before PKCS#12, still the name that Kafka uses by default.
+//! JKS: Java's key store format before PKCS#12, and still Kafka's default store type.
 //!
 //! ```text
 //!  FEEDFEED, version 2, count, entries …, SHA-1(password as UTF-16, "Mighty Aphrodite", everything before)
 //!  entry 1: alias, time, protected key, chain        entry 2: alias, time, certificate
 //! ```
 //!
-//! A key is protected by a chain of SHA-1 sums over password and salt. That is weak; it is read because it is there.
+//! A private key is encrypted with a chain of SHA-1 digests of the password and a salt. That is weak, and is supported
+//! only so that existing stores can be read.
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN};
@@ -16,14 +17,15 @@ use crate::der::{OCTET_STRING, SEQUENCE, content};
 
 const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 const MALFORMED: StoreError = StoreError::Malformed("JKS");
-/// Part of the sum at the end of every store.
+/// A constant input to the digest at the end of every store.
 const WHITENER: &[u8] = b"Mighty Aphrodite";
 
 pub(super) fn is_jks(bytes: &[u8]) -> bool {
     bytes.starts_with(&MAGIC)
 }
 
-/// Without a password the sum at the end is not checked, as in Java; certificates need none. Without one for keys, those stay closed.
+/// Parses a store. As in Java, the final digest is not verified without `password`, and certificates can still be read.
+/// Without `key_password`, private keys are skipped.
 pub(super) fn read(bytes: &[u8], password: Option<&str>, key_password: Option<&str>) -> Result<Entries, StoreError> {
     let end = bytes.len().checked_sub(SHA1_OUTPUT_LEN).ok_or(MALFORMED)?;
     let (content, sum) = bytes.split_at(end);
@@ -74,7 +76,7 @@ pub(super) fn read(bytes: &[u8], password: Option<&str>, key_password: Option<&s
     Ok(entries)
 }
 
-/// The private key (PKCS#8) in its protection: salt, masked key, check sum.
+/// Decrypts a private key (PKCS#8). The encrypted data consists of the salt, the masked key and a checksum.
 fn unprotect(protected: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
     let (salt, rest) = masked(protected)?.split_at_checked(SHA1_OUTPUT_LEN).ok_or(MALFORMED)?;
     let end = rest.len().checked_sub(SHA1_OUTPUT_LEN).ok_or(MALFORMED)?;
@@ -90,7 +92,8 @@ fn unprotect(protected: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
     Ok(key)
 }
 
-/// `SEQUENCE { algorithm, OCTET STRING }`: the shape of a protected key. There is one algorithm in such stores, Sun's own.
+/// Extracts the data of an encrypted key, `SEQUENCE { algorithm, OCTET STRING }`. The algorithm is ignored, because JKS
+/// has only Sun's proprietary one.
 fn masked(protected: &[u8]) -> Result<&[u8], StoreError> {
     let (parts, _) = content(protected, SEQUENCE).ok_or(MALFORMED)?;
     let (_, masked) = content(parts, SEQUENCE).ok_or(MALFORMED)?;
@@ -111,13 +114,13 @@ impl<'a> Reader<'a> {
         Ok(u32::from_be_bytes(bytes.try_into().map_err(|_| MALFORMED)?))
     }
 
-    /// A length in two bytes, then so many bytes.
+    /// Reads bytes with a two-byte length prefix.
     fn text(&mut self) -> Result<&'a [u8], StoreError> {
         let length = self.take(2)?;
         self.take(usize::from(u16::from_be_bytes([length[0], length[1]])))
     }
 
-    /// A length in four bytes, then so many bytes.
+    /// Reads bytes with a four-byte length prefix.
     fn block(&mut self) -> Result<&'a [u8], StoreError> {
         let length = self.number()?;
         self.take(length as usize)
@@ -131,7 +134,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Java's characters: two bytes each, the higher first.
+/// Encodes a password as Java does, in big-endian UTF-16.
 fn utf16(password: &str) -> Vec<u8> {
     password.encode_utf16().flat_map(u16::to_be_bytes).collect()
 }

@@ -1,4 +1,4 @@
-//! Key stores and trust stores: what Java keeps certificates and private keys in, and PEM.
+//! Key stores and trust stores in Java's formats and in PEM.
 
 mod effort;
 mod jks;
@@ -14,22 +14,22 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 pub use location::shown_location;
 pub use pem::{identity_of_pem, private_key, roots_of_pem};
 
-/// The largest store that is read, in bytes.
+/// The maximum size of a store, in bytes.
 pub const MAX_STORE_BYTES: usize = 16 * 1024 * 1024;
-/// The most certificates that a store may hold.
+/// The maximum number of certificates in a store.
 pub const MAX_CERTIFICATES: usize = 10_000;
 
 /// The format of a store (`ssl.keystore.type`, `ssl.truststore.type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoreKind {
-    /// PEM: text.
+    /// PEM text.
     Pem,
-    /// PKCS#12 or JKS, told apart by their first bytes: Java reads either under either name.
+    /// PKCS#12 or JKS. The first bytes determine which, because Java accepts either format under either type name.
     Java,
 }
 
 impl StoreKind {
-    /// Reads Kafka's name of a format.
+    /// Parses Kafka's name of a store type.
     pub fn parse(name: &str) -> Option<StoreKind> {
         match name.to_ascii_uppercase().as_str() {
             "PEM" => Some(StoreKind::Pem),
@@ -39,7 +39,7 @@ impl StoreKind {
     }
 }
 
-/// A private key and its certificate chain, the own certificate first.
+/// A private key and its certificate chain, which starts with the leaf certificate.
 pub struct Identity {
     /// The chain.
     pub chain: Vec<CertificateDer<'static>>,
@@ -62,43 +62,43 @@ pub enum StoreError {
     /// It is larger than `MAX_STORE_BYTES` or holds more than `MAX_CERTIFICATES`.
     #[error("the store is too large")]
     TooLarge,
-    /// It has another form than its type says, or was damaged.
+    /// The store is corrupt, or is not of the configured type.
     #[error("it cannot be read as {0}")]
     Malformed(&'static str),
     /// Its text encoding cannot be read.
     #[error(transparent)]
     Encoding(config::text::TextError),
-    /// The password does not open it.
+    /// The password is wrong, or the store is corrupt.
     #[error("the password is wrong, or the store is corrupt")]
     Password,
-    /// Its password is hashed so often, or with so much memory, that opening it would stop everything else.
+    /// The key derivation needs so much time or memory that opening the store would stall the process.
     #[error("decrypting it takes too much time or memory: encrypt it with fewer key derivation rounds")]
     Effort,
-    /// It is protected in a way that is not known here.
+    /// The encryption scheme is not supported.
     #[error(
         "its encryption is not supported, or it is corrupt: re-encrypt the key with `openssl pkcs8 -topk8 -v2 \
          aes-256-cbc`"
     )]
     Protection,
-    /// It is protected, and there is no password.
+    /// The store is encrypted, and no password is configured.
     #[error("it needs a password")]
     NoPassword,
-    /// There is no private key with a certificate in it.
+    /// The store has no private key with a certificate.
     #[error("it contains no private key with a certificate")]
     NoKey,
-    /// There is no trusted certificate in it.
+    /// The store has no trusted certificate.
     #[error("it contains no trusted certificate")]
     NoCertificate,
 }
 
-/// What a store of Java's holds.
+/// The contents of a JKS or PKCS#12 store.
 #[derive(Default)]
 struct Entries {
     keys: Vec<Identity>,
     trusted: Roots,
 }
 
-/// The first private key of a store, with its chain. `key_password` protects the key within the store where it has one of its own.
+/// The first private key of a store, with its chain. `key_password` decrypts a key that has its own password.
 pub fn identity(
     bytes: &[u8],
     kind: StoreKind,
@@ -114,7 +114,8 @@ pub fn identity(
     }
 }
 
-/// The trusted certificates of a store. A store of Java's may hold keys as well: their own certificates are trusted, as in Java, and the rest of their chains is not.
+/// The trusted certificates of a store. A JKS or PKCS#12 store may also contain keys. As in Java, their leaf
+/// certificates are trusted, and the rest of their chains is not.
 pub fn roots(bytes: &[u8], kind: StoreKind, password: Option<&str>) -> Result<Roots, StoreError> {
     check_size(bytes)?;
     let roots = match kind {
@@ -137,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_store_of_java_is_told_by_its_first_bytes() {
+    fn java_store_format_is_detected_from_its_first_bytes() {
         assert_eq!(StoreKind::parse("jks"), Some(StoreKind::Java));
         assert_eq!(StoreKind::parse("BCFKS"), None);
         assert!(matches!(

@@ -1,4 +1,5 @@
-//! PEM: certificates and private keys as text (RFC 7468), as Kafka takes them from files or straight from its keys (KIP-651).
+//! PEM: certificates and private keys as text (RFC 7468). Kafka takes them from files or from configuration values
+//! (KIP-651).
 
 use pkcs8::EncryptedPrivateKeyInfoRef;
 use rustls::pki_types::pem::{PemObject, SectionKind, from_buf};
@@ -8,14 +9,14 @@ use super::{Identity, MAX_CERTIFICATES, Roots, StoreError, effort, pem_blocks, p
 use crate::der::{EXPLICIT, OBJECT_IDENTIFIER, SEQUENCE, content};
 
 const MALFORMED: StoreError = StoreError::Malformed("PEM");
-/// The label of a private key that a password protects.
+/// The label of an encrypted private key.
 const ENCRYPTED: &str = "ENCRYPTED PRIVATE KEY";
 /// The object identifiers of extended key usages.
 const SERVER_AUTH: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 1];
 const CLIENT_AUTH: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 2];
 const ANY_USAGE: &[u8] = &[0x55, 0x1d, 0x25, 0];
 
-/// A private key and its chain, each from a text of its own (they may be the same).
+/// Parses a private key and its certificate chain. Both arguments may be the same text.
 pub fn identity_of_pem(key: &[u8], chain: &[u8], password: Option<&str>) -> Result<Identity, StoreError> {
     let chain = roots_of_pem(chain)?;
     if chain.is_empty() {
@@ -24,7 +25,7 @@ pub fn identity_of_pem(key: &[u8], chain: &[u8], password: Option<&str>) -> Resu
     Ok(Identity { chain, key: private_key(key, password)? })
 }
 
-/// Every certificate of a text.
+/// Parses all certificates in a PEM text.
 pub fn roots_of_pem(text: &[u8]) -> Result<Roots, StoreError> {
     let mut roots = Vec::new();
     for certificate in CertificateDer::pem_slice_iter(pem_blocks::normalized(text, "CERTIFICATE")?.as_bytes()) {
@@ -58,12 +59,12 @@ fn rejected_usages(settings: &[u8]) -> Option<Vec<&[u8]>> {
     Some(usages)
 }
 
-/// The first private key of a text.
+/// Parses the first private key in a PEM text.
 pub fn private_key(text: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'static>, StoreError> {
     let text = pem_blocks::normalized(text, "PRIVATE KEY")?;
     let text = text.as_bytes();
     if let Some(encrypted) = encrypted_key(text) {
-        return unprotected(&encrypted, password.ok_or(StoreError::NoPassword)?);
+        return decrypt_key(&encrypted, password.ok_or(StoreError::NoPassword)?);
     }
     match PrivateKeyDer::from_pem_slice(text) {
         Ok(key) => Ok(key),
@@ -72,28 +73,28 @@ pub fn private_key(text: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<
     }
 }
 
-/// The key in its protection (PKCS#8).
-pub(super) fn unprotected(protected: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, StoreError> {
+/// Decrypts a PKCS#8 private key.
+pub(super) fn decrypt_key(protected: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, StoreError> {
     if pkcs12::protects(protected) {
-        return pkcs12::unprotected(protected, password);
+        return pkcs12::decrypt_key(protected, password);
     }
     let key = EncryptedPrivateKeyInfoRef::try_from(protected).map_err(|_| StoreError::Protection)?;
     if key.encryption_algorithm.pbes2().is_none() {
         return Err(StoreError::Protection);
     }
-    if !effort::is_small(&key.encryption_algorithm) {
+    if !effort::is_key_within_limits(&key.encryption_algorithm) {
         return Err(StoreError::Effort);
     }
     let key = key.decrypt(password).map_err(|_| StoreError::Password)?;
     Ok(PrivatePkcs8KeyDer::from(key.as_bytes().to_vec()).into())
 }
 
-/// The bytes of the first key that a password protects.
+/// The DER bytes of the first encrypted key.
 fn encrypted_key(text: &[u8]) -> Option<Vec<u8>> {
     let text = std::str::from_utf8(text).ok()?;
     let (_, rest) = text.split_once(&format!("-----BEGIN {ENCRYPTED}-----"))?;
     let (body, _) = rest.split_once(&format!("-----END {ENCRYPTED}-----"))?;
-    // The reader of PEM knows no label of this kind, but reads the same bytes under another.
+    // The PEM parser does not know this label, so substitute one that it knows.
     let relabelled = format!("-----BEGIN PRIVATE KEY-----{body}-----END PRIVATE KEY-----");
     match from_buf(&mut relabelled.as_bytes()) {
         Ok(Some((SectionKind::PrivateKey, bytes))) => Some(bytes),
@@ -122,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_or_broken_is_told_apart() {
+    fn missing_and_malformed_blocks_have_different_errors() {
         let (key, chain) = pair();
         let refused = |key: &str, chain: &str| identity_of_pem(key.as_bytes(), chain.as_bytes(), None).unwrap_err();
         assert_eq!(refused(&key, ""), StoreError::NoKey);
@@ -133,11 +134,11 @@ mod tests {
     /// Written by `openssl pkcs8 -topk8 -v2 aes-256-cbc -passout pass:secret` for a P-256 key.
     const PROTECTED: &str = include_str!("../../tests/data/protected-key.pem");
 
-    /// The same key, with `-v1 PBE-SHA1-3DES`: the form that every Java reads.
+    /// The same key, with `-v1 PBE-SHA1-3DES`, which every Java version can read.
     const PROTECTED_FOR_JAVA: &str = include_str!("../../tests/data/protected-key-3des.pem");
 
     #[test]
-    fn a_protected_key_opens_with_its_password_only() {
+    fn encrypted_key_requires_its_password() {
         let (_, chain) = pair();
         let open = |key: &str, password| identity_of_pem(key.as_bytes(), chain.as_bytes(), password).map(|it| it.key);
         assert_eq!(open(PROTECTED, Some("secret")).unwrap(), open(PROTECTED_FOR_JAVA, Some("secret")).unwrap());
