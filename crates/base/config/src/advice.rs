@@ -58,7 +58,7 @@ pub(crate) fn doubtful_values(explicit: &BTreeMap<String, String>) -> Vec<Warnin
     explicit.iter().filter_map(doubt).collect()
 }
 
-/// A warning for each value that seems to have a comment behind it, in a file other than a node's.
+/// A warning for each value that seems to have a trailing comment, in a file other than a node's.
 pub fn comments_behind_values(pairs: &[(String, String)]) -> Vec<Warning> {
     let commented = pairs.iter().filter(|(key, value)| has_comment(key, value));
     commented.map(|(key, _)| Warning::Doubtful { key: key.clone(), advice: COMMENT_ADVICE.to_owned() }).collect()

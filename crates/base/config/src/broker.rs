@@ -1,4 +1,4 @@
-//! The keys of a node, one file a family.
+//! The broker keys, with one file for each family.
 
 pub(crate) mod cleaner;
 pub(crate) mod consumer_groups;

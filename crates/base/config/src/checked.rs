@@ -30,7 +30,7 @@ macro_rules! key {
     }};
 }
 
-/// Does the table have this key? It searches row by row, for [`key!`]. At run time, use [`find`](crate::find).
+/// Whether the table has this key. This is a linear search for [`key!`]. At run time, use [`find`](crate::find).
 pub const fn is_key(scope: Scope, name: &str) -> bool {
     // Iterators and `==` on strings and enums are not available in a `const fn`.
     let mut families = FAMILIES;

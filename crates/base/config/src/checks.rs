@@ -166,7 +166,7 @@ fn check_groups(settings: &Settings, errors: &mut Vec<ConfigError>) {
 mod tests {
     use super::*;
 
-    fn refusals(changes: &[(&str, &str)]) -> Vec<String> {
+    fn rejected_keys(changes: &[(&str, &str)]) -> Vec<String> {
         let mut pairs = Settings::zero_configuration_properties();
         pairs.extend(changes.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
         match Settings::from_properties(&pairs) {
@@ -175,9 +175,9 @@ mod tests {
         }
     }
 
-    /// What the file for a combined node says that comes with Apache Kafka.
+    /// The settings of Apache Kafka's sample file for a combined node.
     #[test]
-    fn the_usual_file_of_a_combined_node_is_accepted() {
+    fn kafkas_sample_file_for_a_combined_node_is_accepted() {
         let file = [
             ("controller.quorum.bootstrap.servers", "localhost:9093"),
             ("listeners", "PLAINTEXT://:9092,CONTROLLER://:9093"),
@@ -190,28 +190,31 @@ mod tests {
             ("log.retention.hours", "168"),
             ("log.segment.bytes", "1073741824"),
         ];
-        assert!(refusals(&file).is_empty(), "{:?}", refusals(&file));
+        assert!(rejected_keys(&file).is_empty(), "{:?}", rejected_keys(&file));
     }
 
     #[test]
     fn roles_are_named_once_each() {
-        assert_eq!(refusals(&[("process.roles", "broker,broker")]).first().map(String::as_str), Some("process.roles"));
-        assert!(refusals(&[("process.roles", "controller,broker")]).is_empty());
+        assert_eq!(
+            rejected_keys(&[("process.roles", "broker,broker")]).first().map(String::as_str),
+            Some("process.roles")
+        );
+        assert!(rejected_keys(&[("process.roles", "controller,broker")]).is_empty());
     }
 
     #[test]
     fn a_controller_is_one_of_the_voters() {
-        assert!(refusals(&[("controller.quorum.voters", "1@localhost:9093")]).is_empty());
-        assert_eq!(refusals(&[("controller.quorum.voters", "2@localhost:9093")]), ["controller.quorum.voters"]);
+        assert!(rejected_keys(&[("controller.quorum.voters", "1@localhost:9093")]).is_empty());
+        assert_eq!(rejected_keys(&[("controller.quorum.voters", "2@localhost:9093")]), ["controller.quorum.voters"]);
         let twice = "1@localhost:9093,1@localhost:9094";
-        assert_eq!(refusals(&[("controller.quorum.voters", twice)]), ["controller.quorum.voters"]);
+        assert_eq!(rejected_keys(&[("controller.quorum.voters", twice)]), ["controller.quorum.voters"]);
     }
 
     #[test]
-    fn a_broker_is_told_where_the_controllers_are() {
+    fn broker_needs_the_addresses_of_the_controllers() {
         let broker = [("process.roles", "broker"), ("listeners", "PLAINTEXT://localhost:9092")];
-        assert_eq!(refusals(&broker), ["controller.quorum.bootstrap.servers"]);
-        let with = |key, value| refusals(&[broker[0], broker[1], (key, value)]);
+        assert_eq!(rejected_keys(&broker), ["controller.quorum.bootstrap.servers"]);
+        let with = |key, value| rejected_keys(&[broker[0], broker[1], (key, value)]);
         assert!(with("controller.quorum.bootstrap.servers", "localhost:9093").is_empty());
         assert!(with("controller.quorum.voters", "2@localhost:9093").is_empty());
         assert_eq!(with("controller.quorum.voters", "1@localhost:9093"), ["controller.quorum.voters"]);
@@ -219,32 +222,34 @@ mod tests {
 
     #[test]
     fn directories_are_named_once_each() {
-        assert!(refusals(&[("log.dirs", "/a,/b")]).is_empty());
-        assert_eq!(refusals(&[("log.dirs", "/a,/b,/a")]), ["log.dirs"]);
-        assert_eq!(refusals(&[("log.dirs", "/a,,/b")]), ["log.dirs"]);
+        assert!(rejected_keys(&[("log.dirs", "/a,/b")]).is_empty());
+        assert_eq!(rejected_keys(&[("log.dirs", "/a,/b,/a")]), ["log.dirs"]);
+        assert_eq!(rejected_keys(&[("log.dirs", "/a,,/b")]), ["log.dirs"]);
     }
 
     #[test]
     fn the_largest_request_fits_the_budget() {
-        assert_eq!(refusals(&[("queued.max.request.bytes", "1000")]), ["queued.max.request.bytes"]);
-        assert_eq!(refusals(&[("vltava.request.memory.bytes", "2000000")]), ["vltava.request.memory.bytes"]);
-        assert!(refusals(&[("queued.max.request.bytes", "1000"), ("socket.request.max.bytes", "1000")]).is_empty());
+        assert_eq!(rejected_keys(&[("queued.max.request.bytes", "1000")]), ["queued.max.request.bytes"]);
+        assert_eq!(rejected_keys(&[("vltava.request.memory.bytes", "2000000")]), ["vltava.request.memory.bytes"]);
+        assert!(
+            rejected_keys(&[("queued.max.request.bytes", "1000"), ("socket.request.max.bytes", "1000")]).is_empty()
+        );
     }
 
     #[test]
     fn connection_limits_of_addresses_are_read() {
-        assert!(refusals(&[("max.connections.per.ip.overrides", "127.0.0.1:10, ::1:5")]).is_empty());
+        assert!(rejected_keys(&[("max.connections.per.ip.overrides", "127.0.0.1:10, ::1:5")]).is_empty());
         let key = "max.connections.per.ip.overrides";
-        assert_eq!(refusals(&[(key, "127.0.0.1")]), [key]);
-        assert_eq!(refusals(&[("max.connections.per.ip", "0")]), ["max.connections.per.ip"]);
+        assert_eq!(rejected_keys(&[(key, "127.0.0.1")]), [key]);
+        assert_eq!(rejected_keys(&[("max.connections.per.ip", "0")]), ["max.connections.per.ip"]);
     }
 
     #[test]
     fn other_rules_between_keys_hold() {
-        assert_eq!(refusals(&[("log.retention.ms", "0")]), ["log.retention.ms"]);
-        assert_eq!(refusals(&[("replica.fetch.wait.max.ms", "60000")]), ["replica.fetch.wait.max.ms"]);
+        assert_eq!(rejected_keys(&[("log.retention.ms", "0")]), ["log.retention.ms"]);
+        assert_eq!(rejected_keys(&[("replica.fetch.wait.max.ms", "60000")]), ["replica.fetch.wait.max.ms"]);
         let key = "group.coordinator.rebalance.protocols";
-        assert_eq!(refusals(&[(key, "consumer")]), [key]);
-        assert_eq!(refusals(&[("broker.id", "5")]), ["broker.id"]);
+        assert_eq!(rejected_keys(&[(key, "consumer")]), [key]);
+        assert_eq!(rejected_keys(&[("broker.id", "5")]), ["broker.id"]);
     }
 }

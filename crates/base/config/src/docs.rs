@@ -109,7 +109,7 @@ fn changes(key: &Key) -> &'static str {
     }
 }
 
-/// The words, then what a reader should know besides them.
+/// The key's description, followed by any notes about it.
 fn meaning(key: &Key) -> String {
     let mut text = key.words.to_owned();
     if key.scope != Scope::Broker && !key.synonyms.is_empty() {
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_says_default_bounds_change_and_effect() {
+    fn row_shows_default_bounds_update_mode_and_effect() {
         let page = markdown();
         assert!(page.contains("| `num.partitions` | int | `1` | at least 1 | read-only | The default number of"));
         assert!(page.contains("| segments are not preallocated | `"));

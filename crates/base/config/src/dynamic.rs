@@ -1,4 +1,4 @@
-//! Changes at run time: which are allowed.
+//! Validates dynamic configuration changes.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::table::find;
 use crate::topic_options::TopicOptions;
 use crate::value::{Value, parse};
 
-/// Whether a value is one the key allows.
+/// Checks that the key allows this value.
 pub fn validate(scope: Scope, name: &str, value: &str) -> Result<(), ConfigError> {
     let key = row(scope, name)?;
     parse(key, value).map_err(|error| error.renamed(name))?;
@@ -38,7 +38,7 @@ pub fn is_dynamic(name: &str) -> bool {
     base_key(name).is_some_and(|key| key.update != Update::ReadOnly)
 }
 
-/// Whether a broker key may be given this value at run time, for one broker or for all of them.
+/// Checks that a broker key may be set to this value at run time, for one broker or for all brokers.
 pub fn validate_broker_change(name: &str, value: &str, for_all_brokers: bool) -> Result<(), ConfigError> {
     let key = row(Scope::Broker, name)?;
     let not_dynamic = |reason| Err(ConfigError::NotDynamic { key: name.to_owned(), reason });
@@ -50,19 +50,20 @@ pub fn validate_broker_change(name: &str, value: &str, for_all_brokers: bool) ->
         }
         Update::PerBroker | Update::ClusterWide | Update::PerResource => {}
     }
-    if names_code(key, value) {
+    if names_custom_class(key, value) {
         return not_dynamic("it names a Java class, and Vltava cannot load Java classes");
     }
     validate(Scope::Broker, name, value)
 }
 
-/// Does the value name code of somebody's own? What comes with a request must never do that. The default is no such thing: it says what is done anyway.
-fn names_code(key: &Key, value: &str) -> bool {
+/// Whether the value names a custom class, which a request must never do. The default value is exempt, because it
+/// describes the built-in behaviour.
+fn names_custom_class(key: &Key, value: &str) -> bool {
     let names_classes = key.kind == Kind::Class || key.name == "metric.reporters";
     names_classes && !value.trim().is_empty() && Some(value.trim()) != key.default_text()
 }
 
-/// What a group may set for itself, and the broker keys that bound it.
+/// The keys that a group may override, each with the broker keys of its minimum and maximum.
 const GROUP_BOUNDS: [(&str, &str, &str); 13] = [
     ("consumer.session.timeout.ms", "group.consumer.min.session.timeout.ms", "group.consumer.max.session.timeout.ms"),
     (
@@ -108,7 +109,7 @@ const GROUP_BOUNDS: [(&str, &str, &str); 13] = [
     ("streams.num.standby.replicas", "", "group.streams.max.standby.replicas"),
 ];
 
-/// Whether a group may have all these settings together, within the bounds of the broker.
+/// Checks a group's overrides against each other and against the broker's bounds.
 pub fn validate_group(
     overrides: &BTreeMap<String, String>,
     broker_value: impl Fn(&str) -> Option<String>,
@@ -156,7 +157,7 @@ fn validate_share_group(overrides: &BTreeMap<String, String>, options: &GroupOpt
     Ok(())
 }
 
-/// Whether a topic may have all these settings together.
+/// Checks a topic's overrides against each other.
 pub fn validate_topic(
     overrides: &BTreeMap<String, String>,
     broker_value: impl Fn(&str) -> Option<String>,
@@ -200,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_keeps_to_the_bounds_of_the_broker() {
+    fn group_overrides_must_be_within_the_brokers_bounds() {
         let broker = |name: &str| match name {
             "group.consumer.min.session.timeout.ms" => Some("1000".to_owned()),
             "group.consumer.max.session.timeout.ms" => Some("60000".to_owned()),
@@ -242,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_refused_where_it_takes_a_restart_or_one_broker() {
+    fn change_is_rejected_if_the_update_mode_forbids_it() {
         let refusal =
             |name, for_all| matches!(validate_broker_change(name, "1", for_all), Err(ConfigError::NotDynamic { .. }));
         assert!(refusal("node.id", false));
@@ -268,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn no_change_names_code() {
+    fn dynamic_change_cannot_name_a_class() {
         for name in ["ssl.engine.factory.class", "principal.builder.class", "metric.reporters"] {
             let refused = validate_broker_change(name, "com.example.Mine", false);
             assert!(matches!(refused, Err(ConfigError::NotDynamic { .. })), "{name}: {refused:?}");
@@ -278,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_of_a_topic_fit_together() {
+    fn topic_overrides_must_be_consistent() {
         assert!(validate_topic(&map(&[("min.compaction.lag.ms", "5")]), |_| None).is_ok());
         let pairs = [("min.compaction.lag.ms", "5"), ("max.compaction.lag.ms", "4")];
         assert_eq!(refused(&pairs), "min.compaction.lag.ms");

@@ -1,4 +1,4 @@
-//! What can be wrong with a configuration: errors stop the node or refuse a change, warnings are told and passed over.
+//! Configuration errors and warnings. An error stops the node or rejects a change. A warning is only logged.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use crate::key::{Key, Scope};
 use crate::nearest::nearest;
 use crate::secrets::MASK;
 
-/// Why a configuration is refused: which key, what value, what would be right.
+/// The reason why a configuration is rejected, with the key, the value and the remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// The value is outside what the key allows.
@@ -29,7 +29,7 @@ pub enum ConfigError {
         /// What it contradicts and how to resolve that.
         reason: String,
     },
-    /// A key that must be set is not.
+    /// A required key is not set.
     #[error("{key} is not set: {remedy}")]
     Missing {
         /// The key.
@@ -37,7 +37,7 @@ pub enum ConfigError {
         /// What to do.
         remedy: String,
     },
-    /// A value that Kafka knows and that is not served here.
+    /// The value is valid in Kafka, but Vltava does not support it.
     #[error("{key}: `{value}` is not supported: {reason}")]
     Unsupported {
         /// The key.
@@ -52,7 +52,7 @@ pub enum ConfigError {
     Unknown {
         /// The name.
         key: String,
-        /// A key with nearly this name.
+        /// A key with a similar name.
         nearest: Option<&'static str>,
     },
     /// The key cannot change at run time, or not for all brokers at once.
@@ -78,7 +78,7 @@ impl ConfigError {
         }
     }
 
-    /// The same mistake of a value that nobody shall read.
+    /// The same error with its value hidden.
     pub fn without_value(mut self) -> ConfigError {
         if let ConfigError::Invalid { value, .. }
         | ConfigError::Conflict { value, .. }
@@ -98,7 +98,7 @@ impl ConfigError {
         ConfigError::Invalid { key: key.name.to_owned(), value: value.to_owned(), allowed }
     }
 
-    /// The same mistake of a key that is read like another one, such as one with a listener's prefix.
+    /// The same error under another key name, such as the name with a listener's prefix.
     pub(crate) fn renamed(self, name: &str) -> ConfigError {
         match self {
             ConfigError::Invalid { value, allowed, .. } => {
@@ -117,58 +117,58 @@ impl ConfigError {
     }
 }
 
-/// What an operator should know, though the node starts.
+/// A problem that the operator should know about, but that does not stop the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Warning {
     /// No key has this name.
     Unknown {
         /// The name.
         key: String,
-        /// A key with nearly this name.
+        /// A key with a similar name.
         nearest: Option<&'static str>,
     },
-    /// The key is known and set, and does nothing yet.
+    /// The key is known, but is not implemented yet.
     NotYet {
         /// The key.
         key: String,
         /// What is missing.
         reason: &'static str,
     },
-    /// The key is known and set, and has no meaning here.
+    /// The key is known, but does not apply to Vltava.
     Inert {
         /// The key.
         key: String,
-        /// Why.
+        /// Why it does not apply.
         reason: &'static str,
     },
-    /// The key stands in the file more than once; the last one counts.
+    /// The key appears in the file more than once. The last value is used.
     Duplicate {
         /// The key.
         key: String,
         /// The file.
         file: String,
-        /// The line of the one that counts.
+        /// The line of the value that is used.
         line: usize,
     },
-    /// A line begins with what does not look like a key. It is not shown: it may be the rest of a password.
+    /// A line does not start with a plausible key. Its text is not shown, because it may be the rest of a password.
     Stray {
         /// The file.
         file: String,
         /// The line.
         line: usize,
     },
-    /// The value holds what looks like a variable, and nobody provides it.
+    /// The value contains a variable whose config provider is not configured.
     NoProvider {
         /// The key.
         key: String,
         /// The variable.
         variable: String,
     },
-    /// A limit is set to more than its share of the node's memory.
+    /// A limit is set higher than its fraction of the memory budget.
     HeldToShare {
         /// The key.
         key: &'static str,
-        /// What is in force.
+        /// The effective value.
         most: i64,
     },
     /// The value is valid and in force, but probably not what the operator meant.
@@ -181,7 +181,7 @@ pub enum Warning {
 }
 
 impl Warning {
-    /// The key that it is about; empty where there is none.
+    /// The key that the warning is about. Empty if there is none.
     pub fn key(&self) -> &str {
         match self {
             Warning::Unknown { key, .. }

@@ -24,7 +24,7 @@ pub struct JavaPattern {
 }
 
 impl JavaPattern {
-    /// Translates a pattern. What is malformed stays so, and compiling it fails.
+    /// Translates a pattern. A malformed pattern stays malformed, and fails to compile.
     pub fn new(pattern: &str) -> JavaPattern {
         JavaPattern::translate(pattern, pattern.starts_with(UNICODE_FLAG))
     }
@@ -136,7 +136,7 @@ fn next(rest: &mut &str) -> Option<char> {
 pub enum UnknownGroup {
     /// The replacement is malformed, as in Java.
     Malformed,
-    /// It stands for itself, as in Kafka's rules for certificates.
+    /// It is a literal `$`, as in Kafka's rules for certificates.
     Literal,
 }
 

@@ -1,27 +1,27 @@
-//! What a row of the table says about one configuration key, and the macro in which rows are written.
+//! `Key`: the definition of one configuration key, and the macro that declares the rows of the key table.
 
 /// One configuration key: a row of the table.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Key {
-    /// The name, as it stands in a file.
+    /// The name, as written in a file.
     pub name: &'static str,
     /// What the key belongs to.
     pub scope: Scope,
     /// The type of its values.
     pub kind: Kind,
-    /// What holds where nobody sets it.
+    /// The value that applies if the key is not set.
     pub default: DefaultValue,
-    /// Which values are allowed, beyond what the type says.
+    /// The constraint on values, in addition to the type.
     pub valid: Valid,
     /// How much it matters to an operator.
     pub importance: Importance,
-    /// How it changes.
+    /// How the key can be updated.
     pub update: Update,
     /// The broker keys it falls back to when it is not set, in order.
     pub synonyms: &'static [Synonym],
     /// Whether setting it has an effect.
     pub acted_on: Acted,
-    /// Meaning and unit.
+    /// The description, including the unit.
     pub words: &'static str,
 }
 
@@ -31,7 +31,7 @@ impl Key {
         self.kind == Kind::Password
     }
 
-    /// The default as text, where there is one.
+    /// The default as text, if there is one.
     pub fn default_text(&self) -> Option<&'static str> {
         match self.default {
             DefaultValue::Is(text) => Some(text),
@@ -43,7 +43,7 @@ impl Key {
 /// What a key belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Scope {
-    /// A node: set in its file, some of them also at run time.
+    /// A node. These keys are set in its file, and some also at run time.
     Broker,
     /// A topic, set at run time.
     Topic,
@@ -75,7 +75,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The number that stands for this type in DescribeConfigs answers.
+    /// The type's code in DescribeConfigs responses.
     pub fn code(self) -> i8 {
         match self {
             Kind::Bool => 1,
@@ -90,7 +90,7 @@ impl Kind {
         }
     }
 
-    /// Kafka's word for this type.
+    /// Kafka's name for this type.
     pub fn name(self) -> &'static str {
         match self {
             Kind::Bool => "boolean",
@@ -106,39 +106,39 @@ impl Kind {
     }
 }
 
-/// What holds where nobody sets a key.
+/// The value that applies if a key is not set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DefaultValue {
     /// This text, read like a value in a file.
     Is(&'static str),
     /// No value.
     Null,
-    /// Somebody must set it.
+    /// The key must be set.
     Required,
 }
 
-/// Which values a key allows, beyond what its type says. A key without value passes.
+/// The constraint on a key's values, in addition to its type. A null value is always valid.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Valid {
     /// Every value of the type.
     Any,
-    /// A whole number from here.
+    /// An integer with this minimum.
     AtLeast(i64),
-    /// A whole number from the first to the second, both included.
+    /// An integer in this inclusive range.
     Between(i64, i64),
     /// As `Between`, or the third number.
     BetweenOr(i64, i64, i64),
-    /// A number from the first to the second, both included.
+    /// A number in this inclusive range.
     Within(f64, f64),
     /// One of these texts.
     OneOf(&'static [&'static str]),
-    /// One of these texts, in capitals or not.
+    /// One of these strings, ignoring case.
     OneOfAnyCase(&'static [&'static str]),
     /// A list of these texts.
     EachOf(&'static [&'static str]),
     /// A text that is not empty.
     NonEmpty,
-    /// `host:port`, or nothing.
+    /// `host:port`, or an empty string.
     HostPortOrEmpty,
     /// A list of `host:port`.
     HostPorts,
@@ -150,7 +150,7 @@ pub enum Valid {
     ThrottledReplicas,
     /// A list of `address:count`.
     AddressCounts,
-    /// Where a share group begins.
+    /// An offset reset strategy of a share group.
     OffsetReset,
     /// The name of an Iceberg table.
     TableName,
@@ -173,7 +173,7 @@ pub enum Importance {
     Internal,
 }
 
-/// How a key changes.
+/// How a key can be updated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Update {
     /// In the file, with a restart.
@@ -189,11 +189,11 @@ pub enum Update {
 /// Whether setting a key has an effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acted {
-    /// It does what its words say.
+    /// The key works as described.
     Yes,
-    /// It will; what is missing.
+    /// The key is not implemented yet. The text says what is missing.
     NotYet(&'static str),
-    /// It never will; why it has no meaning here.
+    /// The key does not apply to Vltava. The text says why.
     Inert(&'static str),
 }
 
@@ -202,12 +202,12 @@ pub enum Acted {
 pub struct Synonym {
     /// The broker key's name.
     pub key: &'static str,
-    /// How many units of the falling-back key one unit of this key is.
+    /// The factor that converts this key's unit to the unit of the key that falls back to it.
     pub factor: i64,
 }
 
 impl Synonym {
-    /// A value of the broker key, in the unit of the key that falls back to it. A negative time stands for "forever"
+    /// Converts a value of the broker key to the unit of the key that falls back to it. A negative time means "forever"
     /// in every unit and becomes -1.
     pub fn scaled(&self, value: &str) -> String {
         match value.trim().parse::<i64>() {
@@ -253,7 +253,7 @@ macro_rules! rows {
 }
 pub(crate) use rows;
 
-/// What the files of rows import.
+/// The imports of the files that declare rows.
 pub(crate) mod row {
     pub(crate) use super::Acted::Yes;
     pub(crate) use super::DefaultValue::{Is, Null, Required};

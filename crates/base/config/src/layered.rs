@@ -16,8 +16,8 @@ pub(crate) struct Layered<'a, F> {
 }
 
 impl<F: Fn(&str) -> Option<String>> Layered<'_, F> {
-    /// The first value that passes the row. One that does not is passed over: it was refused when somebody tried to
-    /// set it, so it can only come from a node with other rules.
+    /// The first valid value. Invalid values are skipped: this node would have rejected them, so they can only come
+    /// from a node with different rules.
     fn value(&self, name: &str) -> Value {
         let key = find(self.scope, name).unwrap_or_else(|| panic!("`{name}` is no key of {:?}", self.scope));
         let own =

@@ -1,8 +1,8 @@
-//! Every configuration key, one row each; reading and checking server.properties.
+//! The table of all configuration keys, and the parsing and validation of server.properties.
 //!
-//! | question | file |
+//! | topic | file |
 //! |---|---|
-//! | what a row says | `key.rs` |
+//! | the definition of a key (a row of the table) | `key.rs` |
 //! | the rows | `broker/<family>.rs`, `topic.rs`, `group.rs`, `own.rs`, gathered in `table.rs` |
 //! | the rows of the registry, the console and Streams | `service/` |
 //! | names that are checked at compile time | `checked.rs` |
@@ -12,7 +12,7 @@
 //! | the checked values of a node | `settings.rs`, of one listener `listener_value.rs`, with the rules between keys in `checks.rs` and `listeners.rs` |
 //! | sizes, durations and times with units | `units.rs` |
 //! | warnings about values that are valid but doubtful | `advice.rs` |
-//! | which share of the node's memory a limit has | `memory.rs` |
+//! | each limit's fraction of the memory budget | `memory.rs` |
 //! | the object store, and tiered and diskless topics | `store/`, `remote_options.rs` |
 //! | Java's regular expressions and `$1` | `java_pattern.rs` |
 //! | which keys and values are secrets | `secrets/` |

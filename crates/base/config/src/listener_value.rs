@@ -1,4 +1,4 @@
-//! Values of one listener: a key may stand in the file with the listener's name in front, and with a SASL mechanism's behind that.
+//! Per-listener values. A key may have a listener's prefix, optionally followed by a SASL mechanism's.
 
 use crate::key::Scope;
 use crate::settings::Settings;
@@ -6,8 +6,8 @@ use crate::table::find;
 use crate::value::{Value, parse};
 
 impl Settings {
-    /// The value of a broker key for one listener, and for one SASL mechanism where one is given: what stands under
-    /// `listener.name.<listener>.<mechanism>.`, else under `listener.name.<listener>.`, else the key's own value.
+    /// The value of a broker key for one listener and, optionally, one SASL mechanism. The prefix
+    /// `listener.name.<listener>.<mechanism>.` takes precedence, then `listener.name.<listener>.`, then the plain key.
     pub fn listener_value(&self, listener: &str, mechanism: Option<&str>, name: &str) -> Value {
         let listener = listener.to_lowercase();
         let of_mechanism = mechanism.and_then(|mechanism| {
@@ -15,7 +15,7 @@ impl Settings {
         });
         let text = of_mechanism.or_else(|| self.explicit(&format!("listener.name.{listener}.{name}")));
         let key = find(Scope::Broker, name).unwrap_or_else(|| panic!("`{name}` is no broker key"));
-        // What does not pass the key's row was refused when the file was read.
+        // Invalid values were already rejected when the file was read.
         text.and_then(|text| parse(key, text).ok()).unwrap_or_else(|| self.value(name).clone())
     }
 }
@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_narrowest_setting_of_a_listener_counts() {
+    fn most_specific_listener_setting_applies() {
         let key = "connections.max.reauth.ms";
         let mut pairs = Settings::zero_configuration_properties();
         let own = [

@@ -1,7 +1,7 @@
-//! Where a node listens and what address it tells others, with Kafka's rules about both.
+//! A node's listeners and advertised listeners, validated by Kafka's rules.
 //!
-//! A listener has a name; the name stands for a security protocol by `listener.security.protocol.map`. Names in
-//! `controller.listener.names` serve controllers, all others serve brokers and clients. Names are written in capitals.
+//! `listener.security.protocol.map` maps each listener name to a security protocol. The listeners in
+//! `controller.listener.names` serve controllers, and all others serve brokers and clients. Names are in upper case.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,16 +10,16 @@ use std::net::IpAddr;
 use crate::error::ConfigError;
 use crate::value::list;
 
-/// One listener: where to listen, or what to tell others.
+/// A listener's bind address or advertised address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
-    /// Its name, in capitals.
+    /// The name, in upper case.
     pub name: String,
-    /// What its name stands for.
+    /// The security protocol that the name maps to.
     pub security_protocol: SecurityProtocol,
-    /// The host; empty for the machine's own name (told) or every interface (listened).
+    /// The host. If it is empty, the listener binds all interfaces or advertises the machine's name.
     pub host: String,
-    /// The port; 0 takes any free one.
+    /// The port. 0 selects any free port.
     pub port: u16,
 }
 
@@ -37,17 +37,17 @@ pub enum SecurityProtocol {
 }
 
 impl SecurityProtocol {
-    /// Is everything encrypted?
+    /// Whether connections use TLS.
     pub fn has_tls(self) -> bool {
         matches!(self, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl)
     }
 
-    /// Does a client show who it is by SASL?
+    /// Whether clients authenticate with SASL.
     pub fn has_sasl(self) -> bool {
         matches!(self, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl)
     }
 
-    /// Reads Kafka's name for it.
+    /// Parses Kafka's name of a security protocol.
     pub fn parse(text: &str) -> Option<SecurityProtocol> {
         match text.trim().to_ascii_uppercase().as_str() {
             "PLAINTEXT" => Some(SecurityProtocol::Plaintext),
@@ -58,7 +58,7 @@ impl SecurityProtocol {
         }
     }
 
-    /// The number that stands for it in broker registrations.
+    /// The protocol's code in broker registrations.
     pub fn code(self) -> i16 {
         match self {
             SecurityProtocol::Plaintext => 0,
@@ -83,15 +83,15 @@ impl fmt::Display for SecurityProtocol {
 /// All listeners of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listeners {
-    /// Where to listen.
+    /// The listeners to bind.
     pub all: Vec<Listener>,
-    /// What brokers and clients are told, controller listeners left out.
+    /// The listeners advertised to brokers and clients. Controller listeners are excluded.
     pub advertised: Vec<Listener>,
-    /// What other controllers are told.
+    /// The listeners advertised to other controllers.
     pub advertised_controllers: Vec<Listener>,
     /// Names of the listeners that serve controllers; the first one is used to reach them.
     pub controller_names: Vec<String>,
-    /// Name of the listener over which brokers talk to each other.
+    /// The name of the inter-broker listener.
     pub inter_broker_name: String,
     protocols: BTreeMap<String, SecurityProtocol>,
 }
@@ -108,7 +108,7 @@ impl Listeners {
     }
 }
 
-/// The texts of the keys that listeners are made from.
+/// The values of the keys that configure listeners.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ListenerTexts<'a> {
     pub(crate) listeners: &'a str,
@@ -123,7 +123,7 @@ pub(crate) struct ListenerTexts<'a> {
     pub(crate) is_controller: bool,
 }
 
-/// Makes the listeners and holds them against the rules; the errors are all that were found at this stage.
+/// Builds and validates the listeners. Returns all errors found at this stage.
 pub(crate) fn resolve(texts: &ListenerTexts<'_>) -> Result<Listeners, Vec<ConfigError>> {
     let controller_names: Vec<String> = list(texts.controller_names).iter().map(|name| name.to_uppercase()).collect();
     let protocols = protocols(texts, &controller_names).map_err(|error| vec![error])?;
@@ -147,7 +147,7 @@ pub(crate) fn resolve(texts: &ListenerTexts<'_>) -> Result<Listeners, Vec<Config
     if errors.is_empty() { Ok(listeners) } else { Err(errors) }
 }
 
-/// Name to protocol. A controller listener's name stands for PLAINTEXT where the operator gave no map.
+/// Maps listener names to protocols. Without an explicit map, a controller listener defaults to PLAINTEXT.
 fn protocols(
     texts: &ListenerTexts<'_>,
     controller_names: &[String],
@@ -209,7 +209,7 @@ fn parse_one(key: &str, item: &str, protocols: &BTreeMap<String, SecurityProtoco
     Ok(Listener { name, security_protocol, host, port })
 }
 
-/// `host:port`, with an IPv6 address in brackets; nothing where host or port are missing.
+/// Parses `host:port`, with an IPv6 address in brackets. `None` if the host or the port is missing.
 pub(crate) fn host_port(text: &str) -> Option<(String, u16)> {
     split_address(text).filter(|(host, _)| !host.is_empty())
 }
@@ -240,7 +240,7 @@ fn inter_broker_name(texts: &ListenerTexts<'_>) -> Result<String, ConfigError> {
     }
 }
 
-/// One port is one listener, except that an IPv4 and an IPv6 address may share it.
+/// Listeners need distinct ports, except that an IPv4 and an IPv6 address may share one.
 fn check_bound(listeners: &Listeners, text: &str, errors: &mut Vec<ConfigError>) {
     if listeners.all.is_empty() {
         errors.push(ConfigError::conflict("listeners", text, "at least one listener is required"));
@@ -328,13 +328,13 @@ mod tests {
         is_controller: true,
     };
 
-    fn refusal(texts: ListenerTexts<'_>) -> String {
+    fn error_message(texts: ListenerTexts<'_>) -> String {
         let errors = resolve(&texts).unwrap_err();
         errors.iter().map(ConfigError::to_string).collect::<Vec<_>>().join("\n")
     }
 
     #[test]
-    fn a_combined_node_listens_for_both_and_tells_clients_the_broker_only() {
+    fn combined_node_advertises_only_its_broker_listener_to_clients() {
         let listeners = resolve(&COMBINED).unwrap();
         assert_eq!(listeners.all.len(), 2);
         assert_eq!(listeners.advertised.len(), 1);
@@ -360,12 +360,12 @@ mod tests {
             is_controller: false,
             ..COMBINED
         };
-        assert!(refusal(texts).contains("must not advertise"));
+        assert!(error_message(texts).contains("must not advertise"));
         assert!(resolve(&ListenerTexts { advertised: None, ..texts }).is_ok());
     }
 
     #[test]
-    fn names_are_compared_in_capitals() {
+    fn names_are_compared_in_upper_case() {
         let texts = ListenerTexts {
             listeners: "plaintext://localhost:9092,controller://localhost:9093",
             controller_names: "controller",
@@ -383,22 +383,22 @@ mod tests {
     }
 
     #[test]
-    fn text_that_is_no_listener_is_refused() {
+    fn malformed_listener_is_rejected() {
         for broken in
             ["PLAINTEXT", "PLAINTEXT://", "PLAINTEXT://a", "://a:1", "PLAINTEXT://a:65536", "PLAINTEXT://a:-1"]
         {
             let listeners = format!("{broken},CONTROLLER://a:9093");
             let texts = ListenerTexts { listeners: &listeners, ..COMBINED };
-            assert!(refusal(texts).contains("`NAME://host:port`"), "{broken}");
+            assert!(error_message(texts).contains("`NAME://host:port`"), "{broken}");
         }
     }
 
     #[test]
     fn names_and_ports_are_used_once() {
         let listeners = "PLAINTEXT://a:9092,PLAINTEXT://a:9094,CONTROLLER://a:9093";
-        assert!(refusal(ListenerTexts { listeners, ..COMBINED }).contains("a unique name"));
+        assert!(error_message(ListenerTexts { listeners, ..COMBINED }).contains("a unique name"));
         let listeners = "PLAINTEXT://a:9092,CONTROLLER://b:9092";
-        assert!(refusal(ListenerTexts { listeners, ..COMBINED }).contains("port 9092 is used by two"));
+        assert!(error_message(ListenerTexts { listeners, ..COMBINED }).contains("port 9092 is used by two"));
         let listeners = "PLAINTEXT://1.2.3.4:9092,CONTROLLER://[::1]:9092";
         assert!(resolve(&ListenerTexts { listeners, ..COMBINED }).is_ok());
         let listeners = "PLAINTEXT://a:0,CONTROLLER://a:0";
@@ -408,21 +408,21 @@ mod tests {
     #[test]
     fn the_wildcard_address_is_not_advertised() {
         let listeners = "PLAINTEXT://0.0.0.0:9092,CONTROLLER://0.0.0.0:9093";
-        assert!(refusal(ListenerTexts { listeners, ..COMBINED }).contains("set advertised.listeners"));
+        assert!(error_message(ListenerTexts { listeners, ..COMBINED }).contains("set advertised.listeners"));
         let advertised = Some("PLAINTEXT://a:9092");
         assert!(resolve(&ListenerTexts { listeners, advertised, ..COMBINED }).is_ok());
         let listeners = "PLAINTEXT://[::]:9092,CONTROLLER://[::]:9093";
-        assert!(refusal(ListenerTexts { listeners, ..COMBINED }).contains("clients cannot connect to ::"));
+        assert!(error_message(ListenerTexts { listeners, ..COMBINED }).contains("clients cannot connect to ::"));
     }
 
     #[test]
-    fn a_name_without_a_protocol_is_refused() {
+    fn name_without_a_protocol_is_rejected() {
         let listeners = "OUTSIDE://a:9092,CONTROLLER://a:9093";
-        assert!(refusal(ListenerTexts { listeners, ..COMBINED }).contains("OUTSIDE is not a security protocol"));
+        assert!(error_message(ListenerTexts { listeners, ..COMBINED }).contains("OUTSIDE is not a security protocol"));
     }
 
     #[test]
-    fn every_security_protocol_is_served() {
+    fn every_security_protocol_is_supported() {
         let listeners = "A://a:1,B://a:2,C://a:3,D://a:4,CONTROLLER://a:9093";
         let protocol_map = "A:PLAINTEXT,B:SSL,C:SASL_PLAINTEXT,D:SASL_SSL,CONTROLLER:SSL";
         let texts = ListenerTexts {
@@ -448,33 +448,36 @@ mod tests {
             ..COMBINED
         };
         assert_eq!(resolve(&texts).unwrap().inter_broker_name, "INSIDE");
-        assert!(refusal(ListenerTexts { inter_broker_name: None, ..texts }).contains("set inter.broker.listener.name"));
-        assert!(refusal(ListenerTexts { protocol_map: "OUTSIDE", ..texts }).contains("`NAME:PROTOCOL`"));
+        assert!(
+            error_message(ListenerTexts { inter_broker_name: None, ..texts })
+                .contains("set inter.broker.listener.name")
+        );
+        assert!(error_message(ListenerTexts { protocol_map: "OUTSIDE", ..texts }).contains("`NAME:PROTOCOL`"));
     }
 
     #[test]
-    fn the_listener_between_brokers_is_named_once() {
+    fn inter_broker_listener_is_configured_only_once() {
         let texts = ListenerTexts {
             inter_broker_name: Some("PLAINTEXT"),
             inter_broker_protocol: Some("PLAINTEXT"),
             ..COMBINED
         };
-        assert!(refusal(texts).contains("remove one of the two"));
+        assert!(error_message(texts).contains("remove one of the two"));
         let texts = ListenerTexts { inter_broker_name: Some("CONTROLLER"), ..COMBINED };
-        assert!(refusal(texts).contains("must not be a controller listener"));
+        assert!(error_message(texts).contains("must not be a controller listener"));
     }
 
     #[test]
     fn a_controller_needs_its_listener() {
         let listeners = "PLAINTEXT://a:9092";
-        assert!(refusal(ListenerTexts { listeners, ..COMBINED }).contains("a controller needs"));
+        assert!(error_message(ListenerTexts { listeners, ..COMBINED }).contains("a controller needs"));
         let controller_names = "";
         assert!(
-            refusal(ListenerTexts { listeners, controller_names, ..COMBINED })
+            error_message(ListenerTexts { listeners, controller_names, ..COMBINED })
                 .contains("controller.listener.names is not set")
         );
         let listeners = "CONTROLLER://a:9093";
-        assert!(refusal(ListenerTexts { listeners, ..COMBINED }).contains("a broker needs a listener"));
+        assert!(error_message(ListenerTexts { listeners, ..COMBINED }).contains("a broker needs a listener"));
         assert!(resolve(&ListenerTexts { listeners, is_broker: false, ..COMBINED }).is_ok());
     }
 }

@@ -1,7 +1,7 @@
-//! `vltava.memory.bytes`: one budget for the node, of which every limit of memory has a share.
+//! `vltava.memory.bytes`: the node's memory budget, of which each memory limit gets a fixed fraction.
 //!
-//! A limit in force is the smaller of its key and its share, so whoever reads a key needs to know nothing of the whole. The shares leave ten
-//! parts of 64 for the program itself, its threads, and what the allocator has not given back yet.
+//! A limit's effective value is the smaller of its key and its fraction, so code that reads a key need not know about
+//! the budget. The fractions leave 10/64 for the program, its threads and memory that the allocator has not released.
 
 use crate::error::{ConfigError, Warning};
 use crate::settings::Settings;
@@ -10,21 +10,22 @@ pub(crate) const TOTAL: &str = "vltava.memory.bytes";
 pub(crate) const REQUESTS: &str = "vltava.request.memory.bytes";
 /// A low `vltava.connection.memory.bytes` does not reduce the default for requests below this.
 const MIN_DEFAULT_REQUESTS: i64 = 256 * 1024 * 1024;
-/// With less, one ordinary request would not fit into some shares.
-const LEAST: i64 = 256 * 1024 * 1024;
-/// A thread serves for every so many bytes: its part of the memory for work is then enough to unpack a batch of a megabyte.
+/// The minimum budget. With less, an ordinary request would exceed some of the limits.
+const MIN_TOTAL: i64 = 256 * 1024 * 1024;
+/// The budget needed for each serving thread. A thread's part of the working memory is then enough to decompress a
+/// batch of one megabyte.
 pub(crate) const THREAD_BYTES: usize = 128 * 1024 * 1024;
-/// Shares are so many parts of the whole.
+/// The denominator of all fractions.
 const PARTS: i64 = 64;
 
-/// A key, its parts of the whole, and the bytes of one of what it counts.
+/// A key, the numerator of its fraction, and the bytes for each unit that the key counts.
 type Share = (&'static str, i64, i64);
 
 /// These do not overlap.
 const SHARES: &[Share] = &[
     ("vltava.connection.memory.bytes", 12, 1),
     ("vltava.work.memory.bytes", 12, 1),
-    // One that is written and read: its place in the metadata, its open log, and the last records for those who wait.
+    // The cost of an active partition: its metadata, its open log, and the latest records for delayed fetches.
     ("vltava.max.partitions", 6, 8 * 1024),
     ("vltava.offset.memory.bytes", 4, 1),
     ("vltava.producer.memory.bytes", 4, 1),
@@ -39,31 +40,31 @@ const SHARES: &[Share] = &[
     ("vltava.max.fetch.session.partitions", 1, 512),
 ];
 
-/// These lie inside one of the others. Connections wait for the first four before any is closed.
+/// Each of these is part of another fraction. Connections wait at the first four limits before any is closed.
 const INNER_SHARES: &[Share] = &[
     ("vltava.request.memory.bytes", 6, 1),
     ("queued.max.request.bytes", 6, 1),
     ("vltava.answer.memory.bytes", 3, 1),
     ("vltava.unauthenticated.memory.bytes", 1, 1),
     ("socket.request.max.bytes", 4, 1),
-    // A quarter of what all have, where a table of them is a third full.
+    // A quarter of the limit for all partitions, assuming that the producer table is one third full.
     ("vltava.max.producers.per.partition", 1, 512),
-    // Of the program's ten parts.
+    // Part of the 10/64 that is left for the program.
     ("vltava.mirror.memory.bytes", 2, 1),
     ("vltava.replica.fetch.memory.bytes", 3, 1),
     ("log.cleaner.io.buffer.size", 1, 1),
 ];
 
-/// A node with an object store scales the other fractions down to make room for these.
+/// A node with an object store scales the other fractions down to fit these in.
 const STORE_SHARES: &[Share] =
     &[("vltava.store.cache.bytes", 6, 1), ("vltava.store.buffer.bytes", 6, 1), ("vltava.store.max.segments", 5, 208)];
 
-/// The budget where nobody has set one: the other half is for the pages of the logs.
+/// The default budget: half of the machine's memory. The other half is left for the page cache.
 pub(crate) fn of_machine(bytes: u64) -> i64 {
-    i64::try_from(bytes / 2).unwrap_or(i64::MAX).max(LEAST)
+    i64::try_from(bytes / 2).unwrap_or(i64::MAX).max(MIN_TOTAL)
 }
 
-/// The keys that have a share, each with the most that it may be of this total.
+/// The keys that have a fraction, each with its maximum value under this budget.
 pub(crate) fn shares(total: i64, has_store: bool) -> impl Iterator<Item = (&'static str, i64)> {
     let sum = |shares: &[Share]| shares.iter().map(|share| share.1).sum::<i64>();
     let rest = if has_store { total / sum(SHARES) * (sum(SHARES) - sum(STORE_SHARES)) } else { total };
@@ -81,21 +82,21 @@ pub(crate) fn default_for_requests(settings: &Settings) -> i64 {
 pub fn budget_for(key: &str, amount: i64, has_store: bool) -> i64 {
     // Large enough that rounding does not matter.
     const SAMPLE: i64 = 1 << 50;
-    let Some((_, allowed)) = shares(SAMPLE, has_store).find(|share| share.0 == key) else { return LEAST };
+    let Some((_, allowed)) = shares(SAMPLE, has_store).find(|share| share.0 == key) else { return MIN_TOTAL };
     let exact = i128::from(amount) * i128::from(SAMPLE) / i128::from(allowed);
-    let steps = i64::try_from(exact / i128::from(LEAST)).unwrap_or(i64::MAX);
-    steps.saturating_add(1).saturating_mul(LEAST)
+    let steps = i64::try_from(exact / i128::from(MIN_TOTAL)).unwrap_or(i64::MAX);
+    steps.saturating_add(1).saturating_mul(MIN_TOTAL)
 }
 
 pub(crate) fn check(settings: &Settings, errors: &mut Vec<ConfigError>) {
     let total = settings.get_long(TOTAL);
-    if (0..LEAST).contains(&total) {
-        let allowed = format!("at least {LEAST}, or -1 for half of the machine's memory");
+    if (0..MIN_TOTAL).contains(&total) {
+        let allowed = format!("at least {MIN_TOTAL}, or -1 for half of the machine's memory");
         errors.push(ConfigError::Invalid { key: TOTAL.to_owned(), value: total.to_string(), allowed });
     }
 }
 
-/// What is in force of a key that has this value, where the budget has a say in that.
+/// The effective value of a key that is set to `value`, if the budget affects it.
 pub(crate) fn in_force(total: i64, has_store: bool, name: &str, value: &str) -> Option<i64> {
     if name == TOTAL {
         return Some(total);
@@ -104,7 +105,8 @@ pub(crate) fn in_force(total: i64, has_store: bool, name: &str, value: &str) -> 
     (value.trim().parse::<i64>().ok()? > most).then_some(most)
 }
 
-/// Keys that somebody has set to more than their share, and the longest request where the longest batch does not fit into it.
+/// Warns about keys that are set higher than their fraction, and if the largest batch does not fit in the largest
+/// request.
 pub(crate) fn held_down(settings: &Settings) -> Vec<Warning> {
     let held = shares(settings.get_long(TOTAL), settings.has_store()).filter_map(|(key, most)| {
         let set = settings.explicit(key).and_then(|set| set.trim().parse().ok()).unwrap_or(0);
@@ -129,12 +131,12 @@ mod tests {
     }
 
     #[test]
-    fn the_shares_leave_ten_parts() {
+    fn fractions_leave_ten_parts_for_the_program() {
         assert_eq!(SHARES.iter().map(|share| share.1).sum::<i64>(), PARTS - 10);
     }
 
     #[test]
-    fn a_limit_is_the_smaller_of_its_key_and_its_share() {
+    fn limit_is_the_smaller_of_its_key_and_its_fraction() {
         let settings = settings(&[("vltava.group.memory.bytes", "2000000")]).unwrap().on_machine(2 * GIB);
         assert_eq!(settings.get_long(TOTAL), 1 << 30);
         assert_eq!(settings.get_long("vltava.offset.memory.bytes"), 64 << 20);
@@ -158,13 +160,13 @@ mod tests {
     #[test]
     fn kafkas_own_defaults_hold_from_four_gigabytes_on() {
         let (free, held) = (settings(&[]).unwrap(), settings(&[]).unwrap().on_machine(4 * GIB));
-        for (key, _) in shares(LEAST, false).filter(|(key, _)| !key.starts_with("vltava.")) {
+        for (key, _) in shares(MIN_TOTAL, false).filter(|(key, _)| !key.starts_with("vltava.")) {
             assert_eq!(held.get_long(key), free.get_long(key), "{key}");
         }
     }
 
     #[test]
-    fn who_sets_more_than_the_share_is_told() {
+    fn limit_above_its_fraction_gets_a_warning() {
         let settings = settings(&[(TOTAL, "268435456"), ("socket.request.max.bytes", "104857600")]).unwrap();
         let settings = settings.on_machine(64 * GIB);
         assert_eq!(settings.get_int("socket.request.max.bytes"), 16 << 20);
@@ -172,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn who_allows_batches_that_no_request_can_hold_is_told() {
+    fn batch_limit_above_the_request_limit_gets_a_warning() {
         let settings = settings(&[("message.max.bytes", "30000000")]).unwrap().on_machine(0);
         assert_eq!(settings.held_down()[0].key(), "socket.request.max.bytes");
         assert_eq!(settings.in_force("socket.request.max.bytes", "104857600"), Some(16 << 20));
@@ -180,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_set_at_run_time_is_held_too() {
+    fn dynamic_configs_are_also_capped() {
         let key = "log.cleaner.dedupe.buffer.size";
         let raised = BTreeMap::from([(key.to_owned(), (100 * GIB).to_string())]);
         let live = settings(&[]).unwrap().on_machine(2 * GIB).overlaid(&raised, &BTreeMap::new()).unwrap();
@@ -194,15 +196,15 @@ mod tests {
                 let allows = |total| shares(total, has_store).any(|share| share.0 == key && share.1 >= amount);
                 let budget = budget_for(key, amount, has_store);
                 assert!(allows(budget), "{key}");
-                assert!(!allows(budget - LEAST), "{key}");
+                assert!(!allows(budget - MIN_TOTAL), "{key}");
             }
         }
-        assert_eq!(budget_for("vltava.max.partitions", 0, false), LEAST);
+        assert_eq!(budget_for("vltava.max.partitions", 0, false), MIN_TOTAL);
     }
 
     #[test]
-    fn a_budget_that_is_too_small_is_refused() {
+    fn budget_below_the_minimum_is_rejected() {
         assert_eq!(settings(&[(TOTAL, "1000000")]).unwrap_err()[0].key(), TOTAL);
-        assert_eq!(settings(&[]).unwrap().on_machine(1000).get_long(TOTAL), LEAST);
+        assert_eq!(settings(&[]).unwrap().on_machine(1000).get_long(TOTAL), MIN_TOTAL);
     }
 }

@@ -1,9 +1,9 @@
-//! The key somebody probably meant: the one at the smallest edit distance, if it is small.
+//! Suggests a key for a misspelt name: the one with the smallest edit distance, if that is small.
 
 use crate::key::Scope;
 use crate::table::keys;
 
-/// The most insertions, deletions and replacements between a name and the key it is taken for.
+/// The maximum edit distance between a name and the suggested key.
 const MAX_DISTANCE: usize = 3;
 
 /// The key of this scope whose name is nearest to `name`, if three edits or fewer lead to it.
@@ -20,7 +20,7 @@ pub fn nearest_of<'a>(names: impl Iterator<Item = &'a str>, name: &str) -> Optio
         .map(|(_, known)| known)
 }
 
-/// The edit distance in bytes, or nothing where it is above the limit.
+/// The edit distance in bytes. `None` if it exceeds the limit.
 fn distance(a: &[u8], b: &[u8]) -> Option<usize> {
     if !is_within(MAX_DISTANCE, a, b) {
         return None;
@@ -28,8 +28,8 @@ fn distance(a: &[u8], b: &[u8]) -> Option<usize> {
     (0..=MAX_DISTANCE).find(|&edits| is_within(edits, a, b))
 }
 
-/// Do so many edits make one of the other? Tries each kind at the first difference, which for three edits is less work than a table of all
-/// prefixes, and one request can name many unknown keys.
+/// Whether the edit distance is at most `edits`. It tries each kind of edit at the first difference. For three edits,
+/// that is cheaper than a table of all prefixes, which matters because one request can name many unknown keys.
 fn is_within(edits: usize, a: &[u8], b: &[u8]) -> bool {
     if a.len().abs_diff(b.len()) > edits {
         return false;
@@ -46,14 +46,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slip_of_the_pen_is_recognised() {
+    fn misspelt_key_gets_a_suggestion() {
         assert_eq!(nearest(Scope::Broker, "log.retension.hours"), Some("log.retention.hours"));
         assert_eq!(nearest(Scope::Broker, "listener"), Some("listeners"));
         assert_eq!(nearest(Scope::Topic, "cleanup.polcy"), Some("cleanup.policy"));
     }
 
     #[test]
-    fn something_else_is_not_taken_for_a_key() {
+    fn unrelated_name_gets_no_suggestion() {
         assert_eq!(nearest(Scope::Broker, "my.very.own.plugin.key"), None);
         assert_eq!(nearest(Scope::Broker, ""), None);
         assert_eq!(nearest_of(["key", "value"].into_iter(), "id"), None);

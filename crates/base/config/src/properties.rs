@@ -10,7 +10,7 @@ use crate::error::Warning;
 use crate::settings::base_key;
 use crate::text::{TextError, decode_properties, unix_line_ends};
 
-/// The largest file read, in bytes.
+/// The maximum size of a file, in bytes.
 pub const MAX_FILE_BYTES: usize = 1024 * 1024;
 
 /// A file's settings in their order.
@@ -20,7 +20,7 @@ pub struct Properties {
     properties: Vec<Property>,
 }
 
-/// One setting and where it stands.
+/// One setting and its line number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Property {
     /// The key.
@@ -83,7 +83,7 @@ impl Properties {
         &self.properties
     }
 
-    /// The settings that count, one for each key: of duplicates the last one. And a warning for each key that has some.
+    /// The effective settings, and a warning for each duplicate key. The last value of a duplicate is used.
     pub fn effective(&self) -> (Vec<(String, String)>, Vec<Warning>) {
         let mut pairs: Vec<(String, String)> = Vec::new();
         let mut places: HashMap<&str, usize> = HashMap::new();
@@ -103,7 +103,7 @@ impl Properties {
         (pairs, warnings)
     }
 
-    /// The same for the file of a node or a client, without lines that have fallen off a value: those of a key in PEM, say.
+    /// The same for the file of a node or a client. It drops stray lines that belong to a value, such as a PEM key.
     pub fn configuration(mut self) -> (Vec<(String, String)>, Vec<Warning>) {
         // Keys without a dot are few: `listeners`, `acks`, `retries`.
         let is_key = |it: &Property| {
@@ -118,7 +118,7 @@ impl Properties {
         (pairs, warnings)
     }
 
-    /// The text of a file with these settings, one a line, that reads back as the same; escaped as Java does it.
+    /// Formats these settings as a properties file, with one on each line and Java's escapes.
     pub fn write(pairs: &[(String, String)]) -> String {
         let mut text = String::new();
         for (key, value) in pairs {
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_fallen_off_a_value_is_not_repeated() {
+    fn warning_does_not_show_a_stray_line() {
         let text = b"ssl.keystore.key=-----BEGIN\nMIGHAgEA/secret\nc2VjcmV0==\nlisteners=\nnot.a.key\nacks=1\nMIGH \\\n c2Vj\n";
         let (pairs, warnings) = Properties::parse("f", text).unwrap().configuration();
         let keys: Vec<&str> = pairs.iter().map(|(key, _)| key.as_str()).collect();
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn comments_and_blank_lines_are_passed_over() {
+    fn comments_and_blank_lines_are_skipped() {
         assert_eq!(read("# a=1\n\n  ! b=2\n \t\r\nc=3 # part of the value\r\n"), [pair("c", "3 # part of the value")]);
     }
 
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn of_duplicates_the_last_one_counts_and_is_told() {
+    fn last_duplicate_is_used_with_a_warning() {
         let properties = Properties::parse("f", b"a=1\nb=2\na=3\na=4").unwrap();
         let (pairs, warnings) = properties.effective();
         assert_eq!(pairs, [pair("a", "4"), pair("b", "2")]);
@@ -324,14 +324,14 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_too_large_is_refused() {
+    fn oversized_file_is_rejected() {
         let bytes = vec![b'#'; MAX_FILE_BYTES + 1];
         assert!(matches!(Properties::parse("f", &bytes), Err(PropertiesError::TooLarge { .. })));
         assert!(Properties::parse("f", &bytes[1..]).is_ok());
     }
 
     #[test]
-    fn what_is_written_reads_back_as_the_same() {
+    fn written_properties_round_trip() {
         let pairs = [
             pair("a", ""),
             pair("key with = : # ! \\", "  leading, and = : # ! \\"),

@@ -1,6 +1,6 @@
-//! Values that stand elsewhere: `${provider:path:key}` in the file of a node or a client (KIP-297, KIP-421).
+//! Config providers: `${provider:path:key}` variables in the file of a node or a client (KIP-297, KIP-421).
 //!
-//! `config.providers` names the providers, `config.providers.<name>.class` says what each is:
+//! `config.providers` lists the providers, and `config.providers.<name>.class` selects the type of each:
 //!
 //! | class | a variable | is replaced by |
 //! |---|---|---|
@@ -8,8 +8,8 @@
 //! | `FileConfigProvider` | `${file:/path:key}` | the value of a key in a properties file |
 //! | `DirectoryConfigProvider` | `${dir:/path:name}` | the whole text of a file in a directory |
 //!
-//! Only what an operator wrote is looked up, never what comes with a request. Nothing here touches the system: whoever reads the file gives
-//! a function that does. No error and no warning shows a value that was looked up.
+//! Only variables that an operator wrote are resolved, never those in a request. This module does no I/O: the caller
+//! supplies a look-up function. No error or warning shows a resolved value.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
@@ -23,27 +23,27 @@ use crate::value::list;
 
 /// The key that names the providers.
 const PROVIDERS: &str = "config.providers";
-/// Which variables of the environment a provider may read: a pattern for their whole names.
+/// The pattern for the whole names of the environment variables that a provider may read.
 const PATTERN: &str = "allowlist.pattern";
-/// Below which paths a provider may read, separated by commas.
+/// A comma-separated list of the paths below which a provider may read.
 const PATHS: &str = "allowed.paths";
 
-/// What only the system can tell.
+/// A query to the operating system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Elsewhere<'a> {
     /// A variable of the environment.
     Variable(&'a str),
     /// The content of a file.
     File(&'a Path),
-    /// Where a path leads when links are followed, as text.
+    /// The target of a path after following symbolic links, as text.
     Target(&'a Path),
 }
 
-/// Asks the system; the error says why there is nothing.
+/// Queries the operating system. The error describes the failure.
 pub type Lookup<'a> = dyn Fn(Elsewhere<'_>) -> Result<Vec<u8>, String> + 'a;
 
-/// Replaces the variables in all values. A variable whose provider is not named stays as it is, with a warning; one that cannot be looked up
-/// is an error, where Kafka would take its text for the value.
+/// Replaces the variables in all values. A variable whose provider is not configured stays unchanged, with a warning. A
+/// failed look-up is an error, whereas Kafka would use the variable's text as the value.
 pub fn resolve_variables(
     pairs: &mut [(String, String)],
     lookup: &Lookup<'_>,
@@ -71,8 +71,8 @@ pub fn resolve_variables(
     if errors.is_empty() { Ok(warnings) } else { Err(errors) }
 }
 
-/// Replaces the variables in an argument that an operator has typed. The providers `env`, `file` and `dir` are there without being named, and
-/// may read everything; others are an error. The error is a sentence without its beginning.
+/// Replaces the variables in a command-line argument. The providers `env`, `file` and `dir` need no configuration and
+/// may read everything. Any other provider is an error. The error is a clause for the caller's message.
 pub fn resolve_argument(text: &str, lookup: &Lookup<'_>) -> Result<String, String> {
     let mut resolved = String::with_capacity(text.len());
     let mut rest = text;
@@ -81,7 +81,7 @@ pub fn resolve_argument(text: &str, lookup: &Lookup<'_>) -> Result<String, Strin
             "env" => Provider::Environment(None),
             "file" => Provider::File(None),
             "dir" => Provider::Directory(None),
-            // What is no variable may be a part of a password.
+            // Do not show the text: if it is not a variable, it may be part of a password.
             _ => return Err("only ${env:NAME}, ${file:PATH:KEY} and ${dir:PATH:NAME} can be resolved".to_owned()),
         };
         let found = provider.get(&variable, lookup).map_err(|reason| format!("{}: {reason}", variable.text))?;
@@ -93,12 +93,12 @@ pub fn resolve_argument(text: &str, lookup: &Lookup<'_>) -> Result<String, Strin
     Ok(resolved)
 }
 
-/// Is this key about providers, and so of no interest once the variables are replaced?
+/// Whether this key configures providers, and so is not needed once the variables are replaced.
 pub fn is_about_providers(key: &str) -> bool {
     key.strip_prefix(PROVIDERS).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
 
-/// Is this one of the settings that a provider has?
+/// Whether this key is a known setting of a provider.
 pub(crate) fn is_setting_of_a_provider(key: &str) -> bool {
     let setting = key.strip_prefix(PROVIDERS).and_then(|rest| rest.strip_prefix('.')?.split_once('.'));
     setting.is_some_and(|(_, setting)| {
@@ -115,12 +115,13 @@ struct Variable<'a> {
     key: &'a str,
 }
 
-/// Is there a `${provider:key}` in this value?
+/// Whether the value contains a `${provider:key}` variable.
 pub fn has_variable(value: &str) -> bool {
     next_variable(value).is_some()
 }
 
-/// The text before the next variable, the variable, and the text behind it. Braces without a colon are none.
+/// Splits the text into the part before the next variable, the variable and the rest. Braces without a colon are not a
+/// variable.
 fn next_variable(text: &str) -> Option<(&str, Variable<'_>, &str)> {
     let mut from = 0;
     loop {
@@ -136,7 +137,7 @@ fn next_variable(text: &str) -> Option<(&str, Variable<'_>, &str)> {
     }
 }
 
-/// Who looks values up, and where he may do so if not everywhere.
+/// A config provider, with the optional restriction on what it may read.
 enum Provider {
     Environment(Option<Regex>),
     File(Option<Vec<PathBuf>>),
@@ -159,7 +160,8 @@ fn providers(pairs: &[(String, String)]) -> Result<BTreeMap<String, Provider>, C
             "EnvVarConfigProvider" => {
                 let (key, pattern) = parameter(PATTERN);
                 let compile = |pattern: &str| {
-                    // Checked alone first: `A)|(B` would fit within what is put around it, and allow more than it says.
+                    // Compile the pattern alone first. `A)|(B` would be valid inside the group, and would escape the
+                    // anchors.
                     let whole = Regex::new(pattern).and_then(|_| Regex::new(&format!(r"\A(?:{pattern})\z")));
                     whole.map_err(|_| ConfigError::conflict(&key, pattern, "it is not a valid regular expression"))
                 };
@@ -190,7 +192,7 @@ fn allowed((key, paths): (String, Option<&str>)) -> Result<Option<Vec<PathBuf>>,
     list(paths).into_iter().map(absolute).collect::<Result<Vec<PathBuf>, ConfigError>>().map(Some)
 }
 
-/// The path without `.` and `..`, as its text says.
+/// The path with `.` and `..` resolved lexically.
 fn normalized(path: &Path) -> PathBuf {
     let mut normalized = PathBuf::new();
     for component in path.components() {
@@ -208,7 +210,7 @@ fn normalized(path: &Path) -> PathBuf {
 }
 
 impl Provider {
-    /// The value of a variable. The error is a sentence without its beginning, and holds nothing of what was read.
+    /// The value of a variable. The error is a clause for the caller's message, and contains none of the data read.
     fn get(&self, variable: &Variable<'_>, lookup: &Lookup<'_>) -> Result<String, String> {
         let text = |bytes| String::from_utf8(bytes).map_err(|_| "its value is not valid UTF-8".to_owned());
         match self {
@@ -250,7 +252,7 @@ fn permitted(path: &str, allowed: Option<&[PathBuf]>) -> Result<PathBuf, String>
     if allowed.iter().any(|allowed| path.starts_with(allowed)) { Ok(path) } else { Err(outside()) }
 }
 
-/// The content of a file. A link must not lead out of where the provider may read.
+/// Reads a file. A symbolic link must not lead outside the allowed paths.
 fn content(path: &Path, allowed: Option<&[PathBuf]>, lookup: &Lookup<'_>) -> Result<Vec<u8>, String> {
     let Some(allowed) = allowed else { return lookup(Elsewhere::File(path)) };
     let target = |path: &Path| {
@@ -308,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_are_replaced_wherever_they_stand() {
+    fn variables_are_replaced_at_any_position() {
         assert_eq!(value("${env:PASSWORD}"), "from the environment");
         assert_eq!(value("<${file:/run/all.properties:key}> ${dir:/run/secrets:key}!"), "<from a file> a whole\nfile!");
         for plain in ["", "$", "${", "${x}", "$1 ${}", "a}b", "${x} and ${y"] {
@@ -318,14 +320,14 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_provides_stays_and_is_told() {
-        let (value, warnings) = resolved(&[], "${vault:a:b}").expect("nobody is asked");
+    fn variable_without_a_provider_is_kept_with_a_warning() {
+        let (value, warnings) = resolved(&[], "${vault:a:b}").expect("no provider is queried");
         assert_eq!(value, "${vault:a:b}");
         assert!(warnings[0].to_string().contains("${vault:a:b}"), "{}", warnings[0]);
     }
 
     #[test]
-    fn what_cannot_be_looked_up_is_an_error_with_key_and_variable() {
+    fn failed_lookup_is_an_error_with_key_and_variable() {
         for variable in [
             "${env:ABSENT}",
             "${env:BYTES}",
@@ -343,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn providers_read_what_they_are_allowed_to() {
+    fn providers_obey_their_allow_lists() {
         let pattern = [("config.providers.env.param.allowlist.pattern", "PASS")];
         assert!(resolved(&pattern, "${env:PASSWORD}").is_err(), "the whole name must fit");
         let pattern = [("config.providers.env.param.allowlist.pattern", "PASS)|(X")];
@@ -360,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn links_do_not_lead_out_of_what_is_allowed() {
+    fn symbolic_links_cannot_escape_allowed_paths() {
         let only = [("config.providers.dir.param.allowed.paths", "/run/secrets")];
         assert!(resolved(&only, "${dir:/run/secrets:link}").expect_err("it leads elsewhere").contains(PATHS));
         let by_link = [("config.providers.dir.param.allowed.paths", "/link")];
@@ -368,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn an_argument_needs_no_names_of_providers() {
+    fn argument_needs_no_configured_providers() {
         let value = |text| resolve_argument(text, &lookup);
         assert_eq!(
             value("<${env:PASSWORD}> ${file:/run/all.properties:key}").unwrap(),
@@ -381,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn other_classes_are_refused() {
+    fn other_classes_are_rejected() {
         let class = [("config.providers.env.class", "com.example.VaultConfigProvider")];
         assert!(resolved(&class, "").expect_err("no such class").contains("com.example.VaultConfigProvider"));
     }

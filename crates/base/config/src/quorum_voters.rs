@@ -37,7 +37,7 @@ mod tests {
     }
 
     #[test]
-    fn half_voters_are_refused() {
+    fn incomplete_voters_are_rejected() {
         for text in ["", "1", "1@", "@localhost:9093", "-1@localhost:9093", "1@localhost", "1@:9093", "x@localhost:1"] {
             assert_eq!(Voter::parse(text), None, "{text}");
         }

@@ -1,4 +1,4 @@
-//! Why some keys have no effect, one sentence part each: it stands in warnings and in the documentation.
+//! The reasons why some keys have no effect. Each is a clause that appears in warnings and in the documentation.
 
 use crate::key::Acted::{self, Inert, NotYet};
 

@@ -1,7 +1,7 @@
-//! Which value of a key wins, and where it comes from: what DescribeConfigs answers.
+//! Resolves the effective value of a key and its source, as DescribeConfigs reports them.
 //!
-//! In order: the topic's or group's own setting, what was set at run time for this broker, what was set at run time
-//! for all brokers, the broker's file, the default. Within each of these a key goes before those it falls back to.
+//! The order of precedence is: the topic's or group's override, this broker's dynamic config, the cluster-wide dynamic
+//! default, the broker's file, and the default. At each level, a key takes precedence over its synonyms.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ pub enum Source {
     DynamicDefaultBroker,
     /// Set in the broker's file.
     StaticBroker,
-    /// Set by nobody.
+    /// Not set, so the default applies.
     Default,
     /// The level of one of the broker's loggers.
     DynamicBrokerLogger,
@@ -34,7 +34,7 @@ pub enum Source {
 }
 
 impl Source {
-    /// The number that stands for this source in DescribeConfigs answers.
+    /// The source's code in DescribeConfigs responses.
     pub fn code(self) -> i8 {
         match self {
             Source::DynamicTopic => 1,
@@ -49,27 +49,27 @@ impl Source {
     }
 }
 
-/// One value a key has somewhere.
+/// A key's value in one source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourcedValue {
     /// The key it was set under.
     pub name: String,
-    /// The value as it was set, in that key's unit; nothing for passwords.
+    /// The value as it was set, in that key's unit. `None` for passwords.
     pub value: Option<String>,
-    /// Where.
+    /// The source.
     pub source: Source,
 }
 
-/// What holds for one key.
+/// The effective configuration of one key.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Resolved {
     /// The key.
     pub name: String,
-    /// The value that wins, in the key's unit; nothing for passwords and where there is none.
+    /// The effective value, in the key's unit. `None` for passwords and for keys without a value.
     pub value: Option<String>,
     /// Where it comes from.
     pub source: Source,
-    /// Every value the key has anywhere, the winner first.
+    /// The key's values in all sources, in order of precedence.
     pub synonyms: Vec<SourcedValue>,
     /// Whether it takes a restart to change it.
     pub read_only: bool,
@@ -77,16 +77,16 @@ pub struct Resolved {
     pub sensitive: bool,
     /// The type of its values.
     pub kind: Kind,
-    /// What it means.
+    /// The key's description.
     pub words: &'static str,
 }
 
-/// The places where a broker's keys have values.
+/// The sources of a broker's configuration.
 #[derive(Clone, Copy, Debug)]
 pub struct BrokerLayers<'a> {
-    /// What was set at run time for this broker.
+    /// The dynamic configs of this broker.
     pub dynamic_broker: &'a BTreeMap<String, String>,
-    /// What was set at run time for all brokers.
+    /// The dynamic defaults of all brokers.
     pub dynamic_default: &'a BTreeMap<String, String>,
     /// The broker's file.
     pub settings: &'a Settings,
@@ -98,13 +98,13 @@ impl BrokerLayers<'_> {
         Some(self.values(&[name]).into_iter().next()?.1)
     }
 
-    /// The keys that are set with a listener in front.
+    /// The keys that are set with a listener's prefix.
     pub fn of_listeners(&self) -> BTreeSet<&str> {
         let set = self.settings.explicit_keys().chain(self.dynamic_broker.keys());
         set.map(String::as_str).filter(|name| name.starts_with("listener.name.")).collect()
     }
 
-    /// Every value these keys have, with its key and source, the winner first.
+    /// All values of these keys, each with its key and source, in order of precedence.
     fn values(&self, names: &[&str]) -> Vec<(String, String, Source)> {
         let mut values = Vec::new();
         let mut add = |source, get: &dyn Fn(&str) -> Option<String>| {
@@ -120,13 +120,13 @@ impl BrokerLayers<'_> {
     }
 }
 
-/// What holds for a key of a topic that has these settings of its own; nothing where there is no such key.
+/// Resolves a key of a topic with these overrides. `None` for an unknown key.
 pub fn resolve_topic(name: &str, overrides: &BTreeMap<String, String>, broker: &BrokerLayers<'_>) -> Option<Resolved> {
     let key = find(Scope::Topic, name)?;
     Some(resolve_with_overrides(key, overrides, Source::DynamicTopic, broker))
 }
 
-/// What holds for a key of a group that has these settings of its own; nothing where there is no such key.
+/// Resolves a key of a group with these overrides. `None` for an unknown key.
 pub fn resolve_group(name: &str, overrides: &BTreeMap<String, String>, broker: &BrokerLayers<'_>) -> Option<Resolved> {
     let key = find(Scope::Group, name)?;
     Some(resolve_with_overrides(key, overrides, Source::Group, broker))
@@ -156,7 +156,7 @@ fn resolve_with_overrides(
     resolved(key, key.name, winner, values)
 }
 
-/// What holds for a broker key, also for one with a listener's prefix; nothing where there is no such key.
+/// Resolves a broker key, which may have a listener's prefix. `None` for an unknown key.
 pub fn resolve_broker(name: &str, broker: &BrokerLayers<'_>) -> Option<Resolved> {
     let key = base_key(name)?;
     let chain = if key.name == name { chain(key) } else { vec![name, key.name] };
@@ -165,14 +165,14 @@ pub fn resolve_broker(name: &str, broker: &BrokerLayers<'_>) -> Option<Resolved>
     if key.name == name {
         values.drain(..own_first);
     } else {
-        // What is set for the listener wins, wherever it is set.
+        // A value with the listener's prefix takes precedence, whatever its source.
         values.sort_by_key(|(set, ..)| set != name);
     }
     let winner = values.first().filter(|(set, ..)| set == name || key.name != name).map(|(_, value, _)| value.clone());
     Some(resolved(key, name, winner, values))
 }
 
-/// A broker key with its relatives, the finest unit first. All relatives have the same chain.
+/// A broker key and its synonyms in other units, the finest unit first. All of them have the same chain.
 fn chain(key: &'static Key) -> Vec<&'static str> {
     let falls_back_to = |other: &&Key| other.synonyms.iter().any(|synonym| is_unit_of(synonym, key));
     let head = if key.synonyms.is_empty() { keys(Scope::Broker).find(falls_back_to).unwrap_or(key) } else { key };
@@ -214,7 +214,7 @@ mod tests {
         pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
     }
 
-    /// What holds where the file, all brokers and this broker say these things.
+    /// A node with a file, cluster-wide dynamic defaults and dynamic configs of its own.
     struct Node {
         settings: Settings,
         default: BTreeMap<String, String>,
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn every_layer_gives_way_to_the_one_above() {
+    fn sources_apply_in_order_of_precedence() {
         use Source::{Default, DynamicBroker, DynamicDefaultBroker, DynamicTopic, StaticBroker};
         let name = "message.max.bytes";
         let node = Node::new(&[(name, "1")], &[(name, "2")], &[(name, "3")]);
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn the_node_id_is_told_under_both_of_its_names() {
+    fn node_id_is_described_under_both_names() {
         let node = Node::new(&[("node.id", "7")], &[], &[]);
         for name in ["node.id", "broker.id"] {
             let resolved = resolve_broker(name, &node.layers()).unwrap();
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn units_of_one_setting_are_described_together_from_the_one_asked_for() {
+    fn synonyms_in_other_units_are_described_from_the_requested_key() {
         let node = Node::new(&[("log.retention.minutes", "5")], &[], &[]);
         let names = |name| {
             let resolved = resolve_broker(name, &node.layers()).unwrap();
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listeners_key_falls_back_to_the_one_for_all() {
+    fn listener_key_falls_back_to_the_plain_key() {
         let name = "listener.name.plaintext.max.connections";
         let node = Node::new(&[("max.connections", "5")], &[], &[]);
         let resolved = resolve_broker(name, &node.layers()).unwrap();

@@ -1,7 +1,7 @@
-//! The checked values of one node, as its file gives them.
+//! `Settings`: the validated static configuration of one node.
 //!
-//! Every broker key has a value here, its default where the file is silent. What is changed at run time lies above
-//! these values (`resolve.rs`); `overlaid` gives both together.
+//! Every broker key has a value here, which is its default if the file does not set it. Dynamic configs take precedence
+//! over these values (`resolve.rs`), and `overlaid` combines the two.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -25,7 +25,7 @@ use crate::table::{find, keys};
 use crate::valid::address_counts;
 use crate::value::{Value, parse};
 
-/// What a node is told where it is started without a file: one broker and controller, alone.
+/// The settings of a node that starts without a file: a single combined broker and controller.
 const ZERO_CONFIGURATION: &[(&str, &str)] = &[
     ("process.roles", "broker,controller"),
     ("node.id", "1"),
@@ -44,7 +44,7 @@ const ZERO_CONFIGURATION: &[(&str, &str)] = &[
     ("group.streams.assignment.interval.ms", "0"),
 ];
 
-/// The checked values of one node.
+/// The validated configuration of one node.
 #[derive(Clone, PartialEq)]
 pub struct Settings {
     explicit: BTreeMap<String, String>,
@@ -54,8 +54,8 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Checks a file's settings. Of a key given twice the last one counts. The warnings are about keys that are not
-    /// known or have no effect; the errors are all that could be found.
+    /// Validates a file's settings. The last value of a duplicate key is used. The warnings are about keys that are
+    /// unknown or have no effect. On failure, it returns all errors that it could find.
     pub fn from_properties(pairs: &[(String, String)]) -> Result<(Settings, Vec<Warning>), Vec<ConfigError>> {
         let explicit: BTreeMap<String, String> =
             pairs.iter().map(|(key, value)| (key.clone(), crate::units::plain(key, value))).collect();
@@ -91,20 +91,20 @@ impl Settings {
         if errors.is_empty() { Ok((settings, warnings)) } else { Err(errors) }
     }
 
-    /// What a node is started with where there is no file: one broker and controller on localhost, data in
-    /// `./vltava-data`, every internal topic with one replica.
+    /// The settings of a node without a file: one broker and controller on localhost, with data in `./vltava-data` and
+    /// one replica of each internal topic.
     pub fn zero_configuration() -> Settings {
         let (settings, _) = Settings::from_properties(&Settings::zero_configuration_properties())
             .expect("the built-in settings pass their own checks");
         settings
     }
 
-    /// The same as a file's settings, for those who change some of them first.
+    /// The same settings as key-value pairs, for callers that change some of them first.
     pub fn zero_configuration_properties() -> Vec<(String, String)> {
         ZERO_CONFIGURATION.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
     }
 
-    /// These settings with what was changed at run time on top: for all brokers, then for this one.
+    /// These settings with the dynamic configs applied: first the cluster-wide defaults, then this broker's.
     pub fn overlaid(
         &self,
         for_all: &BTreeMap<String, String>,
@@ -116,8 +116,8 @@ impl Settings {
         Settings::from_properties(&merged).map(|(settings, _)| settings.within(self.get_long(memory::TOTAL)))
     }
 
-    /// These settings on a machine, or in a container, with so many bytes of memory: `vltava.memory.bytes` has a value, and every limit of
-    /// memory is held to its share of it.
+    /// These settings for a machine or container with `memory_bytes` of memory. `vltava.memory.bytes` gets a value, and
+    /// each memory limit is capped at its fraction of that budget.
     pub fn on_machine(self, memory_bytes: u64) -> Settings {
         match self.get_long(memory::TOTAL) {
             ..0 => self.within(memory::of_machine(memory_bytes)),
@@ -138,12 +138,12 @@ impl Settings {
         self
     }
 
-    /// What is in force of a key with this value, where [`Settings::on_machine`] makes something else of it.
+    /// The effective value of a key that is set to `value`, if [`Settings::on_machine`] changes it.
     pub fn in_force(&self, name: &str, value: &str) -> Option<i64> {
         memory::in_force(self.get_long(memory::TOTAL), self.has_store(), name, value)
     }
 
-    /// For how many threads that serve there is memory.
+    /// The maximum number of serving threads that the memory budget allows.
     pub fn most_threads(&self) -> usize {
         usize::try_from(self.get_long(memory::TOTAL)).map_or(usize::MAX, |total| total / memory::THREAD_BYTES)
     }
@@ -153,7 +153,7 @@ impl Settings {
         memory::held_down(self)
     }
 
-    /// What the file says about a key, if anything; also of listener-prefixed and unknown keys.
+    /// The file's value for a key, if any. This includes listener-prefixed and unknown keys.
     pub fn explicit(&self, name: &str) -> Option<&str> {
         self.explicit.get(name).map(String::as_str)
     }
@@ -169,7 +169,7 @@ impl Settings {
         self.explicit.keys()
     }
 
-    /// What the file says about a key, where `node.id` and its older name `broker.id` stand for each other, as in Kafka.
+    /// The file's value for a key. As in Kafka, `node.id` and its older name `broker.id` are interchangeable.
     pub(crate) fn stated(&self, name: &str) -> Option<&str> {
         let other = match name {
             "node.id" => Some("broker.id"),
@@ -179,7 +179,7 @@ impl Settings {
         self.explicit(name).or_else(|| self.explicit(other?))
     }
 
-    /// The value of a broker key. Panics where there is no such key, which is a mistake in the program.
+    /// The value of a broker key. Panics if there is no such key, which is a bug.
     pub fn value(&self, name: &str) -> &Value {
         self.values.get(name).unwrap_or_else(|| panic!("`{name}` is no broker key"))
     }
@@ -219,7 +219,7 @@ impl Settings {
         }
     }
 
-    /// The value of a string, class or password key; empty where it has none.
+    /// The value of a string, class or password key. Empty if it has no value.
     pub fn get_str(&self, name: &str) -> &str {
         self.get_optional_str(name).unwrap_or_default()
     }
@@ -233,7 +233,7 @@ impl Settings {
         }
     }
 
-    /// The items of a list key; none where it has no value.
+    /// The items of a list key. Empty if it has no value.
     pub fn get_list(&self, name: &str) -> &[String] {
         match self.value(name) {
             Value::List(items) => items,
@@ -242,7 +242,7 @@ impl Settings {
         }
     }
 
-    /// The node's id: `node.id`, or `broker.id` where only that is set.
+    /// The node's id: `node.id`, or `broker.id` if only that is set.
     pub fn node_id(&self) -> NodeId {
         self.get_int("node.id")
     }
@@ -284,17 +284,17 @@ impl Settings {
         RemoteLogTopic::from_pairs(&self.explicit, replicas).unwrap_or(RemoteLogTopic::with_replicas(replicas))
     }
 
-    /// Host and port of metrics and health; none where they are not served.
+    /// The host and port for metrics and health checks. `None` if that listener is disabled.
     pub fn metrics_listener(&self) -> Option<(String, u16)> {
         host_port(self.get_str("vltava.metrics.listener"))
     }
 
-    /// The most connections from addresses that have a limit of their own.
+    /// The per-address overrides of the connection limit.
     pub fn connections_of_addresses(&self) -> Vec<(IpAddr, usize)> {
         address_counts(self.get_str("max.connections.per.ip.overrides")).unwrap_or_default()
     }
 
-    /// The fixed voters of the quorum; none where the voters are kept in the metadata log.
+    /// The static voters of the quorum. Empty if the voters are stored in the metadata log.
     pub fn quorum_voters(&self) -> Vec<Voter> {
         self.get_list("controller.quorum.voters").iter().filter_map(|voter| Voter::parse(voter)).collect()
     }
@@ -313,7 +313,7 @@ impl Settings {
         own_entry.map(|voter| voter.host).or_else(machine).unwrap_or_else(|| "localhost".to_owned())
     }
 
-    /// The directories of the logs: `log.dirs`, or `log.dir` where that is not set.
+    /// The log directories: `log.dirs`, or `log.dir` if that is not set.
     pub fn log_dirs(&self) -> &[String] {
         match self.get_list("log.dirs") {
             [] => self.get_list("log.dir"),
@@ -327,8 +327,8 @@ impl Settings {
         self.get_optional_str("metadata.log.dir").unwrap_or(first)
     }
 
-    /// The memory that received requests in work may take, in bytes: `queued.max.request.bytes` where that is set, else
-    /// `vltava.request.memory.bytes`, and never less than one request of the largest size.
+    /// The memory limit for requests in progress, in bytes: `queued.max.request.bytes` if it is set, otherwise
+    /// `vltava.request.memory.bytes`. It is never less than the maximum size of one request.
     pub fn request_memory_bytes(&self) -> i64 {
         let largest = self.get_long("socket.request.max.bytes");
         match self.get_long("queued.max.request.bytes") {
@@ -342,17 +342,17 @@ impl Settings {
         self.with_fallbacks("log.retention.ms").max(-1)
     }
 
-    /// The age at which a log starts a new segment, in milliseconds.
+    /// The age at which a log rolls a new segment, in milliseconds.
     pub fn log_roll_ms(&self) -> i64 {
         self.with_fallbacks("log.roll.ms")
     }
 
-    /// The largest random part taken off that age, in milliseconds.
+    /// The maximum random jitter that is subtracted from that age, in milliseconds.
     pub fn log_roll_jitter_ms(&self) -> i64 {
         self.with_fallbacks("log.roll.jitter.ms")
     }
 
-    /// After how long written records are synced, in milliseconds.
+    /// The time after which written records are flushed to disk, in milliseconds.
     pub fn flush_ms(&self) -> i64 {
         self.with_fallbacks("log.flush.interval.ms")
     }
@@ -384,7 +384,7 @@ impl Settings {
 }
 
 impl fmt::Debug for Settings {
-    /// What the file says, without passwords.
+    /// Shows the file's settings, with passwords hidden.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shown = |(name, value): (&String, &String)| {
             let key = base_key(name);
@@ -405,8 +405,8 @@ pub(crate) fn base_key(name: &str) -> Option<&'static Key> {
     find(Scope::Broker, rest).or_else(|| find(Scope::Broker, rest.split_once('.')?.1))
 }
 
-/// Checks a setting of the file by itself: a value that is not allowed becomes an error here only for listener-prefixed
-/// keys, the others are read with their defaults.
+/// Checks one setting of the file in isolation. It reports an invalid value only for listener-prefixed keys, because
+/// the others are validated when they are read with their defaults.
 fn examine(name: &str, value: &str, errors: &mut Vec<ConfigError>) -> Option<Warning> {
     let Some(key) = base_key(name) else {
         return Some(name).filter(|name| !is_setting_of_a_provider(name) && !is_key_of_a_service(name)).map(plugin_key);
@@ -444,7 +444,7 @@ fn plugin_key(name: &str) -> Warning {
     }
 }
 
-/// The value a broker key has by the file or by default.
+/// A broker key's value from the file, or its default.
 fn initial(key: &Key, explicit: &BTreeMap<String, String>) -> Result<Value, ConfigError> {
     let older_name = if key.name == "node.id" { explicit.get("broker.id") } else { None };
     match (explicit.get(key.name).or(older_name), key.default) {
@@ -469,12 +469,12 @@ mod tests {
         Settings::from_properties(&pairs)
     }
 
-    fn refusal(changes: &[(&str, &str)]) -> String {
+    fn error_message(changes: &[(&str, &str)]) -> String {
         let errors = settings(changes).unwrap_err();
         errors.iter().map(ConfigError::to_string).collect::<Vec<_>>().join("\n")
     }
 
-    /// What is warned of, beyond the settings a node has without a file.
+    /// The warnings, except those that a node without a file also gets.
     fn warned(changes: &[(&str, &str)]) -> Vec<String> {
         let (_, usual) = settings(&[]).unwrap();
         let (_, warnings) = settings(changes).unwrap();
@@ -522,12 +522,12 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "`no.such.key` is no broker key")]
-    fn asking_for_a_key_that_does_not_exist_is_a_mistake_in_the_program() {
+    fn reading_an_unknown_key_panics() {
         Settings::zero_configuration().get_int("no.such.key");
     }
 
     #[test]
-    fn what_the_file_says_is_told_apart_from_defaults() {
+    fn explicit_values_are_distinguished_from_defaults() {
         let (settings, _) = settings(&[("num.partitions", "1")]).unwrap();
         assert_eq!(settings.explicit("num.partitions"), Some("1"));
         assert_eq!(settings.explicit("message.max.bytes"), None);
@@ -535,14 +535,14 @@ mod tests {
     }
 
     #[test]
-    fn all_mistakes_are_told_at_once() {
-        let errors = refusal(&[("num.partitions", "0"), ("log.preallocate", "maybe")]);
+    fn all_errors_are_reported_together() {
+        let errors = error_message(&[("num.partitions", "0"), ("log.preallocate", "maybe")]);
         assert!(errors.contains("num.partitions: `0` is not allowed; it must be at least 1"), "{errors}");
         assert!(errors.contains("log.preallocate: `maybe` is not allowed"), "{errors}");
     }
 
     #[test]
-    fn required_keys_are_asked_for() {
+    fn missing_required_keys_are_reported() {
         let errors = Settings::from_properties(&[]).unwrap_err();
         let missing: Vec<&str> = errors.iter().map(ConfigError::key).collect();
         assert_eq!(missing, ["process.roles", "node.id", "controller.listener.names"]);
@@ -555,7 +555,7 @@ mod tests {
             .map(|(key, value)| if key == "node.id" { ("broker.id".to_owned(), "7".to_owned()) } else { (key, value) })
             .collect();
         assert_eq!(Settings::from_properties(&pairs).unwrap().0.node_id(), 7);
-        assert!(refusal(&[("broker.id", "2")]).contains("broker.id"));
+        assert!(error_message(&[("broker.id", "2")]).contains("broker.id"));
         assert!(settings(&[("broker.id", "1")]).is_ok());
     }
 
@@ -595,7 +595,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_without_effect_are_told_with_the_reason() {
+    fn keys_without_effect_get_a_warning_with_the_reason() {
         let warnings = warned(&[("log.preallocate", "true"), ("num.io.threads", "8"), ("rsm.config.bucket", "b")]);
         assert_eq!(warnings.len(), 3);
         assert!(warnings.iter().any(|warning| warning.contains("segments are not preallocated")), "{warnings:?}");
@@ -606,7 +606,7 @@ mod tests {
     #[test]
     fn listener_prefixes_are_recognised_and_checked() {
         assert!(warned(&[("listener.name.plaintext.max.connections", "10")]).is_empty());
-        let error = refusal(&[("listener.name.plaintext.max.connections", "many")]);
+        let error = error_message(&[("listener.name.plaintext.max.connections", "many")]);
         assert!(error.starts_with("listener.name.plaintext.max.connections: `many`"), "{error}");
         assert!(warned(&[("listener.name.outside.scram-sha-256.sasl.jaas.config", "x")]).is_empty());
     }
@@ -620,7 +620,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_sensitive_under_every_listener_and_when_nobody_knows_them() {
+    fn listener_passwords_and_unknown_keys_are_sensitive() {
         for name in ["ssl.key.password", "listener.name.a.ssl.key.password", "plugin.token"] {
             assert!(is_sensitive(name), "{name}");
         }
@@ -631,7 +631,7 @@ mod tests {
     }
 
     #[test]
-    fn run_time_changes_lie_above_the_file() {
+    fn dynamic_configs_override_the_file() {
         let (settings, _) = settings(&[("message.max.bytes", "100")]).unwrap();
         let change = |value: &str| BTreeMap::from([("message.max.bytes".to_owned(), value.to_owned())]);
         let overlaid = settings.overlaid(&change("200"), &change("300")).unwrap();

@@ -152,20 +152,20 @@ mod tests {
     use crate::value::{Value, parse};
 
     /// `super.users` and `allow.everyone.if.no.acl.found` are keys of Kafka's authorizer, not of its broker.
-    const OF_THE_AUTHORIZER: usize = 2;
+    const AUTHORIZER_KEYS: usize = 2;
 
     #[test]
     fn every_key_of_kafka_has_a_row_and_names_are_unique() {
         let own = |key: &&Key| key.name.starts_with("vltava.");
         let live = broker::live::KEYS.len();
-        assert_eq!(keys(Scope::Broker).filter(|key| !own(key)).count() - live - OF_THE_AUTHORIZER, 379);
+        assert_eq!(keys(Scope::Broker).filter(|key| !own(key)).count() - live - AUTHORIZER_KEYS, 379);
         assert_eq!(keys(Scope::Topic).filter(|key| !own(key) && key.name != "diskless.enable").count(), 38);
         assert_eq!(keys(Scope::Group).filter(|key| !own(key)).count(), 27);
         assert_eq!(BY_NAME.len(), all().count());
     }
 
     #[test]
-    fn every_default_passes_its_own_row() {
+    fn every_default_is_valid() {
         for key in all() {
             if let DefaultValue::Is(text) = key.default {
                 assert!(parse(key, text).is_ok(), "{}: {:?}", key.name, parse(key, text));
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn every_row_has_words_that_end_like_a_sentence() {
+    fn every_description_ends_like_a_sentence() {
         for key in all() {
             assert!(key.words.len() > 10 && key.words.ends_with('.'), "{}", key.name);
             assert!(!key.words.contains("  ") && !key.words.contains('|'), "{}", key.name);
@@ -195,7 +195,7 @@ mod tests {
         }
     }
 
-    /// The default of a topic or group key is what its fallbacks yield where nobody sets anything.
+    /// The default of a topic or group key must equal the value of its fallbacks when no key is set.
     #[test]
     fn defaults_agree_with_the_defaults_of_the_fallbacks() {
         for key in keys(Scope::Topic).chain(keys(Scope::Group)).filter(|key| !key.synonyms.is_empty()) {

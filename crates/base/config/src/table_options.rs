@@ -1,6 +1,6 @@
 //! The syntax of the topic keys that describe an Iceberg table: its name, its columns and its partitioning.
 
-/// In `vltava.table.name`, it stands for the topic's name with `_` in place of `.` and `-`.
+/// In `vltava.table.name`, this variable is the topic's name with `_` in place of `.` and `-`.
 const TOPIC_VARIABLE: &str = "{topic}";
 const MAX_TYPE_DEPTH: usize = 8;
 const MAX_DECIMAL_PRECISION: u32 = 38;

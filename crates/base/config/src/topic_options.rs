@@ -1,4 +1,4 @@
-//! The 34 keys of a topic as typed values: its own settings over the broker's.
+//! The keys of a topic as typed values. The topic's overrides take precedence over the broker's defaults.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +6,12 @@ use crate::key;
 use crate::key::Scope;
 use crate::layered::Layered;
 
-/// What happens to old segments. Neither: everything is kept.
+/// `cleanup.policy`. If neither flag is set, all records are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanupPolicy {
     /// Segments past retention are removed.
     pub delete: bool,
-    /// Of every key the last record is kept.
+    /// The latest record of each key is kept.
     pub compact: bool,
 }
 
@@ -32,7 +32,7 @@ pub enum CompressionType {
     Zstd,
 }
 
-/// Whose time a record carries.
+/// The source of a record's timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimestampType {
     /// The producer's.
@@ -41,8 +41,8 @@ pub enum TimestampType {
     LogAppendTime,
 }
 
-/// The settings of one topic. Each field is the topic key of the same name (`.` written `_`); -1 and -2 mean what they
-/// mean there.
+/// The settings of one topic. Each field is the topic key of the same name, with `_` for `.`. The values -1 and -2 have
+/// the same meaning as in the key.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopicOptions {
     /// What happens to old segments.
@@ -61,21 +61,21 @@ pub struct TopicOptions {
     pub errors_deadletterqueue_group_enable: bool,
     /// How long removed files stay before they are deleted.
     pub file_delete_delay_ms: i64,
-    /// After how many records the log is synced.
+    /// The number of records after which the log is flushed to disk.
     pub flush_messages: i64,
-    /// After how long written records are synced.
+    /// The time after which written records are flushed to disk.
     pub flush_ms: i64,
     /// Replicas that copy at the throttled rate, as `partition:broker`, or `*`.
     pub follower_replication_throttled_replicas: Vec<String>,
-    /// About how many bytes of records lie between two entries of the offset index.
+    /// The approximate number of bytes between two entries of the offset index.
     pub index_interval_bytes: i32,
     /// Replaces `segment_bytes` in tests.
     pub internal_segment_bytes: Option<i32>,
     /// Replicas whose leaders send at the throttled rate, as `partition:broker`, or `*`.
     pub leader_replication_throttled_replicas: Vec<String>,
-    /// How many bytes stay on local disk; -2 as many as are kept at all.
+    /// The bytes to keep on local disk. -2 means `retention_bytes`.
     pub local_retention_bytes: i64,
-    /// How long records stay on local disk; -2 as long as they are kept at all.
+    /// The time to keep records on local disk. -2 means `retention_ms`.
     pub local_retention_ms: i64,
     /// How long a record may stay uncompacted.
     pub max_compaction_lag_ms: i64,
@@ -83,19 +83,19 @@ pub struct TopicOptions {
     pub max_decompressed_message_bytes: i32,
     /// The largest record batch accepted.
     pub max_message_bytes: i32,
-    /// How far a record's time may lie in the future.
+    /// How far a record's timestamp may be in the future.
     pub message_timestamp_after_max_ms: i64,
-    /// How far a record's time may lie in the past.
+    /// How far a record's timestamp may be in the past.
     pub message_timestamp_before_max_ms: i64,
-    /// Whose time a record carries.
+    /// The source of a record's timestamp.
     pub message_timestamp_type: TimestampType,
-    /// The share of a log that must be uncleaned before it is cleaned.
+    /// The fraction of a log that must be dirty before it is compacted.
     pub min_cleanable_dirty_ratio: f64,
-    /// How long a record stays uncompacted at least.
+    /// The minimum time that a record stays uncompacted.
     pub min_compaction_lag_ms: i64,
     /// How many replicas must be in sync for acks=all.
     pub min_insync_replicas: i32,
-    /// Whether a new segment's space is taken at once.
+    /// Whether a new segment's file is preallocated.
     pub preallocate: bool,
     /// Whether copying to remote storage stops.
     pub remote_log_copy_disable: bool,
@@ -103,25 +103,25 @@ pub struct TopicOptions {
     pub remote_log_delete_on_disable: bool,
     /// Whether segments move to remote storage.
     pub remote_storage_enable: bool,
-    /// How many bytes of a partition are kept; -1 all.
+    /// The bytes to keep for each partition. -1 means no limit.
     pub retention_bytes: i64,
     /// How long records are kept; -1 forever.
     pub retention_ms: i64,
-    /// The size at which a new segment begins.
+    /// The size at which the log rolls a new segment.
     pub segment_bytes: i32,
     /// The largest size of an offset or time index.
     pub segment_index_bytes: i32,
-    /// The largest random part taken off `segment_ms`.
+    /// The maximum random jitter that is subtracted from `segment_ms`.
     pub segment_jitter_ms: i64,
-    /// The age at which a new segment begins.
+    /// The age at which the log rolls a new segment.
     pub segment_ms: i64,
-    /// Whether a replica that is not in sync may lead.
+    /// Whether a replica outside the ISR may become the leader.
     pub unclean_leader_election_enable: bool,
 }
 
 impl TopicOptions {
-    /// The settings of a topic that has these of its own, on a node whose broker keys have these values (defaults
-    /// included, as `BrokerLayers::value` gives them). A value that its row does not allow is passed over.
+    /// Resolves a topic's settings from its overrides and the broker's values. `broker_value` includes defaults, as
+    /// `BrokerLayers::value` does. Invalid values are skipped.
     pub fn resolve(
         overrides: &BTreeMap<String, String>,
         broker_value: impl Fn(&str) -> Option<String>,
@@ -169,14 +169,14 @@ impl TopicOptions {
         }
     }
 
-    /// The size at which a new segment begins: `internal.segment.bytes` where a test set it, else `segment.bytes`.
+    /// The size at which the log rolls: `internal.segment.bytes` if a test has set it, otherwise `segment.bytes`.
     pub fn effective_segment_bytes(&self) -> i32 {
         self.internal_segment_bytes.unwrap_or(self.segment_bytes)
     }
 }
 
 impl Default for TopicOptions {
-    /// The settings of a topic where nobody set anything.
+    /// The settings of a topic if no topic or broker key is set.
     fn default() -> TopicOptions {
         TopicOptions::resolve(&BTreeMap::new(), |_| None)
     }
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_is_not_allowed_is_passed_over_for_every_key() {
+    fn invalid_value_is_skipped_for_every_key() {
         for key in keys(Scope::Topic).filter(|key| !matches!(key.kind, Kind::List)) {
             let options = TopicOptions::resolve(&map(&[(key.name, "never allowed")]), |_| Some("neither".to_owned()));
             assert_eq!(options, TopicOptions::default(), "{}", key.name);

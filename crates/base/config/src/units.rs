@@ -8,7 +8,7 @@ use jiff::fmt::temporal::Pieces;
 use jiff::tz::Offset;
 use jiff::{Span, SpanRelativeTo, Timestamp};
 
-/// The advice for a value with a comment behind it, which Java's properties files do not have.
+/// The advice for a value with a trailing comment, which Java's properties files do not support.
 pub(crate) const COMMENT_ADVICE: &str = "the text after # is part of the value; a comment needs a line of its own";
 
 /// The value as Kafka writes it: a size or a duration with a unit becomes a number in the unit of its key. Any other
@@ -55,7 +55,7 @@ pub fn mistake(key: &str, value: &str) -> Option<&'static str> {
     }
 }
 
-/// True if a value seems to have a comment behind it.
+/// True if a value seems to have a trailing comment.
 pub fn has_comment(value: &str) -> bool {
     value.contains(" #") || value.contains("\t#")
 }

@@ -1,4 +1,4 @@
-//! Whether a value is one of those a row allows, and how that is said in words.
+//! Checks a value against its key's constraint, and describes the constraint for messages.
 
 use std::net::IpAddr;
 
@@ -10,7 +10,7 @@ use crate::table_options::{DeclaredColumn, PartitionBy, table_name};
 use crate::value::Value;
 
 impl Valid {
-    /// Whether the value is allowed. No value always is.
+    /// Whether the value is allowed. A null value always is.
     pub(crate) fn admits(&self, value: &Value) -> bool {
         match (self, value) {
             (_, Value::Null) | (Valid::Any, _) => true,
@@ -37,7 +37,7 @@ impl Valid {
         }
     }
 
-    /// What is allowed, to stand after "it must be".
+    /// Describes the allowed values, as the text that follows "it must be".
     pub fn words(&self) -> String {
         match self {
             Valid::Any => "any value of its type".to_owned(),

@@ -1,11 +1,11 @@
-//! Text becomes a value: read by the key's type, then held against what the row allows.
+//! Parses text as a value of the key's type, and validates it against the key's constraint.
 
 use std::collections::BTreeSet;
 
 use crate::error::ConfigError;
 use crate::key::{Key, Kind};
 
-/// A value that passed its row.
+/// A parsed and validated value.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
     /// Not set, and no default.
@@ -23,7 +23,7 @@ pub enum Value {
 }
 
 impl Value {
-    /// The whole number; 0 where it is none.
+    /// The integer, or 0 for any other kind of value.
     pub fn int(&self) -> i64 {
         match self {
             Value::Int(value) => *value,
@@ -39,7 +39,7 @@ impl Value {
         }
     }
 
-    /// The items of the list; none where it is none.
+    /// The items of a list. Empty for any other kind of value.
     pub fn items(&self) -> &[String] {
         match self {
             Value::List(items) => items,
@@ -48,7 +48,7 @@ impl Value {
     }
 }
 
-/// Reads a value as the key's row says.
+/// Parses and validates a value of this key.
 pub(crate) fn parse(key: &Key, text: &str) -> Result<Value, ConfigError> {
     let value = match key.kind {
         Kind::Bool => boolean(text).map(Value::Bool).ok_or("`true` or `false`"),
@@ -56,7 +56,7 @@ pub(crate) fn parse(key: &Key, text: &str) -> Result<Value, ConfigError> {
         Kind::Int => whole(text, i32::MIN.into(), i32::MAX.into()).ok_or("a 32-bit integer"),
         Kind::Long => whole(text, i64::MIN, i64::MAX).ok_or("a 64-bit integer"),
         Kind::Double => double(text).map(Value::Double).ok_or("a number"),
-        // A password as well, as in Kafka: it may come from a file that ends with a line break.
+        // As in Kafka, passwords are trimmed too, because one may come from a file that ends with a line break.
         Kind::Str | Kind::Class | Kind::Password => Ok(Value::Text(text.trim().to_owned())),
         Kind::List => Ok(Value::List(list(text))),
     };
@@ -67,7 +67,7 @@ pub(crate) fn parse(key: &Key, text: &str) -> Result<Value, ConfigError> {
     Ok(value)
 }
 
-/// The items of a comma-separated list, without the spaces around them; none for an empty text.
+/// The trimmed items of a comma-separated list. An empty text has no items.
 pub(crate) fn list(text: &str) -> Vec<String> {
     let text = text.trim();
     if text.is_empty() {
@@ -76,7 +76,7 @@ pub(crate) fn list(text: &str) -> Vec<String> {
     text.split(',').map(|item| item.trim().to_owned()).collect()
 }
 
-/// The value as Kafka prints it after parsing. Text that does not pass the key's row is returned unchanged.
+/// The value as Kafka prints it after parsing. Invalid text is returned unchanged.
 pub(crate) fn canonical(key: &Key, text: String) -> String {
     match parse(key, &text) {
         Ok(Value::Bool(value)) => value.to_string(),
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_that_do_not_fit_their_type_are_refused() {
+    fn numbers_that_do_not_fit_their_type_are_rejected() {
         assert!(read("num.partitions", "2147483647").is_ok());
         assert!(read("num.partitions", "2147483648").is_err());
         assert!(read("offsets.topic.replication.factor", "32768").is_err());
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_of_the_row_hold() {
+    fn bounds_of_a_key_are_enforced() {
         assert!(read("num.partitions", "0").is_err());
         assert!(read("log.cleaner.min.cleanable.ratio", "1.01").is_err());
         assert!(read("compression.gzip.level", "-1").is_ok());

@@ -1,4 +1,4 @@
-//! Consumer groups with server-side assignment: the newer protocol: the coordinator computes the assignment.
+//! Consumer groups that use the consumer protocol (KIP-848), in which the coordinator computes the assignment.
 
 use crate::key::row::*;
 

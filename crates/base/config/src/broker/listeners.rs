@@ -1,4 +1,4 @@
-//! Listeners and connections: where the node listens, how it is reached, and how much one client may take.
+//! Listeners and connections: bind addresses, advertised addresses and per-client limits.
 
 use crate::key::row::*;
 

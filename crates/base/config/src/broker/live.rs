@@ -1,4 +1,4 @@
-//! Keys that exist only as live settings: tools set them while replicas move, and a file never has them.
+//! Keys that exist only as dynamic configs. Tools set them during a reassignment, and they never appear in a file.
 
 use crate::key::row::*;
 

@@ -1,4 +1,4 @@
-//! Metrics and telemetry: how the node reports on itself.
+//! Metrics and telemetry.
 
 use crate::key::row::*;
 

@@ -1,4 +1,4 @@
-//! Node and roles: who this node is, what it does in the cluster, how it starts and leaves.
+//! Node and roles: the node's id, its process roles, startup and shutdown.
 
 use crate::key::row::*;
 

@@ -1,4 +1,4 @@
-//! Quotas: how rates are measured, and which code enforces them. The limits themselves are set at run time, for users and clients.
+//! Quotas: how rates are measured and enforced. The quotas themselves are set at run time, for users and clients.
 
 use crate::key::row::*;
 

@@ -1,4 +1,4 @@
-//! Authorization and delegation tokens: who may do what, and tokens that act for somebody.
+//! Authorization and delegation tokens.
 
 use crate::key::row::*;
 

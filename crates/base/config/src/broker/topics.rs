@@ -1,4 +1,4 @@
-//! Topics, produce and fetch: how topics come to be, and the limits of writing and reading them.
+//! Topics, produce and fetch: topic creation, and the limits on writes and reads.
 
 use crate::key::row::*;
 

@@ -10,7 +10,7 @@ use regex::Regex;
 
 use super::{MASK, after_secret_name, is_placeholder, is_secret_name, path, split};
 
-/// Names that stand for a secret among an address's parameters, although they do not as the ending of a key.
+/// Names that denote a secret as a parameter of an address, but not as the suffix of a key.
 const SECRET_PARAMETERS: [&str; 8] = ["auth", "code", "jwt", "key", "pass", "pw", "sas", "sig"];
 /// The same for any part of a name, as in MySQL's `password2`.
 const SECRET_PARTS: [&str; 6] = ["credential", "passphrase", "passw", "pwd", "secret", "signature"];
@@ -24,7 +24,7 @@ static ADDRESS_KEY: LazyLock<Regex> =
 static URL: LazyLock<Regex> = LazyLock::new(|| pattern(r"(?-u)^\s*(jdbc:(\w+:)*)?[\w+.-]+://"));
 /// `name=`, where a name has up to three words, such as `User Id`.
 static PROPERTY: LazyLock<Regex> = LazyLock::new(|| pattern(r"(?-u)^\s*[\w.-]+( \w+){0,2}\s*="));
-/// What stands before the password in an address that is no URL: JDBC's driver, and the user's name.
+/// The text before the password in an address that is not a URL: the JDBC driver and the user name.
 static BEFORE_PASSWORD: LazyLock<Regex> =
     LazyLock::new(|| pattern(r"^(?-u:\s*(jdbc:(oracle:)?\w+:)?)(([0-9A-Za-z_.-]+|\$\{[^}]*\})[/:])?"));
 
@@ -32,7 +32,7 @@ fn pattern(text: &str) -> Regex {
     Regex::new(text).expect("a constant pattern")
 }
 
-/// The positions of the secrets, which may overlap. There are none in a value of another kind.
+/// The positions of the secrets, which may overlap. Empty if the value is not a URL or a connection string.
 pub(super) fn secrets(key: &str, value: &str) -> Vec<Range<usize>> {
     let is_address = value.trim_start().starts_with("jdbc:") || ADDRESS_KEY.is_match(key);
     let is_property_list = PROPERTY.is_match(value);
@@ -46,7 +46,7 @@ pub(super) fn secrets(key: &str, value: &str) -> Vec<Range<usize>> {
     }
     found.extend(path::secrets(key, value));
     found.extend(parameters(value, is_address || value.contains("://")));
-    // A mask stays a secret, although the text that has shown it to be one is gone.
+    // A mask still counts as a secret, although the text that identified it as one is gone.
     found.extend(value.match_indices(MASK).map(|(start, _)| start..start + MASK.len()));
     found
 }
@@ -73,7 +73,8 @@ fn url_logins(value: &str) -> Vec<Range<usize>> {
     found
 }
 
-/// The login of an address that is no URL, such as Oracle's `user/password@host`. It may reach up to the last `@`.
+/// The credentials in an address that is not a URL, such as Oracle's `user/password@host`. They may extend to the last
+/// `@`.
 fn other_login(value: &str) -> Option<Range<usize>> {
     if URL.is_match(value) || value.starts_with("jdbc:sqlite:") {
         return None;

@@ -1,8 +1,8 @@
 //! Which keys and values are secrets: the rule for logs, responses, profiles, Connect and the console.
 //!
-//! A whole value is a secret if its key has the type PASSWORD or a secret's name. Other values can contain secrets: in a
-//! URL or connection string, in the options of a JAAS login module, or in a list of HTTP headers. A config provider's
-//! placeholder is none.
+//! A whole value is a secret if its key has the type PASSWORD or a secret's name. Other values can contain secrets: in
+//! a URL or connection string, in the options of a JAAS login module, or in a list of HTTP headers. A config provider's
+//! placeholder is not a secret.
 
 mod connection;
 mod path;
@@ -16,7 +16,7 @@ use regex::Regex;
 use crate::settings::base_key;
 use crate::{Key, Scope, find};
 
-/// What stands in place of a secret. Kafka prints passwords like this too.
+/// The text that replaces a secret. Kafka prints passwords like this too.
 pub const MASK: &str = "[hidden]";
 
 /// The endings of the names of secrets, in lower case and without punctuation.
@@ -126,7 +126,7 @@ mod tests {
     #[test]
     fn secrets_are_masked_and_restored() {
         let masker = Masker::new(["pin".to_owned()]);
-        // The secrets stand between `<` and `>`.
+        // The secrets are marked with `<` and `>`.
         for (key, marked) in [
             ("pin", "<1>"),
             ("pin", ""),

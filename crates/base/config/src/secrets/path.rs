@@ -14,7 +14,7 @@ const NAMING_SCHEMES: &str =
     "abfs abfss az file gs hdfs jdbc mariadb mongodb mongodb+srv mysql postgres postgresql s3 s3a wasb wasbs";
 /// Such as `orders`, `v2`, `sendMessage`, `Orders` or `2024`.
 const WORD: &str = "([a-z]{1,14}([A-Z][a-z]{2,13})*[0-9]{0,2}|[A-Z][a-z]{2,13}|[0-9]{1,4})";
-/// What may stand between words: punctuation, or a variable.
+/// The separators between words: punctuation, or a variable.
 const JOINT: &str = r"([-_.=:]|\$\{[^}]*\})";
 
 /// A slash and plain words, up to the end of the segment.

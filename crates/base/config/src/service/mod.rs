@@ -23,17 +23,17 @@ pub struct Table {
 /// One key, or a family of keys.
 #[derive(Clone, Copy, Debug)]
 pub struct Row {
-    /// The name. A final `*` stands for any text, and `NAME` for a name that the user chooses.
+    /// The name. A final `*` matches any text, and `NAME` matches a name that the user chooses.
     pub name: &'static str,
     /// Older names, which apply if `name` has no value.
     pub aliases: &'static [&'static str],
-    /// What applies if the key is not set.
+    /// The value that applies if the key is not set.
     pub default: Fallback,
     /// Meaning and unit.
     pub words: &'static str,
 }
 
-/// What applies if a key is not set.
+/// The value that applies if a key is not set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fallback {
     /// This text, read like a value in a file.
@@ -99,7 +99,7 @@ impl Row {
         }
     }
 
-    /// What a user's key has in the place of `NAME`, if the key belongs to this row.
+    /// The part of a user's key that matches `NAME`, if the key belongs to this row.
     pub fn name_in<'a>(&self, key: &'a str) -> Option<&'a str> {
         name_in(self.name, key)
     }

@@ -92,7 +92,7 @@ const JAVA_ONLY: Ignored = Ignored {
     ],
 };
 
-/// Keys of the clients for what the library does itself. They are also ignored after a client's prefix.
+/// Client keys for functions that the library handles itself. They are also ignored after a client's prefix.
 pub const OVERRIDDEN: Ignored = Ignored {
     reason: "The library handles membership, commits, transactions and partitioning itself, so its clients do not get",
     names: &[

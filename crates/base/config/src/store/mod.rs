@@ -50,7 +50,7 @@ pub struct StoreConfig {
     pub provider: StoreProvider,
     /// The bucket, container or directory.
     pub bucket: String,
-    /// What precedes each object's name. Aiven's need not end with a slash.
+    /// The prefix of each object's name. Aiven's need not end with a slash.
     pub prefix: String,
     /// `vltava.store.endpoint`.
     pub endpoint: Option<String>,

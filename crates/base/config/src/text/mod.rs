@@ -53,7 +53,7 @@ pub enum TextError {
     /// It has an odd length or an unpaired surrogate.
     #[error("it starts as UTF-16 but is not valid UTF-16; save it as UTF-8")]
     InvalidUtf16,
-    /// It has bytes that stand for different characters in different code pages.
+    /// It has bytes that mean different characters in different code pages.
     #[error("it is neither UTF-8 nor Latin-1; save it as UTF-8")]
     CodePage,
 }
