@@ -31,7 +31,7 @@ impl Column {
     }
 }
 
-/// A number that only grows.
+/// A monotonically increasing counter.
 #[derive(Default)]
 pub struct Counter(OnceLock<Column>);
 

@@ -1,7 +1,7 @@
-//! Logs: fields, not prose; one line an event, on standard error. Levels can be changed while the program runs.
+//! Structured logging: one line per event, on standard error. Levels can be changed at run time.
 //!
-//! A logger is a part of the program: its name is that of a crate, or a path inside one (`broker::cluster`). `root` stands for all
-//! that have no level of their own. The broker's crates share the logger `broker` (`logger_names.rs`).
+//! A logger is named after a crate or a module path in one (`broker::cluster`). The level of `root` applies to all
+//! loggers without a level of their own. The broker's crates share the logger `broker` (`logger_names.rs`).
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
@@ -34,12 +34,12 @@ const PARTS: [&str; 9] = [
     "transactions",
 ];
 
-/// How much a logger says. Kafka's names; FATAL means nothing at all, since nothing here is logged at that level.
+/// A log level, with Kafka's names. FATAL disables a logger, because nothing is logged at that level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Level(LevelFilter);
 
 impl Level {
-    /// All levels, from the one that says most.
+    /// All levels, the most verbose first.
     pub const NAMES: [&str; 6] = ["TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL"];
 
     /// Kafka's name for it.
@@ -76,20 +76,20 @@ impl FromStr for Level {
 #[error("{0} is not a log level; the levels are TRACE, DEBUG, INFO, WARN, ERROR and FATAL")]
 pub struct UnknownLevel(String);
 
-/// Why logging does not start.
+/// The reason why logging cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
-    /// The filter cannot be read.
+    /// The filter is invalid.
     #[error(
         "the log filter {filter:?} is invalid: {reason}; use a level such as info, or a list such as info,broker=debug"
     )]
     Filter {
-        /// What was given.
+        /// The filter's text.
         filter: String,
         /// What is wrong with it.
         reason: String,
     },
-    /// Somebody else has started logging in this process.
+    /// This process already has a global subscriber.
     #[error(transparent)]
     Taken(#[from] TryInitError),
 }
@@ -124,7 +124,7 @@ impl Levels {
     }
 
     fn level(&self, name: &str) -> LevelFilter {
-        // The longest path that holds this one decides.
+        // The longest matching module path determines the level.
         let mut path = name;
         loop {
             if let Some(level) = self.own.get(path) {
@@ -149,10 +149,10 @@ impl<'writer> FormatFields<'writer> for VisibleFields {
     }
 }
 
-/// No module has a longer path.
-const LONGEST_NAME: usize = 128;
-/// So many loggers may have a level of their own.
-const MOST_OWN: usize = 100;
+/// The maximum length of a logger's name. No module has a longer path.
+const MAX_NAME_LENGTH: usize = 128;
+/// The maximum number of loggers with a level of their own.
+const MAX_OVERRIDES: usize = 100;
 
 impl Loggers {
     /// Starts logging, with a filter such as `info` or `warn,broker=debug`.
@@ -164,14 +164,14 @@ impl Loggers {
         let (layer, handle) = reload::Layer::new(levels.targets());
         let has_colors = std::io::stderr().is_terminal();
         let lines = fmt::layer().with_writer(std::io::stderr).with_ansi(has_colors);
-        // A line that cannot be written would be complained of on the same standard error, and a failure there is a panic.
+        // The subscriber would report a failed write on the same standard error, and would panic if that failed too.
         let lines =
             lines.log_internal_errors(false).fmt_fields(VisibleFields).event_format(LoggerNames::new(has_colors));
         tracing_subscriber::registry().with(layer).with(lines).try_init()?;
         Ok(Loggers(Arc::new(Inner { levels: Mutex::new(levels), filter: Some(handle) })))
     }
 
-    /// Every logger with the level that is in force for it, by name.
+    /// The effective level of every logger, by name.
     pub fn levels(&self) -> BTreeMap<String, Level> {
         let levels = self.0.levels.lock();
         let mut all: BTreeMap<String, Level> =
@@ -181,19 +181,20 @@ impl Loggers {
         all
     }
 
-    /// Is there a part of this name? A path inside a part counts.
+    /// Whether a logger with this name exists. Any module path inside a known component counts.
     pub fn exists(&self, name: &str) -> bool {
         let part = name.split_once("::").map_or(name, |(part, _)| part);
         name == ROOT
-            || (PARTS.contains(&part) && name.len() <= LONGEST_NAME)
+            || (PARTS.contains(&part) && name.len() <= MAX_NAME_LENGTH)
             || self.0.levels.lock().own.contains_key(name)
     }
 
-    /// May these loggers get levels of their own? The filter is made anew of all of them at every change.
+    /// Whether these loggers can get levels of their own within the limit. Each change rebuilds the filter from all
+    /// such loggers.
     pub fn has_room_for<'n>(&self, names: impl Iterator<Item = &'n str>) -> bool {
         let levels = self.0.levels.lock();
         let new = names.filter(|name| *name != ROOT && !levels.own.contains_key(*name)).count();
-        new == 0 || levels.own.len() + new <= MOST_OWN
+        new == 0 || levels.own.len() + new <= MAX_OVERRIDES
     }
 
     /// Gives a logger a level; without one, it follows `root` again.
@@ -212,7 +213,7 @@ impl Loggers {
             }
         }
         if let Some(filter) = &self.0.filter {
-            // It fails only where the subscriber is gone: then nobody logs.
+            // This fails only if the subscriber has been dropped, and then nothing is logged anyway.
             let _ = filter.reload(levels.targets());
         }
     }
@@ -246,13 +247,13 @@ mod tests {
     }
 
     #[test]
-    fn loggers_are_few_and_their_names_short() {
+    fn logger_count_and_name_length_are_limited() {
         let loggers = Loggers::default();
-        let names: Vec<String> = (0..MOST_OWN).map(|number| format!("net::{number}")).collect();
+        let names: Vec<String> = (0..MAX_OVERRIDES).map(|number| format!("net::{number}")).collect();
         assert!(loggers.has_room_for(names.iter().map(String::as_str)));
         names.iter().for_each(|name| loggers.set(name, Some("WARN".parse().unwrap())));
         assert!(loggers.has_room_for(["net::0", ROOT].into_iter()) && !loggers.has_room_for(["net"].into_iter()));
-        assert!(!loggers.exists(&format!("net::{}", "x".repeat(LONGEST_NAME))));
+        assert!(!loggers.exists(&format!("net::{}", "x".repeat(MAX_NAME_LENGTH))));
     }
 
     #[test]
@@ -264,8 +265,8 @@ mod tests {
     }
 
     #[test]
-    fn changed_levels_are_in_force_at_once() {
-        let loggers = Loggers::start("warn,observe=info").expect("nobody else logs in this process");
+    fn level_changes_apply_immediately() {
+        let loggers = Loggers::start("warn,observe=info").expect("no other subscriber is installed");
         assert!(tracing::enabled!(tracing::Level::INFO) && !tracing::enabled!(tracing::Level::DEBUG));
         loggers.set("observe", Some("TRACE".parse().unwrap()));
         assert!(tracing::enabled!(tracing::Level::TRACE));

@@ -25,7 +25,7 @@ impl Gauge {
         self.0.fetch_add(amount, Ordering::Relaxed);
     }
 
-    /// The number now.
+    /// The current value.
     pub fn value(&self) -> i64 {
         self.0.load(Ordering::Relaxed)
     }
@@ -56,7 +56,7 @@ impl std::fmt::Debug for Registry {
 }
 
 impl Registry {
-    /// The counter of this name and these labels; made when missing. The name ends in `_total`.
+    /// Returns or creates the counter with this name and these labels. The name ends in `_total`.
     pub fn counter(&self, name: &str, labels: &[(&str, &str)]) -> Arc<Counter> {
         match self.get_or_make(name, labels, || Metric::Counter(Arc::default())) {
             Metric::Counter(counter) => counter,
@@ -64,7 +64,7 @@ impl Registry {
         }
     }
 
-    /// The gauge of this name and these labels; made when missing.
+    /// Returns or creates the gauge with this name and these labels.
     pub fn gauge(&self, name: &str, labels: &[(&str, &str)]) -> Arc<Gauge> {
         match self.get_or_make(name, labels, || Metric::Gauge(Arc::default())) {
             Metric::Gauge(gauge) => gauge,
@@ -72,7 +72,7 @@ impl Registry {
         }
     }
 
-    /// Calls `collector` each time the metrics are printed: for numbers that are known where they arise.
+    /// Calls `collector` each time the metrics are printed. Use it for values that their component already tracks.
     pub fn collect_with(&self, collector: impl Fn(&mut Page) + Send + Sync + 'static) {
         self.0.collectors.write().push(Box::new(collector));
     }
@@ -85,7 +85,7 @@ impl Registry {
         self.0.metrics.write().entry(name.to_owned()).or_default().entry(labels).or_insert_with(make).clone()
     }
 
-    /// Everything, in Prometheus' text format (version 0.0.4).
+    /// Prints all metrics in Prometheus' text format (version 0.0.4).
     pub fn print(&self) -> String {
         self.print_with(&[])
     }
@@ -110,7 +110,7 @@ impl Registry {
     }
 }
 
-/// The page that is being printed: metrics by name, so that all lines of one name stand together.
+/// The metrics page that is being printed. It groups the lines by metric name.
 #[derive(Debug, Default)]
 pub struct Page {
     families: Families,
@@ -121,7 +121,7 @@ pub struct Page {
 
 const QUANTILES: [f64; 6] = [0.5, 0.75, 0.95, 0.98, 0.99, 0.999];
 
-/// So many recorded values are one printed one, where times are recorded: they are printed in milliseconds.
+/// Microseconds per millisecond. Times are recorded in microseconds and printed in milliseconds.
 const MICROSECONDS: f64 = 1_000.0;
 
 impl Page {
@@ -135,7 +135,7 @@ impl Page {
         self.line(name, "counter", |lines| push_labels(lines, labels), value as f64);
     }
 
-    /// Prints one counter of something that has fractions.
+    /// Prints one counter with a fractional value.
     pub fn total(&mut self, name: &str, labels: &[(&str, &str)], value: f64) {
         self.line(name, "counter", |lines| push_labels(lines, labels), value);
     }

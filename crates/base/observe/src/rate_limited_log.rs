@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flood_of_lines_becomes_a_few_and_a_number() {
+    fn excess_lines_are_suppressed_and_counted() {
         let limited = RateLimitedLog::new();
         let mut lines = Vec::new();
         for _ in 0..1_000 {

@@ -1,40 +1,41 @@
-//! `Recent`: how two numbers that only grow have grown against each other lately: busy time in time, records in seconds.
+//! `Recent`: the ratio of the recent increases of two counters, such as busy time per elapsed time, or records per
+//! second.
 
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
-/// A look is remembered until it is so old; so an answer speaks of once to twice this time, or of the time since the last question.
+/// How long a sample is kept. A ratio covers one to two windows, or the time since the previous call.
 const WINDOW: Duration = Duration::from_secs(15);
 
-/// Remembers earlier looks at two numbers.
+/// Keeps earlier samples of two counters.
 #[derive(Debug, Default)]
-pub struct Recent(Mutex<Looks>);
+pub struct Recent(Mutex<Samples>);
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Looks {
-    older: Look,
-    newer: Look,
+struct Samples {
+    older: Sample,
+    newer: Sample,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Look {
+struct Sample {
     at: Duration,
     part: f64,
     whole: f64,
 }
 
 impl Recent {
-    /// By how much `part` has grown for each one by which `whole` has; 0 where `whole` stands still. At first both are taken to
-    /// have begun at 0.
+    /// The recent increase of `part` divided by that of `whole`. Returns 0 if `whole` has not increased. Both counters
+    /// are assumed to start at 0.
     pub fn ratio(&self, now: Duration, part: f64, whole: f64) -> f64 {
-        let mut looks = self.0.lock();
-        let look = Look { at: now, part, whole };
-        if now.saturating_sub(looks.newer.at) >= WINDOW {
-            *looks = Looks { older: looks.newer, newer: look };
+        let mut samples = self.0.lock();
+        let sample = Sample { at: now, part, whole };
+        if now.saturating_sub(samples.newer.at) >= WINDOW {
+            *samples = Samples { older: samples.newer, newer: sample };
         }
-        let grown = look.whole - looks.older.whole;
-        if grown > 0.0 { (look.part - looks.older.part) / grown } else { 0.0 }
+        let grown = sample.whole - samples.older.whole;
+        if grown > 0.0 { (sample.part - samples.older.part) / grown } else { 0.0 }
     }
 }
 
@@ -43,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_long_ago_does_not_count() {
+    fn old_samples_do_not_affect_the_ratio() {
         let recent = Recent::default();
         let ratio = |seconds: u64, busy: f64| recent.ratio(Duration::from_secs(seconds), busy, seconds as f64);
         assert_eq!(ratio(10, 5.0), 0.5);

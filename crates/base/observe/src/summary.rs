@@ -1,4 +1,4 @@
-//! `Summary`: how values are spread, in fixed memory: 4 buckets for each power of two, so a quantile is off by 12 % at the most.
+//! `Summary`: a histogram of fixed size. It has 4 buckets for each power of two, so a quantile's error is at most 12 %.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -35,7 +35,7 @@ pub struct SmallSummary {
 }
 
 impl SmallSummary {
-    /// Enters one value.
+    /// Records one value.
     pub fn record(&mut self, value: u64) {
         let bucket = bucket_of(value);
         if bucket >= self.buckets.len() {
@@ -55,22 +55,23 @@ impl SmallSummary {
 }
 
 impl Summary {
-    /// Enters one value (microseconds, bytes, whatever the metric says).
+    /// Records one value, in the metric's unit.
     pub fn record(&self, value: u64) {
         self.record_often(value, 1);
     }
 
-    /// Enters a value so many times.
+    /// Records a value `times` times.
     pub fn record_often(&self, value: u64, times: u64) {
         self.add([(bucket_of(value), times)], value.wrapping_mul(times), value);
     }
 
-    /// Enters everything that another summary holds.
+    /// Adds all values of another summary.
     pub fn record_all(&self, other: &Summary) {
         self.add(other.buckets().into_iter().enumerate(), other.sum(), other.largest());
     }
 
-    /// The values that were entered after `earlier` was copied from this summary. The largest value stays that of all time.
+    /// The values that were recorded after `earlier` was copied from this summary. The maximum remains the all-time
+    /// one.
     #[must_use]
     pub fn since(&self, earlier: &Summary) -> Summary {
         let counts = self.buckets().into_iter().zip(earlier.buckets()).map(|(now, then)| now.saturating_sub(then));
@@ -86,7 +87,7 @@ impl Summary {
             shard.buckets[bucket].fetch_add(count, Ordering::Relaxed);
         }
         shard.sum.fetch_add(sum, Ordering::Relaxed);
-        // Mostly it is not the largest, and looking costs less than writing.
+        // Most values are not a new maximum, and a load is cheaper than a write.
         if largest > shard.largest.load(Ordering::Relaxed) {
             shard.largest.fetch_max(largest, Ordering::Relaxed);
         }
@@ -103,7 +104,7 @@ impl Summary {
         counts
     }
 
-    /// How many values were entered.
+    /// The number of recorded values.
     pub fn count(&self) -> u64 {
         self.buckets().iter().sum()
     }
@@ -118,7 +119,7 @@ impl Summary {
         self.0.iter().map(|shard| shard.largest.load(Ordering::Relaxed)).max().unwrap_or(0)
     }
 
-    /// The value below which the share `quantile` (0 to 1) of all values lies; 0 without values.
+    /// The value at this quantile (0 to 1). Returns 0 if there are no values.
     pub fn quantile(&self, quantile: f64) -> u64 {
         let buckets = self.buckets();
         let rank = (buckets.iter().sum::<u64>() as f64 * quantile).ceil() as u64;
@@ -155,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quantiles_are_near() {
+    fn quantiles_are_approximately_correct() {
         let summary = Summary::default();
         (1..=1_000).for_each(|value| summary.record(value));
         for (quantile, exact) in [(0.5, 500.0), (0.99, 990.0), (0.999, 999.0)] {
@@ -166,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn summaries_can_be_put_together() {
+    fn summaries_can_be_merged() {
         let (all, some, others) = (Summary::default(), Summary::default(), Summary::default());
         (1..=500).for_each(|value| some.record(value));
         others.record_often(900, 500);
