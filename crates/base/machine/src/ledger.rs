@@ -4,10 +4,11 @@
 //! Only `apply` does, both live and on replay. The driver appends the records, applies them, and sends the responses
 //! after the records are committed.
 //!
-//! In-memory state (sessions, waiting requests, timers) is in `Soft`, which `decide` may change. A failed append does
-//! not rebuild the ledger from its log. A coordinator's driver has not applied the records yet: it fails the responses,
-//! resets the in-memory state and continues after a backoff. The controller's driver applies records before it appends
-//! them. If the disk is full it rolls them back and rejects the changes; any other write error stops the node.
+//! The ledger's soft state (`Soft`) is the part that is only in memory: sessions, waiting requests and timers. `decide`
+//! may change it. A failed append does not rebuild the ledger from its log. A coordinator's driver has not applied the
+//! records yet: it fails the responses, resets the soft state and continues after a backoff. The controller's driver
+//! applies records before it appends them. If the disk is full it rolls them back and rejects the changes; any other
+//! write error stops the node.
 
 use std::time::Duration;
 
@@ -15,19 +16,19 @@ use types::ErrorCode;
 
 use crate::Now;
 
-/// Names the request that waits for an answer. The driver hands them out and never repeats one.
+/// A ticket identifies a request that awaits its response. The driver assigns tickets and never reuses one.
 pub type Ticket = u64;
 
-/// The driver's own ticket, which no request gets. An answer to it is an order: something to be carried out once everything
-/// that was written before it is committed, and not if that never happens.
+/// The driver's own ticket, which no request gets. A response to it is an order: a side effect that the driver runs
+/// once all earlier records are committed, and never if they are not.
 pub const DRIVER: Ticket = 0;
 
-/// What a ledger decided: records to write, and answers to give once those records are committed.
+/// The result of a command: records to write, and responses to send once those records are committed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Decision<Record, Answer> {
-    /// To be appended together, atomically, in this order. May be empty.
+    /// The records to append atomically, in this order. May be empty.
     pub records: Vec<Record>,
-    /// Who is answered, and with what. A request that must wait is simply not among them yet.
+    /// The responses, each with its request's ticket. A delayed request gets its response in a later decision.
     pub answers: Vec<(Ticket, Answer)>,
 }
 
@@ -38,22 +39,22 @@ impl<Record, Answer> Default for Decision<Record, Answer> {
 }
 
 impl<Record, Answer> Decision<Record, Answer> {
-    /// Nothing to write, nobody to answer.
+    /// A decision without records or responses.
     pub fn nothing() -> Self {
         Decision::default()
     }
 
-    /// One answer, nothing to write.
+    /// One response and no records.
     pub fn answer(ticket: Ticket, answer: Answer) -> Self {
         Decision { records: Vec::new(), answers: vec![(ticket, answer)] }
     }
 
-    /// Records to write and one answer that waits for them.
+    /// Records to write, and one response to send after their commit.
     pub fn write(records: Vec<Record>, ticket: Ticket, answer: Answer) -> Self {
         Decision { records, answers: vec![(ticket, answer)] }
     }
 
-    /// Adds what another decision says behind what this one says.
+    /// Appends the records and responses of another decision.
     pub fn and(mut self, other: Self) -> Self {
         self.records.extend(other.records);
         self.answers.extend(other.answers);
@@ -61,18 +62,19 @@ impl<Record, Answer> Decision<Record, Answer> {
     }
 }
 
-/// State that is rebuilt from its own log.
+/// A ledger is a replicated state machine: its durable state changes only by applying the records of its log, so
+/// replaying the log rebuilds it.
 pub trait Ledger {
     /// One entry of the log.
     type Record;
-    /// What can be asked of it.
+    /// A request to the ledger.
     type Command;
-    /// What it answers.
+    /// The response to a command.
     type Answer;
-    /// What it keeps in memory only.
+    /// The soft state, which is kept only in memory and is not rebuilt from the log.
     type Soft;
 
-    /// Decides a command. Durable state is read, never changed.
+    /// Handles a command. It reads the durable state, but never changes it.
     fn decide(
         &self,
         soft: &mut Self::Soft,
@@ -81,20 +83,21 @@ pub trait Ledger {
         command: Self::Command,
     ) -> Decision<Self::Record, Self::Answer>;
 
-    /// Enters one record, live or on replay. Records come in the order of the log.
+    /// Applies one record, live or on replay. Records are applied in log order.
     fn apply(&mut self, record: &Self::Record);
 
-    /// The moment (monotonic) at which `expire` wants to be called, if any.
+    /// The monotonic time at which the driver must call `expire`, if any.
     fn deadline(&self, soft: &Self::Soft) -> Option<Duration>;
 
-    /// Decides what follows from the passing of time. Harmless when called early.
+    /// Handles expired timers. Calling it early is harmless.
     fn expire(&self, soft: &mut Self::Soft, now: Now) -> Decision<Self::Record, Self::Answer>;
 
-    /// The answer to a request whose records could not be written, or which waits while the ledger moves away.
+    /// Turns a response into an error with `code`, because its records could not be written or the ledger is moving to
+    /// another node.
     fn refuse(answer: Self::Answer, code: ErrorCode) -> Self::Answer;
 }
 
-/// A ledger made from nothing but its records.
+/// Rebuilds a ledger from its records.
 pub fn replay<'r, L: Ledger + Default>(records: impl IntoIterator<Item = &'r L::Record>) -> L
 where
     L::Record: 'r,

@@ -1,8 +1,9 @@
-//! The two shapes of stateful code: `Machine` for protocols, `Ledger` for state that is rebuilt from its own log.
+//! The two patterns for stateful code: `Machine` for protocols, and `Ledger` for state that is rebuilt from its own
+//! log.
 //!
-//! Both are pure: time is an argument, effects are values. A driver in the broker owns the clock, the log and the
-//! sockets; a simulator can drive the same code under a seed. `SharedMap` is what they keep large state in, `Timers` what they are to do
-//! later.
+//! Neither does I/O: time is an argument, and effects are return values. A driver in the broker owns the clock, the log
+//! and the sockets, and a seeded simulator can drive the same code. They keep large state in a `SharedMap`, and
+//! deadlines in `Timers`.
 
 mod ledger;
 pub mod limits;
@@ -18,16 +19,16 @@ pub use types::SharedMap;
 
 use std::time::Duration;
 
-/// A protocol: it reacts to inputs and to the passing of time, and says what shall be done.
+/// A protocol state machine. It reacts to inputs and timeouts, and returns the actions for its driver to perform.
 pub trait Machine {
-    /// What can happen to it.
+    /// An event that the machine handles.
     type Input;
-    /// What it wants done.
+    /// An action for the driver.
     type Output;
 
-    /// Takes one input at a moment and appends what follows to `out`, in the order in which it must be carried out.
+    /// Handles one input, and appends the resulting actions to `out` in the order in which they must be performed.
     fn step(&mut self, now: Now, input: Self::Input, out: &mut Vec<Self::Output>);
 
-    /// The moment (on the monotonic clock of `Now`) by which the machine wants to be stepped with its tick input.
+    /// The monotonic time by which the driver must step the machine with its tick input.
     fn deadline(&self) -> Option<Duration>;
 }

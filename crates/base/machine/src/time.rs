@@ -1,23 +1,23 @@
-//! The moment at which something is decided, handed in by whoever drives the code.
+//! The current time, which the driver passes to a state machine.
 
 use std::time::Duration;
 
-/// One moment on two clocks.
+/// One instant on both the monotonic clock and the wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Now {
-    /// A clock that never goes back: for timeouts and deadlines.
+    /// The monotonic time, for timeouts and deadlines.
     pub monotonic: Duration,
-    /// Milliseconds since 1970 UTC: for timestamps that people and records carry. It may jump.
+    /// Milliseconds since 1970 UTC, for timestamps in records and messages. It may jump.
     pub wall_ms: i64,
 }
 
 impl Now {
-    /// A moment so many milliseconds after the start of both clocks: for tests.
+    /// The instant `ms` milliseconds after the start of both clocks, for tests.
     pub fn at_ms(ms: u64) -> Now {
         Now { monotonic: Duration::from_millis(ms), wall_ms: ms as i64 }
     }
 
-    /// The moment on the monotonic clock that lies `ms` milliseconds ahead; a negative span counts as none.
+    /// The monotonic time `ms` milliseconds from now. A negative value counts as 0.
     pub fn after_ms(&self, ms: i64) -> Duration {
         self.monotonic + Duration::from_millis(ms.max(0) as u64)
     }

@@ -1,4 +1,4 @@
-//! `Timers`: what shall happen when, each under a name by which it is moved or cancelled.
+//! `Timers`: a set of deadlines, each with a name by which it can be moved or cancelled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -32,24 +32,24 @@ impl<N: Ord + Clone> Timers<N> {
         }
     }
 
-    /// Forgets a timer, if it is set.
+    /// Cancels a timer, if it is set.
     pub fn cancel(&mut self, name: N) {
         if let Some(at) = self.by_name.remove(&name) {
             self.order.remove(&(at, name));
         }
     }
 
-    /// The moment at which the next one fires.
+    /// The time at which the next timer fires.
     pub fn first_due(&self) -> Option<Duration> {
         self.order.first().map(|(at, _)| *at)
     }
 
-    /// How many have come due.
+    /// The number of timers that are due.
     pub fn count_due(&self, now: Duration) -> usize {
         self.order.iter().take_while(|(at, _)| *at <= now).count()
     }
 
-    /// Takes the earliest one that has come due.
+    /// Removes and returns the earliest timer that is due.
     pub fn pop_due(&mut self, now: Duration) -> Option<N> {
         if self.first_due()? > now {
             return None;

@@ -1,24 +1,25 @@
-//! `Total` and `Share`: what several ledgers take together. Limits that protect a node's memory hold for all of its ledgers.
+//! `Total` and `Share`: resource usage summed over several ledgers. A limit that protects a node's memory applies to
+//! all of its ledgers together.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// How much of a limit may be used up by what is new. The rest lets those go on who are there.
+/// The part of a limit that new entries may use. The last eighth is reserved, so that existing ones can keep working.
 pub fn for_newcomers(limit: usize) -> usize {
     limit - limit / 8
 }
 
-/// A count that several ledgers make together. Clones are the same count.
+/// A sum to which several ledgers contribute. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct Total(Arc<AtomicUsize>);
 
 impl Total {
-    /// All parts together.
+    /// The sum of all shares.
     pub fn get(&self) -> usize {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// A part of it, of this size so far.
+    /// Adds a share with this initial amount.
     pub fn share(&self, amount: usize) -> Share {
         let mut share = Share { total: self.clone(), amount: 0 };
         share.set(amount);
@@ -26,7 +27,7 @@ impl Total {
     }
 }
 
-/// Somebody's part of a total; taken out of it when dropped.
+/// One owner's contribution to a [`Total`]. Dropping it subtracts its amount.
 #[derive(Debug, Default)]
 pub struct Share {
     total: Total,
@@ -34,17 +35,17 @@ pub struct Share {
 }
 
 impl Share {
-    /// How large it is.
+    /// The current amount.
     pub fn amount(&self) -> usize {
         self.amount
     }
 
-    /// The total that it is a part of.
+    /// The total that it contributes to.
     pub fn total(&self) -> &Total {
         &self.total
     }
 
-    /// Makes it larger or smaller.
+    /// Changes the amount, and updates the total.
     pub fn set(&mut self, amount: usize) {
         match amount.checked_sub(self.amount) {
             Some(more) => self.total.0.fetch_add(more, Ordering::Relaxed),
@@ -53,7 +54,7 @@ impl Share {
         self.amount = amount;
     }
 
-    /// Makes it a part of another total.
+    /// Moves the amount to another total.
     pub fn move_to(&mut self, total: &Total) {
         *self = total.share(self.amount);
     }
@@ -70,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_add_up_and_go_with_their_owners() {
+    fn shares_add_up_and_are_subtracted_on_drop() {
         let (total, elsewhere) = (Total::default(), Total::default());
         let (mut one, mut other) = (total.share(3), total.share(4));
         one.set(1);
