@@ -28,7 +28,8 @@ const TERMS: [(&str, &str); 13] = [
         "max by ($CLUSTER, broker) ((kafka_controller_kafkacontroller_brokerregistrationstate{} == 10 \
          or changes(kafka_controller_kafkacontroller_brokerregistrationstate{}[10m]) > 6) unless on ($TARGET) $FOLLOWERS)",
     ),
-    // A node that is cut off reports old metadata. So the active controller's view counts, and all views without one.
+    // A partitioned node reports stale metadata. So use the active controller's view, or all views if there is no
+    // active controller.
     ("$FOLLOWERS", "($ACTIVE == 0 and on ($CLUSTER) $ACTIVE == 1)"),
     ("$NO_QUORUM", "(sum by ($CLUSTER) ($ACTIVE) == 0)"),
     ("$ACTIVE", "kafka_controller_kafkacontroller_activecontrollercount{}"),
@@ -68,8 +69,8 @@ const VALUES: [(&str, &str); 9] = [
     ("{duration}", "{{ $value | humanizeDuration }}"),
 ];
 
-/// A target that fails, unless `VltavaBrokerDown` or `VltavaNoQuorum` stands for it. If Prometheus does not know the ids of the failing
-/// targets, it compares their number with that of the brokers that are down.
+/// A failing scrape target, unless `VltavaBrokerDown` or `VltavaNoQuorum` covers it. If Prometheus does not know the
+/// ids of the failing targets, it compares their number with that of the brokers that are down.
 const NODE_DOWN: &str = "((up{} == 0 and on ($TARGET) $IDS unless on ($TARGET) $DOWN_TARGETS) \
      or (up{$SCOPE,job=\"vltava\"} == 0 unless on ($TARGET) $IDS \
      unless on ($CLUSTER) (count by ($CLUSTER) (up{} == 0) <= count by ($CLUSTER) ($DOWN)))) \
@@ -79,7 +80,7 @@ const NODE_DOWN: &str = "((up{} == 0 and on ($TARGET) $IDS unless on ($TARGET) $
 const GROUP_LAGGING: &str = "max by ($CLUSTER, group, topic, type) (vltava_group_lag_seconds{} \
      unless vltava_group_lag_predates_assignment{}) > 300";
 
-/// The start of a summary: the worst that any node has found out about the clients. NAME stands for the condition.
+/// The start of a summary: the worst client impact that any node reports. NAME is replaced by the condition's name.
 const CLIENTS: &str = "{{ with printf \"vltava_problem{namespace=%q,job=%q,cluster=%q,name='NAME'}\" \
      $labels.namespace $labels.job $labels.cluster | query }}\
      Clients are {{ . | sortByLabel \"clients\" | first | label \"clients\" | reReplaceAll \"maybe\" \"possibly\" }}. {{ end }}";
@@ -181,7 +182,7 @@ fn without_effects(name: &str, expression: &str) -> String {
         expression = format!("({expression}) unless on ($CLUSTER) ({})", alerted(&causes));
     }
 
-    // One damaged log must not hide all other partitions, so the numbers are compared.
+    // One corrupt log must not hide all other partitions, so the numbers are compared.
     let causes = judgement::causes_in_single_logs(name).join("|");
     if !causes.is_empty() {
         let partitions = "sum by ($CLUSTER) (kafka_server_replicamanager_underreplicatedpartitions{})";

@@ -1,4 +1,4 @@
-//! `Conditions`: what one process has raised. It writes the log lines and the metrics.
+//! `Conditions`: the conditions that one process has raised. It writes their log lines and metrics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,10 +57,10 @@ struct OfName {
 #[derive(Debug)]
 struct Entry {
     condition: Condition,
-    /// The raisers that hold it.
+    /// The number of raisers that hold it.
     holders: usize,
     since_ms: TimestampMs,
-    /// When it is announced. `None` afterwards.
+    /// The time at which to announce it. `None` once it has been announced.
     due: Option<Duration>,
 }
 
@@ -90,7 +90,7 @@ pub struct Unlisted {
     pub count: usize,
 }
 
-/// How a raiser holds a condition.
+/// Whether a raiser's condition is listed, or only counted because of the limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Held {
     Listed,
@@ -132,7 +132,7 @@ impl Conditions {
         self.0.state.lock().values.get(name).cloned()
     }
 
-    /// Counts and logs what this process has done in place of an operator. It may wait for the log's disk.
+    /// Counts and logs an automatic repair. It may block on the log's disk.
     pub fn repaired(&self, kind: &'static Kind, what: impl std::fmt::Display) {
         debug_assert!(!kind.repair.is_empty(), "the row of {} names no repair", kind.name);
         let limit = {
@@ -176,7 +176,8 @@ impl Conditions {
         Retry::new(self.raiser(), backoff, self.0.random.clone())
     }
 
-    /// Announces the conditions whose patience has ended, and drops expired reports. Call it every second.
+    /// Announces the conditions that have lasted for their [`Kind::patience`], and drops expired reports. Call it every
+    /// second.
     pub fn tick(&self) {
         self.announce();
         self.write_deferred();
@@ -290,7 +291,7 @@ impl Conditions {
         }
     }
 
-    /// Adds or updates a condition. `held` is how the raiser has held it so far.
+    /// Adds or updates a condition. `held` is the result of this raiser's previous call for it, if any.
     pub(crate) fn hold(&self, mut condition: Condition, held: Option<Held>, is_urgent: bool) -> (Held, Option<Line>) {
         let now = self.0.clock.monotonic();
         let mut state = self.0.state.lock();

@@ -1,4 +1,4 @@
-//! A condition as its part raises it, and as readers get it.
+//! `Condition`, which a component raises, and `Active`, the rendered form that readers get.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
@@ -36,7 +36,7 @@ pub struct Subject {
     /// A file or a directory on the node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
-    /// A configuration key, or another name that tells conditions of one kind apart.
+    /// A configuration key, or another name that distinguishes conditions of one kind.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
 }
@@ -76,7 +76,7 @@ impl Display for Subject {
     }
 }
 
-/// A condition that a part raises. [`Kind::because`] starts one, and the methods add its subject.
+/// A condition that a component raises. [`Kind::because`] creates one, and the methods add its subject.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub struct Condition {
@@ -234,11 +234,11 @@ pub struct Active {
     pub reporting_node: Option<NodeId>,
     /// When it began, by the reporter's clock.
     pub since_ms: TimestampMs,
-    /// What is wrong.
+    /// The description of the problem.
     pub problem: String,
-    /// Why.
+    /// The cause.
     pub cause: String,
-    /// What to do.
+    /// The remedy.
     pub remedy: String,
     /// The remedy's first command, ready for a shell.
     pub command: String,

@@ -1,4 +1,4 @@
-//! What a check has found, or what several conditions have in common.
+//! `Finding`: the result of a health check, or a summary of several conditions with the same problem.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,13 +17,13 @@ pub struct Finding {
     pub severity: Severity,
     /// A stable name for scripts.
     pub check: &'static str,
-    /// What is wrong.
+    /// The description of the problem.
     pub problem: String,
-    /// Why.
+    /// The cause.
     pub cause: String,
-    /// What to do.
+    /// The remedy.
     pub remedy: String,
-    /// What clients notice of it. A check that knows more replaces the value of its row.
+    /// The impact on clients. A check that knows more replaces the value of its row.
     pub clients: Clients,
     /// The nodes that cause it.
     pub nodes: Vec<NodeId>,

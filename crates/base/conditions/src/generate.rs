@@ -1,4 +1,4 @@
-//! The manual's list, from the table.
+//! Generates the manual's list of conditions from the table.
 
 use crate::{runbooks, table};
 

@@ -25,11 +25,11 @@ pub struct Problem {
     pub effects: Vec<usize>,
     /// The worst severity of the cause and the effects.
     pub severity: Severity,
-    /// The worst that clients notice of them.
+    /// The worst client impact of the cause and the effects.
     pub clients: Clients,
 }
 
-/// Which parts of a finding a rule means.
+/// Selects the parts of the cluster, relative to a finding, that a rule refers to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Scope {
     Quorum,
@@ -65,12 +65,12 @@ enum Scope {
     Reporters,
     Connectors,
     Mirrors,
-    /// Its check. Each node reports the failure of something shared, and the first report stands for all.
+    /// Its check. Each node reports the failure of something shared, and the first report represents all of them.
     Check,
 }
 
 impl Scope {
-    /// Whether one node's report stands for those of all others.
+    /// Whether one node's report represents those of all others.
     fn is_shared(self) -> bool {
         matches!(self, Scope::Check | Scope::Bucket | Scope::Commits)
     }

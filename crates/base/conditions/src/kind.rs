@@ -1,4 +1,4 @@
-//! One row of the table.
+//! `Kind`: one row of the table of conditions.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ impl Severity {
     }
 }
 
-/// What the cluster's clients notice of a condition. The worst comes first.
+/// A condition's impact on the cluster's clients. The worst comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Clients {
     /// Requests fail or wait, or records are gone.
@@ -61,7 +61,7 @@ impl Clients {
     }
 }
 
-/// Who finds a condition.
+/// The component that detects a condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
     /// A broker or a controller raises it.
@@ -76,15 +76,15 @@ pub enum Source {
 
 /// A kind of condition.
 ///
-/// `problem` and `remedy` are templates. `{topic}` and the other fields of [`Subject`](crate::Subject) stand for the
-/// subject, `{reporter}` for the process that raised it, and any other name for a value from [`Condition::with`].
+/// `problem` and `remedy` are templates. `{topic}` and the other fields of [`Subject`](crate::Subject) are replaced by
+/// the subject, `{reporter}` by the process that raised it, and any other name by a value from [`Condition::with`].
 #[derive(Debug, PartialEq, Eq)]
 pub struct Kind {
     /// The stable name for scripts and alerts.
     pub name: &'static str,
     /// How bad it is.
     pub severity: Severity,
-    /// Who finds it.
+    /// The component that detects it.
     pub source: Source,
     /// The row's doc comment, for the manual and the alert. Its links are relative to `docs`.
     pub meaning: &'static str,
@@ -96,12 +96,12 @@ pub struct Kind {
     pub remedy: &'static str,
     /// The remedy has a way to continue before the cause is repaired, so it also applies where this is an effect.
     pub has_stopgap: bool,
-    /// What clients notice of it alone, without its effects.
+    /// Its own impact on clients, without that of its effects.
     pub clients: Clients,
-    /// What a node does about it by itself, for the manual. [`Conditions::repaired`](crate::Conditions::repaired)
-    /// counts that.
+    /// A description of the node's automatic repair, for the manual.
+    /// [`Conditions::repaired`](crate::Conditions::repaired) counts the repairs.
     pub repair: &'static str,
-    /// How long it must last before it is announced.
+    /// The grace period: how long the condition must last before it is announced, that is, logged and listed.
     pub patience: Duration,
     /// The cause can quote a node's configuration, so only callers with DescribeConfigs on the cluster see it.
     pub has_private_cause: bool,

@@ -18,7 +18,7 @@ pub(crate) struct Problems(BTreeMap<(String, Option<NodeId>), usize>);
 
 impl Problems {
     pub(crate) fn add(&mut self, kind: &Kind, subject: &Subject, mut problem: String) {
-        // Such a text names nothing.
+        // A problem without placeholders does not identify its subject.
         if template::placeholders(kind.problem).next().is_none()
             && let Some(topic) = &subject.topic
         {

@@ -1,4 +1,5 @@
-//! `Raiser`: the conditions of one part. They end with it, so a task that stops or a leader that moves leaves none behind.
+//! `Raiser`: the conditions of one component. They end when it is dropped, so a task that stops or a leader that moves
+//! leaves none behind.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,14 +25,14 @@ impl Raiser {
         Raiser { conditions, held: Mutex::default(), write }
     }
 
-    /// Raises a condition that may pass. It is announced when it has lasted for the patience of its kind.
+    /// Raises a condition that may be transient. It is announced once it has lasted for its [`Kind::patience`].
     ///
     /// Raise it before an operation that can hang, and clear it afterwards.
     pub fn raise(&self, condition: Condition) {
         self.hold(condition, false);
     }
 
-    /// Raises a condition that cannot pass without an operator. It is announced at once.
+    /// Raises a condition that only an operator can resolve. It is announced at once.
     pub fn raise_now(&self, condition: Condition) {
         self.hold(condition, true);
     }

@@ -23,7 +23,7 @@ const MAX_OWNER_BYTES: usize = MAX_BYTES / 4;
 const CONDITION_BYTES: usize = 512;
 const VALUE_BYTES: usize = 128;
 
-/// The resource that stands for a service in the ACLs.
+/// The resource whose ACLs control access to a service's conditions.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Owner {
@@ -40,7 +40,7 @@ pub struct Report {
     pub owner: Owner,
     /// The process.
     pub reporter: String,
-    /// What holds now.
+    /// The current conditions.
     pub conditions: Vec<Active>,
 }
 

@@ -20,8 +20,8 @@ impl Retry {
         Retry { raiser, backoff, random }
     }
 
-    /// Counts a failure that may pass, such as a timeout. The condition is announced if no attempt succeeds within the
-    /// patience of its kind. Returns the delay before the next attempt.
+    /// Counts a failure that may be transient, such as a timeout. The condition is announced if no attempt succeeds
+    /// within the grace period of its kind. Returns the delay before the next attempt.
     pub fn passing(&mut self, condition: Condition) -> Duration {
         self.raiser.clear_except(&condition);
         self.raiser.raise(condition);

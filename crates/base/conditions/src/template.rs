@@ -34,7 +34,7 @@ pub(crate) fn placeholders(template: &str) -> impl Iterator<Item = &str> {
     template.split('{').skip(1).filter_map(|rest| Some(rest.split_once('}')?.0.trim_end_matches(WORDS)))
 }
 
-/// A name can start with `-`, and must not be taken for a flag. It is joined to its flag with `=`, or moves behind `--`.
+/// A name can start with `-`, and must not be taken for a flag. It is joined to its flag with `=`, or moved after `--`.
 fn fill_command(template: &str, values: Values<'_>) -> String {
     let mut words: Vec<String> = Vec::new();
     let mut operands = Vec::new();

@@ -32,7 +32,7 @@ fn metric(conditions: &Conditions, name: &str) -> usize {
 }
 
 #[test]
-fn passing_failure_waits_and_lasting_one_does_not() {
+fn transient_failure_is_announced_late_and_lasting_one_at_once() {
     let (conditions, clock) = board();
     let mut retry = conditions.retry(Backoff::constant(SECOND));
     retry.passing(about(0));
@@ -99,7 +99,7 @@ fn one_owner_cannot_take_the_memory_of_all_reports() {
 }
 
 proptest! {
-    /// A condition is listed exactly if a raiser holds it, and it was urgent or has been held for its patience.
+    /// A condition is listed exactly if a raiser holds it, and it was urgent or has lasted for its grace period.
     #[test]
     fn listing_follows_the_raisers(steps in prop::collection::vec((0..6_u8, 0..3_usize, 0..4_i32), 0..80)) {
         let (conditions, clock) = board();

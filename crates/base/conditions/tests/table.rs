@@ -61,7 +61,7 @@ fn alert_waits_unless_only_an_operator_ends_its_condition() {
 
     for kind in table::all().filter(|it| it.source != Source::Cluster(None)) {
         assert_eq!(wait(kind.name) == Some("0s"), kind.needs_operator, "{}", kind.name);
-        // A patience is for failures that may pass.
+        // A grace period is only for transient failures.
         assert!(!kind.needs_operator || kind.patience.is_zero(), "{}", kind.name);
     }
 }
